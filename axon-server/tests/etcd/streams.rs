@@ -3,7 +3,7 @@
 use super::grpc::{connect, framed, request};
 use crate::permissions::Guarded;
 use axon_server::etcd::{
-    Empty, RangeRequest, RangeResponse, SortOrder, WatchCancelRequest, WatchCreateRequest,
+    Empty, RangeRequest, RangeResponse, RangeStreamResponse, SortOrder, WatchCancelRequest, WatchCreateRequest,
     WatchRequest, WatchResponse,
 };
 use axon_testkit::server::{Server, WAIT_MAX};
@@ -221,12 +221,6 @@ async fn a_change_of_access_ends_for_good_only_what_is_no_longer_allowed() {
     assert_eq!(anonymous.next::<WatchResponse>().await.unwrap_err(), UNAVAILABLE);
 }
 
-#[derive(Clone, PartialEq, Message)]
-struct Chunk {
-    #[prost(message, optional, tag = "1")]
-    range: Option<RangeResponse>,
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_chunks_of_a_streamed_range_add_up_to_the_range() {
     let server = Server::start().await;
@@ -253,21 +247,21 @@ async fn the_chunks_of_a_streamed_range_add_up_to_the_range() {
         let mut stream = call("RangeStream", &request).await;
         let mut merged = RangeResponse::default();
         while merged.header.is_none() {
-            let chunk = stream.next::<Chunk>().await.unwrap().range.unwrap().encode_to_vec();
+            let chunk = stream.next::<RangeStreamResponse>().await.unwrap().range_response.unwrap().encode_to_vec();
             assert!(chunk.len() < 1 << 20);
             merged.merge(&chunk[..]).unwrap();
             store.put("k/39", vec![0; 9]).await.unwrap();
         }
 
         assert!(merged == expected, "{request:?}");
-        assert_eq!(stream.next::<Chunk>().await.unwrap_err(), "0");
+        assert_eq!(stream.next::<RangeStreamResponse>().await.unwrap_err(), "0");
     }
 
     for request in [
         RangeRequest { sort_order: SortOrder::DESCEND, ..all.clone() },
         RangeRequest { min_mod_revision: 1, ..all.clone() },
     ] {
-        let ended = call("RangeStream", &request).await.next::<Chunk>().await;
+        let ended = call("RangeStream", &request).await.next::<RangeStreamResponse>().await;
         assert_eq!(ended.unwrap_err(), UNIMPLEMENTED);
     }
 }

@@ -289,7 +289,7 @@ impl RangeRequest {
         if is_limited { self.items_max().saturating_add(1) } else { usize::MAX }
     }
 
-    fn has_filter(&self) -> bool {
+    pub(super) fn has_filter(&self) -> bool {
         [
             self.min_mod_revision,
             self.max_mod_revision,

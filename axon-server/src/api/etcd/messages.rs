@@ -65,6 +65,10 @@ messages! {
         3 more: bool,
         4 count: i64,
     }
+    /// A part of a range. Only the last one has the header, `more` and `count`.
+    RangeStreamResponse {
+        1 range_response: Option<RangeResponse>,
+    }
     PutRequest {
         1 key: Bytes,
         2 value: Bytes,

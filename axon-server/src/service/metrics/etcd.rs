@@ -134,7 +134,7 @@ impl GrpcCall {
     pub(super) fn new(node: Arc<Node>, service: &'static str, method: &'static str) -> Self {
         let kind = match (service, method) {
             ("etcdserverpb.Watch", _) | (_, "LeaseKeepAlive") => "bidi_stream",
-            (_, "Snapshot" | "Observe" | "Watch") => "server_stream",
+            (_, "RangeStream" | "Snapshot" | "Observe" | "Watch") => "server_stream",
             _ => "unary",
         };
         node.metrics.grpc.started.with_label_values(&[kind, service, method]).inc();
