@@ -132,8 +132,11 @@ async fn serve_until(
 }
 
 async fn serve_connection(service: Arc<Service>, stream: TcpStream, connection: Connection) {
-    let (options, draining) = (&service.node.options, service.node.draining.subscribe());
-    let opened = net::open(stream, options.tls.as_deref(), options.timeouts, draining.clone());
+    let options = &service.node.options;
+    let draining = service.node.draining.subscribe();
+
+    let tls = options.tls.as_deref();
+    let opened = net::open(stream, tls, &options.plaintext_clients, options.timeouts, draining.clone());
     let Some(socket) = opened.await else { return };
 
     // A certificate authenticates all requests of its connection, so they end with its validity.

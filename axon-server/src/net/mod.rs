@@ -10,7 +10,7 @@
 //! * memory, over all connections and fairly between clients: [`Budget`].
 //!
 //! One port serves HTTP and HTTPS, told apart by the first byte of a connection. Without TLS only clients on this
-//! machine are served; others are told to use it.
+//! machine and in the given networks are served; others are told to use it.
 //!
 //! A request head that is malformed or too large gets hyper's 400, 414 or 431, without a body.
 //! HTTP/2 connections have limits of their own ([`http2`]). Routing is out of scope.

@@ -3,6 +3,7 @@
 use super::drained;
 use crate::net::tls::{Tls, common_name};
 use crate::wire::problem::{Code, Problem};
+use ipnet::IpNet;
 use rustls::pki_types::CertificateDer;
 use std::io;
 use std::time::Duration;
@@ -52,20 +53,22 @@ pub struct Encrypted {
 
 /// Waits for the first byte of a new connection, and completes the handshake if the client speaks TLS.
 ///
-/// `None` if the client cannot be served: it is too slow, is on another machine and does not use TLS, or the server stops.
+/// `None` if the client cannot be served: it is too slow, does not use TLS although it is neither on this
+/// machine nor in a network of `plaintext`, or the server stops.
 pub async fn open(
     stream: TcpStream,
     tls: Option<&Tls>,
+    plaintext: &[IpNet],
     timeouts: Timeouts,
     draining: watch::Receiver<bool>,
 ) -> Option<Socket> {
     tokio::select! {
-        opened = timeout(timeouts.head, begin(stream, tls)) => opened.ok().flatten(),
+        opened = timeout(timeouts.head, begin(stream, tls, plaintext)) => opened.ok().flatten(),
         () = drained(draining) => None,
     }
 }
 
-async fn begin(stream: TcpStream, tls: Option<&Tls>) -> Option<Socket> {
+async fn begin(stream: TcpStream, tls: Option<&Tls>, plaintext: &[IpNet]) -> Option<Socket> {
     let mut first = [0];
     if stream.peek(&mut first).await.ok()? == 0 {
         return None;
@@ -73,9 +76,12 @@ async fn begin(stream: TcpStream, tls: Option<&Tls>) -> Option<Socket> {
     if let Some(tls) = tls.filter(|_| first[0] == HANDSHAKE) {
         return tls.accept(stream).await.map(Either::Right);
     }
-    if stream.peer_addr().ok()?.ip().to_canonical().is_loopback() {
+
+    let client = stream.peer_addr().ok()?.ip().to_canonical();
+    if client.is_loopback() || plaintext.iter().any(|network| network.contains(&client)) {
         return Some(Either::Left(stream));
     }
+
     let sentence = "remote clients must use https:// (`axon-server ca` prints the CA certificate)";
     linger(stream, Some(&Problem::new(Code::Forbidden, sentence))).await;
     None

@@ -3,6 +3,7 @@
 use crate::auth::guard::Token;
 use crate::net::Timeouts;
 use crate::net::tls::Tls;
+use ipnet::IpNet;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,8 +26,10 @@ pub struct Options {
     /// The token of the launcher that manages the node, which allows everything as well. Clients need no token
     /// because of it. Default none.
     pub launcher_token: Option<Token>,
-    /// Encrypts connections. Without it, only clients on this machine are served. Default none.
+    /// Encrypts connections. Default none.
     pub tls: Option<Arc<Tls>>,
+    /// The networks whose clients are served without TLS, as those on this machine are. Default none.
+    pub plaintext_clients: Vec<IpNet>,
     /// The shortest new password, in characters. Default 8.
     pub password_length_min: NonZeroUsize,
     /// The hosts by which clients reach the node. `Host` may name them as well as this machine.
@@ -57,6 +60,7 @@ impl Default for Options {
             token: None,
             launcher_token: None,
             tls: None,
+            plaintext_clients: Vec::new(),
             password_length_min: NonZeroUsize::new(8).expect("it is not zero"),
             public_hosts: Vec::new(),
             timeouts: Timeouts::default(),

@@ -6,8 +6,10 @@ use crate::wire::{HostPort, parse_host};
 use axon_core::config::{ExistingArchive, Promotion};
 use bytesize::{ByteSize, GIB, KIB, MIB};
 use clap::{Arg, ArgAction};
+use ipnet::IpNet;
 use std::ffi::OsStr;
 use std::fmt::Display;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
@@ -66,6 +68,17 @@ pub(super) fn hosts() -> Syntax<Vec<String>> {
     let parse =
         |text: &OsStr| text.to_string_lossy().split_terminator(',').map(parse_host).collect();
     Syntax { arg: takes("HOST,...").action(ArgAction::Append), parse, show: |_| None }
+}
+
+/// Comma-separated networks or single addresses. The flag may be repeated.
+pub(super) fn networks() -> Syntax<Vec<IpNet>> {
+    fn network(text: &str) -> Result<IpNet, String> {
+        let parsed = text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
+        parsed.map_err(|_| format!("{text:?} is not a network: use for example 10.0.0.0/8"))
+    }
+
+    let parse = |text: &OsStr| text.to_string_lossy().split_terminator(',').map(network).collect();
+    Syntax { arg: takes("NETWORK,...").action(ArgAction::Append), parse, show: |_| None }
 }
 
 /// A number of bytes, with or without a unit.

@@ -9,7 +9,7 @@
 
 use super::sources::Setting;
 use super::syntax::{
-    addresses, choice, duration, hosts, optional, optional_duration, optional_size, path, size,
+    addresses, choice, duration, hosts, networks, optional, optional_duration, optional_size, path, size,
     switch, text,
 };
 use std::sync::LazyLock;
@@ -115,6 +115,9 @@ settings! {
         "tls-client-ca": path("FILE") => tls_client_ca, never_empty();
         /// Oldest version of TLS that clients may use: `1.3` or `1.2`. Peers always use 1.3.
         "tls-version-min": choice("VERSION") => tls_version_min;
+        /// Networks whose clients are served without TLS, such as `10.0.0.0/8`.
+        /// Their tokens, passwords and data cross the network unencrypted. They still need credentials.
+        "plaintext-clients": networks() => options.plaintext_clients;
         /// Minimum length of a new password, in characters.
         "password-length-min": text("N") => options.password_length_min;
         /// Serve other machines without --token-file.
