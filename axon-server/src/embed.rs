@@ -1,7 +1,6 @@
 //! All routes as a part of a host's axum router.
 
 use crate::api;
-use crate::auth::guard::{Token, random_digits};
 use crate::net::Connection;
 use crate::service::{Node, Options, Service};
 use crate::wire::problem::Problem;
@@ -27,10 +26,8 @@ pub fn router(
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> Router {
     options.name.clone_from(&cluster.config().name);
-    if options.token.is_none() && !options.insecure {
-        // Nobody has this one, so only users are served.
-        options.token = Token::new(&random_digits());
-    }
+    options.require_credentials();
+
     let node = Node::new(cluster.clone(), options, api::router());
     let service = Arc::new(Service::new(node.clone(), false));
     tokio::spawn(async move {

@@ -1,6 +1,6 @@
 //! The settings of a server.
 
-use crate::auth::guard::Token;
+use crate::auth::guard::{Token, random_digits};
 use crate::net::Timeouts;
 use crate::net::tls::Tls;
 use ipnet::IpNet;
@@ -70,6 +70,16 @@ impl Default for Options {
             dashboard: true,
             insecure: false,
             shutdown_grace: Duration::from_secs(1),
+        }
+    }
+}
+
+impl Options {
+    /// Keeps a node without a token from serving everybody, unless it is [`insecure`](Self::insecure).
+    pub(crate) fn require_credentials(&mut self) {
+        if self.token.is_none() && !self.insecure {
+            // Nobody has this one, so only users and clients with a certificate are served.
+            self.token = Token::new(&random_digits());
         }
     }
 }

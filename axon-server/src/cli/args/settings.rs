@@ -232,6 +232,9 @@ impl Settings {
         settings.check(init).map_err(ArgsError::Usage)?;
         if !init {
             settings.load_certificates().map_err(ArgsError::Usage)?;
+            if settings.files.client_ca.is_some() {
+                settings.options.require_credentials();
+            }
         }
         Ok(settings)
     }
@@ -377,7 +380,8 @@ impl Settings {
                  address at which others reach this node"
             ));
         }
-        if !options.insecure && options.token.is_none() && !listen.is_loopback() {
+        let has_credentials = options.token.is_some() || self.files.client_ca.is_some();
+        if !options.insecure && !has_credentials && !listen.is_loopback() {
             return Err(format!(
                 "anyone who can connect to {listen} could read and change all data: use --token-file FILE \
                  (generated with openssl rand -hex 32), listen on 127.0.0.1 (--listen), or allow it with \

@@ -101,7 +101,8 @@ settings! {
         "secret-file": path("FILE") => secret_file, common(), never_empty();
         /// Bearer token that clients must send.
         /// 16 to 1024 printable ASCII characters without spaces, in a file that other users cannot read. A second line
-        /// holds the other token during a rotation. Required if --listen is not a loopback address. Reloaded on change.
+        /// holds the other token during a rotation. Required if --listen is not a loopback address,
+        /// unless there is a --tls-client-ca. Reloaded on change.
         "token-file": path("FILE") => token_file, common(), never_empty();
         /// Token of the launcher that manages this node.
         "launcher-token-file": path("FILE") => launcher_token_file, hidden();
@@ -111,7 +112,7 @@ settings! {
         /// PEM private key of --tls-cert.
         "tls-key": path("FILE") => tls_key, common(), never_empty();
         /// CA bundle for client certificates (mTLS).
-        /// A client with such a certificate needs no token. Reloaded on change.
+        /// A client needs such a certificate, a token or a user, also without --token-file. Reloaded on change.
         "tls-client-ca": path("FILE") => tls_client_ca, never_empty();
         /// Oldest version of TLS that clients may use: `1.3` or `1.2`. Peers always use 1.3.
         "tls-version-min": choice("VERSION") => tls_version_min;
