@@ -2,7 +2,7 @@
 
 use super::{request, request_through};
 use axon_core::testing::TestCluster;
-use axon_core::{Op, WatchEvent, block_on};
+use axon_core::{Op, Store, WatchEvent, block_on};
 use axon_server::Options;
 use axon_testkit::harness::relay::Relay;
 use axon_testkit::server::Server;
@@ -120,4 +120,39 @@ async fn a_lock_does_not_read_the_data_below_its_name() {
     store.election("orders").leader().await.unwrap().unwrap();
 
     assert!(relay.bytes() < 30_000, "{} bytes", relay.bytes());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_observer_without_a_leader_does_not_follow_the_data_below_its_name() {
+    let server = Server::start().await;
+    let relay = Relay::to(server.address);
+    let store = request_through(&relay).await.unwrap();
+    let mut leaders = store.election("orders").observe();
+    assert_eq!(leaders.next().await, Some(Ok(None)));
+
+    let local = server.cluster.store();
+    let write_and_campaign = async {
+        let is_watching = async || (server.cluster.metrics().watchers == 1).then_some(());
+        until("it watches", is_watching).await;
+        for order in 0..100 {
+            local.put(format!("orders/{order}"), vec![b'v'; 50_000]).await.unwrap();
+        }
+        local.election("orders").campaign("a").await.unwrap()
+    };
+
+    let (leader, _leadership) = tokio::join!(leaders.next(), write_and_campaign);
+    assert!(leader.unwrap().unwrap().is_some());
+    assert!(relay.bytes() < 1_000_000, "{} bytes", relay.bytes());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_put_leaves_a_node_that_is_silent() {
+    let server = Server::start().await;
+    let relay = Relay::to(server.address);
+    let endpoints = [relay.address(), server.address].map(|address| address.to_string());
+    let store = Store::connect(endpoints).without_discovery().await.unwrap();
+    store.put("k", "v").await.unwrap();
+
+    relay.set_round_trip(Duration::from_mins(1));
+    store.with_timeout(Duration::from_secs(12)).put("k", vec![b'v'; 1 << 20]).await.unwrap();
 }

@@ -1,16 +1,20 @@
 //! Many writers, and transactions that conflict.
 
-use super::request_through;
+use super::{connect, request_through};
 use axon_core::{Error, Op, Store, Transaction};
 use axon_testkit::harness::relay::Relay;
-use axon_testkit::server::Server;
+use axon_testkit::server::{Server, WAIT_MAX};
 use futures_util::future::try_join_all;
+use serde_json::{Value, json};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
+use tokio::sync::Barrier;
+use tokio::time::{sleep, timeout};
 
 on_both_backends! {
     a_hot_key_does_not_disturb_a_transaction_that_does_not_read_it,
     many_tasks_on_one_key_need_two_attempts_each,
+    transactions_that_only_read_a_key_do_not_queue_for_it,
     more_writes_than_a_session_takes_wait_in_line,
 }
 
@@ -70,6 +74,29 @@ async fn many_tasks_on_one_key_need_two_attempts_each(store: Store) {
     assert!(runs <= 4 * TASKS, "{runs} attempts");
 }
 
+async fn transactions_that_only_read_a_key_do_not_queue_for_it(store: Store) {
+    const TASKS: usize = 20;
+
+    // All have to be in their first attempt together, and in their second one.
+    let together = Barrier::new(TASKS);
+    let changed = Barrier::new(TASKS);
+    let task = async |number: usize| {
+        let body = async |tx: &Transaction| {
+            let is_first = tx.get("config").await?.is_none();
+            if together.wait().await.is_leader() && is_first {
+                store.put("config", "new").await?;
+            }
+            changed.wait().await;
+
+            tx.put(format!("own/{number}"), "");
+            Ok::<_, Error>(())
+        };
+        store.transact(body).await
+    };
+
+    timeout(WAIT_MAX / 2, try_join_all((0..TASKS).map(task))).await.unwrap().unwrap();
+}
+
 async fn more_writes_than_a_session_takes_wait_in_line(store: Store) {
     try_join_all((0..6_000).map(|key| store.put(key.to_string(), "v"))).await.unwrap();
 }
@@ -87,4 +114,62 @@ async fn a_distant_client_gets_a_key_that_others_keep_changing() {
 
     let adds = async || drop(near.txn().then([Op::add("b", 1)]).commit().await);
     beside(2, adds, increment(&far, "b")).await.unwrap();
+}
+
+/// Sends calls as a batch, and returns the result of the first one.
+async fn batch(server: &Server, calls: impl IntoIterator<Item = Value>) -> Value {
+    let lines: Vec<_> = calls.into_iter().map(|call| call.to_string()).collect();
+    let answer = server.call("POST", "/v1/batch", &lines.join("\n")).await;
+    assert!(!answer.text().contains("error"), "{}", answer.text());
+    serde_json::from_str(answer.text().lines().next().unwrap()).unwrap()
+}
+
+/// Returns the call that takes the longest turn on `key`.
+fn turn(id: u64, key: &str) -> Value {
+    json!({"op": {"turn": {"id": id, "ranges": [{"prefix": key}], "time_ms": 2_000}}})
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_in_its_turn_waits_for_no_other_turn() {
+    let server = Server::start().await;
+    batch(&server, [turn(1, "a"), turn(2, "b")]).await;
+
+    let begun = Instant::now();
+    batch(&server, [json!({"op": {"put": {"key": "b", "value": ""}}, "turn": 1})]).await;
+    assert!(begun.elapsed() < Duration::from_millis(1_500), "{:?}", begun.elapsed());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_commit_that_a_turn_holds_back_leaves_time_for_another_attempt() {
+    let server = Server::start().await;
+    let store = server.cluster.store().with_timeout(Duration::from_secs(5));
+
+    let body = async |tx: &Transaction| {
+        if tx.get("k").await?.is_none() {
+            store.put("k", "rival").await?;
+            batch(&server, [turn(1, "k")]).await;
+        }
+        tx.put("k", "mine");
+        Ok::<_, Error>(())
+    };
+    store.transact(body).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn writes_that_a_turn_holds_back_do_not_block_their_client() {
+    let server = Server::start().await;
+    let store = connect(&server).await;
+    store.put("held", "").await.unwrap();
+    batch(&server, [turn(1, "held")]).await;
+
+    // Each round is a request of its own, which stays open.
+    let mut puts = Vec::new();
+    for _ in 0..36 {
+        puts.push(tokio::spawn(store.put("held", "").into_future()));
+        sleep(Duration::from_millis(1)).await;
+
+        let begun = Instant::now();
+        store.get("other").await.unwrap();
+        assert!(begun.elapsed() < Duration::from_secs(1), "{:?}", begun.elapsed());
+    }
 }

@@ -11,6 +11,8 @@ on_both_backends! {
     a_lease_owns_its_keys_until_it_is_revoked,
     a_lease_is_kept_alive_and_a_ttl_is_not,
     a_lock_passes_on_and_fences_its_former_holder,
+    a_lock_whose_key_is_detached_from_its_lease_is_lost,
+    data_that_is_named_after_its_lease_is_not_hidden,
     observers_get_each_leader,
 }
 
@@ -54,6 +56,35 @@ async fn a_lock_passes_on_and_fences_its_former_holder(store: Store) {
     for (guard, holds) in [(first, false), (second, true)] {
         assert_eq!(guard.txn().then([Op::put("k", "")]).commit().await.unwrap().succeeded, holds);
     }
+}
+
+async fn a_lock_whose_key_is_detached_from_its_lease_is_lost(store: Store) {
+    let first = store.lock("job").await.unwrap();
+    let detach = async {
+        let has_waiter = async || store.prefix("job/").count().await.unwrap().count == 2;
+        axon_testkit::until("another one waits", async || has_waiter().await.then_some(())).await;
+        store.put(first.key(), "note").await.unwrap();
+    };
+
+    let waiting = async { tokio::join!(store.lock("job").into_future(), detach, first.lost()) };
+    let (second, ..) = tokio::time::timeout(MINUTE / 6, waiting).await.unwrap();
+
+    assert!(second.unwrap().txn().commit().await.unwrap().succeeded);
+    assert!(!first.txn().commit().await.unwrap().succeeded);
+    let fenced = store.transact(async |tx| first.fence(tx).await).await;
+    assert_eq!(fenced, Err(Error::NotHeld { token: first.token() }));
+}
+
+async fn data_that_is_named_after_its_lease_is_not_hidden(store: Store) {
+    let lease = store.lease(MINUTE).await.unwrap();
+    let nodes = store.typed::<u32>("nodes/");
+
+    nodes.put(format!("{}-web", lease.id()), &1).lease(&lease).await.unwrap();
+    assert_eq!(nodes.range(..).page().await.unwrap().items.len(), 1);
+
+    // That is the key of a place in the queue `nodes`.
+    let refused = nodes.put(lease.id().to_string(), &2).lease(&lease).await.unwrap_err();
+    assert!(refused.to_string().contains("lock"), "{refused}");
 }
 
 async fn observers_get_each_leader(store: Store) {

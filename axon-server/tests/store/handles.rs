@@ -43,7 +43,7 @@ enum Event {
     Compaction,
     /// The cluster is replaced by one from a backup that is older than the handles.
     Restore,
-    /// It is replaced by an empty one.
+    /// It is replaced by one that has nothing to do with it, and a later history.
     Replacement,
 }
 
@@ -108,6 +108,39 @@ async fn check(backend: Backend, event: Event, reporting: &str, working: &str) {
         .await;
 }
 
+/// Its lease is kept alive for other purposes, so it does not end with that.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lock_does_not_outlast_its_guard_when_a_permission_is_missing_for_a_while() {
+    let mut setup = Setup::start().await;
+    let store = setup.store(Backend::Remote).await;
+    let session = store.lease(Duration::from_mins(1)).await.unwrap();
+    let guard = store.lock("lock").lease(&session).await.unwrap();
+
+    setup.begin(Event::Withdrawal).await;
+    guard.release().await.unwrap_err();
+    store.put("k", "v").await.unwrap_err();
+    store.put("k", "v").await.unwrap_err();
+    setup.end(Event::Withdrawal).await;
+
+    store.lock_within("lock", Duration::from_secs(10)).await.unwrap().release().await.unwrap();
+    assert!(!session.is_lost());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_does_not_revive_a_released_lock_for_long() {
+    let mut setup = Setup::start().await;
+    let store = setup.store(Backend::Following).await;
+    let session = store.lease(Duration::from_secs(3)).await.unwrap();
+    let guard = store.lock("lock").lease(&session).await.unwrap();
+
+    setup.backup = back_up(&setup.cluster).await;
+    guard.release().await.unwrap();
+    setup.begin(Event::Restore).await;
+
+    store.lock_within("lock", Duration::from_secs(15)).await.unwrap().release().await.unwrap();
+    assert!(session.is_lost());
+}
+
 /// A cluster with a user, and a server of one replica behind a fixed address.
 struct Setup {
     cluster: TestCluster,
@@ -126,12 +159,7 @@ impl Setup {
         let server = Server::of(cluster.replica(SERVING), Options::default()).await;
         add_user(&server).await;
 
-        let mut parts = cluster.replica(0).backup().await.unwrap();
-        let mut backup = Vec::new();
-        while let Some(part) = parts.next().await.unwrap() {
-            backup.extend(part);
-        }
-
+        let backup = back_up(&cluster).await;
         let relay = Relay::to(server.address);
         Self { cluster, server, relay, backup, directory: None }
     }
@@ -195,6 +223,11 @@ impl Setup {
         let server = Server::of(Cluster::open(path).await.unwrap(), Options::default()).await;
         if event == Event::Replacement {
             add_user(&server).await;
+
+            let store = server.cluster.store();
+            let last = self.server.cluster.status().unwrap().revision;
+            while store.put("other", "").await.unwrap().revision <= last {}
+            store.compact(store.put("other", "").await.unwrap().revision).await.unwrap();
         }
         self.serve(server);
         self.cluster.stop(SERVING).await.unwrap();
@@ -208,6 +241,15 @@ impl Setup {
     async fn set_permissions(&self, permissions: Vec<Permission>) {
         self.admin().edit_access(Edit::SetRole { name: "data".into(), permissions }).await.unwrap();
     }
+}
+
+async fn back_up(cluster: &TestCluster) -> Vec<u8> {
+    let mut parts = cluster.replica(0).backup().await.unwrap();
+    let mut backup = Vec::new();
+    while let Some(part) = parts.next().await.unwrap() {
+        backup.extend(part);
+    }
+    backup
 }
 
 async fn add_user(server: &Server) {

@@ -84,7 +84,7 @@ async fn an_index_follows_every_kind_of_change(store: Store) {
     cities.put(3, &"Oslo".into()).await.unwrap();
     cities.put(4, &String::new()).await.unwrap();
     assert_eq!(indexed().await, [4, 2, 1, 3]);
-    assert_eq!([by_city.get("Oslo").len(), by_initial.range('A'..'Z').len()], [2, 3]);
+    assert_eq!([by_city.get("Oslo").len(), by_initial.range('A'..='Z').len()], [2, 3]);
     assert_eq!(by_initial.range((Included('Z'), Included('A'))), []);
 
     let moved = cities.put(3, &"Bonn".into()).await.unwrap();

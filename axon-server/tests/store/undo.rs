@@ -89,6 +89,13 @@ async fn an_undo_takes_back_no_half_of_a_transfer(store: Store) {
 
     store.undo(Undo::revision(transfer).partial()).await.unwrap().apply().await.unwrap();
     assert_eq!(content(&store).await, "ann=9 bob=0");
+
+    // A key with a lease does not only end with that.
+    let lease = store.lease(Duration::from_mins(1)).await.unwrap();
+    let issue = [Op::put("ann", "4"), Op::put_leased("voucher", "5", lease.id())];
+    let issued = store.txn().then(issue).commit().await.unwrap().revision;
+    store.txn().then([Op::delete("voucher"), Op::put("bob", "5")]).commit().await.unwrap();
+    assert_eq!(store.undo(issued).await.unwrap().restore, []);
 }
 
 async fn a_large_undo_takes_several_transactions(store: Store) {
