@@ -136,7 +136,8 @@ async fn serve_connection(service: Arc<Service>, stream: TcpStream, connection: 
     let draining = service.node.draining.subscribe();
 
     let tls = options.tls.as_deref();
-    let opened = net::open(stream, tls, &options.plaintext_clients, options.timeouts, draining.clone());
+    let opened =
+        net::open(stream, tls, &options.plaintext_clients, options.timeouts, draining.clone());
     let Some(socket) = opened.await else { return };
 
     // A certificate authenticates all requests of its connection, so they end with its validity.

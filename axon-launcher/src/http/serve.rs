@@ -38,7 +38,9 @@ pub async fn serve(listener: TcpListener, router: Router, tls: Arc<Tls>) {
         };
         async move {
             let timeouts = Timeouts::default();
-            if let Some(socket) = net::open(stream, Some(&tls), &[], timeouts, draining.clone()).await {
+            if let Some(socket) =
+                net::open(stream, Some(&tls), &[], timeouts, draining.clone()).await
+            {
                 net::drive(socket, handle, timeouts, draining).await;
             }
         }

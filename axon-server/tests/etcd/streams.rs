@@ -3,8 +3,8 @@
 use super::grpc::{connect, framed, request};
 use crate::permissions::Guarded;
 use axon_server::etcd::{
-    Empty, RangeRequest, RangeResponse, RangeStreamResponse, SortOrder, WatchCancelRequest, WatchCreateRequest,
-    WatchRequest, WatchResponse,
+    Empty, RangeRequest, RangeResponse, RangeStreamResponse, SortOrder, WatchCancelRequest,
+    WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use axon_testkit::server::{Server, WAIT_MAX};
 use bytes::{Buf, Bytes, BytesMut};
@@ -247,7 +247,13 @@ async fn the_chunks_of_a_streamed_range_add_up_to_the_range() {
         let mut stream = call("RangeStream", &request).await;
         let mut merged = RangeResponse::default();
         while merged.header.is_none() {
-            let chunk = stream.next::<RangeStreamResponse>().await.unwrap().range_response.unwrap().encode_to_vec();
+            let chunk = stream
+                .next::<RangeStreamResponse>()
+                .await
+                .unwrap()
+                .range_response
+                .unwrap()
+                .encode_to_vec();
             assert!(chunk.len() < 1 << 20);
             merged.merge(&chunk[..]).unwrap();
             store.put("k/39", vec![0; 9]).await.unwrap();

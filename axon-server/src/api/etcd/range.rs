@@ -4,7 +4,9 @@ use super::access::Needs;
 use super::convert::{self, header};
 use super::format::Format;
 use super::listing::{Listing, Source};
-use super::messages::{RangeRequest, RangeResponse, RangeStreamResponse, ResponseHeader, SortOrder, SortTarget};
+use super::messages::{
+    RangeRequest, RangeResponse, RangeStreamResponse, ResponseHeader, SortOrder, SortTarget,
+};
 use super::reply::{Field, Lister, Reply};
 use super::requests::Requests;
 use super::status::{Code, Status};

@@ -86,7 +86,8 @@ impl Status {
     pub(super) const NO_USER: Self =
         Self::known(Code::InvalidArgument, "etcdserver: user name is empty");
     /// A client library then authenticates again.
-    pub(super) const BAD_TOKEN: Self = Self::known(Code::Unauthenticated, "etcdserver: invalid auth token");
+    pub(super) const BAD_TOKEN: Self =
+        Self::known(Code::Unauthenticated, "etcdserver: invalid auth token");
     const PERMISSION_DENIED: Self =
         Self::known(Code::PermissionDenied, "etcdserver: permission denied");
     pub(super) const CANCELED: Self = Self::known(Code::Cancelled, "etcdserver: request canceled");

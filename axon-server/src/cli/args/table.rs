@@ -9,8 +9,8 @@
 
 use super::sources::Setting;
 use super::syntax::{
-    addresses, choice, duration, hosts, networks, optional, optional_duration, optional_size, path, size,
-    switch, text,
+    addresses, choice, duration, hosts, networks, optional, optional_duration, optional_size, path,
+    size, switch, text,
 };
 use std::sync::LazyLock;
 
