@@ -353,7 +353,7 @@ impl Read {
 /// commit.
 ///
 /// Turns on the same key follow each other in the order of the log. A write waits only for those
-/// that are running when it arrives. A turn guarantees nothing: the commit is validated as always.
+/// that are running when it arrives, and in its own turn for none. A turn guarantees nothing: the commit is validated as always.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyTurn {
     /// A random number. A turn replaces an earlier one with its id, unless they have the same keys.
@@ -369,6 +369,25 @@ impl KeyTurn {
     pub const RANGES_MAX: usize = 4;
     /// The longest turn.
     pub const TIME_MAX: Duration = Duration::from_secs(2);
+}
+
+/// Returns the keys that `ops` may change, in any branch.
+pub(crate) fn written_ranges<'a>(ops: impl IntoIterator<Item = &'a Op>) -> Vec<KeyRange> {
+    let mut ops: Vec<&Op> = ops.into_iter().collect();
+    let mut ranges = Vec::new();
+
+    while let Some(op) = ops.pop() {
+        match op {
+            Op::Get { .. } => {}
+            Op::Put { key, .. }
+            | Op::PutLeased { key, .. }
+            | Op::Add { key, .. }
+            | Op::Delete { key } => ranges.push(KeyRange::key(key)),
+            Op::DeleteRange { range } => ranges.push(range.clone()),
+            Op::Txn(inner) => ops.extend(inner.then.iter().chain(&inner.or_else)),
+        }
+    }
+    ranges
 }
 
 /// Checks a number of items.

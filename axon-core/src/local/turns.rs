@@ -3,7 +3,7 @@
 use super::Local;
 use crate::error::Error;
 use crate::store::{Deadline, Write};
-use crate::txn::{KeyTurn, Op};
+use crate::txn::{self, KeyTurn};
 use crate::types::KeyRange;
 use std::time::Duration;
 
@@ -51,28 +51,11 @@ impl Local {
 
 /// Returns the keys that `write` may change, as far as it names them.
 fn written_ranges(write: &Write) -> Vec<KeyRange> {
-    let mut ranges = Vec::new();
     match write {
-        Write::Put { key, .. } | Write::Delete { key } => ranges.push(KeyRange::key(key)),
-        Write::DeleteStep(range) => ranges.push(range.clone()),
-        Write::Txn(txn) => add_ranges(txn.then.iter().chain(&txn.or_else), &mut ranges),
-        Write::Commit(commit) => add_ranges(&commit.writes, &mut ranges),
-        Write::GrantLease { .. } | Write::RevokeLease(_) | Write::Turn(_) => {}
-    }
-    ranges
-}
-
-fn add_ranges<'a>(ops: impl IntoIterator<Item = &'a Op>, ranges: &mut Vec<KeyRange>) {
-    let mut ops: Vec<&Op> = ops.into_iter().collect();
-    while let Some(op) = ops.pop() {
-        match op {
-            Op::Get { .. } => {}
-            Op::Put { key, .. }
-            | Op::PutLeased { key, .. }
-            | Op::Add { key, .. }
-            | Op::Delete { key } => ranges.push(KeyRange::key(key)),
-            Op::DeleteRange { range } => ranges.push(range.clone()),
-            Op::Txn(inner) => ops.extend(inner.then.iter().chain(&inner.or_else)),
-        }
+        Write::Put { key, .. } | Write::Delete { key } => vec![KeyRange::key(key)],
+        Write::DeleteStep(range) => vec![range.clone()],
+        Write::Txn(txn) => txn::written_ranges(txn.then.iter().chain(&txn.or_else)),
+        Write::Commit(commit) => txn::written_ranges(&commit.writes),
+        Write::GrantLease { .. } | Write::RevokeLease(_) | Write::Turn(_) => Vec::new(),
     }
 }

@@ -17,6 +17,9 @@ use tokio::time::Instant;
 /// The most turns, and the most of one user. Further ones are ignored.
 const TURNS_MAX: usize = 256;
 const USER_TURNS_MAX: usize = 64;
+/// A turn that has not begun by then is dropped, so that a queue neither outlives those who have
+/// formed it, nor holds up the turns behind a wide one for long.
+const WAIT_MAX: Duration = Duration::from_millis(2_500);
 
 /// The turns that run or wait.
 #[derive(Default)]
@@ -32,8 +35,9 @@ struct TurnQueue(Vec<QueuedTurn>);
 struct QueuedTurn {
     turn: KeyTurn,
     author: Option<Bytes>,
-    /// `None` while it waits.
-    ends: Option<Instant>,
+    is_running: bool,
+    /// When it ends, or gives up waiting.
+    expires: Instant,
 }
 
 impl KeyTurns {
@@ -53,7 +57,8 @@ impl KeyTurns {
 
         let of_author = queue.0.iter().filter(|known| known.author == author).count();
         if !turn.ranges.is_empty() && queue.0.len() < TURNS_MAX && of_author < USER_TURNS_MAX {
-            queue.0.push(QueuedTurn { turn, author, ends: None });
+            let expires = runtime::now() + WAIT_MAX;
+            queue.0.push(QueuedTurn { turn, author, is_running: false, expires });
             let last = queue.0.len() - 1;
             queue.begin_if_first(last);
         }
@@ -66,20 +71,24 @@ impl KeyTurns {
 
     /// Waits until the turn `id` no longer waits. Cancel safe.
     pub(crate) async fn wait_for_own(&self, id: u64) {
-        self.wait_while(|queued| queued.turn.id == id && queued.ends.is_none()).await;
+        self.wait_while(|queued| queued.turn.id == id && !queued.is_running).await;
     }
 
-    /// Waits for the turns on any of `ranges` that are running now, except for the caller's `own`.
-    /// Cancel safe.
+    /// Waits for the turns on any of `ranges` that are running now. Cancel safe.
+    ///
+    /// It does not wait if the caller's `own` turn is running: two holders might wait for each other.
     pub(crate) async fn wait_for_others(&self, ranges: &[KeyRange], own: Option<u64>) {
         let mut running = Vec::new();
-        for queued in &lock(&self.queue).0 {
-            if queued.ends.is_some() && Some(queued.turn.id) != own && queued.covers(ranges) {
-                running.push((queued.turn.id, queued.ends));
+        for queued in lock(&self.queue).0.iter().filter(|queued| queued.is_running) {
+            if Some(queued.turn.id) == own {
+                return;
+            }
+            if queued.covers(ranges) {
+                running.push((queued.turn.id, queued.expires));
             }
         }
 
-        self.wait_while(|queued| running.contains(&(queued.turn.id, queued.ends))).await;
+        self.wait_while(|queued| running.contains(&(queued.turn.id, queued.expires))).await;
     }
 
     /// Waits while any turn `blocks`.
@@ -94,10 +103,10 @@ impl KeyTurns {
                 if !queue.0.iter().any(&blocks) {
                     return;
                 }
-                queue.0.iter().filter_map(|queued| queued.ends).min()
+                queue.0.iter().map(|queued| queued.expires).min()
             };
 
-            let next_expiry = next_expiry.expect("the first turn of the queue is running");
+            let next_expiry = next_expiry.expect("a turn blocks");
             let _ = tokio::time::timeout_at(next_expiry, ended).await;
         }
     }
@@ -106,8 +115,7 @@ impl KeyTurns {
 impl TurnQueue {
     fn expire(&mut self) {
         let now = runtime::now();
-        let is_over = |queued: &QueuedTurn| queued.ends.is_some_and(|ends| ends <= now);
-        while let Some(at) = self.0.iter().position(is_over) {
+        while let Some(at) = self.0.iter().position(|queued| queued.expires <= now) {
             self.remove(at);
         }
     }
@@ -124,10 +132,12 @@ impl TurnQueue {
 
     fn begin_if_first(&mut self, at: usize) {
         let (earlier, [queued, ..]) = self.0.split_at_mut(at) else { return };
+        let now = runtime::now();
 
-        if !earlier.iter().any(|other| other.covers(&queued.turn.ranges)) {
-            let time = Duration::from_millis(queued.turn.millis).min(KeyTurn::TIME_MAX);
-            queued.ends.get_or_insert(runtime::now() + time);
+        let is_waiting = !queued.is_running && queued.expires > now;
+        if is_waiting && !earlier.iter().any(|other| other.covers(&queued.turn.ranges)) {
+            queued.is_running = true;
+            queued.expires = now + Duration::from_millis(queued.turn.millis).min(KeyTurn::TIME_MAX);
         }
     }
 }
@@ -172,5 +182,19 @@ mod tests {
 
         announce(&turns, 3, "", 0);
         assert!(turns.is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_long_queue_of_turns_does_not_last() {
+        let turns = KeyTurns::default();
+        for id in 0..50 {
+            announce(&turns, id, "a", u64::MAX);
+        }
+        announce(&turns, 50, "ab", 100);
+        tokio::time::sleep(Duration::from_millis(10)).await;
+        announce(&turns, 51, "b", 100);
+
+        assert_eq!(millis_of(turns.wait_for_own(51)).await, 2_490);
+        assert_eq!(millis_of(turns.wait_while(|_| true)).await, 1_500);
     }
 }

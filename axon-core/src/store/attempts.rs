@@ -1,8 +1,9 @@
 //! What a transaction does between its attempts, so that it does not starve.
 //!
-//! 1. After its first conflict it waits in the queue of that key in this process. So a hot key has
-//!    one contender for each replica or client, however many tasks write it.
-//! 2. If it still conflicts, the rival is elsewhere, or is no transaction. It then takes a
+//! 1. After a conflict on a key that it writes, it waits in the queue of that key in this process.
+//!    So a hot key has one contender for each replica or client, however many tasks write it.
+//!    Those that only read it are no rivals of each other, and do not queue.
+//! 2. If it keeps conflicting, the rival is elsewhere, or is no transaction. It then takes a
 //!    [`KeyTurn`], which holds off the other writes of those keys in the whole cluster.
 //!
 //! Both only save work. Whether a commit is applied depends on its reads alone.
@@ -12,7 +13,7 @@ use super::{
 };
 use crate::error::{Error, ErrorKind, ErrorOutcome};
 use crate::runtime::{self, lock};
-use crate::txn::{Commit, KeyTurn, Read};
+use crate::txn::{self, Commit, KeyTurn, Read};
 use crate::types::{KeyRange, Revision};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -28,6 +29,10 @@ const QUEUE_STALL_MAX: Duration = Duration::from_secs(1);
 /// A turn lasts this many attempts. Writes that are under way when it begins may spoil the first.
 const TURN_ATTEMPTS: u32 = 4;
 const TURN_MIN: Duration = Duration::from_millis(100);
+/// For so long a transaction only tries again: a turn costs two more writes.
+const TURN_AFTER: Duration = Duration::from_millis(50);
+/// A commit that takes longer than this, and than its closure, has probably waited for a turn.
+const COMMIT_TIME: Duration = Duration::from_millis(100);
 
 /// The queues of this process's transactions, for the keys that have one now.
 #[derive(Debug, Default)]
@@ -49,10 +54,10 @@ struct Queued<'a> {
 }
 
 impl Contention {
-    /// Returns the first of `reads` whose key has a queue.
-    fn find_queued<'a>(&self, reads: &'a [Read]) -> Option<&'a Read> {
+    /// Returns the first of `reads` that overlaps what is `written`, and whose key has a queue.
+    fn find_queued<'a>(&self, reads: &'a [Read], written: &[KeyRange]) -> Option<&'a Read> {
         let queues = lock(&self.0);
-        reads.iter().find(|read| queues.contains_key(&first_key(read)))
+        reads.iter().find(|read| queues.contains_key(&first_key(read)) && is_written(read, written))
     }
 
     /// Waits to be the first in the queue of `key`, unless that stalls.
@@ -93,8 +98,8 @@ pub(super) struct Attempts<'a> {
     deadline: Deadline,
     /// When the current attempt began.
     begun: Instant,
-    /// The key of the last conflict.
-    conflict: Option<Bytes>,
+    /// When the first conflict was found, and the key of the last one.
+    conflict: Option<(Instant, Bytes)>,
     /// It enters only one queue, so it never leads one while it waits in another.
     queued: Option<Queued<'a>>,
     turn: Option<KeyTurn>,
@@ -121,11 +126,14 @@ impl<'a> Attempts<'a> {
 
     /// Returns the store's revision after the commit; `None` once it is time for another attempt.
     pub(super) async fn commit(&mut self, commit: Commit) -> Result<Option<Revision>, Error> {
+        let written = txn::written_ranges(&commit.writes);
+        let closure_time = self.begun.elapsed();
+
         // It would overtake the transactions that wait for one of its keys.
         if self.queued.is_none()
-            && let Some(read) = self.store.backend.contention().find_queued(&commit.reads)
+            && let Some(read) = self.store.backend.contention().find_queued(&commit.reads, &written)
         {
-            return self.resolve_conflict(read).await.map(|()| None);
+            return self.wait_in_queue(read, closure_time).await.map(|()| None);
         }
 
         let reads = commit.reads.clone();
@@ -133,17 +141,25 @@ impl<'a> Attempts<'a> {
         let turn = self.turn.as_ref().map(|turn| turn.id);
         let request = WriteRequest { turn, ..store.request(Write::Commit(commit), 0) };
 
-        match store.send(request).await {
+        let sent = store.send(request).await;
+        let attempt = self.begun.elapsed().min(closure_time + closure_time.max(COMMIT_TIME));
+
+        match sent {
             Ok(WriteResult::Committed(revision)) => return Ok(Some(revision)),
             Ok(WriteResult::Conflict(at)) if (at as usize) < reads.len() => {
-                self.resolve_conflict(&reads[at as usize]).await?;
+                let read = &reads[at as usize];
+                if self.queued.is_none() && is_written(read, &written) {
+                    self.wait_in_queue(read, attempt).await?;
+                } else {
+                    let rewritten = reads.iter().filter(|read| is_written(read, &written));
+                    let rewritten = rewritten.take(KeyTurn::RANGES_MAX).map(Read::range).collect();
+                    self.hold_off_rivals(read, rewritten, attempt).await?;
+                }
             }
             Ok(other) => return Err(unexpected(&other)),
             // A concurrent call has used the key: the next attempt finds its result.
             Err(Error::IdempotencyMismatch) => self.back_off().await?,
-            Err(Error::Overloaded { retry_after }) => {
-                self.pause(retry_after, self.begun.elapsed()).await?;
-            }
+            Err(Error::Overloaded { retry_after }) => self.pause(retry_after, attempt).await?,
             Err(error) => return Err(error),
         }
         Ok(None)
@@ -160,24 +176,44 @@ impl<'a> Attempts<'a> {
         self.check_time_for(attempt)
     }
 
-    /// Waits until another attempt has a chance against whoever changes `read`.
-    async fn resolve_conflict(&mut self, read: &Read) -> Result<(), Error> {
-        let attempt = self.begun.elapsed();
-        let key = first_key(read);
-        self.conflict = Some(key.clone());
+    /// Records a conflict on `read`, and returns how long ago the first one was.
+    fn record_conflict(&mut self, read: &Read) -> Duration {
+        let since = self.conflict.as_ref().map_or_else(runtime::now, |(since, _)| *since);
+        self.conflict = Some((since, first_key(read)));
+        since.elapsed()
+    }
 
-        if self.queued.is_none() {
-            let waiting = self.store.backend.contention().wait(key);
-            let queued = tokio::time::timeout(self.deadline.left(), waiting).await;
-            self.queued = Some(queued.map_err(|_| self.late())?);
-        } else if !self.take_turn(read.range(), attempt).await {
-            return self.pause(runtime::jitter(attempt), attempt).await;
-        }
+    /// Waits for the transactions of this process that were first to conflict on `read`.
+    async fn wait_in_queue(&mut self, read: &Read, attempt: Duration) -> Result<(), Error> {
+        self.record_conflict(read);
+
+        let waiting = self.store.backend.contention().wait(first_key(read));
+        let queued = tokio::time::timeout(self.deadline.left(), waiting).await;
+        self.queued = Some(queued.map_err(|_| self.late())?);
         self.check_time_for(attempt)
     }
 
-    /// Waits for a turn on `range` and the ranges of earlier conflicts. Returns whether it has one.
-    async fn take_turn(&mut self, range: KeyRange, attempt: Duration) -> bool {
+    /// Waits until another attempt has a chance against whoever changes `read`, or the ranges that
+    /// the transaction has both read and written.
+    async fn hold_off_rivals(
+        &mut self,
+        read: &Read,
+        rewritten: Vec<KeyRange>,
+        attempt: Duration,
+    ) -> Result<(), Error> {
+        if self.record_conflict(read) >= TURN_AFTER {
+            let mut ranges = rewritten;
+            ranges.push(read.range());
+            if self.take_turn(ranges, attempt).await {
+                return self.check_time_for(attempt);
+            }
+        }
+        self.pause(runtime::jitter(attempt), attempt).await
+    }
+
+    /// Waits for a turn on the last of `ranges`, and on as many other and earlier ones as it can
+    /// have. Returns whether it has one.
+    async fn take_turn(&mut self, ranges: Vec<KeyRange>, attempt: Duration) -> bool {
         let Ok(store) = self.store() else { return false };
         if !self.may_take_turns {
             return false;
@@ -188,10 +224,13 @@ impl<'a> Attempts<'a> {
             ranges: Vec::new(),
             millis: 0,
         });
-        if !turn.ranges.contains(&range) {
+        for range in ranges {
+            turn.ranges.retain(|known| *known != range);
             turn.ranges.insert(0, range);
-            turn.ranges.truncate(KeyTurn::RANGES_MAX);
         }
+        turn.ranges.truncate(KeyTurn::RANGES_MAX);
+        // The same keys in the same order keep its place.
+        turn.ranges.sort_by_key(start_of);
         turn.millis =
             (TURN_ATTEMPTS * attempt).clamp(TURN_MIN, KeyTurn::TIME_MAX).as_millis() as u64;
 
@@ -216,7 +255,7 @@ impl<'a> Attempts<'a> {
     fn late(&self) -> Error {
         let waited = self.store.timeout.saturating_sub(self.deadline.left());
         match self.conflict.clone() {
-            Some(key) => Error::Contended { key, waited },
+            Some((_, key)) => Error::Contended { key, waited },
             None => Error::Timeout { waited, outcome: ErrorOutcome::NotApplied },
         }
     }
@@ -233,13 +272,22 @@ impl Drop for Attempts<'_> {
     }
 }
 
+fn is_written(read: &Read, written: &[KeyRange]) -> bool {
+    let range = read.range();
+    written.iter().any(|written| written.overlaps(&range))
+}
+
 /// Returns the key of a read, or the start of its range.
 fn first_key(read: &Read) -> Bytes {
     match read {
         Read::Key { key, .. } => key.clone(),
-        Read::Range { range, .. } => match &range.start {
-            Bound::Included(key) | Bound::Excluded(key) => key.clone(),
-            Bound::Unbounded => Bytes::new(),
-        },
+        Read::Range { range, .. } => start_of(range),
+    }
+}
+
+fn start_of(range: &KeyRange) -> Bytes {
+    match &range.start {
+        Bound::Included(key) | Bound::Excluded(key) => key.clone(),
+        Bound::Unbounded => Bytes::new(),
     }
 }
