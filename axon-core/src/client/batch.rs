@@ -5,15 +5,17 @@
 //!
 //! Callers have the deadlines: a request ends when all its callers have their results, or are gone.
 
-use super::http::{Activity, Connections, Request};
+use super::http::{Activity, Connections, Request, upload_time};
 use super::link::Link;
 use crate::error::{Error, Stage};
 use crate::runtime;
 use crate::wire::batch::{Answer, BODY_BYTES_MAX, CALLS_MAX, Call, Reply};
+use bytes::Bytes;
 use hyper::Method;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::time::{sleep, timeout};
 
 /// Bytes of calls in one request, unless a single call is larger.
 const BATCH_BYTES_MAX: usize = 1 << 20;
@@ -23,6 +25,14 @@ const SLOTS: usize = 2;
 const SLOT_TIME: Duration = Duration::from_millis(20);
 /// Requests in flight, each on a connection of its own.
 const REQUESTS_MAX: usize = 32;
+/// Further requests, and the time between them. Together they outlast a
+/// [turn](crate::txn::KeyTurn), whose held writes may keep all the others open.
+const SPARE_REQUESTS: usize = 16;
+const SPARE_INTERVAL: Duration = Duration::from_millis(125);
+/// When the node is asked whether it is there, while a large request may still be on its way, and
+/// how long it has to answer.
+const PROBE_AFTER: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Further callers wait for room in the queue.
 const QUEUE_CALLS: usize = 4 * CALLS_MAX;
 
@@ -75,6 +85,7 @@ async fn dispatch(
     mut waiting: mpsc::Receiver<(Vec<u8>, Caller)>,
 ) {
     let requests = Arc::new(Semaphore::new(REQUESTS_MAX));
+    let spare_requests = Arc::new(Semaphore::new(SPARE_REQUESTS));
     let slots = Arc::new(Semaphore::new(SLOTS));
     let mut next = None;
 
@@ -86,7 +97,16 @@ async fn dispatch(
             return;
         }
 
-        let request = requests.clone().acquire_owned().await.expect("it stays open");
+        let spare = async {
+            sleep(SPARE_INTERVAL).await;
+            spare_requests.clone().acquire_owned().await
+        };
+        let request = tokio::select! {
+            biased;
+            request = requests.clone().acquire_owned() => request,
+            request = spare => request,
+        };
+        let request = request.expect("they stay open");
         let slot = slots.clone().acquire_owned().await.expect("it stays open");
 
         // The runtime runs a woken task right after the one that woke it. This lets the other callers that are ready
@@ -132,9 +152,14 @@ async fn send(
     callers: &mut [Option<Caller>],
     slot: OwnedSemaphorePermit,
 ) -> Result<(), Error> {
+    let upload_time = upload_time(body.len());
     for caller in callers.iter().flatten() {
-        caller.activity.record_upload(body.len());
+        caller.activity.record_upload(upload_time);
     }
+
+    // Sockets do not tell a slow upload from one to a node that is gone.
+    let mut may_be_uploading = upload_time > PROBE_AFTER;
+    let mut probe = std::pin::pin!(is_silent(link, connections));
 
     let request = Request::to(Method::POST, "/v1/batch", body.into()).ndjson();
     let mut check = tokio::time::interval_at(runtime::now() + SLOT_TIME, SLOT_TIME);
@@ -145,6 +170,12 @@ async fn send(
         tokio::select! {
             biased;
             sent = &mut sending => break sent?,
+            is_silent = &mut probe, if may_be_uploading => {
+                may_be_uploading = false;
+                if is_silent {
+                    callers.iter().flatten().for_each(|caller| caller.activity.clear());
+                }
+            }
             _ = check.tick() => drop(slot.take()),
         }
         if are_gone(callers) {
@@ -186,6 +217,14 @@ async fn send(
     } else {
         Err(endpoint.failed(Stage::Http, "the response is truncated"))
     }
+}
+
+/// Reports whether the node fails to answer a small request, after [`PROBE_AFTER`].
+async fn is_silent(link: &Link, connections: &Connections) -> bool {
+    sleep(PROBE_AFTER).await;
+
+    let request = Request::to(Method::GET, "/livez", Bytes::new());
+    timeout(PROBE_TIMEOUT, Box::pin(link.send(connections, &request))).await.is_err()
 }
 
 fn are_gone(callers: &[Option<Caller>]) -> bool {

@@ -25,6 +25,8 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 /// How long an attempt may be silent before the next one begins, unless half of the timeout is less. It doubles.
 const PATIENCE: Duration = Duration::from_secs(2);
+/// How often a call checks whether its transfer still counts as activity.
+const ACTIVITY_INTERVAL: Duration = Duration::from_millis(250);
 /// The pause after all nodes have failed. It grows with each round.
 const PAUSE: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
@@ -205,7 +207,7 @@ impl Nodes {
                     let now = runtime::now();
                     let silent_at = activity.last().map_or(now, |last| last + patience);
                     if now < silent_at && now < deadline {
-                        timer.as_mut().reset(deadline.min(silent_at));
+                        timer.as_mut().reset(deadline.min(silent_at).min(now + ACTIVITY_INTERVAL));
                         continue;
                     }
 

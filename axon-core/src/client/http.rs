@@ -69,13 +69,17 @@ impl Request {
     }
 }
 
+/// Returns how long it may take to send `bytes`.
+pub(super) fn upload_time(bytes: usize) -> Duration {
+    Duration::from_secs_f64(bytes as f64 / UPLOAD_RATE_MIN)
+}
+
 /// Until when an attempt is known to transfer data, so that it is not mistaken for a lost one.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Activity(Arc<Mutex<Option<Instant>>>);
 
 impl Activity {
-    pub(super) fn record_upload(&self, bytes: usize) {
-        let time = Duration::from_secs_f64(bytes as f64 / UPLOAD_RATE_MIN);
+    pub(super) fn record_upload(&self, time: Duration) {
         *lock(&self.0) = Some(runtime::now() + time);
     }
 

@@ -12,9 +12,9 @@ use crate::runtime::TaskRuntime;
 use crate::session::Session;
 use crate::store::undo::Start;
 use crate::store::{
-    Backend, Contention, Counted, Deadline, KeyValueStream, KeyVersion, LeaseStatus, Listing,
-    PAGE_BYTES_MAX, Page, RangeRead, ReadConsistency, Reading, Restore, Skipped, Undo, WatchStart,
-    Watcher, Write, WriteRequest, WriteResult,
+    Backend, Contention, Counted, Deadline, KeyValueStream, KeyVersion, LeaseStatus, Listing, Page,
+    RangeRead, ReadConsistency, Reading, Restore, Skipped, Undo, WatchStart, Watcher, Write,
+    WriteRequest, WriteResult,
 };
 use crate::types::{KeyValue, LeaseId, Revision, SessionId, key_bytes};
 use crate::watch::{Interest, WatchEvent};
@@ -35,6 +35,8 @@ type Result<T> = std::result::Result<T, Error>;
 
 /// Key-values in a page of a stream.
 const STREAM_PAGE_ITEMS: usize = 5_000;
+/// Its bytes. Each page must arrive within the timeout, also over a slow link.
+const STREAM_PAGE_BYTES: usize = 1 << 20;
 /// The most versions, and the most leases, in a response.
 const VERSIONS_MAX: usize = 1_000;
 const LEASES_MAX: usize = 200;
@@ -283,7 +285,7 @@ impl Backend for Remote {
     }
 
     async fn stream(self: Arc<Self>, reading: Reading, read: RangeRead) -> Result<KeyValueStream> {
-        let read = RangeRead { limit: STREAM_PAGE_ITEMS, bytes_max: PAGE_BYTES_MAX, ..read };
+        let read = RangeRead { limit: STREAM_PAGE_ITEMS, bytes_max: STREAM_PAGE_BYTES, ..read };
         let Listing { items, next, revision, .. } = self.list(reading, &read, Bytes::new()).await?;
         let runtime = self.runtime.clone();
         let rest = stream::try_unfold(next, move |cursor| {
