@@ -114,10 +114,11 @@ impl Connect {
     /// Goes on when the cluster was restored or recovered. By default all calls then fail with
     /// [`Error::OtherCluster`], because the new cluster may lack writes that this client has seen.
     ///
-    /// The client follows to a cluster at its endpoints that accepts its credentials, and whose
-    /// history begins after every revision that it has seen. So it follows neither to an empty
-    /// cluster, nor back to the old one. Live views read their range again, watches get a
-    /// [`Resync`](crate::WatchEvent::Resync), and leases and locks that the backup lacks are lost.
+    /// The client follows to a cluster at its endpoints that [descends](crate::Cluster::ancestor) from
+    /// the same one, and whose history begins after every revision that it has seen. A copy that
+    /// was restored for tests is such a cluster, too, so keep it at other addresses. Live views
+    /// read their range again, watches get a [`Resync`](crate::WatchEvent::Resync), and all leases
+    /// and locks are lost.
     pub fn follow_restores(self) -> Self {
         Self { follows_restores: true, ..self }
     }

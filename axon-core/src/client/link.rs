@@ -29,6 +29,8 @@ pub(super) struct Link {
     /// The request that signs in. Locked while it is sent.
     login: Option<tokio::sync::Mutex<Request>>,
     cluster_id: Mutex<Option<ClusterId>>,
+    /// What a restored cluster has in common with that one.
+    ancestor_id: Mutex<Option<String>>,
     follows_restores: bool,
     /// The highest revision that this client has read or written.
     seen: AtomicU64,
@@ -53,6 +55,7 @@ impl Link {
             authorization: Mutex::new(credentials.token.as_deref().map(bearer).transpose()?),
             login,
             cluster_id: Mutex::new(cluster_id),
+            ancestor_id: Mutex::new(cluster_id.map(|id| id.to_string())),
             follows_restores,
             seen: AtomicU64::new(0),
         })
@@ -66,6 +69,7 @@ impl Link {
     pub(super) fn pin(&self, to: &Connections, found: &Endpoints) -> Result<(), Error> {
         let id = found.cluster_id.parse().map_err(|reason| to.endpoint.malformed(reason))?;
         *lock(&self.cluster_id) = Some(id);
+        *lock(&self.ancestor_id) = Some(found.ancestor_id.clone());
         self.saw(Revision(found.revision));
         Ok(())
     }
@@ -93,13 +97,16 @@ impl Link {
         }
     }
 
-    /// Pins the cluster behind `to`, if it is a restored one.
+    /// Pins the cluster behind `to`, if it was restored from this one.
     async fn follow_restore(&self, to: &Connections) -> Result<(), Error> {
         let request = Request::to(Method::GET, "/v1/endpoints", Bytes::new());
         let found: Endpoints = self.send_signed_in(to, &request, None).await?.json().await?;
 
-        // Neither a new, empty cluster nor a node of the old one has such a history.
-        if Revision(found.compacted_revision) > self.seen() {
+        let is_related = lock(&self.ancestor_id).as_ref() == Some(&found.ancestor_id);
+        // Otherwise it is a node of the cluster before the restore.
+        let is_later = Revision(found.compacted_revision) > self.seen();
+
+        if is_related && is_later {
             self.pin(to, &found)?;
             tracing::warn!(
                 "following {} to the restored cluster {}",

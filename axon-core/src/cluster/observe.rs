@@ -9,7 +9,7 @@ use crate::status::{
     ClusterView, FindingKind, Health, MemberStatus, Metrics, SeenNode, Status, health,
 };
 use crate::tasks::findings;
-use crate::types::NodeId;
+use crate::types::{ClusterId, NodeId};
 use std::time::Duration;
 
 impl Cluster {
@@ -149,6 +149,15 @@ impl Cluster {
     /// ```
     pub fn readiness(&self) -> Result<(), Error> {
         self.inner.running()?.replica.readiness()
+    }
+
+    /// Returns the id of the first cluster that this one descends from, through any number of
+    /// restores and recoveries; `None` if it was created empty.
+    ///
+    /// # Errors
+    /// As [`status`](Self::status).
+    pub fn ancestor(&self) -> Result<Option<ClusterId>, Error> {
+        Ok(self.inner.running()?.replica.reader().view().moment.metadata.ancestor)
     }
 
     /// Returns the health of the cluster: whether it takes writes, how many failures it tolerates,

@@ -166,6 +166,8 @@ pub struct Metadata {
     pub wall_clock: WallClock,
     /// The cluster's id; `None` before [`Bootstrap`](crate::machine::commands::Bootstrap).
     pub cluster_id: Option<ClusterId>,
+    /// In a restored or recovered cluster: the id of the first one that it descends from.
+    pub ancestor: Option<ClusterId>,
     /// The version of the commands and formats in use. It is raised only in a cluster with an id.
     pub cluster_version: u16,
     /// The highest node id handed out.
@@ -209,6 +211,7 @@ impl Default for Metadata {
             clock: ClusterTime::default(),
             wall_clock: WallClock::default(),
             cluster_id: None,
+            ancestor: None,
             cluster_version: 1,
             last_node_id: NodeId::default(),
             swept_revision: Revision::INITIAL,
@@ -271,8 +274,11 @@ impl Metadata {
 
         if let Some(ClusterId(id)) = self.cluster_id {
             out.extend_from_slice(&id.to_be_bytes());
-            if self.cluster_version > 1 {
+            if self.cluster_version > 1 || self.ancestor.is_some() {
                 put_varint(&mut out, self.cluster_version.into());
+            }
+            if let Some(ClusterId(id)) = self.ancestor {
+                out.extend_from_slice(&id.to_be_bytes());
             }
         }
         out.freeze()
@@ -304,6 +310,7 @@ impl Metadata {
             next_value_id: if has_values { reader.varint()? } else { 0 },
             released_value_bytes: if has_values { reader.varint()? } else { 0 },
             cluster_id: None,
+            ancestor: None,
             cluster_version: 1,
         };
 
@@ -316,6 +323,9 @@ impl Metadata {
         }
         if reader.remaining() > 0 {
             metadata.cluster_version = check_cluster_version(reader.varint()?)?;
+        }
+        if reader.remaining() > 0 {
+            metadata.ancestor = Some(ClusterId(u128::from_be_bytes(reader.array()?)));
         }
         reader.end()?;
 

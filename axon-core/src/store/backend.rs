@@ -9,7 +9,7 @@ use super::{
 };
 use crate::error::{Error, ErrorOutcome};
 use crate::runtime::{self, TaskRuntime};
-use crate::types::{KeyRange, KeyValue, LeaseId, Revision};
+use crate::types::{ClusterId, KeyRange, KeyValue, LeaseId, Revision};
 use crate::watch::Interest;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -27,6 +27,11 @@ pub(crate) trait Backend: Debug + Send + Sync {
     fn contention(&self) -> &Contention;
     /// Returns the longest key, as far as that is known here.
     fn key_bytes_max(&self) -> usize;
+
+    /// Returns the id of its cluster, if that may change by a restore.
+    fn cluster_id(&self) -> Option<ClusterId> {
+        None
+    }
 
     /// Applies a write once.
     async fn write(&self, request: WriteRequest) -> Result<WriteResult>;

@@ -29,6 +29,8 @@ pub const NDJSON: &str = "application/x-ndjson";
 pub struct Endpoints {
     /// The id of the cluster, for `X-Axon-Cluster-Id`.
     pub cluster_id: String,
+    /// The id of the first cluster that it descends from, through restores; its own if there is none.
+    pub ancestor_id: String,
     /// The address of the node that answers.
     pub address: String,
     /// The address of the leader; null if it is unknown or has no API.

@@ -225,6 +225,7 @@ pub(crate) fn start_new_cluster(
         let used = metadata.last_node_id.max(ids_used).max(known.unwrap_or_default());
         let node_id = used.next();
         metadata.last_node_id = node_id;
+        metadata.ancestor = metadata.ancestor.or(metadata.cluster_id);
         metadata.cluster_id = Some(cluster_id);
         // A joining node that got an id from the old cluster needs a new one.
         summary.joiners = <_>::default();

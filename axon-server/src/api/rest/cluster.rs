@@ -61,6 +61,7 @@ pub(crate) async fn endpoints(call: Arc<Call>, _: Request) -> Answer {
     let address = |id| members.iter().find(|it| it.id == id).map(|it| it.member.address.clone());
     Ok(json(&Endpoints {
         cluster_id: status.cluster_id.to_string(),
+        ancestor_id: call.cluster.ancestor()?.unwrap_or(status.cluster_id).to_string(),
         address: address(status.node_id).unwrap_or_default(),
         leader: status.leader.and_then(|leader| address(leader.id)),
         members: members.iter().map(|it| it.member.address.clone()).collect(),
