@@ -163,6 +163,11 @@ impl Lease {
         self.0.is_foreign
     }
 
+    /// Stops keeping it alive, so that all clones are lost.
+    pub(super) fn abandon(&self) {
+        self.0.keeper.0.abort();
+    }
+
     /// Reports whether there are other clones.
     pub(super) fn is_shared(&self) -> bool {
         Arc::strong_count(&self.0) > 1

@@ -5,14 +5,14 @@
 //! * A lease of the caller may have several places, `NAME/LEASE-RANDOM`, so that each guard excludes all others.
 //! * Places are ordered by the revisions that created them: their tokens. The first one holds the lock, or leads.
 //!   So every next holder has a higher token.
-//! * A place ends with its lease, or when its key is deleted.
+//! * A place ends with its lease, or when its key is deleted or detached from that lease.
 //! * A queue is read from an index, so the data below its name costs nothing.
 //! * Values are read only for those who ask for them, so that large ones do not hinder the queue.
 
 use super::{Lease, OpResult, PAGE_BYTES_MAX, Page, Store, Transaction, TxnRequest};
 use crate::error::{Error, ErrorOutcome, check_len};
 use crate::runtime;
-use crate::txn::{Compare, KeyLease, Op, Relation};
+use crate::txn::{Compare, KeyLease, Op, Relation, Target};
 use crate::types::{KeyRange, KeyValue, LeaseId, Revision, key_bytes};
 use crate::watch::{WatchChange, WatchEvent};
 use bytes::Bytes;
@@ -26,6 +26,8 @@ pub(super) const TTL_DEFAULT: Duration = Duration::from_secs(10);
 const CONCURRENT_VALUES: usize = 4;
 /// The pause after a read that failed, for example because there is no leader.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+/// The pause after a write that was refused.
+const DENIED_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Returns the places of the queue `name` without their values, first come first.
 ///
@@ -113,8 +115,8 @@ impl QueueRequest {
                 Ok(place)
             }
             Err(error) => {
-                // Before it returns, because the caller may look at the queue next. If this fails, the place ends
-                // with its lease.
+                // Before it returns, because the caller may look at the queue next. If this fails,
+                // it goes on in the background.
                 let _ = place.leave().await;
                 Err(error)
             }
@@ -229,7 +231,7 @@ impl Place {
                 biased;
                 () = self.lease.lost() => {}
                 () = tokio::time::sleep(time_left()) => {}
-                gone = deleted(&self.store, &predecessor, revision.next()) => {
+                gone = ended(&self.store, &predecessor, revision.next()) => {
                     if gone.is_err() {
                         tokio::time::sleep(RETRY_INTERVAL).await;
                     }
@@ -240,12 +242,14 @@ impl Place {
 
     /// Reports whether `stored` is this place, and not a later one with the same key.
     fn is(&self, stored: &KeyValue) -> bool {
-        stored.key == self.key && stored.create_revision == self.token
+        stored.key == self.key && stored.create_revision == self.token && stored.is_place()
     }
 
     /// Returns a transaction that is applied only while the place exists. Otherwise its `or_else` is applied.
     pub(super) fn txn(&self) -> TxnRequest {
-        self.store.txn().when([self.exists()])
+        let target = Target::Lease(Some(self.lease.id()));
+        let is_attached = Compare { key: self.key.clone(), target, relation: Relation::Equal };
+        self.store.txn().when([self.exists(), is_attached])
     }
 
     /// Lets `transaction` commit only while the place exists.
@@ -285,14 +289,14 @@ impl Place {
         self.store.runtime().run(lost).await;
     }
 
-    /// Waits until the key may have been deleted, and reports whether it was.
+    /// Waits until the place may have ended, and reports whether it has.
     async fn is_removed(&self) -> Result<bool, Error> {
         // A page has the revision too, and unlike a snapshot it pins nothing during the wait.
         let page = self.store.range(KeyRange::key(&self.key)).keys_only().page().await?;
         if !page.items.iter().any(|stored| self.is(stored)) {
             return Ok(true);
         }
-        deleted(&self.store, &self.key, page.revision.next()).await
+        ended(&self.store, &self.key, page.revision.next()).await
     }
 
     /// Reports whether the lease must outlive the place, because others may have keys attached to
@@ -326,22 +330,29 @@ impl Drop for Place {
             return;
         }
 
-        let store = self.store.clone();
-        let key = self.key.clone();
         let condition = self.remove_if.take();
-        let lease = self.lease.clone();
-
-        // A place that stays would block the queue for as long as the lease is kept alive.
-        let removing = async move {
-            while let Err(error) = remove(&store, &key, condition.clone()).await {
-                let is_kept_alive = lease.is_foreign() || !lease.is_lost();
-                if !error.is_retryable() || !is_kept_alive {
-                    break;
-                }
-                tokio::time::sleep(RETRY_INTERVAL).await;
-            }
-        };
+        let removing =
+            remove_for_good(self.store.clone(), self.key.clone(), condition, self.lease.clone());
         drop(self.store.runtime().spawn(removing));
+    }
+}
+
+/// Removes a place, which would block its queue for as long as `lease` is kept alive.
+async fn remove_for_good(store: Store, key: Bytes, condition: Option<Compare>, lease: Lease) {
+    let begun = runtime::now();
+
+    while let Err(error) = remove(&store, &key, condition.clone()).await {
+        let may_pass = error.is_retryable();
+        let is_pointless = if lease.is_foreign() { !may_pass } else { lease.is_lost() };
+        if is_pointless {
+            return;
+        }
+
+        // A missing permission may come back as well. If not, only the end of the lease helps.
+        if !may_pass && begun.elapsed() > lease.ttl() {
+            return lease.abandon();
+        }
+        tokio::time::sleep(if may_pass { RETRY_INTERVAL } else { DENIED_INTERVAL }).await;
     }
 }
 
@@ -368,14 +379,16 @@ async fn remove(store: &Store, key: &Bytes, condition: Option<Compare>) -> Resul
     store.trusted().txn().when(condition).then([Op::delete(key)]).commit().await.map(drop)
 }
 
-/// Waits until `key` is deleted at `from` or later. Returns `false` if that is not certain, because the history
+/// Waits until the place `key` ends at `from` or later. Returns `false` if that is not certain, because the history
 /// was compacted meanwhile.
-async fn deleted(store: &Store, key: &Bytes, from: Revision) -> Result<bool, Error> {
+async fn ended(store: &Store, key: &Bytes, from: Revision) -> Result<bool, Error> {
+    let keeps_place = |change: &WatchChange| matches!(change, WatchChange::Put { key_value, .. } if key_value.is_place());
+
     let mut events = store.watch(key.clone()).from(from).start().await?;
     while let Some(event) = events.next().await {
         match event? {
             WatchEvent::Batch { changes, .. } => {
-                if changes.iter().any(|change| matches!(change, WatchChange::Delete { .. })) {
+                if !changes.iter().all(keeps_place) {
                     return Ok(true);
                 }
             }
