@@ -105,10 +105,15 @@ impl LeaseId {
     /// attached to this lease; `None` if it is data.
     pub(crate) fn queue_of(self, key: &[u8]) -> Option<&[u8]> {
         let slash = key.iter().rposition(|byte| *byte == b'/')?;
-        let digits = key[slash + 1..].split(|byte| *byte == b'-').next()?;
+        let last = str::from_utf8(&key[slash + 1..]).ok()?;
 
-        // Only as an id is written: `jobs/007` is data, even with the lease 7.
-        let is_own = !digits.starts_with(b"0") && str::from_utf8(digits).ok()?.parse() == Ok(self);
+        // Only as a place is written: `jobs/007` and `jobs/7-web` are data, even with the lease 7.
+        let is_suffix = |text: &str| text.len() == 16 && u64::from_str_radix(text, 16).is_ok();
+        let digits = match last.split_once('-') {
+            Some((digits, suffix)) if is_suffix(suffix) => digits,
+            _ => last,
+        };
+        let is_own = !digits.starts_with('0') && digits.parse() == Ok(self);
         (is_own && slash > 0).then_some(&key[..slash])
     }
 }

@@ -113,13 +113,15 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
     /// Stores `value` under `key`, like [`Store::put`]. Await the returned request.
     ///
     /// # Errors
-    /// As [`Store::put`]; [`Error::Value`] if the value cannot be encoded.
+    /// As [`Store::put`]; [`Error::Value`] if the value cannot be encoded, or if the key would be
+    /// [a place of a lock](KeyValue::is_place), because its last segment is the id of its lease.
     pub fn put(&self, key: impl AsKey<K>, value: &T) -> PutRequest {
         let store = self.store.clone();
         let key = self.stored_key(key);
         let value = Self::encode(&key, value);
 
         PutRequest::new(KeyLease::None, move |lease| async move {
+            check_is_data(&key, lease)?;
             store.put(key, value?).key_lease(lease).await
         })
     }
@@ -139,6 +141,7 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
         let value = Self::encode(&key, value);
 
         PutRequest::new(KeyLease::Keep, move |lease| async move {
+            check_is_data(&key, lease)?;
             let swap = typed.store.put_if(key, expected, value?).key_lease(lease).await?;
             typed.swap_of(swap)
         })
@@ -365,6 +368,17 @@ fn infallible<T>(mut change: impl FnMut(&mut T)) -> impl FnMut(&mut T) -> Result
     move |value| {
         change(value);
         Ok(())
+    }
+}
+
+/// Rejects a key that typed reads would leave out.
+fn check_is_data(key: &Bytes, lease: KeyLease) -> Result<(), Error> {
+    match lease {
+        KeyLease::Attached(lease) if lease.queue_of(key).is_some() => Err(invalid(
+            key,
+            "a key that is named after its lease belongs to a lock: add something to its name",
+        )),
+        _ => Ok(()),
     }
 }
 
