@@ -9,6 +9,10 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
 use std::time::Duration;
+use tokio::time::sleep;
+
+/// How often an observer looks for a first candidate, if it cannot watch for one.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// An election: a queue of candidates, the first of which leads. Created by [`Store::election`].
 ///
@@ -133,10 +137,10 @@ impl Election {
     /// may miss a leader in between, but never the latest one.
     ///
     /// # Errors
-    /// The stream yields the errors of [`Store::get`] and of [`Watcher`].
+    /// The stream ends after an error of [`Store::get`] or of [`Watcher`]. Call this again to go on.
     #[must_use]
     pub fn observe(&self) -> BoxStream<'static, Result<Option<KeyValue>, Error>> {
-        let observer = Observer { election: self.clone(), last: None };
+        let observer = Observer { election: self.clone(), last: None, has_met_data: false };
         Box::pin(stream::try_unfold(observer, |mut observer| async move {
             let leader = observer.next().await?;
             Ok(Some((leader, observer)))
@@ -150,6 +154,8 @@ struct Observer {
     election: Election,
     /// What it returned last; `None` before the first call.
     last: Option<Seen>,
+    /// Whether data is written below the name. A watch for candidates would get all of it.
+    has_met_data: bool,
 }
 
 /// Tells a leader from others, and from itself with another value.
@@ -174,35 +180,39 @@ impl Observer {
             }
 
             // While there is a leader, only a change of its own key matters.
-            let leader_key = leader.map(|leader| key_bytes(leader.key));
-            let watch = match &leader_key {
-                Some(key) => store.watch(key),
+            let is_leaderless = leader.is_none();
+            let watch = match leader {
+                Some(leader) => store.watch(key_bytes(leader.key)),
+                None if self.has_met_data => {
+                    store.runtime().run(async { sleep(POLL_INTERVAL).await }).await;
+                    continue;
+                }
                 None => store.prefix([name, &b"/"[..]].concat()).watch(),
             };
-            match watch.from(revision.next()).start().await {
-                Ok(watcher) => next_change(watcher, leader_key.as_ref()).await?,
-                Err(Error::Compacted { .. }) => {}
+
+            let changes = match watch.from(revision.next()).start().await {
+                Ok(watcher) => next_changes(watcher).await?,
+                Err(Error::Compacted { .. }) => continue,
                 Err(error) => return Err(error),
-            }
+            };
+            self.has_met_data |= is_leaderless && changes.iter().any(is_data);
         }
     }
 }
 
-/// Waits until `watcher` reports a change of the key of the `leader` or a new place, or may have
-/// missed one.
-async fn next_change(mut watcher: Watcher, leader: Option<&Bytes>) -> Result<(), Error> {
-    let matters = |change: &WatchChange| {
-        let is_place = matches!(change, WatchChange::Put { key_value, .. } if key_value.is_place());
-        is_place || Some(change.key()) == leader
-    };
-
+/// Waits for the next changes. There are none if `watcher` may have missed some.
+async fn next_changes(mut watcher: Watcher) -> Result<Vec<WatchChange>, Error> {
     loop {
         match watcher.next().await.ok_or(Error::ShutDown)?? {
-            WatchEvent::Batch { changes, .. } if changes.iter().any(matters) => return Ok(()),
-            WatchEvent::Resync { .. } => return Ok(()),
-            WatchEvent::Batch { .. } | WatchEvent::Progress(_) => {}
+            WatchEvent::Batch { changes, .. } => return Ok(changes),
+            WatchEvent::Resync { .. } => return Ok(Vec::new()),
+            WatchEvent::Progress(_) => {}
         }
     }
+}
+
+fn is_data(change: &WatchChange) -> bool {
+    !matches!(change, WatchChange::Put { key_value, .. } if key_value.is_place())
 }
 
 /// The leadership that this process has. Dropping it resigns in the background. If the process dies instead, the
