@@ -84,9 +84,7 @@ pub(super) fn plan(
         let reason = obstacle(&view, &key, run.last, old.as_ref(), current.as_ref())?;
 
         // Even if the key has its old value again: the later change has built on this one.
-        if matches!(reason, Some(SkipReason::Changed { .. }))
-            && !is_transient(&view, &key, &run, current.as_ref())?
-        {
+        if matches!(reason, Some(SkipReason::Changed { .. })) {
             blocked.insert(group);
         }
 
@@ -111,16 +109,6 @@ pub(super) fn plan(
 
 fn content(key_value: &KeyValue) -> (&Bytes, Option<LeaseId>) {
     (&key_value.value, key_value.lease)
-}
-
-/// Reports whether `run` has left a key with a lease that is gone by now, as it was meant to be.
-fn is_transient(
-    view: &View,
-    key: &[u8],
-    run: &Run,
-    current: Option<&KeyValue>,
-) -> Result<bool, Error> {
-    Ok(current.is_none() && view.get_at(key, run.last)?.is_some_and(|left| left.lease.is_some()))
 }
 
 /// Moves the keys of the groups that are `blocked`, or too large, from `restore` to `skipped`.
