@@ -53,7 +53,8 @@ pub trait Codec<T>: 'static {
 ///
 /// It rejects a value that would not be read back as it is: one with NaN, an infinity or
 /// `Some(None)`, all of which JSON writes as `null`, and one that its own type cannot decode. All
-/// other floats keep every bit.
+/// other floats keep every bit, except that serde may round an `f32` in a flattened struct or in an
+/// internally tagged or untagged enum.
 #[derive(Debug, Clone, Copy)]
 pub struct Json;
 
