@@ -3,13 +3,13 @@
 use super::{connect, request_through};
 use axon_core::{Error, Op, Store, Transaction};
 use axon_testkit::harness::relay::Relay;
-use axon_testkit::server::{Server, WAIT_MAX};
+use axon_testkit::server::Server;
 use futures_util::future::try_join_all;
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::Barrier;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 on_both_backends! {
     a_hot_key_does_not_disturb_a_transaction_that_does_not_read_it,
@@ -77,16 +77,24 @@ async fn many_tasks_on_one_key_need_two_attempts_each(store: Store) {
 async fn transactions_that_only_read_a_key_do_not_queue_for_it(store: Store) {
     const TASKS: usize = 20;
 
-    // All have to be in their first attempt together, and in their second one.
-    let together = Barrier::new(TASKS);
-    let changed = Barrier::new(TASKS);
+    let have_read = Barrier::new(TASKS);
+    let has_changed = Barrier::new(TASKS);
+    let repeating = AtomicU32::new(0);
+    let repeating_max = AtomicU32::new(0);
+
     let task = async |number: usize| {
         let body = async |tx: &Transaction| {
-            let is_first = tx.get("config").await?.is_none();
-            if together.wait().await.is_leader() && is_first {
-                store.put("config", "new").await?;
+            if tx.get("config").await?.is_none() {
+                if have_read.wait().await.is_leader() {
+                    store.put("config", "new").await?;
+                }
+                has_changed.wait().await;
+            } else {
+                let others = repeating.fetch_add(1, Ordering::Relaxed);
+                repeating_max.fetch_max(others + 1, Ordering::Relaxed);
+                sleep(Duration::from_millis(200)).await;
+                repeating.fetch_sub(1, Ordering::Relaxed);
             }
-            changed.wait().await;
 
             tx.put(format!("own/{number}"), "");
             Ok::<_, Error>(())
@@ -94,7 +102,8 @@ async fn transactions_that_only_read_a_key_do_not_queue_for_it(store: Store) {
         store.transact(body).await
     };
 
-    timeout(WAIT_MAX / 2, try_join_all((0..TASKS).map(task))).await.unwrap().unwrap();
+    try_join_all((0..TASKS).map(task)).await.unwrap();
+    assert!(repeating_max.into_inner() > 1, "they were repeated one after the other");
 }
 
 async fn more_writes_than_a_session_takes_wait_in_line(store: Store) {
@@ -116,12 +125,11 @@ async fn a_distant_client_gets_a_key_that_others_keep_changing() {
     beside(2, adds, increment(&far, "b")).await.unwrap();
 }
 
-/// Sends calls as a batch, and returns the result of the first one.
-async fn batch(server: &Server, calls: impl IntoIterator<Item = Value>) -> Value {
+/// Sends calls that must succeed.
+async fn batch(server: &Server, calls: impl IntoIterator<Item = Value>) {
     let lines: Vec<_> = calls.into_iter().map(|call| call.to_string()).collect();
     let answer = server.call("POST", "/v1/batch", &lines.join("\n")).await;
     assert!(!answer.text().contains("error"), "{}", answer.text());
-    serde_json::from_str(answer.text().lines().next().unwrap()).unwrap()
 }
 
 /// Returns the call that takes the longest turn on `key`.
