@@ -274,7 +274,7 @@ fn large_values_of_candidates_are_read_only_for_those_who_ask() {
         let store = world.store(1);
         let lease = store.lease(TTL).await.unwrap();
         for number in 0..5 {
-            let key = format!("scheduler/{}-{number}", lease.id());
+            let key = format!("scheduler/{}-{number:016x}", lease.id());
             store.put(key, vec![number; 1 << 20]).lease(&lease).await.unwrap();
         }
 
