@@ -196,7 +196,7 @@ pub(super) fn dashboard() -> Vec<Route> {
 pub(super) fn etcd() -> Vec<Route> {
     etcd! {
         "etcdserverpb.KV/Range" "kv/range" => unary range::range: Keys, Read;
-        "etcdserverpb.KV/RangeStream" => stream range::stream: Keys, Read;
+        "etcdserverpb.KV/RangeStream" => stream range_stream::range: Keys, Read;
         "etcdserverpb.KV/Put" "kv/put" => unary kv::put: Keys, Write;
         "etcdserverpb.KV/DeleteRange" "kv/deleterange" => unary kv::delete_range: Keys, Write;
         "etcdserverpb.KV/Txn" "kv/txn" => unary txn::txn: Keys, Write;

@@ -19,6 +19,7 @@ pub(super) mod maintenance;
 pub mod messages;
 mod proto;
 pub(super) mod range;
+pub(super) mod range_stream;
 mod reply;
 mod requests;
 pub(super) mod rpc;
