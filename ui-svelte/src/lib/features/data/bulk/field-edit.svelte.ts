@@ -66,7 +66,7 @@ export class FieldEdit {
 	async undo(): Promise<number> {
 		let restored = 0;
 		for (const revision of this.#written) {
-			restored += (await applyUndo({ revision, prefix: this.prefix })).restore_count;
+			restored += (await applyUndo({ revision, prefix: this.prefix, partial: true })).restore_count;
 		}
 		return restored;
 	}
