@@ -108,8 +108,8 @@ s3: release-harness ## Test the archive on a real S3 server; installs SeaweedFS 
 ## Compatibility with etcd
 
 etcd-diff: export AXON_ETCD_SEQUENCES ?= 10000
-etcd-diff: release etcd-clients ## Compare Axon's responses with those of a real etcd (AXON_ETCD_SEQUENCES=10000 AXON_ETCD_SEED=1)
-	AXON_SERVER_BIN=$(TARGET)/release/axon-server cargo test --test etcd -- --ignored --nocapture differential::
+etcd-diff: release $(TARGET)/etcd/etcd ## Compare Axon's responses with those of etcd 3.7; needs Go (AXON_ETCD_SEQUENCES=10000 AXON_ETCD_SEED=1)
+	PATH="$(TARGET)/etcd:$$PATH" AXON_SERVER_BIN=$(TARGET)/release/axon-server cargo test --test etcd -- --ignored --nocapture differential::
 
 etcd-suite: release etcd-clients ## Run etcd's own client tests against Axon (ARGS=TestWatch)
 	tests/etcd/suite/run.sh $(TARGET)/release/axon-server $(TARGET)/etcd-suite $(ARGS)
@@ -169,7 +169,7 @@ browser:
 etcd-clients:
 	tests/etcd/clients/build.sh $(TARGET)/etcd-clients || $(SKIP)
 
-# The etcd that `load` runs. The server comes last, so an interrupted build is resumed.
+# The etcd that `load` and `etcd-diff` run. The server comes last, so an interrupted build is resumed.
 $(TARGET)/etcd/etcd: benches/etcd/go.mod benches/etcd/go.sum
 	@command -v go >/dev/null || { echo 'Building etcd needs Go 1.26 or later: get it from https://go.dev' >&2; false; }
 	go build -C benches/etcd -o $(@D)/ go.etcd.io/etcd/etcdctl/v3 go.etcd.io/etcd/etcdutl/v3

@@ -73,7 +73,14 @@ impl Side {
         let headers =
             Vec::from_iter(self.tokens.get(user).map(|token| ("authorization", &**token)));
         let (path, body) = (format!("/v3/{method}"), request.to_string());
-        normalised(self.client.call_with("POST", &path, &headers, body.as_bytes()).await.json())
+        let mut answer =
+            self.client.call_with("POST", &path, &headers, body.as_bytes()).await.json();
+
+        // Differs: since 3.7, etcd leaves out the leases as well.
+        if body.contains(r#""keys_only":true"#) {
+            remove_leases(&mut answer);
+        }
+        normalised(answer)
     }
 
     /// Returns the events of a watch up to revision `now`, or the compacted revision that cancels it.
@@ -106,11 +113,30 @@ fn number(text: &Value) -> Option<u64> {
     text.as_str()?.parse().ok()
 }
 
+/// Removes the leases from the results of all ranges in `answer`.
+fn remove_leases(answer: &mut Value) {
+    match answer {
+        Value::Array(items) => items.iter_mut().for_each(remove_leases),
+        Value::Object(members) => {
+            let found = members.get_mut("kvs").and_then(Value::as_array_mut);
+            for key_value in found.into_iter().flatten().filter_map(Value::as_object_mut) {
+                key_value.remove("lease");
+            }
+            members.values_mut().for_each(remove_leases);
+        }
+        _ => {}
+    }
+}
+
 /// Removes what is not part of the store's behaviour.
 fn normalised(mut answer: Value) -> Value {
     // What a server says about itself.
     if let Some(header) = answer.get_mut("header").and_then(Value::as_object_mut) {
         header.retain(|name, _| name == "revision");
+    }
+    // Since 3.6, etcd has the text of an error only as `message`.
+    if let Some(members) = answer.as_object_mut() {
+        members.remove("error");
     }
     // The time that is left.
     if answer.get("grantedTTL").is_some() {
