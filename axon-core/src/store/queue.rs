@@ -152,7 +152,16 @@ impl QueueRequest {
         };
 
         let put = Op::put_leased(key.clone(), value, place.lease.id());
-        let done = place.store.txn().then([Op::get(key.clone()), put]).commit().await?;
+        let done = loop {
+            // A key that was detached from the lease must not get its old token back.
+            let is_detached = [Compare::present(&key), place.compare_lease(Relation::NotEqual)];
+            let txn = place.store.txn().when(is_detached).then([Op::delete(&key)]);
+
+            let done = txn.or_else([Op::get(&key), put.clone()]).commit().await?;
+            if !done.succeeded {
+                break done;
+            }
+        };
         place.token = match done.results.first() {
             Some(OpResult::Get(Some(earlier))) => earlier.create_revision,
             _ => done.revision,
@@ -247,9 +256,12 @@ impl Place {
 
     /// Returns a transaction that is applied only while the place exists. Otherwise its `or_else` is applied.
     pub(super) fn txn(&self) -> TxnRequest {
-        let target = Target::Lease(Some(self.lease.id()));
-        let is_attached = Compare { key: self.key.clone(), target, relation: Relation::Equal };
-        self.store.txn().when([self.exists(), is_attached])
+        self.store.txn().when([self.exists(), self.compare_lease(Relation::Equal)])
+    }
+
+    /// Compares the lease of the stored key with that of this place.
+    fn compare_lease(&self, relation: Relation) -> Compare {
+        Compare { key: self.key.clone(), target: Target::Lease(Some(self.lease.id())), relation }
     }
 
     /// Lets `transaction` commit only while the place exists.

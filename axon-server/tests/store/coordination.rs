@@ -12,6 +12,7 @@ on_both_backends! {
     a_lease_is_kept_alive_and_a_ttl_is_not,
     a_lock_passes_on_and_fences_its_former_holder,
     a_lock_whose_key_is_detached_from_its_lease_is_lost,
+    a_detached_place_is_entered_again_at_the_end,
     data_that_is_named_after_its_lease_is_not_hidden,
     observers_get_each_leader,
 }
@@ -73,6 +74,16 @@ async fn a_lock_whose_key_is_detached_from_its_lease_is_lost(store: Store) {
     assert!(!first.txn().commit().await.unwrap().succeeded);
     let fenced = store.transact(async |tx| first.fence(tx).await).await;
     assert_eq!(fenced, Err(Error::NotHeld { token: first.token() }));
+}
+
+async fn a_detached_place_is_entered_again_at_the_end(store: Store) {
+    let session = store.lease(MINUTE).await.unwrap();
+    let first = store.lock("job").reentrant(&session).await.unwrap();
+    store.put(first.key(), "note").await.unwrap();
+
+    let _second = store.lock("job").await.unwrap();
+    let again = store.try_lock("job").reentrant(&session).await;
+    assert!(matches!(again, Err(Error::Held { .. })), "{again:?}");
 }
 
 async fn data_that_is_named_after_its_lease_is_not_hidden(store: Store) {
