@@ -13,6 +13,7 @@ use hyper::{HeaderMap, Method};
 use serde::Deserialize;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+use tokio::sync::Notify;
 
 /// How a client authenticates, besides a certificate.
 #[derive(Clone, Default)]
@@ -32,6 +33,8 @@ pub(super) struct Link {
     /// What a restored cluster has in common with that one.
     ancestor_id: Mutex<Option<String>>,
     follows_restores: bool,
+    /// Notified when it has followed one.
+    pub(super) followed: Notify,
     /// The highest revision that this client has read or written.
     seen: AtomicU64,
 }
@@ -57,6 +60,7 @@ impl Link {
             cluster_id: Mutex::new(cluster_id),
             ancestor_id: Mutex::new(cluster_id.map(|id| id.to_string())),
             follows_restores,
+            followed: Notify::new(),
             seen: AtomicU64::new(0),
         })
     }
@@ -108,6 +112,7 @@ impl Link {
 
         if is_related && is_later {
             self.pin(to, &found)?;
+            self.followed.notify_waiters();
             tracing::warn!(
                 "following {} to the restored cluster {}",
                 to.endpoint,

@@ -16,7 +16,7 @@ use crate::store::{
     RangeRead, ReadConsistency, Reading, Restore, Skipped, Undo, WatchStart, Watcher, Write,
     WriteRequest, WriteResult,
 };
-use crate::types::{ClusterId, KeyValue, LeaseId, Revision, SessionId, key_bytes};
+use crate::types::{KeyValue, LeaseId, Revision, SessionId, key_bytes};
 use crate::watch::{Interest, WatchEvent};
 use crate::wire;
 use crate::wire::batch::{Action, Call, NewSession, Reply};
@@ -176,8 +176,8 @@ impl Backend for Remote {
         &self.contention
     }
 
-    fn cluster_id(&self) -> Option<ClusterId> {
-        self.nodes.link.cluster_id()
+    async fn restored(&self) {
+        self.nodes.link.followed.notified().await;
     }
 
     fn key_bytes_max(&self) -> usize {

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::error::{Error, ErrorOutcome};
 use crate::runtime::{self, TaskRuntime};
-use crate::types::{ClusterId, KeyRange, KeyValue, LeaseId, Revision};
+use crate::types::{KeyRange, KeyValue, LeaseId, Revision};
 use crate::watch::Interest;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -28,9 +28,9 @@ pub(crate) trait Backend: Debug + Send + Sync {
     /// Returns the longest key, as far as that is known here.
     fn key_bytes_max(&self) -> usize;
 
-    /// Returns the id of its cluster, if that may change by a restore.
-    fn cluster_id(&self) -> Option<ClusterId> {
-        None
+    /// Waits until it has moved on to a restored cluster. Only a client does.
+    async fn restored(&self) {
+        std::future::pending::<()>().await;
     }
 
     /// Applies a write once.

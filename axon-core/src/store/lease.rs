@@ -238,20 +238,25 @@ async fn keep_alive(store: Store, id: LeaseId, ttl: Duration, expiry: watch::Sen
     let margin = ttl / RENEWALS * (RENEWALS - 1);
     // A client tries another node after a part of its timeout.
     let leases = store.with_timeout(store.timeout.min(margin)).leases();
-    let cluster_id = store.backend.cluster_id();
 
-    loop {
-        let expires = *expiry.borrow();
-        sleep_until(expires - margin).await;
+    let renewals = async {
+        loop {
+            let expires = *expiry.borrow();
+            sleep_until(expires - margin).await;
 
-        let deadline = sleep_until(expires);
-        let Some((asked, _)) = confirm(deadline, || leases.keep_alive(id)).await else { return };
-
-        // A restore may have brought back keys that their owner has removed, such as a lock's.
-        if store.backend.cluster_id() != cluster_id {
-            return;
+            let deadline = sleep_until(expires);
+            let Some((asked, _)) = confirm(deadline, || leases.keep_alive(id)).await else {
+                return;
+            };
+            expiry.send_replace(asked + ttl);
         }
-        expiry.send_replace(asked + ttl);
+    };
+
+    // A restore may have brought back keys that their owner has removed, such as a lock's.
+    tokio::select! {
+        biased;
+        () = store.backend.restored() => {}
+        () = renewals => {}
     }
 }
 

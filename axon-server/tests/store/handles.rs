@@ -132,13 +132,14 @@ async fn a_restore_does_not_revive_a_released_lock_for_long() {
     let store = setup.store(Backend::Following).await;
     let session = store.lease(Duration::from_secs(3)).await.unwrap();
     let guard = store.lock("lock").lease(&session).await.unwrap();
+    let rarely_renewed = store.lease(Duration::from_hours(1)).await.unwrap();
 
     setup.backup = back_up(&setup.cluster).await;
     guard.release().await.unwrap();
     setup.begin(Event::Restore).await;
 
     store.lock_within("lock", Duration::from_secs(15)).await.unwrap().release().await.unwrap();
-    assert!(session.is_lost());
+    assert!(session.is_lost() && rarely_renewed.is_lost());
 }
 
 /// A cluster with a user, and a server of one replica behind a fixed address.
