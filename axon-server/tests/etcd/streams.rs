@@ -2,6 +2,7 @@
 
 use super::grpc::{connect, framed, request};
 use crate::permissions::Guarded;
+use axon_server::Options;
 use axon_server::etcd::{
     Empty, RangeRequest, RangeResponse, RangeStreamResponse, SortOrder, WatchCancelRequest,
     WatchCreateRequest, WatchRequest, WatchResponse,
@@ -270,4 +271,22 @@ async fn the_chunks_of_a_streamed_range_add_up_to_the_range() {
         let ended = call("RangeStream", &request).await.next::<RangeStreamResponse>().await;
         assert_eq!(ended.unwrap_err(), UNIMPLEMENTED);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn streamed_ranges_that_wait_their_turn_do_not_block_those_that_have_one() {
+    let options = Options { client_memory_bytes: 256 << 20, ..Options::default() };
+    let server = Server::with(options).await;
+    for key in ["k/1", "k/2"] {
+        server.cluster.store().put(key, vec![0; 1 << 20]).await.unwrap();
+    }
+
+    let all = RangeRequest { key: "k/".into(), range_end: "k0".into(), ..RangeRequest::default() };
+    let read_all = async |_| {
+        let mut stream =
+            Stream::open(&server, "etcdserverpb.KV/RangeStream", None, &all, true).await;
+        while stream.next::<RangeStreamResponse>().await.is_ok() {}
+        assert_eq!(stream.headers["grpc-status"], "0");
+    };
+    futures_util::future::join_all((0..60).map(read_all)).await;
 }

@@ -3,14 +3,15 @@
 use super::access::Needs;
 use super::convert::header;
 use super::listing::Listing;
-use super::messages::{RangeRequest, RangeResponse, RangeStreamResponse, SortOrder, SortTarget};
+use super::messages::{
+    KeyValue, RangeRequest, RangeResponse, RangeStreamResponse, SortOrder, SortTarget,
+};
 use super::range::{check_bound, snapshot};
 use super::requests::Requests;
 use super::status::{Code, Status};
 use crate::service::Call;
 use axon_core::Revision;
 use futures_util::{Stream, TryStreamExt, stream};
-use prost::Message;
 use std::sync::Arc;
 
 /// Reads a range in parts, each when the client has accepted the one before.
@@ -31,6 +32,8 @@ struct Download {
     /// The revision of the store when it began.
     newest: Revision,
     count_only: bool,
+    /// Whether it counts as a [download](Call::start_download). A range of one part need not.
+    has_turn: bool,
 }
 
 impl Download {
@@ -51,33 +54,45 @@ impl Download {
 
         let (snapshot, newest) = snapshot(&call, &request).await?;
         let count_only = request.count_only;
-        Ok(Self { call, listing: Listing::new(snapshot.into(), request), newest, count_only })
+        let listing = Listing::new(snapshot.into(), request);
+        Ok(Self { call, listing, newest, count_only, has_turn: false })
     }
 
-    async fn next_part(self) -> Result<Option<(RangeStreamResponse, Self)>, Status> {
-        let Self { call, mut listing, newest, count_only } = self;
-        if listing.is_done {
+    async fn next_part(mut self) -> Result<Option<(RangeStreamResponse, Self)>, Status> {
+        if self.listing.is_done {
             return Ok(None);
         }
 
-        call.reserve_page().await?;
-        let mut kvs = Vec::new();
-        while kvs.is_empty() && !listing.is_done {
-            let step = move || listing.step().map(|found| (listing, found));
-            (listing, kvs) = call.continue_scan(step).await?;
+        let (mut listing, mut kvs) = self.read().await?;
+        if !listing.is_done && !self.has_turn {
+            // While it waits its turn, it must hold none of the memory that the others need to end.
+            drop(kvs);
+            self.call.start_download(0).await?;
+            self.has_turn = true;
+            (listing, kvs) = self.read().await?;
         }
 
         let mut part = RangeResponse { kvs, ..RangeResponse::default() };
         if listing.is_done {
-            part.header = header(&call, newest);
-            part.more = listing.more && !count_only;
+            part.header = header(&self.call, self.newest);
+            part.more = listing.more && !self.count_only;
             part.count = listing.count.unwrap_or_default().cast_signed();
-        } else {
-            // The rest keeps its snapshot for as long as the client takes.
-            call.start_download(part.encoded_len()).await?;
         }
 
-        let response = RangeStreamResponse { range_response: Some(part) };
-        Ok(Some((response, Self { call, listing, newest, count_only })))
+        self.listing = listing;
+        Ok(Some((RangeStreamResponse { range_response: Some(part) }, self)))
+    }
+
+    /// Returns the next key-values, and the listing after them.
+    async fn read(&self) -> Result<(Listing, Vec<KeyValue>), Status> {
+        self.call.reserve_page().await?;
+
+        let mut listing = self.listing.clone();
+        let mut kvs = Vec::new();
+        while kvs.is_empty() && !listing.is_done {
+            let step = move || listing.step().map(|found| (listing, found));
+            (listing, kvs) = self.call.continue_scan(step).await?;
+        }
+        Ok((listing, kvs))
     }
 }
