@@ -409,9 +409,11 @@ impl Settings {
                  --tls-cert and --tls-key"
             ));
         }
-        if options.token.is_some() {
+        let demands_certificates = self.files.client_ca.is_some() && !options.insecure;
+        if options.token.is_some() || demands_certificates {
+            let credential = if options.token.is_some() { "the token" } else { "--tls-client-ca" };
             return Err(format!(
-                "the token alone protects nothing, because any process on this machine could join the cluster \
+                "{credential} alone protects nothing, because any process on this machine could join the cluster \
                  at {peer_listen}: use --secret-file FILE as well (generated with openssl rand -hex 32, the same \
                  for every member)"
             ));
