@@ -47,6 +47,8 @@ pub(crate) struct Call {
     pub(crate) address: IpAddr,
     /// Whether its messages are those of gRPC.
     pub(crate) is_grpc: bool,
+    /// Whether its connection has TLS.
+    pub(crate) is_encrypted: bool,
     /// Reads are linearizable. Writes name the caller, and are applied only if it still has the
     /// permissions that the request has used.
     pub(crate) store: Store,
@@ -92,6 +94,7 @@ impl Call {
         caller: Caller,
         address: IpAddr,
         is_grpc: bool,
+        is_encrypted: bool,
         connection: Connection,
     ) -> Self {
         let client = caller.client(address);
@@ -109,7 +112,18 @@ impl Call {
         };
 
         let notes = Mutex::default();
-        Self { node, route, caller, address, is_grpc, store, connection, client, notes }
+        Self {
+            node,
+            route,
+            caller,
+            address,
+            is_grpc,
+            is_encrypted,
+            store,
+            connection,
+            client,
+            notes,
+        }
     }
 
     pub(super) fn notes(&self) -> MutexGuard<'_, Notes> {

@@ -6,7 +6,7 @@ use super::request_id::{REQUEST_ID, RequestIds, chosen_id};
 use super::{Access, Call, Class, Node};
 use crate::auth::caller::{Caller, MISSING};
 use crate::auth::guard::{Hosts, add_security_headers};
-use crate::net::{Connection, RequestBody, map_data};
+use crate::net::{Connection, Encrypted, RequestBody, map_data};
 use crate::wire::problem::{Code, Problem};
 use crate::wire::usage::Load;
 use axon_core::wire::CLUSTER_ID;
@@ -72,7 +72,16 @@ impl Service {
         let checked = if is_browser { self.hosts.check(&request) } else { Ok(()) };
         let caller = node.authenticator.identify(&request).unwrap_or(Caller::Stranger);
         let address = node.authenticator.address(headers, connection.address());
-        let call = Call::new(node.clone(), route, caller, address, is_grpc, connection.clone());
+        let is_encrypted = request.extensions().get::<Encrypted>().is_some();
+        let call = Call::new(
+            node.clone(),
+            route,
+            caller,
+            address,
+            is_grpc,
+            is_encrypted,
+            connection.clone(),
+        );
         if route.audit.is_some() {
             call.acts_on(route.parameters(request.uri().path()).collect::<Vec<_>>().join("/"));
         }
@@ -315,8 +324,16 @@ async fn identify_again(call: &Call, request: &Request<RequestBody>) -> Result<A
         }
     };
     let caller = caller.map_err(|problem| call.refuse(problem))?;
-    let Call { node, route, address, is_grpc, connection, .. } = call;
-    let known = Call::new(node.clone(), route, caller, *address, *is_grpc, connection.clone());
+    let Call { node, route, address, is_grpc, is_encrypted, connection, .. } = call;
+    let known = Call::new(
+        node.clone(),
+        route,
+        caller,
+        *address,
+        *is_grpc,
+        *is_encrypted,
+        connection.clone(),
+    );
     known.acts_on(std::mem::take(&mut call.notes().object));
     known.admit(head_bytes(request)?)?;
     Ok(Arc::new(known))

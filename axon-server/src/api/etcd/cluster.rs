@@ -55,15 +55,19 @@ pub(crate) fn joins_by_itself() -> Status {
 }
 
 async fn members(call: &Call) -> Result<MembersResponse, Status> {
-    let members = call.cluster.members()?.into_iter().map(member).collect();
+    // It comes from a network of `--plaintext-clients`, and may be unable to use TLS.
+    let is_plaintext = !call.is_encrypted && !call.address.to_canonical().is_loopback();
+
+    let members = call.cluster.members()?.into_iter();
+    let members = members.map(|status| member(status, is_plaintext)).collect();
     Ok(MembersResponse { header: current_header(call).await, members })
 }
 
-fn member(status: MemberStatus) -> Member {
+fn member(status: MemberStatus, is_plaintext: bool) -> Member {
     let MemberStatus { id, member, membership, .. } = status;
     let urls = |address: &str| -> Vec<String> {
         // An embedded replica has no API.
-        (!address.is_empty()).then(|| url(address)).into_iter().collect()
+        (!address.is_empty()).then(|| url(address, is_plaintext)).into_iter().collect()
     };
     Member {
         id: id.0,
@@ -74,11 +78,11 @@ fn member(status: MemberStatus) -> Member {
     }
 }
 
-/// Returns the URL of an address. Only clients on the same machine are served without TLS.
-fn url(address: &str) -> String {
+/// Returns the URL of an address. It has TLS, unless that is on this machine or the client `is_plaintext`.
+fn url(address: &str, is_plaintext: bool) -> String {
     let is_loopback = |address: SocketAddr| address.ip().is_loopback();
     let is_local = address.starts_with("localhost:") || address.parse().is_ok_and(is_loopback);
-    format!("{}://{address}", if is_local { "http" } else { "https" })
+    format!("{}://{address}", if is_local || is_plaintext { "http" } else { "https" })
 }
 
 #[cfg(test)]
@@ -87,9 +91,10 @@ mod tests {
 
     #[test]
     fn other_machines_are_reached_with_tls() {
-        assert_eq!(url("127.0.0.1:9000"), "http://127.0.0.1:9000");
-        assert_eq!(url("localhost:9000"), "http://localhost:9000");
-        assert_eq!(url("10.0.0.1:9000"), "https://10.0.0.1:9000");
-        assert_eq!(url("node1.example:9000"), "https://node1.example:9000");
+        assert_eq!(url("127.0.0.1:9000", false), "http://127.0.0.1:9000");
+        assert_eq!(url("localhost:9000", false), "http://localhost:9000");
+        assert_eq!(url("10.0.0.1:9000", false), "https://10.0.0.1:9000");
+        assert_eq!(url("node1.example:9000", false), "https://node1.example:9000");
+        assert_eq!(url("10.0.0.1:9000", true), "http://10.0.0.1:9000");
     }
 }
