@@ -133,7 +133,13 @@ pub(super) fn number<'de, T: std::str::FromStr + Copy, D: Deserializer<'de>>(
     names: &[(T, &str)],
 ) -> Result<T, D::Error> {
     let value = Value::deserialize(from)?;
-    let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    let text = match &value {
+        Value::String(text) => text.clone(),
+        // This writes `1e1` and `10.0` as `10`.
+        Value::Number(number) if number.is_f64() => number.as_f64().unwrap_or_default().to_string(),
+        other => other.to_string(),
+    };
+
     let known = names.iter().find(|(_, name)| *name == text).map(|(number, _)| *number);
     known
         .or_else(|| text.parse().ok())
@@ -233,7 +239,7 @@ mod tests {
     #[test]
     fn json_and_protocol_buffers_carry_the_same_message() {
         let text = json!({
-            "key": "Zm9v", "rangeEnd": "AA==", "limit": "9", "min_mod_revision": 7,
+            "key": "Zm9v", "rangeEnd": "AA==", "limit": "9", "min_mod_revision": 7.0,
             "sort_order": "DESCEND", "sort_target": 1, "serializable": true, "revision": null,
         });
         let request = read(&text).unwrap();
