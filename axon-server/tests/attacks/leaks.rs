@@ -2,7 +2,7 @@
 
 use super::Site;
 use crate::access::private;
-use axon_testkit::harness::running::Running;
+use axon_testkit::harness::running::{Running, run_to_end};
 use axon_testkit::server::{Client, WAIT_MAX};
 use axon_testkit::until;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
@@ -165,6 +165,11 @@ async fn a_connection_ends_when_the_authority_of_its_certificate_is_withdrawn() 
     let key_file = private(&files.path().join("key"), &key.serialize_pem());
     let flags =
         ["--tls-client-ca", &ca_file, "--tls-cert", &certificate_file, "--tls-key", &key_file];
+
+    let without_secret = [&["run", "--name", "n1", "--data-dir", "unused"], &flags[..]].concat();
+    let (_, _, error) = run_to_end(&without_secret);
+    assert!(error.contains("--tls-client-ca alone protects nothing"), "{error}");
+
     let mut site = Site::start(&[]).await;
     site.ok("root", "POST", "/v3/auth/disable", &json!({})).await;
     site.node.kill();

@@ -322,8 +322,6 @@ fn addresses_that_other_machines_reach_need_a_token_and_a_secret() {
     let secret_alone = ["--listen", "10.0.0.1:9000", "--secret-file", path];
     assert!(rejected(&secret_alone).contains("connect to 10.0.0.1:9000 could read"));
     assert!(rejected(&["--token-file", path]).contains("the token alone protects nothing"));
-    let ca_alone = ["--tls-client-ca", path, "--tls-cert", path, "--tls-key", path];
-    assert!(rejected(&ca_alone).contains("--tls-client-ca alone protects nothing"));
     let insecure = ["--listen", "10.0.0.1:9000", "--insecure"];
     assert!(rejected(&insecure).contains("connect to 10.0.0.1:9001 could join"));
     run(&[&insecure[..], &["--secret-file", path]].concat());
