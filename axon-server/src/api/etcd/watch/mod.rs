@@ -90,16 +90,23 @@ struct Watch {
     skipped: Vec<i32>,
     fragment: bool,
     progress: ProgressRequester,
-    /// Whether its next event of progress is for the stream, not for `progress_notify`.
-    is_asked: bool,
+    /// When the stream last asked for its progress.
+    asked_at: Option<Instant>,
     events: AbortHandle,
     _memory: Permit,
 }
 
 impl Watch {
     fn ask_for_progress(&mut self) {
-        self.is_asked = true;
+        self.asked_at = Some(Instant::now());
         self.progress.request();
+    }
+
+    /// Reports whether an event of progress is one for `progress_notify`. Those follow a whole
+    /// interval without events, so one soon after a request of the stream is an answer to that.
+    fn is_notification(&self, at: Revision) -> bool {
+        let is_answer = self.asked_at.is_some_and(|asked| asked.elapsed() < PROGRESS_INTERVAL / 2);
+        self.progress_notify && !is_answer && at.next() >= self.start
     }
 }
 
@@ -259,7 +266,7 @@ impl Session {
                 .collect(),
             fragment: request.fragment,
             progress,
-            is_asked: false,
+            asked_at: None,
             events: handle,
             _memory: memory,
         };
@@ -321,12 +328,11 @@ impl Session {
     /// Handles the event that a watch has sent everything up to `at`.
     fn on_progress(&mut self, watch_id: i64, at: Revision) {
         let Some(watch) = self.watches.get_mut(&watch_id) else { return };
-        let was_asked = std::mem::take(&mut watch.is_asked);
 
         if self.feeds.is_behind(watch_id) {
             // Watchers learn of a revision a moment after it is applied.
             watch.ask_for_progress();
-        } else if watch.progress_notify && !was_asked && at.next() >= watch.start {
+        } else if watch.is_notification(at) {
             self.respond(at, WatchResponse { watch_id, ..WatchResponse::default() });
         }
     }
