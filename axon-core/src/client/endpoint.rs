@@ -24,24 +24,33 @@ pub(super) struct Endpoint {
 impl Endpoint {
     /// Parses an endpoint. Without a scheme, one on this machine has no TLS unless that is wanted.
     pub(super) fn parse(text: &str, wants_tls: bool) -> Result<Self, Error> {
-        let parse = || {
-            let uri: Uri = text.trim().trim_end_matches('/').parse().ok()?;
-            let (authority, host) = (uri.authority()?, uri.host()?);
-            let port = if authority == host { PORT_DEFAULT } else { uri.port_u16()? };
-            let address = host.trim_matches(['[', ']']).parse();
-            let is_local = host == "localhost" || address.is_ok_and(|it: IpAddr| it.is_loopback());
-            let scheme = match uri.scheme_str() {
-                Some("http") => Scheme::HTTP,
-                None if is_local && !wants_tls => Scheme::HTTP,
-                Some("https") | None => Scheme::HTTPS,
-                Some(_) => return None,
-            };
-            let is_plain = uri.path().len() <= 1 && uri.query().is_none() && !text.contains('@');
-            let authority = format!("{host}:{port}").parse().ok().filter(|_| is_plain)?;
-            Some(Self { scheme, authority })
-        };
         let expected = "HOST:PORT, http://HOST:PORT or https://HOST:PORT";
-        parse().ok_or_else(|| invalid("endpoint", format!("{text:?} is not {expected}")))
+        Self::try_parse(text, wants_tls)
+            .ok_or_else(|| invalid("endpoint", format!("{text:?} is not {expected}")))
+    }
+
+    fn try_parse(text: &str, wants_tls: bool) -> Option<Self> {
+        let uri: Uri = text.trim().trim_end_matches('/').parse().ok()?;
+        let is_plain = uri.path().len() <= 1 && uri.query().is_none() && !text.contains('@');
+        if !is_plain {
+            return None;
+        }
+
+        let host = uri.host()?;
+        let has_port = uri.authority()? != host;
+        let port = if has_port { uri.port_u16()? } else { PORT_DEFAULT };
+
+        let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
+        let is_local = host == "localhost" || address.is_ok_and(|address| address.is_loopback());
+        let scheme = match uri.scheme_str() {
+            Some("http") => Scheme::HTTP,
+            None if is_local && !wants_tls => Scheme::HTTP,
+            Some("https") | None => Scheme::HTTPS,
+            Some(_) => return None,
+        };
+
+        let authority = format!("{host}:{port}").parse().ok()?;
+        Some(Self { scheme, authority })
     }
 
     /// Returns the endpoint of the member that advertises `address`.
@@ -115,7 +124,7 @@ mod tests {
             ("https://ada:secret@db.example:1", false, None),
             ("", false, None),
         ] {
-            let parsed = Endpoint::parse(text, wants_tls).ok().map(|it| it.to_string());
+            let parsed = Endpoint::parse(text, wants_tls).ok().map(|endpoint| endpoint.to_string());
             assert_eq!(parsed.as_deref(), url, "{text}");
         }
     }
