@@ -87,6 +87,11 @@ impl<V, K> WatchChange<V, K> {
 }
 
 impl WatchChange {
+    /// Reports whether it stores a [place](KeyValue::is_place) of a lock or an election.
+    pub(crate) fn stores_place(&self) -> bool {
+        matches!(self, Self::Put { key_value, .. } if key_value.is_place())
+    }
+
     /// Returns about how much memory it takes, in bytes.
     #[must_use]
     pub fn size(&self) -> usize {

@@ -195,7 +195,7 @@ impl Observer {
                 Err(Error::Compacted { .. }) => continue,
                 Err(error) => return Err(error),
             };
-            self.has_met_data |= is_leaderless && changes.iter().any(is_data);
+            self.has_met_data |= is_leaderless && !changes.iter().all(WatchChange::stores_place);
         }
     }
 }
@@ -209,10 +209,6 @@ async fn next_changes(mut watcher: Watcher) -> Result<Vec<WatchChange>, Error> {
             WatchEvent::Progress(_) => {}
         }
     }
-}
-
-fn is_data(change: &WatchChange) -> bool {
-    !matches!(change, WatchChange::Put { key_value, .. } if key_value.is_place())
 }
 
 /// The leadership that this process has. Dropping it resigns in the background. If the process dies instead, the

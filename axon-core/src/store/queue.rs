@@ -394,13 +394,11 @@ async fn remove(store: &Store, key: &Bytes, condition: Option<Compare>) -> Resul
 /// Waits until the place `key` ends at `from` or later. Returns `false` if that is not certain, because the history
 /// was compacted meanwhile.
 async fn ended(store: &Store, key: &Bytes, from: Revision) -> Result<bool, Error> {
-    let keeps_place = |change: &WatchChange| matches!(change, WatchChange::Put { key_value, .. } if key_value.is_place());
-
     let mut events = store.watch(key.clone()).from(from).start().await?;
     while let Some(event) = events.next().await {
         match event? {
             WatchEvent::Batch { changes, .. } => {
-                if !changes.iter().all(keeps_place) {
+                if !changes.iter().all(WatchChange::stores_place) {
                     return Ok(true);
                 }
             }
