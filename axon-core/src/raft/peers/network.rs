@@ -34,6 +34,9 @@ use std::time::Duration;
 const PIPELINE_BYTES_MAX: usize = 8 << 20;
 /// Unacknowledged appends to one follower: more than are sent within a long round trip.
 const PIPELINE_APPENDS_MAX: usize = 256;
+/// The same after a failed append. A break loses all unacknowledged appends, so a link that keeps
+/// breaking within a full window would never advance the follower.
+const PIPELINE_APPENDS_MIN: usize = 16;
 /// How long the oldest append may stay unacknowledged, besides the time for its bytes. It has to
 /// cover the sync of a slow disk.
 const APPEND_DEADLINE: Duration = Duration::from_secs(5);
@@ -82,6 +85,9 @@ pub(crate) struct PeerConnection {
     snapshot_pause: Duration,
     /// The last entry that the peer has acknowledged to this leader on this connection.
     acknowledged: Option<u64>,
+    /// How many appends may be unacknowledged. After a failure it doubles with each round trip, as
+    /// in TCP's slow start (RFC 5681, section 3.1).
+    window: usize,
     /// Reused by the next stream of appends; dropped after any error. The lock only makes the type `Sync`, as
     /// openraft requires.
     channel: Mutex<Option<Channel>>,
@@ -97,6 +103,7 @@ impl PeerConnection {
             lane,
             snapshot_pause: SNAPSHOT_PAUSE_MIN,
             acknowledged: None,
+            window: PIPELINE_APPENDS_MAX,
             channel: Mutex::default(),
         }
     }
@@ -202,11 +209,15 @@ where
             Ok(answer) => answer?,
             Err(error) => Err(error),
         };
-        if !matches!(answer, Ok(Ok(_))) {
+
+        if matches!(answer, Ok(Ok(_))) {
+            self.connection.window = PIPELINE_APPENDS_MAX.min(self.connection.window + 1);
+        } else {
             // The receiver also closes the channel after an error: the next stream dials again.
             self.channel = None;
             self.ended = true;
             self.unacknowledged.clear();
+            self.connection.window = PIPELINE_APPENDS_MIN;
         }
         Some(answer)
     }
@@ -218,7 +229,7 @@ where
                 return Ok(None);
             }
             let may_send = !self.ended
-                && self.unacknowledged.len() < PIPELINE_APPENDS_MAX
+                && self.unacknowledged.len() < self.connection.window
                 && (self.unacknowledged.is_empty() || self.bytes < PIPELINE_BYTES_MAX);
             let Self { connection, channel, input, unacknowledged, bytes, term, .. } = self;
             let answer = async {
@@ -409,8 +420,75 @@ impl NetBackoff<TypeConfig> for PeerConnection {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::Config;
+    use crate::raft::peers::Myself;
+    use crate::transport::memory::MemNetwork;
+    use crate::types::ClusterId;
     use bytes::Bytes;
     use futures_util::sink;
+    use std::cell::Cell;
+
+    fn connection() -> PeerConnection {
+        let myself = Myself {
+            cluster_id: ClusterId(7),
+            id: NodeId(1),
+            name: "n1".into(),
+            peer_address: "n1".into(),
+        };
+        let transport = Arc::new(MemNetwork::new().transport("n1"));
+        let peers = Arc::new(Peers::new(myself, transport, &Config::default()));
+
+        let factory = NetworkFactory { peers, snapshots: Arc::default() };
+        PeerConnection::new(&factory, 2, &Member::default(), Lane::Replication)
+    }
+
+    /// Sends an endless backlog on a channel that breaks after `replies` acknowledgements. Returns
+    /// the number of appends that the break loses.
+    async fn lost_appends(connection: &mut PeerConnection, replies: usize) -> usize {
+        let answers = stream::iter(0..=replies).then(move |number| async move {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            if number == replies {
+                return Err(TransportError::closed("connection reset"));
+            }
+            Ok(message::encode_appended(&Ok(None)))
+        });
+        let sink = sink::drain().sink_map_err(|never| match never {});
+        let channel = Channel::new(Box::pin(sink), Box::pin(answers));
+
+        let sent = Cell::new(0_usize);
+        let input = stream::repeat_with(|| {
+            sent.set(sent.get() + 1);
+            AppendEntriesRequest::<TypeConfig> {
+                vote: Vote::new(2, 1),
+                prev_log_id: None,
+                entries: Vec::new(),
+                leader_commit: None,
+            }
+        });
+
+        let mut pipeline = Pipeline {
+            connection,
+            channel: Some(channel),
+            input,
+            ended: false,
+            unacknowledged: VecDeque::new(),
+            bytes: 0,
+            term: 0,
+        };
+        while pipeline.next().await.is_some() {}
+
+        sent.get() - replies
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_window_shrinks_after_a_break_and_grows_with_each_acknowledgement() {
+        let mut connection = connection();
+
+        assert_eq!(lost_appends(&mut connection, 0).await, PIPELINE_APPENDS_MAX);
+        assert_eq!(lost_appends(&mut connection, 0).await, PIPELINE_APPENDS_MIN);
+        assert_eq!(lost_appends(&mut connection, 10).await, PIPELINE_APPENDS_MIN + 10);
+        assert_eq!(lost_appends(&mut connection, 1_000).await, PIPELINE_APPENDS_MAX);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_large_append_has_the_time_that_a_slow_link_needs() {
