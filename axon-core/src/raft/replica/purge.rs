@@ -19,6 +19,9 @@ use std::time::Duration;
 const PURGE_INTERVAL: Duration = Duration::from_secs(1);
 /// An archive that has not advanced for this many of its intervals makes no progress.
 const ARCHIVE_INTERVALS: u32 = 3;
+/// How much log is spared for members on a scarce disk, however low the retention is. Without any,
+/// a member that has just installed a snapshot would need another one.
+const SPARED_BYTES_MIN: u64 = 1 << 20;
 
 /// Purges the log until the replica stops.
 pub(super) async fn run(replica: Arc<Replica>) {
@@ -74,8 +77,9 @@ fn unneeded(replica: &Replica) -> u64 {
     let archived = replica.archiving.state().needed.map(|needed| needed.0.saturating_sub(1));
     let unneeded = members.chain(archived).min().unwrap_or(0);
 
+    let retention_bytes = replica.config.log_retention_bytes.max(SPARED_BYTES_MIN);
     let checkpoint_bytes = replica.config.memory().checkpoint_bytes as u64;
-    unneeded.max(replica.log.purgeable(replica.config.log_retention_bytes.min(checkpoint_bytes)))
+    unneeded.max(replica.log.purgeable(retention_bytes.min(checkpoint_bytes)))
 }
 
 /// Lowers the index `upto` of a purge so that the entries that are not archived yet stay, within their limit.
