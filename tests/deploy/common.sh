@@ -70,8 +70,22 @@ check_writes() {
     ((longest <= $1))
 }
 
+# Prints the ids of all descendants of a process.
+descendants() {
+    local child
+    for child in $(pgrep -P "$1"); do
+        echo "$child"
+        descendants "$child"
+    done
+}
+
+# Kills what this test has started. That includes orphans, because the test is the init process of its namespace.
+kill_descendants() {
+    kill -KILL $(descendants $$) 2>/dev/null || true
+}
+
 succeed() {
-    kill -KILL -1 2>/dev/null || true
+    kill_descendants
     wait 2>/dev/null
     rm -rf --one-file-system "$work"
     echo "ok: $1"

@@ -13,7 +13,7 @@ leader() { axon status --json | jq -r '.leader.name[-1:]'; }
 # Each systemd needs a control group of its own.
 mapfile -t groups < <(findmnt -nlo TARGET -t cgroup2; findmnt -nlo TARGET -t cgroup -O name=systemd)
 groups=("${groups[@]/%//axon-${work##*.}}")
-trap 'kill -KILL -1 2>/dev/null && sleep 1; find "${groups[@]}" -type d -delete' EXIT
+trap 'kill_descendants; sleep 1; find "${groups[@]}" -type d -delete' EXIT
 
 # The next release: the same package with the newer program.
 cp "$target"/dist/*.deb old.deb
