@@ -31,8 +31,8 @@ const TLS_HANDSHAKE: u8 = 0x16;
 #[derive(Debug, Clone)]
 pub struct Api {
     pub port: u16,
-    /// The root of the data API.
-    pub v1: &'static str,
+    /// Whether this is the launcher, which forwards `/v1` to a node and has routes of its own.
+    pub is_launcher: bool,
 }
 
 /// The allowed answers to a request.
@@ -62,14 +62,12 @@ pub struct Case {
 }
 
 impl Api {
-    pub fn is_launcher(&self) -> bool {
-        self.v1 == "/api/v1/"
-    }
-
     /// Returns any bytes as a case.
     pub fn raw(&self, name: &str, bytes: impl Into<Vec<u8>>, want: Want) -> Case {
+        let server = if self.is_launcher { "launcher" } else { "node" };
+
         Case {
-            name: format!("{} {name}", self.v1),
+            name: format!("{server} {name}"),
             port: self.port,
             parts: vec![bytes.into()],
             want,
@@ -230,7 +228,7 @@ mod tests {
         "retryable":false,"details":{}}"#;
 
     fn check(want: Want, status: u16, kind: &str, body: &str) -> Check {
-        let case = Api { port: 1, v1: "/v1/" }.raw("", "", want);
+        let case = Api { port: 1, is_launcher: false }.raw("", "", want);
         case.check_answer(status, kind, body.as_bytes())
     }
 
@@ -273,7 +271,7 @@ mod tests {
                 let written = stream.write_all(answer.repeat(answers).as_bytes()).await;
                 written.expect("the client reads");
             };
-            let case = Api { port, v1: "/v1/" }.raw("", "hello", Want::Any).slow();
+            let case = Api { port, is_launcher: false }.raw("", "hello", Want::Any).slow();
             let (checked, ()) = tokio::join!(case.check(), server);
             assert_eq!(checked.is_ok(), expected, "{checked:?}");
         }

@@ -75,15 +75,14 @@ const SMUGGLED: [&str; 20] = [
 /// Returns all cases but the slow ones.
 pub fn malformed(api: &Api) -> Vec<Case> {
     let host = format!("host: 127.0.0.1:{}\r\n", api.port);
-    let put = |key: &str| format!("PUT {}kv/{key} HTTP/1.1\r\n{host}", api.v1);
-    let status = format!("{}status", api.v1);
+    let put = |key: &str| format!("PUT /v1/kv/{key} HTTP/1.1\r\n{host}");
     let mut cases = Vec::new();
     let mut closed = |bytes: String, want| {
         let case = api.raw(&shown(bytes.replace(&host, "").as_bytes()), bytes, want);
         cases.push(Case { closes: true, ..case });
     };
     for line in LINES {
-        closed(format!("{}\r\n{host}\r\n", line.replace("PATH", &status)), Want::Rejected);
+        closed(format!("{}\r\n{host}\r\n", line.replace("PATH", "/v1/status")), Want::Rejected);
     }
     for header in HEADERS {
         closed(format!("{}{header}\r\n\r\n", put("never/broken")), Want::Rejected);
@@ -135,7 +134,7 @@ pub fn malformed(api: &Api) -> Vec<Case> {
     }
 
     // No host, two hosts, and a request target with a third.
-    let never = format!("{}kv/never/host HTTP/1.1\r\n", api.v1);
+    let never = "/v1/kv/never/host HTTP/1.1\r\n";
     for (name, head) in [
         ("no host", format!("PUT {never}")),
         ("two hosts", format!("PUT {never}{host}host: evil.example\r\n")),
@@ -149,8 +148,7 @@ pub fn malformed(api: &Api) -> Vec<Case> {
 /// Slow clients. The server closes the connection, after a 408 if a request has begun.
 pub fn slow(api: &Api) -> Vec<Case> {
     let late = Want::Status(&[408]);
-    let path = format!("{}kv/never/slow", api.v1);
-    let put = api.request("PUT", &path, None, b"value");
+    let put = api.request("PUT", "/v1/kv/never/slow", None, b"value");
     let head = put.len() - 5;
     let cuts = [1, 5, 20, 40, head, head + 1, head + 4];
     let cut = |cut: usize| api.raw(&format!("{cut} bytes, then nothing"), &put[..cut], late).slow();

@@ -173,13 +173,13 @@ const ODD: [(&str, &[u8]); 21] = [
 /// Returns the cases.
 pub fn all(api: &Api) -> Vec<Case> {
     let mut cases = Vec::new();
-    let path = |rest: &str| format!("{}{rest}", api.v1);
+    let path = |rest: &str| format!("/v1/{rest}");
     let (bad, foreign) = (Want::Status(&[400]), Want::Status(&[400, 403]));
     let json = ("content-type", &b"application/json"[..]);
 
     let mut paths: Vec<String> = DATA.map(path).into();
     let mut json_paths = vec![("POST", path("txn"))];
-    if api.is_launcher() {
+    if api.is_launcher {
         paths.extend(LAUNCHER.map(str::to_owned));
         json_paths.extend(["/api/control/add", "/api/v1/nodes"].map(|path| ("POST", path.into())));
         cases.extend(launcher(api));
@@ -281,7 +281,7 @@ mod tests {
 
     #[test]
     fn there_are_hundreds_of_requests() {
-        assert!(all(&Api { port: 1, v1: "/v1/" }).len() > 600);
-        assert!(all(&Api { port: 1, v1: "/api/v1/" }).len() > 1_500);
+        assert!(all(&Api { port: 1, is_launcher: false }).len() > 600);
+        assert!(all(&Api { port: 1, is_launcher: true }).len() > 1_500);
     }
 }

@@ -71,8 +71,8 @@ impl Target {
 
     /// Returns the HTTP interfaces of the launcher and of the first node.
     pub fn apis(&self) -> [Api; 2] {
-        let node = Api { port: self.port + ports::STEP, v1: "/v1/" };
-        [Api { port: self.port, v1: "/api/v1/" }, node]
+        let node = Api { port: self.port + ports::STEP, is_launcher: false };
+        [Api { port: self.port, is_launcher: true }, node]
     }
 
     /// Returns the peer port of the first node.
