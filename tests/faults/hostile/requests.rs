@@ -241,8 +241,14 @@ fn launcher(api: &Api) -> Vec<Case> {
             cases.push(api.case("GET", &format!("/api/v1/{name}={value}"), None, b"", bad));
         }
     }
-    for id in ["%2e%2e", "..%2f", "-a", "A", "a_b", "%00", "%FF", "a%20b", "%2fetc%2fpasswd"] {
+    for id in ["%2e%2e", "..%2f", "-a", "%00", "%FF", "a%20b", "%2fetc%2fpasswd"] {
         cases.push(api.case("GET", &format!("/api/v1/nodes/{id}"), None, b"", bad));
+        cases.push(api.case("POST", &format!("/api/control/delete/{id}"), None, b"", bad));
+    }
+    // A member can have such a name, but not a node that the launcher runs.
+    for id in ["A", "a_b"] {
+        let absent = Want::Status(&[404]);
+        cases.push(api.case("GET", &format!("/api/v1/nodes/{id}"), None, b"", absent));
         cases.push(api.case("POST", &format!("/api/control/delete/{id}"), None, b"", bad));
     }
     for id in ["x", "-1", "1.0", "%FF", "%00"] {

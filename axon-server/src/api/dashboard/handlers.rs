@@ -3,6 +3,7 @@
 use super::request::{Actor, Id, body};
 use crate::api::rest::params::Params;
 use crate::wire::problem::{Code, Problem};
+use axon_core::config::validate_name;
 use axon_dashboard::Monitor;
 use axon_dashboard::plan::{Action, decide};
 use axon_dashboard::wire::{AlertSettings, Cluster, DryRun, Incident, MetricsPage, Node, millis};
@@ -26,7 +27,8 @@ pub(super) async fn nodes(monitor: Shared) -> Json<Vec<Node>> {
 }
 
 pub(super) async fn node(monitor: Shared, Id(name): Id<String>) -> Answer<Node> {
-    monitor.state().1.into_iter().find(|node| node.id == name).map(Json).ok_or_else(unknown_node)
+    let node = monitor.state().1.into_iter().find(|node| node.id == name);
+    node.map(Json).ok_or_else(|| unknown_node(&name))
 }
 
 /// Returns what an action that needs no launcher would do.
@@ -41,10 +43,15 @@ pub(super) async fn plan(
     let action = action.ok_or_else(|| Problem::bad_request("the parameter `action` is missing"))?;
     params.finish()?;
     let cluster = monitor.cluster_state(true, |_| false);
-    Ok(Json(decide(&cluster, action, &name).ok_or_else(unknown_node)?.0))
+    Ok(Json(decide(&cluster, action, &name).ok_or_else(|| unknown_node(&name))?.0))
 }
 
-fn unknown_node() -> Problem {
+/// Returns 404, or 400 for a name that no node can have.
+fn unknown_node(name: &str) -> Problem {
+    if validate_name(name).is_err() {
+        return Problem::bad_request("the path does not contain a valid node name");
+    }
+
     Problem::new(Code::NotFound, "there is no such node")
 }
 

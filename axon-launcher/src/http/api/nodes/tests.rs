@@ -91,6 +91,7 @@ async fn invalid_requests_are_rejected() {
         ("POST", "/api/v1/nodes/node1/actions/stop", "now", 400, "bad_request"),
         ("GET", "/api/v1/nodes/node1/actions/stop", "", 405, "method_not_allowed"),
         ("GET", "/api/v1/nodes/node9", "", 404, "not_found"),
+        ("GET", "/api/v1/nodes/..%2fnode1", "", 400, "bad_request"),
         ("POST", "/api/v1/actions/rolling_restart?all=1", "", 400, "bad_request"),
         ("GET", "/api/v1/operations/7", "", 404, "not_found"),
         ("GET", "/api/v1/operations/first", "", 400, "bad_request"),
