@@ -8,6 +8,12 @@ replicas: 3
 # the templates would replace it each time.
 existingSecret: ""
 
+# The port for clients; etcd's is 2379. Peers use the next one.
+port: 9000
+
+# Listen on IPv6, too. Needed if that is the only or the first address family of the pods.
+ipv6: false
+
 storage:
   size: 20Gi
   className: ""

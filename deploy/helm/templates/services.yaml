@@ -7,7 +7,8 @@ metadata:
 spec:
   selector: {{ include "axon.labels" . }}
   ports:
-    - { name: api, port: 9000 }
+    # By name, so that it still reaches the old pods while `port` changes.
+    - { name: api, port: {{ int .Values.port }}, targetPort: api }
 ---
 # Pods need each other's names to become ready.
 apiVersion: v1
@@ -20,5 +21,5 @@ spec:
   publishNotReadyAddresses: true
   selector: {{ include "axon.labels" . }}
   ports:
-    - { name: api, port: 9000 }
-    - { name: peer, port: 9001 }
+    - { name: api, port: {{ int .Values.port }} }
+    - { name: peer, port: {{ add1 .Values.port }} }

@@ -1,13 +1,16 @@
 {{- $name := .Release.Name }}
 {{- $service := printf "%s.%s" $name .Release.Namespace }}
 {{- $peers := printf "%s-peers.%s.svc.%s" $name .Release.Namespace .Values.clusterDomain }}
+{{- $port := int .Values.port }}
+{{- $peerPort := add1 $port }}
 {{- $members := list }}
 {{- range until (int .Values.replicas) }}
-{{- $members = append $members (printf "%s-%d.%s:9001" $name . $peers) }}
+{{- $members = append $members (printf "%s-%d.%s:%d" $name . $peers $peerPort) }}
 {{- end }}
 {{- if not $members }}{{ fail "replicas must be a positive number" }}{{ end }}
 {{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "replicas" 0 }}
 {{- if gt (sub $running (len $members)) 1 }}{{ fail "lower replicas by one at a time, after `axon member remove`: the quorum could be lost" }}{{ end }}
+{{- if or (lt $port 1024) (gt $port 65534) }}{{ fail "port must be between 1024 and 65534" }}{{ end }}
 {{- if not (kindIs "string" .Values.image) }}{{ fail "image must be NAME:TAG" }}{{ end }}
 {{- if and .Values.archive.keySecret (not .Values.archive.url) }}{{ fail "archive.keySecret needs archive.url" }}{{ end }}
 apiVersion: apps/v1
@@ -52,6 +55,7 @@ spec:
           args:
             - run
             - --name=$(POD_NAME)
+            - --listen={{ if .Values.ipv6 }}[::]{{ else }}0.0.0.0{{ end }}:{{ $port }}
             - --advertise=$(POD_NAME).{{ $peers }}
             - --members={{ join "," $members }}
             - --public-hosts={{ $name }},{{ $service }},{{ $service }}.svc,{{ $service }}.svc.{{ .Values.clusterDomain }}
@@ -73,8 +77,8 @@ spec:
             - secretRef: { name: {{ . }} }
           {{- end }}
           ports:
-            - { name: api, containerPort: 9000 }
-            - { name: peer, containerPort: 9001 }
+            - { name: api, containerPort: {{ $port }} }
+            - { name: peer, containerPort: {{ $peerPort }} }
           # A large store takes long to recover after a crash.
           startupProbe:
             httpGet: { path: /livez, port: api, scheme: HTTPS }
