@@ -14,6 +14,9 @@ port: 9000
 # Listen on IPv6, too. Needed if that is the only or the first address family of the pods.
 ipv6: false
 
+# Networks whose clients are served without TLS, such as 10.244.0.0/16. They still need credentials, which they send unencrypted.
+plaintextClients: []
+
 storage:
   size: 20Gi
   className: ""

@@ -61,6 +61,9 @@ spec:
             - --public-hosts={{ $name }},{{ $service }},{{ $service }}.svc,{{ $service }}.svc.{{ .Values.clusterDomain }}
             - --secret-file=/etc/axon/secret
             - --token-file=/etc/axon/token
+            {{- with join "," .Values.plaintextClients }}
+            - --plaintext-clients={{ . }}
+            {{- end }}
             {{- with .Values.archive.url }}
             - --archive={{ . }}
             - --archive-key-file=/etc/axon/archive.key
