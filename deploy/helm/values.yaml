@@ -17,6 +17,9 @@ ipv6: false
 # Networks whose clients are served without TLS, such as 10.244.0.0/16. They still need credentials, which they send unencrypted.
 plaintextClients: []
 
+# A Secret with the key `ca.crt`. Clients can present a certificate of that CA instead of the token.
+clientCASecret: ""
+
 storage:
   size: 20Gi
   className: ""

@@ -64,6 +64,9 @@ spec:
             {{- with join "," .Values.plaintextClients }}
             - --plaintext-clients={{ . }}
             {{- end }}
+            {{- if .Values.clientCASecret }}
+            - --tls-client-ca=/etc/axon/client-ca.pem
+            {{- end }}
             {{- with .Values.archive.url }}
             - --archive={{ . }}
             - --archive-key-file=/etc/axon/archive.key
@@ -109,6 +112,10 @@ spec:
             defaultMode: 0440
             sources:
               - secret: { name: {{ .Values.existingSecret | default $name | quote }} }
+              {{- with .Values.clientCASecret }}
+              # Only the certificate: the Secret may also hold the CA's key.
+              - secret: { name: {{ quote . }}, items: [{ key: ca.crt, path: client-ca.pem }] }
+              {{- end }}
               {{- if .Values.archive.url }}
               - secret: { name: {{ required "archive.url needs archive.keySecret" .Values.archive.keySecret }} }
               {{- end }}
