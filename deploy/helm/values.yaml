@@ -20,6 +20,14 @@ plaintextClients: []
 # A Secret with the key `ca.crt`. Clients can present a certificate of that CA instead of the token.
 clientCASecret: ""
 
+# The first user, who may do everything. A job creates it if the cluster has no users.
+admin:
+  name: ""
+  # A Secret with the key `password`.
+  passwordSecret: ""
+  # The job needs a shell: an image with a statically linked /bin/busybox.
+  shellImage: busybox:1.37-musl
+
 storage:
   size: 20Gi
   className: ""
