@@ -9,15 +9,26 @@ mount -t tmpfs none /run
 ip link set lo up
 ip link add lan up type bridge
 ip address add 10.0.0.254/24 dev lan
+ip address add fd00::254/64 dev lan nodad
 export HOME=$work PATH=$target/release/dist/bin:$PATH
 cd "$work"
 echo "The files of this run are in $work, unless it succeeds."
 
-# Creates the network namespace hostN with the address 10.0.0.N.
+# Creates the network namespace hostN with one address: 10.0.0.N and IPv6 disabled, or fd00::N.
+#
+#   usage: add_host N [ipv4|ipv6]
 add_host() {
     ip netns add "host$1"
     ip link add "host$1" up master lan type veth peer name eth0 netns "host$1"
-    ip -n "host$1" -batch - <<<"address add 10.0.0.$1/24 dev eth0"$'\nlink set eth0 up\nlink set lo up'
+    ip -n "host$1" link set eth0 up
+    ip -n "host$1" link set lo up
+
+    if [ "${2:-ipv4}" = ipv6 ]; then
+        ip -n "host$1" address add "fd00::$1/64" dev eth0 nodad
+    else
+        ip netns exec "host$1" sysctl -q net.ipv6.conf.all.disable_ipv6=1
+        ip -n "host$1" address add "10.0.0.$1/24" dev eth0
+    fi
 }
 
 # Repeats a command until it succeeds, for two minutes.

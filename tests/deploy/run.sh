@@ -6,7 +6,8 @@ set -euo pipefail
 
 target=$1
 
-scripts/need.sh debootstrap systemd-nspawn=systemd-container buildah promtool=prometheus ip=iproute2 pgrep=procps curl jq openssl
+scripts/need.sh debootstrap systemd-nspawn=systemd-container buildah promtool=prometheus ip=iproute2 pgrep=procps busybox=busybox-static \
+    curl jq openssl
 scripts/need-conda.sh "$target/deploy" actionlint actionlint docker-compose kubernetes-{server,client,helm}
 [ -d "$target/debian-root" ] ||
     debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus,adduser,ca-certificates bookworm "$target/debian-root"
