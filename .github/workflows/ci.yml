@@ -23,6 +23,10 @@ jobs:
       - uses: actions/setup-node@v4
         with:
           node-version: 22
+      - uses: actions/setup-go@v5
+        with:
+          go-version: "1.26"
+          cache-dependency-path: tests/etcd/clients/go/go.sum
       - run: git config --global --add safe.directory "$PWD" && .ci/run
       - if: github.ref_type == 'tag'
         run: make dist && test "axon ${GITHUB_REF_NAME#v}" = "$(target/lto/axon --version)"
