@@ -4,7 +4,7 @@
 //! for the leader's end with a line on its standard output. A line on its standard input reports it. Then it checks what
 //! the library promises, and exits with 0.
 
-use axon_testkit::harness::cluster::{Cluster, Setup};
+use axon_testkit::harness::cluster::{Cluster, Setup, write_secret};
 use axon_testkit::harness::{binary, profile_directory};
 use std::process::Stdio;
 use std::time::Duration;
@@ -22,9 +22,15 @@ async fn works_without_the_first_leader(client: &str) {
         "{} does not exist: build it with the scripts in tests/etcd/clients",
         program.display()
     );
+
+    // The Go client adds users, which need a cluster secret.
+    let directory = tempfile::tempdir().unwrap();
+    let secret = directory.path().join("secret");
+    write_secret(&secret).unwrap();
+    let setup = Setup::with_args(&["--secret-file", secret.to_str().unwrap()]);
+
     let server = binary(None, "axon-server").unwrap();
-    let mut cluster =
-        Cluster::start(&server, &std::env::temp_dir(), &Setup::default()).await.unwrap();
+    let mut cluster = Cluster::start(&server, directory.path(), &setup).await.unwrap();
 
     let endpoints = cluster.addresses().into_iter().map(|address| address.to_string());
     let mut command = Command::new(program);

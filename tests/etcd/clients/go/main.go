@@ -1,4 +1,5 @@
 // Uses etcd's Go client and its package `concurrency` while the leader of the cluster is killed.
+// Then it enables authentication, and connects as an ordinary user.
 //
 // usage: client ENDPOINT...
 package main
@@ -6,6 +7,7 @@ package main
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"log"
 	"os"
@@ -14,6 +16,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
 )
@@ -24,6 +27,7 @@ const (
 	// The longest wait for anything.
 	patience = time.Minute
 	workers  = 4
+	password = "long enough"
 )
 
 func check(err error) {
@@ -85,6 +89,52 @@ func increment(client *clientv3.Client, stop chan struct{}) (succeeded, failed i
 	}
 	group.Wait()
 	return succeeded, failed
+}
+
+// Returns the client URLs of a node that is running.
+func runningNode(ctx context.Context, client *clientv3.Client) []string {
+	members, err := client.MemberList(ctx)
+	check(err)
+
+	for _, member := range members.Members {
+		if member.ID == members.Header.MemberId {
+			return member.ClientURLs
+		}
+	}
+	log.Panicf("the node that answers is not a member: %v", members)
+	return nil
+}
+
+// Enables authentication, with the user `root` and the user `guest`, who has no role.
+func enableAuthentication(ctx context.Context, client *clientv3.Client) {
+	for _, user := range []string{"root", "guest"} {
+		_, err := client.UserAdd(ctx, user, password)
+		check(err)
+	}
+
+	_, err := client.RoleAdd(ctx, "root")
+	check(err)
+	_, err = client.UserGrantRole(ctx, "root", "root")
+	check(err)
+	_, err = client.AuthEnable(ctx)
+	check(err)
+}
+
+// With `RejectOldCluster`, the client asks each endpoint for its status, and checks the version in it.
+// That must work for a user without permissions.
+func checkVersionAsGuest(ctx context.Context, endpoints []string) {
+	guest, err := clientv3.New(clientv3.Config{
+		Endpoints:        endpoints,
+		DialTimeout:      patience,
+		Username:         "guest",
+		Password:         password,
+		RejectOldCluster: true,
+	})
+	check(err)
+	defer guest.Close()
+
+	_, err = guest.Get(ctx, "counter")
+	require(errors.Is(err, rpctypes.ErrPermissionDenied), "a read without permission returns %v", err)
 }
 
 func main() {
@@ -170,4 +220,9 @@ func main() {
 		succeeded, failed, time.Since(orphaned).Seconds(), ttl)
 	require(time.Since(orphaned) < 2*ttl*time.Second, "the mutex is released too late")
 	eventually(ctx, func() error { return next.Unlock(ctx) })
+
+	// The check of the version would wait for the node that was killed.
+	endpoints := runningNode(ctx, client)
+	enableAuthentication(ctx, client)
+	checkVersionAsGuest(ctx, endpoints)
 }
