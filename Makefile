@@ -31,7 +31,7 @@ SUBMAKE    = $(MAKE) --no-print-directory $(MFLAGS)
 SKIP := { echo 'Tests that need root or a missing program are skipped.' >&2; [ -z "$${CI-}" ]; }
 
 help:
-	@awk -F ':.*## ' '/^## / { print "\n" substr($$0, 4) } /^[a-z]/ && NF == 2 { printf "  make %-13s %s\n", $$1, $$2 }' Makefile
+	@awk -F ':.*## ' '/^## / { print "\n" substr($$0, 4) } /^[a-z]/ && NF == 2 { printf "  make %-18s %s\n", $$1, $$2 }' Makefile
 
 
 ## Every day
@@ -76,7 +76,7 @@ test-deep: test test-e2e ## Also run the tests that take long
 	+@$(SUBMAKE) faults ARGS="--seconds 30 leaders restarts failed-sync blocked-sync overload distance slow-join"
 	+@$(SUBMAKE) faults ARGS="--seconds 30 names proxies client findings cli"
 	+@$(SUBMAKE) faults ARGS="--seconds 30 limits large-values costly full-store tenants"
-	+@$(SUBMAKE) etcd-suite kubernetes s3
+	+@$(SUBMAKE) etcd-suite kubernetes-storage kubernetes s3
 
 sim: tools ## Simulate clusters with faults, one for each seed (SEEDS=2000; SEED=17 replays one)
 ifdef SEED
@@ -113,6 +113,9 @@ etcd-diff: release $(TARGET)/etcd/etcd ## Compare Axon's responses with those of
 
 etcd-suite: release etcd-clients ## Run etcd's own client tests against Axon (ARGS=TestWatch)
 	tests/etcd/suite/run.sh $(TARGET)/release/axon-server $(TARGET)/etcd-suite $(ARGS)
+
+kubernetes-storage: release go ## Run the tests of Kubernetes's storage layer against Axon; needs Go (ARGS=TestWatch)
+	tests/etcd/kubernetes-storage/run.sh $(TARGET)/release/axon-server $(TARGET)/kubernetes-storage $(ARGS)
 
 kubernetes: release-harness ## Run a real Kubernetes on Axon; installs it with micromamba
 	@scripts/need-conda.sh $(TARGET)/kubernetes kube-apiserver kubernetes-server kubernetes-client || $(SKIP)
@@ -166,12 +169,15 @@ tools:
 browser:
 	@scripts/need.sh $(CHROMIUM)=chromium iptables || $(SKIP)
 
+go:
+	@command -v go >/dev/null || { echo 'This target needs Go 1.26 or later: get it from https://go.dev' >&2; false; }
+
 etcd-clients:
 	tests/etcd/clients/build.sh $(TARGET)/etcd-clients || $(SKIP)
 
 # The etcd that `load` and `etcd-diff` run. The server comes last, so an interrupted build is resumed.
 $(TARGET)/etcd/etcd: benches/etcd/go.mod benches/etcd/go.sum
-	@command -v go >/dev/null || { echo 'Building etcd needs Go 1.26 or later: get it from https://go.dev' >&2; false; }
+	+@$(SUBMAKE) go
 	go build -C benches/etcd -o $(@D)/ go.etcd.io/etcd/etcdctl/v3 go.etcd.io/etcd/etcdutl/v3
 	go build -C benches/etcd -o $@ go.etcd.io/etcd/server/v3
 
