@@ -76,7 +76,7 @@ test-deep: test test-e2e ## Also run the tests that take long
 	+@$(SUBMAKE) faults ARGS="--seconds 30 leaders restarts failed-sync blocked-sync overload distance slow-join"
 	+@$(SUBMAKE) faults ARGS="--seconds 30 names proxies client findings cli"
 	+@$(SUBMAKE) faults ARGS="--seconds 30 limits large-values costly full-store tenants"
-	+@$(SUBMAKE) etcd-suite kubernetes-storage kubernetes s3
+	+@$(SUBMAKE) etcd-suite etcd-common kubernetes-storage kubernetes s3
 
 sim: tools ## Simulate clusters with faults, one for each seed (SEEDS=2000; SEED=17 replays one)
 ifdef SEED
@@ -113,6 +113,9 @@ etcd-diff: release $(TARGET)/etcd/etcd ## Compare Axon's responses with those of
 
 etcd-suite: release etcd-clients ## Run etcd's own client tests against Axon (ARGS=TestWatch)
 	tests/etcd/suite/run.sh $(TARGET)/release/axon-server $(TARGET)/etcd-suite $(ARGS)
+
+etcd-common: release $(TARGET)/etcd/etcd ## Run etcd's own end-to-end tests against Axon; needs Go (ARGS=TestLease)
+	tests/etcd/common/run.sh $(TARGET)/release/axon-server $(TARGET)/etcd/etcdctl $(TARGET)/etcd-common $(ARGS)
 
 kubernetes-storage: release go ## Run the tests of Kubernetes's storage layer against Axon; needs Go (ARGS=TestWatch)
 	tests/etcd/kubernetes-storage/run.sh $(TARGET)/release/axon-server $(TARGET)/kubernetes-storage $(ARGS)
@@ -175,7 +178,7 @@ go:
 etcd-clients:
 	tests/etcd/clients/build.sh $(TARGET)/etcd-clients || $(SKIP)
 
-# The etcd that `load` and `etcd-diff` run. The server comes last, so an interrupted build is resumed.
+# The programs of etcd 3.7. The server comes last, so an interrupted build is resumed.
 $(TARGET)/etcd/etcd: benches/etcd/go.mod benches/etcd/go.sum
 	+@$(SUBMAKE) go
 	go build -C benches/etcd -o $(@D)/ go.etcd.io/etcd/etcdctl/v3 go.etcd.io/etcd/etcdutl/v3
