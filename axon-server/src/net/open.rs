@@ -90,7 +90,10 @@ async fn begin(stream: TcpStream, tls: Option<&Tls>, plaintext: &[IpNet]) -> Opt
 /// Describes the encryption of `socket`, if it has any.
 pub(super) fn encryption(socket: &Socket) -> Option<Encrypted> {
     let Either::Right(_) = socket else { return None };
-    Some(Encrypted { client: client_chain(socket).first().and_then(common_name) })
+
+    // A certificate without a common name is valid, but no user has its empty name.
+    let certificate = client_chain(socket).first();
+    Some(Encrypted { client: certificate.map(|one| common_name(one).unwrap_or_default()) })
 }
 
 /// Returns the certificate chain that the client has shown; it is empty if there is none.

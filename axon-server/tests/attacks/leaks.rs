@@ -156,7 +156,10 @@ async fn a_connection_ends_when_the_authority_of_its_certificate_is_withdrawn() 
     let (root, issuer) = authority();
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
-    params.distinguished_name.push(DnType::CommonName, "reader");
+
+    // Without users, a certificate needs no common name.
+    params.distinguished_name.remove(DnType::CommonName);
+    params.distinguished_name.push(DnType::OrganizationName, "clients");
     let certificate = params.signed_by(&key, &issuer).unwrap();
 
     // The node and its client show the same certificate.
