@@ -4,8 +4,8 @@ use super::grpc::{connect, framed, request};
 use crate::permissions::Guarded;
 use axon_server::Options;
 use axon_server::etcd::{
-    Empty, RangeRequest, RangeResponse, RangeStreamResponse, SortOrder, WatchCancelRequest,
-    WatchCreateRequest, WatchRequest, WatchResponse,
+    Empty, RangeRequest, RangeResponse, RangeStreamResponse, SortOrder, SortTarget,
+    WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use axon_testkit::server::{Server, WAIT_MAX};
 use bytes::{Buf, Bytes, BytesMut};
@@ -239,6 +239,7 @@ async fn the_chunks_of_a_streamed_range_add_up_to_the_range() {
         RangeRequest { revision: 20, ..all.clone() },
         RangeRequest { count_only: true, ..all.clone() },
         RangeRequest { keys_only: true, ..all.clone() },
+        RangeRequest { sort_target: SortTarget::VALUE, ..all.clone() },
         RangeRequest { key: "k/07".into(), ..RangeRequest::default() },
         RangeRequest { key: "missing".into(), ..RangeRequest::default() },
         all.clone(),

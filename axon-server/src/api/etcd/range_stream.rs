@@ -41,7 +41,10 @@ impl Download {
         let request: RangeRequest = requests.only().await?;
         request.check()?;
 
-        if request.sort_target != SortTarget::KEY || request.sort_order == SortOrder::DESCEND {
+        // As in etcd, a target without an order is accepted, and sorts in ascending order.
+        let is_by_key =
+            request.sort_target == SortTarget::KEY && request.sort_order == SortOrder::ASCEND;
+        if request.sort_order != SortOrder::NONE && !is_by_key {
             let error = "RangeStream does not support custom sort orders";
             return Err(Status::new(Code::Unimplemented, error));
         }
@@ -66,7 +69,7 @@ impl Download {
         let (mut listing, mut kvs) = self.read().await?;
         if !listing.is_done && !self.has_turn {
             // While it waits its turn, it must hold none of the memory that the others need to end.
-            drop(kvs);
+            drop((listing, kvs));
             self.call.start_download(0).await?;
             self.has_turn = true;
             (listing, kvs) = self.read().await?;
