@@ -17,6 +17,10 @@
 //! * A restored store is a new cluster with one member. The replicas of the old cluster are rejected by its
 //!   id, and neither its node ids nor its revisions are reused.
 
+mod foreign;
+
+pub use foreign::{ForeignStore, restore_foreign};
+
 use crate::access::Token;
 use crate::config;
 use crate::error::{Error, StorageError};

@@ -234,6 +234,9 @@ pub enum Error {
         /// The version that it needs.
         version: u16,
     },
+    /// The cluster follows another store, and takes no other writes until that migration ends.
+    #[error("the cluster is read-only while it follows etcd: `axon migrate switch` ends that")]
+    Migrating,
     /// The key is empty.
     #[error("a key must have at least one byte")]
     EmptyKey,
@@ -409,6 +412,7 @@ impl Error {
             | Self::Contended { .. }
             | Self::Overloaded { .. }
             | Self::DiskFull
+            | Self::Migrating
             | Self::NotReady { .. }
             | Self::Unreachable { .. }
             | Self::UpgradeNeeded { .. } => ErrorKind::Unavailable,

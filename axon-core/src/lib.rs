@@ -58,8 +58,8 @@
 //! What a service names is here at the root, and [`key`] has the types of keys. [`config`] has the settings of a replica, [`settings`]
 //! those of the cluster and its quotas, [`status`] what a replica reports, and [`limits`] the
 //! bounds of calls. [`access`] has the users and roles, which servers of a replica enforce.
-//! [`backup`] and [`recovery`] work on data directories offline. `client` connects to servers,
-//! which use [`serve`] and `wire`. Plug-ins implement the traits of [`storage`] and [`transport`].
+//! [`backup`] and [`recovery`] work on data directories offline, and [`migration`] takes over from etcd.
+//! `client` connects to servers, which use [`serve`] and `wire`. Plug-ins implement the traits of [`storage`] and [`transport`].
 //! `ARCHITECTURE.md` follows a write and a read through the rest.
 
 #![deny(missing_docs, missing_debug_implementations)]
@@ -125,6 +125,8 @@ mod local;
 #[cfg(feature = "replica")]
 #[allow(missing_debug_implementations, reason = "public only through `internals`")]
 mod machine;
+#[cfg(feature = "replica")]
+pub mod migration;
 #[cfg(feature = "replica")]
 #[allow(missing_debug_implementations, reason = "public only through `internals`")]
 mod mvcc;

@@ -17,6 +17,7 @@ mod leases;
 mod log;
 mod lost_disk;
 mod machine;
+mod migration;
 mod plugins;
 mod proposals;
 mod queries;

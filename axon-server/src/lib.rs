@@ -12,6 +12,7 @@
 //! | [`auth`] | who sends a request; passwords, invitations, the audit log |
 //! | `service` | the one path of every request, which applies the rules of its route |
 //! | `api` | the table of [`routes`], and the handlers of Axon's own API, of etcd's and of the dashboard's |
+//! | [`etcd_snapshot`] | reads the snapshot files of etcd |
 //! | `embed` | all routes as a part of another server |
 //! | [`cli`] | the settings and the commands of the program |
 //!
@@ -23,6 +24,7 @@ mod api;
 pub mod auth;
 pub mod cli;
 mod embed;
+pub mod etcd_snapshot;
 pub mod net;
 mod service;
 pub mod wire;

@@ -10,6 +10,7 @@ mod etcd;
 mod hostile;
 mod hosts;
 mod http2;
+mod migration;
 mod observed;
 mod openapi;
 mod permissions;

@@ -49,6 +49,11 @@ async fn every_example_of_a_body_is_accepted() {
     let document = server.call("GET", "/openapi.json", "").await.json();
     let mut accepted = 0;
     for (path, item) in document["paths"].as_object().unwrap() {
+        // They need an empty store, and have a test of their own.
+        if path.starts_with("/v1/migration/") {
+            continue;
+        }
+
         for (method, operation) in item.as_object().unwrap() {
             let Some(content) = operation["requestBody"]["content"].as_object() else { continue };
             for (media_type, body) in
@@ -76,6 +81,21 @@ async fn every_example_of_a_body_is_accepted() {
         "a put, a transaction, a batch, a transfer, a lease, a lock, a candidate, an invitation, \
          settings, a quota"
     );
+}
+
+#[tokio::test]
+async fn the_examples_of_a_migration_are_accepted_in_their_order() {
+    let server = Server::start().await;
+    let document = server.call("GET", "/openapi.json", "").await.json();
+
+    for step in ["begin", "changes", "leases", "finish"] {
+        let path = format!("/v1/migration/{step}");
+        let content = &document["paths"][&path]["post"]["requestBody"]["content"];
+        let body = content["application/json"]["example"].to_string();
+
+        let answer = server.call("POST", &path, &body).await;
+        assert_eq!(answer.status, 200, "{path}: {}", answer.json());
+    }
 }
 
 /// Checks that `value` has all members that `schema` requires and no undescribed ones.

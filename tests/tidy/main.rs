@@ -11,14 +11,14 @@ use std::path::{Path, PathBuf};
 const LAYERS: [(&str, &str); 5] = [
     (
         "axon-core",
-        "types key error runtime sizes txn watch session store limiter wire client access transport storage settings config status \
+        "types key error runtime sizes txn watch session store limiter wire client access migration transport storage settings config status \
          machine mvcc raft backup archive discovery tasks lifecycle local cluster testing",
     ),
     (
         "axon-dashboard",
         "wire files availability report events health plan metrics incidents history webhook ring monitor ui",
     ),
-    ("axon-server", "wire net auth service api embed cli"),
+    ("axon-server", "wire net auth service api etcd_snapshot embed cli"),
     ("axon-cli", "values failure interrupt terminal context connection commands help"),
     (
         "axon-launcher",

@@ -28,7 +28,7 @@ pub enum Author {
         /// The token that was presented; `None` for a client certificate.
         token: Option<TokenDigest>,
     },
-    /// A user who signs in. May only begin a session.
+    /// A user who signs in. May only begin a session, and replace the hash of its password.
     Password {
         /// The user's name.
         name: String,
@@ -127,8 +127,12 @@ impl Access {
             Author::Trusted | Author::Delegate { .. } => true,
             Author::Password { name, hash } => {
                 let password = self.users.get(name).and_then(|user| user.password.as_ref());
-                let is_session = matches!(edit, Edit::AddToken(NewToken { user, name: None, .. }) if user == name);
-                is_session && password == Some(hash)
+                let is_sign_in = match edit {
+                    Edit::AddToken(NewToken { user, name: None, .. })
+                    | Edit::Rehash { user, .. } => user == name,
+                    _ => false,
+                };
+                is_sign_in && password == Some(hash)
             }
             _ if !self.is_enforced() => true,
             Author::Anonymous => false,

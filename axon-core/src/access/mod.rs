@@ -11,11 +11,13 @@
 //!   [`Authorization`].
 //! * A node rejects a token by its own wall clock. Only cluster time removes one, so a wrong clock harms no other node.
 
+mod accounts;
 mod amendment;
 mod author;
 mod invitations;
 mod tokens;
 
+pub use accounts::{Account, Accounts};
 pub use amendment::Amendment;
 pub(crate) use author::Denial;
 pub use author::{Author, Authorization};
@@ -187,6 +189,13 @@ pub enum Edit {
     Invite(InvitationId, OpenInvitation),
     /// Uses or revokes an invitation, listed or not. It is rejected the second time.
     CloseInvitation(InvitationId),
+    /// Stores another hash of a user's password. The user's sessions stay.
+    Rehash {
+        /// The user's name.
+        user: String,
+        /// The new hash.
+        password: String,
+    },
 }
 
 /// Identifies a part of [`Access`] that is stored by itself.
@@ -277,16 +286,29 @@ impl Access {
                 }
                 vec![Item::Token(digest)]
             }
+            Edit::Rehash { user, password } => {
+                self.users.get_mut(&user).ok_or(reason::NO_USER)?.password = Some(password);
+                vec![Item::User(user)]
+            }
         };
+
+        self.check_changed(had_users)?;
+        Ok(items)
+    }
+
+    /// Checks what must hold after any change: the limits, and that somebody can manage the users.
+    fn check_changed(&self, had_users: bool) -> Result<(), String> {
         if self.users.len() > USERS_MAX || self.roles.len() > ROLES_MAX {
             return Err(format!("there can be at most {USERS_MAX} users and {ROLES_MAX} roles"));
         }
+
         let can_administer = |(name, user): (&String, &User)| {
             user.password.is_some() && self.allows(name, &Permission::Admin)
         };
         if !self.is_enforced() || self.users.iter().any(can_administer) {
-            return Ok(items);
+            return Ok(());
         }
+
         Err(if had_users {
             reason::NO_ADMINISTRATOR.into()
         } else {
@@ -367,16 +389,15 @@ impl Edit {
         match self {
             Self::SetUser { name, password, roles } => {
                 check_name("user", name)?;
-                let hash = match password {
-                    PasswordChange::Replace(Some(hash)) => hash.len(),
-                    _ => 0,
-                };
-                if hash > 256 || roles.as_ref().is_some_and(|roles| roles.len() > ROLES_OF_USER_MAX)
-                {
+                if let PasswordChange::Replace(Some(hash)) = password {
+                    check_hash(hash)?;
+                }
+                if roles.as_ref().is_some_and(|roles| roles.len() > ROLES_OF_USER_MAX) {
                     return Err(format!("a user can have at most {ROLES_OF_USER_MAX} roles"));
                 }
                 Ok(())
             }
+            Self::Rehash { password, .. } => check_hash(password),
             Self::SetRole { name, permissions } => {
                 check_name("role", name)?;
                 if permissions.len() > PERMISSIONS_MAX {
@@ -399,6 +420,15 @@ impl Edit {
             _ => Ok(()),
         }
     }
+}
+
+fn check_hash(hash: &str) -> Result<(), String> {
+    const BYTES_MAX: usize = 256;
+
+    if hash.len() > BYTES_MAX {
+        return Err(format!("the hash of a password has at most {BYTES_MAX} bytes"));
+    }
+    Ok(())
 }
 
 /// Checks the name of a user, a role or a token.

@@ -69,6 +69,11 @@ pub enum ArchiveError {
         "the cluster's clock jumped or was wrong after revision {0}: restore to a revision instead of a time"
     )]
     WrongClock(Revision),
+    /// A migration has made the requested revision in one step with later ones, up to this one.
+    #[error(
+        "that revision was copied from etcd together with later ones: the next that can be restored is {0}"
+    )]
+    Migrated(Revision),
     /// There is no archive at this location.
     #[error("there is no archive at {0}")]
     NotFound(String),

@@ -220,7 +220,8 @@ impl Replay<'_> {
         }
         let (mut point, mut previous) = (reached.point, None);
         let (start, goal) = at.locate(&point, last);
-        let is_stopped = |point: &Point| at == RestorePoint::Revision(point.revision);
+        let is_stopped =
+            |point: &Point| matches!(at, RestorePoint::Revision(last) if last <= point.revision);
         let is_done = |point: &Point| point.index >= last || is_stopped(point);
         let firsts = self.folder.segments().await?;
         let earlier =

@@ -251,6 +251,11 @@ impl<'a> Source<'a> {
                 },
             )?;
             let reader = replayer.finish().await?;
+
+            let revision = reader.view().revision();
+            if matches!(at, RestorePoint::Revision(wanted) if wanted != revision) {
+                return Err(ArchiveError::Migrated(revision));
+            }
             return Ok((reader.view(), reader.access()));
         }
         Err(damage.unwrap_or_else(|| ArchiveError::OutsideWindow(catalog.windows())))

@@ -271,6 +271,7 @@ impl Nodes {
             error,
             Error::NoQuorum { .. }
                 | Error::DiskFull
+                | Error::Migrating
                 | Error::UpgradeNeeded { .. }
                 | Error::OtherCluster { .. }
         );

@@ -10,6 +10,7 @@ mod builder;
 #[cfg(feature = "tcp")]
 mod certificates;
 mod hosts;
+mod migrate;
 mod observe;
 mod seen_nodes;
 mod serve;

@@ -3,9 +3,8 @@
 use super::Cluster;
 use crate::access::Authorization;
 use crate::error::Error;
-use crate::machine::commands::{ChangeSettings, Outcome};
+use crate::machine::commands::ChangeSettings;
 use crate::settings::{Change, QuotaStatus, Settings};
-use crate::store::unexpected;
 
 impl Cluster {
     /// Returns the settings of the cluster as this replica has applied them, which may be a moment
@@ -77,13 +76,8 @@ impl Cluster {
         changes: Vec<Change>,
     ) -> Result<(), Error> {
         let command = ChangeSettings { changes }.into();
-        let changing = self.local.propose_for(authorization, None, command, self.request_timeout());
-
-        match self.inner.runtime.run(changing).await? {
-            Outcome::Done => {}
-            Outcome::Refused(reason) => return Err(Error::Refused { reason }),
-            other => return Err(unexpected(&other)),
-        }
+        let changing = self.local.execute(authorization, command, self.request_timeout());
+        self.inner.runtime.run(changing).await?;
 
         // It is applied: the outcome does not depend on whether this replica reaches the leader
         // now.

@@ -8,6 +8,7 @@ use super::scan::{Capacity, KeyValues, Scan, StepEnd, ValueSizes};
 use crate::error::{Error, check_len};
 use crate::machine::rows::Header;
 use crate::machine::{leases, places};
+use crate::migration::MigrationState;
 use crate::mvcc::{HeldView, KeyCounter, View};
 use crate::storage::Space;
 use crate::store::{KeyVersion, PAGE_BYTES_MAX, Page};
@@ -87,15 +88,32 @@ impl LocalSnapshot {
         self.applied_index
     }
 
-    /// Returns the [user](crate::Store::as_user) who has created `lease`; `None` if it was no user. Leases have no
-    /// history: this is the newest state of the snapshot.
+    /// Reports whether `lease` belongs to the [user](crate::Store::as_user) `name`: the user has
+    /// created it, or a migration has and it has no keys. Leases have no history: this is the newest
+    /// state of the snapshot.
     ///
     /// # Errors
     /// [`Error::LeaseNotFound`].
-    pub fn lease_owner(&self, lease: LeaseId) -> Result<Option<String>, Error> {
-        let row = self.view()?.row(Space::Sessions, &leases::row_key(lease))?;
+    pub fn owns_lease(&self, name: &str, lease: LeaseId) -> Result<bool, Error> {
+        let view = self.view()?;
+        let row = view.row(Space::Sessions, &leases::row_key(lease))?;
         let owner = leases::LeaseRow::decode(&row.ok_or(Error::LeaseNotFound { lease })?)?.owner;
-        Ok((!owner.is_empty()).then(|| String::from_utf8_lossy(&owner).into_owned()))
+        if owner != leases::SHARED {
+            return Ok(owner == name.as_bytes());
+        }
+
+        let (start, end) = leases::key_rows_after(lease, None);
+        let start = start.as_ref().map(AsRef::as_ref);
+        let end = end.as_ref().map(AsRef::as_ref);
+        Ok(view.rows(Space::Sessions, start, end)?.next().transpose()?.is_none())
+    }
+
+    /// Returns the last migration, as of the newest state of the snapshot.
+    ///
+    /// # Errors
+    /// [`Error::Compacted`] if the snapshot was kept for too long.
+    pub fn migration(&self) -> Result<Option<MigrationState>, Error> {
+        Ok(self.view()?.moment.metadata.migration)
     }
 
     /// Reads the places in the queue of the lock or the election `name`, without their values,

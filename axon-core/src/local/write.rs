@@ -143,6 +143,24 @@ impl Local {
         self.propose_as(tenant, authorized(command, authorization), None, timeout).await
     }
 
+    /// Applies a command that has no result, for the client with `authorization`.
+    pub(crate) async fn execute(
+        &self,
+        authorization: Authorization,
+        command: Command,
+        timeout: Duration,
+    ) -> Result<(), Error> {
+        let outcome = self.propose_for(authorization, None, command, timeout).await?;
+        if outcome == Outcome::Done {
+            return Ok(());
+        }
+
+        match result(outcome)? {
+            WriteResult::Rejected(error) => Err(error),
+            other => Err(unexpected(&other)),
+        }
+    }
+
     /// Applies `command` once, at the expense of `tenant`: as the request `id` of a client, or else
     /// in this replica's session.
     pub(crate) async fn propose_as(
@@ -362,6 +380,7 @@ fn result(outcome: Outcome) -> Result<WriteResult, Error> {
         Outcome::QuotaExceeded(QuotaExceeded { prefix, what, limit }) => {
             WriteResult::Rejected(Error::QuotaExceeded { prefix, what: what.into(), limit })
         }
+        Outcome::Migrating => WriteResult::Rejected(Error::Migrating),
         Outcome::KeyNotFound => WriteResult::Rejected(Error::KeyNotFound),
         Outcome::NotANumber => WriteResult::Rejected(Error::NotANumber),
         Outcome::Overflow => WriteResult::Rejected(Error::Overflow),

@@ -23,6 +23,7 @@ pub(crate) enum Rejection {
     Forbidden,
     KeyNotFound,
     LeaseNotFound(LeaseId),
+    Migrating,
     NotANumber,
     Overflow,
     Refused(String),

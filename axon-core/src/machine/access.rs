@@ -3,11 +3,13 @@
 //! The key is `fb`, a letter for the kind, and the name or the hash. The row is encoded by
 //! [`codec`]. All rows are in memory as well ([`Access`]).
 
-use super::corrupt;
-use crate::access::{Access, InvitationId, Item, TokenDigest};
+use super::abort::{self, Rejection};
+use super::{Context, corrupt};
+use crate::access::{Access, Applied, InvitationId, Item, TokenDigest};
 use crate::runtime::codec::{self, DecodeError};
-use crate::storage::Result;
+use crate::storage::{Result, Space};
 use bytes::Bytes;
+use std::sync::Arc;
 
 /// The first byte of the keys. The id of a session is the index of a log entry, and no log grows to 2^56
 /// entries.
@@ -41,6 +43,29 @@ pub(crate) fn row(access: &Access, item: &Item) -> Option<Bytes> {
         Item::Invitation(id) => access.invitations.get(id).map(codec::encode),
         Item::Disabled => access.disabled.then(|| codec::encode(&())),
     }
+}
+
+/// Applies `edit` to a copy of the users and roles, and stores the items that it returns.
+pub(super) fn change(
+    context: &mut Context<'_>,
+    edit: impl FnOnce(&mut Access, Applied) -> std::result::Result<Vec<Item>, String>,
+) -> abort::Result<()> {
+    let mut changed = (**context.access).clone();
+    let at = Applied { index: context.index, millis: context.metadata.clock.millis() };
+    let mut items = edit(&mut changed, at).map_err(Rejection::Refused)?;
+
+    items.sort_unstable();
+    items.dedup();
+    for item in items {
+        let old = row(context.access, &item);
+        let new = row(&changed, &item);
+        if old != new {
+            context.batch.change(Space::Sessions, key(&item), old, new);
+        }
+    }
+
+    *context.access = Arc::new(changed);
+    Ok(())
 }
 
 /// Returns the keys and rows of all items.

@@ -8,10 +8,16 @@ use crate::storage::Space;
 
 /// Asserts that a command with `outcome` may have led from `before` to `after`, and written `batch`.
 pub(super) fn assert_step(before: &Metadata, after: &Metadata, batch: &Batch, outcome: &Outcome) {
+    // A migration skips the revisions that it loads, up to the swept one.
+    let is_loading = before.is_migrating() && after.swept_revision > before.revision;
+    let start = if is_loading { after.swept_revision } else { before.revision };
+
     // Mostly none or one, but leases that expire together get a revision each.
-    let revisions = after.revision.0.wrapping_sub(before.revision.0);
-    let changes = batch.changes.iter();
-    let rows = changes.filter(|change| change.space == Space::Changes && change.new.is_some());
+    let revisions = after.revision.0.wrapping_sub(start.0);
+    let rows = batch.changes.iter().filter(|change| {
+        let is_loaded = is_loading && change.key == start.0.to_be_bytes()[..];
+        change.space == Space::Changes && change.new.is_some() && !is_loaded
+    });
     assert_eq!(revisions, rows.count() as u64, "not one row of changes for each revision");
     assert!(revisions == 0 || !outcome.is_rejection(), "a rejected command changes keys");
 

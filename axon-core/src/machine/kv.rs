@@ -3,7 +3,8 @@
 //! A command collects its changes as [`KeyEdit`]s, of different keys, and [`commit`]s
 //! them together. Until then it can still be aborted.
 //!
-//! * Only [`commit`] adds to these spaces. It increments the revision by one, however many keys change.
+//! * Only [`commit`] adds to the history. It increments the revision by one, however many keys change.
+//!   Before a store has any history, a migration may [`load`] keys and skip revisions.
 //! * `kv` holds the current version of each key.
 //! * A version is small: a large value is [stored apart](super::values).
 //! * `changes` has one row a revision, with its keys in the order of the edits, and no gaps above the swept revision.
@@ -16,10 +17,12 @@
 use super::abort::Result;
 use super::meter::{MeteredRows, keyed_row_cost};
 use super::rows::{self, KeyChange, Kind, Value, ValueRef, Version};
-use super::{Batch, Metadata, corrupt, leases, values};
+use super::{Batch, Context, Metadata, corrupt, leases, values};
+use crate::migration::Change;
 use crate::storage::Space;
 use crate::types::{KeyRange, LeaseId, Revision};
 use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet};
 
 // The hash of the state depends on these two limits.
 
@@ -192,6 +195,99 @@ where
         edit.write(metadata, batch, inlined);
     }
     revision
+}
+
+/// Applies `changes` without a history, and skips to `revision`, which none of them is above. The
+/// store must have no history either.
+pub(crate) fn load(
+    context: &mut Context<'_>,
+    written: &mut Written,
+    revision: Revision,
+    changes: &[Change],
+) -> Result<()> {
+    let former_key = rows::number_key(context.metadata.revision.0);
+    if let Some(row) = context.rows.get(Space::Changes, &former_key)? {
+        context.batch.change(Space::Changes, former_key, Some(row), None);
+    }
+    context.metadata.revision = revision;
+
+    for change in changes {
+        let before = written.current(context, change.key())?;
+        overwrite(context.metadata, context.batch, before, change);
+    }
+    context.metadata.forget_history();
+
+    // As after a sweep, a watch can start with this revision. The last change of a key counts.
+    let mut keys = BTreeSet::new();
+    let newest = changes.iter().rev().take_while(|change| change.revision() == revision);
+    let newest: Vec<_> = newest.filter(|change| keys.insert(change.key())).collect();
+    if newest.is_empty() {
+        return Ok(());
+    }
+
+    let row = context.batch.row(|out| {
+        rows::put_header(out, context.metadata.wall_clock.millis(), None);
+        for change in newest.into_iter().rev() {
+            let kind = if change.stored().is_some() { Kind::Put } else { Kind::Delete };
+            let key = change.key().clone();
+            let change = KeyChange { kind, key, previous: None, superseded: None, released: None };
+            rows::put_change(out, &change);
+        }
+    });
+    context.batch.change(Space::Changes, rows::number_key(revision.0), None, Some(row));
+    Ok(())
+}
+
+/// Replaces the version `before` by that of `change`, and keeps nothing of it.
+fn overwrite(metadata: &mut Metadata, batch: &mut Batch, before: Option<Current>, change: &Change) {
+    let lease_before = before.as_ref().and_then(|before| before.version.lease);
+    let lease = change.stored().and_then(|stored| stored.lease);
+    if lease_before != lease {
+        leases::move_key(metadata, batch, change.key(), lease_before, lease);
+    }
+
+    if let Some(Current { version: Version { value: Value::Separate(reference), .. }, .. }) = before
+    {
+        values::remove(metadata, batch, reference);
+    }
+
+    let old = before.map(|before| before.row);
+    let new = change.stored().map(|stored| {
+        rows::encode_version(&Version {
+            create_revision: stored.create_revision,
+            mod_revision: stored.mod_revision,
+            version: stored.version,
+            value: values::store(metadata, batch, stored.value.clone()),
+            lease,
+        })
+    });
+    if old != new {
+        batch.change(Space::Kv, change.key().clone(), old, new);
+    }
+}
+
+/// The keys that a command has written so far. Its rows do not show them yet.
+#[derive(Default)]
+pub(crate) struct Written {
+    rows: BTreeMap<Bytes, Option<Bytes>>,
+    /// How many changes of the batch are in `rows`.
+    seen: usize,
+}
+
+impl Written {
+    /// Like [`current`], for a command that may have changed `key` itself.
+    pub fn current(&mut self, context: &Context<'_>, key: &Bytes) -> Result<Option<Current>> {
+        let changes = &context.batch.changes;
+        for change in changes[self.seen..].iter().filter(|change| change.space == Space::Kv) {
+            self.rows.insert(change.key.clone(), change.new.clone());
+        }
+        self.seen = changes.len();
+
+        match self.rows.get(key) {
+            Some(row) => row.clone().map(|row| decode(context.metadata, row)).transpose(),
+            None => current(context.metadata, context.rows, key),
+        }
+    }
 }
 
 /// Reads the current version of `key`.

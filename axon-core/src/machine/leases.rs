@@ -7,6 +7,7 @@
 //!   leases of a user who is removed.
 //! * A user may attach keys to a lease, or revoke it, as its owner or with the permission to write
 //!   all its keys. That is checked at apply, because the id may have been granted again meanwhile.
+//! * The source of a migration knows no owners. Any user may use its leases while they have no keys.
 //! * All keys of a lease are removed under one revision. Only a lease with thousands of keys
 //!   takes several [steps](super::kv::Step). After the first one it is ending, and accepts no more keys.
 //!
@@ -32,6 +33,8 @@ pub const ROWS_FROM: &[u8] = &[LEASE];
 pub(super) const LEASE: u8 = 0xfc;
 /// The same for a leased key.
 pub const LEASED_KEY: u8 = 0xfd;
+/// The owner of a lease that a migration has created. No user has this name.
+pub const SHARED: &[u8] = b"*";
 const FORMAT: u8 = 1;
 const KEY_ROW: Bytes = Bytes::from_static(&[FORMAT]);
 /// The bytes before the key in the row of a leased key.
@@ -47,7 +50,7 @@ pub struct LeaseRow {
     pub ttl_millis: u64,
     /// The remaining time to live after a change of leader; 0: it is ending.
     pub remaining_millis: u64,
-    /// The user who has created it; empty if it was no user.
+    /// The user who has created it, or [`SHARED`]; empty if it was no user.
     pub owner: Bytes,
 }
 
@@ -138,7 +141,16 @@ pub(super) fn authorize(context: &Context<'_>, lease: LeaseId) -> abort::Result<
     }
 
     let Some(user) = context.tenant()? else { return Ok(()) };
-    if may_write_keys(context, user, lease)? { Ok(()) } else { Err(Rejection::Forbidden.into()) }
+    let is_unclaimed = row.owner == SHARED && !has_keys(context.rows, lease)?;
+    if is_unclaimed || may_write_keys(context, user, lease)? {
+        return Ok(());
+    }
+    Err(Rejection::Forbidden.into())
+}
+
+fn has_keys(store: &MeteredRows, lease: LeaseId) -> abort::Result<bool> {
+    let (start, end) = key_rows_after(lease, None);
+    Ok(store.scan(Space::Sessions, &start, &end)?.next().transpose()?.is_some())
 }
 
 /// Reports whether `lease` has keys, and `user` may write all of them.
@@ -236,6 +248,42 @@ pub(super) fn grant(context: &mut Context<'_>, leases: &[(LeaseId, u64)]) -> abo
         let row = context.batch.row(|out| row.encode(out));
         context.batch.change(Space::Sessions, row_key(lease), None, Some(row));
         context.metadata.leases += 1;
+    }
+    Ok(())
+}
+
+/// Creates a lease of the source of a migration, or gives an existing one its time to live.
+pub(super) fn import(
+    context: &mut Context<'_>,
+    lease: LeaseId,
+    ttl_millis: u64,
+) -> abort::Result<()> {
+    let key = row_key(lease);
+    let old = context.rows.get(Space::Sessions, &key)?;
+
+    let owner = if let Some(row) = &old {
+        LeaseRow::decode(row)?.owner
+    } else {
+        context.metadata.leases += 1;
+        Bytes::from_static(SHARED)
+    };
+
+    let row = LeaseRow { ttl_millis, remaining_millis: ttl_millis, owner };
+    let new = Some(context.batch.row(|out| row.encode(out)));
+    if old != new {
+        context.batch.change(Space::Sessions, key, old, new);
+    }
+    Ok(())
+}
+
+/// Removes a lease unless it has keys, so that no revision is made.
+pub(super) fn remove_if_unused(context: &mut Context<'_>, lease: LeaseId) -> abort::Result<()> {
+    let key = row_key(lease);
+    let Some(row) = context.rows.get(Space::Sessions, &key)? else { return Ok(()) };
+
+    if !has_keys(context.rows, lease)? {
+        context.batch.change(Space::Sessions, key, Some(row), None);
+        context.metadata.leases -= 1;
     }
     Ok(())
 }

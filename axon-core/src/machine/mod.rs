@@ -22,6 +22,7 @@ mod invariants;
 pub mod key_queues;
 pub mod kv;
 pub mod leases;
+mod metadata;
 pub mod meter;
 pub mod nodes;
 pub mod places;
@@ -33,34 +34,29 @@ pub mod settings;
 pub mod values;
 pub mod wall_clock;
 
+pub use metadata::Metadata;
+
 use crate::access::{Access, Permission};
 use crate::error::StorageError;
-use crate::machine::commands::{
-    CLUSTER_VERSION, Command, CommandResult, Compact, Comparison, LoggedCommand, Outcome,
-};
+use crate::machine::commands::{Command, CommandResult, Comparison, LoggedCommand, Outcome};
 use crate::runtime::codec;
 use crate::settings::Settings;
 use crate::sizes::Sizes;
 use crate::storage::{Result, Row, Space};
-use crate::types::{ClusterId, KeyRange, LogIndex, NodeId, Revision};
-use abort::Abort;
+use crate::types::{KeyRange, LogIndex, Revision};
+use abort::{Abort, Rejection};
 use bytes::{Bytes, BytesMut};
-use clock::{ClusterTime, Stamp};
-use deletions::Deletions;
+use clock::Stamp;
 use key_queues::KeyQueues;
 use leases::LeaseCounts;
 use meter::{MeteredRows, RANGE_PERMISSION_COST, keyed_row_cost, row_cost};
 use nodes::Joiners;
 use quotas::Quotas;
-use revision_times::RevisionTimes;
-use rows::{Reader, put_varint};
 use session::Sessions;
 use settings::StoredSettings;
 use std::ops::{Bound, Range};
 use std::sync::{Arc, LazyLock};
-use std::time::Duration;
 use values::ValueChange;
-use wall_clock::WallClock;
 
 /// The current rows: with every change of earlier batches, and of this one so far.
 pub trait ReadRows {
@@ -105,7 +101,8 @@ pub struct Batch {
     pub author: Option<Bytes>,
     /// The position of this command in its log entry.
     pub position: usize,
-    /// The revision at which a restore stops. A command that makes several revisions must stop there, too.
+    /// The revision at which a restore stops. Expiry stops there, too. A step of a migration passes it,
+    /// because a part of it might be accepted where the whole was rejected.
     pub(crate) last_revision: Option<Revision>,
     /// Bytes of key-values that the outcomes of this log entry may still carry.
     answer_bytes_left: usize,
@@ -141,209 +138,20 @@ impl Batch {
         self.chunk.split().freeze()
     }
 
+    /// Reports whether it changes a key, or creates or ends a lease.
+    fn changes_data(&self) -> bool {
+        self.changes.iter().any(|Change { space, key, old, new }| {
+            let is_lease = *space == Space::Sessions && leases::lease_of(key).is_some();
+            *space == Space::Kv || (is_lease && old.is_some() != new.is_some())
+        })
+    }
+
     /// Returns the cost of writing its changes.
     fn cost(&self) -> u64 {
         let len = |row: &Option<Bytes>| row.as_ref().map_or(0, Bytes::len);
         let rows = self.changes.iter().map(|change| keyed_row_cost(&change.key, len(&change.new)));
         let values = self.values.iter().map(|change| row_cost(len(&change.bytes)));
         rows.chain(values).sum()
-    }
-}
-
-/// The counters of the state machine. A checkpoint stores them as one row.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Metadata {
-    /// The store's revision.
-    pub revision: Revision,
-    /// The store can no longer be read at earlier revisions.
-    pub compacted_revision: Revision,
-    /// The last compaction that a client has requested, or a restore has made; 0 if there was none. No watch starts
-    /// before it.
-    pub requested_compaction: Revision,
-    /// Cluster time.
-    pub clock: ClusterTime,
-    /// The time of the next revision.
-    pub wall_clock: WallClock,
-    /// The cluster's id; `None` before [`Bootstrap`](crate::machine::commands::Bootstrap).
-    pub cluster_id: Option<ClusterId>,
-    /// In a restored or recovered cluster: the id of the first one that it descends from.
-    pub ancestor: Option<ClusterId>,
-    /// The version of the commands and formats in use. It is raised only in a cluster with an id.
-    pub cluster_version: u16,
-    /// The highest node id handed out.
-    pub last_node_id: NodeId,
-    /// The versions that were superseded up to this revision are deleted; at most the compacted revision.
-    pub swept_revision: Revision,
-    /// The time of the swept revision, which has no row after a restore.
-    pub swept_millis: u64,
-    /// The keys that were deleted up to the swept revision.
-    pub deletions: Deletions,
-    /// How many idempotency keys were ever removed.
-    pub idempotency_removed: u64,
-    /// How many were ever stored.
-    pub idempotency_stored: u64,
-    /// When revisions were made.
-    pub revision_times: RevisionTimes,
-    /// The number of leases.
-    pub leases: u64,
-    /// The number of keys that are attached to a lease.
-    pub leased_keys: u64,
-    /// The number of those that are in the index of [`places`].
-    pub places: u64,
-    /// The id of the next value that is stored apart.
-    pub next_value_id: u64,
-    /// The bytes of the values that are released and not swept yet.
-    pub released_value_bytes: u64,
-}
-
-const METADATA_FORMAT: u8 = 3;
-/// The formats in older backups. The first has no counters of values, and neither has the jumps of
-/// the wall clock or the number of places.
-const BACKUP_METADATA_FORMATS: [u8; 2] = [1, 2];
-
-impl Default for Metadata {
-    /// Those of an empty store. Like a restored one, it has no history up to its first revision.
-    fn default() -> Self {
-        Self {
-            revision: Revision::INITIAL,
-            compacted_revision: Revision::INITIAL,
-            requested_compaction: Revision(0),
-            clock: ClusterTime::default(),
-            wall_clock: WallClock::default(),
-            cluster_id: None,
-            ancestor: None,
-            cluster_version: 1,
-            last_node_id: NodeId::default(),
-            swept_revision: Revision::INITIAL,
-            swept_millis: 0,
-            deletions: Deletions::default(),
-            idempotency_removed: 0,
-            idempotency_stored: 0,
-            revision_times: RevisionTimes::default(),
-            leases: 0,
-            leased_keys: 0,
-            places: 0,
-            next_value_id: 0,
-            released_value_bytes: 0,
-        }
-    }
-}
-
-impl Metadata {
-    /// Counts the stored idempotency keys.
-    pub fn idempotency_keys(&self) -> u64 {
-        self.idempotency_stored.saturating_sub(self.idempotency_removed)
-    }
-
-    fn follow_clocks(&mut self, stamp: Stamp) {
-        let elapsed = stamp.cluster_millis.saturating_sub(self.clock.millis());
-        self.clock.advance(stamp.cluster_millis);
-        self.wall_clock.follow(stamp.wall_millis, elapsed, self.revision);
-    }
-
-    /// Marks everything before the current revision as compacted and swept. The caller removes the rows.
-    pub(crate) fn forget_history(&mut self) {
-        Compact { upto: self.revision, is_requested: true }.raise(self);
-        self.swept_revision = self.revision;
-        self.swept_millis = self.wall_clock.millis();
-        self.released_value_bytes = 0;
-    }
-
-    /// Encodes the counters as a row.
-    pub fn encode(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(64);
-        out.extend_from_slice(&[METADATA_FORMAT]);
-        put_varint(&mut out, self.revision.0);
-        put_varint(&mut out, self.compacted_revision.0);
-        put_varint(&mut out, self.clock.millis());
-        put_varint(&mut out, self.last_node_id.0);
-        put_varint(&mut out, self.swept_revision.0);
-        put_varint(&mut out, self.idempotency_removed);
-        put_varint(&mut out, self.idempotency_stored);
-        self.revision_times.encode(&mut out);
-        put_varint(&mut out, self.leases);
-        put_varint(&mut out, self.leased_keys);
-        put_varint(&mut out, self.wall_clock.millis());
-        put_varint(&mut out, self.swept_millis);
-        put_varint(&mut out, self.requested_compaction.0);
-        self.deletions.encode(&mut out);
-        put_varint(&mut out, self.next_value_id);
-        put_varint(&mut out, self.released_value_bytes);
-        self.wall_clock.encode_jumps(&mut out);
-        put_varint(&mut out, self.places);
-
-        if let Some(ClusterId(id)) = self.cluster_id {
-            out.extend_from_slice(&id.to_be_bytes());
-            if self.cluster_version > 1 || self.ancestor.is_some() {
-                put_varint(&mut out, self.cluster_version.into());
-            }
-            if let Some(ClusterId(id)) = self.ancestor {
-                out.extend_from_slice(&id.to_be_bytes());
-            }
-        }
-        out.freeze()
-    }
-
-    /// Decodes the row.
-    pub fn decode(row: &Bytes) -> Result<Self> {
-        let older = row.first().filter(|format| BACKUP_METADATA_FORMATS.contains(format));
-        let format = older.copied().unwrap_or(METADATA_FORMAT);
-        let has_values = format > BACKUP_METADATA_FORMATS[0];
-        let mut reader = Reader::new("metadata", row, format)?;
-
-        let mut metadata = Self {
-            revision: Revision(reader.varint()?),
-            compacted_revision: Revision(reader.varint()?),
-            clock: ClusterTime::at(reader.varint()?),
-            last_node_id: NodeId(reader.varint()?),
-            swept_revision: Revision(reader.varint()?),
-            idempotency_removed: reader.varint()?,
-            idempotency_stored: reader.varint()?,
-            revision_times: RevisionTimes::decode(&mut reader)?,
-            leases: reader.varint()?,
-            leased_keys: reader.varint()?,
-            places: 0,
-            wall_clock: WallClock::at(reader.varint()?),
-            swept_millis: reader.varint()?,
-            requested_compaction: Revision(reader.varint()?),
-            deletions: Deletions::decode(&mut reader)?,
-            next_value_id: if has_values { reader.varint()? } else { 0 },
-            released_value_bytes: if has_values { reader.varint()? } else { 0 },
-            cluster_id: None,
-            ancestor: None,
-            cluster_version: 1,
-        };
-
-        if format == METADATA_FORMAT {
-            metadata.wall_clock.decode_jumps(&mut reader)?;
-            metadata.places = reader.varint()?;
-        }
-        if reader.remaining() > 0 {
-            metadata.cluster_id = Some(ClusterId(u128::from_be_bytes(reader.array()?)));
-        }
-        if reader.remaining() > 0 {
-            metadata.cluster_version = check_cluster_version(reader.varint()?)?;
-        }
-        if reader.remaining() > 0 {
-            metadata.ancestor = Some(ClusterId(u128::from_be_bytes(reader.array()?)));
-        }
-        reader.end()?;
-
-        let Self { swept_revision, compacted_revision, revision, .. } = metadata;
-        if swept_revision > compacted_revision || compacted_revision > revision {
-            return Err(corrupt("metadata", "revisions out of order"));
-        }
-        Ok(metadata)
-    }
-
-    /// Returns the newest revision known to be older than `age` at `now`; `None` if there is none.
-    #[must_use]
-    pub fn older_than(&self, age: Duration, now: ClusterTime) -> Option<Revision> {
-        // The newest revision is no younger than the last entry.
-        if now.since(self.clock) >= age {
-            return Some(self.revision);
-        }
-        self.revision_times.older_than(age, now)
     }
 }
 
@@ -373,6 +181,8 @@ pub(crate) struct Context<'a> {
     pub index: LogIndex,
     /// Whether the author is a user who may do only what its roles allow.
     pub is_author_restricted: bool,
+    /// Whether the command is a step of a migration.
+    pub is_migration_step: bool,
 }
 
 impl Context<'_> {
@@ -494,7 +304,7 @@ impl StateMachine {
         stamp: Stamp,
         command: Option<LoggedCommand>,
     ) -> Result<Outcome> {
-        if batch.last_revision == Some(self.metadata.revision) {
+        if batch.last_revision.is_some_and(|last| last <= self.metadata.revision) {
             return Ok(Outcome::Done);
         }
 
@@ -568,7 +378,7 @@ impl StateMachine {
         batch: &mut Batch,
         index: LogIndex,
     ) -> abort::Result<CommandResult> {
-        let result = command.apply(&mut Context {
+        let mut context = Context {
             metadata: &mut self.metadata,
             joiners: &mut self.joiners,
             sessions: &mut self.sessions,
@@ -581,7 +391,14 @@ impl StateMachine {
             batch,
             index,
             is_author_restricted: false,
-        })?;
+            is_migration_step: false,
+        };
+        let result = command.apply(&mut context)?;
+
+        let is_read_only = context.metadata.is_migrating() && !context.is_migration_step;
+        if is_read_only && batch.changes_data() {
+            return Err(Rejection::Migrating.into());
+        }
 
         rows.charge(batch.cost())?;
         if let Some(stored) = &self.settings {
@@ -623,14 +440,6 @@ pub(crate) fn decode(index: LogIndex, command: &[u8]) -> Result<LoggedCommand> {
     codec::decode(command).map_err(|error| {
         let reason = "this version of Axon does not know the command: start a newer version";
         StorageError::mismatch(format!("log entry {index}"), format!("{reason} ({error})"))
-    })
-}
-
-/// Rejects a cluster version that is newer than this Axon.
-fn check_cluster_version(version: u64) -> Result<u16> {
-    u16::try_from(version).ok().filter(|version| *version <= CLUSTER_VERSION).ok_or_else(|| {
-        let (found, supported) = (version.try_into().unwrap_or(u32::MAX), CLUSTER_VERSION.into());
-        StorageError::NewerFormat { path: "the cluster's state".into(), found, supported }
     })
 }
 

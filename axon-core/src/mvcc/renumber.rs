@@ -52,6 +52,9 @@ impl Summary {
         metadata.wall_clock = WallClock::at(now_millis);
         metadata.forget_history();
 
+        // The revisions are no longer those of its source.
+        metadata.migration = None;
+
         let view = store.view()?;
         let mut hasher = RowHasher::default();
         let mut released = Vec::new();

@@ -372,6 +372,11 @@ impl StateReader {
         self.inner.moment().quotas.clone()
     }
 
+    /// Reports whether the cluster follows another store, after the last applied batch.
+    pub(crate) fn is_migrating(&self) -> bool {
+        self.inner.moment().metadata.is_migrating()
+    }
+
     /// Returns the cluster version after the last applied batch.
     pub(crate) fn cluster_version(&self) -> u16 {
         self.inner.moment().metadata.cluster_version

@@ -171,6 +171,19 @@ const RULES: &[(FindingKind, Check)] = &[
     ),
     (
         FindingKind {
+            name: "migrating",
+            severity: Info,
+            alert_after_seconds: 0,
+            meaning: "The cluster follows etcd. It takes no other writes, and no lease expires.",
+            remedy: "`axon migrate status` shows the lag, and `axon migrate switch` ends it",
+        },
+        Check::Cluster(|facts| {
+            let text = "the cluster follows etcd, and rejects the writes of clients";
+            facts.replica.reader().is_migrating().then(|| text.into())
+        }),
+    ),
+    (
+        FindingKind {
             name: "clock_skew",
             severity: Warning,
             alert_after_seconds: 10,

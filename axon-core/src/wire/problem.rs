@@ -85,6 +85,7 @@ impl ProblemDocument<'_> {
                 let retry_after = millis("retry_after_ms").unwrap_or(Duration::from_millis(50));
                 Error::Overloaded { retry_after }
             }
+            "migrating" => Error::Migrating,
             "disk_full" => Error::DiskFull,
             "request_expired" => Error::RequestExpired,
             // A node that has stopped is no reason for a client to stop.

@@ -2,9 +2,12 @@
 
 use super::failures::start;
 use super::*;
+use axon_core::KeyValue;
+use axon_core::access::Authorization;
 use axon_core::archive::{Archive, Decryptor, Encryption, Encryptor, Key};
 use axon_core::backup::{self, RestoreOptions};
 use axon_core::config::ExistingArchive;
+use axon_core::migration::{Change, Migration, Step};
 use axon_testkit::bucket::Behaviour;
 use axon_testkit::{ARCHIVE_KEY, simulate};
 use futures_util::future::join_all;
@@ -294,4 +297,44 @@ fn an_encrypted_backup_needs_its_key_and_all_its_blocks_in_order() {
     for (result, reason) in errors {
         assert!(result.unwrap_err().to_string().contains(reason), "{reason}");
     }
+}
+
+#[test]
+fn a_step_of_a_migration_is_restored_whole_or_not_at_all() {
+    simulate(1, async {
+        let bucket = FaultyBucket::default();
+        let replica = &start(&[&bucket], |_| {}).await[0];
+        archived(replica).await;
+        let step = async |step| replica.migrate(Authorization::TRUSTED, step).await;
+
+        let put = |revision: u64| {
+            let revision = Revision(revision);
+            Change::Put(KeyValue {
+                key: revision.to_string().into(),
+                value: "migrated".into(),
+                create_revision: revision,
+                mod_revision: revision,
+                version: 1,
+                lease: None,
+            })
+        };
+        let apply = |changes: Vec<Change>| Step::Apply {
+            after: Revision(changes[0].revision().0 - 1),
+            upto: changes[1].revision(),
+            changes,
+        };
+
+        let migration = Migration { source: 1, base: Revision::INITIAL };
+        step(Step::Begin { migration, revision: Revision::INITIAL }).await.unwrap();
+        step(apply(vec![put(2), put(3)])).await.unwrap();
+        step(apply(vec![put(4), put(6)])).await.unwrap_err();
+        step(Step::Abort).await.unwrap();
+        replica.store().put("own", "1").await.unwrap();
+        archived(replica).await;
+
+        let inside = read(&bucket, RestorePoint::Revision(Revision(2))).await;
+        assert_eq!(inside.err(), Some(ArchiveError::Migrated(Revision(3))));
+        assert_restores(&bucket, replica, Revision(3)).await;
+        assert_restores(&bucket, replica, Revision(4)).await;
+    });
 }

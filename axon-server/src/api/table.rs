@@ -132,6 +132,13 @@ fn cluster_routes() -> Vec<Route> {
         join::join: Public, Admin, "use_invitation";
         join::renew: Public, Admin;
 
+        migration::status: Monitor, Read;
+        migration::begin: Admin, Admin, "begin_migration";
+        migration::changes: Admin, Admin;
+        migration::leases: Admin, Admin;
+        migration::finish: Admin, Admin, "finish_migration";
+        migration::abort: Admin, Admin, "abort_migration";
+
         access::users: Admin, Read;
         access::put_user: Admin, Admin, "put_user";
         access::delete_user: Admin, Admin, "delete_user";

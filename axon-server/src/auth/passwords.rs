@@ -1,14 +1,14 @@
 //! Hashes and verifies passwords, with bounded work.
 //!
 //! A hash is in the PHC string format: argon2id with the parameters of OWASP, which take 19 MiB and some
-//! 20 ms. Guarantees:
+//! 20 ms. A user who comes from etcd has a bcrypt hash until the first sign-in. Guarantees:
 //!
 //! * One hash is computed at a time, on a thread that may block. Attempts wait for that, and addresses take turns.
 //!   Only an address whose last password was correct has a turn of its own. Those whose last one was wrong share one,
 //!   and so do all others.
 //! * After a wrong password, the next attempt of that address for that user waits [`FAILURE_PAUSE`]. So nobody guesses
 //!   fast, and whoever tries does not keep others from signing in.
-//! * An unknown user takes as long as a wrong password.
+//! * An unknown user takes as long as a wrong password of a user with an argon2id hash.
 
 use crate::net::{Turns, network};
 use crate::wire::problem::Problem;
@@ -137,8 +137,16 @@ fn hash(password: &[u8]) -> String {
     hash.expect("the salt and the default parameters are valid").to_string()
 }
 
+/// Reports whether `hash` is one of bcrypt, which only a migration stores.
+pub(crate) fn is_imported(hash: &str) -> bool {
+    hash.starts_with("$2")
+}
+
 /// Reports whether `password` belongs to `hash`. A hash that cannot be parsed belongs to none.
 fn verify(password: &[u8], hash: &str) -> bool {
+    if is_imported(hash) {
+        return bcrypt::verify(password, hash).unwrap_or(false);
+    }
     Argon2::default().verify_password(password, hash).is_ok()
 }
 

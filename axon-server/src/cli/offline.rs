@@ -1,7 +1,9 @@
 //! Runs `restore` and `recover` of core and prints the results.
 
+use crate::api::etcd::auth::ROOT;
 use crate::cli::archive::{decrypted, progress_bar};
 use crate::cli::args::{Recover, Restore, RestoreSource};
+use crate::etcd_snapshot::{self, Snapshot, SnapshotError};
 use axon_core::access::Token;
 use axon_core::archive::{ArchiveError, Users};
 use axon_core::recovery::{self, OfflineStatus, Recovered, Replica, Survey};
@@ -12,6 +14,8 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Write};
+use std::os::fd::AsFd;
+use std::path::Path;
 
 /// Creates a new cluster, and prints what it has reached, its id, revision and size, and who has access.
 ///
@@ -23,12 +27,13 @@ pub async fn restore(restore: &Restore) -> Result<(), ArchiveError> {
         RestoreSource::Archive(archive, selection, users) => {
             archive.restore(selection, users, options, progress_bar()).await?
         }
-        RestoreSource::File(path, key) if path == *"-" => {
-            backup::restore(decrypted(Box::new(io::stdin()), key), options)?
-        }
         RestoreSource::File(path, key) => {
-            let file = File::open(&path).map_err(StorageError::wrap("cannot open", &path))?;
-            backup::restore(decrypted(Box::new(file), key), options)?
+            let file = open(&path).map_err(StorageError::wrap("cannot open", &path))?;
+            if etcd_snapshot::is_snapshot(&file) {
+                restore_etcd(file, &path, options).await?
+            } else {
+                backup::restore(decrypted(Box::new(file), key), options)?
+            }
         }
     };
     let backup::Restored { cluster_id, node_id, revision, .. } = restored;
@@ -41,6 +46,40 @@ pub async fn restore(restore: &Restore) -> Result<(), ArchiveError> {
         "restored: {reached}\ncluster_id: {cluster_id}\nnode_id: {node_id}\nrevision: {revision}\nkeys: {keys}\n{access}\
          Start it with: axon-server run --name {name} --data-dir {path}{secret}\n"
     ))?)
+}
+
+/// Opens a file; standard input for `-`.
+fn open(path: &Path) -> io::Result<File> {
+    if path == "-" {
+        return Ok(io::stdin().as_fd().try_clone_to_owned()?.into());
+    }
+    File::open(path)
+}
+
+/// Creates a new cluster from the snapshot of etcd in `file`.
+async fn restore_etcd(
+    file: File,
+    path: &Path,
+    options: &backup::RestoreOptions,
+) -> Result<backup::Restored, Error> {
+    let unusable =
+        |error: SnapshotError| Error::from(StorageError::mismatch(path, error.to_string()));
+    let snapshot = Snapshot::open(file).map_err(unusable)?;
+
+    // Axon's administrator must have a password, while etcd's may have only a certificate. No
+    // password has this hash.
+    let mut accounts = snapshot.accounts().map_err(unusable)?;
+    if let Some(root) = accounts.users.get_mut(ROOT) {
+        root.password.get_or_insert_with(|| "!".into());
+    }
+
+    let store = backup::ForeignStore {
+        revision: snapshot.revision(),
+        changes: snapshot.changes().map_err(unusable)?.map(|change| change.map_err(unusable)),
+        leases: snapshot.leases().map_err(unusable)?,
+        accounts,
+    };
+    backup::restore_foreign(store, options).await
 }
 
 /// Describes the users and tokens that a restore has brought back; empty if there are none.

@@ -3,12 +3,14 @@
 use super::Call;
 use crate::auth::caller::unix_seconds;
 use crate::auth::guard::{Token, random_digits, unauthorized};
+use crate::auth::passwords;
 use crate::net::Client;
 use crate::wire;
 use crate::wire::problem::{Code, Problem};
 use axon_core::access::{Author, Edit, NewToken, Permission, reason};
 use axon_core::limits::LEASE_LIMIT_MAX;
 use axon_core::limits::RETURNED_BYTES_MAX;
+use axon_core::migration::Step;
 use axon_core::settings::Change;
 use axon_core::{Error, KeyRange, LeaseId, Op, ReadConsistency, Txn};
 use bytes::Bytes;
@@ -58,9 +60,10 @@ impl Call {
     }
 
     async fn owns(&self, consistency: ReadConsistency, lease: LeaseId) -> Result<bool, Error> {
+        let Some(name) = self.caller.name().cloned() else { return Ok(false) };
+
         let snapshot = self.cluster.snapshot(consistency).await?;
-        let owner = self.cluster.lookup(move || snapshot.lease_owner(lease)).await?;
-        Ok(owner.is_some_and(|owner| self.caller.is(&owner)))
+        self.cluster.lookup(move || snapshot.owns_lease(&name, lease)).await
     }
 
     /// Checks that the caller has `permission` for each of `keys`.
@@ -91,6 +94,13 @@ impl Call {
     pub(crate) async fn change_settings(&self, changes: Vec<Change>) -> Result<(), Problem> {
         let authorization = self.caller.authorization(&self.cluster, self.caller.used());
         let result = self.cluster.change_settings_as(authorization, changes).await;
+        result.map_err(|error| self.refuse(error.into()))
+    }
+
+    /// Applies a step of a migration in the name of the caller.
+    pub(crate) async fn migrate(&self, step: Step) -> Result<(), Problem> {
+        let authorization = self.caller.authorization(&self.cluster, self.caller.used());
+        let result = self.cluster.migrate(authorization, step).await;
         result.map_err(|error| self.refuse(error.into()))
     }
 
@@ -137,20 +147,55 @@ impl Call {
     ) -> Result<wire::access::NewToken, Problem> {
         // A user who was just created on another node can sign in here.
         self.latest_snapshot().await?;
-        let known = self.cluster.access()?.users.get(&user).map(|user| user.password.clone());
-        // An unknown name is not logged: it may be a password.
-        let name = known.is_some().then_some(&*user);
-        let turn = self.passwords.turn(self.address, &user).await?;
-        // After its wait it is the oldest stranger, and would be the next one to lose its connection.
-        self.connection.renew();
-        let Some(hash) = turn.verify(password, known.flatten()).await else {
-            return Err(self.refuse_as(name, unauthorized("invalid user name or password")));
-        };
+
+        let mut hash = self.verify_password(&user, &password).await?;
+        if passwords::is_imported(&hash) {
+            hash = Box::pin(self.rehash(&user, password, hash)).await?;
+        }
+
         self.acts_on(&user);
         // If there are too many connections, the next request is told.
         let _ = self.connection.admit(&Client::User((*user).into()));
+
         let author = Author::Password { name: user.clone(), hash };
         self.create_token(author, user, None, SESSION_SECONDS).await
+    }
+
+    /// Returns the stored hash of the password of `user`, if that is `password`.
+    async fn verify_password(&self, user: &str, password: &str) -> Result<String, Problem> {
+        let turn = self.passwords.turn(self.address, user).await?;
+        // After its wait it is the oldest stranger, and would be the next one to lose its connection.
+        self.connection.renew();
+
+        let known = self.cluster.access()?.users.get(user).map(|user| user.password.clone());
+        // An unknown name is not logged: it may be a password.
+        let name = known.is_some().then_some(user);
+
+        let matched = turn.verify(password.into(), known.flatten()).await;
+        matched.ok_or_else(|| self.refuse_as(name, unauthorized("invalid user name or password")))
+    }
+
+    /// Replaces the `imported` hash that `password` has matched. Returns the one that is stored now.
+    async fn rehash(
+        &self,
+        user: &str,
+        password: String,
+        imported: String,
+    ) -> Result<String, Problem> {
+        // etcd has no limits for passwords. One that is too long keeps its hash.
+        let Ok(hash) = self.passwords.hash(password.clone(), 0).await else { return Ok(imported) };
+
+        let author = Author::Password { name: user.into(), hash: imported };
+        let edit = Edit::Rehash { user: user.into(), password: hash.clone() };
+        match self.cluster.edit_access_as(author, edit).await {
+            Ok(()) => Ok(hash),
+            // All clients sign in at once after a migration, and another one was faster.
+            Err(Error::Refused { .. }) => {
+                self.latest_snapshot().await?;
+                self.verify_password(user, &password).await
+            }
+            Err(error) => Err(error.into()),
+        }
     }
 }
 

@@ -3,8 +3,8 @@
 //! The names and the order of the fields are part of the API; `tests/fixtures` has the documented form of
 //! each type. Types borrow their data, so that a response is encoded once, into the buffer that is sent.
 //! The types of keys are in [`axon_core::wire`], which the client shares. [`simple`] has those of `/kv`; [`lease`] those
-//! of leases, locks and elections; [`access`], [`cluster`], [`events`], [`settings`], [`usage`] and
-//! [`counters`] the others. [`problem`] has the errors.
+//! of leases, locks and elections; [`access`], [`cluster`], [`events`], [`migration`], [`settings`],
+//! [`usage`] and [`counters`] the others. [`problem`] has the errors.
 
 pub mod access;
 mod address;
@@ -13,6 +13,7 @@ pub mod events;
 pub mod join;
 pub mod key;
 pub mod lease;
+pub mod migration;
 pub mod problem;
 pub mod settings;
 pub mod simple;

@@ -124,6 +124,8 @@ codes! {
     Removed = SERVICE_UNAVAILABLE, "removed", "Removed";
     /// A member must be upgraded first.
     UpgradeNeeded = SERVICE_UNAVAILABLE, "upgrade_needed", "Upgrade needed";
+    /// The cluster follows etcd, and takes no other writes.
+    Migrating = SERVICE_UNAVAILABLE, "migrating", "Migrating";
     /// The maximum number of connections is open.
     TooManyConnections = SERVICE_UNAVAILABLE, "too_many_connections", "Too many connections";
     /// The cluster did not answer in time.
@@ -346,6 +348,7 @@ impl From<Error> for Problem {
             DuplicateKey => DuplicateKey;
             IdempotencyMismatch => IdempotencyMismatch;
             UpgradeNeeded => UpgradeNeeded version;
+            Migrating => Migrating;
             EmptyKey => BadRequest;
             Refused => BadRequest reason;
             Unauthenticated => Unauthorized;
@@ -471,6 +474,7 @@ mod tests {
             (Error::Removed { id: NodeId(4) }, (503, "removed", false, "not_applied")),
             (Error::ShutDown, (503, "not_ready", false, "unknown")),
             (Error::NotReady { reason: reason.clone() }, (503, "not_ready", true, "not_applied")),
+            (Error::Migrating, (503, "migrating", true, "not_applied")),
             (Error::UpgradeNeeded { version: 2 }, (503, "upgrade_needed", true, "not_applied")),
             (Error::UnknownMember { member: "9".into() }, (404, "not_found", false, "not_applied")),
             (

@@ -1,8 +1,8 @@
 //! Compacts the history: old revisions can no longer be read.
 
 use super::{CommandResult, Outcome, ReplicatedCommand, SpaceUse};
+use crate::machine::Context;
 use crate::machine::abort::Result;
-use crate::machine::{Context, Metadata};
 use crate::types::Revision;
 use serde::{Deserialize, Serialize};
 
@@ -17,27 +17,16 @@ pub struct Compact {
     pub is_requested: bool,
 }
 
-impl Compact {
-    pub(crate) fn raise(self, metadata: &mut Metadata) {
-        let upto = self.upto.min(metadata.revision);
-        if upto > metadata.compacted_revision {
-            metadata.compacted_revision = upto;
-            metadata.revision_times.drop_below(upto);
-        }
-        if self.is_requested && upto > metadata.requested_compaction {
-            metadata.requested_compaction = upto;
-            metadata.deletions.drop_below(upto);
-        }
-    }
-}
-
 impl ReplicatedCommand for Compact {
     fn space_use(&self) -> SpaceUse {
         SpaceUse::Essential
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
-        self.raise(context.metadata);
+        context.metadata.compact(self.upto);
+        if self.is_requested {
+            context.metadata.reject_watches_below(self.upto);
+        }
         Ok(Outcome::Compacted(context.metadata.compacted_revision).into())
     }
 }

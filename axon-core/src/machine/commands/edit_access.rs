@@ -1,13 +1,11 @@
 //! Changes users, roles and tokens.
 
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, refused};
-use crate::access::{Applied, Author, Edit};
+use crate::access::{Author, Edit};
 use crate::machine::abort::Result;
 use crate::machine::{Context, access};
-use crate::storage::Space;
 use crate::types::Limits;
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 
 /// Applies an edit to the users, roles and tokens, or rejects it. It makes no revision.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,22 +31,7 @@ impl ReplicatedCommand for EditAccess {
             return Ok(Outcome::Refused(reason.into()).into());
         }
 
-        let mut changed = (**context.access).clone();
-        let at = Applied { index: context.index, millis: context.metadata.clock.millis() };
-        let mut items = match changed.apply(self.edit, at) {
-            Ok(items) => items,
-            Err(reason) => return Ok(Outcome::Refused(reason).into()),
-        };
-
-        items.sort_unstable();
-        items.dedup();
-        for item in items {
-            let (old, new) = (access::row(context.access, &item), access::row(&changed, &item));
-            if old != new {
-                context.batch.change(Space::Sessions, access::key(&item), old, new);
-            }
-        }
-        *context.access = Arc::new(changed);
+        access::change(context, |access, at| access.apply(self.edit, at))?;
         Ok(Outcome::Done.into())
     }
 }

@@ -29,6 +29,7 @@ mod hashes;
 pub mod idempotency;
 mod idempotent;
 mod key_turn;
+mod migrate;
 mod open_client_session;
 mod open_session;
 mod outcome;
@@ -40,6 +41,7 @@ mod sweep;
 mod txn;
 mod upgrade;
 
+pub use super::metadata::CLUSTER_VERSION;
 pub use allocate_node::AllocateNode;
 pub use authorized::Authorized;
 pub use bootstrap::Bootstrap;
@@ -56,6 +58,7 @@ pub use grant_lease::GrantLease;
 pub use hashes::{CompareHashes, Comparison, HashReport, NoteHash, Noted};
 pub use idempotent::Idempotent;
 pub use key_turn::AnnouncedTurn;
+pub use migrate::Migrate;
 pub use open_client_session::OpenClientSession;
 pub use open_session::OpenSession;
 pub use outcome::{CommandResult, OverBudget, QuotaExceeded, TooLarge};
@@ -76,9 +79,6 @@ use crate::types::{KeyRange, LeaseId, Limits, NodeId, RequestId, Revision, Sessi
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::ops::Bound;
-
-/// The newest cluster version that this Axon supports: the version of the replicated commands.
-pub const CLUSTER_VERSION: u16 = 1;
 
 commands! {
     OpenSession,
@@ -106,6 +106,7 @@ commands! {
     ChangeSettings,
     CountUsage,
     KeyTurn,
+    Migrate,
 }
 
 outcomes! {
@@ -162,6 +163,8 @@ outcomes! {
     24 => TooLarge(TooLarge),
     /// The command would exceed a quota; nothing changed.
     25 => QuotaExceeded(QuotaExceeded),
+    /// Only a migration may change keys and leases now; nothing changed.
+    26 => Migrating,
 }
 
 /// The shortest time to live of a lease.
@@ -306,6 +309,7 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
     use crate::access::{Author, Authorization, Edit, Permission};
+    use crate::migration::{self, Migration, Step};
     use crate::settings::{Change, Quota, Settings};
     use crate::txn;
     use crate::types::{ClusterId, LogIndex, Member};
@@ -409,7 +413,9 @@ mod tests {
         let authorization = Authorization::new(Author::Anonymous, vec![Permission::Admin]);
         let quota = Quota { bytes: Some(5), keys: None };
         let changes = vec![Change::HistoryBytes(6), Change::SetQuota { prefix: "k".into(), quota }];
-        let commands: [Command; 24] = [
+        let migration = Migration { source: 7, base: Revision(8) };
+        let deleted = migration::Change::Delete { key: "k".into(), revision: Revision(2) };
+        let commands: [Command; 26] = [
             OpenSession.into(),
             put("k", "v"),
             Delete { key: "k".into() }.into(),
@@ -434,6 +440,11 @@ mod tests {
             Authorized { authorization, command: Box::new(put("k", "v")) }.into(),
             ChangeSettings { changes }.into(),
             CountUsage.into(),
+            Migrate { step: Step::Begin { migration, revision: Revision(1) } }.into(),
+            Migrate {
+                step: Step::Apply { after: Revision(1), upto: Revision(2), changes: vec![deleted] },
+            }
+            .into(),
         ];
         let encoded = commands.map(|command| {
             let command = LoggedCommand { allowance: 9, request: Some(request), command };
@@ -467,6 +478,8 @@ mod tests {
             "010901fb2c0102011502010301016b0176",
             "010901fb2c0102011602030608016b010500",
             "010901fb2c01020117",
+            "010901fb2c0102011900070801",
+            "010901fb2c010201190101020101016b02",
         ];
         assert_eq!(encoded, known);
     }

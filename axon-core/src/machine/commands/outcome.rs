@@ -51,6 +51,7 @@ impl From<Rejection> for Outcome {
             Rejection::Forbidden => Self::Forbidden,
             Rejection::KeyNotFound => Self::KeyNotFound,
             Rejection::LeaseNotFound(lease) => Self::LeaseNotFound(lease),
+            Rejection::Migrating => Self::Migrating,
             Rejection::NotANumber => Self::NotANumber,
             Rejection::Overflow => Self::Overflow,
             Rejection::Refused(reason) => Self::Refused(reason),
@@ -110,6 +111,7 @@ impl Outcome {
                 | Self::Forbidden
                 | Self::TooLarge(_)
                 | Self::QuotaExceeded(_)
+                | Self::Migrating
         )
     }
 

@@ -1,8 +1,9 @@
 //! Raises the cluster version.
 
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, refused};
+use crate::machine::Context;
 use crate::machine::abort::Result;
-use crate::machine::{Context, check_cluster_version};
+use crate::machine::metadata::check_cluster_version;
 use crate::types::Limits;
 use serde::{Deserialize, Serialize};
 

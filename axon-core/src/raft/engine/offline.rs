@@ -15,12 +15,15 @@
 
 use super::apply::{Applier, EntryBatch};
 use super::clock::ClusterClock;
+use super::entry;
 use super::log::{decode_log_id, decode_record, encode_log_id, encode_vote};
 use super::position::{decode_position, encode_position};
 use super::types::{LogId, StoredMembership, Vote};
 use crate::config::Config;
 use crate::error::StorageError;
-use crate::mvcc::{State, StateReader, Summary, View};
+use crate::machine::clock::Stamp;
+use crate::machine::commands::{Command, LoggedCommand, Outcome, packed};
+use crate::mvcc::{State, StateEntry, StateReader, Summary, View};
 use crate::runtime;
 use crate::sizes::Sizes;
 use crate::storage::{LogRecord, LogStore, PurgeMark, StateStore, Storage};
@@ -189,6 +192,20 @@ impl Replayer {
             self = runtime::blocking(move || self.applier.apply_now(batch).map(|()| self)).await?;
         }
         Ok(self)
+    }
+
+    /// Applies a command that is in no log, as the next entry. Blocks on the disk.
+    pub(crate) async fn execute(&mut self, command: Command) -> Result<Outcome, StorageError> {
+        let state = &mut self.applier.state;
+        state.wait_for_capacity().await;
+
+        let index = state.position().index.next();
+        let stamp = Stamp { cluster_millis: 0, wall_millis: runtime::wall_clock_millis() };
+        let command = Some(packed::single(&LoggedCommand::repeatable(command)));
+        let position = encode_position(&entry::log_id(1, index.0), &StoredMembership::default());
+
+        let mut outcomes = state.apply(&[StateEntry { index, stamp, command }], position)?;
+        Ok(outcomes.swap_remove(0))
     }
 
     /// Makes a checkpoint. Then nothing writes to the state.

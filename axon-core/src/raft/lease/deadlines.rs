@@ -125,7 +125,11 @@ impl LeaseDeadlines {
             }
             return;
         };
-        let is_known = |known: &LeaseDeadline| known.expired || !row.is_ending();
+
+        // Only a migration changes the time to live.
+        let is_known = |known: &LeaseDeadline| {
+            known.ttl == row.ttl_millis && (known.expired || !row.is_ending())
+        };
         if self.leases.get(&lease).is_some_and(is_known) {
             return;
         }
@@ -142,6 +146,11 @@ impl LeaseDeadlines {
         };
         self.leases.insert(lease, deadline);
         self.queue.push(Reverse((ends, lease)));
+    }
+
+    /// Returns all leases, in no order.
+    pub(crate) fn ids(&self) -> Vec<LeaseId> {
+        self.leases.keys().copied().collect()
     }
 
     /// Returns the times of a lease; `None` if it does not exist or has expired.

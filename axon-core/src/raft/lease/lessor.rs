@@ -10,6 +10,7 @@
 //!   each time that the age of the term has doubled, and later every few minutes. Before such a lease is kept alive again, the log gets its full time.
 //! * Time is [`LeaseClock`]'s: the leader's monotonic clock, without the time in which its process was stopped.
 //! * The leases of a user who is removed end at once, unless no user is left.
+//! * No lease ends during a migration. Afterwards the lessor begins again, like that of a new leader.
 //! * Many leases that end together are removed in steps, with other writes in between.
 
 use super::client::LeaseCall;
@@ -25,6 +26,7 @@ use crate::raft::ticker::Ticks;
 use crate::runtime;
 use crate::storage::{self, Space};
 use crate::types::LeaseId;
+use std::convert::Infallible;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
@@ -70,7 +72,7 @@ pub(crate) async fn run(
         if leader_client.is_leader()
             && let Ok(Some(mut lessor)) = Lessor::start(&leader_client, &reader).await
         {
-            while lessor.step(&mut ticks, &mut calls).await.is_ok() {}
+            let _ = lessor.serve(&mut ticks, &mut calls).await;
             reader.unfollow_leases();
         }
         // Dropping a call tells its sender to ask again.
@@ -92,6 +94,8 @@ struct Lessor<'a> {
     deadlines: LeaseDeadlines,
     /// The users as it has last seen them.
     access: Arc<Access>,
+    /// Whether a migration was in progress when it began.
+    is_paused: bool,
     /// When the next checkpoint is due.
     checkpoint_at: u64,
     /// When the next round of answers may begin.
@@ -116,6 +120,7 @@ impl<'a> Lessor<'a> {
             return Ok(None);
         }
         let view = reader.follow_leases();
+        let is_paused = view.moment.metadata.is_migrating();
 
         // After the view, so that it has the owner of each lease in there, unless that is removed.
         let access = reader.access();
@@ -133,9 +138,26 @@ impl<'a> Lessor<'a> {
             clock,
             deadlines,
             access,
+            is_paused,
             checkpoint_at,
             answer_at: runtime::now(),
         }))
+    }
+
+    /// Serves its term.
+    async fn serve(
+        &mut self,
+        ticks: &mut Ticks,
+        calls: &mut mpsc::Receiver<LeaseCall>,
+    ) -> Result<Infallible, TermEnded> {
+        // The lessor after the migration gives each lease its time in the log.
+        if self.is_paused {
+            self.restore_checkpointed(&self.deadlines.ids()).await?;
+        }
+
+        loop {
+            self.step(ticks, calls).await?;
+        }
     }
 
     /// Answers the calls that wait, and ends leases that have expired.
@@ -172,10 +194,14 @@ impl<'a> Lessor<'a> {
             return Err(TermEnded);
         }
         self.update()?;
-        if self.leader_client.admission.allows_step() {
+        if self.may_write() {
             self.write_due().await?;
         }
         Ok(())
+    }
+
+    fn may_write(&self) -> bool {
+        !self.is_paused && self.leader_client.admission.allows_step()
     }
 
     /// Writes a step of expiry and a step of the checkpoint, if due. Keepalives wait meanwhile.
@@ -215,7 +241,7 @@ impl<'a> Lessor<'a> {
         let (next, now) = (self.deadlines.next_due()?, self.clock.now());
         let until = |due: u64| Duration::from_millis(due.saturating_sub(now));
         let idle = match () {
-            () if !self.leader_client.admission.allows_step() => Duration::MAX,
+            () if !self.may_write() => Duration::MAX,
             () if next <= now => Duration::ZERO,
             () => until(self.checkpoint_at).min(until(next) + EXPIRY_DELAY),
         };
@@ -234,8 +260,9 @@ impl<'a> Lessor<'a> {
         }
         self.update()?;
         let queries = calls.iter().flat_map(|call| &call.queries);
-        let renewed: Vec<LeaseId> =
-            queries.filter(|query| query.renew).map(|query| query.lease).collect();
+        // During a migration, each lease has its full time left.
+        let renewed = queries.filter(|query| query.renew || self.is_paused);
+        let renewed: Vec<LeaseId> = renewed.map(|query| query.lease).collect();
         self.restore_checkpointed(&renewed).await?;
         for lease in renewed {
             self.deadlines.renew(lease, received);
@@ -290,6 +317,10 @@ impl<'a> Lessor<'a> {
 
     /// Adopts leases that were granted or have ended.
     fn update(&mut self) -> Result<(), TermEnded> {
+        if self.is_paused != self.reader.is_migrating() {
+            return Err(TermEnded);
+        }
+
         let skipped = self.leader_client.clock.take_skipped();
         let changes = self.reader.take_lease_changes().ok_or(TermEnded)?;
         let now = self.clock.now();
@@ -308,7 +339,8 @@ fn read_leases(view: &View, access: &Access) -> storage::Result<LeaseDeadlines> 
     // Removing the last user switches permissions off, and its services go on.
     let is_removed = |owner: &[u8]| {
         let is_user = str::from_utf8(owner).is_ok_and(|name| access.users.contains_key(name));
-        !is_user && !owner.is_empty() && !access.users.is_empty()
+        let had_user = !owner.is_empty() && owner != leases::SHARED;
+        had_user && !is_user && !access.users.is_empty()
     };
 
     let mut deadlines = LeaseDeadlines::with_capacity(view.moment.metadata.leases as usize);

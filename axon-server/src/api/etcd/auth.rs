@@ -3,7 +3,7 @@
 //! As in etcd, users and roles are prepared first and take effect with `AuthEnable`. The role `root` is created with
 //! all permissions.
 
-use super::convert::{current_header, latest_header, range};
+use super::convert::{current_header, latest_header, permissions, range};
 use super::messages::{
     AuthStatusResponse, AuthenticateRequest, AuthenticateResponse, ChangePasswordRequest, Empty,
     GrantPermissionRequest, GrantRoleRequest, HeaderResponse, KeyPermission, PermissionType,
@@ -22,7 +22,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 /// The name of etcd's administrator, and of its role.
-const ROOT: &str = "root";
+pub(crate) const ROOT: &str = "root";
 
 type Done = Result<HeaderResponse, Status>;
 
@@ -128,10 +128,15 @@ pub(crate) async fn revoke_role(call: Arc<Call>, request: RevokeRoleRequest) -> 
 pub(crate) async fn add_role(call: Arc<Call>, RoleAddRequest { name }: RoleAddRequest) -> Done {
     let permissions = match name.as_str() {
         "" => return Err(invalid("role name is empty")),
-        ROOT => vec![Read(KeyRange::all()), Write(KeyRange::all()), Operator, Admin],
+        ROOT => root_permissions(),
         _ => Vec::new(),
     };
     amend(&call, Amendment::AddRole { name: name.clone(), permissions }, &name).await
+}
+
+/// Returns the permissions of the role [`ROOT`].
+pub(crate) fn root_permissions() -> Vec<Permission> {
+    vec![Read(KeyRange::all()), Write(KeyRange::all()), Operator, Admin]
 }
 
 /// Returns a role's permissions for keys, to a user with that role or an administrator.
@@ -168,15 +173,9 @@ pub(crate) async fn delete_role(call: Arc<Call>, RoleRequest { role }: RoleReque
 
 /// Sets what a role may do with a range of keys.
 pub(crate) async fn grant_permission(call: Arc<Call>, request: GrantPermissionRequest) -> Done {
-    let KeyPermission { perm_type, key, range_end } =
-        request.perm.ok_or_else(|| invalid("permission not given"))?;
-    let keys = range(&key, &range_end);
-    let new = match perm_type {
-        PermissionType::READ => vec![Read(keys.clone())],
-        PermissionType::WRITE => vec![Write(keys.clone())],
-        PermissionType::READWRITE => vec![Read(keys.clone()), Write(keys.clone())],
-        _ => return Err(invalid("unknown permission type")),
-    };
+    let granted = request.perm.ok_or_else(|| invalid("permission not given"))?;
+    let keys = range(&granted.key, &granted.range_end);
+    let new = permissions(&granted).ok_or_else(|| invalid("unknown permission type"))?;
     replace_permissions(&call, request.name, keys, new).await
 }
 

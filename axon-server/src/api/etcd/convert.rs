@@ -1,7 +1,8 @@
 //! Conversions between the messages and core's types.
 
-use super::messages::{self, ResponseHeader};
+use super::messages::{self, KeyPermission, PermissionType, ResponseHeader};
 use crate::service::Call;
+use axon_core::access::Permission::{self, Read, Write};
 use axon_core::{KeyRange, KeyValue, LeaseId, Revision};
 use bytes::Bytes;
 use std::ops::Bound;
@@ -68,6 +69,30 @@ pub(super) fn key_value(key_value: KeyValue) -> messages::KeyValue {
         version: key_value.version.cast_signed(),
         value: key_value.value,
         lease: key_value.lease.map_or(0, |lease| lease.0.cast_signed()),
+    }
+}
+
+impl From<messages::KeyValue> for KeyValue {
+    fn from(message: messages::KeyValue) -> Self {
+        Self {
+            key: message.key,
+            value: message.value,
+            create_revision: Revision(message.create_revision.cast_unsigned()),
+            mod_revision: Revision(message.mod_revision.cast_unsigned()),
+            version: message.version.cast_unsigned(),
+            lease: lease(message.lease),
+        }
+    }
+}
+
+/// Returns what `granted` allows; `None` if its type is unknown.
+pub(crate) fn permissions(granted: &KeyPermission) -> Option<Vec<Permission>> {
+    let keys = range(&granted.key, &granted.range_end);
+    match granted.perm_type {
+        PermissionType::READ => Some(vec![Read(keys)]),
+        PermissionType::WRITE => Some(vec![Write(keys)]),
+        PermissionType::READWRITE => Some(vec![Read(keys.clone()), Write(keys)]),
+        _ => None,
     }
 }
 

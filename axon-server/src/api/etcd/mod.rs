@@ -5,9 +5,9 @@
 //! `docs/etcd.md` lists the differences from etcd.
 
 mod access;
-pub(super) mod auth;
+pub(crate) mod auth;
 pub(super) mod cluster;
-mod convert;
+pub(crate) mod convert;
 pub(super) mod election;
 mod format;
 pub(super) mod health;

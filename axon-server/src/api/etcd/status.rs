@@ -171,9 +171,10 @@ impl From<Error> for Status {
             Error::Unauthenticated { .. } => Self::BAD_TOKEN,
             Error::Forbidden { .. } => Self::PERMISSION_DENIED,
             Error::ShutDown | Error::Halted { .. } | Error::Removed { .. } => Self::STOPPED,
-            Error::Conflict { .. } | Error::NotReady { .. } | Error::UpgradeNeeded { .. } => {
-                Self::new(Code::Unavailable, format!("etcdserver: {error}"))
-            }
+            Error::Conflict { .. }
+            | Error::NotReady { .. }
+            | Error::UpgradeNeeded { .. }
+            | Error::Migrating => Self::new(Code::Unavailable, format!("etcdserver: {error}")),
             other => Self::new(Code::Unknown, format!("etcdserver: {other}")),
         }
     }

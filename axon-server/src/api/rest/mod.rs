@@ -20,6 +20,7 @@ pub(crate) mod join;
 pub(crate) mod kv;
 pub(crate) mod leases;
 pub(crate) mod lock;
+pub(crate) mod migration;
 pub(crate) mod openapi;
 pub mod params;
 pub(crate) mod range;

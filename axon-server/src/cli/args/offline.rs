@@ -21,6 +21,7 @@ cannot join it.
   axon-server restore --name node1 --data-dir ./data --at latest \\
       --archive s3://backups/axon --archive-key-file archive.key
   axon-server restore --name node1 --data-dir ./data --from monday.axon
+  axon-server restore --name node1 --data-dir ./data --from etcd-snapshot.db
 
 Exit codes:
   0  success: prints the revision and time reached, the new cluster's id and
@@ -68,7 +69,7 @@ pub enum RestoreSource {
 /// The flags of `restore` that are not settings.
 #[derive(Args)]
 struct RestoreArgs {
-    /// Backup file, or `-` for standard input, which is the default without --archive
+    /// Backup file or snapshot file of etcd, or `-` for standard input, which is the default without --archive
     #[arg(long, value_name = "FILE", conflicts_with_all = ["archive", "at", "from_cluster", "users"])]
     from: Option<PathBuf>,
 

@@ -19,6 +19,7 @@ const CAUSES: Record<string, string> = {
 	too_large: 'too large',
 	compacted: 'the revision was compacted',
 	disk_full: 'the disk is full',
+	migrating: 'the cluster follows etcd',
 	quota_exceeded: 'quota exceeded'
 };
 

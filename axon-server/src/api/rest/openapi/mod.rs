@@ -39,6 +39,7 @@ use utoipa::{Modify, OpenApi};
         (name = "coordination", description = "Leases, and the locks and elections built on them. Times are in seconds."),
         (name = "cluster", description = "Status and administration of the cluster."),
         (name = "access", description = "Users, roles and tokens."),
+        (name = "migration", description = "The steps of `axon migrate`, which moves the data of etcd into the cluster."),
         (name = "process", description = "Health, metrics and version."),
     ),
 )]

@@ -46,6 +46,7 @@ pub(crate) const WRITE: &[Code] = &[
     Code::QuotaExceeded,
     Code::RequestExpired,
     Code::UpgradeNeeded,
+    Code::Migrating,
     Code::ResultLost,
     Code::PartlyApplied,
 ];

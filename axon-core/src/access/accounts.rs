@@ -1,0 +1,85 @@
+//! The users and roles that a migration brings from another store.
+
+use super::{Access, Applied, Edit, Item, PasswordChange, Permission, ROLES_MAX, USERS_MAX};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The users and roles of another store.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Accounts {
+    /// The users by name.
+    pub users: BTreeMap<String, Account>,
+    /// The permissions of the roles by name.
+    pub roles: BTreeMap<String, Vec<Permission>>,
+}
+
+/// A user of another store.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Account {
+    /// The hash of the password; `None` if the user cannot sign in with one.
+    pub password: Option<String>,
+    /// The names of the user's roles.
+    pub roles: BTreeSet<String>,
+}
+
+impl Accounts {
+    /// Describes each user and each role that a cluster cannot have.
+    #[must_use]
+    pub fn problems(&self) -> Vec<String> {
+        let mut problems = Vec::new();
+
+        for (name, Account { password, roles }) in &self.users {
+            let password = PasswordChange::Replace(password.clone());
+            let edit = Edit::SetUser { name: name.clone(), password, roles: Some(roles.clone()) };
+            if let Err(reason) = edit.check() {
+                problems.push(format!("user {name:?}: {reason}"));
+            }
+
+            for role in roles.iter().filter(|role| !self.roles.contains_key(*role)) {
+                problems.push(format!("user {name:?}: there is no role {role:?}"));
+            }
+        }
+
+        for (name, permissions) in &self.roles {
+            let edit = Edit::SetRole { name: name.clone(), permissions: permissions.clone() };
+            if let Err(reason) = edit.check() {
+                problems.push(format!("role {name:?}: {reason}"));
+            }
+        }
+
+        if self.users.len() > USERS_MAX || self.roles.len() > ROLES_MAX {
+            problems.push(format!("there can be at most {USERS_MAX} users and {ROLES_MAX} roles"));
+        }
+        problems
+    }
+}
+
+impl Access {
+    /// Adds `accounts` in place of the users and roles of the same names, whose sessions end. If
+    /// they have a user, permissions are enforced from then on. Returns the items that may have changed.
+    ///
+    /// # Errors
+    /// As [`apply`](Self::apply).
+    pub(crate) fn import(&mut self, accounts: Accounts, at: Applied) -> Result<Vec<Item>, String> {
+        let had_users = !self.users.is_empty();
+        let mut items = vec![Item::Disabled];
+        self.disabled &= accounts.users.is_empty();
+
+        for (name, permissions) in accounts.roles {
+            self.roles.insert(name.clone(), permissions);
+            items.push(Item::Role(name));
+        }
+
+        for (name, Account { password, roles }) in accounts.users {
+            items.extend(self.set_user(
+                name,
+                PasswordChange::Replace(password),
+                Some(roles),
+                at,
+            )?);
+        }
+
+        self.check_changed(had_users)?;
+        Ok(items)
+    }
+}

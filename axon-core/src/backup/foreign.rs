@@ -1,0 +1,144 @@
+//! A new cluster from the backup of another store, such as a snapshot of etcd.
+//!
+//! It is a [migration](crate::migration) into a state that no replica has open.
+
+use super::{PendingRestore, RestoreOptions, Restored};
+use crate::access::Accounts;
+use crate::config::Config;
+use crate::error::Error;
+use crate::machine::commands::{Bootstrap, ChangeSettings, Command, Migrate, Outcome};
+use crate::migration::{Change, Migration, REVISION_MAX, STEP_COST, Step};
+use crate::raft::engine::offline::Replayer;
+use crate::runtime;
+use crate::settings::{self, Settings};
+use crate::store::unexpected;
+use crate::types::{ClusterId, LeaseId, Limits, NodeId, Revision};
+use std::collections::BTreeMap;
+
+/// The leases in one step.
+const STEP_LEASES: usize = 1_000;
+
+/// The contents of another store.
+#[derive(Debug)]
+pub struct ForeignStore<Changes> {
+    /// Its revision.
+    pub revision: Revision,
+    /// The changes that lead to its keys, in the order of their revisions.
+    pub changes: Changes,
+    /// Its leases, each with its time to live in milliseconds.
+    pub leases: BTreeMap<LeaseId, u64>,
+    /// Its users and roles.
+    pub accounts: Accounts,
+}
+
+/// Creates a new cluster from the contents of another store, as [`restore`](super::restore) does
+/// from a backup. The limits for keys and values are raised as far as they need.
+///
+/// Must be called inside a tokio runtime, and blocks on the changes and on the disk. Cancel safe.
+///
+/// # Errors
+/// The directory is not empty, a change cannot be read, or a cluster cannot have one of the keys
+/// or users. The directory is left unchanged.
+pub async fn restore_foreign(
+    store: ForeignStore<impl Iterator<Item = Result<Change, Error>>>,
+    options: &RestoreOptions,
+) -> Result<Restored, Error> {
+    let restore = PendingRestore::begin(options)?;
+    let replayer = Replayer::open(restore.storage.state.clone(), Config::default()).await?;
+
+    // Also after an error, nothing may write to the files any more when they are removed.
+    let mut loader = Loader { replayer, limits: Settings::default().limits };
+    let revision = store.revision;
+    let result = loader.load(store).await;
+    let finished = loader.replayer.finish().await.map(drop);
+    result?;
+    finished?;
+
+    let mut restored = restore.finish()?;
+    restored.contents.revision = revision;
+    restored.contents.cluster_id = None;
+    Ok(restored)
+}
+
+struct Loader {
+    replayer: Replayer,
+    limits: Limits,
+}
+
+impl Loader {
+    async fn load(
+        &mut self,
+        store: ForeignStore<impl Iterator<Item = Result<Change, Error>>>,
+    ) -> Result<(), Error> {
+        let cluster_id = ClusterId(runtime::random_u128());
+        let settings = Settings::default();
+        self.execute(Bootstrap { cluster_id, last_node_id: NodeId(0), settings }.into()).await?;
+
+        // A restore keeps no history, so all revisions are below the base.
+        let migration = Migration { source: 0, base: REVISION_MAX };
+        self.migrate(Step::Begin { migration, revision: Revision::INITIAL }).await?;
+
+        let mut changes = Vec::new();
+        let mut cost = 0;
+        for change in store.changes {
+            let change = change?;
+            self.raise_limits(&change).await?;
+
+            cost += change.cost();
+            let revision = change.revision();
+            changes.push(change);
+            if cost >= STEP_COST {
+                self.apply(std::mem::take(&mut changes), revision).await?;
+                cost = 0;
+            }
+        }
+        self.apply(changes, store.revision).await?;
+
+        for leases in Vec::from_iter(store.leases).chunks(STEP_LEASES) {
+            let granted = leases.iter().copied().collect();
+            self.migrate(Step::Leases { granted, ended: [].into() }).await?;
+        }
+
+        let revision = self.replayer.view().revision();
+        self.migrate(Step::Finish { revision, accounts: store.accounts }).await
+    }
+
+    /// Applies `changes` up to the revision `last`. A large revision may take several steps, each
+    /// of which must raise the store's revision. The restore replaces that anyway.
+    async fn apply(&mut self, changes: Vec<Change>, last: Revision) -> Result<(), Error> {
+        let after = self.replayer.view().revision();
+        self.migrate(Step::Apply { after, upto: last.max(after.next()), changes }).await
+    }
+
+    async fn raise_limits(&mut self, change: &Change) -> Result<(), Error> {
+        let value_bytes = change.stored().map_or(0, |stored| stored.value.len());
+        let key_bytes_max = self.limits.key_bytes_max.max(change.key().len());
+        let value_bytes_max = self.limits.value_bytes_max.max(value_bytes);
+
+        let needed = Limits { key_bytes_max, value_bytes_max };
+        if needed == self.limits {
+            return Ok(());
+        }
+        self.limits = needed;
+
+        let changes = vec![
+            settings::Change::KeyBytesMax(key_bytes_max),
+            settings::Change::ValueBytesMax(value_bytes_max),
+        ];
+        self.execute(ChangeSettings { changes }.into()).await
+    }
+
+    async fn migrate(&mut self, step: Step) -> Result<(), Error> {
+        let command = Command::from(Migrate { step });
+        command.check(&self.limits)?;
+        self.execute(command).await
+    }
+
+    async fn execute(&mut self, command: Command) -> Result<(), Error> {
+        match self.replayer.execute(command).await? {
+            Outcome::Done => Ok(()),
+            Outcome::Refused(reason) => Err(Error::Refused { reason }),
+            other => Err(unexpected(&other)),
+        }
+    }
+}

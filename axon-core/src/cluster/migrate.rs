@@ -1,0 +1,52 @@
+//! Migration from another store.
+
+use super::Cluster;
+use crate::access::Authorization;
+use crate::error::Error;
+use crate::lifecycle::life::WITHOUT_SECRET;
+use crate::machine::commands::Migrate;
+use crate::migration::Step;
+
+impl Cluster {
+    /// Applies a step of a [migration](crate::migration), if `authorization` holds at that moment.
+    ///
+    /// Not cancel safe: if the future is dropped, the step may still be applied. It may be repeated.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if the step does not follow from the state of the store; and as
+    /// [`Store::put`](crate::Store::put).
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
+    /// # let dir = tempfile::tempdir().expect("a directory");
+    /// # let cluster = axon_core::Cluster::open(dir.path()).await?;
+    /// use axon_core::Revision;
+    /// use axon_core::access::{Accounts, Authorization};
+    /// use axon_core::migration::{Migration, Step};
+    ///
+    /// // A source without keys, at revision 70.
+    /// let base = Revision(70);
+    /// for step in [
+    ///     Step::Begin { migration: Migration { source: 1, base }, revision: Revision::INITIAL },
+    ///     Step::Apply { after: Revision::INITIAL, upto: base, changes: Vec::new() },
+    ///     Step::Finish { revision: base, accounts: Accounts::default() },
+    /// ] {
+    ///     cluster.migrate(Authorization::TRUSTED, step).await?;
+    /// }
+    /// assert_eq!(cluster.store().put("key", "value").await?.revision, Revision(71));
+    /// # Ok(()) }
+    /// ```
+    pub async fn migrate(&self, authorization: Authorization, step: Step) -> Result<(), Error> {
+        let adds_users =
+            matches!(&step, Step::Finish { accounts, .. } if !accounts.users.is_empty());
+        if adds_users && self.inner.config.admits_any_peer() {
+            return Err(Error::Refused {
+                reason: format!("users require a cluster secret: {WITHOUT_SECRET}"),
+            });
+        }
+
+        let command = Migrate { step }.into();
+        let applying = self.local.execute(authorization, command, self.request_timeout());
+        self.inner.runtime.run(applying).await
+    }
+}

@@ -1,0 +1,222 @@
+//! Applies a step of a [migration](crate::migration).
+
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse};
+use super::{check_key_value, check_lease, check_ttl, refused};
+use crate::machine::abort::{Abort, Rejection, Result};
+use crate::machine::kv::{self, KeyEdit, ValueEdit, Written};
+use crate::machine::{Context, access, leases};
+use crate::migration::MigrationState::{Finished, Following};
+use crate::migration::{Change, Migration, REVISION_MAX, Step, UNKNOWN_TTL_MILLIS};
+use crate::types::{KeyValue, Limits, Revision};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// Applies a step of a migration. It is the only command that changes keys during one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Migrate {
+    /// The step.
+    pub step: Step,
+}
+
+impl ReplicatedCommand for Migrate {
+    /// Until the migration ends, nothing can be deleted to make room.
+    fn space_use(&self) -> SpaceUse {
+        match self.step {
+            Step::Finish { .. } | Step::Abort => SpaceUse::Essential,
+            _ => SpaceUse::Takes,
+        }
+    }
+
+    fn parts(&self) -> usize {
+        match &self.step {
+            Step::Apply { changes, .. } => changes.len(),
+            Step::Leases { granted, ended } => granted.len() + ended.len(),
+            Step::Begin { .. } | Step::Finish { .. } | Step::Abort => 1,
+        }
+    }
+
+    fn check(&self, limits: &Limits) -> Checked {
+        match &self.step {
+            Step::Begin { migration, .. } if migration.base > REVISION_MAX => {
+                Err(refused("the base revision is out of range"))
+            }
+            Step::Begin { .. } | Step::Abort => Ok(()),
+            Step::Apply { upto, changes, .. } => check_changes(*upto, changes, limits),
+            Step::Leases { granted, .. } => granted.iter().try_for_each(|(lease, ttl_millis)| {
+                check_lease(*lease)?;
+                check_ttl(*ttl_millis)
+            }),
+            Step::Finish { accounts, .. } => {
+                accounts.problems().first().map_or(Ok(()), |problem| Err(refused(problem)))
+            }
+        }
+    }
+
+    fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
+        context.is_migration_step = true;
+
+        match (self.step, context.metadata.migration) {
+            (Step::Begin { migration, revision }, _) => begin(context, migration, revision)?,
+            (Step::Apply { after, upto, changes }, Some(Following(Migration { base, .. }))) => {
+                // Otherwise an earlier attempt has applied it.
+                if upto > context.metadata.revision {
+                    expect_revision(context, after)?;
+                    apply_changes(context, base, upto, &changes)?;
+                }
+            }
+            (Step::Leases { granted, ended }, Some(Following(_))) => {
+                for lease in ended.into_iter().filter(|lease| !granted.contains_key(lease)) {
+                    leases::remove_if_unused(context, lease)?;
+                }
+                for (lease, ttl_millis) in granted {
+                    leases::import(context, lease, ttl_millis)?;
+                }
+            }
+            (Step::Finish { revision, accounts }, Some(Following(migration))) => {
+                expect_revision(context, revision)?;
+                access::change(context, |access, at| access.import(accounts, at))?;
+                context.metadata.migration = Some(Finished(migration));
+            }
+            (Step::Abort, Some(Following(_))) => context.metadata.migration = None,
+            // An earlier attempt has done it.
+            (Step::Finish { .. }, Some(Finished(_))) | (Step::Abort, None) => {}
+            _ => {
+                return Err(reject("no migration is in progress".into()));
+            }
+        }
+        Ok(Outcome::Done.into())
+    }
+}
+
+fn check_changes(upto: Revision, changes: &[Change], limits: &Limits) -> Checked {
+    let is_in_order = changes.iter().map(Change::revision).chain([upto, REVISION_MAX]).is_sorted();
+    if !is_in_order {
+        return Err(refused("the revisions are out of order"));
+    }
+
+    for change in changes {
+        let Change::Put(stored) = change else {
+            check_key_value(change.key(), &[], limits)?;
+            continue;
+        };
+
+        check_key_value(&stored.key, &stored.value, limits)?;
+        stored.lease.map_or(Ok(()), check_lease)?;
+
+        let is_possible = (Revision(1)..=stored.mod_revision).contains(&stored.create_revision)
+            && (1..=REVISION_MAX.0).contains(&stored.version);
+        if !is_possible {
+            return Err(refused("a key has an impossible version or creation revision"));
+        }
+    }
+    Ok(())
+}
+
+fn begin(context: &mut Context<'_>, migration: Migration, revision: Revision) -> Result<()> {
+    expect_revision(context, revision)?;
+
+    // Skipping revisions would leave the rows of an earlier history behind.
+    let is_new = revision == Revision::INITIAL;
+    let is_repeated = context.metadata.migration == Some(Following(migration));
+    if migration.base > revision && !is_new && !is_repeated {
+        return Err(reject("the store has been written to".into()));
+    }
+
+    context.metadata.migration = Some(Following(migration));
+    Ok(())
+}
+
+/// Loads the changes up to `base`, and replays the others.
+fn apply_changes(
+    context: &mut Context<'_>,
+    base: Revision,
+    upto: Revision,
+    mut changes: &[Change],
+) -> Result<()> {
+    add_unknown_leases(context, changes)?;
+    let mut written = Written::default();
+
+    if context.metadata.revision < base.min(upto) {
+        let loaded;
+        (loaded, changes) =
+            changes.split_at(changes.partition_point(|change| change.revision() <= base));
+        kv::load(context, &mut written, base.min(upto), loaded)?;
+    }
+
+    for revision in changes.chunk_by(|one, other| one.revision() == other.revision()) {
+        replay(context, &mut written, revision)?;
+    }
+
+    if context.metadata.revision < upto {
+        return Err(missing(context.metadata.revision.next()));
+    }
+    Ok(())
+}
+
+/// Creates the leases that `changes` name. The source may no longer know those of its history.
+fn add_unknown_leases(context: &mut Context<'_>, changes: &[Change]) -> Result<()> {
+    let named: BTreeSet<_> = changes.iter().filter_map(|change| change.stored()?.lease).collect();
+
+    for lease in named {
+        if leases::read(context.rows, lease)?.is_none() {
+            leases::import(context, lease, UNKNOWN_TTL_MILLIS)?;
+        }
+    }
+    Ok(())
+}
+
+/// Makes the next revision, which must have exactly the result that it had in the source.
+fn replay(context: &mut Context<'_>, written: &mut Written, changes: &[Change]) -> Result<()> {
+    let revision = context.metadata.revision.next();
+    if changes[0].revision() != revision {
+        return Err(missing(revision));
+    }
+
+    let mut keys = BTreeSet::new();
+    let mut edits = Vec::with_capacity(changes.len());
+    for change in changes {
+        let key = change.key().clone();
+        if !keys.insert(key.clone()) {
+            return Err(reject(format!("revision {revision} changes a key twice")));
+        }
+
+        let before = written.current(context, &key)?;
+        let edit = match (change.stored(), before) {
+            (Some(KeyValue { value, lease, .. }), before) => {
+                KeyEdit { key, before, value: ValueEdit::Put(value.clone()), lease: *lease }
+            }
+            (None, Some(before)) => KeyEdit::removal(key, before),
+            (None, None) => return Err(diverged(revision)),
+        };
+
+        let ours = edit.after(revision).map(|ours| (ours.create_revision, ours.version));
+        let theirs = change.stored().map(|theirs| (theirs.create_revision, theirs.version));
+        if ours != theirs {
+            return Err(diverged(revision));
+        }
+        edits.push(edit);
+    }
+
+    kv::commit(context.metadata, context.batch, edits);
+    Ok(())
+}
+
+fn expect_revision(context: &Context<'_>, expected: Revision) -> Result<()> {
+    let revision = context.metadata.revision;
+    if revision == expected {
+        return Ok(());
+    }
+    Err(reject(format!("the store is at revision {revision}, not at {expected}")))
+}
+
+fn missing(revision: Revision) -> Abort {
+    reject(format!("revision {revision} is missing"))
+}
+
+fn diverged(revision: Revision) -> Abort {
+    reject(format!("revision {revision} does not follow from the earlier ones"))
+}
+
+fn reject(reason: String) -> Abort {
+    Rejection::Refused(reason).into()
+}

@@ -1,0 +1,268 @@
+//! The counters of the state machine, and their row.
+
+use super::clock::{ClusterTime, Stamp};
+use super::corrupt;
+use super::deletions::Deletions;
+use super::revision_times::RevisionTimes;
+use super::rows::{Reader, put_varint};
+use super::wall_clock::WallClock;
+use crate::error::StorageError;
+use crate::migration::{Migration, MigrationState};
+use crate::storage::Result;
+use crate::types::{ClusterId, NodeId, Revision};
+use bytes::{Bytes, BytesMut};
+use std::time::Duration;
+
+/// The counters of the state machine. A checkpoint stores them as one row.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Metadata {
+    /// The store's revision.
+    pub revision: Revision,
+    /// The store can no longer be read at earlier revisions.
+    pub compacted_revision: Revision,
+    /// The last compaction that a client has requested, or a restore has made; 0 if there was none. No watch starts
+    /// before it.
+    pub requested_compaction: Revision,
+    /// Cluster time.
+    pub clock: ClusterTime,
+    /// The time of the next revision.
+    pub wall_clock: WallClock,
+    /// The cluster's id; `None` before [`Bootstrap`](crate::machine::commands::Bootstrap).
+    pub cluster_id: Option<ClusterId>,
+    /// In a restored or recovered cluster: the id of the first one that it descends from.
+    pub ancestor: Option<ClusterId>,
+    /// The version of the commands and formats in use. It is raised only in a cluster with an id.
+    pub cluster_version: u16,
+    /// The highest node id handed out.
+    pub last_node_id: NodeId,
+    /// The versions that were superseded up to this revision are deleted; at most the compacted revision.
+    pub swept_revision: Revision,
+    /// The time of the swept revision, which has no row after a restore.
+    pub swept_millis: u64,
+    /// The keys that were deleted up to the swept revision.
+    pub deletions: Deletions,
+    /// How many idempotency keys were ever removed.
+    pub idempotency_removed: u64,
+    /// How many were ever stored.
+    pub idempotency_stored: u64,
+    /// When revisions were made.
+    pub revision_times: RevisionTimes,
+    /// The number of leases.
+    pub leases: u64,
+    /// The number of keys that are attached to a lease.
+    pub leased_keys: u64,
+    /// The number of those that are in the index of [`places`](super::places).
+    pub places: u64,
+    /// The id of the next value that is stored apart.
+    pub next_value_id: u64,
+    /// The bytes of the values that are released and not swept yet.
+    pub released_value_bytes: u64,
+    /// The last migration. There is one only in a cluster with an id.
+    pub migration: Option<MigrationState>,
+}
+
+/// The newest cluster version that this Axon supports: the version of the replicated commands.
+pub const CLUSTER_VERSION: u16 = 1;
+
+const METADATA_FORMAT: u8 = 3;
+/// The formats in older backups. The first has no counters of values, and neither has the jumps of
+/// the wall clock or the number of places.
+const BACKUP_METADATA_FORMATS: [u8; 2] = [1, 2];
+
+impl Default for Metadata {
+    /// Those of an empty store. Like a restored one, it has no history up to its first revision.
+    fn default() -> Self {
+        Self {
+            revision: Revision::INITIAL,
+            compacted_revision: Revision::INITIAL,
+            requested_compaction: Revision(0),
+            clock: ClusterTime::default(),
+            wall_clock: WallClock::default(),
+            cluster_id: None,
+            ancestor: None,
+            cluster_version: 1,
+            last_node_id: NodeId::default(),
+            swept_revision: Revision::INITIAL,
+            swept_millis: 0,
+            deletions: Deletions::default(),
+            idempotency_removed: 0,
+            idempotency_stored: 0,
+            revision_times: RevisionTimes::default(),
+            leases: 0,
+            leased_keys: 0,
+            places: 0,
+            next_value_id: 0,
+            released_value_bytes: 0,
+            migration: None,
+        }
+    }
+}
+
+impl Metadata {
+    /// Counts the stored idempotency keys.
+    pub fn idempotency_keys(&self) -> u64 {
+        self.idempotency_stored.saturating_sub(self.idempotency_removed)
+    }
+
+    /// Reports whether the cluster follows another store.
+    pub const fn is_migrating(&self) -> bool {
+        matches!(self.migration, Some(MigrationState::Following(_)))
+    }
+
+    pub(super) fn follow_clocks(&mut self, stamp: Stamp) {
+        let elapsed = stamp.cluster_millis.saturating_sub(self.clock.millis());
+        self.clock.advance(stamp.cluster_millis);
+        self.wall_clock.follow(stamp.wall_millis, elapsed, self.revision);
+    }
+
+    /// Raises the compacted revision to `upto`, or at most to the store's revision.
+    pub(super) fn compact(&mut self, upto: Revision) {
+        let upto = upto.min(self.revision);
+        if upto > self.compacted_revision {
+            self.compacted_revision = upto;
+            self.revision_times.drop_below(upto);
+        }
+    }
+
+    /// Raises the revision of the last requested compaction likewise.
+    pub(super) fn reject_watches_below(&mut self, upto: Revision) {
+        let upto = upto.min(self.revision);
+        if upto > self.requested_compaction {
+            self.requested_compaction = upto;
+            self.deletions.drop_below(upto);
+        }
+    }
+
+    /// Marks everything before the current revision as compacted and swept. The caller removes the rows.
+    pub(crate) fn forget_history(&mut self) {
+        self.compact(self.revision);
+        self.reject_watches_below(self.revision);
+        self.swept_revision = self.revision;
+        self.swept_millis = self.wall_clock.millis();
+        self.released_value_bytes = 0;
+    }
+
+    /// Encodes the counters as a row.
+    pub fn encode(&self) -> Bytes {
+        let mut out = BytesMut::with_capacity(64);
+        out.extend_from_slice(&[METADATA_FORMAT]);
+        put_varint(&mut out, self.revision.0);
+        put_varint(&mut out, self.compacted_revision.0);
+        put_varint(&mut out, self.clock.millis());
+        put_varint(&mut out, self.last_node_id.0);
+        put_varint(&mut out, self.swept_revision.0);
+        put_varint(&mut out, self.idempotency_removed);
+        put_varint(&mut out, self.idempotency_stored);
+        self.revision_times.encode(&mut out);
+        put_varint(&mut out, self.leases);
+        put_varint(&mut out, self.leased_keys);
+        put_varint(&mut out, self.wall_clock.millis());
+        put_varint(&mut out, self.swept_millis);
+        put_varint(&mut out, self.requested_compaction.0);
+        self.deletions.encode(&mut out);
+        put_varint(&mut out, self.next_value_id);
+        put_varint(&mut out, self.released_value_bytes);
+        self.wall_clock.encode_jumps(&mut out);
+        put_varint(&mut out, self.places);
+
+        // Each of these is left out if it and all later ones have their defaults.
+        let Some(ClusterId(id)) = self.cluster_id else { return out.freeze() };
+        let has_ancestor = self.ancestor.is_some() || self.migration.is_some();
+
+        out.extend_from_slice(&id.to_be_bytes());
+        if self.cluster_version > 1 || has_ancestor {
+            put_varint(&mut out, self.cluster_version.into());
+        }
+        if has_ancestor {
+            out.extend_from_slice(&self.ancestor.unwrap_or_default().0.to_be_bytes());
+        }
+        if let Some(MigrationState::Following(migration) | MigrationState::Finished(migration)) =
+            self.migration
+        {
+            put_varint(&mut out, migration.source);
+            put_varint(&mut out, migration.base.0);
+            put_varint(&mut out, self.is_migrating().into());
+        }
+        out.freeze()
+    }
+
+    /// Decodes the row.
+    pub fn decode(row: &Bytes) -> Result<Self> {
+        let older = row.first().filter(|format| BACKUP_METADATA_FORMATS.contains(format));
+        let format = older.copied().unwrap_or(METADATA_FORMAT);
+        let has_values = format > BACKUP_METADATA_FORMATS[0];
+        let mut reader = Reader::new("metadata", row, format)?;
+
+        let mut metadata = Self {
+            revision: Revision(reader.varint()?),
+            compacted_revision: Revision(reader.varint()?),
+            clock: ClusterTime::at(reader.varint()?),
+            last_node_id: NodeId(reader.varint()?),
+            swept_revision: Revision(reader.varint()?),
+            idempotency_removed: reader.varint()?,
+            idempotency_stored: reader.varint()?,
+            revision_times: RevisionTimes::decode(&mut reader)?,
+            leases: reader.varint()?,
+            leased_keys: reader.varint()?,
+            places: 0,
+            wall_clock: WallClock::at(reader.varint()?),
+            swept_millis: reader.varint()?,
+            requested_compaction: Revision(reader.varint()?),
+            deletions: Deletions::decode(&mut reader)?,
+            next_value_id: if has_values { reader.varint()? } else { 0 },
+            released_value_bytes: if has_values { reader.varint()? } else { 0 },
+            cluster_id: None,
+            ancestor: None,
+            cluster_version: 1,
+            migration: None,
+        };
+
+        if format == METADATA_FORMAT {
+            metadata.wall_clock.decode_jumps(&mut reader)?;
+            metadata.places = reader.varint()?;
+        }
+        if reader.remaining() > 0 {
+            metadata.cluster_id = Some(ClusterId(u128::from_be_bytes(reader.array()?)));
+        }
+        if reader.remaining() > 0 {
+            metadata.cluster_version = check_cluster_version(reader.varint()?)?;
+        }
+        if reader.remaining() > 0 {
+            let id = u128::from_be_bytes(reader.array()?);
+            metadata.ancestor = (id != 0).then_some(ClusterId(id));
+        }
+        if reader.remaining() > 0 {
+            let source = reader.varint()?;
+            let migration = Migration { source, base: Revision(reader.varint()?) };
+            metadata.migration = Some(match reader.varint()? {
+                0 => MigrationState::Finished(migration),
+                _ => MigrationState::Following(migration),
+            });
+        }
+        reader.end()?;
+
+        let Self { swept_revision, compacted_revision, revision, .. } = metadata;
+        if swept_revision > compacted_revision || compacted_revision > revision {
+            return Err(corrupt("metadata", "revisions out of order"));
+        }
+        Ok(metadata)
+    }
+
+    /// Returns the newest revision known to be older than `age` at `now`; `None` if there is none.
+    #[must_use]
+    pub fn older_than(&self, age: Duration, now: ClusterTime) -> Option<Revision> {
+        // The newest revision is no younger than the last entry.
+        if now.since(self.clock) >= age {
+            return Some(self.revision);
+        }
+        self.revision_times.older_than(age, now)
+    }
+}
+
+/// Rejects a cluster version that is newer than this Axon.
+pub(super) fn check_cluster_version(version: u64) -> Result<u16> {
+    u16::try_from(version).ok().filter(|version| *version <= CLUSTER_VERSION).ok_or_else(|| {
+        let (found, supported) = (version.try_into().unwrap_or(u32::MAX), CLUSTER_VERSION.into());
+        StorageError::NewerFormat { path: "the cluster's state".into(), found, supported }
+    })
+}

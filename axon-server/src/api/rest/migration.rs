@@ -1,0 +1,103 @@
+//! Migration from etcd. `axon migrate` sends these requests.
+
+use super::openapi::responses::{BODY, QUORUM, WRITE, problems};
+use super::txn::body_limit;
+use super::{Answer, Request, json, receive_json};
+use crate::service::Call;
+use crate::wire::migration::{Begin, Changes, Finish, Leases, MigrationStatus};
+use crate::wire::{self, Success};
+use axon_core::migration::Step;
+use serde::de::DeserializeOwned;
+use std::sync::Arc;
+
+/// The JSON values of a step: enough for the largest revision, and for all users and roles.
+const VALUES_MAX: usize = 500_000;
+
+problems! {
+    StatusProblems = QUORUM;
+    StepProblems = BODY, WRITE, QUORUM;
+}
+
+/// Returns the store that the cluster follows, and how far it has come.
+#[utoipa::path(
+    get, path = "/v1/migration", tag = "migration", operation_id = "migration",
+    responses((status = 200, description = "The state of the migration.", body = MigrationStatus), StatusProblems),
+)]
+pub(crate) async fn status(call: Arc<Call>, _: Request) -> Answer {
+    let snapshot = call.latest_snapshot().await?;
+    let compacted = call.cluster.status()?.compacted_revision;
+    Ok(json(&MigrationStatus::new(snapshot.migration()?, snapshot.revision(), compacted)))
+}
+
+/// Makes the cluster follow another store.
+///
+/// Until the migration is finished, other writes fail with 503 and `migrating`, and no lease expires.
+#[utoipa::path(
+    post, path = "/v1/migration/begin", tag = "migration", operation_id = "begin_migration",
+    request_body(content = Begin, example = json!({"source": {"id": "cdf818194e3a8c32", "base": 70}, "revision": 1})),
+    responses((status = 200, description = "The cluster follows the source.", body = Success), StepProblems),
+)]
+pub(crate) async fn begin(call: Arc<Call>, request: Request) -> Answer {
+    apply::<Begin>(&call, request).await
+}
+
+/// Applies the next revisions of the source. A repeated request has no further effect.
+#[utoipa::path(
+    post, path = "/v1/migration/changes", tag = "migration", operation_id = "migrate_changes",
+    request_body(content = Changes, example = json!({"after": 1, "upto": 71, "changes": [
+        {"key": "a2V5", "revision": 71, "put": {"value": "dg==", "create_revision": 71, "version": 1}},
+    ]})),
+    responses((status = 200, description = "The revisions are applied.", body = Success), StepProblems),
+)]
+pub(crate) async fn changes(call: Arc<Call>, request: Request) -> Answer {
+    apply::<Changes>(&call, request).await
+}
+
+/// Creates and removes leases of the source.
+#[utoipa::path(
+    post, path = "/v1/migration/leases", tag = "migration", operation_id = "migrate_leases",
+    request_body(content = Leases, example = json!({"granted": {"2a": 60_000}, "ended": []})),
+    responses((status = 200, description = "The leases are updated.", body = Success), StepProblems),
+)]
+pub(crate) async fn leases(call: Arc<Call>, request: Request) -> Answer {
+    apply::<Leases>(&call, request).await
+}
+
+/// Adds the users and roles of the source, and lets the cluster take writes.
+///
+/// Each lease gets its full time to live. A repeated request has no further effect.
+#[utoipa::path(
+    post, path = "/v1/migration/finish", tag = "migration", operation_id = "finish_migration",
+    request_body(content = Finish<'_>, example = json!({"revision": 71, "users": {}, "roles": {}})),
+    responses((status = 200, description = "The cluster takes writes.", body = Success), StepProblems),
+)]
+pub(crate) async fn finish(call: Arc<Call>, request: Request) -> Answer {
+    apply::<Finish<'static>>(&call, request).await
+}
+
+/// Lets the cluster take writes with the keys that it has, and forgets the source.
+#[utoipa::path(
+    post, path = "/v1/migration/abort", tag = "migration", operation_id = "abort_migration",
+    responses((status = 200, description = "The cluster takes writes.", body = Success), StepProblems),
+)]
+pub(crate) async fn abort(call: Arc<Call>, _: Request) -> Answer {
+    call.migrate(Step::Abort).await?;
+    Ok(json(&Success::PLAIN))
+}
+
+/// Applies the step whose body is a `Document`.
+async fn apply<Document>(call: &Call, request: Request) -> Answer
+where
+    Document: DeserializeOwned + TryInto<Step, Error = String>,
+{
+    let parse = |body: &[u8]| {
+        if wire::count_values(body) > VALUES_MAX {
+            return Err(format!("a step has at most {VALUES_MAX} JSON values"));
+        }
+        wire::parse_object::<Document>(body, "a step")?.try_into()
+    };
+    let step = receive_json(call, request, body_limit(call), parse).await?;
+
+    call.migrate(step).await?;
+    Ok(json(&Success::PLAIN))
+}

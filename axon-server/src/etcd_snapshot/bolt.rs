@@ -1,0 +1,180 @@
+//! Reads a database file of bbolt, a B+tree in pages, in bounded memory.
+//!
+//! All numbers are little endian. A position counts from the start of its element.
+//!
+//! ```text
+//! page            id u64 | flags u16 | elements u16 | overflow pages u32 | elements
+//! meta page       ... | magic u32 | version u32 | page size u32 | flags u32 | root page u64 | ...
+//! branch element  position u32 | key size u32 | child page u64
+//! leaf element    flags u32 | position u32 | key size u32 | value size u32
+//! bucket          root page u64 | sequence u64 | its only page, if the root page is 0
+//! ```
+//!
+//! The root's keys are the names of the buckets. No content makes the reader panic or loop.
+
+use super::SnapshotError;
+use bytes::Bytes;
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+
+type Result<T> = std::result::Result<T, SnapshotError>;
+
+const MAGIC: u32 = 0xed0c_daed;
+const VERSION: u32 = 2;
+const BRANCH: u16 = 1;
+const LEAF: u16 = 2;
+
+/// The header of a page, an element and the header of a bucket all have this size.
+const HEADER_BYTES: usize = 16;
+/// The largest page with its overflow. A leaf has a few values, however large they are.
+const PAGE_BYTES_MAX: u64 = 128 << 20;
+/// No tree with pages of at least two elements is deeper.
+const DEPTH_MAX: usize = 64;
+
+/// An open database file.
+#[derive(Debug)]
+pub(super) struct Database {
+    file: File,
+    page_bytes: u64,
+    pages: u64,
+    root: u64,
+}
+
+/// Reports whether `file` begins like a database.
+pub(super) fn has_magic(file: &File) -> bool {
+    let mut magic = [0; 4];
+    file.read_exact_at(&mut magic, HEADER_BYTES as u64).is_ok() && magic == MAGIC.to_le_bytes()
+}
+
+impl Database {
+    /// Opens the database in the first `bytes` of `file`. It must be a copy that bbolt has made,
+    /// whose first meta page is the current one.
+    pub(super) fn open(file: File, bytes: u64) -> Result<Self> {
+        let mut meta = [0; HEADER_BYTES + 24];
+        file.read_exact_at(&mut meta, 0)?;
+
+        let version = u32::from_le_bytes(array(&meta, HEADER_BYTES + 4)?);
+        let page_bytes = u32::from_le_bytes(array(&meta, HEADER_BYTES + 8)?).into();
+        let root = u64::from_le_bytes(array(&meta, HEADER_BYTES + 16)?);
+        if version != VERSION || !(512..=PAGE_BYTES_MAX).contains(&page_bytes) {
+            return Err(SnapshotError::Damaged("unknown format"));
+        }
+
+        Ok(Self { file, page_bytes, pages: bytes / page_bytes, root })
+    }
+
+    /// Returns the entries of the bucket `name`: none if it does not exist.
+    pub(super) fn bucket(&self, name: &str) -> Result<Entries<'_>> {
+        for entry in self.entries(Some(self.page(self.root)?)) {
+            let (key, bucket) = entry?;
+            if key != name {
+                continue;
+            }
+
+            let root = match u64::from_le_bytes(array(&bucket, 0)?) {
+                0 => slice(&bucket, HEADER_BYTES, bucket.len().saturating_sub(HEADER_BYTES))?,
+                root => self.page(root)?,
+            };
+            return Ok(self.entries(Some(root)));
+        }
+        Ok(self.entries(None))
+    }
+
+    fn entries(&self, root: Option<Bytes>) -> Entries<'_> {
+        let path = root.into_iter().map(|page| Position { page, next: 0 }).collect();
+        Entries { database: self, path, pages_left: self.pages }
+    }
+
+    /// Reads a page with its overflow.
+    fn page(&self, id: u64) -> Result<Bytes> {
+        let out_of_range = || SnapshotError::Damaged("a page is out of range");
+        if id >= self.pages {
+            return Err(out_of_range());
+        }
+
+        let offset = id * self.page_bytes;
+        let mut page = vec![0; self.page_bytes as usize];
+        self.file.read_exact_at(&mut page, offset)?;
+
+        let pages = 1 + u64::from(u32::from_le_bytes(array(&page, 12)?));
+        if id + pages > self.pages || pages * self.page_bytes > PAGE_BYTES_MAX {
+            return Err(out_of_range());
+        }
+
+        page.resize((pages * self.page_bytes) as usize, 0);
+        self.file.read_exact_at(&mut page[self.page_bytes as usize..], offset + self.page_bytes)?;
+        Ok(page.into())
+    }
+}
+
+/// The keys and values of a bucket, in key order. They share the memory of their page.
+pub(super) struct Entries<'a> {
+    database: &'a Database,
+    /// From the root to the current page.
+    path: Vec<Position>,
+    /// A tree has each page at most once.
+    pages_left: u64,
+}
+
+struct Position {
+    page: Bytes,
+    /// The next element.
+    next: usize,
+}
+
+impl Entries<'_> {
+    fn advance(&mut self) -> Result<Option<(Bytes, Bytes)>> {
+        while let Some(Position { page, next }) = self.path.last_mut() {
+            let elements = u16::from_le_bytes(array(page, 10)?).into();
+            if *next >= elements {
+                self.path.pop();
+                continue;
+            }
+
+            *next += 1;
+            let element = *next * HEADER_BYTES;
+            let child = match u16::from_le_bytes(array(page, 8)?) {
+                LEAF => return leaf_entry(page, element).map(Some),
+                BRANCH => u64::from_le_bytes(array(page, element + 8)?),
+                _ => return Err(SnapshotError::Damaged("a page has an unknown type")),
+            };
+
+            if self.pages_left == 0 || self.path.len() == DEPTH_MAX {
+                return Err(SnapshotError::Damaged("the pages form no tree"));
+            }
+            self.pages_left -= 1;
+            self.path.push(Position { page: self.database.page(child)?, next: 0 });
+        }
+        Ok(None)
+    }
+}
+
+impl Iterator for Entries<'_> {
+    type Item = Result<(Bytes, Bytes)>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.advance().inspect_err(|_| self.path.clear()).transpose()
+    }
+}
+
+/// Returns the key and the value of the element at `element` in a leaf.
+fn leaf_entry(page: &Bytes, element: usize) -> Result<(Bytes, Bytes)> {
+    let field =
+        |offset| array(page, element + offset).map(|bytes| u32::from_le_bytes(bytes) as usize);
+
+    let start = element + field(4)?;
+    let key = slice(page, start, field(8)?)?;
+    let value = slice(page, start + key.len(), field(12)?)?;
+    Ok((key, value))
+}
+
+fn slice(page: &Bytes, start: usize, len: usize) -> Result<Bytes> {
+    let part = page.get(start..).and_then(|rest| rest.get(..len));
+    part.map(|part| page.slice_ref(part)).ok_or(OUTSIDE_PAGE)
+}
+
+fn array<const N: usize>(page: &[u8], start: usize) -> Result<[u8; N]> {
+    page.get(start..).and_then(<[u8]>::first_chunk).copied().ok_or(OUTSIDE_PAGE)
+}
+
+const OUTSIDE_PAGE: SnapshotError = SnapshotError::Damaged("an element is outside its page");

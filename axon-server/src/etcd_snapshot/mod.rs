@@ -1,0 +1,267 @@
+//! Reads a snapshot of etcd, as `etcdctl snapshot save` stores it.
+//!
+//! The file is etcd's database, followed by its SHA-256. These buckets matter:
+//!
+//! | bucket | key | value |
+//! |---|---|---|
+//! | `key` | revision, `_`, position in it, and `t` for a delete | a key-value |
+//! | `meta` | `scheduledCompactRev`, `finishedCompactRev` | a revision |
+//! | `lease` | id | the lease |
+//! | `auth` | `authEnabled`, `authRevision` | a flag, a number |
+//! | `authUsers`, `authRoles` | name | the user, the role |
+//!
+//! All calls block on the disk, and need memory for a few values only.
+
+mod bolt;
+
+use crate::api::etcd::auth::{ROOT, root_permissions};
+use crate::api::etcd::convert;
+use crate::api::etcd::messages::{KeyPermission, KeyValue, UserOptions};
+use axon_core::access::{Account, Accounts};
+use axon_core::migration::Change;
+use axon_core::{LeaseId, Revision};
+use bolt::Database;
+use bytes::Bytes;
+use prost::Message;
+use sha2::{Digest, Sha256};
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+
+const DIGEST_BYTES: u64 = 32;
+/// The size of a database is a multiple of this.
+const ALIGNMENT: u64 = 512;
+
+/// Why a snapshot cannot be read.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum SnapshotError {
+    /// The file is something else.
+    #[error("this is not a snapshot of etcd")]
+    OtherFormat,
+    /// The file does not end with a checksum.
+    #[error("etcd's snapshot has no checksum: it is truncated, or a copy from a data directory")]
+    NoChecksum,
+    /// The file is not what etcd has written.
+    #[error("etcd's snapshot is damaged: {0}")]
+    Damaged(&'static str),
+    /// The operating system returned an error.
+    #[error("cannot read etcd's snapshot: {0}")]
+    Io(#[from] io::Error),
+}
+
+impl From<prost::DecodeError> for SnapshotError {
+    fn from(_: prost::DecodeError) -> Self {
+        Self::Damaged("a record cannot be decoded")
+    }
+}
+
+/// A snapshot whose checksum is verified.
+#[derive(Debug)]
+pub struct Snapshot {
+    database: Database,
+    bytes: u64,
+    compacted_revision: Revision,
+    revision: Revision,
+}
+
+/// Reports whether `file` begins like a snapshot. A pipe never does.
+#[must_use]
+pub fn is_snapshot(file: &File) -> bool {
+    bolt::has_magic(file)
+}
+
+impl Snapshot {
+    /// Reads the whole file, and verifies it.
+    ///
+    /// # Errors
+    /// If it is no snapshot, or is truncated or damaged.
+    pub fn open(file: File) -> Result<Self, SnapshotError> {
+        if !is_snapshot(&file) {
+            return Err(SnapshotError::OtherFormat);
+        }
+        let bytes = verify(&file)?;
+        let database = Database::open(file, bytes)?;
+
+        // A compaction counts from when it is scheduled.
+        let mut compacted_revision = Revision::INITIAL;
+        for entry in database.bucket("meta")? {
+            let (name, value) = entry?;
+            if name == "scheduledCompactRev" || name == "finishedCompactRev" {
+                compacted_revision = compacted_revision.max(Revision(number(&value)?));
+            }
+        }
+
+        let mut revision = compacted_revision;
+        for entry in database.bucket("key")? {
+            revision = revision.max(Revision(number(&entry?.0)?));
+        }
+        Ok(Self { database, bytes, compacted_revision, revision })
+    }
+
+    /// Returns the size of the database in bytes, including its free pages.
+    #[must_use]
+    pub const fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Returns its revision.
+    #[must_use]
+    pub const fn revision(&self) -> Revision {
+        self.revision
+    }
+
+    /// Returns the revision after which it has every change.
+    #[must_use]
+    pub const fn compacted_revision(&self) -> Revision {
+        self.compacted_revision
+    }
+
+    /// Returns the changes that it still has, in order.
+    pub fn changes(
+        &self,
+    ) -> Result<impl Iterator<Item = Result<Change, SnapshotError>>, SnapshotError> {
+        let changes = self.database.bucket("key")?.map(|entry| {
+            let (position, record) = entry?;
+            decode_change(&position, &record)
+        });
+        Ok(changes.filter_map(Result::transpose))
+    }
+
+    /// Returns the leases, each with its time to live in milliseconds.
+    pub fn leases(&self) -> Result<BTreeMap<LeaseId, u64>, SnapshotError> {
+        let mut leases = BTreeMap::new();
+        for entry in self.database.bucket("lease")? {
+            let Lease { id, ttl_seconds } = Lease::decode(entry?.1)?;
+            leases.insert(LeaseId(id), ttl_seconds.saturating_mul(1_000));
+        }
+        Ok(leases)
+    }
+
+    /// Returns the number that etcd raises with each change of its users and roles.
+    pub fn auth_revision(&self) -> Result<u64, SnapshotError> {
+        self.auth_setting("authRevision")?.map_or(Ok(0), |value| number(&value))
+    }
+
+    /// Returns the users and the roles: none if authentication is disabled.
+    pub fn accounts(&self) -> Result<Accounts, SnapshotError> {
+        let mut accounts = Accounts::default();
+        if self.auth_setting("authEnabled")?.is_none_or(|flag| flag != [1][..]) {
+            return Ok(accounts);
+        }
+
+        for entry in self.database.bucket("authRoles")? {
+            let Role { name, granted } = Role::decode(entry?.1)?;
+
+            // etcd 3.4 stores a permission that begins with the empty key, but it allows nothing.
+            let granted = granted.iter().filter(|granted| !granted.key.is_empty());
+            let permissions = granted.filter_map(convert::permissions).flatten();
+            accounts.roles.insert(text(&name), permissions.collect());
+        }
+
+        // In etcd this role may do everything, and need not exist.
+        accounts.roles.insert(ROOT.into(), root_permissions());
+
+        for entry in self.database.bucket("authUsers")? {
+            let User { name, password_hash, roles, options } = User::decode(entry?.1)?;
+            let has_password =
+                !password_hash.is_empty() && !options.unwrap_or_default().no_password;
+
+            let password = has_password.then(|| text(&password_hash));
+            let roles = roles.into_iter().filter(|role| accounts.roles.contains_key(role));
+            accounts.users.insert(text(&name), Account { password, roles: roles.collect() });
+        }
+        Ok(accounts)
+    }
+
+    fn auth_setting(&self, name: &str) -> Result<Option<Bytes>, SnapshotError> {
+        for entry in self.database.bucket("auth")? {
+            let (key, value) = entry?;
+            if key == name {
+                return Ok(Some(value));
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// Compares the digest at the end of `file` with the database before it. Returns the size of that.
+fn verify(file: &File) -> Result<u64, SnapshotError> {
+    let file_bytes = file.metadata()?.len();
+    if file_bytes % ALIGNMENT != DIGEST_BYTES {
+        return Err(SnapshotError::NoChecksum);
+    }
+    let bytes = file_bytes - DIGEST_BYTES;
+
+    let mut digest = Sha256::new();
+    let mut buffer = vec![0; 1 << 20];
+    for offset in (0..bytes).step_by(buffer.len()) {
+        buffer.truncate((bytes - offset) as usize);
+        file.read_exact_at(&mut buffer, offset)?;
+        digest.update(&buffer);
+    }
+
+    let mut expected = [0; DIGEST_BYTES as usize];
+    file.read_exact_at(&mut expected, bytes)?;
+    if digest.finalize()[..] != expected {
+        return Err(SnapshotError::Damaged("checksum mismatch"));
+    }
+    Ok(bytes)
+}
+
+/// Decodes an entry of the bucket `key`. Returns `None` for the empty one with which `etcdutl`
+/// raises the revision.
+fn decode_change(position: &[u8], record: &[u8]) -> Result<Option<Change>, SnapshotError> {
+    const POSITION_BYTES: usize = 17;
+
+    // Decoded from a slice, it does not keep its page in memory.
+    let stored = KeyValue::decode(record)?;
+    if stored.key.is_empty() {
+        return Ok(None);
+    }
+
+    let revision = Revision(number(position)?);
+    if position.get(POSITION_BYTES) == Some(&b't') {
+        return Ok(Some(Change::Delete { key: stored.key, revision }));
+    }
+    Ok(Some(Change::Put(stored.into())))
+}
+
+/// Reads the number that `bytes` begin with.
+fn number(bytes: &[u8]) -> Result<u64, SnapshotError> {
+    let number = bytes.first_chunk().ok_or(SnapshotError::Damaged("a number is truncated"))?;
+    Ok(u64::from_be_bytes(*number))
+}
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}
+
+#[derive(Message)]
+struct Lease {
+    #[prost(uint64, tag = 1)]
+    id: u64,
+    #[prost(uint64, tag = 2)]
+    ttl_seconds: u64,
+}
+
+#[derive(Message)]
+struct User {
+    #[prost(bytes, tag = 1)]
+    name: Vec<u8>,
+    #[prost(bytes, tag = 2)]
+    password_hash: Vec<u8>,
+    #[prost(string, repeated, tag = 3)]
+    roles: Vec<String>,
+    #[prost(message, optional, tag = 4)]
+    options: Option<UserOptions>,
+}
+
+#[derive(Message)]
+struct Role {
+    #[prost(bytes, tag = 1)]
+    name: Vec<u8>,
+    #[prost(message, repeated, tag = 2)]
+    granted: Vec<KeyPermission>,
+}

@@ -1,0 +1,308 @@
+//! The state and the steps of a [migration].
+
+use super::Base64;
+use super::access::PermissionDocument;
+use axon_core::access::{Account, Accounts};
+use axon_core::migration::{self, MigrationState, Step};
+use axon_core::{KeyValue, LeaseId, Revision};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use utoipa::ToSchema;
+
+/// The response to `GET /v1/migration`.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct MigrationStatus {
+    /// How far the migration has come.
+    pub phase: Phase,
+    /// The store's revision.
+    pub revision: Revision,
+    /// Its oldest readable revision.
+    pub compacted_revision: Revision,
+    /// The store that the cluster follows, or has taken over from; null in the phase `none`.
+    #[schema(required = true)]
+    pub source: Option<Source>,
+}
+
+impl MigrationStatus {
+    pub(crate) fn new(
+        state: Option<MigrationState>,
+        revision: Revision,
+        compacted_revision: Revision,
+    ) -> Self {
+        let (phase, source) = match state {
+            None => (Phase::None, None),
+            Some(MigrationState::Following(source)) if revision < source.base => {
+                (Phase::Copying, Some(source))
+            }
+            Some(MigrationState::Following(source)) => (Phase::Following, Some(source)),
+            Some(MigrationState::Finished(source)) => (Phase::Switched, Some(source)),
+        };
+        Self { phase, revision, compacted_revision, source: source.map(Into::into) }
+    }
+}
+
+/// How far a migration has come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[schema(as = MigrationPhase)]
+pub enum Phase {
+    /// None has begun, or the last one was aborted.
+    None,
+    /// The cluster has only a part of the source's keys.
+    Copying,
+    /// The cluster repeats the source's revisions.
+    Following,
+    /// The cluster has taken over from the source.
+    Switched,
+}
+
+/// The source of a migration.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = MigrationSource)]
+pub struct Source {
+    /// Its cluster id, in hexadecimal.
+    pub id: String,
+    /// The first revision that is complete. Up to there, revisions may be skipped.
+    pub base: Revision,
+}
+
+impl From<migration::Migration> for Source {
+    fn from(migration: migration::Migration) -> Self {
+        Self { id: format!("{:x}", migration.source), base: migration.base }
+    }
+}
+
+impl TryFrom<Source> for migration::Migration {
+    type Error = String;
+
+    fn try_from(source: Source) -> Result<Self, String> {
+        let id = u64::from_str_radix(&source.id, 16);
+        Ok(Self { source: id.map_err(|_| "`id` must be hexadecimal")?, base: source.base })
+    }
+}
+
+/// The body of `POST /v1/migration/begin`.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = BeginMigration)]
+pub struct Begin {
+    /// The store to follow.
+    pub source: Source,
+    /// The revision that the store must have.
+    pub revision: Revision,
+}
+
+/// The body of `POST /v1/migration/changes`.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = MigratedChanges)]
+pub struct Changes {
+    /// The revision that the store must have.
+    pub after: Revision,
+    /// The revision that it has afterwards.
+    pub upto: Revision,
+    /// All changes in between, in the order of their revisions.
+    pub changes: Vec<Change>,
+}
+
+/// A change of one key.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = MigratedChange)]
+pub struct Change {
+    /// The key.
+    pub key: Base64,
+    /// The revision of the change.
+    pub revision: Revision,
+    /// The version that it stored; null if it removed the key.
+    pub put: Option<Version>,
+}
+
+/// A version of a key.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = MigratedVersion)]
+#[allow(clippy::struct_field_names, reason = "the name that all APIs use")]
+pub struct Version {
+    /// The value.
+    pub value: Base64,
+    /// The revision that created the key.
+    pub create_revision: Revision,
+    /// The number of its changes since then, including that one.
+    pub version: u64,
+    /// Its lease, in hexadecimal.
+    pub lease: Option<String>,
+}
+
+/// The body of `POST /v1/migration/leases`. Ids are hexadecimal.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = MigratedLeases)]
+pub struct Leases {
+    /// The leases that exist, each with its time to live in milliseconds.
+    pub granted: BTreeMap<String, u64>,
+    /// The leases that have ended.
+    pub ended: Vec<String>,
+}
+
+/// The body of `POST /v1/migration/finish`.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = FinishMigration)]
+pub struct Finish<'a> {
+    /// The revision that the store must have.
+    pub revision: Revision,
+    /// The users of the source, by name.
+    pub users: BTreeMap<String, User>,
+    /// The permissions of its roles, by name.
+    pub roles: BTreeMap<String, Vec<PermissionDocument<'a>>>,
+}
+
+/// A user of the source.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = MigratedUser)]
+pub struct User {
+    /// The bcrypt hash of the password, if there is one.
+    pub password_hash: Option<String>,
+    /// The names of the roles.
+    pub roles: BTreeSet<String>,
+}
+
+/// Returns the path and the body of the `POST` that applies `step`.
+#[must_use]
+pub fn request(step: Step) -> (&'static str, Value) {
+    match step {
+        Step::Begin { migration, revision } => {
+            ("/v1/migration/begin", json!(Begin { source: migration.into(), revision }))
+        }
+        Step::Apply { after, upto, changes } => {
+            let changes = changes.iter().map(Change::from).collect();
+            ("/v1/migration/changes", json!(Changes { after, upto, changes }))
+        }
+        Step::Leases { granted, ended } => {
+            let granted = granted.into_iter().map(|(id, ttl)| (id.to_string(), ttl)).collect();
+            let ended = ended.iter().map(LeaseId::to_string).collect();
+            ("/v1/migration/leases", json!(Leases { granted, ended }))
+        }
+        Step::Finish { revision, accounts } => {
+            ("/v1/migration/finish", json!(Finish::new(revision, accounts)))
+        }
+        Step::Abort => ("/v1/migration/abort", json!({})),
+    }
+}
+
+impl From<&migration::Change> for Change {
+    fn from(change: &migration::Change) -> Self {
+        let put = change.stored().map(|stored| Version {
+            value: Base64(stored.value.to_vec()),
+            create_revision: stored.create_revision,
+            version: stored.version,
+            lease: stored.lease.as_ref().map(LeaseId::to_string),
+        });
+        Self { key: Base64(change.key().to_vec()), revision: change.revision(), put }
+    }
+}
+
+impl TryFrom<Change> for migration::Change {
+    type Error = String;
+
+    fn try_from(change: Change) -> Result<Self, String> {
+        let key = change.key.0.into();
+        let Some(put) = change.put else {
+            return Ok(Self::Delete { key, revision: change.revision });
+        };
+
+        Ok(Self::Put(KeyValue {
+            key,
+            value: put.value.0.into(),
+            create_revision: put.create_revision,
+            mod_revision: change.revision,
+            version: put.version,
+            lease: put.lease.as_deref().map(lease).transpose()?,
+        }))
+    }
+}
+
+impl Finish<'_> {
+    fn new(revision: Revision, accounts: Accounts) -> Self {
+        let mut finish = Self { revision, users: BTreeMap::new(), roles: BTreeMap::new() };
+
+        for (name, Account { password, roles }) in accounts.users {
+            finish.users.insert(name, User { password_hash: password, roles });
+        }
+        for (name, permissions) in accounts.roles {
+            finish.roles.insert(name, permissions.iter().map(PermissionDocument::new).collect());
+        }
+        finish
+    }
+}
+
+impl TryFrom<Begin> for Step {
+    type Error = String;
+
+    fn try_from(Begin { source, revision }: Begin) -> Result<Self, String> {
+        Ok(Self::Begin { migration: source.try_into()?, revision })
+    }
+}
+
+impl TryFrom<Changes> for Step {
+    type Error = String;
+
+    fn try_from(Changes { after, upto, changes }: Changes) -> Result<Self, String> {
+        let changes = changes.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?;
+        Ok(Self::Apply { after, upto, changes })
+    }
+}
+
+impl TryFrom<Leases> for Step {
+    type Error = String;
+
+    fn try_from(leases: Leases) -> Result<Self, String> {
+        let granted = leases.granted.iter().map(|(id, ttl)| Ok((lease(id)?, *ttl)));
+        let ended = leases.ended.iter().map(|id| lease(id));
+
+        Ok(Self::Leases {
+            granted: granted.collect::<Result<_, String>>()?,
+            ended: ended.collect::<Result<_, _>>()?,
+        })
+    }
+}
+
+impl TryFrom<Finish<'_>> for Step {
+    type Error = String;
+
+    fn try_from(finish: Finish<'_>) -> Result<Self, String> {
+        let mut accounts = Accounts::default();
+
+        for (name, User { password_hash, roles }) in finish.users {
+            password_hash.as_deref().map_or(Ok(()), check_password_hash)?;
+            accounts.users.insert(name, Account { password: password_hash, roles });
+        }
+        for (name, documents) in finish.roles {
+            let permissions = documents.into_iter().map(PermissionDocument::permission);
+            accounts.roles.insert(name, permissions.collect::<Result<_, _>>()?);
+        }
+        Ok(Self::Finish { revision: finish.revision, accounts })
+    }
+}
+
+/// Checks the hash of a password from etcd. A node verifies one password at a time, so no hash may
+/// take long.
+///
+/// # Errors
+/// A description of the error.
+pub fn check_password_hash(hash: &str) -> Result<(), String> {
+    const COST_MAX: u32 = 14;
+
+    match hash.parse::<bcrypt::HashParts>() {
+        Ok(parts) if parts.get_cost() <= COST_MAX => Ok(()),
+        _ => Err(format!("a password must be hashed with bcrypt, at a cost of at most {COST_MAX}")),
+    }
+}
+
+fn lease(id: &str) -> Result<LeaseId, String> {
+    id.parse().map_err(|_| "the id of a lease must be hexadecimal".into())
+}

@@ -1,0 +1,151 @@
+//! Reads a snapshot of etcd, and restores it.
+//!
+//! The fixture is at revision 67, and compacted at 63. It has the keys `app/100` to `app/159` but for
+//! `app/101` and `app/102`; a key of 5,000 bytes; `large`; and `app/lock` on the lease `2a`. The lease `2b`
+//! has no keys. Its users are `root` with the password `secret`, and `app` with `short`.
+
+use axon_core::Revision;
+use axon_server::etcd_snapshot::{Snapshot, SnapshotError};
+use axon_testkit::harness::cluster::write_secret;
+use axon_testkit::harness::running::{Running, run_to_end};
+use axon_testkit::server::{Answer, Client};
+use futures_util::future::join_all;
+use proptest::collection::vec;
+use proptest::prelude::*;
+use serde_json::json;
+use sha2::{Digest, Sha256};
+use std::fs;
+use std::io::Write;
+use std::net::SocketAddr;
+use std::path::Path;
+
+const SNAPSHOT: &[u8] = include_bytes!("fixtures/etcd-3.7.snapshot");
+const DATABASE: &[u8] = SNAPSHOT.split_at(SNAPSHOT.len() - 32).0;
+
+fn restore(snapshot: &[u8], directory: &Path) -> (i32, String, String) {
+    let file = directory.join("etcd.db");
+    fs::write(&file, snapshot).unwrap();
+
+    let data = directory.join("data");
+    let [file, data] = [&file, &data].map(|path| path.to_str().unwrap());
+    run_to_end(&["restore", "--name", "node1", "--data-dir", data, "--from", file])
+}
+
+async fn sign_in(node: SocketAddr, user: &str, password: &str) -> Answer {
+    let body = json!({ "user": user, "password": password }).to_string();
+    Client::to(node).await.call("POST", "/v1/login", &body).await
+}
+
+async fn call(node: SocketAddr, session: &Answer, method: &str, path: &str) -> Answer {
+    let bearer = format!("Bearer {}", session.json()["token"].as_str().unwrap());
+    Client::to(node).await.call_with(method, path, &[("authorization", &bearer)], b"").await
+}
+
+#[tokio::test]
+async fn a_restore_keeps_keys_versions_leases_and_passwords() {
+    let directory = tempfile::tempdir().unwrap();
+    let (code, out, error) = restore(SNAPSHOT, directory.path());
+    assert_eq!((code, error.as_str()), (0, ""));
+    for part in ["restored: revision 67", "\nkeys: 61\n", "\nusers: app, root\n"] {
+        assert!(out.contains(part), "{out}");
+    }
+
+    let data = directory.path().join("data");
+    let secret = directory.path().join("secret");
+    write_secret(&secret).unwrap();
+    let [data, secret] = [&data, &secret].map(|path| path.to_str().unwrap());
+    let listen = ["--listen", "127.0.0.1:0", "--secret-file", secret];
+    let running = Running::start(&[&["--name", "node1", "--data-dir", data][..], &listen].concat());
+    running.call("GET", "/readyz", "");
+    let node = running.api;
+
+    // Each of them finds the hash of etcd, and only one replaces it.
+    assert_eq!(sign_in(node, "app", "wrong").await.status, 401);
+    let sessions = join_all((0..4).map(|_| sign_in(node, "app", "short"))).await;
+    for session in &sessions {
+        assert_eq!(session.status, 200, "{session:?}");
+        assert_eq!(call(node, session, "GET", "/v1/kv/app/100").await.text(), "again");
+    }
+
+    let app = sign_in(node, "app", "short").await;
+    let found = call(node, &app, "GET", "/v1/kv?prefix=app/100").await.json();
+    let numbers =
+        ["create_revision", "mod_revision", "version"].map(|name| &found["items"][0][name]);
+    assert_eq!(numbers, [2, 62, 2], "{found}");
+
+    for (method, path, status) in [
+        ("GET", "/v1/kv/app/102", 404),
+        ("GET", "/v1/kv/large", 403),
+        // etcd's leases have no owner, so their keys decide.
+        ("POST", "/v1/leases/2a/keepalive", 200),
+        ("POST", "/v1/leases/2b/keepalive", 200),
+        ("PUT", "/v1/kv/app/new?lease=2b", 201),
+    ] {
+        assert_eq!(call(node, &app, method, path).await.status, status, "{method} {path}");
+    }
+
+    let root = sign_in(node, "root", "secret").await;
+    assert_eq!(call(node, &root, "GET", "/v1/kv/large").await.body.len(), 9_000);
+    assert_eq!(call(node, &root, "GET", "/v1/leases/2a").await.json()["ttl"], 600.0);
+    assert_eq!(call(node, &root, "GET", "/v1/settings").await.json()["key_bytes_max"], 5_000);
+
+    call(node, &root, "PUT", "/v1/kv/theirs?lease=2b").await;
+    assert_eq!(call(node, &app, "POST", "/v1/leases/2b/keepalive").await.status, 403);
+    assert_eq!(call(node, &app, "PUT", "/v1/kv/app/more?lease=2b").await.status, 403);
+
+    let backup = call(node, &root, "GET", "/v1/backup").await.body;
+    let users = axon_core::backup::inspect(&backup[..]).unwrap().users;
+    assert_eq!(users, ["app", "root"]);
+}
+
+#[test]
+fn a_damaged_snapshot_is_refused_and_leaves_nothing() {
+    let mut flipped = SNAPSHOT.to_vec();
+    flipped[20_000] ^= 1;
+
+    for (snapshot, reason) in [
+        (&flipped[..], "checksum mismatch"),
+        (&SNAPSHOT[..30_000], "it is truncated"),
+        (DATABASE, "a copy from a data directory"),
+    ] {
+        let directory = tempfile::tempdir().unwrap();
+        let (code, _, error) = restore(snapshot, directory.path());
+        assert!(code == 1 && error.contains(reason), "{code}: {error}");
+        assert!(!directory.path().join("data").exists());
+    }
+}
+
+/// Reads all of a database, with a correct checksum. Returns its revision and its compacted one.
+fn read(database: &[u8]) -> Result<(Revision, Revision), SnapshotError> {
+    let mut file = tempfile::tempfile()?;
+    file.write_all(&[database, &Sha256::digest(database)].concat())?;
+
+    let snapshot = Snapshot::open(file)?;
+    snapshot.changes()?.try_for_each(|change| change.map(drop))?;
+    snapshot.leases()?;
+    snapshot.accounts()?;
+    Ok((snapshot.revision(), snapshot.compacted_revision()))
+}
+
+#[test]
+fn reads_the_revisions_of_a_snapshot() {
+    assert_eq!(read(DATABASE).unwrap(), (Revision(67), Revision(63)));
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig {
+        failure_persistence: None, cases: axon_testkit::size(64, 5_000), ..ProptestConfig::default()
+    })]
+
+    /// The structure of the tree is at the beginnings of its pages.
+    #[test]
+    fn no_database_makes_the_reader_panic_or_loop(
+        edits in vec((0..DATABASE.len() / 4_096, 8_usize..80, 0_u8..20), 1..12),
+    ) {
+        let mut database = DATABASE.to_vec();
+        for (page, offset, byte) in edits {
+            database[page * 4_096 + offset] = byte;
+        }
+        let _ = read(&database);
+    }
+}
