@@ -58,6 +58,11 @@ impl Failure {
         Self { hint: Some(hint.into()), ..self }
     }
 
+    /// Reports whether the cause is a cluster that is unavailable now.
+    pub const fn may_pass(&self) -> bool {
+        matches!(self.exit, Exit::NotApplied | Exit::Unknown)
+    }
+
     /// For a write whose outcome does not matter.
     pub fn not_applied(self) -> Self {
         Self { exit: if self.exit == Exit::Unknown { Exit::NotApplied } else { self.exit }, ..self }
@@ -129,6 +134,7 @@ fn hint(error: &Error) -> Option<&'static str> {
         Error::DiskFull => {
             "`axon du` shows what takes the space; `axon rm` works unless another program has filled the disks"
         }
+        Error::Migrating => "`axon migrate status` shows how far the migration has come",
         Error::QuotaExceeded { .. } => "`axon quota ls` shows the usage, and `axon rm` still works",
         Error::Timeout { .. } => "`axon doctor` looks for the cause; --timeout allows more time",
         Error::Compacted { .. } => {

@@ -1,6 +1,6 @@
 //! Runs every example of the help in a terminal, in the order of the help, and checks `docs/cli.md`.
 
-use crate::import_etcd::with_root;
+use crate::migrate_prefix::with_root;
 use crate::shell::Shell;
 use axon_testkit::harness::cluster::{Cluster, Setup, write_private, write_secret};
 use axon_testkit::harness::running::server;
@@ -16,13 +16,13 @@ pub const PASSWORD: &str = "correct horse battery";
 const ENDLESS: [(&str, &str); 5] = [
     ("axon watch app/color", "put app/color"),
     ("axon watch --prefix app/ --from 2 --json", "changes"),
-    ("axon import-etcd --from 127.0.0.1:2379 --prefix /service/", "until Ctrl-C"),
+    ("axon migrate prefix /service/ --etcd 127.0.0.1:2379", "until Ctrl-C"),
     ("axon lease keep 2a", "renewed"),
     ("axon events -n 5 --follow", "node"),
 ];
 
 /// Returns the name and the help of `command` and of all below it.
-fn pages(command: &str) -> Vec<(String, String)> {
+pub fn pages(command: &str) -> Vec<(String, String)> {
     let mut axon = Command::new(env!("CARGO_BIN_EXE_axon"));
     let output =
         axon.arg("help").args(command.split(' ').skip(1)).env("COLUMNS", "110").output().unwrap();
@@ -39,6 +39,15 @@ fn section<'a>(help: &'a str, heading: &'a str) -> impl Iterator<Item = &'a str>
         .skip_while(move |line| *line != heading)
         .skip(1)
         .map_while(|line| line.strip_prefix("  "))
+}
+
+pub fn examples(help: &str) -> Vec<&str> {
+    section(help, "Examples:").map(|line| line.split("  #").next().unwrap().trim()).collect()
+}
+
+/// Reports whether an example needs a real etcd. The tests in `migrate.rs` run those.
+pub fn needs_etcd(example: &str) -> bool {
+    example.contains("migrate") && example.contains("--etcd") && !example.contains("prefix")
 }
 
 #[test]
@@ -82,11 +91,10 @@ async fn every_example_works() {
         .await;
     shell.expect("axon help txn | tail -1 > transfer.json", 0, "").await;
     for (command, help) in pages("axon") {
-        let examples: Vec<_> = section(&help, "Examples:")
-            .map(|line| line.split("  #").next().unwrap().trim())
-            .collect();
+        let examples = examples(&help);
         assert!(!examples.is_empty(), "{command} has no example");
-        for example in examples {
+
+        for example in examples.into_iter().filter(|example| !needs_etcd(example)) {
             if example.contains("--etcd-user") {
                 with_root(etcd.address).await;
             }
@@ -125,7 +133,7 @@ async fn run(shell: &Shell, example: &str, line: &str) {
     let is_expected = match example {
         // Other tests keep the machine busy, and `faults doctor` checks what it finds.
         "axon doctor" => code <= 1 && printed.contains("voters online"),
-        _ => code == if endless.is_some() && !example.contains("import-etcd") { 130 } else { 0 },
+        _ => code == if endless.is_some() && !example.contains("migrate prefix") { 130 } else { 0 },
     };
     assert!(is_expected && !printed.contains(PASSWORD), "{example}: {code}\n{printed}");
 }

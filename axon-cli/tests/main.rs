@@ -4,5 +4,6 @@
 mod archive;
 mod commands;
 mod help;
-mod import_etcd;
+mod migrate;
+mod migrate_prefix;
 mod shell;

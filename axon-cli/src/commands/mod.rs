@@ -12,11 +12,11 @@ mod contexts;
 mod copy;
 mod doctor;
 mod history;
-mod import_etcd;
 mod keys;
 mod lease;
 mod list;
 mod lock;
+mod migrate;
 mod quota;
 mod top;
 mod upgrade;
@@ -59,7 +59,6 @@ enum Command {
     Txn(keys::Transact),
     Export(copy::Export),
     Import(copy::Import),
-    ImportEtcd(import_etcd::ImportEtcd),
     History(history::History),
     Diff(history::Diff),
     Undo(history::TakeBack),
@@ -85,6 +84,7 @@ enum Command {
     Quota(quota::Quota),
     #[command(subcommand)]
     Backup(backup::Backup),
+    Migrate(migrate::Migrate),
     #[command(subcommand)]
     Upgrade(upgrade::Upgrade),
     #[command(subcommand)]
@@ -127,7 +127,6 @@ impl Cli {
             Command::Txn(it) => it.run(&axon().await?).await,
             Command::Export(it) => it.run(&axon().await?).await,
             Command::Import(it) => it.run(&axon().await?).await,
-            Command::ImportEtcd(it) => it.run(&axon().await?).await,
             Command::History(it) => it.run(&axon().await?).await,
             Command::Diff(it) => it.run(&axon().await?).await,
             Command::Undo(it) => it.run(&axon().await?).await,
@@ -143,6 +142,7 @@ impl Cli {
             Command::Config(it) => it.run(&axon().await?).await,
             Command::Quota(it) => it.run(&axon().await?).await,
             Command::Backup(it) => it.run(&options).await,
+            Command::Migrate(it) => it.run(&axon().await?).await,
             Command::Upgrade(it) => it.run(&axon().await?).await,
             Command::User(it) => it.run(&axon().await?).await,
             Command::Role(it) => it.run(&axon().await?).await,

@@ -4,32 +4,60 @@ use super::ports;
 use super::process::Process;
 use crate::until;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::process::Command;
 use tokio::net::TcpStream;
 
-/// A real etcd. It is killed when dropped.
+/// A real etcd: the one in the path. It is killed when dropped.
 pub struct Etcd {
-    _process: Process,
+    process: Process,
     pub address: SocketAddr,
-    _directory: tempfile::TempDir,
+    scheme: &'static str,
+    directory: tempfile::TempDir,
 }
 
 impl Etcd {
     pub async fn start() -> Self {
-        let directory = tempfile::tempdir().unwrap();
-        let port = ports::find(1).unwrap();
-        let address = SocketAddr::from(([127, 0, 0, 1], port));
-        let peer = format!("http://127.0.0.1:{}", port + 1);
-        let client = format!("http://{address}");
-        let mut command = Command::new("etcd");
-        command.arg("--data-dir").arg(directory.path().join("data"));
-        command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
-        command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
-        command.args(["--initial-cluster", &format!("default={peer}"), "--log-level", "error"]);
-        command.args(["--bcrypt-cost", "4"]);
-        let process =
-            Process::spawn("etcd", &mut command, &directory.path().join("etcd.log")).unwrap();
-        until("etcd listens", async || TcpStream::connect(address).await.ok()).await;
-        Self { _process: process, address, _directory: directory }
+        Self::start_with(&[]).await
     }
+
+    /// Starts it with further flags. With `--cert-file` it serves only TLS.
+    pub async fn start_with(flags: &[&str]) -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let address = SocketAddr::from(([127, 0, 0, 1], ports::find(1).unwrap()));
+        let has_tls = flags.iter().any(|flag| flag.starts_with("--cert-file"));
+        let scheme = if has_tls { "https" } else { "http" };
+
+        let process = spawn(scheme, address, directory.path(), flags).await;
+        Self { process, address, scheme, directory }
+    }
+
+    /// Kills it, and starts it again with `flags`.
+    pub async fn restart(&mut self, flags: &[&str]) {
+        self.process.kill();
+        self.process = spawn(self.scheme, self.address, self.directory.path(), flags).await;
+    }
+
+    /// Kills it, and starts it without data. It keeps its cluster id, as after a restore.
+    pub async fn wipe(&mut self) {
+        self.process.kill();
+        std::fs::remove_dir_all(self.directory.path().join("data")).unwrap();
+        self.restart(&[]).await;
+    }
+}
+
+async fn spawn(scheme: &str, address: SocketAddr, directory: &Path, flags: &[&str]) -> Process {
+    let client = format!("{scheme}://{address}");
+    let peer = format!("http://127.0.0.1:{}", address.port() + 1);
+
+    let mut command = Command::new("etcd");
+    command.arg("--data-dir").arg(directory.join("data"));
+    command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
+    command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
+    command.args(["--initial-cluster", &format!("default={peer}"), "--log-level", "error"]);
+    command.args(["--bcrypt-cost", "4"]).args(flags);
+
+    let process = Process::spawn("etcd", &mut command, &directory.join("etcd.log")).unwrap();
+    until("etcd listens", async || TcpStream::connect(address).await.ok()).await;
+    process
 }

@@ -1,4 +1,4 @@
-//! Moves the data of a running cluster with `import-etcd`: from Axon, which has the same API, and from a real etcd.
+//! Copies keys with `migrate prefix`: from Axon, which has the same API, and from a real etcd.
 
 use crate::help::PASSWORD;
 use crate::shell::Shell;
@@ -44,10 +44,12 @@ async fn put(client: &mut Client, key: &str, value: &str, lease: i64) {
 /// Copies `from` twice, with changes in between.
 async fn copies(from: SocketAddr) {
     let to = Server::start().await;
-    let (shell, line) =
-        (Shell::new(to.address), format!("axon import-etcd --from {from} --once --yes"));
-    let import =
-        async |flags: &str, code, part| shell.expect(&format!("{line} {flags}"), code, part).await;
+    let shell = Shell::new(to.address);
+    let import = async |arguments: &str, code, part| {
+        let line = format!("axon migrate prefix --etcd {from} --once --yes {arguments}");
+        shell.expect(&line, code, part).await
+    };
+
     let mut client = Client::to(from).await;
     for number in 0..1_200 {
         put(&mut client, &format!("key{number}"), "value", 0).await;
@@ -55,12 +57,12 @@ async fn copies(from: SocketAddr) {
     for number in 0..3 {
         put(&mut client, &format!("large{number}"), &"v".repeat(900_000), 0).await;
     }
-    import("", 0, "done").await;
+    import("''", 0, "done").await;
     let copied = pairs(to.address).await;
     assert_eq!(copied.len(), 1_203);
     assert!(copied == pairs(from).await, "both have the same keys");
     let revision = to.cluster.store().snapshot().await.unwrap().revision();
-    import("", 0, "done").await;
+    import("''", 0, "done").await;
     let again = to.cluster.store().snapshot().await.unwrap().revision();
     assert_eq!(again, revision, "equal keys are not written again");
 
@@ -69,12 +71,12 @@ async fn copies(from: SocketAddr) {
     put(&mut client, "lock", "held", 7).await;
     put(&mut client, "key5", "changed", 0).await;
     call(&mut client, "kv/deleterange", &json!({"key": encoded("key6")})).await;
-    import("", 4, "Axon has the key key6").await;
-    import("--delete", 0, "done").await;
+    import("''", 4, "Axon has the key key6").await;
+    import("'' --delete", 0, "done").await;
     let mut expected = pairs(from).await;
     expected.retain(|pair| pair[0] != encoded("lock"));
     assert!(pairs(to.address).await == expected, "the copy has no lock");
-    import("--leased", 0, "done").await;
+    import("'' --leased", 0, "done").await;
     assert!(pairs(to.address).await == pairs(from).await, "the copy has the lock");
     let lock = to.cluster.store().get("lock").await.unwrap().unwrap();
     assert_eq!(lock.lease, None);
@@ -83,10 +85,10 @@ async fn copies(from: SocketAddr) {
     put(&mut client, "key7", "changed", 0).await;
     put(&mut client, "large0", "changed", 0).await;
     with_root(from).await;
-    import("", 5, "--etcd-user").await;
-    import("--etcd-user root --etcd-password-file <(echo wrong)", 5, "authentication failed").await;
-    let flags =
-        format!("--prefix key --delete --etcd-user root --etcd-password-file <(echo {PASSWORD})");
+    import("''", 5, "--etcd-user").await;
+    import("'' --etcd-user root --etcd-password-file <(echo wrong)", 5, "authentication failed")
+        .await;
+    let flags = format!("key --delete --etcd-user root --etcd-password-file <(echo {PASSWORD})");
     import(&flags, 0, "with 1 change;").await;
 }
 
@@ -108,7 +110,7 @@ async fn an_unreachable_cluster_is_an_error() {
     let to = Server::start().await;
     let unused = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
     Shell::new(to.address)
-        .expect(&format!("axon import-etcd --from {unused}"), 6, "etcd: Connection refused")
+        .expect(&format!("axon migrate copy --etcd {unused}"), 6, "etcd: Connection refused")
         .await;
 }
 
@@ -141,7 +143,7 @@ async fn follows_changes_until_it_is_interrupted() {
     let between = forward(from.address, is_open).await.to_string();
     store.put("first", "1").await.unwrap();
     let shell = Shell::new(to.address);
-    let job = shell.start(&format!("axon import-etcd --from {between}"));
+    let job = shell.start(&format!("axon migrate prefix '' --etcd {between}"));
     let copied = async |what: &str| {
         let is_equal =
             async || (pairs(to.address).await == pairs(from.address).await).then_some(());

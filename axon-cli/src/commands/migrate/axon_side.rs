@@ -1,0 +1,166 @@
+//! Axon as the source and as the target of a migration.
+
+use super::mirror::{Side, Ttls, compacted};
+use crate::connection::Axon;
+use crate::failure::{Exit, Failure, Result};
+use crate::interrupt;
+use axon_core::limits::LEASE_LIMIT_MAX;
+use axon_core::migration::{Batcher, Change, Step};
+use axon_core::{Error, ErrorOutcome, KeyRange, KeyValue, LeaseId, Revision, WatchEvent};
+use axon_server::wire::migration::{self, MigrationStatus, Phase};
+use futures_util::stream::LocalBoxStream;
+use futures_util::{StreamExt, TryStreamExt};
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::ready;
+use std::time::Duration;
+
+/// How often a step is sent while its outcome is unknown.
+const ATTEMPTS: usize = 3;
+/// How often a follower checks whether the migration has been switched.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+impl Axon {
+    pub async fn migration(&self) -> Result<MigrationStatus> {
+        self.get("/v1/migration").await
+    }
+
+    /// Applies a step of the migration.
+    pub async fn migrate(&self, step: Step) -> Result {
+        let (path, body) = migration::request(step);
+        let mut unknown: Option<Error> = None;
+
+        for _ in 0..ATTEMPTS {
+            match self.client.request("POST", path, Some(&body)).await {
+                Ok(_) => return Ok(()),
+                Err(error) if error.outcome() == ErrorOutcome::Unknown => unknown = Some(error),
+                // Whatever this attempt says, an earlier one may have been applied.
+                Err(_) if unknown.is_some() => break,
+                Err(Error::Refused { reason }) => {
+                    return Err(Exit::Condition.because(format!("Axon: {reason}")));
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Err(unknown.expect("an attempt has had no outcome").into())
+    }
+
+    /// Runs a `follower` until the migration has left its `phase`. Returns the new one.
+    pub async fn follow_during(
+        &self,
+        phase: Phase,
+        follower: impl Future<Output = Result>,
+    ) -> Result<Phase> {
+        let next_phase = async || {
+            let current = self.migration().await.ok()?.phase;
+            (current != phase).then_some(current)
+        };
+        let changed = async {
+            loop {
+                if let Some(next) = next_phase().await {
+                    return next;
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        };
+
+        tokio::select! {
+            next = changed => Ok(next),
+            Err(failure) = follower => {
+                // The follower may notice first that clients write to its target.
+                interrupt::set_state("");
+                next_phase().await.ok_or(failure)
+            }
+        }
+    }
+}
+
+impl Side for Axon {
+    const NAME: &str = "Axon";
+
+    async fn revision(&self) -> Result<Revision> {
+        Ok(self.migration().await?.revision)
+    }
+
+    async fn takes_writes(&self) -> Result<bool> {
+        Ok(matches!(self.migration().await?.phase, Phase::None | Phase::Switched))
+    }
+
+    async fn count(&self, at: Revision) -> Result<u64> {
+        Ok(self.store.range(KeyRange::all()).at(at).count().await?.count)
+    }
+
+    async fn keys(&self, at: Revision) -> Result<LocalBoxStream<'_, Result<KeyValue>>> {
+        let keys = self.store.range(KeyRange::all()).at(at).stream().await?;
+        Ok(keys.map_err(Failure::from).boxed_local())
+    }
+
+    async fn revisions(&self, from: Revision) -> Result<LocalBoxStream<'_, Result<Vec<Change>>>> {
+        let lost = |revision| {
+            compacted(Self::NAME, revision).hint("etcd is too far behind to take over again")
+        };
+        let watcher = match self.store.range(KeyRange::all()).watch().from(from).start().await {
+            Err(Error::Compacted { .. }) => return Err(lost(from)),
+            watcher => watcher?,
+        };
+
+        let revisions = watcher.map_err(Failure::from).try_filter_map(move |event| {
+            ready(match event {
+                WatchEvent::Batch { changes, .. } => {
+                    Ok(Some(changes.into_iter().map(Change::from).collect()))
+                }
+                WatchEvent::Progress(_) => Ok(None),
+                WatchEvent::Resync { from, .. } => Err(lost(from)),
+            })
+        });
+        Ok(revisions.boxed_local())
+    }
+
+    async fn leases(&self) -> Result<BTreeSet<LeaseId>> {
+        let mut leases = BTreeSet::new();
+        loop {
+            let page = self.store.leases().list(leases.last().copied(), LEASE_LIMIT_MAX).await?;
+            if page.is_empty() {
+                return Ok(leases);
+            }
+            leases.extend(page.iter().map(|status| status.id));
+        }
+    }
+
+    async fn ttl(&self, lease: LeaseId) -> Result<Option<Duration>> {
+        match self.store.leases().get(lease).await {
+            Err(Error::LeaseNotFound { .. }) => Ok(None),
+            status => Ok(Some(status?.ttl)),
+        }
+    }
+
+    async fn renew_leases(&self) -> Result<Ttls> {
+        let mut ttls = Ttls::new();
+        for leases in Vec::from_iter(self.leases().await?).chunks(LEASE_LIMIT_MAX) {
+            let renewed = self.store.leases().keep_all_alive(leases).await?;
+            ttls.extend(renewed.into_iter().flatten().map(|status| (status.id, status.ttl)));
+        }
+        Ok(ttls)
+    }
+
+    async fn apply(&self, _: &impl Side, after: Revision, changes: Vec<Change>) -> Result {
+        let upto = changes.last().map_or(after, Change::revision);
+        let mut batcher = Batcher::new(after);
+
+        for change in changes {
+            if let Some(step) = batcher.push(change) {
+                self.migrate(step).await?;
+            }
+        }
+        self.migrate(batcher.finish(upto)).await
+    }
+
+    async fn grant_leases(&self, leases: Ttls) -> Result {
+        let granted = leases.into_iter().map(|(lease, ttl)| (lease, ttl.as_millis() as u64));
+        self.migrate(Step::Leases { granted: granted.collect(), ended: BTreeSet::new() }).await
+    }
+
+    async fn end_leases(&self, leases: &[LeaseId]) -> Result {
+        let ended = leases.iter().copied().collect();
+        self.migrate(Step::Leases { granted: BTreeMap::new(), ended }).await
+    }
+}

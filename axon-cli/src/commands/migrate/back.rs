@@ -1,0 +1,120 @@
+//! `migrate back`: keeps etcd equal to Axon after the switch, so that clients can return to it.
+
+use super::copy::expect_source;
+use super::etcd::Etcd;
+use super::etcd_side::WRITER_LEASE;
+use super::mirror::{Mirror, Side, persist};
+use crate::connection::Axon;
+use crate::failure::{Exit, Result};
+use crate::interrupt;
+use axon_core::{LeaseId, Revision};
+use axon_server::wire::migration::Phase;
+use serde_json::json;
+use std::collections::{BTreeSet, HashMap};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// How often it looks for leases that are new or due. The shortest lease lasts 2 s.
+const LEASE_INTERVAL: Duration = Duration::from_millis(400);
+/// The time to live of the [`WRITER_LEASE`]: how long the successor of a killed command waits.
+const WRITER_TTL: Duration = Duration::from_secs(3);
+/// How long it waits for that lease to end.
+const WRITER_TIMEOUT: Duration = Duration::from_secs(10);
+const COMPACTION_INTERVAL: Duration = Duration::from_secs(10);
+
+pub async fn run(etcd: &Etcd, axon: &Axon) -> Result {
+    let status = axon.migration().await?;
+    if status.phase != Phase::Switched {
+        let text = "Axon has not taken over from etcd";
+        return Err(Exit::Condition.because(text).hint("run this after `axon migrate switch`"));
+    }
+    expect_source(etcd, &status).await?;
+
+    interrupt::set_state(
+        "etcd no longer follows Axon; repeat the command before one of etcd's leases expires",
+    );
+    let follower = async {
+        tokio::select! {
+            result = persist(async || keep_leases_alive(etcd).await) => result,
+            result = write(etcd, axon) => result,
+        }
+    };
+    Box::pin(axon.follow_during(Phase::Switched, follower)).await?;
+
+    axon.done(&json!({ "primary": "etcd" }), "etcd takes writes now, and no longer follows Axon")
+}
+
+/// Becomes the only writer of etcd, and applies Axon's revisions and compactions.
+async fn write(etcd: &Etcd, axon: &Axon) -> Result {
+    persist(async || become_writer(etcd).await).await?;
+
+    // Nothing is compacted in an etcd that has diverged.
+    let mut mirror = Mirror::new(axon, etcd);
+    persist(async || mirror.position().await.map(drop)).await?;
+
+    tokio::select! {
+        result = persist(async || mirror.follow().await) => result,
+        result = persist(async || stay_writer(etcd).await) => result,
+        result = persist(async || compact(etcd, axon).await) => result,
+    }
+}
+
+/// Takes the [`WRITER_LEASE`]. If an attempt without an answer has granted it, that one expires.
+async fn become_writer(etcd: &Etcd) -> Result {
+    let deadline = Instant::now() + WRITER_TIMEOUT;
+
+    while !etcd.grant(WRITER_LEASE, WRITER_TTL).await? {
+        if Instant::now() >= deadline {
+            return Err(Exit::Condition.because("another `axon migrate back` writes to this etcd"));
+        }
+        sleep(LEASE_INTERVAL).await;
+    }
+    Ok(())
+}
+
+async fn stay_writer(etcd: &Etcd) -> Result {
+    loop {
+        sleep(LEASE_INTERVAL).await;
+
+        // It expires while etcd is unreachable from here.
+        if etcd.keep_alive(&[WRITER_LEASE]).await? == [Duration::ZERO] {
+            become_writer(etcd).await?;
+        }
+    }
+}
+
+/// Keeps all of etcd's leases alive. One that expired there would make a revision of etcd's own.
+async fn keep_leases_alive(etcd: &Etcd) -> Result {
+    let mut renewals: HashMap<LeaseId, Instant> = HashMap::new();
+
+    loop {
+        let mut leases = BTreeSet::from_iter(etcd.list_leases().await?);
+        leases.remove(&WRITER_LEASE);
+
+        let now = Instant::now();
+        renewals.retain(|lease, due| leases.contains(lease) && *due > now);
+
+        let due: Vec<_> =
+            leases.into_iter().filter(|lease| !renewals.contains_key(lease)).collect();
+        for (lease, ttl) in due.iter().zip(etcd.keep_alive(&due).await?) {
+            renewals.insert(*lease, now + ttl / 10);
+        }
+        sleep(LEASE_INTERVAL).await;
+    }
+}
+
+/// Compacts etcd as far as Axon is compacted. The clients that used to do that have left.
+async fn compact(etcd: &Etcd, axon: &Axon) -> Result {
+    let mut compacted = Revision::INITIAL;
+
+    loop {
+        sleep(COMPACTION_INTERVAL).await;
+
+        // If etcd is behind that, the follower fails, and etcd keeps its history.
+        let due = axon.migration().await?.compacted_revision;
+        if compacted < due && due <= etcd.revision().await? {
+            etcd.compact(due).await?;
+            compacted = due;
+        }
+    }
+}

@@ -1,0 +1,269 @@
+//! Finds all that etcd has and Axon could not take. It writes nothing.
+
+use super::client::says;
+use super::etcd::Etcd;
+use super::mirror::Side;
+use crate::connection::Axon;
+use crate::failure::{Exit, Failure, Result, malformed};
+use crate::terminal;
+use crate::values::{counted, escaped, quoted, size};
+use axon_core::access::Accounts;
+use axon_core::migration::{Change, RevisionSize};
+use axon_core::{Bytes, Revision};
+use axon_server::etcd::{RangeRequest, RequestOp, TxnRequest};
+use axon_server::etcd_snapshot::Snapshot;
+use axon_server::wire::NodeStatus;
+use axon_server::wire::access::Me;
+use axon_server::wire::migration::{Phase, check_password_hash};
+use axon_server::wire::settings::{Quotas, Settings};
+use serde_json::{Value, json};
+use std::collections::HashSet;
+
+/// The longest list in a transaction of Axon's etcd API, and etcd's default.
+const TXN_OPS_MAX: usize = 128;
+/// The bytes of a key that a message shows.
+const SHOWN_KEY_BYTES: usize = 200;
+
+/// Prints each problem, and fails if there is one.
+pub async fn check(snapshot: &Snapshot, etcd: &Etcd, axon: &Axon) -> Result {
+    let mut check = Check { axon, problems: 0 };
+
+    let settings: Settings = axon.get("/v1/settings").await?;
+    if settings.history_age_seconds == 0 {
+        check.report("setting history-age: it is 0, so no watch could resume")?;
+    }
+
+    let bytes = check.changes(snapshot, &settings)?;
+    check.disk(bytes).await?;
+    check.quotas(etcd).await?;
+
+    let accounts = snapshot.accounts()?;
+    check.accounts(&accounts).await?;
+
+    // Those that an earlier switch has brought are meant to be replaced.
+    if axon.migration().await?.phase == Phase::None {
+        check.names(&accounts).await?;
+    }
+
+    warn_of_alarms(etcd).await?;
+    if takes_longer_transactions(etcd).await? {
+        terminal::say(format_args!(
+            "warning: etcd takes transactions of more than {TXN_OPS_MAX} operations, and Axon does not"
+        ));
+    }
+    check.finish()
+}
+
+/// Like [`check`], for the users and roles only.
+pub async fn check_accounts(accounts: &Accounts, axon: &Axon) -> Result {
+    let mut check = Check { axon, problems: 0 };
+    check.accounts(accounts).await?;
+    check.finish()
+}
+
+pub async fn warn_of_alarms(etcd: &Etcd) -> Result {
+    for alarm in etcd.alarms().await? {
+        terminal::say(format_args!(
+            "warning: etcd has the alarm {alarm}, so it cannot follow Axon after a switch"
+        ));
+    }
+    Ok(())
+}
+
+/// Returns the error for a cluster that has been written to.
+pub fn not_empty(revision: Revision) -> Failure {
+    let text = format!("Axon is not empty: it has been written to, up to revision {revision}");
+    Exit::Condition
+        .because(text)
+        .hint("use a new cluster, or `axon migrate prefix` to copy keys without their revisions")
+}
+
+struct Check<'a> {
+    axon: &'a Axon,
+    problems: u64,
+}
+
+impl Check<'_> {
+    fn report(&mut self, problem: &str) -> Result {
+        self.problems += 1;
+        if self.axon.json {
+            return terminal::json(&json!({ "problem": problem }));
+        }
+        terminal::line(escaped(problem))
+    }
+
+    fn finish(self) -> Result {
+        if self.problems == 0 {
+            return Ok(());
+        }
+
+        let text = format!("{} found; nothing was changed", counted(self.problems, "problem"));
+        Err(Exit::Condition.because(text))
+    }
+
+    /// Checks every version of every key, and every revision. Returns the bytes of all of them.
+    fn changes(&mut self, snapshot: &Snapshot, settings: &Settings) -> Result<u64> {
+        let bar =
+            terminal::bar(snapshot.revision().0, "checking {wide_bar} revision {pos} of {len}");
+        let mut bytes = 0;
+        let mut current = RevisionCheck::default();
+
+        for change in snapshot.changes()? {
+            let change = change?;
+            let revision = change.revision();
+            if revision != current.revision {
+                current = RevisionCheck { revision, ..RevisionCheck::default() };
+                bar.set_position(revision.0);
+            }
+
+            let key_bytes = change.key().len();
+            let value_bytes = change.stored().map_or(0, |stored| stored.value.len());
+            bytes += (key_bytes + value_bytes) as u64;
+
+            let mut reasons = Vec::new();
+            if key_bytes > settings.key_bytes_max {
+                let limit = settings.key_bytes_max;
+                reasons.push(format!("the key has {key_bytes} bytes, key-bytes-max is {limit}"));
+            }
+            if value_bytes > settings.value_bytes_max {
+                let limit = settings.value_bytes_max;
+                reasons
+                    .push(format!("the value has {value_bytes} bytes, value-bytes-max is {limit}"));
+            }
+            reasons.extend(current.add(&change, snapshot.compacted_revision()).map(Into::into));
+
+            for reason in reasons {
+                let key = quoted(&change.key()[..key_bytes.min(SHOWN_KEY_BYTES)]);
+                bar.suspend(|| {
+                    self.report(&format!("key {key} at revision {revision}: {reason}"))
+                })?;
+            }
+        }
+        Ok(bytes)
+    }
+
+    async fn disk(&mut self, bytes: u64) -> Result {
+        let NodeStatus { status, .. } = self.axon.get("/v1/status").await?;
+
+        match status.disk {
+            Some(disk) if disk.free < bytes => self.report(&format!(
+                "disk: the keys and their history have {}, and {} has {} free",
+                size(bytes),
+                status.name,
+                size(disk.free)
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    async fn quotas(&mut self, etcd: &Etcd) -> Result {
+        let Quotas { quotas } = self.axon.get("/v1/quotas").await?;
+
+        for quota in quotas {
+            let prefix = quota.prefix.decode("prefix", quota.key_encoding).map_err(malformed)?;
+            let mut scan = etcd.scan(&prefix, etcd.revision().await?);
+
+            let mut keys = 0;
+            let mut bytes = 0;
+            while let Some(found) = scan.next().await? {
+                keys += 1;
+                bytes += (found.key.len() + found.value.len()) as u64;
+            }
+
+            let usage = [("keys", keys, quota.keys_max), ("bytes", bytes, quota.bytes_max)];
+            for (what, used, limit) in usage {
+                if let Some(limit) = limit.filter(|limit| used > *limit) {
+                    let prefix = quoted(&prefix);
+                    self.report(&format!(
+                        "quota {prefix}: etcd has {used} {what}, the limit is {limit}"
+                    ))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn accounts(&mut self, accounts: &Accounts) -> Result {
+        for problem in accounts.problems() {
+            self.report(&problem)?;
+        }
+
+        for (name, user) in &accounts.users {
+            if let Some(Err(reason)) = user.password.as_deref().map(check_password_hash) {
+                self.report(&format!("user {name:?}: {reason}"))?;
+            }
+        }
+
+        let Me { enforced, .. } = self.axon.get("/v1/me").await?;
+        match (accounts.users.is_empty(), enforced) {
+            // The keys would be open to everybody until the switch.
+            (false, false) => {
+                self.report("users: etcd requires users, and Axon has none: add an administrator")
+            }
+            (true, true) => {
+                terminal::say(
+                    "warning: Axon requires users, and etcd does not: its clients will need one",
+                );
+                Ok(())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks that no user or role of etcd would replace one of Axon.
+    async fn names(&mut self, accounts: &Accounts) -> Result {
+        let users: Value = self.axon.get("/v1/users").await?;
+        for name in names(&users["users"]).filter(|name| accounts.users.contains_key(*name)) {
+            self.report(&format!("user {name:?}: Axon has a user of this name already"))?;
+        }
+
+        let roles: Value = self.axon.get("/v1/roles").await?;
+        for name in names(&roles["roles"]).filter(|name| accounts.roles.contains_key(*name)) {
+            self.report(&format!("role {name:?}: Axon has a role of this name already"))?;
+        }
+        Ok(())
+    }
+}
+
+fn names(list: &Value) -> impl Iterator<Item = &str> {
+    list.as_array().into_iter().flatten().filter_map(|entry| entry["name"].as_str())
+}
+
+/// What is known of the revision that is being checked.
+#[derive(Default)]
+struct RevisionCheck {
+    revision: Revision,
+    size: RevisionSize,
+    keys: HashSet<Bytes>,
+}
+
+impl RevisionCheck {
+    /// Adds one of its changes. Returns why Axon cannot take the revision with it.
+    fn add(&mut self, change: &Change, compacted: Revision) -> Option<&'static str> {
+        if !self.size.fits() {
+            return None;
+        }
+
+        self.size.add(change);
+        if !self.size.fits() {
+            return Some("the revision changes more than one write of Axon can: compact it");
+        }
+
+        // Of a compacted revision, only the result is copied.
+        let is_repeated = !self.keys.insert(change.key().clone());
+        (is_repeated && self.revision > compacted)
+            .then_some("the revision changes the key twice: compact it")
+    }
+}
+
+/// Tries whether etcd runs with a higher `--max-txn-ops`.
+async fn takes_longer_transactions(etcd: &Etcd) -> Result<bool> {
+    let count = RangeRequest { key: "\0".into(), count_only: true, ..RangeRequest::default() };
+    let op = RequestOp { request_range: Some(count), ..RequestOp::default() };
+
+    match etcd.txn(TxnRequest { success: vec![op; TXN_OPS_MAX + 1], ..Default::default() }).await {
+        Ok(_) => Ok(true),
+        Err(status) if says(&status, "too many operations") => Ok(false),
+        Err(status) => Err(status.into()),
+    }
+}

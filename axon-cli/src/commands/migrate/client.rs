@@ -1,0 +1,329 @@
+//! Connections to etcd. A call that fails because a member is lost is repeated on the next one, so
+//! every call must be safe to repeat.
+
+use crate::failure::{Exit, Failure, Result};
+use crate::interrupt::lock;
+use axon_server::etcd::{AuthenticateRequest, AuthenticateResponse};
+use axon_server::wire::HostPort;
+use futures_util::{StreamExt, stream};
+use prost::Message;
+use std::error::Error;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+use tonic::client::Grpc;
+use tonic::codegen::http::uri::PathAndQuery;
+use tonic::metadata::{AsciiMetadataValue, MetadataMap};
+use tonic::transport::{Channel, ClientTlsConfig, Endpoint};
+use tonic::{Code, Extensions, Request, Status, Streaming};
+use tonic_prost::ProstCodec;
+
+/// The largest response that is accepted.
+const MESSAGE_BYTES_MAX: usize = 32 << 20;
+/// How long a member may take to answer, at least. It is short, so that no lease expires while one
+/// hangs. The time grows if the whole cluster is slow.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The same for a call whose work grows with the data.
+const LONG_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
+/// For how long new attempts begin. It outlasts an election.
+const RETRY_TIME: Duration = Duration::from_secs(10);
+/// The pause after all members have failed.
+const PAUSE: Duration = Duration::from_millis(200);
+/// How often an idle connection is checked, and how long the check may take. etcd allows one in 5 s.
+const KEEP_ALIVE: Duration = Duration::from_secs(10);
+
+/// A client of a cluster. Its clones share the connections and the token.
+#[derive(Clone)]
+pub struct Client {
+    members: Vec<Grpc<Channel>>,
+    login: Option<AuthenticateRequest>,
+    /// Whether its calls may take long even on a healthy member.
+    is_patient: bool,
+    state: Arc<Mutex<State>>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The position of the member that gets the next call.
+    current: usize,
+    token: Option<AsciiMetadataValue>,
+    /// Whether a call has succeeded. Until then, a failure of all members is final: the addresses
+    /// may be wrong.
+    was_reached: bool,
+    /// How long the last short call has taken.
+    latency: Duration,
+}
+
+impl Client {
+    pub fn new(
+        endpoints: &[String],
+        tls: Option<&ClientTlsConfig>,
+        login: Option<AuthenticateRequest>,
+    ) -> Result<Self> {
+        if login.is_some() && tls.is_none() {
+            for endpoint in endpoints {
+                check_plain_text(endpoint)?;
+            }
+        }
+
+        let members =
+            endpoints.iter().map(|endpoint| connect(endpoint, tls)).collect::<Result<_>>()?;
+        Ok(Self { members, login, is_patient: false, state: Arc::default() })
+    }
+
+    /// Returns a client for calls that may take long.
+    pub fn patient(&self) -> Self {
+        Self { is_patient: true, ..self.clone() }
+    }
+
+    /// Calls a method of `etcdserverpb`, such as `KV/Range`.
+    pub async fn call<Q, A>(&self, method: &str, message: Q) -> Result<A, Status>
+    where
+        Q: Message + Clone + 'static,
+        A: Message + Default + 'static,
+    {
+        self.retry(async |member, metadata| unary(member, metadata, method, message.clone()).await)
+            .await
+    }
+
+    /// Opens a stream, sends `messages`, and returns the first response with the stream of the others.
+    pub async fn open<Q, A>(
+        &self,
+        method: &str,
+        messages: Vec<Q>,
+        requests: Requests,
+    ) -> Result<(A, Responses<A>), Status>
+    where
+        Q: Message + Clone + 'static,
+        A: Message + Default + 'static,
+    {
+        let attempt = async |mut member: Grpc<Channel>, metadata| {
+            let rest = stream::pending().take(usize::from(requests == Requests::StayOpen));
+            let messages = stream::iter(messages.clone()).chain(rest);
+            let request = Request::from_parts(metadata, Extensions::new(), messages);
+
+            member.ready().await.map_err(|error| Status::from_error(error.into()))?;
+            let stream = member.streaming(request, path(method), ProstCodec::default()).await?;
+
+            let mut responses = Responses(stream.into_inner());
+            Ok((responses.expect().await?, responses))
+        };
+        self.retry(attempt).await
+    }
+
+    /// Runs `attempt` on one member after the other, until it succeeds or another one is pointless.
+    async fn retry<T>(
+        &self,
+        attempt: impl AsyncFn(Grpc<Channel>, MetadataMap) -> Result<T, Status>,
+    ) -> Result<T, Status> {
+        let deadline = Instant::now() + RETRY_TIME;
+        let mut attempt_timeout = self.attempt_timeout();
+        let mut failures = 0;
+        let mut was_slow = false;
+
+        loop {
+            let current = lock(&self.state).current;
+            let member = &self.members[current];
+            let signed_in = async { attempt(member.clone(), self.metadata(member).await?).await };
+
+            let start = Instant::now();
+            let status = match timeout(attempt_timeout, signed_in).await {
+                Ok(Ok(response)) => {
+                    self.record_success(start.elapsed());
+                    return Ok(response);
+                }
+                Ok(Err(status)) => status,
+                Err(_) => {
+                    was_slow = true;
+                    Status::deadline_exceeded("request timed out")
+                }
+            };
+
+            if is_token_stale(&status) {
+                lock(&self.state).token = None;
+            } else if !is_transient(&status) {
+                return Err(status);
+            }
+            lock(&self.state).current = (current + 1) % self.members.len();
+
+            failures += 1;
+            if failures % self.members.len() == 0 {
+                let may_exist = was_slow || lock(&self.state).was_reached;
+                if !may_exist || Instant::now() >= deadline {
+                    return Err(status);
+                }
+
+                if std::mem::take(&mut was_slow) {
+                    attempt_timeout *= 2;
+                }
+                sleep(PAUSE).await;
+            }
+        }
+    }
+
+    fn attempt_timeout(&self) -> Duration {
+        if self.is_patient {
+            return LONG_ATTEMPT_TIMEOUT;
+        }
+        ATTEMPT_TIMEOUT.max(2 * lock(&self.state).latency)
+    }
+
+    fn record_success(&self, latency: Duration) {
+        let mut state = lock(&self.state);
+        state.was_reached = true;
+        if !self.is_patient {
+            state.latency = latency;
+        }
+    }
+
+    /// Returns the metadata of a call. Signs in first, if there is a user without a token.
+    async fn metadata(&self, member: &Grpc<Channel>) -> Result<MetadataMap, Status> {
+        let mut metadata = MetadataMap::new();
+        // A member without a leader returns an error.
+        metadata.insert("hasleader", AsciiMetadataValue::from_static("true"));
+
+        let Some(login) = &self.login else { return Ok(metadata) };
+        let known = lock(&self.state).token.clone();
+        let token = if let Some(token) = known {
+            token
+        } else {
+            let method = "Auth/Authenticate";
+            let response: AuthenticateResponse =
+                unary(member.clone(), metadata.clone(), method, login.clone()).await?;
+            response.token.parse().map_err(|_| Status::data_loss("invalid token"))?
+        };
+
+        lock(&self.state).token = Some(token.clone());
+        metadata.insert("token", token);
+        Ok(metadata)
+    }
+}
+
+/// What becomes of the stream of requests after its messages.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Requests {
+    End,
+    /// Its end would end the responses.
+    StayOpen,
+}
+
+/// The responses of a stream.
+pub struct Responses<A>(Streaming<A>);
+
+impl<A> Responses<A> {
+    /// Returns the next response; `None` after the last. Cancel safe.
+    pub async fn next(&mut self) -> Result<Option<A>, Status> {
+        self.0.message().await
+    }
+
+    /// Returns the next response of a stream that should go on. Cancel safe.
+    pub async fn expect(&mut self) -> Result<A, Status> {
+        self.next().await?.ok_or_else(|| Status::unavailable("stream closed"))
+    }
+}
+
+async fn unary<Q, A>(
+    mut member: Grpc<Channel>,
+    metadata: MetadataMap,
+    method: &str,
+    message: Q,
+) -> Result<A, Status>
+where
+    Q: Message + 'static,
+    A: Message + Default + 'static,
+{
+    let request = Request::from_parts(metadata, Extensions::new(), message);
+
+    member.ready().await.map_err(|error| Status::from_error(error.into()))?;
+    Ok(member.unary(request, path(method), ProstCodec::default()).await?.into_inner())
+}
+
+fn path(method: &str) -> PathAndQuery {
+    format!("/etcdserverpb.{method}").parse().expect("the name of a method is a valid path")
+}
+
+/// Reports whether the text of `status` has `part`. etcd's codes do not tell its errors apart.
+pub fn says(status: &Status, part: &str) -> bool {
+    status.message().contains(part)
+}
+
+fn is_token_stale(status: &Status) -> bool {
+    status.code() == Code::Unauthenticated || says(status, "revision of auth store is old")
+}
+
+fn is_transient(status: &Status) -> bool {
+    use Code::{Cancelled, DeadlineExceeded, Internal, Unavailable, Unknown};
+
+    matches!(status.code(), Unavailable | Unknown | Internal | Cancelled | DeadlineExceeded)
+        || says(status, "too many requests")
+}
+
+impl From<Status> for Failure {
+    fn from(status: Status) -> Self {
+        let text = format!("etcd: {}", cause(&status).trim_start_matches("etcdserver: "));
+        let is_denied = ["authentication failed", "user name is empty", "permission denied"]
+            .iter()
+            .any(|part| says(&status, part));
+
+        if is_denied || is_token_stale(&status) {
+            Exit::Denied
+                .because(text)
+                .hint("pass --etcd-user or --etcd-cert, of a user with the role root")
+        } else if says(&status, "database space exceeded") {
+            let hint = "compact and defragment etcd, and run `etcdctl alarm disarm`";
+            Exit::NotApplied.because(text).hint(hint)
+        } else if is_transient(&status) {
+            let hint = "check --etcd, and whether etcd needs https://, --etcd-ca and --etcd-cert";
+            Exit::NotApplied.because(text).hint(hint)
+        } else {
+            Exit::Failed.because(text)
+        }
+    }
+}
+
+/// Returns the text of an error: that of the server, or of the system.
+fn cause(status: &Status) -> String {
+    let last = std::iter::successors(status.source(), |cause| (*cause).source()).last();
+    last.map_or_else(|| status.message().to_owned(), ToString::to_string)
+}
+
+/// Fails if a password would cross the network in plain text, although `endpoint` does not say so.
+fn check_plain_text(endpoint: &str) -> Result {
+    let is_local = endpoint.parse::<HostPort>().is_ok_and(|address| address.is_loopback());
+    if is_local || endpoint.contains("://") {
+        return Ok(());
+    }
+
+    let message = format!("--etcd {endpoint}: the password would be sent in plain text");
+    Err(Exit::Usage.because(message).hint("pass --etcd-ca, or write http://HOST:PORT to allow it"))
+}
+
+/// Prepares a connection, which is opened when it is needed.
+fn connect(endpoint: &str, tls: Option<&ClientTlsConfig>) -> Result<Grpc<Channel>> {
+    let invalid = |reason: &str| Exit::Usage.because(format!("--etcd {endpoint}: {reason}"));
+    let scheme = if endpoint.contains("://") {
+        ""
+    } else if tls.is_some() {
+        "https://"
+    } else {
+        "http://"
+    };
+    let settings = match Endpoint::from_shared(format!("{scheme}{endpoint}")) {
+        Ok(settings) if settings.uri().port().is_some() => settings,
+        _ => return Err(invalid("expected HOST:PORT or https://HOST:PORT")),
+    };
+
+    let settings = match (settings.uri().scheme_str(), tls) {
+        (Some("http"), _) => settings,
+        (Some("https"), Some(tls)) => settings
+            .tls_config(tls.clone())
+            .map_err(|error| invalid(&cause(&Status::from_error(error.into()))))?,
+        (Some("https"), None) => return Err(invalid("needs --etcd-ca")),
+        _ => return Err(invalid("unknown scheme")),
+    };
+
+    let settings = (settings.tcp_nodelay(true).connect_timeout(KEEP_ALIVE))
+        .http2_keep_alive_interval(KEEP_ALIVE)
+        .keep_alive_timeout(KEEP_ALIVE);
+    Ok(Grpc::new(settings.connect_lazy()).max_decoding_message_size(MESSAGE_BYTES_MAX))
+}

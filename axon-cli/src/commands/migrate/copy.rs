@@ -1,0 +1,135 @@
+//! `migrate copy`: loads a snapshot of etcd into Axon, and then follows etcd until the switch.
+
+use super::check::{check, not_empty};
+use super::etcd::Etcd;
+use super::mirror::{Mirror, Side, compacted, persist};
+use super::snapshot::download;
+use crate::connection::Axon;
+use crate::failure::{Exit, Failure, Result, malformed};
+use crate::{interrupt, terminal};
+use axon_core::Revision;
+use axon_core::migration::{Batcher, Migration, Step};
+use axon_server::etcd_snapshot::Snapshot;
+use axon_server::wire::migration::{MigrationStatus, Phase};
+use serde_json::json;
+use std::fs::{self, File};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+const RESUME: &str = "repeat the command to resume; `axon migrate abort` ends the migration";
+
+/// Returns once Axon has taken over.
+pub async fn run(etcd: &Etcd, axon: &Axon, directory: &Path) -> Result {
+    // A wrong address is not retried.
+    etcd.header().await?;
+
+    // The file outlives an interruption: by then etcd may have compacted its revisions.
+    let path = directory.join(format!("axon-migrate-{}.snapshot", axon.client.cluster_id()));
+    interrupt::set_state(format!("{RESUME}\netcd's snapshot stays in {}", path.display()));
+    let loaded = persist(async || load(etcd, axon, &path).await).await;
+
+    let _ = fs::remove_file(&path);
+    interrupt::set_state("");
+    loaded?;
+
+    interrupt::set_state(RESUME);
+    let mut mirror = Mirror::new(etcd, axon);
+    let follower = persist(async || {
+        expect_source(etcd, &axon.migration().await?).await?;
+        mirror.follow().await
+    });
+    let phase = axon.follow_during(Phase::Following, follower).await?;
+
+    interrupt::set_state("");
+    if phase != Phase::Switched {
+        return Err(Exit::Condition.because("the migration was aborted"));
+    }
+    axon.done(&json!({ "primary": "axon" }), "Axon takes writes now, and no longer follows etcd")
+}
+
+/// Checks that `etcd` is the source of the migration, if there is one. Returns that.
+pub async fn expect_source(etcd: &Etcd, status: &MigrationStatus) -> Result<Option<Migration>> {
+    let Some(source) = status.source.clone() else { return Ok(None) };
+    let migration = Migration::try_from(source).map_err(malformed)?;
+
+    let id = etcd.header().await?.cluster_id;
+    if id != migration.source {
+        let text = format!(
+            "Axon was copied from the etcd cluster {:x}, and this is {id:x}",
+            migration.source
+        );
+        return Err(Exit::Condition
+            .because(text)
+            .hint("check --etcd; a restored etcd is another cluster"));
+    }
+    Ok(Some(migration))
+}
+
+/// Begins the migration, and brings Axon at least to its base. Skips what is done already.
+async fn load(etcd: &Etcd, axon: &Axon, path: &Path) -> Result {
+    let status = axon.migration().await?;
+    let position = status.revision;
+    let base = expect_source(etcd, &status).await?.map(|migration| migration.base);
+    if status.phase == Phase::Switched {
+        return Ok(());
+    }
+
+    // The file is incomplete if its download was interrupted.
+    let kept = File::open(path).ok().and_then(|file| Snapshot::open(file).ok());
+    let kept = kept.filter(|kept| Some(kept.compacted_revision()) == base);
+
+    let snapshot = match (kept, base) {
+        (Some(kept), _) => kept,
+        (None, Some(base)) if position >= base => return Ok(()),
+        (None, _) if position == Revision::INITIAL => begin(etcd, axon, path).await?,
+        (None, None) => return Err(not_empty(position)),
+        (None, Some(base)) => {
+            let snapshot = save(etcd, path).await?;
+            if snapshot.compacted_revision() != base {
+                let hint = "start again, with a new Axon cluster";
+                return Err(compacted(Etcd::NAME, base).hint(hint));
+            }
+            snapshot
+        }
+    };
+    apply(&snapshot, axon, position).await
+}
+
+async fn begin(etcd: &Etcd, axon: &Axon, path: &Path) -> Result<Snapshot> {
+    let source = etcd.header().await?.cluster_id;
+    let snapshot = save(etcd, path).await?;
+    check(&snapshot, etcd, axon).await?;
+
+    let migration = Migration { source, base: snapshot.compacted_revision() };
+    axon.migrate(Step::Begin { migration, revision: Revision::INITIAL }).await?;
+    Ok(snapshot)
+}
+
+/// Downloads a snapshot into a new file that only its owner can read.
+async fn save(etcd: &Etcd, path: &Path) -> Result<Snapshot> {
+    let _ = fs::remove_file(path);
+    let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(path);
+    download(etcd, file.map_err(Failure::of_file(path))?, path).await
+}
+
+/// Applies the changes of `snapshot` that come `after` a revision.
+async fn apply(snapshot: &Snapshot, axon: &Axon, after: Revision) -> Result {
+    let upto = snapshot.revision();
+    terminal::say(format_args!("copying etcd's snapshot, up to revision {upto}"));
+    let bar = terminal::bar(upto.0, "{wide_bar} revision {pos} of {len}, {eta} left");
+
+    let mut batcher = Batcher::new(after);
+    for change in snapshot.changes()? {
+        let change = change?;
+        let revision = change.revision();
+        if revision <= after {
+            continue;
+        }
+
+        if let Some(step) = batcher.push(change) {
+            axon.migrate(step).await?;
+            bar.set_position(revision.0);
+        }
+    }
+    axon.migrate(batcher.finish(upto)).await
+}

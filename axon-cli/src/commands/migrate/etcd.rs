@@ -1,0 +1,286 @@
+//! The calls of etcd that a migration needs, in Axon's types.
+
+use super::client::{Client, Requests, Responses, says};
+use crate::failure::Result;
+use axon_core::migration::Change;
+use axon_core::{Bytes, KeyRange, KeyValue, LeaseId, Revision};
+use axon_server::etcd::{
+    AlarmRequest, AlarmResponse, AlarmType, AuthStatusResponse, CompactionRequest, Empty, Event,
+    EventType, HeaderResponse, LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveResponse,
+    LeaseLeasesResponse, LeaseRequest, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
+    RangeRequest, RangeResponse, ResponseHeader, SnapshotResponse, TxnRequest, TxnResponse,
+    WatchCreateRequest, WatchRequest, WatchResponse,
+};
+use prost::Message;
+use std::collections::{BTreeSet, VecDeque};
+use std::ops::Bound;
+use std::time::Duration;
+use tokio::time::timeout;
+use tonic::{Code, Status};
+
+/// The first key. As the end of a range, it means all keys.
+const FIRST: Bytes = Bytes::from_static(&[0]);
+const COMPACTED: &str = "required revision has been compacted";
+
+/// The keys of the first page. etcd builds a page in its memory, however large its values are.
+const PAGE_KEYS_FIRST: i64 = 8;
+const PAGE_KEYS_MAX: i64 = 2_048;
+/// The size that pages aim at.
+const PAGE_BYTES: usize = 4 << 20;
+
+/// The leases that one stream keeps alive.
+const KEEP_ALIVE_LEASES: usize = 1_000;
+/// How long a member may take to keep a lease alive. For one that has just expired, it first waits
+/// half a second until that is removed.
+const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// An etcd cluster.
+pub struct Etcd(pub Client);
+
+/// Reports whether a call has failed because its revision is compacted.
+pub fn is_compacted(status: &Status) -> bool {
+    says(status, COMPACTED)
+}
+
+/// Returns the request for the keys with `prefix` at a revision, or else at the latest one.
+pub fn prefix_request(prefix: &[u8], at: Option<Revision>) -> RangeRequest {
+    let key = if prefix.is_empty() { FIRST } else { Bytes::copy_from_slice(prefix) };
+    let range_end = match KeyRange::prefix(prefix).end {
+        Bound::Excluded(end) => end,
+        _ => FIRST,
+    };
+
+    let revision = at.map_or(0, |at| at.0.cast_signed());
+    RangeRequest { key, range_end, revision, ..RangeRequest::default() }
+}
+
+/// Returns the revision of a response.
+pub fn revision_of(header: Option<&ResponseHeader>) -> Revision {
+    Revision(header.map_or(0, |header| header.revision.cast_unsigned()))
+}
+
+impl Etcd {
+    pub async fn range(&self, request: RangeRequest) -> Result<RangeResponse, Status> {
+        self.0.patient().call("KV/Range", request).await
+    }
+
+    pub async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, Status> {
+        self.0.patient().call("KV/Txn", request).await
+    }
+
+    /// Returns the header of a linearizable read.
+    pub async fn header(&self) -> Result<ResponseHeader, Status> {
+        let request = RangeRequest { key: FIRST, count_only: true, ..RangeRequest::default() };
+        let response: RangeResponse = self.0.call("KV/Range", request).await?;
+        Ok(response.header.unwrap_or_default())
+    }
+
+    /// Counts the keys of `range`.
+    pub async fn count_range(&self, range: RangeRequest) -> Result<u64, Status> {
+        Ok(self.range(RangeRequest { count_only: true, ..range }).await?.count.cast_unsigned())
+    }
+
+    /// Reads the keys with `prefix` at revision `at`.
+    pub fn scan(&self, prefix: &[u8], at: Revision) -> Scan<'_> {
+        let rest = RangeRequest { limit: PAGE_KEYS_FIRST, ..prefix_request(prefix, Some(at)) };
+        Scan { etcd: self, rest: Some(rest), page: VecDeque::new() }
+    }
+
+    /// Watches the keys with `prefix` from a revision on.
+    pub async fn watch(&self, prefix: &[u8], from: Revision) -> Result<Watch, Status> {
+        // etcd cancels a watch with an expired token as if a permission were missing. A read renews it.
+        self.header().await?;
+
+        let RangeRequest { key, range_end, .. } = prefix_request(prefix, None);
+        let create = WatchCreateRequest {
+            key,
+            range_end,
+            start_revision: from.0.cast_signed(),
+            fragment: true,
+            ..WatchCreateRequest::default()
+        };
+        let request = WatchRequest { create_request: Some(create), ..WatchRequest::default() };
+        let (first, responses) =
+            self.0.open("Watch/Watch", vec![request], Requests::StayOpen).await?;
+
+        let mut watch = Watch { responses, changes: VecDeque::new(), is_fragment: false };
+        watch.take(first)?;
+        Ok(watch)
+    }
+
+    /// Compacts the history, unless that is done already.
+    pub async fn compact(&self, revision: Revision) -> Result<(), Status> {
+        let request = CompactionRequest { revision: revision.0.cast_signed(), physical: false };
+        match self.0.patient().call::<_, HeaderResponse>("KV/Compact", request).await {
+            Err(status) if !is_compacted(&status) => Err(status),
+            _ => Ok(()),
+        }
+    }
+
+    /// Starts a snapshot, and returns its first part with the others.
+    pub async fn snapshot(
+        &self,
+    ) -> Result<(SnapshotResponse, Responses<SnapshotResponse>), Status> {
+        // The member has then applied every earlier write.
+        self.header().await?;
+        self.0.patient().open("Maintenance/Snapshot", vec![Empty {}], Requests::End).await
+    }
+
+    /// Returns the number that each change of users and roles raises; `None` before etcd 3.5.
+    pub async fn auth_revision(&self) -> Result<Option<u64>, Status> {
+        match self.0.call::<_, AuthStatusResponse>("Auth/AuthStatus", Empty {}).await {
+            Ok(response) => Ok(Some(response.auth_revision)),
+            Err(status) if status.code() == Code::Unimplemented => Ok(None),
+            Err(status) => Err(status),
+        }
+    }
+
+    /// Returns the names of the alarms that are raised.
+    pub async fn alarms(&self) -> Result<BTreeSet<&'static str>, Status> {
+        let response: AlarmResponse =
+            self.0.call("Maintenance/Alarm", AlarmRequest::default()).await?;
+
+        let name = |alarm| if alarm == AlarmType::NOSPACE { "NOSPACE" } else { "CORRUPT" };
+        Ok(response.alarms.iter().map(|raised| name(raised.alarm)).collect())
+    }
+
+    pub async fn list_leases(&self) -> Result<Vec<LeaseId>, Status> {
+        let response: LeaseLeasesResponse = self.0.call("Lease/LeaseLeases", Empty {}).await?;
+        Ok(response.leases.iter().map(|lease| LeaseId(lease.id.cast_unsigned())).collect())
+    }
+
+    /// Describes a lease, with its keys if they are wanted. One that does not exist has no granted TTL.
+    pub async fn lease(
+        &self,
+        request: LeaseTimeToLiveRequest,
+    ) -> Result<LeaseTimeToLiveResponse, Status> {
+        self.0.call("Lease/LeaseTimeToLive", request).await
+    }
+
+    /// Creates a lease. Returns `false` if it exists.
+    pub async fn grant(&self, lease: LeaseId, ttl: Duration) -> Result<bool, Status> {
+        let seconds = ttl.as_millis().div_ceil(1_000) as u64;
+        let request = LeaseGrantRequest { id: lease.0.cast_signed(), ttl: seconds.cast_signed() };
+
+        match self.0.call::<_, LeaseGrantResponse>("Lease/LeaseGrant", request).await {
+            Ok(_) => Ok(true),
+            Err(status) if says(&status, "lease already exists") => Ok(false),
+            Err(status) => Err(status),
+        }
+    }
+
+    /// Removes a lease and its keys, if it exists.
+    pub async fn revoke(&self, lease: LeaseId) -> Result<(), Status> {
+        let request = LeaseRequest { id: lease.0.cast_signed() };
+        match self.0.call::<_, HeaderResponse>("Lease/LeaseRevoke", request).await {
+            Err(status) if !says(&status, "lease not found") => Err(status),
+            _ => Ok(()),
+        }
+    }
+
+    /// Gives `leases` their full time, and returns that of each: zero if it does not exist.
+    pub async fn keep_alive(&self, leases: &[LeaseId]) -> Result<Vec<Duration>, Status> {
+        let ttl =
+            |response: LeaseKeepAliveResponse| Duration::from_secs(response.ttl.max(0) as u64);
+        let mut ttls = Vec::with_capacity(leases.len());
+
+        for leases in leases.chunks(KEEP_ALIVE_LEASES) {
+            let requests = leases.iter().map(|lease| LeaseRequest { id: lease.0.cast_signed() });
+            let (first, mut responses) =
+                self.0.open("Lease/LeaseKeepAlive", requests.collect(), Requests::StayOpen).await?;
+            ttls.push(ttl(first));
+
+            for _ in 1..leases.len() {
+                let response = timeout(KEEP_ALIVE_TIMEOUT, responses.expect()).await;
+                let timed_out = |_| Status::deadline_exceeded("keepalive timed out");
+                ttls.push(ttl(response.map_err(timed_out)??));
+            }
+        }
+        Ok(ttls)
+    }
+}
+
+/// Reads a range of etcd in pages of one revision.
+pub struct Scan<'a> {
+    etcd: &'a Etcd,
+    /// The request for the next page; `None` after the last.
+    rest: Option<RangeRequest>,
+    page: VecDeque<KeyValue>,
+}
+
+impl Scan<'_> {
+    pub async fn next(&mut self) -> Result<Option<KeyValue>, Status> {
+        while self.page.is_empty()
+            && let Some(request) = &mut self.rest
+        {
+            let page = match self.etcd.range(request.clone()).await {
+                Err(status) if is_too_large(&status) && request.limit > 1 => {
+                    request.limit /= 2;
+                    continue;
+                }
+                page => page?,
+            };
+
+            let limit =
+                if page.encoded_len() < PAGE_BYTES { request.limit * 2 } else { request.limit / 2 };
+            request.limit = limit.clamp(1, PAGE_KEYS_MAX);
+
+            match page.kvs.last() {
+                Some(last) if page.more => request.key = [&last.key[..], &[0]].concat().into(),
+                _ => self.rest = None,
+            }
+            self.page = page.kvs.into_iter().map(KeyValue::from).collect();
+        }
+        Ok(self.page.pop_front())
+    }
+}
+
+fn is_too_large(status: &Status) -> bool {
+    matches!(status.code(), Code::ResourceExhausted | Code::OutOfRange) && !is_compacted(status)
+}
+
+/// The revisions of a watch.
+pub struct Watch {
+    responses: Responses<WatchResponse>,
+    changes: VecDeque<Change>,
+    /// Whether the next response may have more changes of the last revision.
+    is_fragment: bool,
+}
+
+impl Watch {
+    /// Waits for the changes of the next revision. Cancel safe.
+    pub async fn next(&mut self) -> Result<Vec<Change>, Status> {
+        loop {
+            if let Some(revision) = self.changes.front().map(Change::revision) {
+                let count = self.changes.partition_point(|change| change.revision() == revision);
+                if count < self.changes.len() || !self.is_fragment {
+                    return Ok(self.changes.drain(..count).collect());
+                }
+            }
+
+            let response = self.responses.expect().await?;
+            self.take(response)?;
+        }
+    }
+
+    fn take(&mut self, response: WatchResponse) -> Result<(), Status> {
+        if response.compact_revision > 0 {
+            return Err(Status::out_of_range(COMPACTED));
+        }
+        if response.canceled {
+            return Err(Status::aborted(format!("watch canceled: {}", response.cancel_reason)));
+        }
+
+        self.is_fragment = response.fragment;
+        self.changes.extend(response.events.into_iter().map(change));
+        Ok(())
+    }
+}
+
+fn change(event: Event) -> Change {
+    let stored = KeyValue::from(event.kv.unwrap_or_default());
+    if event.kind == EventType::PUT {
+        return Change::Put(stored);
+    }
+    Change::Delete { key: stored.key, revision: stored.mod_revision }
+}

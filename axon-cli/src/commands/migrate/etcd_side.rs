@@ -1,0 +1,257 @@
+//! etcd as the source and as the target of a migration.
+//!
+//! etcd cannot be told a revision, but it counts as Axon does. So each revision becomes one request,
+//! and the response says whether it got the right number.
+
+use super::client::says;
+use super::etcd::{Etcd, is_compacted, prefix_request, revision_of};
+use super::mirror::{LEASE_CALLS, Side, Ttls, changes_of, compacted, diverged};
+use crate::failure::{Exit, Failure, Result};
+use crate::values::counted;
+use axon_core::migration::{Change, UNKNOWN_TTL_MILLIS};
+use axon_core::{Bytes, KeyValue, LeaseId, Revision};
+use axon_server::etcd::{
+    Compare, CompareResult, CompareTarget, DeleteRangeRequest, LeaseTimeToLiveRequest, PutRequest,
+    RangeRequest, RequestOp, TxnRequest,
+};
+use futures_util::stream::{self, LocalBoxStream};
+use futures_util::{StreamExt, TryStreamExt};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tonic::Status;
+
+/// The lease in etcd that keeps a second `axon migrate back` from writing. It is never copied.
+pub const WRITER_LEASE: LeaseId = LeaseId(u64::from_be_bytes(*b"axonback"));
+
+/// The longest list of a transaction that it sends. etcd takes 128 entries, less those of the lists
+/// around a nested one. So four levels of this length take a million operations.
+const LIST_MAX: usize = 32;
+/// The keys that a transaction guards, with two compares each.
+const GUARDED_KEYS: usize = LIST_MAX / 2;
+
+impl Side for Etcd {
+    const NAME: &str = "etcd";
+
+    async fn revision(&self) -> Result<Revision> {
+        Ok(revision_of(Some(&self.header().await?)))
+    }
+
+    async fn takes_writes(&self) -> Result<bool> {
+        Ok(true)
+    }
+
+    async fn count(&self, at: Revision) -> Result<u64> {
+        Ok(self.count_range(prefix_request(&[], Some(at))).await?)
+    }
+
+    async fn keys(&self, at: Revision) -> Result<LocalBoxStream<'_, Result<KeyValue>>> {
+        let keys = stream::try_unfold(self.scan(&[], at), async |mut scan| {
+            Ok(scan.next().await?.map(|key_value| (key_value, scan)))
+        });
+        Ok(keys.boxed_local())
+    }
+
+    async fn revisions(&self, from: Revision) -> Result<LocalBoxStream<'_, Result<Vec<Change>>>> {
+        let failure = |status: Status, next| {
+            if !is_compacted(&status) {
+                return Failure::from(status);
+            }
+            compacted(Self::NAME, next).hint("start again, with a new Axon cluster")
+        };
+        let watch = self.watch(&[], from).await.map_err(|status| failure(status, from))?;
+
+        let revisions = stream::try_unfold((watch, from), move |(mut watch, next)| async move {
+            let changes = watch.next().await.map_err(|status| failure(status, next))?;
+            let next = changes[0].revision().next();
+            Ok(Some((changes, (watch, next))))
+        });
+        Ok(revisions.boxed_local())
+    }
+
+    async fn leases(&self) -> Result<BTreeSet<LeaseId>> {
+        // A member lists its own leases. After a read it has applied every earlier grant.
+        self.header().await?;
+        Ok(self.list_leases().await?.into_iter().filter(|lease| *lease != WRITER_LEASE).collect())
+    }
+
+    async fn ttl(&self, lease: LeaseId) -> Result<Option<Duration>> {
+        let request = LeaseTimeToLiveRequest { id: lease.0.cast_signed(), keys: false };
+        let seconds = self.lease(request).await?.granted_ttl;
+        Ok((seconds > 0).then(|| Duration::from_secs(seconds.cast_unsigned())))
+    }
+
+    async fn renew_leases(&self) -> Result<Ttls> {
+        let leases = Vec::from_iter(self.leases().await?);
+        let ttls = self.keep_alive(&leases).await?;
+        Ok(leases.into_iter().zip(ttls).filter(|(_, ttl)| !ttl.is_zero()).collect())
+    }
+
+    async fn apply(&self, source: &impl Side, _: Revision, changes: Vec<Change>) -> Result {
+        for revision in changes.chunk_by(|one, other| one.revision() == other.revision()) {
+            self.make_revision(source, revision).await?;
+        }
+        Ok(())
+    }
+
+    async fn grant_leases(&self, mut leases: Ttls) -> Result {
+        // etcd cannot change a time to live.
+        for present in self.list_leases().await? {
+            leases.remove(&present);
+        }
+
+        let grant = async |(lease, ttl)| Ok(self.grant(lease, ttl).await.map(drop)?);
+        stream::iter(leases).map(Ok).try_for_each_concurrent(LEASE_CALLS, grant).await
+    }
+
+    async fn end_leases(&self, leases: &[LeaseId]) -> Result {
+        let end = async |lease: &LeaseId| {
+            let request = LeaseTimeToLiveRequest { id: lease.0.cast_signed(), keys: true };
+            if self.lease(request).await?.keys.is_empty() {
+                self.revoke(*lease).await?;
+            }
+            Ok(())
+        };
+        stream::iter(leases).map(Ok).try_for_each_concurrent(LEASE_CALLS, end).await
+    }
+}
+
+impl Etcd {
+    /// Makes the revision that has `changes`, which must be the next one.
+    async fn make_revision(&self, source: &impl Side, changes: &[Change]) -> Result {
+        let revision = changes[0].revision();
+
+        // The transaction cannot guard so many keys.
+        if changes.len() > GUARDED_KEYS && self.revision().await?.next() != revision {
+            return Err(foreign_write(revision));
+        }
+
+        let mut result = self.txn(transaction(changes)).await;
+        if result.as_ref().is_err_and(|status| says(status, "lease not found")) {
+            self.grant_leases_of(source, changes).await?;
+            result = self.txn(transaction(changes)).await;
+        }
+
+        let reached = match result {
+            Ok(response) if response.succeeded => revision_of(response.header.as_ref()),
+            // An earlier attempt of this call may have made it.
+            Ok(_) if changes_of(self, revision).await? == changes => self.revision().await?,
+            Ok(_) => return Err(foreign_write(revision)),
+            Err(status) if is_over_limit(&status) => {
+                if !self.delete_range(changes).await? {
+                    return Err(cannot_take(changes, status));
+                }
+                self.revision().await?
+            }
+            Err(status) => return Err(status.into()),
+        };
+
+        if reached == revision { Ok(()) } else { Err(foreign_write(revision)) }
+    }
+
+    async fn grant_leases_of(&self, source: &impl Side, changes: &[Change]) -> Result {
+        let leases = changes.iter().filter_map(|change| change.stored()?.lease);
+
+        for lease in leases.collect::<BTreeSet<_>>() {
+            // If it has ended in the source, a later revision removes its keys.
+            let ttl = source.ttl(lease).await?.unwrap_or(Duration::from_millis(UNKNOWN_TTL_MILLIS));
+            self.grant(lease, ttl).await?;
+        }
+        Ok(())
+    }
+
+    /// Makes a revision that is too large for a transaction. Returns `false` unless it deletes all
+    /// keys of a range, and does nothing else.
+    async fn delete_range(&self, changes: &[Change]) -> Result<bool> {
+        let only_deletes = changes.iter().all(|change| change.stored().is_none());
+        if !only_deletes || !changes.is_sorted_by_key(Change::key) {
+            return Ok(false);
+        }
+
+        let key = changes[0].key().clone();
+        let range_end = Bytes::from([&changes[changes.len() - 1].key()[..], &[0]].concat());
+        let range =
+            RangeRequest { key: key.clone(), range_end: range_end.clone(), ..Default::default() };
+        if self.count_range(range).await? != changes.len() as u64 {
+            return Ok(false);
+        }
+
+        let delete = DeleteRangeRequest { key, range_end, prev_kv: false };
+        let delete = RequestOp { request_delete_range: Some(delete), ..RequestOp::default() };
+        self.txn(TxnRequest { success: vec![delete], ..TxnRequest::default() }).await?;
+        Ok(true)
+    }
+}
+
+/// Returns the transaction that makes `changes`. It has no effect if it is repeated, or if others
+/// have changed one of its first keys meanwhile.
+///
+/// No compare stops a copy that arrives after the key that it creates was deleted again. Then the
+/// stores diverge, which the next revision or check finds.
+fn transaction(changes: &[Change]) -> TxnRequest {
+    let compare = changes.iter().take(GUARDED_KEYS).flat_map(guards).collect();
+
+    let nested = |ops: &[RequestOp]| {
+        let txn = TxnRequest { success: ops.to_vec(), ..TxnRequest::default() };
+        RequestOp { request_txn: Some(txn), ..RequestOp::default() }
+    };
+    let mut success: Vec<_> = changes.iter().map(operation).collect();
+    while success.len() > LIST_MAX {
+        success = success.chunks(LIST_MAX).map(nested).collect();
+    }
+
+    TxnRequest { compare, success, failure: Vec::new() }
+}
+
+/// Returns the compares that hold while the key has the version that `change` supersedes.
+fn guards(change: &Change) -> [Compare; 2] {
+    let of_key = |target, result| Compare {
+        key: change.key().clone(),
+        target,
+        result,
+        ..Compare::default()
+    };
+
+    let is_older = Compare {
+        mod_revision: change.revision().0.cast_signed(),
+        ..of_key(CompareTarget::MOD, CompareResult::LESS)
+    };
+    let has_version = match change.stored() {
+        Some(stored) => Compare {
+            version: stored.version.cast_signed() - 1,
+            ..of_key(CompareTarget::VERSION, CompareResult::EQUAL)
+        },
+        None => of_key(CompareTarget::VERSION, CompareResult::GREATER),
+    };
+    [is_older, has_version]
+}
+
+fn operation(change: &Change) -> RequestOp {
+    let key = change.key().clone();
+    let Some(KeyValue { value, lease, .. }) = change.stored() else {
+        let delete = DeleteRangeRequest { key, ..DeleteRangeRequest::default() };
+        return RequestOp { request_delete_range: Some(delete), ..RequestOp::default() };
+    };
+
+    let lease = lease.map_or(0, |lease| lease.0.cast_signed());
+    let put = PutRequest { key, value: value.clone(), lease, ..PutRequest::default() };
+    RequestOp { request_put: Some(put), ..RequestOp::default() }
+}
+
+fn is_over_limit(status: &Status) -> bool {
+    says(status, "request is too large") || says(status, "larger than max")
+}
+
+fn cannot_take(changes: &[Change], status: Status) -> Failure {
+    let text = format!(
+        "etcd cannot take revision {}, which changes {} ({})",
+        changes[0].revision(),
+        counted(changes.len() as u64, "key"),
+        Failure::from(status).message
+    );
+    let hint = "restart etcd with a higher --max-request-bytes";
+    Exit::NotApplied.because(text).hint(hint)
+}
+
+fn foreign_write(revision: Revision) -> Failure {
+    diverged(revision).hint("a client has written to etcd, or one of its leases has expired")
+}

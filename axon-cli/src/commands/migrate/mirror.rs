@@ -1,0 +1,352 @@
+//! Keeps one store equal to another, revision by revision. It works alike in both directions.
+//!
+//! It remembers nothing that matters: the target's revision says where to continue.
+
+use crate::failure::{Exit, Failure, Result};
+use crate::terminal;
+use crate::values::quoted;
+use axon_core::migration::Change;
+use axon_core::{Bytes, KeyValue, LeaseId, Revision};
+use futures_util::stream::{self, LocalBoxStream};
+use futures_util::{FutureExt, StreamExt, TryStreamExt};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+
+/// How often a follower copies the leases, and checks both revisions.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause after a failure that may pass.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// The cost of the revisions that are applied together, unless a single one costs more.
+const BATCH_COST: u64 = 2 << 20;
+/// The leases that are updated together.
+const BATCH_LEASES: usize = 1_000;
+/// The calls about leases that run at once.
+pub const LEASE_CALLS: usize = 16;
+
+/// How long to wait for the changes of a revision. A compacted one may have none left.
+const CHANGES_TIMEOUT: Duration = Duration::from_secs(2);
+/// By how much etcd may raise a short time to live.
+const TTL_ROUNDING: Duration = Duration::from_secs(5);
+
+/// The time to live of each lease.
+pub type Ttls = BTreeMap<LeaseId, Duration>;
+
+/// etcd or Axon.
+pub trait Side {
+    const NAME: &str;
+
+    /// Returns the current revision.
+    async fn revision(&self) -> Result<Revision>;
+
+    /// Reports whether its clients may write to it.
+    async fn takes_writes(&self) -> Result<bool>;
+
+    /// Counts all keys.
+    async fn count(&self, at: Revision) -> Result<u64>;
+
+    /// Returns all keys, in order.
+    async fn keys(&self, at: Revision) -> Result<LocalBoxStream<'_, Result<KeyValue>>>;
+
+    /// Returns the changes of each revision. The stream ends only after an error.
+    async fn revisions(&self, from: Revision) -> Result<LocalBoxStream<'_, Result<Vec<Change>>>>;
+
+    async fn leases(&self) -> Result<BTreeSet<LeaseId>>;
+
+    /// Returns the time to live that a lease was granted with; `None` if it does not exist.
+    async fn ttl(&self, lease: LeaseId) -> Result<Option<Duration>>;
+
+    /// Gives all leases their full time.
+    async fn renew_leases(&self) -> Result<Ttls>;
+
+    /// Makes the revisions of `source` that follow `after`.
+    async fn apply(&self, source: &impl Side, after: Revision, changes: Vec<Change>) -> Result;
+
+    /// Creates leases, or corrects their times to live if it can.
+    async fn grant_leases(&self, leases: Ttls) -> Result;
+
+    /// Removes those of `leases` that have no keys.
+    async fn end_leases(&self, leases: &[LeaseId]) -> Result;
+}
+
+/// A source, and the target that follows it.
+pub struct Mirror<'a, Source, Target> {
+    pub source: &'a Source,
+    pub target: &'a Target,
+    /// The leases whose times to live it has copied.
+    copied_leases: BTreeSet<LeaseId>,
+}
+
+impl<'a, Source: Side, Target: Side> Mirror<'a, Source, Target> {
+    pub const fn new(source: &'a Source, target: &'a Target) -> Self {
+        Self { source, target, copied_leases: BTreeSet::new() }
+    }
+
+    /// Returns the target's revision, after it has checked that the source has made that one too.
+    pub async fn position(&self) -> Result<Revision> {
+        // In this order, a follower that runs meanwhile is never ahead.
+        let position = self.target.revision().await?;
+        if position > self.source.revision().await? {
+            return Err(Self::diverged(position));
+        }
+        if position == Revision::INITIAL {
+            return Ok(position);
+        }
+
+        // Stores that have diverged do not make the same revision again. If one has compacted it,
+        // only all keys can tell.
+        let (expected, found) =
+            tokio::try_join!(changes_of(self.source, position), changes_of(self.target, position))?;
+        let is_same_revision = !expected.is_empty() && expected == found;
+
+        if !is_same_revision && self.first_difference(position).await?.is_some() {
+            return Err(Self::diverged(position));
+        }
+        Ok(position)
+    }
+
+    /// Applies the source's revisions as they are made. Returns only after an error.
+    pub async fn follow(&mut self) -> Result {
+        let mut position = self.position().await?;
+        let mut revisions = self.source.revisions(position.next()).await?;
+
+        let bar = terminal::bar(0, "{wide_bar} revision {pos} of {len}");
+        let mut has_caught_up = false;
+        let mut checks = interval(CHECK_INTERVAL);
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let goal = self.source.revision().await?;
+
+        loop {
+            bar.set_position(position.0);
+            if !has_caught_up && position >= goal {
+                has_caught_up = true;
+                let text = format!(
+                    "{} follows {} from revision {position} on",
+                    Target::NAME,
+                    Source::NAME
+                );
+                bar.suspend(|| terminal::say(text));
+            }
+
+            tokio::select! {
+                first = revisions.try_next() => {
+                    let changes = with_ready(first?.unwrap_or_default(), &mut revisions)?;
+                    let last = changes.last().map_or(position, Change::revision);
+                    self.target.apply(self.source, position, changes).await?;
+                    position = last;
+                }
+                _ = checks.tick() => {
+                    bar.set_length(self.check_revisions(position).await?.0);
+                    self.copy_leases().await?;
+                }
+            }
+        }
+    }
+
+    /// Checks that the target is at `position`, and the source no further back. Returns the
+    /// source's revision.
+    async fn check_revisions(&self, position: Revision) -> Result<Revision> {
+        if self.target.revision().await? != position {
+            return Err(Self::diverged(position.next()));
+        }
+
+        let revision = self.source.revision().await?;
+        if revision < position {
+            return Err(Self::diverged(position));
+        }
+        Ok(revision)
+    }
+
+    /// Gives the target the source's leases, and ends its others. Nothing else may apply revisions
+    /// meanwhile: they could attach keys to a lease that is about to end.
+    pub async fn copy_leases(&mut self) -> Result {
+        let ended = self.add_leases().await?;
+
+        // If there was a switch meanwhile, these are the leases of the target's new clients.
+        if ended.is_empty() || !self.source.takes_writes().await? {
+            return Ok(());
+        }
+
+        for leases in ended.chunks(BATCH_LEASES) {
+            self.target.end_leases(leases).await?;
+        }
+        Ok(())
+    }
+
+    /// Gives the target the source's leases. Returns those that only the target has.
+    pub async fn add_leases(&mut self) -> Result<Vec<LeaseId>> {
+        // In this order, a lease that only the target has is not a new one.
+        let present = self.target.leases().await?;
+        let wanted = self.source.leases().await?;
+
+        self.copied_leases.retain(|lease| present.contains(lease));
+        let missing: Vec<_> = wanted.difference(&self.copied_leases).copied().collect();
+
+        for leases in missing.chunks(BATCH_LEASES) {
+            let read = async |lease: &LeaseId| {
+                Ok::<_, Failure>(self.source.ttl(*lease).await?.map(|ttl| (*lease, ttl)))
+            };
+            let ttls = stream::iter(leases).map(read).buffer_unordered(LEASE_CALLS);
+            let ttls: Vec<_> = ttls.try_collect().await?;
+
+            self.target.grant_leases(ttls.into_iter().flatten().collect()).await?;
+            self.copied_leases.extend(leases);
+        }
+        Ok(present.difference(&wanted).copied().collect())
+    }
+
+    /// Makes the times to live of the leases that both have equal. A lease may have been revoked and
+    /// granted again, with another one.
+    pub async fn correct_ttls(&self, mut wanted: Ttls, present: &Ttls) -> Result {
+        wanted.retain(|lease, ttl| present.get(lease).is_some_and(|found| found != ttl));
+        if wanted.is_empty() {
+            return Ok(());
+        }
+        self.target.grant_leases(wanted.clone()).await?;
+
+        for (lease, ttl) in wanted {
+            let found = self.target.ttl(lease).await?.unwrap_or(ttl);
+            if found < ttl || found > ttl + TTL_ROUNDING {
+                let text = format!(
+                    "the lease {lease} lasts {ttl:?} in {}, and {found:?} in {}",
+                    Source::NAME,
+                    Target::NAME
+                );
+                return Err(Exit::Condition.because(text).hint("let its client use a new lease"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Compares all keys at a revision, with their values, revisions, versions and leases.
+    pub async fn compare_keys(&self, at: Revision) -> Result {
+        let Some(key) = self.first_difference(at).await? else { return Ok(()) };
+
+        let text = format!("etcd and Axon differ in the key {} at revision {at}", quoted(&key));
+        Err(Exit::Condition.because(text).hint(Self::advice()))
+    }
+
+    /// Returns the first key in which the stores differ at a revision.
+    async fn first_difference(&self, at: Revision) -> Result<Option<Bytes>> {
+        let bar = terminal::progress(self.source.count(at).await?);
+        let mut expected = self.source.keys(at).await?;
+        let mut found = self.target.keys(at).await?;
+
+        loop {
+            match tokio::try_join!(expected.try_next(), found.try_next())? {
+                (None, None) => return Ok(None),
+                (Some(expected), Some(found)) if expected == found => bar.inc(1),
+                (Some(expected), Some(found)) => return Ok(Some(expected.key.min(found.key))),
+                (Some(only), None) | (None, Some(only)) => return Ok(Some(only.key)),
+            }
+        }
+    }
+
+    /// Compares the changes of the revisions `after` one and `upto` another, which both must have.
+    pub async fn compare_revisions(&self, after: Revision, upto: Revision) -> Result {
+        if after == upto {
+            return Ok(());
+        }
+
+        // If a compaction has removed some of them meanwhile, only all keys can tell.
+        let is_equal = match self.have_same_revisions(after.next(), upto).await {
+            Some(is_equal) => is_equal,
+            None => self.first_difference(upto).await?.is_none(),
+        };
+        if is_equal { Ok(()) } else { Err(Self::diverged(upto)) }
+    }
+
+    /// Returns `None` if a store does not deliver all of these revisions.
+    async fn have_same_revisions(&self, from: Revision, upto: Revision) -> Option<bool> {
+        let (mut expected, mut found) =
+            tokio::try_join!(self.source.revisions(from), self.target.revisions(from)).ok()?;
+
+        for revision in (from.0..=upto.0).map(Revision) {
+            let next = async { tokio::try_join!(expected.try_next(), found.try_next()) };
+            let (Some(expected), Some(found)) = timeout(CHANGES_TIMEOUT, next).await.ok()?.ok()?
+            else {
+                return None;
+            };
+
+            if expected[0].revision() != revision || found[0].revision() != revision {
+                return None;
+            }
+            if expected != found {
+                return Some(false);
+            }
+        }
+        Some(true)
+    }
+
+    fn diverged(revision: Revision) -> Failure {
+        diverged(revision).hint(Self::advice())
+    }
+
+    fn advice() -> String {
+        format!(
+            "either {} was restored, or something else has written to {}",
+            Source::NAME,
+            Target::NAME
+        )
+    }
+}
+
+/// Returns the error for two stores that have made different revisions.
+pub fn diverged(revision: Revision) -> Failure {
+    Exit::Condition.because(format!("etcd and Axon have diverged at revision {revision} or before"))
+}
+
+/// Returns the error for a source that no longer has a revision.
+pub fn compacted(source: &str, revision: Revision) -> Failure {
+    let text = format!("{source} has compacted revision {revision}, which is still needed");
+    Exit::Condition.because(text)
+}
+
+/// Returns what `side` still has of the changes of a revision.
+pub async fn changes_of(side: &impl Side, revision: Revision) -> Result<Vec<Change>> {
+    let mut revisions = side.revisions(revision).await?;
+    let first = timeout(CHANGES_TIMEOUT, revisions.try_next()).await.unwrap_or(Ok(None))?;
+
+    let mut changes = first.unwrap_or_default();
+    changes.retain(|change| change.revision() == revision);
+    Ok(changes)
+}
+
+/// Adds the revisions that have arrived already to `changes`.
+fn with_ready(
+    mut changes: Vec<Change>,
+    revisions: &mut LocalBoxStream<'_, Result<Vec<Change>>>,
+) -> Result<Vec<Change>> {
+    let cost_of = |changes: &[Change]| changes.iter().map(Change::cost).sum::<u64>();
+    let mut cost = cost_of(&changes);
+
+    while cost < BATCH_COST
+        && let Some(Some(next)) = revisions.next().now_or_never()
+    {
+        let next = next?;
+        cost += cost_of(&next);
+        changes.extend(next);
+    }
+    Ok(changes)
+}
+
+/// Repeats `attempt` while it fails for a cause that may pass, or that an operator can remove.
+pub async fn persist(mut attempt: impl AsyncFnMut() -> Result) -> Result {
+    let mut reported = String::new();
+
+    loop {
+        let failure = match attempt().await {
+            Err(failure) if failure.may_pass() => failure,
+            result => return result,
+        };
+
+        if failure.message != reported {
+            terminal::say(format_args!("error: {}; retrying", failure.message));
+            if let Some(hint) = failure.hint {
+                terminal::say(format_args!("hint: {hint}"));
+            }
+            reported = failure.message;
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+}

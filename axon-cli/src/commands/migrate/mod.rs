@@ -1,0 +1,219 @@
+//! `migrate`: moves a running etcd to Axon and back, with its revisions.
+//!
+//! Each module uses only those above it:
+//!
+//! | module | |
+//! |---|---|
+//! | `client`, `etcd`, `snapshot` | connections to etcd, its calls, and its snapshot |
+//! | `mirror` | keeps one store equal to another, in either direction |
+//! | `axon_side`, `etcd_side` | each store as the source and as the target of that |
+//! | `check`, `copy`, `back`, `switch`, `status`, `prefix` | the commands |
+//!
+//! The rules for what Axon takes are in [`axon_core::migration`].
+
+mod axon_side;
+mod back;
+mod check;
+mod client;
+mod copy;
+mod etcd;
+mod etcd_side;
+mod mirror;
+mod prefix;
+mod snapshot;
+mod status;
+mod switch;
+
+use crate::connection::{Axon, Consent};
+use crate::failure::{Exit, Result};
+use crate::terminal;
+use crate::values::{counted, size};
+use axon_core::Revision;
+use axon_core::migration::Step;
+use axon_server::etcd::AuthenticateRequest;
+use axon_server::wire::migration::Phase;
+use clap::{Args, Subcommand};
+use client::Client;
+use etcd::Etcd;
+use serde_json::json;
+use std::path::{Path, PathBuf};
+use tonic::transport::{Certificate, ClientTlsConfig, Identity};
+
+/// Move a running etcd cluster to Axon, and back
+///
+/// Revisions, versions, leases, roles, users and passwords are kept, so clients need no restart.
+/// Run `copy --back`, and `switch` beside it when you are ready.
+/// It needs the role root in etcd, and all permissions in Axon.
+#[derive(Args)]
+pub struct Migrate {
+    #[command(subcommand)]
+    command: Command,
+    #[command(flatten)]
+    source: EtcdOptions,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// List what Axon could not take from etcd; changes nothing
+    Check,
+    /// Copy etcd into a new cluster, and follow it until the switch
+    ///
+    /// Meanwhile Axon takes no other write, and no lease expires in it. After an interruption,
+    /// repeat the command.
+    Copy {
+        /// After the switch, go on as `axon migrate back`
+        #[arg(long)]
+        back: bool,
+    },
+    /// Show which store takes the writes, and how far the other one is behind
+    Status,
+    Switch(switch::Switch),
+    /// Keep etcd equal to Axon after the switch, until `switch --back`
+    ///
+    /// It also keeps etcd's leases alive. Start it before the first of them expires.
+    Back,
+    /// Stop following etcd: Axon takes writes with what it has, without etcd's users
+    Abort(Consent),
+    Prefix(prefix::Prefix),
+}
+
+#[derive(Args)]
+#[command(next_help_heading = "Options for etcd", about = None, long_about = None)]
+struct EtcdOptions {
+    /// The addresses of etcd: HOST:PORT or https://HOST:PORT
+    #[arg(long, global = true, value_name = "ADDRESS,...", value_delimiter = ',')]
+    #[arg(env = "ETCDCTL_ENDPOINTS", hide_env_values = true)]
+    etcd: Vec<String>,
+    /// etcd's CA, in PEM
+    #[arg(
+        long,
+        global = true,
+        value_name = "FILE",
+        env = "ETCDCTL_CACERT",
+        hide_env_values = true
+    )]
+    etcd_ca: Option<PathBuf>,
+    /// A client certificate for etcd, in PEM
+    #[arg(long, global = true, value_name = "FILE", env = "ETCDCTL_CERT", hide_env_values = true)]
+    etcd_cert: Option<PathBuf>,
+    /// The private key of --etcd-cert
+    #[arg(long, global = true, value_name = "FILE", env = "ETCDCTL_KEY", hide_env_values = true)]
+    etcd_key: Option<PathBuf>,
+    /// Sign in to etcd as this user, or with USER:PASSWORD
+    #[arg(long, global = true, value_name = "USER", env = "ETCDCTL_USER", hide_env_values = true)]
+    etcd_user: Option<String>,
+    /// Read that password from a file instead of ETCDCTL_PASSWORD or a prompt; - for standard input
+    #[arg(long, global = true, value_name = "FILE")]
+    etcd_password_file: Option<PathBuf>,
+    /// Where to store etcd's snapshot while it is read
+    #[arg(long, global = true, value_name = "DIR", default_value = ".")]
+    snapshot_dir: PathBuf,
+}
+
+impl Migrate {
+    pub async fn run(self, axon: &Axon) -> Result {
+        let Self { command, source } = self;
+        let directory = &source.snapshot_dir;
+
+        match command {
+            Command::Check => check(&source.connect()?, axon, directory).await,
+            Command::Copy { back } => {
+                let etcd = source.connect()?;
+                copy::run(&etcd, axon, directory).await?;
+                if back { back::run(&etcd, axon).await } else { Ok(()) }
+            }
+            Command::Status => status::run(&source.connect()?, axon).await,
+            Command::Switch(switch) => switch.run(&source.connect()?, axon, directory).await,
+            Command::Back => back::run(&source.connect()?, axon).await,
+            Command::Abort(consent) => abort(axon, &consent).await,
+            Command::Prefix(prefix) => prefix.run(&source.connect()?, axon).await,
+        }
+    }
+}
+
+impl EtcdOptions {
+    fn connect(&self) -> Result<Etcd> {
+        if self.etcd.is_empty() {
+            let text = "etcd's addresses are missing";
+            return Err(Exit::Usage.because(text).hint("pass --etcd, or set ETCDCTL_ENDPOINTS"));
+        }
+        Ok(Etcd(Client::new(&self.etcd, self.tls()?.as_ref(), self.login()?)?))
+    }
+
+    fn tls(&self) -> Result<Option<ClientTlsConfig>> {
+        let trusting = |ca| {
+            let ca = Certificate::from_pem(terminal::read(ca)?);
+            Result::<_>::Ok(ClientTlsConfig::new().ca_certificate(ca))
+        };
+
+        match (&self.etcd_ca, &self.etcd_cert, &self.etcd_key) {
+            (None, None, None) => Ok(None),
+            (Some(ca), None, None) => trusting(ca).map(Some),
+            (Some(ca), Some(cert), Some(key)) => {
+                let identity = Identity::from_pem(terminal::read(cert)?, terminal::read(key)?);
+                Ok(Some(trusting(ca)?.identity(identity)))
+            }
+            _ => {
+                Err(Exit::Usage
+                    .because("--etcd-cert and --etcd-key need each other, and --etcd-ca"))
+            }
+        }
+    }
+
+    fn login(&self) -> Result<Option<AuthenticateRequest>> {
+        let Some(user) = &self.etcd_user else { return Ok(None) };
+        if let Some((name, password)) = user.split_once(':') {
+            return Ok(Some(AuthenticateRequest { name: name.into(), password: password.into() }));
+        }
+
+        let password = match (&self.etcd_password_file, std::env::var("ETCDCTL_PASSWORD")) {
+            (None, Ok(password)) => password,
+            (file, _) => {
+                terminal::password(file.as_deref(), &format!("Password of {user} in etcd"))?
+            }
+        };
+        Ok(Some(AuthenticateRequest { name: user.clone(), password }))
+    }
+}
+
+async fn check(etcd: &Etcd, axon: &Axon, directory: &Path) -> Result {
+    let status = axon.migration().await?;
+    if status.phase == Phase::None && status.revision > Revision::INITIAL {
+        return Err(check::not_empty(status.revision));
+    }
+
+    let snapshot = snapshot::download_temporary(etcd, directory).await?;
+    check::check(&snapshot, etcd, axon).await?;
+
+    let users = snapshot.accounts()?.users.len() as u64;
+    let leases = snapshot.leases()?.len() as u64;
+    let words = format!(
+        "everything fits: {} up to revision {}, {} and {}",
+        size(snapshot.bytes()),
+        snapshot.revision(),
+        counted(leases, "lease"),
+        counted(users, "user")
+    );
+    axon.done(&json!({ "revision": snapshot.revision(), "leases": leases, "users": users }), words)
+}
+
+async fn abort(axon: &Axon, consent: &Consent) -> Result {
+    let keys = match axon.migration().await?.phase {
+        Phase::Copying => "a part of etcd's keys",
+        Phase::Following => "etcd's keys",
+        Phase::None | Phase::Switched => {
+            return axon.done(&json!({ "primary": "axon" }), "Axon follows no etcd");
+        }
+    };
+
+    let action = format!("stop following etcd, and take writes with {keys}");
+    if !consent.allows(axon, action)? {
+        return Ok(());
+    }
+    axon.migrate(Step::Abort).await?;
+
+    let revision = axon.migration().await?.revision;
+    let words =
+        format!("Axon takes writes from revision {revision} on; etcd's users were not copied");
+    axon.done(&json!({ "primary": "axon", "revision": revision }), words)
+}

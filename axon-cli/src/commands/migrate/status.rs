@@ -1,0 +1,61 @@
+//! `migrate status`.
+
+use super::copy::expect_source;
+use super::etcd::Etcd;
+use super::etcd_side::WRITER_LEASE;
+use super::mirror::{Mirror, Side};
+use crate::connection::Axon;
+use crate::failure::Result;
+use crate::terminal::{self, Table, cell};
+use crate::values::counted;
+use axon_server::wire::migration::Phase;
+use serde_json::json;
+
+pub async fn run(etcd: &Etcd, axon: &Axon) -> Result {
+    // Axon alone knows where the writes go, so that is shown even if etcd is down.
+    let status = axon.migration().await?;
+    let etcd_revision = etcd.revision().await;
+
+    let known = etcd_revision.as_ref().ok();
+    let lag = known.map(|revision| revision.0.abs_diff(status.revision.0));
+    let phase = json!(status.phase);
+    let primary = match status.phase {
+        // Both take writes, and neither follows the other.
+        Phase::None => None,
+        Phase::Copying | Phase::Following => Some("etcd"),
+        Phase::Switched => Some("axon"),
+    };
+
+    if axon.json {
+        terminal::json(&json!({
+            "phase": phase,
+            "primary": primary,
+            "etcd_revision": known,
+            "axon_revision": status.revision,
+            "lag": lag,
+        }))?;
+    } else {
+        let row = [
+            cell(phase.as_str()),
+            cell(primary),
+            cell(known),
+            status.revision.to_string(),
+            cell(lag.map(|lag| counted(lag, "revision"))),
+        ];
+        Table::new(["PHASE", "WRITES GO TO", "ETCD REVISION", "AXON REVISION", "LAG"], [row])
+            .print()?;
+    }
+
+    etcd_revision?;
+    expect_source(etcd, &status).await?;
+    if status.phase == Phase::Switched && etcd.ttl(WRITER_LEASE).await?.is_none() {
+        terminal::say("warning: no `axon migrate back` keeps etcd current");
+    }
+
+    // A lag means nothing if both have taken writes.
+    match status.phase {
+        Phase::Following => Mirror::new(etcd, axon).position().await.map(drop),
+        Phase::Switched => Mirror::new(axon, etcd).position().await.map(drop),
+        Phase::None | Phase::Copying => Ok(()),
+    }
+}

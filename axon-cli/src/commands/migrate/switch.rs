@@ -1,0 +1,314 @@
+//! `migrate switch`: hands the writes from one store to the other.
+//!
+//! All that takes long is done while the clients still run. After they have stopped, only the last
+//! revisions are compared. So the pause does not depend on the size of the store.
+
+use super::check::{check_accounts, warn_of_alarms};
+use super::copy::expect_source;
+use super::etcd::Etcd;
+use super::mirror::{Mirror, Side, diverged};
+use super::snapshot::download_temporary;
+use crate::connection::Axon;
+use crate::failure::{Exit, Failure, Result};
+use crate::values::{counted, escaped};
+use crate::{interrupt, terminal};
+use axon_core::Revision;
+use axon_core::access::Accounts;
+use axon_core::migration::{Migration, Step};
+use axon_server::wire::access::{Me, PermissionDocument};
+use axon_server::wire::migration::Phase;
+use clap::Args;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::time::Duration;
+use tokio::process::Command;
+use tokio::time::{Instant, sleep};
+
+/// How long the last writes of stopped clients may take.
+const SETTLE_TIME: Duration = Duration::from_millis(250);
+/// For how long the source must not change after that.
+const QUIET_TIME: Duration = Duration::from_millis(750);
+/// A follower that gets no further in this time is not running.
+const FOLLOWER_TIMEOUT: Duration = Duration::from_secs(10);
+/// The lag at which the clients may be stopped: the follower makes up for it while they are quiet.
+const SMALL_LAG: Duration = Duration::from_millis(500);
+/// How long the lag may take to become that small.
+const LAG_TIMEOUT: Duration = Duration::from_mins(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Let Axon take the writes, or etcd again
+///
+/// Compares all keys while the clients still run, and then asks you to stop them. It gives each
+/// lease its full time, and switches once the old store no longer changes: point the clients to
+/// the new store then. If it fails, `axon migrate status` shows which store takes the writes.
+#[derive(Args)]
+pub struct Switch {
+    /// Switch from Axon to etcd, which `axon migrate back` has kept current
+    #[arg(long)]
+    back: bool,
+    /// Stop the clients with this shell command, instead of asking
+    #[arg(long, value_name = "COMMAND", conflicts_with = "yes")]
+    stop_clients: Option<String>,
+    /// Do not ask: the clients are stopped already
+    #[arg(short, long)]
+    yes: bool,
+}
+
+impl Switch {
+    pub async fn run(&self, etcd: &Etcd, axon: &Axon, directory: &Path) -> Result {
+        let status = axon.migration().await?;
+        if let Phase::None | Phase::Copying = status.phase {
+            let has_begun = status.phase == Phase::Copying;
+            let text = if has_begun {
+                "etcd's snapshot is not copied yet"
+            } else {
+                "no migration has begun"
+            };
+            return Err(Exit::Condition.because(text).hint("`axon migrate copy` comes first"));
+        }
+
+        let is_on_axon = status.phase == Phase::Switched;
+        let primary = if is_on_axon { "Axon" } else { "etcd" };
+        interrupt::set_state(format!("nothing was switched: {primary} takes the writes"));
+        expect_source(etcd, &status).await?;
+
+        // A repeated switch succeeds only if the clients lose nothing by moving now.
+        match (is_on_axon, self.back) {
+            (false, false) => return self.to_axon(etcd, axon, directory).await,
+            (true, true) => return self.to_etcd(etcd, axon, directory).await,
+            (false, true) => Mirror::new(etcd, axon).position().await?,
+            (true, false) => Mirror::new(axon, etcd).position().await?,
+        };
+
+        let document = json!({ "primary": primary.to_lowercase() });
+        axon.done(&document, format_args!("{primary} takes the writes already"))
+    }
+
+    async fn to_axon(&self, etcd: &Etcd, axon: &Axon, directory: &Path) -> Result {
+        warn_of_alarms(etcd).await?;
+
+        let snapshot = download_temporary(etcd, directory).await?;
+        let accounts = snapshot.accounts()?;
+        let auth_revision = snapshot.auth_revision()?;
+        drop(snapshot);
+
+        check_accounts(&accounts, axon).await?;
+        if !accounts.users.is_empty() {
+            name_kept_users(&accounts, axon).await?;
+            if etcd.auth_revision().await?.is_none() {
+                terminal::say(
+                    "warning: this etcd does not report changes of users: change none from now on",
+                );
+            }
+        }
+
+        let revision = self.hand_over(Mirror::new(etcd, axon), "copy").await?;
+        if etcd.auth_revision().await?.is_some_and(|current| current != auth_revision) {
+            let text = "etcd's users or roles have changed meanwhile";
+            return Err(Exit::Condition.because(text).hint("repeat the command"));
+        }
+
+        interrupt::set_state("`axon migrate status` shows whether it was switched");
+        let users = counted(accounts.users.len() as u64, "user");
+        axon.migrate(Step::Finish { revision, accounts }).await?;
+
+        let words =
+            format!("switched at revision {revision}, with {users}: point the clients to Axon");
+        axon.done(&json!({ "primary": "axon", "revision": revision }), words)
+    }
+
+    async fn to_etcd(&self, etcd: &Etcd, axon: &Axon, directory: &Path) -> Result {
+        warn_of_alarms(etcd).await?;
+
+        let source = etcd.header().await?.cluster_id;
+        if axon.get::<Me>("/v1/me").await?.enforced {
+            let accounts = download_temporary(etcd, directory).await?.accounts()?;
+            warn_of_differences(&accounts, axon).await?;
+        }
+
+        let revision = self.hand_over(Mirror::new(axon, etcd), "back").await?;
+
+        // It fails if Axon has taken another write, and no further one is taken afterwards.
+        interrupt::set_state("`axon migrate status` shows whether it was switched");
+        let migration = Migration { source, base: revision };
+        axon.migrate(Step::Begin { migration, revision }).await?;
+
+        let words = format!("switched at revision {revision}: point the clients to etcd");
+        axon.done(&json!({ "primary": "etcd", "revision": revision }), words)
+    }
+
+    /// Has the clients stopped, and returns the revision at which both stores are equal then.
+    /// `follower` is the command that must be running.
+    async fn hand_over<Source: Side, Target: Side>(
+        &self,
+        mut mirror: Mirror<'_, Source, Target>,
+        follower: &str,
+    ) -> Result<Revision> {
+        let Mirror { source, target, .. } = mirror;
+        mirror.position().await?;
+
+        let compared = source.revision().await?;
+        wait_for(target, compared, follower).await?;
+        mirror.compare_keys(compared).await?;
+        terminal::say(format_args!("all keys are equal at revision {compared}"));
+
+        mirror.add_leases().await?;
+        let caught_up = wait_for_small_lag(source, target, follower).await?;
+        mirror.compare_revisions(compared, caught_up).await?;
+
+        self.stop_clients(Source::NAME).await?;
+
+        // Without their clients, leases would expire: now, or before `back` keeps them alive.
+        let quiet = async {
+            let (ttls, ()) = tokio::join!(source.renew_leases(), sleep(SETTLE_TIME));
+            Ok((ttls?, final_revision(source).await?))
+        };
+        let ((wanted, revision), present) = tokio::try_join!(quiet, target.renew_leases())?;
+
+        wait_for(target, revision, follower).await?;
+        mirror.compare_revisions(caught_up, revision).await?;
+        mirror.copy_leases().await?;
+        mirror.correct_ttls(wanted, &present).await?;
+
+        if source.revision().await? != revision {
+            return Err(still_changes(Source::NAME));
+        }
+        if target.revision().await? != revision {
+            return Err(diverged(revision.next()));
+        }
+        Ok(revision)
+    }
+
+    async fn stop_clients(&self, store: &str) -> Result {
+        let Some(command) = &self.stop_clients else {
+            if self.yes {
+                return Ok(());
+            }
+            return terminal::confirm(&format!(
+                "Stop all clients of {store} now. Are they stopped?"
+            ));
+        };
+
+        interrupt::set_state(format!("nothing was switched: let the clients use {store} again"));
+        let status = Command::new("sh").args(["-c", command]).status().await?;
+        if !status.success() {
+            return Err(Exit::Failed.because(format!("--stop-clients has failed: {status}")));
+        }
+        Ok(())
+    }
+}
+
+/// Returns the revision of a store whose clients have stopped. Fails if it still changes.
+async fn final_revision<Source: Side>(source: &Source) -> Result<Revision> {
+    let revision = source.revision().await?;
+
+    sleep(QUIET_TIME).await;
+    if source.revision().await? != revision {
+        return Err(still_changes(Source::NAME));
+    }
+    Ok(revision)
+}
+
+fn still_changes(store: &str) -> Failure {
+    Exit::Condition.because(format!("{store} still changes")).hint("stop all its clients")
+}
+
+/// Waits until the `follower` is hardly behind, since any lag adds to the pause. Returns a revision
+/// that it has reached.
+async fn wait_for_small_lag<Source: Side>(
+    source: &Source,
+    target: &impl Side,
+    follower: &str,
+) -> Result<Revision> {
+    let deadline = Instant::now() + LAG_TIMEOUT;
+
+    while Instant::now() < deadline {
+        let start = Instant::now();
+        let revision = source.revision().await?;
+
+        wait_for(target, revision, follower).await?;
+        if start.elapsed() < SMALL_LAG {
+            return Ok(revision);
+        }
+    }
+
+    let text = format!("`axon migrate {follower}` does not keep up with {}", Source::NAME);
+    Err(Exit::Condition
+        .because(text)
+        .hint("switch when there are fewer writes, or stop the clients first"))
+}
+
+/// Waits until the `follower` has brought `target` to a revision.
+async fn wait_for<Target: Side>(target: &Target, revision: Revision, follower: &str) -> Result {
+    let mut position = target.revision().await?;
+    let mut deadline = Instant::now() + FOLLOWER_TIMEOUT;
+
+    while position < revision {
+        if Instant::now() >= deadline {
+            let text = format!("{} stays at revision {position} of {revision}", Target::NAME);
+            let hint = format!("`axon migrate {follower}` must be running");
+            return Err(Exit::Condition.because(text).hint(hint));
+        }
+        sleep(POLL_INTERVAL).await;
+
+        let reached = target.revision().await?;
+        if reached > position {
+            position = reached;
+            deadline = Instant::now() + FOLLOWER_TIMEOUT;
+        }
+    }
+    Ok(())
+}
+
+/// Names the users that only Axon has. After an earlier migration, they include those that were
+/// deleted in etcd since.
+async fn name_kept_users(accounts: &Accounts, axon: &Axon) -> Result {
+    let in_axon = by_name(&axon.get::<Value>("/v1/users").await?["users"], "roles");
+    let kept = in_axon.keys().filter(|name| !accounts.users.contains_key(*name));
+
+    let kept: Vec<_> = kept.map(String::as_str).collect();
+    if !kept.is_empty() {
+        terminal::say(format_args!(
+            "Axon keeps these users, which etcd does not have: {}",
+            kept.join(", ")
+        ));
+    }
+    Ok(())
+}
+
+/// Names the users and roles that differ between etcd's `accounts` and Axon. They are not copied
+/// back, since etcd cannot check the hashes of Axon's passwords.
+async fn warn_of_differences(accounts: &Accounts, axon: &Axon) -> Result {
+    let users = accounts.users.iter().map(|(name, user)| (name.clone(), json!(user.roles)));
+    let in_axon = axon.get::<Value>("/v1/users").await?;
+    warn("user", &users.collect(), &by_name(&in_axon["users"], "roles"));
+
+    let roles = accounts.roles.iter().map(|(name, permissions)| {
+        let documents = permissions.iter().map(|one| json!(PermissionDocument::new(one)));
+        (name.clone(), documents.collect())
+    });
+    let in_axon = axon.get::<Value>("/v1/roles").await?;
+    warn("role", &roles.collect(), &by_name(&in_axon["roles"], "permissions"));
+    Ok(())
+}
+
+/// Returns one `field` of each entry of a `list`, by the entry's name.
+fn by_name(list: &Value, field: &str) -> BTreeMap<String, Value> {
+    let entries = list.as_array().into_iter().flatten();
+    entries
+        .filter_map(|entry| Some((entry["name"].as_str()?.into(), entry[field].clone())))
+        .collect()
+}
+
+fn warn(what: &str, in_etcd: &BTreeMap<String, Value>, in_axon: &BTreeMap<String, Value>) {
+    for name in in_etcd.keys().chain(in_axon.keys()).collect::<BTreeSet<_>>() {
+        let difference = match (in_etcd.get(name), in_axon.get(name)) {
+            (Some(_), None) => "exists only in etcd",
+            (None, Some(_)) => "exists only in Axon",
+            (one, other) if one != other => "differs between etcd and Axon",
+            _ => continue,
+        };
+        terminal::say(format_args!("warning: the {what} {} {difference}", escaped(name)));
+    }
+}

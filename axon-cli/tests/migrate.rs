@@ -1,0 +1,496 @@
+//! Moves a real etcd to Axon and back with `axon migrate`. `faults migrate` does that under load.
+
+use crate::help::{PASSWORD, examples, needs_etcd, pages};
+use crate::migrate_prefix::with_root;
+use crate::shell::{Job, Shell};
+use axon_core::access::Authorization;
+use axon_core::migration::{Migration, Step};
+use axon_core::{KeyRange, LeaseId, Op, Revision, Store};
+use axon_testkit::gateway::{call, encoded};
+use axon_testkit::harness::etcd::Etcd;
+use axon_testkit::server::{Client, Server};
+use axon_testkit::until;
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use std::net::SocketAddr;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+
+const LEASE_TTL: Duration = Duration::from_hours(1);
+
+/// An etcd, a new Axon, and a shell for both.
+struct Stores {
+    etcd: Etcd,
+    axon: Server,
+    shell: Shell,
+}
+
+impl Stores {
+    async fn start(etcd_flags: &[&str]) -> Self {
+        let axon = Server::start().await;
+        Self { etcd: Etcd::start_with(etcd_flags).await, shell: Shell::new(axon.address), axon }
+    }
+
+    fn store(&self) -> Store {
+        self.axon.cluster.store()
+    }
+
+    fn line(&self, command: &str) -> String {
+        format!("ETCDCTL_ENDPOINTS={} axon migrate {command}", self.etcd.address)
+    }
+
+    async fn expect(&self, command: &str, code: i32, part: &str) -> String {
+        self.shell.expect(&self.line(command), code, part).await
+    }
+
+    /// Starts `copy` or `back`, and waits until it has caught up.
+    async fn follow(&self, command: &str) -> Job {
+        let job = self.shell.start(&self.line(command));
+        job.until_printed(" follows ").await;
+        job
+    }
+
+    /// Copies etcd, and lets Axon take the writes.
+    async fn switch(&self) {
+        let copy = self.follow("copy").await;
+        self.expect("switch --yes", 0, "point the clients to Axon").await;
+        expect_end(copy, 0, "Axon takes writes now").await;
+    }
+
+    /// Calls etcd, which must succeed.
+    async fn call(&self, method: &str, request: Value) -> Value {
+        let answer = call(&mut Client::to(self.etcd.address).await, method, &request).await;
+        assert!(answer["header"].is_object(), "{method}: {answer}");
+        answer
+    }
+
+    /// Puts a key into etcd, and returns the revision.
+    async fn put(&self, key: &str, value: &str) -> Value {
+        let request = json!({"key": encoded(key), "value": encoded(value)});
+        self.call("kv/put", request).await["header"]["revision"].take()
+    }
+
+    async fn compact(&self, revision: &Value) {
+        self.call("kv/compaction", json!({ "revision": revision, "physical": true })).await;
+    }
+
+    /// Waits until both have the same revision, keys and leases.
+    async fn until_equal(&self) {
+        let is_equal = async || {
+            let expected = contents(self.etcd.address).await;
+            (expected == contents(self.axon.address).await).then_some(())
+        };
+        until("etcd and Axon are equal", is_equal).await;
+    }
+}
+
+/// Returns the revision, the keys, and the time to live of each lease below 1,000.
+async fn contents(address: SocketAddr) -> Value {
+    let mut client = Client::to(address).await;
+    let mut all = call(&mut client, "kv/range", &json!({"key": "AA==", "range_end": "AA=="})).await;
+
+    let leases = call(&mut client, "lease/leases", &json!({})).await;
+    for lease in leases["leases"].as_array().into_iter().flatten() {
+        let id = lease["ID"].as_str().unwrap();
+        if id.len() < 4 {
+            all[id] = call(&mut client, "lease/timetolive", lease).await["grantedTTL"].take();
+        }
+    }
+    all
+}
+
+async fn expect_end(job: Job, code: i32, part: &str) {
+    let (found, printed) = job.end().await;
+    assert!(
+        found == code && printed.contains(part),
+        "expected {code} and {part:?}: {found}\n{printed}"
+    );
+}
+
+/// Returns puts of `count` keys that begin with `prefix`.
+fn puts(prefix: &str, count: usize) -> Vec<Op> {
+    (0..count).map(|number| Op::put(format!("{prefix}{number:03}"), "value")).collect()
+}
+
+#[tokio::test]
+#[ignore = "needs etcd"]
+async fn the_examples_move_etcd_to_axon_and_back() {
+    let stores = Stores::start(&[]).await;
+    let store = stores.store();
+    let help = pages("axon migrate");
+    let lines = help.iter().flat_map(|(_, help)| examples(help)).filter(|line| needs_etcd(line));
+    let lines: Vec<_> = lines
+        .map(|line| line.replace("127.0.0.1:2379", &stores.etcd.address.to_string()))
+        .collect();
+    let [check, _with_user, copy_and_back, status, switch, switch_back, back] = &lines[..] else {
+        panic!("{lines:?}");
+    };
+
+    stores.call("lease/grant", json!({"ID": 7, "TTL": 600})).await;
+    stores.call("lease/grant", json!({"ID": 8, "TTL": 700})).await;
+    stores.call("kv/put", json!({"key": encoded("lock"), "lease": 7})).await;
+    for number in 0..40 {
+        stores.put(&format!("key{}", number % 15), &"v".repeat(number * 5_000)).await;
+    }
+    stores.compact(&json!(30)).await;
+
+    stores.shell.expect(check, 0, "revision 42, 2 leases").await;
+    stores.shell.expect(status, 0, "none   -").await;
+    let follower = stores.shell.start(copy_and_back);
+    follower.until_printed("Axon follows etcd").await;
+
+    // The history is kept, and changes follow.
+    assert_eq!(
+        store.snapshot_at(Revision(30)).await.unwrap().get("key0").await.unwrap().unwrap().version,
+        2
+    );
+    stores.call("lease/revoke", json!({"ID": 8})).await;
+    stores
+        .call("kv/deleterange", json!({"key": encoded("key1"), "range_end": encoded("key2")}))
+        .await;
+    stores.until_equal().await;
+    stores
+        .shell
+        .expect(status, 0, "following  etcd          43             43             0 rev")
+        .await;
+    stores.shell.expect("axon put key value", 6, "read-only while it follows etcd").await;
+
+    stores.shell.expect(switch, 0, "switched at revision 43").await;
+    stores.shell.expect(switch, 0, "Axon takes the writes already").await;
+    follower.until_printed("etcd follows Axon").await;
+
+    // These have more operations than one list of a transaction takes.
+    let lease = store.leases().grant(Some(LeaseId(9)), LEASE_TTL).await.unwrap();
+    for part in 0..3 {
+        let leased = (0..60).map(|key| Op::put_leased(format!("many/{key}/{part}"), "v", lease));
+        store.txn().then(leased).commit().await.unwrap();
+        store.txn().then(puts(&format!("many/{part}"), 60)).commit().await.unwrap();
+    }
+    stores.until_equal().await;
+    store.leases().revoke(lease).await.unwrap();
+    store.range(KeyRange::prefix("many/")).delete().await.unwrap();
+    stores.until_equal().await;
+
+    // Its successor continues.
+    follower.signal(Signal::KILL);
+    store.delete("lock").await.unwrap();
+    let follower = stores.shell.start(back);
+    stores.shell.expect("echo 'axon put last 1' > drain.sh; chmod +x drain.sh", 0, "").await;
+    stores.shell.expect(switch_back, 0, "switched at revision 53: point the clients to etcd").await;
+    expect_end(follower, 0, "etcd takes writes now").await;
+    stores.until_equal().await;
+
+    // And once more.
+    stores.put("again", "1").await;
+    stores.switch().await;
+    stores.until_equal().await;
+    stores.shell.expect("ls -A | grep -c snapshot", 1, "0").await;
+}
+
+#[tokio::test]
+#[ignore = "needs etcd"]
+async fn the_check_names_all_that_does_not_fit() {
+    let stores = Stores::start(&["--max-request-bytes=5000000", "--max-txn-ops=200"]).await;
+    stores.put(&"k".repeat(5_000), "value").await;
+    stores.put("large", &"v".repeat(2_000_000)).await;
+    stores.put("large", "small").await;
+
+    let put = json!({"request_put": {"key": encoded("twice")}});
+    let delete = json!({"request_delete_range": {"key": encoded("t"), "range_end": "AA=="}});
+    stores.call("kv/txn", json!({"success": [put, delete]})).await;
+
+    stores.call("auth/user/add", json!({"name": "system:node", "password": "x"})).await;
+    with_root(stores.etcd.address).await;
+    stores.shell.expect("axon quota set --all --keys 1", 0, "").await;
+
+    stores.expect("check", 5, "--etcd-user").await;
+    for command in ["check", "copy"] {
+        let command = format!("{command} --etcd-user 'root:{PASSWORD}'");
+        let printed = stores.expect(&command, 4, "6 problems found; nothing was changed").await;
+
+        for part in [
+            "kkk at revision 2: the key has 5000 bytes, key-bytes-max is 4096",
+            "key large at revision 3: the value has 2000000 bytes",
+            "key twice at revision 5: the revision changes the key twice",
+            "quota '': etcd has 2 keys, the limit is 1",
+            "user \"system:node\": the name of a user has",
+            "etcd requires users, and Axon has none",
+            "transactions of more than 128 operations",
+        ] {
+            assert!(printed.contains(part), "{part}: {printed}");
+        }
+    }
+
+    stores.store().put("one", "1").await.unwrap();
+    let command = format!("copy --etcd-user 'root:{PASSWORD}'");
+    stores.expect(&command, 4, "Axon is not empty").await;
+}
+
+#[tokio::test]
+#[ignore = "needs etcd"]
+async fn a_copy_resumes_unless_etcd_has_lost_what_it_needs() {
+    let mut stores = Stores::start(&[]).await;
+    stores.put("first", "1").await;
+    stores.put("second", "1").await;
+    stores.compact(&stores.put("third", "1").await).await;
+
+    // It was interrupted before the base, and its snapshot is gone.
+    let status =
+        Client::to(stores.etcd.address).await.call("POST", "/v3/maintenance/status", "{}").await;
+    let source = status.json()["header"]["cluster_id"].as_str().unwrap().parse().unwrap();
+    let migration = Migration { source, base: Revision(4) };
+    let begin = Step::Begin { migration, revision: Revision::INITIAL };
+    stores.axon.cluster.migrate(Authorization::TRUSTED, begin).await.unwrap();
+    stores.expect("switch --yes", 4, "not copied yet").await;
+
+    let copy = stores.follow("copy").await;
+    stores.etcd.restart(&[]).await;
+    stores.put("after a restart", "1").await;
+    stores.until_equal().await;
+
+    copy.signal(Signal::KILL);
+    stores.put("meanwhile", "1").await;
+    let copy = stores.follow("copy").await;
+    stores.until_equal().await;
+
+    stores.etcd.wipe().await;
+    expect_end(copy, 4, "either etcd was restored").await;
+
+    // A restored etcd may pass the revision of the copy.
+    for _ in 0..8 {
+        stores.put("other", "1").await;
+    }
+    stores.expect("copy", 4, "diverged at revision 6").await;
+    stores.compact(&json!(8)).await;
+    stores.expect("copy", 4, "etcd has compacted revision 6").await;
+
+    let other = Etcd::start().await;
+    stores
+        .expect(&format!("copy --etcd {}", other.address), 4, "was copied from the etcd cluster")
+        .await;
+
+    stores.expect("abort --yes", 0, "Axon takes writes from revision 6 on").await;
+    assert_eq!(stores.store().put("own", "1").await.unwrap().revision, Revision(7));
+}
+
+#[tokio::test]
+#[ignore = "needs etcd"]
+async fn a_switch_refuses_while_etcd_changes_or_differs() {
+    let stores = Stores::start(&[]).await;
+    stores.expect("switch --yes", 4, "no migration has begun").await;
+    stores.put("first", "1").await;
+    let copy = stores.follow("copy").await;
+
+    let writer = async {
+        loop {
+            stores.put("busy", "1").await;
+        }
+    };
+    tokio::select! {
+        _ = stores.expect("switch --yes", 4, "etcd still changes") => {}
+        () = writer => {}
+    }
+    stores.expect("switch", 2, "cannot ask without a terminal").await;
+    stores.expect("switch --stop-clients false", 1, "nothing was switched").await;
+    stores.expect("back", 4, "Axon has not taken over").await;
+    stores.until_equal().await;
+    drop(copy);
+
+    // Axon gets a wrong value, and later revisions look right.
+    let revision: u64 = stores.put("wrong", "1").await.as_str().unwrap().parse().unwrap();
+    let put = json!({"value": encoded("2"), "create_revision": revision, "version": 1});
+    let change = json!({"key": encoded("wrong"), "revision": revision, "put": put});
+    let step = json!({"after": revision - 1, "upto": revision, "changes": [change]});
+    stores.axon.call("POST", "/v1/migration/changes", &step.to_string()).await;
+    stores.expect("status", 4, "diverged").await;
+
+    stores.put("right", "1").await;
+    let put = json!({"value": encoded("1"), "create_revision": revision + 1, "version": 1});
+    let change = json!({"key": encoded("right"), "revision": revision + 1, "put": put});
+    let step = json!({"after": revision, "upto": revision + 1, "changes": [change]});
+    stores.axon.call("POST", "/v1/migration/changes", &step.to_string()).await;
+    stores.expect("switch --yes", 4, "differ in the key wrong").await;
+}
+
+#[tokio::test]
+#[ignore = "needs etcd"]
+async fn back_keeps_leases_alive_and_waits_at_what_etcd_cannot_take() {
+    let mut stores = Stores::start(&[]).await;
+    let store = stores.store();
+    stores.put("first", "1").await;
+    stores.switch().await;
+
+    // The second one waits for longer than the lease lasts.
+    let back = stores.follow("back").await;
+    let lease = store.lease(Duration::from_secs(8)).await.unwrap();
+    store.txn().then([Op::put_leased("held", "1", lease.id())]).commit().await.unwrap();
+    stores.expect("back", 4, "another `axon migrate back`").await;
+    stores.until_equal().await;
+
+    // The keys of this range are too many bytes for one request.
+    for part in 0..2 {
+        store
+            .txn()
+            .then(puts(&format!("{part}{}", "k".repeat(4_000)), 250))
+            .commit()
+            .await
+            .unwrap();
+    }
+    store.txn().then([Op::delete_range(KeyRange::from("0".."2"))]).commit().await.unwrap();
+    stores.until_equal().await;
+
+    let large = ["one", "two"].map(|key| Op::put(key, vec![0; 1 << 20]));
+    store.txn().then(large).commit().await.unwrap();
+    back.until_printed("error: etcd cannot take revision 7, which changes 2 keys").await;
+
+    stores.etcd.restart(&["--max-request-bytes=3000000"]).await;
+    stores.until_equal().await;
+
+    // Both take writes. That of etcd is not overwritten.
+    stores.put("first", "of etcd").await;
+    store.put("first", "of Axon").await.unwrap();
+    expect_end(back, 4, "diverged at revision 8").await;
+    stores.expect("status", 4, "diverged at revision 8").await;
+    stores.expect("switch --back --yes", 4, "diverged at revision 8").await;
+
+    let found = stores.call("kv/range", json!({"key": encoded("first")})).await;
+    assert_eq!(found["kvs"][0]["value"], encoded("of etcd"));
+}
+
+#[tokio::test]
+#[ignore = "needs etcd"]
+async fn an_abort_leaves_etcd_alone() {
+    let stores = Stores::start(&[]).await;
+    stores.put("first", "1").await;
+    let follower = stores.follow("copy --back").await;
+
+    stores.expect("switch --stop-clients 'axon migrate abort --yes'", 4, "no migration").await;
+    expect_end(follower, 4, "the migration was aborted").await;
+    stores.expect("back", 4, "Axon has not taken over").await;
+    stores.expect("switch --yes", 4, "no migration has begun").await;
+}
+
+#[tokio::test]
+#[ignore = "needs etcd"]
+async fn writes_on_both_sides_are_found_whatever_they_look_like() {
+    let stores = Stores::start(&[]).await;
+    stores.put("a", "1").await;
+    stores.put("b", "1").await;
+    stores.switch().await;
+
+    // Both get one more revision, and keep their number of keys.
+    let stray = "etcdctl put b stray; axon put a acknowledged";
+    stores
+        .expect(&format!("switch --back --stop-clients '{stray}'"), 4, "diverged at revision 4")
+        .await;
+
+    stores.expect("switch --yes", 4, "diverged at revision 4").await;
+
+    // etcd lacks the key that Axon has deleted at etcd's last revision.
+    stores.put("b", "stray").await;
+    stores.put("b", "stray").await;
+    stores.store().put("lock", "1").await.unwrap();
+    stores.store().delete("lock").await.unwrap();
+    stores.expect("back", 4, "diverged at revision 6").await;
+}
+
+#[tokio::test]
+#[ignore = "needs etcd"]
+async fn a_lease_that_is_granted_again_gets_its_new_time() {
+    let stores = Stores::start(&[]).await;
+    stores.call("lease/grant", json!({"ID": 5, "TTL": 100})).await;
+    let copy = stores.follow("copy").await;
+
+    let lease = format!("curl --fail {}/v3/lease", stores.etcd.address);
+    let script =
+        format!(r#"{lease}/revoke -d '{{"ID":5}}'; {lease}/grant -d '{{"ID":5,"TTL":600}}'"#);
+    std::fs::write(stores.shell.directory.path().join("grant.sh"), script).unwrap();
+    copy.signal(Signal::KILL);
+
+    stores.expect("switch --stop-clients 'sh grant.sh'", 0, "switched").await;
+    stores.until_equal().await;
+    stores.expect("status", 0, "no `axon migrate back` keeps etcd current").await;
+
+    // etcd cannot change a lease that has keys.
+    let leases = stores.store().leases();
+    leases.revoke(LeaseId(5)).await.unwrap();
+    let lease = leases.grant(Some(LeaseId(5)), LEASE_TTL).await.unwrap();
+    stores.store().txn().then([Op::put_leased("key", "1", lease)]).commit().await.unwrap();
+
+    let _back = stores.follow("back").await;
+    stores.expect("switch --back --yes", 4, "lasts 3600s in Axon, and 600s in etcd").await;
+}
+
+#[tokio::test]
+#[ignore = "needs etcd"]
+async fn a_member_that_hangs_costs_no_lease() {
+    let stores = Stores::start(&[]).await;
+    let _copy = stores.follow("copy").await;
+    stores.call("lease/grant", json!({"ID": 5, "TTL": 15})).await;
+    stores.call("kv/put", json!({"key": encoded("lock"), "lease": 5})).await;
+
+    let hanging = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let members = format!("{},{}", hanging.local_addr().unwrap(), stores.etcd.address);
+    stores.expect(&format!("switch --yes --etcd {members}"), 0, "switched at revision 2").await;
+}
+
+#[tokio::test]
+async fn a_step_without_an_answer_has_an_unknown_outcome() {
+    let axon = Server::start().await;
+    let migration = Migration { source: 1, base: Revision::INITIAL };
+    let begin = Step::Begin { migration, revision: Revision::INITIAL };
+    axon.cluster.migrate(Authorization::TRUSTED, begin).await.unwrap();
+
+    // The proxy passes the step on, and is gone before the answer.
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let shell = Shell::new(listener.local_addr().unwrap());
+    let target = axon.address;
+    tokio::spawn(async move {
+        let mut connections = JoinSet::new();
+        loop {
+            tokio::select! {
+                Ok((client, _)) = listener.accept() => drop(connections.spawn(until_step(client, target))),
+                Some(Ok(Some(()))) = connections.join_next() => return,
+            }
+        }
+    });
+
+    shell.expect("axon --timeout 1s migrate abort --yes", 7, "may have been applied").await;
+}
+
+/// Forwards a connection until it has carried a `POST`, whose answer it drops.
+async fn until_step(mut client: TcpStream, target: SocketAddr) -> Option<()> {
+    let mut server = TcpStream::connect(target).await.ok()?;
+    let (mut from_client, mut to_client) = client.split();
+    let (mut from_server, mut to_server) = server.split();
+
+    let requests = async {
+        let mut buffer = [0; 4_096];
+        loop {
+            let bytes = from_client.read(&mut buffer).await.ok().filter(|bytes| *bytes > 0)?;
+            to_server.write_all(&buffer[..bytes]).await.ok()?;
+            if buffer.starts_with(b"POST") {
+                return Some(());
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        ended = requests => ended,
+        _ = tokio::io::copy(&mut from_server, &mut to_client) => None,
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs etcd"]
+async fn a_compaction_during_the_switch_does_not_fail_it() {
+    let stores = Stores::start(&[]).await;
+    stores.put("a", "1").await;
+    let _copy = stores.follow("copy").await;
+
+    let last_writes = "etcdctl put b 1; etcdctl del a; while axon get a; do :; done";
+    let line = format!("switch --stop-clients '{last_writes}; etcdctl compact 4 --physical'");
+    stores.expect(&line, 0, "switched at revision 4").await;
+}
