@@ -76,7 +76,7 @@ test-deep: test test-e2e ## Also run the tests that take long
 	+@$(SUBMAKE) faults ARGS="--seconds 30 leaders restarts failed-sync blocked-sync overload distance slow-join"
 	+@$(SUBMAKE) faults ARGS="--seconds 30 names proxies client findings cli"
 	+@$(SUBMAKE) faults ARGS="--seconds 30 limits large-values costly full-store tenants"
-	+@$(SUBMAKE) etcd-suite etcd-common kubernetes-storage kubernetes s3
+	+@$(SUBMAKE) etcd-suite etcd-common kubernetes-storage etcd-migrate kubernetes s3
 
 sim: tools ## Simulate clusters with faults, one for each seed (SEEDS=2000; SEED=17 replays one)
 ifdef SEED
@@ -120,9 +120,12 @@ etcd-common: release $(TARGET)/etcd/etcd ## Run etcd's own end-to-end tests agai
 kubernetes-storage: release go ## Run the tests of Kubernetes's storage layer against Axon; needs Go (ARGS=TestWatch)
 	tests/etcd/kubernetes-storage/run.sh $(TARGET)/release/axon-server $(TARGET)/kubernetes-storage $(ARGS)
 
-kubernetes: release-harness ## Run a real Kubernetes on Axon; installs it with micromamba
-	@scripts/need-conda.sh $(TARGET)/kubernetes kube-apiserver kubernetes-server kubernetes-client || $(SKIP)
+kubernetes: release-harness kubernetes-programs ## Run a real Kubernetes on Axon; installs it with micromamba
 	PATH="$$PATH:$(TARGET)/kubernetes/bin" $(TARGET)/release/faults $(ARGS) kubernetes
+
+etcd-migrate: release-harness kubernetes-programs $(TARGET)/etcd/etcd ## Move etcd 3.7 to Axon and back, also below a real Kubernetes; needs Go
+	PATH="$(TARGET)/etcd:$$PATH" scripts/test.sh --test integration -- --ignored migrate
+	PATH="$(TARGET)/etcd:$$PATH:$(TARGET)/kubernetes/bin" $(TARGET)/release/faults $(or $(ARGS),migrate migrate-large)
 
 
 ## Performance
@@ -171,6 +174,9 @@ tools:
 
 browser:
 	@scripts/need.sh $(CHROMIUM)=chromium iptables || $(SKIP)
+
+kubernetes-programs:
+	@scripts/need-conda.sh $(TARGET)/kubernetes kube-apiserver kubernetes-server kubernetes-client || $(SKIP)
 
 go:
 	@command -v go >/dev/null || { echo 'This target needs Go 1.26 or later: get it from https://go.dev' >&2; false; }

@@ -17,7 +17,7 @@ PATH=$PATH:$target/deploy/bin
 scripts/copy-source.sh "$target/newer/source"
 (
     cd "$target/newer/source"
-    sed -i 's/const CLUSTER_VERSION: u16 =/& 1 +/' axon-core/src/machine/commands/mod.rs
+    sed -i 's/const CLUSTER_VERSION: u16 =/& 1 +/' axon-core/src/machine/metadata.rs
     cargo build -p axon-server --no-default-features --target-dir ..
 )
 

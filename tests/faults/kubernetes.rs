@@ -1,7 +1,7 @@
 //! A real Kubernetes API server and its controllers, with many and large objects, while Axon fails.
 
 use crate::{Run, SKIPPED};
-use axon_testkit::harness::cluster::{Cluster, NODES, Setup};
+use axon_testkit::harness::cluster::{NODES, Setup};
 use axon_testkit::harness::http::{Call, Http};
 use axon_testkit::harness::process::Process;
 use axon_testkit::harness::{Check, WAIT_MAX, command, ports};
@@ -10,9 +10,10 @@ use futures_util::{TryStreamExt, stream};
 use hyper::Method;
 use rustix::process::Signal;
 use serde_json::{Value, json};
+use std::cell::Cell;
 use std::fs;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -24,15 +25,30 @@ const WRITERS: usize = 16;
 const OUTAGE: Duration = Duration::from_secs(45);
 const TOKEN: &str = "administrator";
 
-pub async fn run(run: &Run) -> Check<String> {
+/// Skips the test unless the programs of Kubernetes are installed.
+pub fn require_programs() -> Check {
     for (program, flag) in
         [("kube-apiserver", "--version"), ("kubectl", "--help"), ("openssl", "version")]
     {
         command(program, &[flag]).map_err(|error| format!("{SKIPPED}{error}"))?;
     }
+    Ok(())
+}
+
+pub async fn run(run: &Run) -> Check<String> {
+    require_programs()?;
     let megabytes = run.count(MEGABYTES);
+
     run.on(Setup::default(), async |cluster| {
-        let mut kubernetes = Kubernetes::start(cluster, megabytes).await?;
+        let endpoints: Vec<_> =
+            cluster.addresses().iter().map(|node| format!("http://{node}")).collect();
+        let flags = Flags {
+            api_server: format!("--etcd-servers={} --etcd-compaction-interval=1m", endpoints.join(",")),
+            // With leader election, it exits during the outage and expects to be restarted.
+            controllers: "--leader-elect=false",
+        };
+
+        let mut kubernetes = Kubernetes::start(cluster.root(), flags, megabytes).await?;
         kubernetes.fill().await?;
         kubernetes.check().await?;
 
@@ -64,11 +80,17 @@ pub async fn run(run: &Run) -> Check<String> {
     .await
 }
 
+/// The flags that differ between tests.
+pub struct Flags {
+    pub api_server: String,
+    pub controllers: &'static str,
+}
+
 /// What the programs of Kubernetes are started with.
 struct Settings {
     directory: PathBuf,
     port: u16,
-    endpoints: String,
+    flags: Flags,
 }
 
 impl Settings {
@@ -96,46 +118,45 @@ impl Settings {
     }
 
     fn api_server(&self) -> Check<Process> {
-        let Self { port, endpoints, .. } = self;
+        let Self { port, flags: Flags { api_server: flags, .. }, .. } = self;
         let arguments = format!(
-            "--etcd-servers={endpoints} --secure-port={port} --bind-address=127.0.0.1 --cert-dir=certificates
+            "{flags} --secure-port={port} --bind-address=127.0.0.1 --cert-dir=certificates
              --advertise-address=192.0.2.1 --service-cluster-ip-range=10.0.0.0/24 --token-auth-file=tokens
-             --service-account-issuer=test --service-account-key-file=key --service-account-signing-key-file=key
-             --etcd-compaction-interval=1m"
+             --service-account-issuer=test --service-account-key-file=key --service-account-signing-key-file=key"
         );
         self.start("kube-apiserver", &arguments)
     }
 }
 
-struct Kubernetes {
+pub struct Kubernetes {
     settings: Settings,
     api_server: Process,
     controllers: Process,
     /// Adds TLS and the token to requests.
     _proxy: Process,
-    address: SocketAddr,
-    http: Http,
+    pub address: SocketAddr,
+    pub http: Http,
     megabytes: usize,
     /// The deployments so far.
-    checks: usize,
+    checks: Cell<usize>,
 }
 
 impl Kubernetes {
-    async fn start(cluster: &Cluster, megabytes: usize) -> Check<Self> {
-        let endpoints: Vec<_> =
-            cluster.addresses().iter().map(|node| format!("http://{node}")).collect();
+    pub async fn start(directory: &Path, flags: Flags, megabytes: usize) -> Check<Self> {
         let port = ports::find(1)?;
-        let settings =
-            Settings { directory: cluster.root().into(), port, endpoints: endpoints.join(",") };
+        let settings = Settings { directory: directory.into(), port, flags };
         settings.write()?;
-        let (http, address) = (Http::default(), SocketAddr::from(([127, 0, 0, 1], port + 1)));
+
+        let http = Http::default();
+        let address = SocketAddr::from(([127, 0, 0, 1], port + 1));
         let api_server = settings.api_server()?;
         let proxy = settings
             .start("kubectl", &format!("--kubeconfig=kubeconfig proxy --port={}", port + 1))?;
         http.until_ready(address).await.and(api_server.check_running())?;
-        // With leader election, it exits during the outage and expects to be restarted.
-        let arguments = "--kubeconfig=kubeconfig --secure-port=0 --leader-elect=false";
-        let controllers = settings.start("kube-controller-manager", arguments)?;
+
+        let arguments =
+            format!("--kubeconfig=kubeconfig --secure-port=0 {}", settings.flags.controllers);
+        let controllers = settings.start("kube-controller-manager", &arguments)?;
         Ok(Self {
             settings,
             api_server,
@@ -144,7 +165,7 @@ impl Kubernetes {
             address,
             http,
             megabytes,
-            checks: 0,
+            checks: Cell::new(0),
         })
     }
 
@@ -152,12 +173,17 @@ impl Kubernetes {
         self.http.until_ready(self.address).await.and(self.api_server.check_running())
     }
 
+    /// Reports whether the API server has had to fill one of its caches again.
+    pub fn has_listed_again(&self) -> bool {
+        self.api_server.output().contains("Terminating all watchers")
+    }
+
     fn secrets(&self) -> usize {
         self.megabytes * 1_000_000 / SECRET_BYTES
     }
 
     /// Creates an object, unless an earlier attempt has done that.
-    async fn create(&self, path: &str, object: &Value) -> Check {
+    pub async fn create(&self, path: &str, object: &Value) -> Check {
         let call = Call::new(Method::POST, path).header("content-type", "application/json");
         let answer = self.http.send(self.address, call.body(object.to_string())).await?;
         ensure!([201, 409].contains(&answer.status.as_u16()), "POST {path}: {}", answer.brief());
@@ -165,7 +191,7 @@ impl Kubernetes {
     }
 
     /// Creates the objects. The first secret is as large as Kubernetes allows.
-    async fn fill(&self) -> Check {
+    pub async fn fill(&self) -> Check {
         let secrets = (0..self.secrets()).map(|number| {
             let text = "x".repeat(if number == 0 { 1 << 20 } else { SECRET_BYTES });
             (
@@ -200,9 +226,9 @@ impl Kubernetes {
     }
 
     /// Checks that the controllers create the pods of a new deployment, and that all objects are there.
-    async fn check(&mut self) -> Check {
-        self.checks += 1;
-        let name = format!("deployment{}", self.checks);
+    pub async fn check(&self) -> Check {
+        self.checks.update(|checks| checks + 1);
+        let name = format!("deployment{}", self.checks.get());
         let pod = json!({
             "metadata": {"labels": {"test": name}},
             "spec": {"containers": [{"name": "main", "image": "none"}]},

@@ -22,6 +22,7 @@ mod kubernetes;
 mod lessees;
 mod limits;
 mod members;
+mod migrate;
 mod names;
 mod overload;
 mod pages;
@@ -58,7 +59,7 @@ struct Args {
     #[arg(long, default_value_t = 60)]
     seconds: u64,
     /// How much a test does: leaders killed, bits flipped, keys, pairs, passes of `hostile`, megabytes of
-    /// `slow-join` and `kubernetes`; the one round trip of `distance`, in milliseconds
+    /// `slow-join`, `kubernetes`, `migrate` and `migrate-large`; the one round trip of `distance`, in milliseconds
     #[arg(long)]
     count: Option<usize>,
     /// Run only the requests of `hostile`, or the faults of `findings`, whose names contain this
@@ -152,6 +153,11 @@ enum Test {
     Cli,
     /// Kubernetes with many and large objects survives a restart of its API server, a killed leader, and an outage
     Kubernetes,
+    /// Kubernetes and a lock move from etcd to Axon and back under load, also while `axon migrate` and
+    /// leaders are killed
+    Migrate,
+    /// `axon migrate` moves 2 GB in less than 256 MiB of memory
+    MigrateLarge,
     /// Killed and paused leaders leave no gap in an S3 bucket, and the loss of all nodes loses one interval
     Archive,
     /// A bucket that hangs slows no put
@@ -244,6 +250,8 @@ impl Run {
             Test::Findings => Box::pin(findings::run(self)).await,
             Test::Cli => cli::scale(self).await,
             Test::Kubernetes => kubernetes::run(self).await,
+            Test::Migrate => Box::pin(migrate::run(self)).await,
+            Test::MigrateLarge => migrate::large::run(self).await,
             Test::Archive => archive::leaders(self).await,
             Test::HangingBucket => archive::hanging_bucket(self).await,
             Test::ArchiveCost => archive::cost(self).await,

@@ -107,7 +107,11 @@ pub const SECRET: &str = "86a3f7d0c1e95b24d1e0937ab5c2f846";
 
 /// A client. Clones share their connections.
 #[derive(Clone)]
-pub struct Http(Client<HttpsConnector<HttpConnector>, Full<Bytes>>);
+pub struct Http {
+    client: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    /// Sent with every request.
+    pub token: Option<String>,
+}
 
 /// Returns the address of `path` at a node. Nodes on a network serve only HTTPS.
 fn url(node: SocketAddr, path: &str) -> String {
@@ -126,7 +130,7 @@ impl Default for Http {
             .https_or_http()
             .enable_http1()
             .wrap_connector(connector);
-        Self(Client::builder(TokioExecutor::new()).build(connector))
+        Self { client: Client::builder(TokioExecutor::new()).build(connector), token: None }
     }
 }
 
@@ -137,12 +141,15 @@ impl Http {
         let failed = |reason: String, sent| NoAnswer { reason: format!("{what}: {reason}"), sent };
         let mut request = Request::builder().method(call.method);
         request = request.uri(url(node, &call.path));
+        if let Some(token) = &self.token {
+            request = request.header("authorization", format!("Bearer {token}"));
+        }
         for (name, value) in call.headers {
             request = request.header(name, value);
         }
         let request = request.body(Full::new(call.body));
         let request = request.map_err(|error| failed(error.to_string(), false))?;
-        match tokio::time::timeout(call.wait_max, self.0.request(request)).await {
+        match tokio::time::timeout(call.wait_max, self.client.request(request)).await {
             Ok(answer) => answer.map_err(|error| failed(error.to_string(), !error.is_connect())),
             Err(_) => Err(failed(format!("no answer within {} s", call.wait_max.as_secs()), true)),
         }
