@@ -284,13 +284,17 @@ fn check_comparison(
     recorded_up_to: LogIndex,
 ) -> Option<HaltOrder> {
     let Comparison { index, reports } = comparison;
+    let myself = replica.id();
+
+    // A new member replays the comparisons from before its time. They are not news.
+    let took_part = reports.iter().any(|report| report.id == myself);
     let record = |text: String| {
-        if *index > recorded_up_to {
+        if took_part && *index > recorded_up_to {
             replica.events().record(EventKind::StateDiffers, text);
         }
     };
+
     let members = replica.members();
-    let myself = replica.id();
     let named = |id: NodeId| {
         let known = members.iter().find(|(known, ..)| *known == id);
         known.map_or_else(
@@ -298,6 +302,7 @@ fn check_comparison(
             |(_, member, _)| format!("{} (id {id})", member.name),
         )
     };
+
     match evaluate(reports) {
         ComparisonResult::Equal | ComparisonResult::Open => None,
         ComparisonResult::Differ(differ) => {
@@ -315,11 +320,10 @@ fn check_comparison(
             })
         }
         ComparisonResult::Contradiction => {
-            let among = reports.iter().any(|report| report.id == myself);
             record(format!(
                 "state hashes differ as of entry {index}, and no majority agrees: all voters halt"
             ));
-            among.then(|| HaltOrder {
+            took_part.then(|| HaltOrder {
                 reason: format!(
                     "state hashes differ as of entry {index}, and no majority agrees: the correct \
                      state is unknown, so all voters halt"
