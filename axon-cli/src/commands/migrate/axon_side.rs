@@ -10,6 +10,7 @@ use axon_core::{Error, ErrorOutcome, KeyRange, KeyValue, LeaseId, Revision, Watc
 use axon_server::wire::migration::{self, MigrationStatus, Phase};
 use futures_util::stream::LocalBoxStream;
 use futures_util::{StreamExt, TryStreamExt};
+use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
 use std::time::Duration;
@@ -22,6 +23,18 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 impl Axon {
     pub async fn migration(&self) -> Result<MigrationStatus> {
         self.get("/v1/migration").await
+    }
+
+    /// Returns the roles of each user.
+    pub async fn users(&self) -> Result<BTreeMap<String, Value>> {
+        let document: Value = self.get("/v1/users").await?;
+        Ok(by_name(&document["users"], "roles"))
+    }
+
+    /// Returns the permissions of each role.
+    pub async fn roles(&self) -> Result<BTreeMap<String, Value>> {
+        let document: Value = self.get("/v1/roles").await?;
+        Ok(by_name(&document["roles"], "permissions"))
     }
 
     /// Applies a step of the migration.
@@ -74,8 +87,17 @@ impl Axon {
     }
 }
 
+/// Returns one `field` of each entry of a `list`, by the entry's name.
+fn by_name(list: &Value, field: &str) -> BTreeMap<String, Value> {
+    let entries = list.as_array().into_iter().flatten();
+    entries
+        .filter_map(|entry| Some((entry["name"].as_str()?.into(), entry[field].clone())))
+        .collect()
+}
+
 impl Side for Axon {
     const NAME: &str = "Axon";
+    const FOLLOWER: &str = "axon migrate copy";
 
     async fn revision(&self) -> Result<Revision> {
         Ok(self.migration().await?.revision)

@@ -16,7 +16,7 @@ use axon_server::wire::NodeStatus;
 use axon_server::wire::access::Me;
 use axon_server::wire::migration::{Phase, check_password_hash};
 use axon_server::wire::settings::{Quotas, Settings};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::collections::HashSet;
 
 /// The longest list in a transaction of Axon's etcd API, and etcd's default.
@@ -212,21 +212,17 @@ impl Check<'_> {
 
     /// Checks that no user or role of etcd would replace one of Axon.
     async fn names(&mut self, accounts: &Accounts) -> Result {
-        let users: Value = self.axon.get("/v1/users").await?;
-        for name in names(&users["users"]).filter(|name| accounts.users.contains_key(*name)) {
+        let users = self.axon.users().await?;
+        for name in users.keys().filter(|name| accounts.users.contains_key(*name)) {
             self.report(&format!("user {name:?}: Axon has a user of this name already"))?;
         }
 
-        let roles: Value = self.axon.get("/v1/roles").await?;
-        for name in names(&roles["roles"]).filter(|name| accounts.roles.contains_key(*name)) {
+        let roles = self.axon.roles().await?;
+        for name in roles.keys().filter(|name| accounts.roles.contains_key(*name)) {
             self.report(&format!("role {name:?}: Axon has a role of this name already"))?;
         }
         Ok(())
     }
-}
-
-fn names(list: &Value) -> impl Iterator<Item = &str> {
-    list.as_array().into_iter().flatten().filter_map(|entry| entry["name"].as_str())
 }
 
 /// What is known of the revision that is being checked.

@@ -31,6 +31,7 @@ const GUARDED_KEYS: usize = LIST_MAX / 2;
 
 impl Side for Etcd {
     const NAME: &str = "etcd";
+    const FOLLOWER: &str = "axon migrate back";
 
     async fn revision(&self) -> Result<Revision> {
         Ok(revision_of(Some(&self.header().await?)))

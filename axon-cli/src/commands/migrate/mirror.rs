@@ -35,6 +35,8 @@ pub type Ttls = BTreeMap<LeaseId, Duration>;
 /// etcd or Axon.
 pub trait Side {
     const NAME: &str;
+    /// The command that makes it follow the other store.
+    const FOLLOWER: &str;
 
     /// Returns the current revision.
     async fn revision(&self) -> Result<Revision>;

@@ -103,7 +103,7 @@ impl Switch {
             }
         }
 
-        let revision = self.hand_over(Mirror::new(etcd, axon), "copy").await?;
+        let revision = self.hand_over(Mirror::new(etcd, axon)).await?;
         if etcd.auth_revision().await?.is_some_and(|current| current != auth_revision) {
             let text = "etcd's users or roles have changed meanwhile";
             return Err(Exit::Condition.because(text).hint("repeat the command"));
@@ -127,7 +127,7 @@ impl Switch {
             warn_of_differences(&accounts, axon).await?;
         }
 
-        let revision = self.hand_over(Mirror::new(axon, etcd), "back").await?;
+        let revision = self.hand_over(Mirror::new(axon, etcd)).await?;
 
         // It fails if Axon has taken another write, and no further one is taken afterwards.
         interrupt::set_state("`axon migrate status` shows whether it was switched");
@@ -139,22 +139,20 @@ impl Switch {
     }
 
     /// Has the clients stopped, and returns the revision at which both stores are equal then.
-    /// `follower` is the command that must be running.
     async fn hand_over<Source: Side, Target: Side>(
         &self,
         mut mirror: Mirror<'_, Source, Target>,
-        follower: &str,
     ) -> Result<Revision> {
         let Mirror { source, target, .. } = mirror;
         mirror.position().await?;
 
         let compared = source.revision().await?;
-        wait_for(target, compared, follower).await?;
+        wait_for(target, compared).await?;
         mirror.compare_keys(compared).await?;
         terminal::say(format_args!("all keys are equal at revision {compared}"));
 
         mirror.add_leases().await?;
-        let caught_up = wait_for_small_lag(source, target, follower).await?;
+        let caught_up = wait_for_small_lag(source, target).await?;
         mirror.compare_revisions(compared, caught_up).await?;
 
         self.stop_clients(Source::NAME).await?;
@@ -166,7 +164,7 @@ impl Switch {
         };
         let ((wanted, revision), present) = tokio::try_join!(quiet, target.renew_leases())?;
 
-        wait_for(target, revision, follower).await?;
+        wait_for(target, revision).await?;
         mirror.compare_revisions(caught_up, revision).await?;
         mirror.copy_leases().await?;
         mirror.correct_ttls(wanted, &present).await?;
@@ -214,12 +212,11 @@ fn still_changes(store: &str) -> Failure {
     Exit::Condition.because(format!("{store} still changes")).hint("stop all its clients")
 }
 
-/// Waits until the `follower` is hardly behind, since any lag adds to the pause. Returns a revision
+/// Waits until the follower is hardly behind, since any lag adds to the pause. Returns a revision
 /// that it has reached.
-async fn wait_for_small_lag<Source: Side>(
+async fn wait_for_small_lag<Source: Side, Target: Side>(
     source: &Source,
-    target: &impl Side,
-    follower: &str,
+    target: &Target,
 ) -> Result<Revision> {
     let deadline = Instant::now() + LAG_TIMEOUT;
 
@@ -227,27 +224,27 @@ async fn wait_for_small_lag<Source: Side>(
         let start = Instant::now();
         let revision = source.revision().await?;
 
-        wait_for(target, revision, follower).await?;
+        wait_for(target, revision).await?;
         if start.elapsed() < SMALL_LAG {
             return Ok(revision);
         }
     }
 
-    let text = format!("`axon migrate {follower}` does not keep up with {}", Source::NAME);
+    let text = format!("`{}` does not keep up with {}", Target::FOLLOWER, Source::NAME);
     Err(Exit::Condition
         .because(text)
         .hint("switch when there are fewer writes, or stop the clients first"))
 }
 
-/// Waits until the `follower` has brought `target` to a revision.
-async fn wait_for<Target: Side>(target: &Target, revision: Revision, follower: &str) -> Result {
+/// Waits until the follower has brought `target` to a revision.
+async fn wait_for<Target: Side>(target: &Target, revision: Revision) -> Result {
     let mut position = target.revision().await?;
     let mut deadline = Instant::now() + FOLLOWER_TIMEOUT;
 
     while position < revision {
         if Instant::now() >= deadline {
             let text = format!("{} stays at revision {position} of {revision}", Target::NAME);
-            let hint = format!("`axon migrate {follower}` must be running");
+            let hint = format!("`{}` must be running", Target::FOLLOWER);
             return Err(Exit::Condition.because(text).hint(hint));
         }
         sleep(POLL_INTERVAL).await;
@@ -264,7 +261,7 @@ async fn wait_for<Target: Side>(target: &Target, revision: Revision, follower: &
 /// Names the users that only Axon has. After an earlier migration, they include those that were
 /// deleted in etcd since.
 async fn name_kept_users(accounts: &Accounts, axon: &Axon) -> Result {
-    let in_axon = by_name(&axon.get::<Value>("/v1/users").await?["users"], "roles");
+    let in_axon = axon.users().await?;
     let kept = in_axon.keys().filter(|name| !accounts.users.contains_key(*name));
 
     let kept: Vec<_> = kept.map(String::as_str).collect();
@@ -281,24 +278,14 @@ async fn name_kept_users(accounts: &Accounts, axon: &Axon) -> Result {
 /// back, since etcd cannot check the hashes of Axon's passwords.
 async fn warn_of_differences(accounts: &Accounts, axon: &Axon) -> Result {
     let users = accounts.users.iter().map(|(name, user)| (name.clone(), json!(user.roles)));
-    let in_axon = axon.get::<Value>("/v1/users").await?;
-    warn("user", &users.collect(), &by_name(&in_axon["users"], "roles"));
+    warn("user", &users.collect(), &axon.users().await?);
 
     let roles = accounts.roles.iter().map(|(name, permissions)| {
         let documents = permissions.iter().map(|one| json!(PermissionDocument::new(one)));
         (name.clone(), documents.collect())
     });
-    let in_axon = axon.get::<Value>("/v1/roles").await?;
-    warn("role", &roles.collect(), &by_name(&in_axon["roles"], "permissions"));
+    warn("role", &roles.collect(), &axon.roles().await?);
     Ok(())
-}
-
-/// Returns one `field` of each entry of a `list`, by the entry's name.
-fn by_name(list: &Value, field: &str) -> BTreeMap<String, Value> {
-    let entries = list.as_array().into_iter().flatten();
-    entries
-        .filter_map(|entry| Some((entry["name"].as_str()?.into(), entry[field].clone())))
-        .collect()
 }
 
 fn warn(what: &str, in_etcd: &BTreeMap<String, Value>, in_axon: &BTreeMap<String, Value>) {
