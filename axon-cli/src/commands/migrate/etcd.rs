@@ -149,8 +149,20 @@ impl Etcd {
         Ok(response.leases.iter().map(|lease| LeaseId(lease.id.cast_unsigned())).collect())
     }
 
-    /// Describes a lease, with its keys if they are wanted. One that does not exist has no granted TTL.
-    pub async fn lease(
+    /// Returns the time to live that a lease was granted with; `None` if it does not exist.
+    pub async fn granted_ttl(&self, lease: LeaseId) -> Result<Option<Duration>, Status> {
+        let request = LeaseTimeToLiveRequest { id: lease.0.cast_signed(), keys: false };
+        let seconds = self.time_to_live(request).await?.granted_ttl;
+        Ok((seconds > 0).then(|| Duration::from_secs(seconds.cast_unsigned())))
+    }
+
+    /// Reports whether any key is attached to a lease.
+    pub async fn has_keys(&self, lease: LeaseId) -> Result<bool, Status> {
+        let request = LeaseTimeToLiveRequest { id: lease.0.cast_signed(), keys: true };
+        Ok(!self.time_to_live(request).await?.keys.is_empty())
+    }
+
+    async fn time_to_live(
         &self,
         request: LeaseTimeToLiveRequest,
     ) -> Result<LeaseTimeToLiveResponse, Status> {

@@ -11,8 +11,8 @@ use crate::values::counted;
 use axon_core::migration::{Change, UNKNOWN_TTL_MILLIS};
 use axon_core::{Bytes, KeyValue, LeaseId, Revision};
 use axon_server::etcd::{
-    Compare, CompareResult, CompareTarget, DeleteRangeRequest, LeaseTimeToLiveRequest, PutRequest,
-    RangeRequest, RequestOp, TxnRequest,
+    Compare, CompareResult, CompareTarget, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp,
+    TxnRequest,
 };
 use futures_util::stream::{self, LocalBoxStream};
 use futures_util::{StreamExt, TryStreamExt};
@@ -76,9 +76,7 @@ impl Side for Etcd {
     }
 
     async fn ttl(&self, lease: LeaseId) -> Result<Option<Duration>> {
-        let request = LeaseTimeToLiveRequest { id: lease.0.cast_signed(), keys: false };
-        let seconds = self.lease(request).await?.granted_ttl;
-        Ok((seconds > 0).then(|| Duration::from_secs(seconds.cast_unsigned())))
+        Ok(self.granted_ttl(lease).await?)
     }
 
     async fn renew_leases(&self) -> Result<Ttls> {
@@ -106,8 +104,7 @@ impl Side for Etcd {
 
     async fn end_leases(&self, leases: &[LeaseId]) -> Result {
         let end = async |lease: &LeaseId| {
-            let request = LeaseTimeToLiveRequest { id: lease.0.cast_signed(), keys: true };
-            if self.lease(request).await?.keys.is_empty() {
+            if !self.has_keys(*lease).await? {
                 self.revoke(*lease).await?;
             }
             Ok(())
