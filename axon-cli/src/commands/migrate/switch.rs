@@ -6,10 +6,10 @@
 use super::check::{check_accounts, warn_of_alarms};
 use super::copy::expect_source;
 use super::etcd::Etcd;
-use super::mirror::{Mirror, Side, diverged};
+use super::mirror::{Mirror, Side, Ttls, diverged};
 use super::snapshot::download_temporary;
 use crate::connection::Axon;
-use crate::failure::{Exit, Failure, Result};
+use crate::failure::{Exit, Result};
 use crate::values::{counted, escaped};
 use crate::{interrupt, terminal};
 use axon_core::Revision;
@@ -157,21 +157,15 @@ impl Switch {
 
         self.stop_clients(Source::NAME).await?;
 
-        // Without their clients, leases would expire: now, or before `back` keeps them alive.
-        let quiet = async {
-            let (ttls, ()) = tokio::join!(source.renew_leases(), sleep(SETTLE_TIME));
-            Ok((ttls?, final_revision(source).await?))
-        };
-        let ((wanted, revision), present) = tokio::try_join!(quiet, target.renew_leases())?;
+        // Without their clients, leases would expire in both stores: now, or before `back` keeps
+        // them alive.
+        let ((wanted, revision), present) =
+            tokio::try_join!(drain(&mirror, caught_up), target.renew_leases())?;
 
-        wait_for(target, revision).await?;
-        mirror.compare_revisions(caught_up, revision).await?;
         mirror.copy_leases().await?;
         mirror.correct_ttls(wanted, &present).await?;
 
-        if source.revision().await? != revision {
-            return Err(still_changes(Source::NAME));
-        }
+        expect_unchanged(source, revision).await?;
         if target.revision().await? != revision {
             return Err(diverged(revision.next()));
         }
@@ -197,19 +191,39 @@ impl Switch {
     }
 }
 
-/// Returns the revision of a store whose clients have stopped. Fails if it still changes.
-async fn final_revision<Source: Side>(source: &Source) -> Result<Revision> {
+/// Waits until the source has become quiet, and the target has the same revisions after `compared`.
+/// Renews the source's leases, and returns their times to live and the last revision.
+async fn drain<Source: Side, Target: Side>(
+    mirror: &Mirror<'_, Source, Target>,
+    compared: Revision,
+) -> Result<(Ttls, Revision)> {
+    let Mirror { source, target, .. } = *mirror;
+
+    let (ttls, ()) = tokio::join!(source.renew_leases(), sleep(SETTLE_TIME));
+    let ttls = ttls?;
     let revision = source.revision().await?;
 
-    sleep(QUIET_TIME).await;
-    if source.revision().await? != revision {
-        return Err(still_changes(Source::NAME));
-    }
-    Ok(revision)
+    // The clients wait, so the quiet time is used to compare.
+    let stays_quiet = async {
+        sleep(QUIET_TIME).await;
+        expect_unchanged(source, revision).await
+    };
+    let is_copied = async {
+        wait_for(target, revision).await?;
+        mirror.compare_revisions(compared, revision).await
+    };
+    tokio::try_join!(stays_quiet, is_copied)?;
+
+    Ok((ttls, revision))
 }
 
-fn still_changes(store: &str) -> Failure {
-    Exit::Condition.because(format!("{store} still changes")).hint("stop all its clients")
+/// Fails if `source` has left `revision`.
+async fn expect_unchanged<Source: Side>(source: &Source, revision: Revision) -> Result {
+    if source.revision().await? != revision {
+        let text = format!("{} still changes", Source::NAME);
+        return Err(Exit::Condition.because(text).hint("stop all its clients"));
+    }
+    Ok(())
 }
 
 /// Waits until the follower is hardly behind, since any lag adds to the pause. Returns a revision
