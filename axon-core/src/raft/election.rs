@@ -1,23 +1,29 @@
-//! The timers of Raft: a leader sends heartbeats, and a follower that misses them starts an election.
+//! Raft's timers: a leader sends heartbeats, and a follower that misses them starts an election.
 //!
-//! openraft fixes its timeouts when it starts, and these follow the round trip (`peers/timing.rs`). So its own timers
-//! are off, and this module decides when to send a heartbeat, when to campaign and when a vote may be granted.
-//! Nothing here affects safety: openraft still decides who gets a vote, and no read relies on a timeout.
+//! openraft fixes its timeouts when it starts, but Axon's follow the round trip
+//! (`peers/timing.rs`). So openraft's timers are off, and this module decides when to send a
+//! heartbeat, when to campaign and when a vote may be granted. Nothing here affects safety:
+//! openraft still decides who gets a vote, and no read relies on a timeout.
 //!
-//! * **Pre-vote** (Raft thesis, section 9.6): a replica raises its term only after a majority has said that it has no
-//!   leader and would vote for it. One that has granted a pre-vote lets that candidate go first; of two at the same
-//!   time, the lower id does. Otherwise a third of the votes would split on a slow network.
-//! * **Leader stickiness** (section 4.2.3): a replica that has just heard from its leader grants no vote.
-//! * **Check quorum** (section 6.2): a leader that no quorum acknowledges appends nothing, and its heartbeats no longer
-//!   keep followers from electing another one. It continues to send them, so it resumes as soon as a quorum answers.
-//!   A follower that answers but gets no entries is no part of a quorum (`health/followers.rs`).
+//! * **Pre-vote** (Raft thesis, section 9.6): a replica raises its term only after a majority has
+//!   said that it has no leader and would vote for the replica. A replica that has granted a
+//!   pre-vote lets that candidate go first. Of two simultaneous candidates, the lower id goes
+//!   first. Otherwise a third of the elections on a slow network would end in a split vote.
+//! * **Leader stickiness** (section 4.2.3): a replica that has just heard from its leader grants no
+//!   vote.
+//! * **Check quorum** (section 6.2): a leader that no quorum acknowledges appends nothing, and its
+//!   heartbeats no longer keep followers from electing another leader. It still sends them, so it
+//!   resumes as soon as a quorum answers. A follower that answers but receives no entries does not
+//!   count towards the quorum (`health/followers.rs`), and a leader that has lost its quorum this
+//!   way waits longer than the others before it campaigns.
 //! * A peer that was rolled back gets no vote, and its own does not count (`peers/rollbacks.rs`).
 
 use super::engine::apply::Raft;
-use super::engine::role::RoleWatch;
+use super::engine::role::{Role, RoleWatch};
 use super::engine::types::{LogId, StoredMembership, TypeConfig, Vote, without_log};
 use super::health::followers::Sample;
 use super::leader::{LeaderClient, halted};
+use super::peers::contact::PreVote;
 use super::peers::message::{Reply, Request};
 use super::peers::network::{VOTE_DEADLINE, transfer_time};
 use super::peers::votes::RequestVote;
@@ -35,12 +41,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The most by which failed elections multiply the wait for the next one. Votes may be slow, since they are synced.
+/// The highest factor by which failed elections lengthen the wait for the next one. Votes may be
+/// slow, since they are synced.
 const BACK_OFF_MAX: usize = 4;
 /// How long a leader that made no progress campaigns later than the others.
 const STALL_REMEMBERED: Duration = Duration::from_secs(30);
 
-/// Reports whether `id` is the only voter. Once it returns, the Raft core has published its metrics.
+/// Reports whether `id` is the only voter. On return, the Raft core has published its metrics.
 pub(crate) async fn is_only_voter(raft: &Raft, id: NodeId) -> Result<bool, Error> {
     let asking = raft.with_raft_state(move |state| {
         state.membership_state.effective().membership().voter_ids().eq([id.0])
@@ -48,9 +55,10 @@ pub(crate) async fn is_only_voter(raft: &Raft, id: NodeId) -> Result<bool, Error
     without_log(asking).await.map_err(|fatal| halted(&fatal))
 }
 
-/// Runs the timers until the Raft core stops. They restart when the vote, the role or the membership changes.
+/// Runs the timers until the Raft core stops. They restart whenever the vote, the role or the
+/// membership changes.
 ///
-/// A replica that starts as the only voter has no leader to wait for.
+/// A replica that starts as the only voter has no leader to wait for, and elects itself at once.
 pub(crate) async fn run(
     leader_client: Arc<LeaderClient>,
     heartbeat_interval: Duration,
@@ -62,42 +70,48 @@ pub(crate) async fn run(
 
     let mut role = RoleWatch::new(&leader_client.raft);
     loop {
-        let now = role.current().clone();
-        let is_voter = |stored: &StoredMembership| {
-            stored.membership().voter_ids().any(|voter| voter == now.id)
-        };
-        let is_leader = now.state == ServerState::Leader;
-        let is_alone = now.membership_config.voter_ids().eq([now.id]);
-        leader_client.peers.contact().set_leads_alone(is_leader && is_alone);
-
-        let timer = async {
-            if is_leader {
-                if now.membership_config.nodes().any(|(id, _)| *id != now.id) {
-                    send_heartbeats(&leader_client, heartbeat_interval).await;
-                }
-            } else if is_voter(&now.membership_config) || is_voter(&now.committed_membership_config)
-            {
-                // A voter whose removal is not committed may be the only one with the log to commit it.
-                let vote = Vote::new(now.vote.leader_id.term + 1, now.id);
-                campaign(&leader_client, &now.membership_config, vote).await;
-            }
-            std::future::pending::<()>().await;
-        };
+        let current = role.current().clone();
+        let is_leader = current.state == ServerState::Leader;
+        let is_only_voter = current.membership_config.voter_ids().eq([current.id]);
+        leader_client.peers.contact().set_leads_alone(is_leader && is_only_voter);
 
         tokio::select! {
             biased;
             changed = role.changed() => if changed.is_err() { break },
-            () = timer => {}
+            () = run_timer(&leader_client, &current, heartbeat_interval) => {}
         }
     }
     leader_client.peers.contact().set_leads_alone(false);
 }
 
+/// Runs the timer that `role` needs, if any. Never returns.
+async fn run_timer(leader_client: &LeaderClient, role: &Role, heartbeat_interval: Duration) {
+    let is_voter_in = |membership: &StoredMembership| {
+        membership.membership().voter_ids().any(|voter| voter == role.id)
+    };
+
+    if role.state == ServerState::Leader {
+        let has_peers = role.membership_config.nodes().any(|(id, _)| *id != role.id);
+        if has_peers {
+            send_heartbeats(leader_client, heartbeat_interval).await;
+        }
+    } else if is_voter_in(&role.membership_config) || is_voter_in(&role.committed_membership_config)
+    {
+        // A voter campaigns until its removal is committed: it may be the only replica whose log
+        // can commit that removal.
+        let vote = Vote::new(role.vote.leader_id.term + 1, role.id);
+        campaign(leader_client, &role.membership_config, vote).await;
+    }
+
+    std::future::pending::<()>().await;
+}
+
+/// Sends a heartbeat every `interval`, and records when a quorum last acknowledged this leader.
 async fn send_heartbeats(leader_client: &LeaderClient, interval: Duration) {
     let raft = &leader_client.raft;
     let contact = leader_client.peers.contact();
 
-    // A quorum has just voted for it, or has acknowledged the last membership.
+    // A quorum has just voted for this leader, or has acknowledged the last membership.
     contact.record(runtime::now());
 
     while without_log(raft.trigger().heartbeat()).await.is_ok() {
@@ -110,8 +124,8 @@ async fn send_heartbeats(leader_client: &LeaderClient, interval: Duration) {
         let can_commit = is_majority(configs, |id| !leader_client.followers.is_stalled(id));
         let Some(sent) = metrics.last_quorum_acked else { continue };
 
-        // It rejects writes, even if its entries are acknowledged. So it must not hold its
-        // followers.
+        // Once pings report the quorum as lost, this leader rejects writes even if its entries are
+        // acknowledged. So it must not keep its followers from electing another one.
         if leader_client.peers.quorum().lost {
             continue;
         }
@@ -122,12 +136,13 @@ async fn send_heartbeats(leader_client: &LeaderClient, interval: Duration) {
         } else if sent.elapsed() < leader_client.peers.timing().leader_stickiness()
             && !leader_client.peers.is_acknowledged()
         {
-            // Its heartbeats arrive, so it is not merely cut off.
+            // Heartbeats arrive but entries do not, so this leader is not merely cut off.
             contact.record_stall();
         }
     }
 }
 
+/// Samples the progress of each follower, from which stalled and lagging ones are detected.
 fn update_followers(leader_client: &LeaderClient, metrics: &RaftMetrics<TypeConfig>) {
     let peers = &leader_client.peers;
     let mut samples = Vec::new();
@@ -138,17 +153,19 @@ fn update_followers(leader_client: &LeaderClient, metrics: &RaftMetrics<TypeConf
             continue;
         }
 
-        // Another leader would not make the follower's disk any faster. An append waits for the
-        // running sync, and then for its own.
         let pong = peers.report(id).map(|report| report.pong);
         let sync = Duration::from_micros(pong.as_ref().map_or(0, |pong| pong.sync_p99_micros));
         let transfer = transfer_time(peers.append_bytes(id));
+
+        // A slow disk is no stall, since another leader would not make it faster. An append waits
+        // for two syncs: the running one, and then its own.
+        let step_time = peers.timing().election_timeout().end / 2 + transfer + 2 * sync;
 
         samples.push(Sample {
             id,
             matched: matched.map_or(0, |matched| matched.index),
             snapshot_bytes: pong.map_or(0, |pong| pong.snapshot_bytes),
-            step_time: peers.timing().election_timeout().end / 2 + transfer + 2 * sync,
+            step_time,
         });
     }
 
@@ -158,36 +175,55 @@ fn update_followers(leader_client: &LeaderClient, metrics: &RaftMetrics<TypeConf
 
 /// Starts an election with `vote` whenever the leader is silent and a majority agrees.
 async fn campaign(leader_client: &LeaderClient, membership: &StoredMembership, vote: Vote) {
-    let contact = leader_client.peers.contact();
+    let peers = &leader_client.peers;
+
     loop {
-        election_timeout(leader_client).await;
+        wait_for_election_timeout(peers).await;
+
         let asking_since = runtime::now();
-        let is_ahead = |(other, at)| at >= asking_since && other < leader_client.peers.myself().id;
-        if !leader_client.admission.is_stalled()
-            && wins_pre_vote(leader_client, membership, vote).await
-            && !leader_client.peers.has_leader()
-            && !contact.pre_vote().is_some_and(is_ahead)
-        {
-            contact.record_election(vote.leader_id.term);
-            if without_log(leader_client.raft.trigger().elect(false)).await.is_err() {
-                return;
-            }
+        if leader_client.admission.is_stalled() {
+            continue;
+        }
+        if !wins_pre_vote(leader_client, membership, vote).await {
+            continue;
+        }
+
+        // During the pre-vote, a leader may have appeared, or a candidate that goes first.
+        let goes_first = |other: PreVote| {
+            other.granted_at >= asking_since && other.candidate < peers.myself().id
+        };
+        if peers.has_leader() || peers.contact().pre_vote().is_some_and(goes_first) {
+            continue;
+        }
+
+        peers.contact().record_election(vote.leader_id.term);
+        if without_log(leader_client.raft.trigger().elect(false)).await.is_err() {
+            return;
         }
     }
 }
 
-/// Waits until the leader has been silent for a random election timeout. If it is silent already, waits only for the
-/// part of the timeout after its stickiness.
-async fn election_timeout(leader_client: &LeaderClient) {
-    let (timing, contact) = (leader_client.peers.timing(), leader_client.peers.contact());
-    let (begun, share) = (runtime::now(), runtime::rng().random::<f64>());
+/// Waits until the leader has been silent for a random election timeout. If the leader is silent
+/// already, waits only for the part of the timeout that follows the leader stickiness.
+async fn wait_for_election_timeout(peers: &Peers) {
+    let timing = peers.timing();
+    let contact = peers.contact();
+    let begun = runtime::now();
+    let random_share = runtime::rng().random::<f64>();
+
+    // Messages and round trips move the deadline, so it is computed again after each sleep.
     loop {
-        let (range, sticky) = (timing.election_timeout(), timing.leader_stickiness());
-        let timeout = range.start + range.end.saturating_sub(range.start).mul_f64(share);
-        let last = contact.last();
-        let back_off = contact.elections_since(last).clamp(1, BACK_OFF_MAX) as u32;
-        let restarts = [last.map(|last| last + sticky), contact.pre_vote().map(|(_, at)| at)];
-        let silent_from = restarts.into_iter().flatten().fold(begun, Ord::max);
+        let range = timing.election_timeout();
+        let stickiness = timing.leader_stickiness();
+        let timeout = range.start + range.end.saturating_sub(range.start).mul_f64(random_share);
+
+        let last_contact = contact.last();
+        let back_off = contact.elections_since(last_contact).clamp(1, BACK_OFF_MAX) as u32;
+
+        // The timer restarts with each message from the leader, and with each granted pre-vote.
+        let sticky_until = last_contact.map(|at| at + stickiness);
+        let pre_voted_at = contact.pre_vote().map(|pre_vote| pre_vote.granted_at);
+        let started = [sticky_until, pre_voted_at].into_iter().flatten().fold(begun, Ord::max);
 
         // A leader whose entries did not arrive would probably fail again, so it lets the others go
         // first.
@@ -197,7 +233,7 @@ async fn election_timeout(leader_client: &LeaderClient) {
             Duration::ZERO
         };
 
-        let due = silent_from + handicap + back_off * timeout.saturating_sub(sticky);
+        let due = started + handicap + back_off * timeout.saturating_sub(stickiness);
         if runtime::now() >= due {
             return;
         }
@@ -211,17 +247,22 @@ async fn wins_pre_vote(
     membership: &StoredMembership,
     vote: Vote,
 ) -> bool {
-    let (peers, membership) = (&leader_client.peers, membership.membership());
+    let peers = &leader_client.peers;
+    let membership = membership.membership();
     let last_log_id = leader_client.raft.data_metrics().borrow_watched().last_log;
     let request = &Request::PreVote(RequestVote::new(vote, last_log_id));
+
+    // Returns `id` if that voter grants the pre-vote.
     let ask = async |id: NodeId| {
         let address = peers.address_of(id, membership.get_node(&id.0)?);
         let Ok(Reply::Vote(reply)) = peers.ask(id, &address, request, VOTE_DEADLINE).await else {
             return None;
         };
         let response = VoteResponse::from(reply);
-        (response.vote_granted && has_kept_its_log(peers, id, response.last_log_id)).then_some(id)
+        let counts = response.vote_granted && has_kept_its_log(peers, id, response.last_log_id);
+        counts.then_some(id)
     };
+
     let mut granted = BTreeSet::from([peers.myself().id]);
     let others = membership.voter_ids().map(NodeId).filter(|id| !granted.contains(id));
     let mut answers: FuturesUnordered<_> = others.map(ask).collect();
@@ -232,14 +273,14 @@ async fn wins_pre_vote(
     true
 }
 
-/// Reports whether the log of `id`, which ends at `last`, has all that this replica has seen in it.
+/// Reports whether the log of `id`, which ends at `last`, has lost no entry that it once reported.
 fn has_kept_its_log(peers: &Peers, id: NodeId, last: Option<LogId>) -> bool {
     let rollbacks = peers.rollbacks();
     !rollbacks.is_rolled_back(id)
         && last.map_or(0, |last| last.index) >= rollbacks.durable_index(id)
 }
 
-/// Answers whether this replica would vote for a candidate. Its term and its vote stay.
+/// Answers whether this replica would vote for a candidate. Changes neither its term nor its vote.
 pub(crate) fn pre_vote(
     leader_client: &LeaderClient,
     request: &VoteRequest<TypeConfig>,
@@ -247,8 +288,9 @@ pub(crate) fn pre_vote(
     let last_log_id = leader_client.raft.data_metrics().borrow_watched().last_log;
     let candidate = NodeId(request.vote.leader_id.voted_for);
 
+    let is_up_to_date = request.last_log_id >= last_log_id;
     let granted = !leader_client.peers.has_leader()
-        && request.last_log_id >= last_log_id
+        && is_up_to_date
         && has_kept_its_log(&leader_client.peers, candidate, request.last_log_id)
         && leader_client.fatal().is_none();
     if granted {
@@ -257,7 +299,7 @@ pub(crate) fn pre_vote(
     VoteResponse::new(request.vote, last_log_id, granted)
 }
 
-/// Answers a candidate.
+/// Answers a candidate's request for a vote.
 pub(crate) async fn vote(
     leader_client: &LeaderClient,
     mut request: VoteRequest<TypeConfig>,

@@ -1,7 +1,8 @@
 //! Finds the leader, and writes commands to the log when this replica is the leader.
 //!
-//! Commands of local callers and forwarded commands enter the log the same way, but forwarded ones are
-//! checked first: every replica would halt at a command that it cannot decode.
+//! Local and forwarded commands enter the log the same way. But forwarded ones are decoded and
+//! checked first: every replica would halt at a command that it cannot decode, and again at each
+//! restart.
 
 use super::engine::apply::Raft;
 use super::engine::clock::ClusterClock;
@@ -20,7 +21,7 @@ use crate::runtime;
 use crate::runtime::codec;
 use crate::runtime::trace::Trace;
 use crate::sizes::Sizes;
-use crate::status::Counters;
+use crate::status::{Counters, Quorum};
 use crate::types::{LogIndex, NodeId};
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -59,7 +60,22 @@ pub(crate) struct LeaderClient {
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) enum Leader {
     Here,
+    /// Another replica, with its peer address.
     At(NodeId, String),
+}
+
+/// A leader and the term in which it leads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Leadership {
+    pub(crate) id: NodeId,
+    pub(crate) term: u64,
+}
+
+/// A quorum's confirmation that this replica is the leader.
+pub(crate) struct Confirmation {
+    pub(crate) term: u64,
+    /// The read index: what a linearizable read must wait for.
+    pub(crate) index: LogIndex,
 }
 
 impl LeaderClient {
@@ -85,20 +101,20 @@ impl LeaderClient {
     pub(crate) fn leader(&self) -> Option<Leader> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let (leader, _) = self.leader_and_term(&metrics)?;
-        if leader == self.peers.myself().id.0 {
+        let id = self.leadership(&metrics)?.id;
+        if id == self.peers.myself().id {
             return Some(Leader::Here);
         }
-        let membership = metrics.membership_config.membership();
-        let member = membership.get_node(&leader)?;
-        Some(Leader::At(NodeId(leader), member.peer_address.clone()))
+
+        let member = metrics.membership_config.membership().get_node(&id.0)?;
+        Some(Leader::At(id, member.peer_address.clone()))
     }
 
     pub(crate) fn is_leader(&self) -> bool {
         self.leader() == Some(Leader::Here)
     }
 
-    /// Waits until another replica than `leader` is known to lead.
+    /// Waits until a replica other than `leader` is known to lead.
     pub(crate) async fn replaced(&self, leader: &Leader) {
         loop {
             tokio::time::sleep(LEADER_INTERVAL).await;
@@ -113,19 +129,21 @@ impl LeaderClient {
         self.raft.metrics().borrow_watched().current_term
     }
 
-    /// Returns the id of the leader and its term, if known.
-    pub(crate) fn leader_and_term(&self, metrics: &RaftMetrics<TypeConfig>) -> Option<(u64, u64)> {
-        let known = || metrics.current_leader.map(|leader| (leader, metrics.current_term));
-        self.lag.leader_after(metrics.current_term).or_else(known)
+    /// Returns the leader and its term, if known. A heartbeat of a later term overrides `metrics`.
+    pub(crate) fn leadership(&self, metrics: &RaftMetrics<TypeConfig>) -> Option<Leadership> {
+        let (id, term) = match self.lag.leader_after(metrics.current_term) {
+            Some(later) => later,
+            None => (metrics.current_leader?, metrics.current_term),
+        };
+        Some(Leadership { id: NodeId(id), term })
     }
 
     /// Returns the most specific error for a call that could not be served.
     pub(crate) fn unavailable(&self, begun: Instant, outcome: ErrorOutcome) -> Error {
-        let quorum = self.peers.quorum();
+        let Quorum { alive, needed, voters, .. } = self.peers.quorum();
         if let Some(error) = self.fatal() {
             error
-        } else if quorum.alive < quorum.needed {
-            let (alive, needed, voters) = (quorum.alive, quorum.needed, quorum.voters);
+        } else if alive < needed {
             Error::NoQuorum { alive, needed, voters, outcome }
         } else if self.leader().is_none() {
             Error::NoLeader { outcome }
@@ -134,6 +152,7 @@ impl LeaderClient {
         }
     }
 
+    /// Returns the error that stopped the Raft core, if any.
     pub(crate) fn fatal(&self) -> Option<Error> {
         let metrics = self.raft.metrics();
         let state = metrics.borrow_watched().running_state.clone();
@@ -154,7 +173,7 @@ impl LeaderClient {
             verdicts.push(verdict);
         }
 
-        // Their sender repeats them at once, which is of no use before the next tick.
+        // The sender retries deferred commands at once, but there is no budget until the next tick.
         if verdicts.iter().all(|verdict| *verdict == Verdict::Deferred) {
             self.admission.next_tick().await;
         }
@@ -169,34 +188,39 @@ impl LeaderClient {
         results.collect()
     }
 
+    /// Appends admitted commands to the log, and waits until they are applied.
     async fn append(&self, commands: Vec<Bytes>) -> Vec<Proposed> {
-        let count = commands.len();
+        let total = commands.len();
         self.reader.throttle_writes().await;
 
-        // Their callers then learn that they were not applied, instead of getting an unknown outcome.
+        // Without a quorum, keep the commands out of the log. Their callers then learn that they
+        // were not applied, instead of getting an unknown outcome.
         if !self.peers.is_acknowledged() {
-            return vec![Proposed::NotLeader; count];
+            return vec![Proposed::NotLeader; total];
         }
+
         let entries = packed::pack(&commands);
         let counts: Vec<usize> = entries.iter().map(|entry| packed::count(entry)).collect();
-        assert_eq!(counts.iter().sum::<usize>(), count, "packing loses or adds commands");
+        assert_eq!(counts.iter().sum::<usize>(), total, "packing loses or adds commands");
+
         let stamp = self.stamp();
         let proposals = entries.into_iter().map(|command| Proposal { stamp, command });
-        let Ok(written) =
-            without_log(self.raft.client_write_many(proposals, WriteOption::default())).await
-        else {
-            return vec![Proposed::Stopped; count];
+        let writing = self.raft.client_write_many(proposals, WriteOption::default());
+        let Ok(responses) = without_log(writing).await else {
+            return vec![Proposed::Stopped; total];
         };
-        let mut written = written.fuse();
-        let mut results = Vec::with_capacity(count);
+
+        // openraft responds once for each entry, and a failure applies to all of its commands.
+        let mut responses = responses.fuse();
+        let mut results = Vec::with_capacity(total);
         for count in counts {
-            let failure = match written.next().await {
+            let failure = match responses.next().await {
                 Some(Ok(Ok(applied))) => {
                     assert_eq!(applied.response.len(), count, "the outcomes are of another entry");
                     results.extend(applied.response.into_iter().map(Proposed::Done));
                     continue;
                 }
-                // A new leader also returns this until it has reached a quorum; the commands are then sent again.
+                // A new leader also returns this until it has reached a quorum.
                 Some(Ok(Err(ClientWriteError::ForwardToLeader(_)))) => Proposed::NotLeader,
                 Some(Ok(Err(_))) | None => Proposed::Unknown,
                 Some(Err(_)) => Proposed::Stopped,
@@ -210,13 +234,13 @@ impl LeaderClient {
         Stamp { cluster_millis: self.clock.stamp(), wall_millis: self.peers.wall_clock_millis() }
     }
 
-    /// Confirms with a quorum that this replica is the leader. Returns its term, and the index that a
-    /// linearizable read must wait for; `None` if it is not confirmed.
-    pub(crate) async fn confirm(&self) -> Result<Option<(u64, LogIndex)>, Error> {
+    /// Asks a quorum whether this replica is still the leader. Returns `None` if it is unconfirmed.
+    pub(crate) async fn confirm(&self) -> Result<Option<Confirmation>, Error> {
         match without_log(self.raft.get_read_linearizer(ReadPolicy::ReadIndex)).await {
             Ok(linearizer) => {
                 let read = linearizer.read_log_id();
-                Ok(Some((read.committed_leader_id().term, LogIndex(read.index()))))
+                let term = read.committed_leader_id().term;
+                Ok(Some(Confirmation { term, index: LogIndex(read.index()) }))
             }
             Err(RaftError::<TypeConfig, LinearizableReadError<TypeConfig>>::Fatal(fatal)) => {
                 Err(halted(&fatal))
@@ -225,7 +249,8 @@ impl LeaderClient {
         }
     }
 
-    /// Writes a decision of the leader of `term` to the log. Returns its outcome; `None` if the term has ended.
+    /// Writes a decision of the leader of `term` to the log. Returns its outcome, or `None` if the
+    /// term has ended.
     ///
     /// Decisions are written in the order of the calls, and never in another term.
     pub(crate) async fn write_in_term(
@@ -237,7 +262,11 @@ impl LeaderClient {
         let (responder, written) = OneshotResponder::new_pair();
         let write = self.raft.write(proposal).with_leader(term).responder(responder);
         without_log(write.into_future()).await.map_err(|fatal| halted(&fatal))?;
-        Ok(written.await.ok().and_then(Result::ok).and_then(|mut response| response.data.pop()))
+
+        match written.await {
+            Ok(Ok(mut response)) => Ok(response.data.pop()),
+            _ => Ok(None),
+        }
     }
 
     /// Writes a step of this leader's housekeeping, as soon as there is room for it, and waits
@@ -264,10 +293,7 @@ impl LeaderClient {
         }
     }
 
-    /// Serves a batch that the replica named `from` forwarded.
-    ///
-    /// A command that cannot be decoded must not enter the log: every replica would halt at it, again at each
-    /// start.
+    /// Serves a batch that the replica named `from` forwarded, and returns the encoded results.
     pub(crate) async fn serve_forwarded(
         &self,
         commands: Vec<Bytes>,
@@ -276,33 +302,43 @@ impl LeaderClient {
     ) -> Bytes {
         let begun = runtime::now();
         self.counters.forwarded_in.fetch_add(commands.len() as u64, Ordering::Relaxed);
-        let mut results = if matches!(self.leader(), Some(Leader::Here)) {
-            let cluster_version = self.reader.cluster_version();
-            let mut rejected = Vec::new();
-            let mut valid = Vec::with_capacity(commands.len());
-            for (position, encoded) in commands.into_iter().enumerate() {
-                match commands::check(&encoded, cluster_version) {
-                    Ok(()) => valid.push(encoded),
-                    Err(reason) => rejected.push((position, reason)),
-                }
-            }
-            let mut results = self.write_forwarded(valid).await;
-            // In ascending order, so that all results before each position are already there.
-            for (position, reason) in rejected {
-                tracing::warn!("rejected a forwarded command: {reason}");
-                results.insert(position, Proposed::Refused(reason));
-            }
-            results
+
+        let mut results = if self.is_leader() {
+            self.check_and_write(commands).await
         } else {
             vec![Proposed::NotLeader; commands.len()]
         };
+
         for (position, trace) in traces {
             if let Some(result) = results.get(*position) {
                 log_result(&self.peers.myself().name, from, trace, begun.elapsed(), result);
             }
         }
+
         drop_large_results(&mut results);
         codec::encode(&results)
+    }
+
+    /// Writes the valid commands of a forwarded batch, and refuses the others.
+    async fn check_and_write(&self, commands: Vec<Bytes>) -> Vec<Proposed> {
+        let cluster_version = self.reader.cluster_version();
+        let mut rejected = Vec::new();
+        let mut valid = Vec::with_capacity(commands.len());
+        for (position, encoded) in commands.into_iter().enumerate() {
+            match commands::check(&encoded, cluster_version) {
+                Ok(()) => valid.push(encoded),
+                Err(reason) => rejected.push((position, reason)),
+            }
+        }
+
+        let mut results = self.write_forwarded(valid).await;
+
+        // The positions ascend, so all results before each one are already in place.
+        for (position, reason) in rejected {
+            tracing::warn!("rejected a forwarded command: {reason}");
+            results.insert(position, Proposed::Refused(reason));
+        }
+        results
     }
 
     async fn write_forwarded(&self, commands: Vec<Bytes>) -> Vec<Proposed> {
@@ -338,8 +374,8 @@ fn log_result(node: &str, from: &str, trace: &Trace, took: Duration, result: &Pr
     }
 }
 
-/// Drops the results that would make a reply too large for a frame. The sender sends those commands again,
-/// and results of repeated commands come without key-values (see `machine/commands/outcome.rs`).
+/// Drops the results that would make a reply too large for a frame. The sender retries those
+/// commands, and the outcome of a retry comes without key-values (`machine/commands/outcome.rs`).
 fn drop_large_results(results: &mut [Proposed]) {
     let mut left = Sizes::current().reply_bytes;
     for result in results {
@@ -351,6 +387,7 @@ fn drop_large_results(results: &mut [Proposed]) {
     }
 }
 
+/// Converts the reason why the Raft core stopped.
 pub(crate) fn halted(fatal: &Fatal<TypeConfig>) -> Error {
     match fatal {
         Fatal::Stopped => Error::ShutDown,
@@ -369,20 +406,26 @@ mod tests {
 
     #[test]
     fn a_reply_with_many_large_results_fits_into_a_frame() {
-        let (key, value) = (Bytes::from("k"), Bytes::from(vec![0; 1 << 20]));
-        let (create_revision, mod_revision, version) = (Revision(1), Revision(1), 1);
-        let key_value =
-            KeyValue { key, value, create_revision, mod_revision, version, lease: None };
+        let key_value = KeyValue {
+            key: Bytes::from("k"),
+            value: Bytes::from(vec![0; 1 << 20]),
+            create_revision: Revision(1),
+            mod_revision: Revision(1),
+            version: 1,
+            lease: None,
+        };
         let large = |key_values| {
             let results = vec![OpOutcome::Got(Some(key_value.clone())); key_values];
             let inner = OpOutcome::Txn { succeeded: true, results };
-            let (succeeded, revision, results) = (true, Revision(1), vec![inner]);
-            Proposed::Done(Outcome::Txn(TxnOutcome { succeeded, revision, results }))
+            let txn = TxnOutcome { succeeded: true, revision: Revision(1), results: vec![inner] };
+            Proposed::Done(Outcome::Txn(txn))
         };
+
         let mut results = vec![large(3), large(3), large(3), Proposed::NotLeader, large(1)];
         results.extend(vec![large(3); 50]);
         results.push(Proposed::Done(Outcome::Done));
         drop_large_results(&mut results);
+
         assert!(codec::encode(&results).len() < FRAME_BYTES_MAX);
         let kept = |at: usize| matches!(results[at], Proposed::Done(_));
         assert_eq!([0, 1, 2, 4, 54, 55].map(kept), [true, true, false, true, false, true]);

@@ -1,17 +1,23 @@
 //! Consensus: the only module that uses openraft.
 //!
-//! The layers above propose encoded commands, receive outcomes and wait for log indexes. Below are a
-//! [`LogStore`](crate::storage::LogStore), a [`State`](crate::mvcc::State) and a
+//! The layers above propose encoded commands, receive outcomes and wait for log indexes. Below are
+//! a [`LogStore`](crate::storage::LogStore), a [`State`](crate::mvcc::State) and a
 //! [`Transport`](crate::transport::Transport). Invariants:
 //!
-//! * Votes and entries go through one ordered queue of the log; a vote is durable before any entry of its
-//!   term.
-//! * A checkpoint never runs ahead of this replica's own durable log (`durable` in [`engine::log`]).
+//! * Votes and entries go through one ordered queue of the log, so a vote is durable before any
+//!   entry of its term.
+//! * A checkpoint never runs ahead of this replica's own durable log ([`engine::log`]).
 //! * A node id is never used twice.
 //!
-//! Lowest first: [`engine`] adapts openraft to Axon's storage, and [`peers`] to its transport. [`health`] knows whether
-//! this replica can serve. [`leader`], [`proposer`], [`read_index`] and [`lease`] are the paths of requests,
-//! [`election`] has Raft's timers, and [`ticker`] that of all other periodic work. [`replica`] connects them all.
+//! The modules, lowest first:
+//!
+//! * [`engine`] adapts openraft to Axon's storage, and [`peers`] adapts it to Axon's transport.
+//! * [`health`] knows whether this replica can serve.
+//! * [`leader`] and [`proposer`] are the path of writes, [`read_index`] that of linearizable reads,
+//!   and [`lease`] that of keepalives.
+//! * [`election`] has Raft's timers, and [`ticker`] the timer of all other periodic work.
+//! * [`replica`] connects these parts. Code that needs the whole replica is there rather than next
+//!   to its topic, or the modules would use each other in cycles.
 
 mod election;
 pub(crate) mod engine;

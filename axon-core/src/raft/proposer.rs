@@ -1,9 +1,9 @@
 //! Sends commands from any replica to the leader's log, in batches.
 //!
-//! One task takes all waiting commands as one batch: into the local log if this replica is the leader,
-//! otherwise in one frame to the leader. While [`BATCHES_IN_FLIGHT_MAX`] batches are in flight, the next
-//! batch grows. A command without an outcome is sent again until its deadline; its request id makes
-//! sure that it is applied only once.
+//! One task takes all waiting commands as one batch. If this replica is the leader, the batch goes
+//! into the local log; otherwise it is forwarded to the leader in one frame. While
+//! [`BATCHES_IN_FLIGHT_MAX`] batches are in flight, the next batch grows. A command without an
+//! outcome is retried until its deadline. Its request id ensures that it is applied only once.
 //!
 //! Invariant: every caller gets its result, at its deadline at the latest.
 
@@ -19,22 +19,25 @@ use crate::runtime::trace::Trace;
 use crate::sizes::Sizes;
 use bytes::Bytes;
 use std::collections::VecDeque;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 
-/// Commands in one batch.
+/// The most commands in one batch.
 const BATCH_COMMANDS_MAX: usize = message::FORWARDED_MAX;
-/// Batches in flight on a fast network. With more, batches are smaller and cost more; with fewer, the next batch waits for a
-/// round trip that it could share.
+/// The most batches in flight on a fast network. With more, batches are smaller and cost more; with
+/// fewer, the next batch waits for a round trip that it could share.
 const BATCHES_IN_FLIGHT_MAX: usize = 4;
 /// The pause before a command that found no leader is sent again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
-/// How long a batch counts as in flight although its callers have given up. Otherwise short timeouts would let
-/// any number of commands into the log.
+/// How long a batch counts as in flight although its callers have given up. Otherwise short
+/// timeouts would let any number of commands into the log.
 const ABANDONED_AFTER: Duration = Duration::from_secs(5);
+/// The least that a command counts towards the limit of bytes in flight.
+const COMMAND_BYTES_MIN: usize = 256;
 /// How long a caller should wait after [`Error::Overloaded`].
 const OVERLOAD_RETRY: Duration = Duration::from_millis(100);
 
@@ -57,6 +60,7 @@ struct PendingCommand {
     /// `None` once the caller has its result.
     done: Option<oneshot::Sender<Result<Outcome, Error>>>,
     trace: Option<Trace>,
+    /// These permits are held until the command has ended, even if its caller is gone.
     _bytes: OwnedSemaphorePermit,
     _admission: Option<Arc<Permit>>,
 }
@@ -70,7 +74,7 @@ impl Proposer {
         Self { queue, bytes, bytes_max: inflight_bytes_max, leader_client }
     }
 
-    /// Counts the commands in flight: the permit of each holds a reference.
+    /// Returns the number of commands in flight. The permit of each holds a reference to `bytes`.
     pub(crate) fn pending(&self) -> usize {
         Arc::strong_count(&self.bytes) - 1
     }
@@ -92,13 +96,14 @@ impl Proposer {
         timeout: Duration,
         trace: Option<Trace>,
     ) -> Result<Outcome, Error> {
-        let weight = command.len().max(256) as u32;
+        let weight = command.len().max(COMMAND_BYTES_MIN) as u32;
         let permit = self
             .bytes
             .clone()
             .try_acquire_many_owned(weight)
             .map_err(|_| Error::Overloaded { retry_after: OVERLOAD_RETRY })?;
         self.leader_client.counters.proposals.fetch_add(1, Ordering::Relaxed);
+
         let begun = runtime::now();
         let (done, result) = oneshot::channel();
         let pending = PendingCommand {
@@ -112,6 +117,7 @@ impl Proposer {
             _admission: admission,
         };
         self.queue.send(pending).map_err(|_| Error::ShutDown)?;
+
         let result = result.await.unwrap_or(Err(Error::ShutDown));
         if result.is_err() {
             self.leader_client.counters.failed_proposals.fetch_add(1, Ordering::Relaxed);
@@ -120,83 +126,75 @@ impl Proposer {
     }
 }
 
-/// Sends batches, and collects the commands that must be sent again.
+/// Sends queued commands and retries in batches, until the [`Proposer`] is dropped.
 async fn dispatch(
     leader_client: Arc<LeaderClient>,
     mut queue: mpsc::UnboundedReceiver<PendingCommand>,
 ) {
-    let (retry_sender, mut retries) = mpsc::unbounded_channel::<PendingCommand>();
-    // Commands that wait for the next tick before they are sent again.
-    let mut parked: VecDeque<PendingCommand> = VecDeque::new();
-    // Commands for the next batch.
-    let mut next = Vec::new();
+    let (retry_sender, mut retries) = mpsc::unbounded_channel();
+    let sender = BatchSender { leader_client: leader_client.clone(), retry: retry_sender };
     let slots = Arc::new(Semaphore::new(BATCHES_IN_FLIGHT_MAX));
     let overlap = Overlap::new();
-    let mut retry = tokio::time::interval(RETRY_INTERVAL);
-    retry.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut retry_timer = tokio::time::interval(RETRY_INTERVAL);
+    retry_timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+
+    // Commands that wait for the retry timer, and commands for the next batch.
+    let mut parked: VecDeque<PendingCommand> = VecDeque::new();
+    let mut next = Vec::new();
+
     loop {
-        let below_limit = slots.available_permits() > 0;
-        let may_send = below_limit && parked.is_empty();
+        // New commands must not overtake parked ones.
+        let has_slot = slots.available_permits() > 0;
+        let may_send = has_slot && parked.is_empty();
+
         tokio::select! {
             biased;
             Some(pending) = retries.recv() => {
                 parked.push_back(pending);
                 continue;
             }
-            // Commands that waited for a batch to finish are sent immediately, not at the next tick.
-            () = std::future::ready(()), if may_send && !next.is_empty() => {
-                drain(&mut queue, &mut next);
-            }
+            // Commands that only waited for a slot are sent at once.
+            () = std::future::ready(()), if may_send && !next.is_empty() => {}
             received = queue.recv_many(&mut next, BATCH_COMMANDS_MAX), if may_send => {
                 if received == 0 {
                     return;
                 }
-                // The runtime runs a woken task right after the task that woke it, before other callers that
-                // are ready. Yielding lets those share the batch (16 clients: 14 % more puts a second; 64
-                // clients: 9 %).
+                // tokio runs a woken task right after the task that woke it, before other callers
+                // that are ready. Yielding lets those share the batch, which gives 14 % more puts
+                // a second with 16 clients, and 9 % more with 64.
                 tokio::task::yield_now().await;
-                drain(&mut queue, &mut next);
             }
-            _ = slots.acquire(), if !below_limit => continue,
-            _ = retry.tick(), if !below_limit || !parked.is_empty() => {
-                // The oldest commands go first.
+            _ = slots.acquire(), if !has_slot => continue,
+            // The timer also runs while all slots are taken, so that waiting commands expire.
+            _ = retry_timer.tick(), if !has_slot || !parked.is_empty() => {
                 let newer = std::mem::take(&mut next);
                 next.extend(parked.drain(..).chain(newer));
-                drain(&mut queue, &mut next);
             }
         }
+
+        while let Ok(pending) = queue.try_recv() {
+            next.push(pending);
+        }
         fail_expired(&leader_client, &mut next);
-        if !below_limit || next.is_empty() {
+        if !has_slot || next.is_empty() {
             continue;
         }
+
         let Some(leader) = leader_client.leader() else {
             parked.extend(next.drain(..));
             continue;
         };
-        for batch in batches(std::mem::take(&mut next)) {
-            let Ok(slot) = slots.clone().try_acquire_owned() else {
-                next.extend(batch);
-                continue;
-            };
-            let (peers, overlap) = (leader_client.peers.clone(), overlap.clone());
-            let (leader_client, retry) = (leader_client.clone(), retry_sender.clone());
-            let sending = BatchSender { leader_client, retry }.send(leader.clone(), batch);
-            runtime::spawn(async move {
-                overlap.run(peers.timing(), sending).await;
-                drop(slot);
-            });
+        for batch in split_into_batches(std::mem::take(&mut next)) {
+            match slots.clone().try_acquire_owned() {
+                Ok(slot) => sender.clone().spawn(leader.clone(), batch, slot, overlap.clone()),
+                Err(_) => next.extend(batch),
+            }
         }
     }
 }
 
-/// Moves all commands from the queue to `next`.
-fn drain(queue: &mut mpsc::UnboundedReceiver<PendingCommand>, next: &mut Vec<PendingCommand>) {
-    while let Ok(pending) = queue.try_recv() {
-        next.push(pending);
-    }
-}
-
-fn batches(commands: Vec<PendingCommand>) -> Vec<Vec<PendingCommand>> {
+/// Splits `commands` into batches that the leader accepts. A very large command is sent alone.
+fn split_into_batches(commands: Vec<PendingCommand>) -> Vec<Vec<PendingCommand>> {
     let mut batches: Vec<Vec<PendingCommand>> = Vec::new();
     let bytes_max = Sizes::current().batch_bytes;
     let mut bytes = 0;
@@ -216,26 +214,30 @@ fn batches(commands: Vec<PendingCommand>) -> Vec<Vec<PendingCommand>> {
     batches
 }
 
-/// Removes the commands that must not be sent any more, and fails them: those past their deadline, those
-/// whose caller is gone, and all of them without a quorum. Otherwise a command might be committed long
-/// after its caller received an error.
+/// Removes and fails the commands that must not be sent any more: those past their deadline, those
+/// whose caller is gone, and all of them if the quorum is lost. Otherwise a command might be
+/// committed long after its caller received an error.
 fn fail_expired(leader_client: &LeaderClient, commands: &mut Vec<PendingCommand>) {
     if commands.is_empty() {
         return;
     }
-    let (now, lost) = (runtime::now(), leader_client.peers.quorum().lost);
+
+    let now = runtime::now();
+    let is_quorum_lost = leader_client.peers.quorum().lost;
     commands.retain_mut(|pending| {
-        let expired = lost || now >= pending.deadline || pending.is_abandoned();
-        if expired {
-            pending.finish(Err(leader_client.unavailable(pending.begun, pending.outcome())));
+        let is_expired = is_quorum_lost || now >= pending.deadline || pending.is_abandoned();
+        if is_expired {
+            pending.fail(leader_client);
         }
-        !expired
+        !is_expired
     });
 }
 
 impl PendingCommand {
-    fn outcome(&self) -> ErrorOutcome {
-        if self.attempted { ErrorOutcome::Unknown } else { ErrorOutcome::NotApplied }
+    /// Tells the caller why the command was not served, and whether it may still be applied.
+    fn fail(&mut self, leader_client: &LeaderClient) {
+        let outcome = if self.attempted { ErrorOutcome::Unknown } else { ErrorOutcome::NotApplied };
+        self.finish(Err(leader_client.unavailable(self.begun, outcome)));
     }
 
     fn finish(&mut self, result: Result<Outcome, Error>) {
@@ -250,129 +252,179 @@ impl PendingCommand {
     }
 }
 
-/// Sends one batch.
+/// Why an attempt to send a batch has no results.
+enum AttemptError {
+    /// The batch did not reach the leader.
+    NotDelivered,
+    /// The batch may be in the leader's log.
+    OutcomeUnknown,
+    /// Every caller has timed out, and the batch no longer counts as in flight.
+    Abandoned,
+}
+
+/// Sends one batch, and hands the commands that need a retry back to [`dispatch`].
+#[derive(Clone)]
 struct BatchSender {
     leader_client: Arc<LeaderClient>,
     retry: mpsc::UnboundedSender<PendingCommand>,
 }
 
 impl BatchSender {
+    /// Sends `batch` in a task, which holds `slot` until the next batch may start.
+    fn spawn(
+        self,
+        leader: Leader,
+        batch: Vec<PendingCommand>,
+        slot: OwnedSemaphorePermit,
+        overlap: Overlap,
+    ) {
+        let peers = self.leader_client.peers.clone();
+        let sending = self.send(leader, batch);
+        runtime::spawn(async move {
+            overlap.run(peers.timing(), sending).await;
+            drop(slot);
+        });
+    }
+
     async fn send(self, leader: Leader, mut batch: Vec<PendingCommand>) {
         tracing::trace!(target: "axon_steps", commands = batch.len(), "batch formed");
         assert!(batch.len() <= BATCH_COMMANDS_MAX, "the leader would reject so many commands");
-        let deadlines = batch.iter().map(|pending| pending.deadline);
-        let deadline = deadlines.fold(runtime::now() + ABANDONED_AFTER, Instant::max);
 
-        let commands: Vec<Bytes> = batch.iter().map(|pending| pending.command.clone()).collect();
-        let traces = batch.iter().enumerate();
-        let traces =
-            traces.filter_map(|(position, pending)| Some((position, pending.trace.clone()?)));
-        let mut attempt =
-            std::pin::pin!(self.attempt(&leader, commands, traces.collect(), deadline));
-
-        let results = loop {
-            let open = batch.iter().filter(|pending| pending.done.is_some());
-            let next_deadline = open.map(|pending| pending.deadline).min();
-            if next_deadline.is_none() && runtime::now() >= deadline {
-                return;
-            }
-
-            tokio::select! {
-                biased;
-                results = &mut attempt => break results,
-                // Nothing can be committed now, but what was sent may still be committed later.
-                () = self.leader_client.peers.quorum_lost() => break Err(true),
-                // A leader that is cut off never answers.
-                () = self.leader_client.replaced(&leader), if leader != Leader::Here => {
-                    break Err(true);
-                }
-                () = tokio::time::sleep_until(next_deadline.unwrap_or(deadline)) => self.expire(&mut batch),
-            }
-        };
-
-        let results = match results {
+        let results = match self.attempt(&leader, &mut batch).await {
             Ok(results) => results,
-            Err(true) => vec![Proposed::Unknown; batch.len()],
-            Err(false) => vec![Proposed::NotLeader; batch.len()],
+            Err(AttemptError::NotDelivered) => vec![Proposed::NotLeader; batch.len()],
+            Err(AttemptError::OutcomeUnknown) => vec![Proposed::Unknown; batch.len()],
+            Err(AttemptError::Abandoned) => return,
         };
         tracing::trace!(target: "axon_steps", "batch answered");
         assert_eq!(results.len(), batch.len(), "not one result for each command");
-        let mut again = Vec::new();
-        for (mut pending, result) in batch.drain(..).zip(results) {
-            match result {
-                // The session may have had the outcome of an earlier attempt.
-                Proposed::Done(Outcome::Expired) if pending.attempted => {
-                    pending.finish(Err(Error::RequestExpired));
-                }
-                Proposed::Done(outcome) => pending.finish(Ok(outcome)),
-                Proposed::Refused(reason) if !pending.attempted => {
-                    pending.finish(Err(Error::Refused { reason }));
-                }
-                Proposed::DiskFull if !pending.attempted => pending.finish(Err(Error::DiskFull)),
-                // A rejection says nothing about an earlier attempt. Only its session, which goes
-                // through the log, can tell whether that was applied.
-                Proposed::NotLeader
-                | Proposed::Deferred
-                | Proposed::Refused(_)
-                | Proposed::DiskFull => again.push(pending),
-                Proposed::Unknown => {
-                    pending.attempted = true;
-                    again.push(pending);
-                }
-                Proposed::Stopped => {
-                    pending.attempted = true;
-                    match self.leader_client.fatal() {
-                        Some(error) => pending.finish(Err(error)),
-                        None => again.push(pending),
-                    }
-                }
+
+        let mut retries = Vec::new();
+        for (mut pending, result) in batch.into_iter().zip(results) {
+            match self.final_result(&mut pending, result) {
+                Some(result) => pending.finish(result),
+                None => retries.push(pending),
             }
         }
-        fail_expired(&self.leader_client, &mut again);
-        for pending in again {
+
+        fail_expired(&self.leader_client, &mut retries);
+        for pending in retries {
             // Fails only after the replica has stopped.
             let _ = self.retry.send(pending);
         }
     }
 
-    /// Fails the commands whose deadline passes while the batch is in flight.
-    fn expire(&self, batch: &mut [PendingCommand]) {
-        let now = runtime::now();
-        for pending in batch.iter_mut().filter(|pending| pending.deadline <= now) {
-            pending.attempted = true;
-            let error = self.leader_client.unavailable(pending.begun, pending.outcome());
-            pending.finish(Err(error));
+    /// Sends `batch` once and waits for its results. Meanwhile, fails each command at its deadline.
+    async fn attempt(
+        &self,
+        leader: &Leader,
+        batch: &mut [PendingCommand],
+    ) -> Result<Vec<Proposed>, AttemptError> {
+        let deadlines = batch.iter().map(|pending| pending.deadline);
+        let batch_deadline = deadlines.fold(runtime::now() + ABANDONED_AFTER, Instant::max);
+
+        let commands = batch.iter().map(|pending| pending.command.clone()).collect();
+        let mut writing = pin!(self.write(leader, commands, traces_of(batch), batch_deadline));
+
+        loop {
+            let unanswered = batch.iter().filter(|pending| pending.done.is_some());
+            let wake_at = match unanswered.map(|pending| pending.deadline).min() {
+                Some(next_deadline) => next_deadline,
+                None if runtime::now() < batch_deadline => batch_deadline,
+                None => return Err(AttemptError::Abandoned),
+            };
+
+            tokio::select! {
+                biased;
+                results = &mut writing => return results,
+                // Nothing can be committed now, but what was sent may still be committed later.
+                () = self.leader_client.peers.quorum_lost() => {
+                    return Err(AttemptError::OutcomeUnknown);
+                }
+                // A leader that is cut off never answers.
+                () = self.leader_client.replaced(leader), if *leader != Leader::Here => {
+                    return Err(AttemptError::OutcomeUnknown);
+                }
+                () = tokio::time::sleep_until(wake_at) => self.fail_overdue(batch),
+            }
         }
     }
 
-    /// Sends the commands once. Returns `Err(attempted)` when there is no result for any of them.
-    async fn attempt(
+    /// Fails the commands whose deadline has passed while the batch is in flight.
+    fn fail_overdue(&self, batch: &mut [PendingCommand]) {
+        let now = runtime::now();
+        for pending in batch.iter_mut().filter(|pending| pending.deadline <= now) {
+            pending.attempted = true;
+            pending.fail(&self.leader_client);
+        }
+    }
+
+    /// Writes `commands` to the log of `leader`, and returns one result for each.
+    async fn write(
         &self,
         leader: &Leader,
         commands: Vec<Bytes>,
         traces: BatchTraces,
         deadline: Instant,
-    ) -> Result<Vec<Proposed>, bool> {
-        match leader {
-            Leader::Here => Ok(self.leader_client.write_local(commands).await),
-            Leader::At(id, address) => {
-                let forwarded = &self.leader_client.counters.forwarded_out;
-                forwarded.fetch_add(commands.len() as u64, Ordering::Relaxed);
-                let frame = message::encode_forward(commands.iter(), &traces);
-                let left = deadline.saturating_duration_since(runtime::now());
-                let peers = &self.leader_client.peers;
-                let reply = peers.client(*id, address).request(frame, left).await;
-                peers.record_forward(*id, &reply);
+    ) -> Result<Vec<Proposed>, AttemptError> {
+        let Leader::At(id, address) = leader else {
+            return Ok(self.leader_client.write_local(commands).await);
+        };
+        let LeaderClient { peers, counters, .. } = &*self.leader_client;
 
-                let reply = reply.map_err(|error| {
-                    !matches!(
-                        error,
-                        TransportError::Unreachable { .. } | TransportError::Refused { .. }
-                    )
-                })?;
-                let results: Vec<Proposed> = codec::decode(&reply).map_err(|_| true)?;
-                if results.len() == commands.len() { Ok(results) } else { Err(true) }
+        counters.forwarded_out.fetch_add(commands.len() as u64, Ordering::Relaxed);
+        let frame = message::encode_forward(commands.iter(), &traces);
+        let timeout = deadline.saturating_duration_since(runtime::now());
+        let reply = peers.client(*id, address).request(frame, timeout).await;
+        peers.record_forward(*id, &reply);
+
+        let reply = reply.map_err(|error| match error {
+            TransportError::Unreachable { .. } | TransportError::Refused { .. } => {
+                AttemptError::NotDelivered
+            }
+            _ => AttemptError::OutcomeUnknown,
+        })?;
+        match codec::decode::<Vec<Proposed>>(&reply) {
+            Ok(results) if results.len() == commands.len() => Ok(results),
+            _ => Err(AttemptError::OutcomeUnknown),
+        }
+    }
+
+    /// Returns the result for the caller of `pending`, or `None` if the command must be retried.
+    /// Records whether this attempt may have reached a log.
+    fn final_result(
+        &self,
+        pending: &mut PendingCommand,
+        result: Proposed,
+    ) -> Option<Result<Outcome, Error>> {
+        match result {
+            // The expired session may have had the outcome of an earlier attempt.
+            Proposed::Done(Outcome::Expired) if pending.attempted => {
+                Some(Err(Error::RequestExpired))
+            }
+            Proposed::Done(outcome) => Some(Ok(outcome)),
+
+            // A rejection says nothing about an earlier attempt. Only the session, which is reached
+            // through the log, can tell whether that attempt was applied.
+            Proposed::Refused(_) | Proposed::DiskFull if pending.attempted => None,
+            Proposed::Refused(reason) => Some(Err(Error::Refused { reason })),
+            Proposed::DiskFull => Some(Err(Error::DiskFull)),
+
+            Proposed::NotLeader | Proposed::Deferred => None,
+            Proposed::Unknown => {
+                pending.attempted = true;
+                None
+            }
+            // If the replica that stopped is another one, its successor gets the command.
+            Proposed::Stopped => {
+                pending.attempted = true;
+                self.leader_client.fatal().map(Err)
             }
         }
     }
+}
+
+fn traces_of(batch: &[PendingCommand]) -> BatchTraces {
+    let positions = batch.iter().enumerate();
+    positions.filter_map(|(position, pending)| Some((position, pending.trace.clone()?))).collect()
 }

@@ -1,18 +1,19 @@
 //! `ReadIndex`: a read on any replica sees every write that was acknowledged before the read began.
 //!
-//! A round asks the leader for its commit index; the leader first confirms with a quorum that it is still the
-//! leader. One round serves all reads that wait when it begins. Then this replica waits until it has applied
-//! that index, and reads locally: the data never crosses the network.
+//! A round asks the leader for its commit index, and the leader first confirms with a quorum that
+//! it still leads (Raft thesis, section 6.4). One round serves all reads that wait when it begins.
+//! Then this replica waits until it has applied that index, and reads locally: the data never
+//! crosses the network.
 //!
-//! Reads have no timers of their own: whichever task holds them checks their deadlines while it waits.
+//! Reads have no timers of their own: the task that holds them checks their deadlines as it waits.
 
-use super::leader::{Leader, LeaderClient};
+use super::leader::{Confirmation, Leader, LeaderClient};
 use super::peers::message::{Reply, Request};
 use super::peers::timing::Overlap;
 use crate::error::{Error, ErrorOutcome};
 use crate::runtime;
 use crate::types::LogIndex;
-use std::iter::from_fn;
+use std::ops::ControlFlow;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -37,12 +38,20 @@ pub(crate) struct ReadIndex {
 struct PendingRead {
     begun: Instant,
     deadline: Instant,
-    /// Whether to wait until the index is applied here; otherwise only the index is needed.
-    wait_applied: bool,
+    wait_for: WaitFor,
     done: oneshot::Sender<Result<(LogIndex, Receipt), Error>>,
 }
 
-/// A caller drops this when it takes its result.
+/// What a read waits for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum WaitFor {
+    /// Only the read index.
+    Index,
+    /// The read index, and then until this replica has applied it.
+    Apply,
+}
+
+/// A caller drops this when it takes its result, which tells [`run_rounds`] that it has resumed.
 type Receipt = watch::Receiver<()>;
 
 /// Why a round returned no index.
@@ -63,143 +72,143 @@ impl ReadIndex {
 
     /// Returns once this replica has applied every write that was acknowledged before the call.
     pub(crate) async fn linearize(&self, timeout: Duration) -> Result<LogIndex, Error> {
-        self.wait(timeout, true).await
+        self.wait(timeout, WaitFor::Apply).await
     }
 
-    /// Returns the index that a linearizable read on any replica must wait for. Only for the leader.
+    /// Returns the index that a linearizable read on any replica must wait for. For the leader.
     pub(crate) async fn index(&self, timeout: Duration) -> Result<LogIndex, Error> {
-        self.wait(timeout, false).await
+        self.wait(timeout, WaitFor::Index).await
     }
 
-    async fn wait(&self, timeout: Duration, wait_applied: bool) -> Result<LogIndex, Error> {
+    async fn wait(&self, timeout: Duration, wait_for: WaitFor) -> Result<LogIndex, Error> {
         let begun = runtime::now();
         let (done, result) = oneshot::channel();
-        let read = PendingRead { begun, deadline: begun + timeout, wait_applied, done };
+        let read = PendingRead { begun, deadline: begun + timeout, wait_for, done };
         self.queue.send(read).map_err(|_| Error::ShutDown)?;
-        result.await.unwrap_or(Err(Error::ShutDown)).map(|(index, _)| index)
+
+        let (index, _receipt) = result.await.unwrap_or(Err(Error::ShutDown))?;
+        Ok(index)
     }
 }
 
-/// Runs one round at a time on a fast network: a round costs as much as many reads, and concurrent ones would each
-/// serve fewer.
+/// Serves the queued reads in rounds. On a fast network only one round runs at a time: a round
+/// costs as much as many reads, and concurrent rounds would each serve fewer.
 async fn run_rounds(
     leader_client: Arc<LeaderClient>,
     applied: watch::Receiver<LogIndex>,
-    mut reads: mpsc::UnboundedReceiver<PendingRead>,
+    mut queue: mpsc::UnboundedReceiver<PendingRead>,
 ) {
-    let (overlap, mut waiting) = (Overlap::new(), Vec::new());
-    while !waiting.is_empty() || reads.recv_many(&mut waiting, usize::MAX).await > 0 {
-        collect(&mut reads, &mut waiting).await;
-        let (batch, receipts) = (std::mem::take(&mut waiting), watch::Sender::new(()));
+    let overlap = Overlap::new();
+    let mut waiting = Vec::new();
+
+    while !waiting.is_empty() || queue.recv_many(&mut waiting, usize::MAX).await > 0 {
+        collect_ready(&mut queue, &mut waiting).await;
+        let batch = std::mem::take(&mut waiting);
+        let receipts = watch::Sender::new(());
         let serving = serve(leader_client.clone(), applied.clone(), batch, receipts.clone());
         let serving = overlap.run(leader_client.peers.timing(), serving);
-        checking(pin!(serving), || {
-            waiting.extend(from_fn(|| reads.try_recv().ok()));
+
+        // Reads that arrive now need the next round, but their deadlines already run.
+        with_checks(pin!(serving), || {
+            while let Ok(read) = queue.try_recv() {
+                waiting.push(read);
+            }
             fail_expired(&leader_client, &mut waiting);
-            true
+            ControlFlow::Continue(())
         })
         .await;
-        // Callers that have not taken their results may read again, and yielding does not reach those on the
-        // host's runtime (64 tasks: a third more gets a second).
+
+        // The callers may read again as soon as they have their results, and yielding does not
+        // reach those on the host's runtime. With 64 tasks, this wait gives a third more gets.
         let _ = timeout(CALLERS_WAIT_MAX, receipts.closed()).await;
     }
 }
 
-/// Waits for `future`, and calls `check` every [`RETRY_INTERVAL`]. Gives up when that returns `false`.
-async fn checking<T>(
-    mut future: impl Future<Output = T> + Unpin,
-    mut check: impl FnMut() -> bool,
-) -> Option<T> {
-    loop {
-        match timeout(RETRY_INTERVAL, &mut future).await {
-            Ok(output) => return Some(output),
-            Err(_) if check() => {}
-            Err(_) => return None,
+/// Lets callers that are ready to run add their reads to `waiting`.
+async fn collect_ready(
+    queue: &mut mpsc::UnboundedReceiver<PendingRead>,
+    waiting: &mut Vec<PendingRead>,
+) {
+    for _ in 0..YIELDS_MAX {
+        tokio::task::yield_now().await;
+        if queue.is_empty() {
+            return;
         }
+        queue.recv_many(waiting, usize::MAX).await;
     }
 }
 
-/// Repeats a round until each of the `waiting` reads has its index, or has failed.
+/// Gets one read index for all `reads`, and completes them.
 async fn serve(
     leader_client: Arc<LeaderClient>,
     mut applied: watch::Receiver<LogIndex>,
-    mut waiting: Vec<PendingRead>,
+    mut reads: Vec<PendingRead>,
     receipts: watch::Sender<()>,
 ) {
-    let counters = &leader_client.counters;
-    let index = loop {
-        counters.read_index_rounds.fetch_add(1, Ordering::Relaxed);
-        let round = pin!(run_round(&leader_client));
-        let round = checking(round, || fail_expired(&leader_client, &mut waiting));
-        match round.await.unwrap_or(Err(RoundError::Retry)) {
-            Ok(index) => break index,
-            Err(RoundError::Fatal(error)) => {
-                return waiting.into_iter().for_each(|read| read.finish(Err(error.clone())));
-            }
-            Err(RoundError::Retry) if fail_expired(&leader_client, &mut waiting) => {}
-            Err(RoundError::Retry) => return,
-        }
-        tokio::time::sleep(RETRY_INTERVAL).await;
-    };
-    counters.linearizable_reads.fetch_add(waiting.len() as u64, Ordering::Relaxed);
+    let Some(index) = retry_rounds(&leader_client, &mut reads).await else { return };
+    leader_client.counters.linearizable_reads.fetch_add(reads.len() as u64, Ordering::Relaxed);
+
     let is_applied = *applied.borrow() >= index;
-    for read in waiting.extract_if(.., |read| is_applied || !read.wait_applied) {
+    for read in reads.extract_if(.., |read| is_applied || read.wait_for == WaitFor::Index) {
         read.finish(Ok((index, receipts.subscribe())));
     }
-    if !waiting.is_empty() {
-        runtime::spawn(async move {
-            let applying =
-                pin!(async { applied.wait_for(|applied| *applied >= index).await.is_ok() });
-            let applying = checking(applying, || fail_expired(&leader_client, &mut waiting));
-            if applying.await == Some(true) {
-                for read in waiting {
-                    read.finish(Ok((index, receipts.subscribe())));
+    if reads.is_empty() {
+        return;
+    }
+
+    // The other reads wait for apply in a task, so that they do not hold up the next round.
+    runtime::spawn(async move {
+        let applying = pin!(async { applied.wait_for(|applied| *applied >= index).await.is_ok() });
+        let is_applied = with_checks(applying, || expire(&leader_client, &mut reads)).await;
+        if is_applied == Some(true) {
+            for read in reads {
+                read.finish(Ok((index, receipts.subscribe())));
+            }
+        }
+    });
+}
+
+/// Runs rounds until one returns an index. Returns `None` once all `reads` have failed.
+async fn retry_rounds(
+    leader_client: &LeaderClient,
+    reads: &mut Vec<PendingRead>,
+) -> Option<LogIndex> {
+    loop {
+        leader_client.counters.read_index_rounds.fetch_add(1, Ordering::Relaxed);
+        let round = pin!(run_round(leader_client));
+
+        match with_checks(round, || expire(leader_client, reads)).await? {
+            Ok(index) => return Some(index),
+            Err(RoundError::Retry) => fail_expired(leader_client, reads),
+            Err(RoundError::Fatal(error)) => {
+                for read in reads.drain(..) {
+                    read.finish(Err(error.clone()));
                 }
             }
-        });
-    }
-}
-
-/// Adds the reads of callers that are ready to run.
-async fn collect(reads: &mut mpsc::UnboundedReceiver<PendingRead>, waiting: &mut Vec<PendingRead>) {
-    for _ in 0..YIELDS_MAX {
-        tokio::task::yield_now().await;
-        if reads.is_empty() {
-            return;
         }
-        reads.recv_many(waiting, usize::MAX).await;
+
+        if reads.is_empty() {
+            return None;
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
-/// Asks once for the index that reads must wait for.
+/// Asks the leader once for the read index. Gives up if the leader is slow or has been replaced.
 async fn run_round(leader_client: &LeaderClient) -> Result<LogIndex, RoundError> {
     let leader = leader_client.leader().ok_or(RoundError::Retry)?;
     let deadline = leader_client.peers.timing().deadline(ROUND_DEADLINE);
     let given_up = timeout(deadline, leader_client.replaced(&leader));
+
     tokio::select! {
         biased;
-        index = read_index(leader_client, &leader) => index,
+        index = ask_leader(leader_client, &leader) => index,
         () = leader_client.peers.quorum_lost() => Err(RoundError::Retry),
         _ = given_up => Err(RoundError::Retry),
     }
 }
 
-/// Fails the reads whose deadline has passed, or all of them when the quorum is lost. Returns whether any are left.
-fn fail_expired(leader_client: &LeaderClient, waiting: &mut Vec<PendingRead>) -> bool {
-    let now = runtime::now();
-    let lost = leader_client.peers.quorum().lost;
-    for read in std::mem::take(waiting) {
-        if lost || now >= read.deadline {
-            let error = leader_client.unavailable(read.begun, ErrorOutcome::NotApplied);
-            read.finish(Err(error));
-        } else if !read.done.is_closed() {
-            waiting.push(read);
-        }
-    }
-    !waiting.is_empty()
-}
-
-async fn read_index(leader_client: &LeaderClient, leader: &Leader) -> Result<LogIndex, RoundError> {
+async fn ask_leader(leader_client: &LeaderClient, leader: &Leader) -> Result<LogIndex, RoundError> {
     match leader {
         Leader::Here => confirm(leader_client).await,
         Leader::At(id, address) => {
@@ -211,12 +220,49 @@ async fn read_index(leader_client: &LeaderClient, leader: &Leader) -> Result<Log
     }
 }
 
-/// Confirms with a quorum that this replica is the leader, and returns the index to wait for.
+/// Confirms with a quorum that this replica is the leader, and returns the read index.
 async fn confirm(leader_client: &LeaderClient) -> Result<LogIndex, RoundError> {
     match leader_client.confirm().await {
-        Ok(Some((_, index))) => Ok(index),
+        Ok(Some(Confirmation { index, .. })) => Ok(index),
         Ok(None) => Err(RoundError::Retry),
         Err(halted) => Err(RoundError::Fatal(halted)),
+    }
+}
+
+/// Waits for `future`, and calls `check` every [`RETRY_INTERVAL`]. Returns `None` if that breaks.
+async fn with_checks<T>(
+    mut future: impl Future<Output = T> + Unpin,
+    mut check: impl FnMut() -> ControlFlow<()>,
+) -> Option<T> {
+    loop {
+        if let Ok(output) = timeout(RETRY_INTERVAL, &mut future).await {
+            return Some(output);
+        }
+        if check().is_break() {
+            return None;
+        }
+    }
+}
+
+/// A check for [`with_checks`]: fails the expired `reads`, and breaks when none is left.
+fn expire(leader_client: &LeaderClient, reads: &mut Vec<PendingRead>) -> ControlFlow<()> {
+    fail_expired(leader_client, reads);
+    if reads.is_empty() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+}
+
+/// Fails the reads whose deadline has passed, or all of them if the quorum is lost. Also drops
+/// those whose caller is gone.
+fn fail_expired(leader_client: &LeaderClient, reads: &mut Vec<PendingRead>) {
+    let now = runtime::now();
+    let is_quorum_lost = leader_client.peers.quorum().lost;
+
+    for read in std::mem::take(reads) {
+        if is_quorum_lost || now >= read.deadline {
+            let error = leader_client.unavailable(read.begun, ErrorOutcome::NotApplied);
+            read.finish(Err(error));
+        } else if !read.done.is_closed() {
+            reads.push(read);
+        }
     }
 }
 

@@ -1,7 +1,8 @@
-//! The one timer of a replica's periodic work, so that all of it takes one wake-up.
+//! The one timer of a replica's periodic work, so that all of that work takes one wake-up.
 //!
 //! * It ticks every [`TICK`], and whenever the vote, the role or the membership changes.
-//! * A replica without peers has nobody to watch. While its log does not change, it ticks every [`TICK_AT_REST`].
+//! * A replica without peers has nobody to watch. While its log does not change, it ticks only
+//!   every [`TICK_AT_REST`].
 
 use super::engine::apply::Raft;
 use super::engine::role::RoleWatch;
@@ -16,7 +17,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 pub(crate) const TICK: Duration = Duration::from_millis(250);
 const TICK_AT_REST: Duration = Duration::from_secs(2);
 
-/// The ticks for one task. Those that it misses while it works count as one.
+/// The ticks for one task. All ticks that the task misses while it works count as one.
 #[derive(Clone)]
 pub(crate) struct Ticks {
     /// When the last periodic tick was due.
@@ -27,12 +28,12 @@ impl Ticks {
     /// Waits for the next tick. Cancel safe.
     pub(crate) async fn next(&mut self) {
         if self.due.changed().await.is_err() {
-            // The replica stops, and ends the caller.
+            // The replica is stopping, and will abort the calling task.
             std::future::pending::<()>().await;
         }
     }
 
-    /// Waits for the first tick that is due `interval` after the last one, and returns how late it is.
+    /// Waits for the first tick that is due `interval` after the last one. Returns how late it is.
     pub(crate) async fn after(&mut self, interval: Duration) -> Duration {
         let earliest = *self.due.borrow() + interval;
         while *self.due.borrow() < earliest {
@@ -42,23 +43,24 @@ impl Ticks {
     }
 }
 
-/// Returns the ticks, and the task that makes them.
+/// Returns the ticks, and the task that produces them.
 pub(crate) fn ticker(
     raft: &Raft,
     log: Arc<dyn LogStore>,
 ) -> (Ticks, impl Future<Output = ()> + use<>) {
     let (sender, due) = watch::channel(runtime::now());
     let mut role = RoleWatch::new(raft);
-    let mut data = raft.data_metrics();
+    let mut log_changes = raft.data_metrics();
 
     let ticking = async move {
         let mut due = runtime::now() + TICK;
         loop {
             let members = role.current().membership_config.nodes().map(|(id, _)| *id);
             let is_alone = members.eq([role.current().id]);
+
             let periodic = async {
                 if is_alone && log.metrics().pending_micros == 0 {
-                    let _ = timeout(TICK_AT_REST, data.changed()).await;
+                    let _ = timeout(TICK_AT_REST, log_changes.changed()).await;
                     due = due.max(runtime::now());
                 }
                 if due > runtime::now() {
@@ -72,6 +74,7 @@ pub(crate) fn ticker(
                     sender.send_replace(due);
                     due = runtime::now() + TICK;
                 }
+                // An extra tick, which leaves the schedule as it is.
                 Ok(()) = role.changed() => sender.send_modify(|_| {}),
             }
         }

@@ -62,7 +62,7 @@ pub const BUGS: [Bug; 24] = [
         edits: &[
             Edit {
                 file: "raft/engine/log.rs",
-                code: "tail.mark_bytes(last, size as u64);",
+                code: "tail.count_bytes(last, size as u64);",
                 with: "$CODE
                     let callback = if $BUG { callback.io_completed(Ok(())); None } else { Some(callback) };",
             },
@@ -313,7 +313,7 @@ pub const BUGS: [Bug; 24] = [
         name: "IgnoreRollback",
         run: liveness::run,
         edits: &[Edit {
-            file: "raft/peers/mod.rs",
+            file: "raft/peers/ping.rs",
             code: "pong.rolled_back.contains(&self.myself.id)",
             with: "!$BUG && $CODE",
         }],

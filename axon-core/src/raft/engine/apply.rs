@@ -1,13 +1,18 @@
 //! openraft's state machine, implemented on [`State`].
 //!
-//! All entries that are ready are applied as one batch, so that views are published and waiters woken once
-//! per batch. Nothing is synced here: a majority has the entries in its log.
+//! * Entries that are ready are applied as one batch, so that views are published and waiters are
+//!   woken once for each batch.
+//! * A batch is bounded by the allowances of its commands, and apply waits for room in the overlay
+//!   between batches. Catching up, recovery, restores and verifications all use these batches.
+//! * openraft holds all unapplied entries in memory, so the log gives it entries without their
+//!   commands. Each command is read when its entry joins a batch.
+//! * Nothing is synced here: a majority has the entries in its log.
 
 use super::clock::ClusterClock;
 use super::log::Log;
 use super::position::{decode_position, encode_position};
 use super::snapshot::{self, SnapshotBuilder, SnapshotCounters, SnapshotData};
-use super::types::{LogId, StoredMembership, TypeConfig};
+use super::types::{Entry, LogId, StoredMembership, TypeConfig};
 use crate::error::StorageError;
 use crate::machine::clock::Stamp;
 use crate::machine::commands::packed;
@@ -22,7 +27,7 @@ use openraft::{EntryPayload, OptionalSend};
 use std::io;
 use std::sync::Arc;
 
-/// Commands after which a batch ends.
+/// The number of commands after which a batch ends.
 const BATCH_COMMANDS_MAX: usize = 256;
 
 /// Entries that are applied together. The overlay can grow by as much as their commands may cost.
@@ -35,7 +40,8 @@ pub(super) struct EntryBatch {
 
 impl EntryBatch {
     pub(super) fn push(&mut self, entry: EntryResponder<TypeConfig>) {
-        if let EntryPayload::Normal(proposal) = &entry.0.payload {
+        let (Entry { payload, .. }, _) = &entry;
+        if let EntryPayload::Normal(proposal) = payload {
             for command in packed::unpack(&proposal.command) {
                 self.commands += 1;
                 self.allowance += packed::allowance(command);
@@ -55,7 +61,7 @@ pub(crate) type Raft = openraft::Raft<TypeConfig, Applier>;
 /// The state machine of one replica.
 pub(crate) struct Applier {
     pub(super) state: State,
-    /// Has the commands of the entries that openraft passes. `None` in a replay, whose entries are complete.
+    /// The source of the entries' commands. `None` in a replay, whose entries are complete.
     log: Option<Log>,
     store: Arc<dyn StateStore>,
     clock: Arc<ClusterClock>,
@@ -92,26 +98,23 @@ impl Applier {
         let mut entries = Vec::with_capacity(batch.entries.len());
         let mut responders = Vec::with_capacity(batch.entries.len());
         for (entry, responder) in batch.entries {
-            let index = LogIndex(entry.log_id.index);
-            let (stamp, command) = match entry.payload {
-                EntryPayload::Blank => (Stamp::default(), None),
-                EntryPayload::Normal(proposal) => (proposal.stamp, Some(proposal.command)),
-                EntryPayload::Membership(membership) => {
-                    self.membership = StoredMembership::new(Some(entry.log_id), membership);
-                    (Stamp::default(), None)
-                }
-            };
-            self.applied = Some(entry.log_id);
-            let count = command.as_ref().map_or(1, |entry| packed::count(entry));
-            entries.push(StateEntry { index, stamp, command });
-            responders.push((responder, count));
+            let entry = self.advance_to(entry);
+
+            // An entry without commands has one outcome, too.
+            let outcome_count =
+                entry.command.as_ref().map_or(1, |commands| packed::count(commands));
+            entries.push(entry);
+            responders.push((responder, outcome_count));
         }
+
         let Some(applied) = &self.applied else { return Ok(()) };
         let position = encode_position(applied, &self.membership);
         let mut outcomes = self.state.apply(&entries, position)?.into_iter();
-        let commands: usize = responders.iter().map(|(_, count)| count).sum();
-        assert_eq!(outcomes.len(), commands, "not one outcome for each command");
-        self.clock.advance(self.state.reader().metadata().clock.millis());
+        let expected: usize = responders.iter().map(|(_, count)| count).sum();
+        assert_eq!(outcomes.len(), expected, "not one outcome for each command");
+        self.advance_clock();
+
+        // Only the leader that proposed an entry has a responder for it.
         for (responder, count) in responders {
             let outcomes = outcomes.by_ref().take(count);
             match responder {
@@ -120,6 +123,29 @@ impl Applier {
             }
         }
         Ok(())
+    }
+
+    /// Moves the log position and the membership to `entry`. Returns what the state must apply.
+    fn advance_to(&mut self, entry: Entry) -> StateEntry {
+        self.applied = Some(entry.log_id);
+
+        let index = LogIndex(entry.log_id.index);
+        let blank = StateEntry { index, stamp: Stamp::default(), command: None };
+        match entry.payload {
+            EntryPayload::Normal(proposal) => {
+                StateEntry { index, stamp: proposal.stamp, command: Some(proposal.command) }
+            }
+            EntryPayload::Membership(membership) => {
+                self.membership = StoredMembership::new(Some(entry.log_id), membership);
+                blank
+            }
+            EntryPayload::Blank => blank,
+        }
+    }
+
+    /// Brings the running clock up to the cluster time of the state.
+    fn advance_clock(&self) {
+        self.clock.advance(self.state.reader().metadata().clock.millis());
     }
 }
 
@@ -164,12 +190,13 @@ impl RaftStateMachine<TypeConfig> for Applier {
         snapshot: SnapshotData,
     ) -> Result<(), io::Error> {
         let SnapshotData::Verified(snapshot, _permit) = snapshot else {
-            // openraft passes the current snapshot again only to restore a state that was lost; ours was not.
+            // openraft passes its current snapshot only to restore a lost state. Ours is intact.
             return Ok(());
         };
+
         self.state.install(*snapshot).await?;
         (self.applied, self.membership) = decode_position(&self.state.position())?;
-        self.clock.advance(self.state.reader().metadata().clock.millis());
+        self.advance_clock();
         self.snapshots.installed(self.state.position().index);
         Ok(())
     }

@@ -35,8 +35,8 @@ impl ClusterClock {
         Self { reference: Mutex::new(Reference::new(millis)), skipped: Mutex::default() }
     }
 
-    /// Sets the clock to the stamp of an applied entry. One of its own is ignored: it would set the
-    /// clock back by the time that the commit took.
+    /// Sets the clock to the stamp of an applied entry. Ignores this replica's own stamps, which
+    /// would set the clock back by the time that the commit took.
     pub(crate) fn advance(&self, millis: u64) {
         let mut reference = lock(&self.reference);
         if millis > reference.latest_stamp {

@@ -1,6 +1,7 @@
 //! Votes, log ids and memberships as Axon stores and sends them.
 //!
-//! openraft's types are never serialized, so a new release of it cannot change a file or a message.
+//! openraft has a `serde` feature, but the layouts of its types change between its releases. They
+//! are never serialized, so that a new release cannot change a file or a message.
 
 use super::types::{LogId, Membership, Vote};
 use crate::runtime::codec::DecodeError;

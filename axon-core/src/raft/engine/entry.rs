@@ -1,8 +1,14 @@
 //! The encoding of a log entry, the same on disk and on the wire.
 //!
-//! Layout, little endian: `[version u8][kind u8][term u64]`, then `[cluster time u64][wall clock u64][command]` for a command, the
-//! encoded membership for a membership, and nothing for a blank entry. The index is stored by the log's
-//! record or the frame. Hand-written because every replica does it for every put.
+//! An entry begins with `[version u8][kind u8][term u64]`, in little endian. The rest depends on
+//! its kind:
+//!
+//! * commands: `[cluster time u64][wall clock u64][packed commands]`;
+//! * a membership: its [`EncodedMembership`];
+//! * a blank entry: nothing.
+//!
+//! The index is stored by the log's record or by the frame. The encoding is written by hand
+//! because every replica runs it for every put.
 
 use super::encoding::{EncodedLogId, EncodedMembership};
 use super::types::{Entry, LogId, Membership, Proposal};
@@ -21,31 +27,34 @@ const MEMBERSHIP: u8 = 2;
 
 const HEADER_BYTES: usize = 10;
 const STAMP_BYTES: usize = 16;
+/// The estimated size of an encoded membership.
+const MEMBERSHIP_BYTES: usize = 1024;
 
 pub(crate) fn log_id(term: u64, index: u64) -> LogId {
     EncodedLogId { term, index }.into()
 }
 
-/// Returns the number of bytes that [`encode_into`] appends, or slightly more.
+/// Returns the number of bytes that [`encode_into`] appends. For a membership it is an estimate.
 pub(crate) fn encoded_len(entry: &Entry) -> usize {
-    HEADER_BYTES
-        + match &entry.payload {
-            EntryPayload::Blank => 0,
-            EntryPayload::Normal(proposal) => STAMP_BYTES + proposal.command.len(),
-            EntryPayload::Membership(_) => 1024,
-        }
+    let payload_bytes = match &entry.payload {
+        EntryPayload::Blank => 0,
+        EntryPayload::Normal(proposal) => STAMP_BYTES + proposal.command.len(),
+        EntryPayload::Membership(_) => MEMBERSHIP_BYTES,
+    };
+    HEADER_BYTES + payload_bytes
 }
 
 /// Appends the encoded `entry` to `out`.
 pub(crate) fn encode_into(entry: &Entry, out: &mut Vec<u8>) {
-    out.push(VERSION);
     let kind = match &entry.payload {
         EntryPayload::Blank => BLANK,
         EntryPayload::Normal(_) => COMMAND,
         EntryPayload::Membership(_) => MEMBERSHIP,
     };
+    out.push(VERSION);
     out.push(kind);
     out.extend_from_slice(&entry.log_id.leader_id.to_le_bytes());
+
     match &entry.payload {
         EntryPayload::Blank => {}
         EntryPayload::Normal(proposal) => {
@@ -73,25 +82,27 @@ pub(crate) fn decode(index: u64, mut bytes: Bytes) -> Result<Entry, StorageError
     if bytes.len() < HEADER_BYTES {
         return Err(corrupt(format!("has only {} bytes", bytes.len())));
     }
+
     match bytes.get_u8() {
         0 => return Err(corrupt("has no version".into())),
         VERSION => {}
         newer => {
-            let (found, supported) = (newer.into(), VERSION.into());
             return Err(StorageError::NewerFormat {
                 path: format!("log entry {index}"),
-                found,
-                supported,
+                found: newer.into(),
+                supported: VERSION.into(),
             });
         }
     }
+
     let kind = bytes.get_u8();
     let term = bytes.get_u64_le();
     let payload = match kind {
         BLANK => EntryPayload::Blank,
         COMMAND if bytes.len() >= STAMP_BYTES => {
-            let stamp =
-                Stamp { cluster_millis: bytes.get_u64_le(), wall_millis: bytes.get_u64_le() };
+            let cluster_millis = bytes.get_u64_le();
+            let wall_millis = bytes.get_u64_le();
+            let stamp = Stamp { cluster_millis, wall_millis };
             EntryPayload::Normal(Proposal { stamp, command: bytes })
         }
         MEMBERSHIP => EntryPayload::Membership(

@@ -1,16 +1,18 @@
 //! openraft's log, implemented on a [`LogStore`] with a cache of recent entries.
 //!
-//! Cached entries are decoded and shared, so that replication and apply neither read the disk nor decode
-//! again. Invariants:
+//! Cached entries are decoded and shared, so that replication and apply neither read the disk nor
+//! decode again. Invariants:
 //!
 //! * An entry that is not durable yet is in the cache, so the store is asked only for what it has.
-//! * `durable` never exceeds what this replica's own log holds of the current history: a truncation lowers
-//!   it immediately, and only later appends raise it. (It is also 0 before the first entry, which has index
-//!   0. No checkpoint is made there: the first node of a cluster applies that entry once its own log is
-//!   durable, and a joining node applies more than that in one step.)
+//! * The `durable` index, which checkpoints wait for, never exceeds what this replica's own log
+//!   holds. A truncation lowers it immediately, and only later appends raise it again.
 //!
-//! What a faulty leader can violate is an error, not an assertion: entries are consecutive (the store checks
-//! that), applied entries are not truncated, and a purge ends at the checkpoint.
+//! `durable` is also 0 before the first entry, which has index 0. No checkpoint is made there too
+//! early: the first node of a cluster applies that entry once its own log is durable, and a joining
+//! node applies more than that entry in one step.
+//!
+//! What a faulty leader can violate is an error, not an assertion: entries are consecutive (the
+//! store checks that), applied entries are not truncated, and a purge ends at the checkpoint.
 
 use super::encoding::{EncodedLogId, EncodedVote};
 use super::entry;
@@ -31,7 +33,7 @@ use std::ops::{Bound, Range, RangeBounds};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::{oneshot, watch};
 
-/// The size of the runs in which the bytes of the log are counted.
+/// The size at which a [`Run`] is complete.
 const RUN_BYTES: u64 = 1 << 20;
 
 /// The log of one replica. Cheap to clone; clones share everything.
@@ -43,25 +45,34 @@ pub(crate) struct Log {
 struct LogShared {
     store: Arc<dyn LogStore>,
     tail: Mutex<LogTail>,
+    /// Publishes [`LogTail::durable`] to the checkpointer.
     durable: watch::Sender<LogIndex>,
     state: StateReader,
     cache_bytes_max: usize,
 }
 
+/// What is known about the log without reading the store.
 struct LogTail {
     purged: Option<LogId>,
     last: Option<LogId>,
     vote: Option<Vote>,
     committed: Option<LogId>,
+    /// The latest entries, without gaps.
     cache: VecDeque<CachedEntry>,
     cache_bytes: usize,
     /// Everything up to this index is durable in the store.
     durable: u64,
-    /// Counts truncations: an append that completes after a later truncation says nothing about the new
-    /// history.
-    history: u64,
-    /// The approximate size of the log by index: (last index, bytes) of runs of about 1 MiB.
-    runs: VecDeque<(u64, u64)>,
+    /// The number of truncations so far. An append that completes after a later truncation says
+    /// nothing about the entries that now have its indexes.
+    truncations: u64,
+    /// The approximate size of the log by index, oldest first.
+    runs: VecDeque<Run>,
+}
+
+/// Consecutive entries whose sizes are counted together.
+struct Run {
+    last_index: u64,
+    bytes: u64,
 }
 
 struct CachedEntry {
@@ -80,9 +91,10 @@ impl Log {
         let opened = store.opened();
         let purged = opened.purged.as_ref().map(|mark| decode_log_id(&mark.mark)).transpose()?;
         let last = match opened.last {
-            Some(index) => Some(read_entry(&*store, index)?.log_id),
+            Some(index) => Some(read_last_entry(&*store, index)?.log_id),
             None => purged,
         };
+
         let mut tail = LogTail {
             vote: opened.vote.as_deref().map(decode_vote).transpose()?,
             committed: opened.committed.as_deref().map(decode_log_id).transpose()?,
@@ -91,11 +103,12 @@ impl Log {
             last,
             cache: VecDeque::new(),
             cache_bytes: 0,
-            history: 0,
+            truncations: 0,
             runs: VecDeque::new(),
         };
-        tail.mark_bytes(tail.durable, store.metrics().disk_bytes);
+        tail.count_bytes(tail.durable, store.metrics().disk_bytes);
         durable.send_replace(LogIndex(tail.durable));
+
         let shared = LogShared { store, tail: Mutex::new(tail), durable, state, cache_bytes_max };
         Ok(Self { shared: Arc::new(shared) })
     }
@@ -113,7 +126,7 @@ impl Log {
 
     /// Returns the index of the last entry; 0 when there is none.
     pub(crate) fn last_index(&self) -> u64 {
-        self.tail().last.as_ref().map_or(0, |last| last.index)
+        self.tail().last_index()
     }
 
     /// Returns the index of the last entry that is synced.
@@ -121,58 +134,70 @@ impl Log {
         self.tail().durable
     }
 
-    /// Returns the highest index whose purge leaves about `bytes` of log; 0 when there are no more. A purge
-    /// beyond the last checkpoint is rejected.
+    /// Returns the highest index whose purge leaves about `bytes` of log, or 0 if the log is no
+    /// larger. The caller must also stay within the last checkpoint.
     pub(crate) fn purgeable(&self, bytes: u64) -> u64 {
         let tail = self.tail();
-        let total: u64 = tail.runs.iter().map(|(_, size)| size).sum();
+        let total: u64 = tail.runs.iter().map(|run| run.bytes).sum();
+
         let mut excess = total.saturating_sub(bytes);
         let mut upto = 0;
-        for (index, size) in &tail.runs {
-            if excess < *size {
+        for run in &tail.runs {
+            if excess < run.bytes {
                 break;
             }
-            excess -= size;
-            upto = *index;
+            excess -= run.bytes;
+            upto = run.last_index;
         }
         upto
     }
 
-    /// Reads the first entries of `range`, which must be applied; none if the first one is purged.
+    /// Reads the first entries of `range`, which must be applied. Returns none if the first entry
+    /// is purged.
     pub(crate) fn read_applied(
         &self,
         range: Range<u64>,
         bytes_max: usize,
     ) -> io::Result<Vec<LogRecord>> {
-        // Between the installation of a snapshot and the purge, the log may have entries that were never committed. If it has
-        // the last applied one, all before are committed (log matching: Raft paper, section 5.3).
+        // Between the installation of a snapshot and the purge, the log may have entries that were
+        // never committed. But if it has the last applied entry, all entries before that one are
+        // committed (log matching: Raft paper, section 5.3).
         let applied = self.shared.state.view().position().clone();
-        let last = self.read(applied.index.0..applied.index.0 + 1, 0)?.pop();
-        let matches = last.is_some_and(|last| encode_log_id(&last.log_id) == applied.log_id);
-        let entries = if matches { self.read(range.clone(), bytes_max)? } else { Vec::new() };
-        let consecutive =
-            entries.iter().zip(range).take_while(|(it, index)| it.log_id.index == *index);
-        Ok(consecutive.map(|(entry, _)| encode_record(entry)).collect())
+        let has_last_applied = self
+            .read_one(applied.index.0)?
+            .is_some_and(|entry| encode_log_id(&entry.log_id) == applied.log_id);
+        if !has_last_applied {
+            return Ok(Vec::new());
+        }
+
+        // `read` skips purged entries, and then returns later ones.
+        let entries = self.read(range.clone(), bytes_max)?;
+        let requested =
+            entries.iter().zip(range).take_while(|(entry, index)| entry.log_id.index == *index);
+        Ok(requested.map(|(entry, _)| encode_record(entry)).collect())
     }
 
     /// Reads the command of a committed entry that is not applied yet.
     pub(super) fn command(&self, log_id: LogId) -> io::Result<Bytes> {
-        match self.read(log_id.index..log_id.index + 1, 0)?.pop() {
-            Some(Entry { log_id: found, payload: EntryPayload::Normal(proposal) })
-                if found == log_id =>
-            {
-                Ok(proposal.command)
-            }
-            _ => Err(corrupt(format!("the committed entry {} is missing", log_id.index)).into()),
+        if let Some(entry) = self.read_one(log_id.index)?
+            && entry.log_id == log_id
+            && let EntryPayload::Normal(proposal) = entry.payload
+        {
+            return Ok(proposal.command);
         }
+        Err(corrupt(format!("the committed entry {} is missing", log_id.index)).into())
     }
 
     fn tail(&self) -> MutexGuard<'_, LogTail> {
         lock(&self.shared.tail)
     }
 
-    /// Reads the first entries of `range`: at most `bytes_max`, unless the first one is larger. So they
-    /// fit into a frame.
+    fn read_one(&self, index: u64) -> io::Result<Option<Entry>> {
+        Ok(self.read(index..index + 1, 0)?.pop())
+    }
+
+    /// Reads the first entries of `range` that the log has. They take at most `bytes_max`, unless
+    /// the first one is larger, so that they fit into a frame.
     fn read(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let tail = self.tail();
         let first = tail.purged.as_ref().map_or(0, |purged| purged.index + 1);
@@ -182,7 +207,7 @@ impl Log {
             return Ok(Vec::new());
         }
 
-        let first_cached = tail.cache.front().map_or(end, |cached| cached.entry.log_id.index);
+        let first_cached = tail.cache.front().map_or(end, CachedEntry::index);
         if start >= first_cached {
             return Ok(tail.cached(start..end, bytes_max));
         }
@@ -193,34 +218,53 @@ impl Log {
         records.into_iter().map(|record| Ok(decode_record(record)?)).collect()
     }
 
-    /// Called by the store when an append is durable, in the order of the appends.
-    fn appended(&self, last: u64, history: u64) {
+    /// Records that the log is durable up to `last`, unless it was truncated since it had seen this
+    /// many `truncations`. The store completes its writes in order.
+    fn mark_durable(&self, last: u64, truncations: u64) {
         let mut tail = self.tail();
-        if tail.history == history {
+        if tail.truncations == truncations {
             tail.durable = tail.durable.max(last);
-            self.shared.durable.send_replace(LogIndex(tail.durable));
+            self.publish_durable(&tail);
         }
         tail.evict(self.shared.cache_bytes_max);
+    }
+
+    fn publish_durable(&self, tail: &LogTail) {
+        self.shared.durable.send_replace(LogIndex(tail.durable));
     }
 }
 
 impl LogTail {
-    fn mark_bytes(&mut self, last: u64, bytes: u64) {
+    fn last_index(&self) -> u64 {
+        self.last.map_or(0, |last| last.index)
+    }
+
+    /// Adds the `bytes` of new entries, which end at `last_index`, to the size of the log.
+    fn count_bytes(&mut self, last_index: u64, bytes: u64) {
         match self.runs.back_mut() {
-            Some((index, run)) if *run < RUN_BYTES => {
-                *index = last;
-                *run += bytes;
+            Some(run) if run.bytes < RUN_BYTES => {
+                run.last_index = last_index;
+                run.bytes += bytes;
             }
-            _ => self.runs.push_back((last, bytes)),
+            _ => self.runs.push_back(Run { last_index, bytes }),
         }
     }
 
+    fn push(&mut self, entry: Entry) {
+        let bytes = entry::encoded_len(&entry) + size_of::<CachedEntry>();
+        self.last = Some(entry.log_id);
+        self.cache_bytes += bytes;
+        self.cache.push_back(CachedEntry { entry, bytes });
+    }
+
+    /// Returns the first cached entries of `range`, bounded as in [`Log::read`].
     fn cached(&self, range: Range<u64>, bytes_max: usize) -> Vec<Entry> {
-        let Some(first) = self.cache.front().map(|cached| cached.entry.log_id.index) else {
+        let Some(first) = self.cache.front().map(CachedEntry::index) else {
             return Vec::new();
         };
         let start = range.start.saturating_sub(first) as usize;
         let end = (range.end.saturating_sub(first) as usize).min(self.cache.len());
+
         let mut bytes = 0;
         let mut entries = Vec::with_capacity(end.saturating_sub(start).min(1024));
         for cached in self.cache.range(start.min(end)..end) {
@@ -233,29 +277,68 @@ impl LogTail {
         entries
     }
 
+    /// Shrinks the cache to `bytes_max`, but keeps all entries that are not durable yet.
     fn evict(&mut self, bytes_max: usize) {
-        while self.cache_bytes > bytes_max {
-            match self.cache.front() {
-                Some(oldest) if oldest.entry.log_id.index <= self.durable => {
-                    self.cache_bytes -= oldest.bytes;
-                    self.cache.pop_front();
-                }
-                _ => break,
-            }
+        while self.cache_bytes > bytes_max
+            && let Some(oldest) = self.cache.front()
+            && oldest.index() <= self.durable
+        {
+            self.cache_bytes -= oldest.bytes;
+            self.cache.pop_front();
         }
         assert_eq!(self.cache.is_empty(), self.cache_bytes == 0, "the cache is miscounted");
     }
 
-    fn truncate_cache(&mut self, last: Option<u64>) {
-        while self.cache.back().is_some_and(|newest| Some(newest.entry.log_id.index) > last) {
-            self.cache_bytes -= self.cache.pop_back().map_or(0, |newest| newest.bytes);
+    /// Forgets the entries after `last`, or all entries for `None`.
+    fn truncate_after(&mut self, last: Option<LogId>) {
+        let last_index = last.map(|last| last.index);
+        while let Some(newest) = self.cache.back()
+            && Some(newest.index()) > last_index
+        {
+            self.cache_bytes -= newest.bytes;
+            self.cache.pop_back();
         }
+
+        // A truncation beyond the end removes nothing and makes nothing durable.
+        self.last = self.last.min(last).max(self.purged);
+        self.durable = self.durable.min(self.last_index());
+        self.truncations += 1;
+    }
+
+    /// Forgets the entries up to and including `upto`.
+    fn purge(&mut self, upto: LogId) {
+        let purged = self.purged.map_or(0, |purged| purged.index);
+        assert!(upto.index >= purged, "the purge mark goes back from {purged} to {upto}");
+
+        while let Some(oldest) = self.cache.front()
+            && oldest.index() <= upto.index
+        {
+            self.cache_bytes -= oldest.bytes;
+            self.cache.pop_front();
+        }
+        while self.runs.front().is_some_and(|run| run.last_index <= upto.index) {
+            self.runs.pop_front();
+        }
+        self.purged = Some(upto);
+
+        // A purge beyond the end follows the installation of a snapshot, whose checkpoint is
+        // durable.
+        self.last = self.last.max(Some(upto));
+        self.durable = self.durable.max(upto.index);
+    }
+}
+
+impl CachedEntry {
+    fn index(&self) -> u64 {
+        self.entry.log_id.index
     }
 }
 
 impl RaftLogReader<TypeConfig> for Log {
-    /// Returns entries without their commands. openraft calls this to find log ids and memberships, and to collect
-    /// the entries to apply, however many they are. The state machine [reads each command](Log::command) in turn.
+    /// Returns entries without their commands, which bounds their memory.
+    ///
+    /// openraft calls this to find log ids and memberships, and to collect the entries to apply,
+    /// however many they are. The state machine [reads each command](Log::command) in turn.
     async fn try_get_log_entries<RB>(&mut self, range: RB) -> Result<Vec<Entry>, io::Error>
     where
         RB: RangeBounds<u64> + Clone + Debug + openraft::OptionalSend,
@@ -264,11 +347,11 @@ impl RaftLogReader<TypeConfig> for Log {
         let mut entries = Vec::new();
 
         loop {
-            let run = self.read(range.clone(), Sizes::current().batch_bytes)?;
-            let Some(last) = run.last() else { return Ok(entries) };
+            let batch = self.read(range.clone(), Sizes::current().batch_bytes)?;
+            let Some(last) = batch.last() else { return Ok(entries) };
             range.start = last.log_id.index + 1;
 
-            for mut entry in run {
+            for mut entry in batch {
                 if let EntryPayload::Normal(proposal) = &mut entry.payload {
                     proposal.command = Bytes::new();
                 }
@@ -306,15 +389,15 @@ impl RaftLogStorage<TypeConfig> for Log {
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         let term = self.tail().vote.map_or(0, |vote| vote.leader_id.term);
         assert!(vote.leader_id.term >= term, "the term goes back from {term} to {vote}");
-        let (done, saved) = oneshot::channel();
-        self.shared.store.save_vote(
-            encode_vote(vote),
-            Box::new(move |result| {
-                let _ = done.send(result);
-            }),
-        );
+
+        let (sender, saved) = oneshot::channel();
+        let done: Completion = Box::new(move |result| {
+            let _ = sender.send(result);
+        });
+        self.shared.store.save_vote(encode_vote(vote), done);
         let result = saved.await;
         result.map_err(|_| io::Error::other("the log was closed before the vote was saved"))??;
+
         self.tail().vote = Some(*vote);
         Ok(())
     }
@@ -329,7 +412,7 @@ impl RaftLogStorage<TypeConfig> for Log {
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
         let tail = self.tail();
-        // It is written along with entries, and may name one that a crash has torn off.
+        // The commit index is written along with entries, and may name one that a crash tore off.
         Ok(tail.committed.min(tail.last))
     }
 
@@ -342,26 +425,26 @@ impl RaftLogStorage<TypeConfig> for Log {
         I: IntoIterator<Item = Entry> + openraft::OptionalSend,
         I::IntoIter: openraft::OptionalSend,
     {
+        // Cache the entries first: replication reads them while the store is still writing.
         let mut records = Vec::new();
-        let mut tail = self.tail();
         let mut size = 0;
+        let mut tail = self.tail();
         for entry in entries {
             let record = encode_record(&entry);
             size += record.payload.len();
             records.push(record);
-            tail.last = Some(entry.log_id);
-            let bytes = entry::encoded_len(&entry) + size_of::<CachedEntry>();
-            tail.cache_bytes += bytes;
-            tail.cache.push_back(CachedEntry { entry, bytes });
+            tail.push(entry);
         }
-        let history = tail.history;
-        let last = tail.last.as_ref().map_or(0, |last| last.index);
-        tail.mark_bytes(last, size as u64);
+
+        let last = tail.last_index();
+        let truncations = tail.truncations;
+        tail.count_bytes(last, size as u64);
         drop(tail);
+
         let log = self.clone();
         let done: Completion = Box::new(move |result| {
             if result.is_ok() {
-                log.appended(last, history);
+                log.mark_durable(last, truncations);
             }
             callback.io_completed(result.map_err(io::Error::from));
         });
@@ -370,37 +453,33 @@ impl RaftLogStorage<TypeConfig> for Log {
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
-        let upto = last_log_id.map(|last| last.index);
+        let upto = last_log_id.map(|last| LogIndex(last.index));
         let applied = self.shared.state.view().position().clone();
-        if !applied.is_start() && upto < Some(applied.index.0) {
-            return Err(io::Error::other(format!(
-                "cannot truncate applied entry {}",
-                applied.index
-            )));
+        if !applied.is_start() && upto < Some(applied.index) {
+            let reason = format!("cannot truncate applied entry {}", applied.index);
+            return Err(io::Error::other(reason));
         }
-        let (last, history) = {
-            let mut tail = self.tail();
-            tail.truncate_cache(upto);
-            // A truncation beyond the end removes nothing and makes nothing durable.
-            tail.last = tail.last.min(last_log_id).max(tail.purged);
-            let last = tail.last.map_or(0, |last| last.index);
-            tail.history += 1;
-            tail.durable = tail.durable.min(last);
-            self.shared.durable.send_replace(LogIndex(tail.durable));
-            (last, tail.history)
-        };
-        // The store orders it before every later append, so there is no need to wait.
+
+        let mut tail = self.tail();
+        tail.truncate_after(last_log_id);
+        self.publish_durable(&tail);
+        let last = tail.last_index();
+        let truncations = tail.truncations;
+        drop(tail);
+
+        // The store orders the truncation before every later append, so there is no need to wait.
         let log = self.clone();
         let done: Completion = Box::new(move |result| {
             if result.is_ok() {
-                log.appended(last, history);
+                log.mark_durable(last, truncations);
             }
         });
-        self.shared.store.truncate_after(upto.map(LogIndex), done);
+        self.shared.store.truncate_after(upto, done);
         Ok(())
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
+        // After a crash, the state is rebuilt from the checkpoint and all entries that follow it.
         let checkpointed = self.shared.state.checkpoint_position().index;
         if log_id.index > checkpointed.0 {
             return Err(io::Error::other(format!(
@@ -408,23 +487,12 @@ impl RaftLogStorage<TypeConfig> for Log {
                 log_id.index
             )));
         }
-        {
-            let mut tail = self.tail();
-            let purged = tail.purged.map_or(0, |purged| purged.index);
-            assert!(log_id.index >= purged, "the purge mark goes back from {purged} to {log_id}");
-            while tail.cache.front().is_some_and(|oldest| oldest.entry.log_id.index <= log_id.index)
-            {
-                tail.cache_bytes -= tail.cache.pop_front().map_or(0, |oldest| oldest.bytes);
-            }
-            while tail.runs.front().is_some_and(|(last, _)| *last <= log_id.index) {
-                tail.runs.pop_front();
-            }
-            tail.last = tail.last.max(Some(log_id));
-            tail.purged = Some(log_id);
-            // A purge beyond the end follows the installation of a snapshot, whose checkpoint is durable.
-            tail.durable = tail.durable.max(log_id.index);
-            self.shared.durable.send_replace(LogIndex(tail.durable));
-        }
+
+        let mut tail = self.tail();
+        tail.purge(log_id);
+        self.publish_durable(&tail);
+        drop(tail);
+
         let mark = PurgeMark { upto: LogIndex(log_id.index), mark: encode_log_id(&log_id) };
         self.shared.store.purge(mark, Box::new(|_| {}));
         Ok(())
@@ -445,7 +513,7 @@ pub(crate) fn half_open<RB: RangeBounds<u64>>(range: &RB) -> Range<u64> {
     start..end
 }
 
-fn read_entry(store: &dyn LogStore, index: LogIndex) -> Result<Entry, StorageError> {
+fn read_last_entry(store: &dyn LogStore, index: LogIndex) -> Result<Entry, StorageError> {
     let record = store
         .read(index..index.next(), usize::MAX)?
         .pop()

@@ -1,15 +1,16 @@
-//! Works on the storage of a replica that is not running: reads its status, replays its log, and makes it the
-//! first replica of a new cluster.
+//! Works on the storage of a replica that is not running: reads its status, replays its log, and
+//! makes it the first replica of a new cluster.
 //!
-//! Used by recovery and restore, on directories that no process has open. Guarantees:
+//! Recovery and restore use this on directories that no process has open. Guarantees:
 //!
-//! * [`replay`] applies every entry, committed or not: acknowledged writes are among them, and nothing here
-//!   can distinguish them from others.
-//! * [`start_new_cluster`] keeps keys, values, sessions, idempotency keys, cluster time and the log position (a
-//!   session's id is a log index). It replaces the cluster id, the membership (one voter, with an id that was
-//!   never used) and the revisions: none of the old cluster is used again. It drops old revisions.
-//! * The new log has no entries. It begins after that position, with a vote of a later term, as if a snapshot
-//!   had just been installed and an election had just begun.
+//! * [`replay`] applies every entry, committed or not: acknowledged writes are among them, and
+//!   nothing here can distinguish those from others.
+//! * [`start_new_cluster`] keeps keys, values, sessions, idempotency keys, cluster time and the log
+//!   position (a session's id is a log index). It replaces the cluster id, the membership (by one
+//!   voter with an unused id) and the revisions, so that no identifier of the old cluster is used
+//!   again. It drops the history.
+//! * The new log has no entries. It begins after that position, with a vote of a later term, as if
+//!   a snapshot had just been installed and an election had just begun.
 //!
 //! All functions block on the disk.
 
@@ -17,6 +18,7 @@ use super::apply::{Applier, EntryBatch};
 use super::clock::ClusterClock;
 use super::entry;
 use super::log::{decode_log_id, decode_record, encode_log_id, encode_vote};
+use super::members::MemberEntry;
 use super::position::{decode_position, encode_position};
 use super::types::{LogId, StoredMembership, Vote};
 use crate::config::Config;
@@ -56,13 +58,15 @@ pub struct OfflineStatus {
 
 /// Reads the status of a replica. Verifies its whole state, and reads its log.
 pub(crate) fn status(storage: &Storage) -> Result<OfflineStatus, StorageError> {
+    let log = &*storage.log;
     let summary = Summary::verified(&*storage.state.view()?)?.unwrap_or_default();
     let (applied, mut membership) = decode_position(&summary.position)?;
-    let opened = storage.log.opened();
+
+    // The entries after the checkpoint may change the membership.
     let mut last = applied;
-    let mut run = unapplied(&*storage.log, applied)?;
-    while !run.is_empty() {
-        for record in read(&*storage.log, &mut run)? {
+    let mut unread = unapplied(log, applied)?;
+    while !unread.is_empty() {
+        for record in read_next(log, &mut unread)? {
             let entry = decode_record(record)?;
             last = Some(entry.log_id);
             if let EntryPayload::Membership(changed) = entry.payload {
@@ -71,22 +75,27 @@ pub(crate) fn status(storage: &Storage) -> Result<OfflineStatus, StorageError> {
         }
     }
     let last = last.ok_or_else(|| mismatch("the log is empty: the replica was never a member"))?;
-    let committed: Option<LogId> = opened.committed.as_deref().map(decode_log_id).transpose()?;
+
+    // The saved commit index may name an entry that a crash tore off, or lag behind the checkpoint.
+    let committed = saved_commit(log)?.min(Some(last)).max(applied);
+
     let membership = membership.membership();
-    let voters: BTreeSet<u64> = membership.voter_ids().collect();
-    let ids = |config: &BTreeSet<u64>| config.iter().copied().map(NodeId).collect();
+    let members = MemberEntry::list(membership).into_iter();
+    let node_ids = |config: &BTreeSet<u64>| config.iter().copied().map(NodeId).collect();
     Ok(OfflineStatus {
-        term: **last.committed_leader_id(),
+        term: last.leader_id.term,
         last_index: LogIndex(last.index),
-        committed_index: LogIndex(committed.min(Some(last)).max(applied).map_or(0, |id| id.index)),
+        committed_index: LogIndex(committed.map_or(0, |id| id.index)),
         checkpoint_index: summary.position.index,
         revision: summary.metadata.revision,
-        members: membership
-            .nodes()
-            .map(|(id, member)| (NodeId(*id), member.clone(), voters.contains(id)))
-            .collect(),
-        configs: membership.get_joint_config().iter().map(ids).collect(),
+        members: members.map(|entry| (entry.id, entry.member, entry.is_voter)).collect(),
+        configs: membership.get_joint_config().iter().map(node_ids).collect(),
     })
+}
+
+/// Returns the last entry that `log` has recorded as committed.
+fn saved_commit(log: &dyn LogStore) -> Result<Option<LogId>, StorageError> {
+    log.opened().committed.as_deref().map(decode_log_id).transpose()
 }
 
 /// Returns the range of entries after `applied`.
@@ -100,11 +109,13 @@ fn unapplied(log: &dyn LogStore, applied: Option<LogId>) -> Result<Range<u64>, S
              entry {first}"
         )));
     }
-    Ok(next..opened.last.map_or(next, |last| last.0 + 1).max(next))
+
+    let end = opened.last.map_or(next, |last| last.0 + 1);
+    Ok(next..end.max(next))
 }
 
 /// Reads the first entries of `range`, and removes them from it.
-fn read(log: &dyn LogStore, range: &mut Range<u64>) -> Result<Vec<LogRecord>, StorageError> {
+fn read_next(log: &dyn LogStore, range: &mut Range<u64>) -> Result<Vec<LogRecord>, StorageError> {
     let indexes = LogIndex(range.start)..LogIndex(range.end);
     let records = log.read(indexes, Sizes::current().batch_bytes)?;
     if records.first().map(|record| record.index.0) != Some(range.start) {
@@ -118,33 +129,27 @@ fn mismatch(reason: impl Into<String>) -> StorageError {
     StorageError::mismatch("the replica", reason)
 }
 
-/// Applies all entries of `log` that the state in `store` lacks, and makes a checkpoint. Returns the last
-/// revision that is known to be committed.
+/// Applies all entries of `log` that the state in `store` lacks, and makes a checkpoint. Returns
+/// the last revision that is known to be committed.
 pub(crate) async fn replay(
     log: &dyn LogStore,
     store: Arc<dyn StateStore>,
 ) -> Result<Revision, StorageError> {
     let mut replayer = Replayer::open(store, Config::default()).await?;
     let (applied, _) = decode_position(replayer.view().position())?;
-    let committed: Option<LogId> =
-        log.opened().committed.as_deref().map(decode_log_id).transpose()?;
-    let committed = committed.map_or(0, |committed| committed.index);
+    let committed = saved_commit(log)?.map_or(0, |committed| committed.index);
     let all = unapplied(log, applied)?;
-    let split = (committed + 1).clamp(all.start, all.end);
-    let mut committed_revision = Revision(0);
-    for (mut run, is_committed) in [(all.start..split, true), (split..all.end, false)] {
-        while !run.is_empty() {
-            replayer = replayer.apply(read(log, &mut run)?).await?;
-        }
-        if is_committed {
-            committed_revision = replayer.view().revision();
-        }
-    }
+    let first_uncommitted = (committed + 1).clamp(all.start, all.end);
+
+    replayer = replayer.apply_range(log, all.start..first_uncommitted).await?;
+    let committed_revision = replayer.view().revision();
+    replayer = replayer.apply_range(log, first_uncommitted..all.end).await?;
+
     replayer.finish().await?;
     Ok(committed_revision)
 }
 
-/// Applies entries to a state that belongs to no running replica. It does not block the caller's thread.
+/// Applies entries to a state that belongs to no running replica.
 pub(crate) struct Replayer {
     applier: Applier,
     _durable: watch::Sender<LogIndex>,
@@ -159,10 +164,11 @@ impl Replayer {
         runtime::blocking(move || {
             // The entries are durable in their source, and an incomplete state is not used.
             let (sender, durable) = watch::channel(LogIndex(u64::MAX));
-            let state =
-                State::open(store.clone(), durable, Config { scrub_bytes_max: 0, ..config })?;
-            let applier =
-                Applier::new(state, None, store, Arc::new(ClusterClock::new(0)), Arc::default())?;
+            let config = Config { scrub_bytes_max: 0, ..config };
+            let state = State::open(store.clone(), durable, config)?;
+
+            let clock = Arc::new(ClusterClock::new(0));
+            let applier = Applier::new(state, None, store, clock, Arc::default())?;
             Ok(Self { applier, _durable: sender })
         })
         .await
@@ -172,12 +178,12 @@ impl Replayer {
         self.applier.state.reader().view()
     }
 
-    /// Ignores everything after `revision`, also in the entry that makes it.
+    /// Ignores everything after `revision`, even within the entry that creates that revision.
     pub(crate) fn stop_at(&mut self, revision: Revision) {
         self.applier.state.stop_at(revision);
     }
 
-    /// Applies the next entries, in the same batches as a running replica.
+    /// Applies the next entries on a blocking thread, in the same batches as a running replica.
     pub(crate) async fn apply(mut self, records: Vec<LogRecord>) -> Result<Self, StorageError> {
         let mut records = records.into_iter().peekable();
         while records.peek().is_some() {
@@ -190,6 +196,17 @@ impl Replayer {
 
             self.applier.state.wait_for_capacity().await;
             self = runtime::blocking(move || self.applier.apply_now(batch).map(|()| self)).await?;
+        }
+        Ok(self)
+    }
+
+    async fn apply_range(
+        mut self,
+        log: &dyn LogStore,
+        mut range: Range<u64>,
+    ) -> Result<Self, StorageError> {
+        while !range.is_empty() {
+            self = self.apply(read_next(log, &mut range)?).await?;
         }
         Ok(self)
     }
@@ -224,9 +241,10 @@ pub(crate) struct NewCluster {
     pub(crate) keys: u64,
 }
 
-/// Turns `storage`, whose log must be empty, into the first replica of a new cluster. Its id is higher than
-/// all ids in the state, and higher than `ids_used`. The old cluster had committed the state up to the
-/// revision `certain`.
+/// Turns `storage`, whose log must be empty, into the first replica of a new cluster.
+///
+/// Its node id is higher than `ids_used` and than all ids in the state. `certain` is the revision
+/// up to which the old cluster is known to have committed the state.
 pub(crate) fn start_new_cluster(
     storage: &Storage,
     cluster_id: ClusterId,
@@ -237,35 +255,43 @@ pub(crate) fn start_new_cluster(
     let (cluster, applied) = Summary::start_new_cluster(&*storage.state, certain, |summary| {
         let (applied, former) = decode_position(&summary.position)?;
         let applied = applied.ok_or_else(|| mismatch("the state is empty"))?;
-        let known = former.membership().nodes().map(|(id, _)| NodeId(*id)).max();
         let metadata = &mut summary.metadata;
-        let used = metadata.last_node_id.max(ids_used).max(known.unwrap_or_default());
-        let node_id = used.next();
+
+        let highest_member = former.membership().nodes().map(|(id, _)| NodeId(*id)).max();
+        let highest_used =
+            metadata.last_node_id.max(ids_used).max(highest_member.unwrap_or_default());
+        let node_id = highest_used.next();
         metadata.last_node_id = node_id;
         metadata.ancestor = metadata.ancestor.or(metadata.cluster_id);
         metadata.cluster_id = Some(cluster_id);
+
         // A joining node that got an id from the old cluster needs a new one.
         summary.joiners = <_>::default();
         let members = Membership::from(BTreeMap::from([(node_id.0, member)]));
         let members = StoredMembership::new(Some(applied), members);
         summary.position = encode_position(&applied, &members);
+
         let [keys, ..] = summary.totals.rows;
         Ok((NewCluster { node_id, revision: metadata.revision, keys }, applied))
     })?;
+
     initialize_log(&*storage.log, applied, cluster.node_id)?;
     Ok(cluster)
 }
 
+/// Makes an empty log begin after `applied`, with a vote for `id` in the next term.
 fn initialize_log(log: &dyn LogStore, applied: LogId, id: NodeId) -> Result<(), StorageError> {
-    let term = **applied.committed_leader_id() + 1;
     let (done, written) = mpsc::channel();
+
+    let vote = encode_vote(&Vote::new(applied.leader_id.term + 1, id.0));
     let vote_done = done.clone();
-    let vote = encode_vote(&Vote::new(term, id.0));
     log.save_vote(vote, Box::new(move |result| drop(vote_done.send(result))));
+
     let mark = PurgeMark { upto: LogIndex(applied.index), mark: encode_log_id(&applied) };
     log.purge(mark, Box::new(move |result| drop(done.send(result))));
+
+    // Wait for both: the vote and the purge.
     let closed = || mismatch("the new log was closed before the first write completed");
-    // One result for the vote, one for the purge.
     for _ in 0..2 {
         written.recv().map_err(|_| closed())??;
     }

@@ -1,8 +1,8 @@
-//! Rejects terms and log indexes that no cluster reaches, before Raft sees them.
+//! Rejects terms and log indexes that no cluster reaches, before Raft stores them.
 //!
-//! Raft adopts the highest term that it hears of, stores it, and has no way back: after a single message with the
-//! highest possible term, no replica could be elected again. Only a member can send such a message, but a bug or a
-//! damaged memory is enough.
+//! Raft adopts the highest term that it hears of and never goes back. So after a single message
+//! with the highest possible term, no replica could be elected again. Only a member can send such
+//! a message, but a bug or a flipped bit is enough.
 //!
 //! * A term may exceed the known one by [`TERM_LEAP_MAX`], a log index by [`INDEX_LEAP_MAX`].
 //! * No entry has a higher term than the vote of its leader.
@@ -27,7 +27,7 @@ impl Known {
     /// Checks the vote of `sender`, and the log ids that come with it.
     ///
     /// # Errors
-    /// What is implausible.
+    /// A description of what is implausible.
     pub(crate) fn check<'a>(
         &self,
         sender: Option<NodeId>,
@@ -39,6 +39,7 @@ impl Known {
             return Err(format!("the vote is for id {id}, not for the sender"));
         }
         check_term(self.term, vote)?;
+
         let term = vote.leader_id.term;
         for log_id in log_ids {
             if log_id.index > self.last_index.saturating_add(INDEX_LEAP_MAX) {
@@ -68,7 +69,7 @@ impl Known {
 /// Checks the term of `vote` against a `known` one.
 ///
 /// # Errors
-/// If no election can have led there.
+/// If the term is too far ahead to be the result of elections.
 pub(crate) fn check_term(known: u64, vote: &Vote) -> Result<(), String> {
     let term = vote.leader_id.term;
     if term > known.saturating_add(TERM_LEAP_MAX) {
@@ -93,11 +94,11 @@ mod tests {
     #[test]
     fn rejects_what_no_cluster_reaches() {
         let known = Known { term: 7, last_index: 100 };
-        let check = |sender: u64, term: u64, entry: (u64, u64)| {
-            known
-                .check(Some(NodeId(sender)), &Vote::new(term, 2), &[log_id(entry.0, entry.1)])
-                .is_ok()
+        let check = |sender: u64, term: u64, (entry_term, index): (u64, u64)| {
+            let vote = Vote::new(term, 2);
+            known.check(Some(NodeId(sender)), &vote, &[log_id(entry_term, index)]).is_ok()
         };
+
         assert!(check(2, 7, (7, 100)));
         assert!(check(2, 1_000_000, (900_000, 1 << 40)), "it was away for long");
         assert!(!check(3, 7, (7, 100)), "the vote of another member");
@@ -119,6 +120,7 @@ mod tests {
             entries: Vec::new(),
             leader_commit: None,
         };
+
         for message in [
             Request::Vote(VoteRequest::new(vote, Some(log_id(u64::MAX, u64::MAX))).into()).encode(),
             Request::PreVote(VoteRequest::new(vote, None).into()).encode(),
@@ -128,6 +130,7 @@ mod tests {
             let reply: Reply = codec::decode(&replica.handle(&peer, message).await).unwrap();
             assert!(matches!(reply, Reply::Refused { .. }), "{reply:?}");
         }
+
         assert!(replica.is_leader());
         assert_eq!(replica.known().term, term);
         replica.stop(true).await.unwrap();

@@ -1,5 +1,5 @@
-//! Converts between openraft's log ids and the state's position in the log, which the state stores as opaque
-//! bytes.
+//! Converts between openraft's log id and membership, and the [`Position`] that the state stores.
+//! To the state, both are opaque bytes.
 
 use super::encoding::{EncodedLogId, EncodedMembership};
 use super::log::encode_log_id;

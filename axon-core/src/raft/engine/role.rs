@@ -9,12 +9,13 @@ use openraft::alias::WatchReceiverOf;
 use openraft::metrics::RaftServerMetrics;
 use openraft::rt::{RecvError, WatchReceiver};
 
-type Metrics = RaftServerMetrics<TypeConfig>;
+/// The vote, the role and the membership of a replica.
+pub(crate) type Role = RaftServerMetrics<TypeConfig>;
 
-/// See the module documentation.
+/// Watches the [`Role`], and ignores the updates that heartbeats cause.
 pub(crate) struct RoleWatch {
-    receiver: WatchReceiverOf<TypeConfig, Metrics>,
-    current: Metrics,
+    receiver: WatchReceiverOf<TypeConfig, Role>,
+    current: Role,
 }
 
 impl RoleWatch {
@@ -24,8 +25,8 @@ impl RoleWatch {
         Self { receiver, current }
     }
 
-    /// Returns the metrics as of the last change that was awaited.
-    pub(crate) fn current(&self) -> &Metrics {
+    /// Returns the role as of the last change that was awaited.
+    pub(crate) fn current(&self) -> &Role {
         &self.current
     }
 
@@ -43,7 +44,7 @@ impl RoleWatch {
     }
 }
 
-fn is_same_role(one: &Metrics, other: &Metrics) -> bool {
+fn is_same_role(one: &Role, other: &Role) -> bool {
     one.vote == other.vote
         && one.state == other.state
         && one.current_leader == other.current_leader

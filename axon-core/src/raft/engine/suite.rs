@@ -1,9 +1,9 @@
 //! Runs openraft's test suite for logs and state machines on ours, in memory and on disk.
 //!
-//! The suite does what never happens in a running replica: it begins a log at entry 1, applies entries
-//! that are in no log, some of them with gaps before them, purges a log without a checkpoint, and installs
-//! a snapshot that was never sent. Two thin wrappers first do what the replica would have done; all other
-//! calls are passed through.
+//! The suite does things that never happen in a running replica. It begins a log at entry 1,
+//! applies entries that are in no log (some with gaps before them), purges a log without a
+//! checkpoint, and installs a snapshot that was never sent. Two thin wrappers first do what the
+//! replica would have done, and pass all other calls through.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use super::apply::Applier;
@@ -24,7 +24,6 @@ use crate::storage::{StateStore, Storage};
 use crate::types::LogIndex;
 use futures_util::{Stream, TryStreamExt, stream};
 use openraft::alias::{SnapshotMetaOf, SnapshotOf};
-
 use openraft::storage::{
     EntryResponder, IOFlushed, LogState, RaftLogReader, RaftLogStorage, RaftStateMachine,
 };
@@ -124,14 +123,15 @@ impl RaftLogStorage<TypeConfig> for TestLog {
         let entry =
             |index| StateEntry { index: LogIndex(index), stamp: Stamp::default(), command: None };
         let entries: Vec<StateEntry> = (first..=log_id.index).map(entry).collect();
+
         state.apply(&entries, encode_position(&log_id, &StoredMembership::default()))?;
         state.checkpointer().checkpoint_now().await?;
         self.log.purge(log_id).await
     }
 }
 
-/// A state machine that fills gaps with blank entries, and installs a snapshot that was not transferred as
-/// if it had been received.
+/// A state machine that fills gaps with blank entries, and installs a snapshot that was not
+/// transferred as if it had been received.
 struct TestStateMachine {
     machine: Applier,
     store: Arc<dyn StateStore>,
@@ -151,18 +151,20 @@ impl RaftStateMachine<TypeConfig> for TestStateMachine {
     where
         S: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
-        let mut next = self.machine.applied_state().await?.0.map(|last| last.index + 1);
+        let (applied, _) = self.machine.applied_state().await?;
+        let mut next = applied.map(|last| last.index + 1);
+
         let mut complete = Vec::new();
-        for item in entries.try_collect::<Vec<EntryResponder<TypeConfig>>>().await? {
-            let LogId { leader_id, index } = item.0.log_id;
-            let missing = next.unwrap_or(index)..index;
-            complete.extend(missing.map(|index| {
-                let log_id = LogId::new(leader_id, index);
-                Ok((Entry { log_id, payload: EntryPayload::Blank }, None))
-            }));
+        for (entry, responder) in entries.try_collect::<Vec<EntryResponder<TypeConfig>>>().await? {
+            let LogId { leader_id, index } = entry.log_id;
+            for missing in next.unwrap_or(index)..index {
+                let log_id = LogId::new(leader_id, missing);
+                complete.push(Ok((Entry { log_id, payload: EntryPayload::Blank }, None)));
+            }
             next = Some(index + 1);
-            complete.push(Ok(item));
+            complete.push(Ok((entry, responder)));
         }
+
         self.machine.apply(stream::iter(complete)).await
     }
 
@@ -212,17 +214,22 @@ impl StoreBuilder<TypeConfig, TestLog, TestStateMachine, Guard> for Stores {
         let failed = |error: crate::error::StorageError| StorageError::read(AnyError::new(&error));
         let directory = tempfile::tempdir().unwrap();
         let Storage { log, state: store } = (self.0)(&directory);
+
         // The suite never appends what it applies: treat all of it as durable.
         let (everything, durable) = watch::channel(LogIndex(u64::MAX));
         let state = State::open(store.clone(), durable.clone(), Config::default());
+
+        // The log has a state of its own, whose checkpoints bound its purges.
         let bound_store = Arc::new(MemState::new());
         let bound = State::open(bound_store.clone(), durable, Config::default()).map_err(failed)?;
         let log = Log::open(log, bound.reader(), watch::Sender::new(LogIndex(0)), 1 << 20);
         let log = log.map_err(failed)?;
+
         let clock = Arc::new(ClusterClock::new(0));
         let counters = Arc::new(SnapshotCounters::default());
         let machine = Applier::new(state.map_err(failed)?, None, store.clone(), clock, counters);
         let machine = machine.map_err(failed)?;
+
         let log_snapshots =
             SnapshotBuilder { checkpointer: bound.checkpointer(), store: bound_store };
         let log = TestLog { log, state: Arc::new(Mutex::new(bound)), first: Arc::default() };

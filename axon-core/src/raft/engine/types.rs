@@ -16,9 +16,10 @@ use std::future::Future;
 use std::time::Duration;
 use tracing::instrument::{WithDispatch, WithSubscriber};
 
-/// The commands of a log entry, with the leader's time stamp.
+/// The commands of a log entry, with the leader's timestamp.
 ///
-/// The replica that the client called encodes the command; each replica decodes it when it applies it.
+/// A command is encoded by the replica that the client called, and decoded by each replica at
+/// apply.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Proposal {
     pub(crate) stamp: Stamp,
@@ -78,10 +79,10 @@ pub(crate) type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfi
 #[derive(Debug)]
 pub(crate) struct RaftRuntime(TokioRuntime);
 
-/// Runs a task or a call of openraft without its log, unless the filter has `openraft=debug`.
+/// Runs a task or a call of openraft with logging disabled, unless the filter has `openraft=debug`.
 ///
-/// openraft logs a warning for each heartbeat that a peer misses, and an error for each call after it stopped.
-/// Axon reports an unreachable peer once, and returns errors to the caller.
+/// openraft logs a warning for each heartbeat that a peer misses, and an error for each call after
+/// it has stopped. Axon reports an unreachable peer once, and returns errors to the caller.
 pub(crate) fn without_log<F: Future>(future: F) -> WithDispatch<F> {
     let log = if tracing::enabled!(target: "openraft", tracing::Level::DEBUG) {
         tracing::dispatcher::get_default(Clone::clone)

@@ -1,19 +1,21 @@
-//! Holds back or rejects commands while disk space is short.
+//! Defers or rejects commands while disk space is short.
 //!
-//! `tasks/disk_space.rs` sets the policy at each tick. Invariants:
+//! `tasks/disk_space.rs` sets the policy at each tick, from the room that each replica reports: its
+//! free space less the worst case for its overlays. Invariants:
 //!
-//! * A leader accepts only commands whose checkpoint fits on a majority. Their allowances bound
-//!   what they write, and each tick has a budget of allowances. So writes slow down as the disks
-//!   fill.
-//! * Without a majority that has space, only commands that add data are rejected. Deletes that
-//!   store an idempotency key may use half of what is left, so they cannot keep others out.
-//! * Heartbeats, votes, blank entries and changes of membership are never held back.
-//! * A follower's pause ends when the other replicas do not commit the held entries without it: a
-//!   wrong assumption about the others costs a second, not the cluster.
+//! * A leader admits only commands whose checkpoint fits on a majority. Their allowances bound what
+//!   they write, and each tick may spend a quarter of the room on allowances. So writes slow down
+//!   as the disks fill.
+//! * If no majority has space, only commands that add data are rejected. Deletes that store an
+//!   idempotency key may use half of what is left, so they cannot keep other deletes out.
 //! * A rejected command has not entered the log.
+//! * A follower with a full disk holds appends back while a majority works without it. If the
+//!   others do not commit the held entries, it lets them pass: a wrong assumption about the others
+//!   costs a second, not the cluster.
+//! * Heartbeats, votes, blank entries and changes of membership are never held back.
 
 use crate::machine::commands::{LoggedCommand, SpaceUse, packed};
-use crate::raft::engine::types::TypeConfig;
+use crate::raft::engine::types::{Entry, TypeConfig};
 use crate::runtime::{self, codec, lock};
 use crate::sizes::Sizes;
 use crate::storage::disk::DiskSpace;
@@ -29,15 +31,15 @@ use tokio::time::Instant;
 
 /// How long an append is held: slightly less than its sender waits for the result.
 const HOLD_MAX: Duration = Duration::from_secs(4);
-/// How long the others may take to commit a held entry. After that, this replica is assumed to be needed.
+/// How long the others may take to commit a held entry before this replica assumes it is needed.
 const NEEDED_AFTER: Duration = Duration::from_secs(1);
 /// How long all appends pass once this replica was needed.
 const NEEDED_FOR: Duration = Duration::from_secs(5);
 /// How often a held append is checked.
 const HOLD_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The share of the room that clients may use at each tick, and housekeeping again. Reports of
-/// disks are up to three ticks old.
+/// At each tick, clients may use the room divided by this, and housekeeping as much again. Reports
+/// of disks are up to three ticks old.
 const ROOM_DIVISOR: u64 = 4;
 
 /// What this replica does with commands, depending on the disk space of the voters.
@@ -45,7 +47,9 @@ const ROOM_DIVISOR: u64 = 4;
 pub(crate) struct WritePolicy {
     /// The space of this replica's disk; `None` if it is not monitored.
     pub(crate) space: Option<DiskSpace>,
+    /// The headroom of this replica's disk.
     pub(crate) own: Headroom,
+    /// The headroom that a majority of the voters has at least.
     pub(crate) majority: Headroom,
     /// This follower holds commands back: it is full, and a majority manages without it.
     pub(crate) pauses_replication: bool,
@@ -59,7 +63,7 @@ pub(crate) struct WritePolicy {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Admitted,
-    /// Not before the next tick.
+    /// The command may be sent again after the next tick.
     Deferred,
     Rejected,
 }
@@ -83,15 +87,17 @@ impl Default for Budget {
 pub(crate) struct WriteAdmission {
     policy: watch::Sender<WritePolicy>,
     budget: Mutex<Budget>,
-    /// The highest commit index that a leader has reported, whether or not this replica has the entry.
+    /// The highest commit index that a leader has reported, even if this replica lacks the entry.
     committed: AtomicU64,
     /// Disk I/O is stalled.
     stalled: AtomicBool,
 }
 
-/// Until when one stream of appends passes regardless of the policy.
+/// Lets one stream of appends pass for a while, regardless of the policy.
 #[derive(Default)]
-pub(crate) struct HoldBypass(Option<Instant>);
+pub(crate) struct HoldBypass {
+    until: Option<Instant>,
+}
 
 impl WriteAdmission {
     pub(crate) fn policy(&self) -> WritePolicy {
@@ -117,7 +123,7 @@ impl WriteAdmission {
         self.stalled.load(Ordering::Relaxed)
     }
 
-    /// Returns the previous value.
+    /// Records whether disk I/O is stalled, and returns the previous value.
     pub(crate) fn set_stalled(&self, stalled: bool) -> bool {
         self.stalled.swap(stalled, Ordering::Relaxed)
     }
@@ -129,29 +135,32 @@ impl WriteAdmission {
         }
     }
 
-    /// Waits until `append` may enter the log. Returns `false` if that took so long that its sender gives up.
+    /// Waits until `append` may enter the log. Returns `false` if it was held for [`HOLD_MAX`].
     pub(crate) async fn wait_to_append(
         &self,
         append: &AppendEntriesRequest<TypeConfig>,
         bypass: &mut HoldBypass,
     ) -> bool {
-        let command = |payload: &_| matches!(payload, EntryPayload::Normal(_));
-        let Some(last) = append.entries.iter().rfind(|entry| command(&entry.payload)) else {
-            return true;
-        };
+        let has_commands = |entry: &&Entry| matches!(entry.payload, EntryPayload::Normal(_));
+        let Some(last) = append.entries.iter().rfind(has_commands) else { return true };
+
         let begun = runtime::now();
+        if bypass.until.is_some_and(|until| until > begun) {
+            return true;
+        }
+
         let mut policy = self.policy.subscribe();
-        while policy.borrow_and_update().pauses_replication
-            && bypass.0.is_none_or(|until| until <= begun)
-        {
-            let committed = self.committed.load(Ordering::Relaxed) >= last.log_id.index;
-            if begun.elapsed() >= NEEDED_AFTER && !committed {
-                bypass.0 = Some(runtime::now() + NEEDED_FOR);
-            } else if begun.elapsed() >= HOLD_MAX {
-                return false;
-            } else {
-                let _ = tokio::time::timeout(HOLD_INTERVAL, policy.changed()).await;
+        while policy.borrow_and_update().pauses_replication {
+            let is_committed = self.committed.load(Ordering::Relaxed) >= last.log_id.index;
+            if !is_committed && begun.elapsed() >= NEEDED_AFTER {
+                // The others do not manage without this replica.
+                bypass.until = Some(runtime::now() + NEEDED_FOR);
+                return true;
             }
+            if begun.elapsed() >= HOLD_MAX {
+                return false;
+            }
+            let _ = tokio::time::timeout(HOLD_INTERVAL, policy.changed()).await;
         }
         true
     }
@@ -178,6 +187,7 @@ impl WriteAdmission {
         }
     }
 
+    /// Charges `allowance` to the budget of this tick. Returns `false` if that was used up already.
     fn try_charge(&self, allowance: u64) -> bool {
         let left = &mut lock(&self.budget).allowance;
         let has_budget = *left > 0;
@@ -204,7 +214,7 @@ mod tests {
     use crate::machine::clock::Stamp;
     use crate::machine::commands::{Command, Delete, Idempotent, Put, SettleNode};
     use crate::raft::engine::entry;
-    use crate::raft::engine::types::{Entry, Membership, Proposal, Vote};
+    use crate::raft::engine::types::{Membership, Proposal, Vote};
     use crate::types::NodeId;
 
     fn append(payload: EntryPayload<Proposal, Membership>) -> AppendEntriesRequest<TypeConfig> {
@@ -228,8 +238,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_paused_follower_holds_back_only_commands() {
-        let (admission, mut bypass) = (WriteAdmission::default(), HoldBypass::default());
+        let admission = WriteAdmission::default();
+        let mut bypass = HoldBypass::default();
         assert!(admission.wait_to_append(&command(), &mut bypass).await);
+
         admission.set_policy(WritePolicy { pauses_replication: true, ..WritePolicy::default() });
         admission.record_heartbeat(&heartbeat(7));
         let begun = runtime::now();
@@ -253,18 +265,21 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn entries_that_the_others_cannot_commit_pass() {
-        let (admission, mut bypass) = (WriteAdmission::default(), HoldBypass::default());
+        let admission = WriteAdmission::default();
+        let mut bypass = HoldBypass::default();
         admission.set_policy(WritePolicy { pauses_replication: true, ..WritePolicy::default() });
         admission.record_heartbeat(&heartbeat(6));
         let begun = runtime::now();
         assert!(admission.wait_to_append(&command(), &mut bypass).await);
         assert!(begun.elapsed() >= NEEDED_AFTER && begun.elapsed() < HOLD_MAX);
+
         let next = runtime::now();
         assert!(
             admission.wait_to_append(&command(), &mut bypass).await,
             "the next ones pass immediately"
         );
         assert_eq!(next.elapsed(), Duration::ZERO);
+
         tokio::time::advance(NEEDED_FOR).await;
         admission.record_heartbeat(&heartbeat(7));
         assert!(!admission.wait_to_append(&command(), &mut bypass).await);

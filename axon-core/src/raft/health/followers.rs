@@ -3,8 +3,8 @@
 //! Heartbeats are small, and have their own channel. So a follower may answer all of them while no
 //! entry reaches it, for instance behind a link that drops large packets.
 //!
-//! * A follower is **stalled** if it lacks entries, and has got no further for longer than the next
-//!   step can take. A leader whose majority is stalled has no quorum (`election.rs`).
+//! * A follower is **stalled** if it lacks entries, and has made no progress for longer than its
+//!   next step can take. A leader whose majority is stalled has no quorum (`election.rs`).
 //! * It is **behind** if it lacks entries that are older than [`BEHIND_AFTER`], whether or not it
 //!   is catching up. Then it cannot stand in for another voter.
 
@@ -15,11 +15,14 @@ use std::sync::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// How long a follower may lack an entry before it counts as behind.
 pub(crate) const BEHIND_AFTER: Duration = Duration::from_secs(5);
 
 /// The followers of this replica in the last term in which it was the leader.
 #[derive(Default)]
-pub(crate) struct Followers(Mutex<Term>);
+pub(crate) struct Followers {
+    term: Mutex<Term>,
+}
 
 #[derive(Default)]
 struct Term {
@@ -41,10 +44,10 @@ pub(crate) struct Sample {
 
 struct Progress {
     last: Sample,
-    /// When it last got further, or had the whole log.
+    /// When the follower last made progress, or had the whole log.
     moved_at: Instant,
     is_stalled: bool,
-    /// The end of the leader's log at `target_at`, until the follower gets there.
+    /// The end of the leader's log at `target_at`. It is set anew when the follower gets there.
     target: u64,
     target_at: Instant,
     is_behind: bool,
@@ -54,7 +57,7 @@ impl Followers {
     /// Records how far the followers are, while the log of the leader of `term` ends at
     /// `last_index`.
     pub(crate) fn update(&self, term: u64, last_index: u64, samples: &[Sample]) {
-        let mut known = lock(&self.0);
+        let mut known = lock(&self.term);
         if known.number != term {
             *known = Term { number: term, followers: BTreeMap::new() };
         }
@@ -67,12 +70,12 @@ impl Followers {
     }
 
     pub(crate) fn is_stalled(&self, id: NodeId) -> bool {
-        lock(&self.0).followers.get(&id).is_some_and(|progress| progress.is_stalled)
+        lock(&self.term).followers.get(&id).is_some_and(|progress| progress.is_stalled)
     }
 
     /// Returns the followers that are behind in `term`.
     pub(crate) fn behind(&self, term: u64) -> Vec<NodeId> {
-        let known = lock(&self.0);
+        let known = lock(&self.term);
         if known.number != term {
             return Vec::new();
         }
@@ -106,11 +109,11 @@ impl Progress {
             self.moved_at = runtime::now();
             self.is_stalled = false;
         } else if self.moved_at.elapsed() > sample.step_time {
-            // It stays stalled even if a retry is larger, and so may take longer.
+            // The follower stays stalled even if a retry is larger, and so may take longer.
             self.is_stalled = true;
         }
 
-        // After a late arrival it stays behind until it has reached another target in time.
+        // A follower that reaches its target late stays behind until it reaches another in time.
         let is_late = self.target_at.elapsed() > BEHIND_AFTER;
         if sample.matched >= self.target {
             self.is_behind = is_late && sample.matched < last_index;

@@ -2,12 +2,12 @@
 //!
 //! Guarantees:
 //!
-//! * Only a heartbeat received since the start counts, and only for a moment: the log on disk says nothing
+//! * Only a recent heartbeat that was received since the start counts: the log on disk says nothing
 //!   about the present.
-//! * A leader's commit index counts once it has committed an entry of its own term: until then it may be
-//!   too low (Raft, section 5.4.2).
-//! * A replica becomes current when it applies within [`CURRENT_WITHIN`] what was committed, and stays
-//!   current until that takes longer than [`BEHIND_AFTER`]: it does not flap under load.
+//! * A leader's commit index counts once the leader has committed an entry of its own term. Until
+//!   then it may be too low (Raft paper, section 5.4.2).
+//! * A replica becomes current when it applies committed entries within [`CURRENT_WITHIN`], and
+//!   stays current until that takes longer than [`BEHIND_AFTER`]. So it does not flap under load.
 
 use crate::raft::engine::types::TypeConfig;
 use crate::runtime::{self, lock};
@@ -21,8 +21,8 @@ use tokio::time::Instant;
 const CURRENT_WITHIN: Duration = Duration::from_millis(250);
 /// How long a current replica may take to apply what is committed.
 const BEHIND_AFTER: Duration = Duration::from_secs(2);
-/// A replica that did not measure its lag for this long was suspended: what it knew is out of date, unless it
-/// leads alone.
+/// A replica that did not measure its lag for this long was suspended. What it knew is out of date,
+/// unless it is the only voter.
 const SUSPENDED_AFTER: Duration = Duration::from_secs(1);
 
 /// How far this replica is behind its leader.
@@ -45,32 +45,41 @@ struct Heartbeat {
 #[derive(Debug, Default)]
 struct Progress {
     measured: Option<Instant>,
-    /// An index that was committed at some moment, until it is applied.
-    target: Option<(u64, Instant)>,
-    current: bool,
+    target: Option<Target>,
+    is_current: bool,
+}
+
+/// A commit index that is not applied yet. The time until it is applied is the lag.
+#[derive(Debug, Clone, Copy)]
+struct Target {
+    index: u64,
+    since: Instant,
 }
 
 impl Lag {
     /// Records a heartbeat, whether or not the Raft core can process it.
     pub(crate) fn record_heartbeat(&self, append: &AppendEntriesRequest<TypeConfig>) {
-        let vote = &append.vote.leader_id;
-        let (leader, term) = (vote.voted_for, vote.term);
-        let committed = append.leader_commit.filter(|committed| *committed.leader_id == term);
-        let committed = committed.map(|committed| committed.index);
+        let leader = append.vote.leader_id.voted_for;
+        let term = append.vote.leader_id.term;
+        let committed_in_term = append.leader_commit.filter(|log_id| log_id.leader_id.term == term);
+        let committed = committed_in_term.map(|log_id| log_id.index);
+
         let mut last = lock(&self.heartbeat);
         if last.is_none_or(|last| last.term <= term) {
             *last = Some(Heartbeat { received: runtime::now(), leader, term, committed });
         }
     }
 
-    /// Returns the leader of a term later than `term`, with that term, if it sent a heartbeat. The Raft core
-    /// of a replica whose disk is stalled cannot store its vote, and still reports the previous leader.
+    /// Returns the leader of a term later than `term`, with that term, if it sent a heartbeat. The
+    /// Raft core of a replica whose disk is stalled cannot store its vote, and still reports the
+    /// previous leader.
     pub(crate) fn leader_after(&self, term: u64) -> Option<(u64, u64)> {
         let heartbeat = lock(&self.heartbeat).filter(|heartbeat| heartbeat.term > term)?;
         Some((heartbeat.leader, heartbeat.term))
     }
 
-    /// Returns the commit index of the leader of `term` or later, if its last heartbeat is at most `age_max` old.
+    /// Returns the commit index of the leader of `term` or later, if its last heartbeat is at most
+    /// `age_max` old.
     pub(crate) fn committed(&self, term: u64, age_max: Duration) -> Option<u64> {
         let valid = |heartbeat: &Heartbeat| {
             heartbeat.term >= term && heartbeat.received.elapsed() <= age_max
@@ -81,12 +90,12 @@ impl Lag {
     /// Reports whether the replica was current when its lag was last measured, a moment ago.
     pub(crate) fn is_current(&self, leads_alone: bool) -> bool {
         let progress = lock(&self.progress);
-        progress.current
-            && progress.measured.is_some_and(|at| leads_alone || at.elapsed() <= SUSPENDED_AFTER)
+        let is_recent = |measured: Instant| leads_alone || measured.elapsed() <= SUSPENDED_AFTER;
+        progress.is_current && progress.measured.is_some_and(is_recent)
     }
 
-    /// Returns why a replica that has applied `applied` is behind `committed`; `None` when it is current.
-    /// Must be called at each tick.
+    /// Measures the lag, and must be called at each tick. Returns why a replica that has applied
+    /// `applied` is behind `committed`, or `None` if it is current.
     pub(crate) fn reason_behind(
         &self,
         committed: Option<u64>,
@@ -94,10 +103,16 @@ impl Lag {
         leads_alone: bool,
     ) -> Option<String> {
         let mut progress = lock(&self.progress);
-        progress.measured.take_if(|_| leads_alone);
+
+        // The only voter may tick rarely, and misses nothing while it is suspended.
+        if leads_alone {
+            progress.measured = None;
+        }
+
         if progress.update(committed, applied.0) {
             return None;
         }
+
         Some(match committed {
             None => "the leader's commit index is not known yet".into(),
             Some(committed) => {
@@ -108,28 +123,43 @@ impl Lag {
 }
 
 impl Progress {
-    /// Records the commit index, if known, and the applied index; returns whether this replica is current.
+    /// Records the commit index, if known, and the applied index. Returns whether the replica is
+    /// current.
     fn update(&mut self, committed: Option<u64>, applied: u64) -> bool {
         let now = runtime::now();
         let before = self.measured.replace(now);
-        let suspended = before.is_some_and(|before| now - before > SUSPENDED_AFTER);
-        let Some(committed) = committed.filter(|_| !suspended) else {
-            (self.target, self.current) = (None, false);
-            return false;
-        };
+        let was_suspended = before.is_some_and(|before| now - before > SUSPENDED_AFTER);
+
+        match committed {
+            Some(committed) if !was_suspended => self.measure(committed, applied, now),
+            _ => {
+                self.target = None;
+                self.is_current = false;
+            }
+        }
+        self.is_current
+    }
+
+    fn measure(&mut self, committed: u64, applied: u64, now: Instant) {
         if applied >= committed {
-            (self.target, self.current) = (None, true);
-            return true;
-        }
-        let (target, since) = *self.target.get_or_insert((committed, now));
-        let took = now - since;
-        if applied >= target {
             self.target = None;
-            self.current = took <= CURRENT_WITHIN || (self.current && took <= BEHIND_AFTER);
-        } else if took > BEHIND_AFTER {
-            self.current = false;
+            self.is_current = true;
+            return;
         }
-        self.current
+
+        let target = *self.target.get_or_insert(Target { index: committed, since: now });
+        let has_reached_target = applied >= target.index;
+        if has_reached_target {
+            self.target = None;
+        }
+
+        // Between the two thresholds, the replica stays as it is.
+        let lag = now - target.since;
+        if lag > BEHIND_AFTER {
+            self.is_current = false;
+        } else if has_reached_target && lag <= CURRENT_WITHIN {
+            self.is_current = true;
+        }
     }
 }
 
@@ -152,6 +182,7 @@ mod tests {
             after(50).await;
             assert!(!progress.update(Some(414 + applied), applied));
         }
+
         // It has applied what was committed at the start, but not what was committed since.
         assert!(!progress.update(Some(700), 414));
         after(50).await;
@@ -188,14 +219,16 @@ mod tests {
     async fn a_heartbeat_expires_and_counts_only_in_its_term() {
         let lag = Lag::default();
         let committed = |term| lag.committed(term, Duration::from_secs(1));
-        let heartbeat = |term, committed: (u64, u64)| AppendEntriesRequest {
+        let heartbeat = |term, (commit_term, commit_index): (u64, u64)| AppendEntriesRequest {
             vote: Vote::new(term, 7),
             prev_log_id: None,
-            leader_commit: Some(entry::log_id(committed.0, committed.1)),
+            leader_commit: Some(entry::log_id(commit_term, commit_index)),
             entries: vec![],
         };
+
         lag.record_heartbeat(&heartbeat(3, (2, 90)));
         assert_eq!(committed(3), None, "a new leader does not know yet what is committed");
+
         lag.record_heartbeat(&heartbeat(3, (3, 91)));
         lag.record_heartbeat(&heartbeat(2, (2, 90)));
         assert_eq!((committed(3), committed(4)), (Some(91), None));

@@ -1,7 +1,7 @@
 //! Whether this replica's state is suspected corrupt.
 //!
-//! A replica whose state is suspected corrupt continues to take part in Raft, since its peers learn of the
-//! corruption through the log, but it rejects reads and writes. `tasks/integrity.rs` decides what happens next.
+//! Such a replica rejects reads and writes. But it continues to take part in Raft, since its peers
+//! learn of the corruption through the log. `tasks/integrity.rs` decides what happens next.
 
 use crate::error::Error;
 use crate::runtime::{self, lock};
@@ -18,8 +18,8 @@ pub(crate) struct StateHealth {
 }
 
 impl StateHealth {
-    /// Marks the state as suspected corrupt, so that the replica serves no more requests. Keeps the first
-    /// reason.
+    /// Marks the state as suspected corrupt, so that the replica serves no more requests. Keeps the
+    /// first reason.
     pub(crate) fn mark_corrupt(&self, reason: impl Into<String>) {
         let _ = self.corrupt.set(reason.into());
     }

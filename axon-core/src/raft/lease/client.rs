@@ -1,8 +1,8 @@
 //! Sends lease queries to the leader, in batches. A query may keep its lease alive.
 //!
-//! Only the leader knows how much time a lease has left. On a fast network one batch is in flight at a time,
-//! and the next one has everything that arrived meanwhile. A batch without an answer is sent again: to keep a lease alive twice
-//! is harmless.
+//! Only the leader knows how much time a lease has left. On a fast network one batch is in flight
+//! at a time, and the next one takes everything that arrived meanwhile. A batch without an answer
+//! is sent again, since keeping a lease alive twice is harmless.
 
 use crate::error::{Error, ErrorOutcome};
 use crate::raft::leader::{Leader, LeaderClient};
@@ -13,11 +13,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
-/// Queries in one batch.
+/// The most queries in one batch.
 pub(crate) const QUERIES_MAX: usize = 4_096;
-/// Queries of one call.
+/// The most queries of one call.
 pub(crate) const CALL_QUERIES_MAX: usize = 256;
-/// Calls that wait for the next batch.
+/// The most calls that wait for the next batch.
 const WAITING_MAX: usize = 4 * QUERIES_MAX;
 /// The `retry_after` for further callers.
 const OVERLOAD_RETRY: Duration = Duration::from_millis(100);
@@ -26,10 +26,13 @@ const ANSWER_DEADLINE: Duration = Duration::from_secs(1);
 /// The pause before a batch without an answer is sent again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
-/// A batch of queries for this replica's lessor. The reply is dropped if this replica is not the leader.
+/// The times of each queried lease; `None` for a lease that does not exist.
+type Answers = Vec<Option<LeaseTimes>>;
+
+/// A batch of queries for this replica's lessor, which drops `reply` if it cannot answer.
 pub(crate) struct LeaseCall {
     pub(crate) queries: Vec<LeaseQuery>,
-    pub(crate) reply: oneshot::Sender<Vec<Option<LeaseTimes>>>,
+    pub(crate) reply: oneshot::Sender<Answers>,
 }
 
 /// Sends lease queries to the leader, whichever replica that is.
@@ -42,7 +45,7 @@ pub(crate) struct LeaseClient {
 
 struct PendingQuery {
     queries: Vec<LeaseQuery>,
-    done: oneshot::Sender<Result<Vec<Option<LeaseTimes>>, Error>>,
+    done: oneshot::Sender<Result<Answers, Error>>,
 }
 
 impl LeaseClient {
@@ -52,20 +55,21 @@ impl LeaseClient {
         Self { queue, leader_client, lessor }
     }
 
-    /// Returns the times of each lease, after it was kept alive if the query says so; `None` if it does not exist.
+    /// Returns the times of each lease, after keeping it alive if its query says so.
     ///
-    /// Cancel safe: the lease may be kept alive, or not.
+    /// Cancel safe: the lease may or may not be kept alive.
     pub(crate) async fn ask(
         &self,
         queries: Vec<LeaseQuery>,
         timeout: Duration,
-    ) -> Result<Vec<Option<LeaseTimes>>, Error> {
+    ) -> Result<Answers, Error> {
         assert!(queries.len() <= CALL_QUERIES_MAX);
         let begun = runtime::now();
         let (done, answer) = oneshot::channel();
         self.queue
             .try_send(PendingQuery { queries, done })
             .map_err(|_| Error::Overloaded { retry_after: OVERLOAD_RETRY })?;
+
         match tokio::time::timeout(timeout, answer).await {
             Ok(answer) => answer.unwrap_or(Err(Error::ShutDown)),
             Err(_) => Err(self.leader_client.unavailable(begun, ErrorOutcome::NotApplied)),
@@ -73,7 +77,7 @@ impl LeaseClient {
     }
 
     /// Answers the queries of another replica; `None` if this one is not the leader.
-    pub(crate) async fn answer(&self, queries: Vec<LeaseQuery>) -> Option<Vec<Option<LeaseTimes>>> {
+    pub(crate) async fn answer(&self, queries: Vec<LeaseQuery>) -> Option<Answers> {
         if queries.len() > QUERIES_MAX {
             return None;
         }
@@ -81,6 +85,7 @@ impl LeaseClient {
     }
 }
 
+/// Sends the queued calls in batches, until the [`LeaseClient`] is dropped.
 async fn run(
     leader_client: Arc<LeaderClient>,
     lessor: mpsc::Sender<LeaseCall>,
@@ -88,13 +93,16 @@ async fn run(
 ) {
     let overlap = Overlap::new();
     while let Some(first) = queue.recv().await {
-        let (mut count, mut batch) = (first.queries.len(), vec![first]);
+        // Stop while any call still fits: one that was received cannot be put back.
+        let mut count = first.queries.len();
+        let mut batch = vec![first];
         while count + CALL_QUERIES_MAX <= QUERIES_MAX
             && let Ok(pending) = queue.try_recv()
         {
             count += pending.queries.len();
             batch.push(pending);
         }
+
         let serving = serve(leader_client.clone(), lessor.clone(), batch);
         overlap.run(leader_client.peers.timing(), serving).await;
     }
@@ -111,35 +119,42 @@ async fn serve(
         if batch.is_empty() {
             return;
         }
+
         let queries: Vec<LeaseQuery> =
             batch.iter().flat_map(|pending| &pending.queries).copied().collect();
         let count = queries.len();
-        let answers = ask_leader(&leader_client, &lessor, queries).await;
-        if let Some(answers) = answers.filter(|answers| answers.len() == count) {
+        if let Some(answers) = ask_leader(&leader_client, &lessor, queries).await
+            && answers.len() == count
+        {
             let mut answers = answers.into_iter();
-            for PendingQuery { queries, done } in batch.drain(..) {
+            for PendingQuery { queries, done } in batch {
                 let _ = done.send(Ok(answers.by_ref().take(queries.len()).collect()));
             }
-        } else if leader_client.peers.quorum().lost {
-            for pending in batch.drain(..) {
+            return;
+        }
+
+        if leader_client.peers.quorum().lost {
+            for pending in batch {
                 let error = leader_client.unavailable(runtime::now(), ErrorOutcome::NotApplied);
                 let _ = pending.done.send(Err(error));
             }
-        } else {
-            tokio::time::sleep(RETRY_INTERVAL).await;
+            return;
         }
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
+/// Sends `queries` once. Returns `None` if the leader is unknown, does not answer, or is replaced.
 async fn ask_leader(
     leader_client: &LeaderClient,
     lessor: &mpsc::Sender<LeaseCall>,
     queries: Vec<LeaseQuery>,
-) -> Option<Vec<Option<LeaseTimes>>> {
+) -> Option<Answers> {
     let leader = leader_client.leader()?;
     let Leader::At(id, address) = &leader else {
         return ask_lessor(leader_client, lessor, queries).await;
     };
+
     let request = Request::Leases(queries);
     tokio::select! {
         biased;
@@ -155,7 +170,7 @@ async fn ask_lessor(
     leader_client: &LeaderClient,
     lessor: &mpsc::Sender<LeaseCall>,
     queries: Vec<LeaseQuery>,
-) -> Option<Vec<Option<LeaseTimes>>> {
+) -> Option<Answers> {
     let (reply, answers) = oneshot::channel();
     lessor.try_send(LeaseCall { queries, reply }).ok()?;
     let deadline = leader_client.peers.timing().deadline(ANSWER_DEADLINE);

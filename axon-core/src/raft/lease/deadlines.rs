@@ -1,7 +1,8 @@
 //! The deadlines of all leases, in the memory of the leader and on its clock.
 //!
-//! A lease takes about 100 bytes. Keeping one alive changes only its deadline. The queue has one position for
-//! each lease, which moves when it is reached.
+//! A lease takes about 100 bytes. Keeping one alive changes only its deadline, not its entry in the
+//! priority queue. When that entry comes up, the lease either expires or is queued again at its new
+//! deadline. All times are milliseconds of the [`LeaseClock`].
 
 use crate::machine::leases::LeaseRow;
 use crate::raft::peers::message::LeaseTimes;
@@ -14,30 +15,30 @@ use std::time::Duration;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// How much longer a lease may last according to the log than according to the leader, before the log is
-/// corrected.
+/// How much longer a lease may last according to the log than according to the leader, before a
+/// checkpoint corrects the log.
 const CHECKPOINT_MILLIS: u64 = 5 * 60 * 1_000;
-/// Inherited leases in one checkpoint of a young term.
+/// The most inherited leases in one checkpoint of a young term.
 const INHERITED_MAX: usize = 1_000;
-/// Obsolete positions in the queue that are tolerated, besides one for each lease.
+/// How many obsolete entries the queue may have, besides one for each lease.
 const OBSOLETE_MAX: usize = 1_000;
 
-/// The time of a leader's leases.
+/// The clock on which a leader's leases expire.
 ///
-/// It stops while the process does: nobody could keep a lease alive then.
+/// It stands still while the process is suspended, since nobody could keep a lease alive then.
 pub(crate) struct LeaseClock {
     passed: Duration,
-    read: Instant,
+    last_read: Instant,
 }
 
 impl LeaseClock {
-    /// The longest time that passes between two calls.
+    /// The most by which the clock advances between two reads.
     const STEP_MAX: Duration = Duration::from_secs(1);
     /// How often the clock must be read to keep time.
     pub(crate) const READ_INTERVAL: Duration = Duration::from_millis(900);
 
     pub(crate) fn start() -> Self {
-        Self { passed: Duration::ZERO, read: runtime::now() }
+        Self { passed: Duration::ZERO, last_read: runtime::now() }
     }
 
     pub(crate) fn skip(&mut self, time: Duration) {
@@ -47,8 +48,8 @@ impl LeaseClock {
     /// Returns the milliseconds since the start.
     pub(crate) fn now(&mut self) -> u64 {
         let now = runtime::now();
-        self.passed += now.duration_since(self.read).min(Self::STEP_MAX);
-        self.read = now;
+        self.passed += now.duration_since(self.last_read).min(Self::STEP_MAX);
+        self.last_read = now;
         self.passed.as_millis() as u64
     }
 }
@@ -57,10 +58,11 @@ impl LeaseClock {
 #[derive(Default)]
 pub(crate) struct LeaseDeadlines {
     leases: HashMap<LeaseId, LeaseDeadline>,
+    /// When to look at each lease next, earliest first.
     queue: BinaryHeap<Reverse<(u64, LeaseId)>>,
     /// The expired leases of each owner, in the order in which they are removed. Some may be gone.
     expired: BTreeMap<Owner, VecDeque<LeaseId>>,
-    /// Whose leases were removed last.
+    /// The owner whose leases were removed last.
     last_owner: Owner,
     /// The leases that the running checkpoint has yet to write.
     outdated: Vec<LeaseId>,
@@ -73,9 +75,9 @@ struct LeaseDeadline {
     owner: Owner,
     ttl: u64,
     ends: u64,
-    /// Its position in the queue; others of the same lease are obsolete.
+    /// The time of its entry in the queue. Other entries of the same lease are obsolete.
     queued: u64,
-    /// The remaining time in the log, which the next leader gives it.
+    /// The remaining time according to the log, which the next leader would give the lease.
     logged: u64,
     /// It has expired, and cannot be kept alive any more.
     expired: bool,
@@ -84,7 +86,7 @@ struct LeaseDeadline {
 }
 
 impl LeaseDeadline {
-    /// Returns its remaining time, if the log should get that.
+    /// Returns the remaining time, if a checkpoint should write it to the log.
     fn time_to_log(&self, now: u64) -> Option<u64> {
         let remaining = self.ends.saturating_sub(now).max(1);
         let excess = self.logged.saturating_sub(remaining);
@@ -110,27 +112,21 @@ impl LeaseDeadlines {
         self.leases.entry(lease).and_modify(|known| known.inherited = true);
     }
 
-    /// Adopts the row of a lease; `None`: it does not exist any more. A known deadline stays: only the leader
-    /// changes it.
+    /// Adopts the row of a lease, or `None` if the lease no longer exists. A known deadline stays,
+    /// since only the leader changes it.
     pub(crate) fn update(&mut self, lease: LeaseId, row: Option<LeaseRow>, now: u64) {
         let Some(row) = row else {
-            self.leases.remove(&lease);
-            // The position of a revoked lease would stay for the rest of its time, which may be years.
-            if self.queue.len() > 2 * self.leases.len() + OBSOLETE_MAX {
-                self.queue = self
-                    .leases
-                    .iter()
-                    .map(|(lease, known)| Reverse((known.queued, *lease)))
-                    .collect();
-            }
+            self.remove(lease);
             return;
         };
 
-        // Only a migration changes the time to live.
-        let is_known = |known: &LeaseDeadline| {
-            known.ttl == row.ttl_millis && (known.expired || !row.is_ending())
+        let is_unchanged = |known: &LeaseDeadline| {
+            // Only a migration changes the time to live.
+            let has_same_ttl = known.ttl == row.ttl_millis;
+            let begins_to_end = row.is_ending() && !known.expired;
+            has_same_ttl && !begins_to_end
         };
-        if self.leases.get(&lease).is_some_and(is_known) {
+        if self.leases.get(&lease).is_some_and(is_unchanged) {
             return;
         }
 
@@ -148,6 +144,17 @@ impl LeaseDeadlines {
         self.queue.push(Reverse((ends, lease)));
     }
 
+    fn remove(&mut self, lease: LeaseId) {
+        self.leases.remove(&lease);
+
+        // The queue entry of a revoked lease would stay for the rest of its time, which may be
+        // years. So the queue is rebuilt when most of it is obsolete.
+        if self.queue.len() > 2 * self.leases.len() + OBSOLETE_MAX {
+            let entries = self.leases.iter().map(|(lease, known)| Reverse((known.queued, *lease)));
+            self.queue = entries.collect();
+        }
+    }
+
     /// Returns all leases, in no order.
     pub(crate) fn ids(&self) -> Vec<LeaseId> {
         self.leases.keys().copied().collect()
@@ -160,8 +167,8 @@ impl LeaseDeadlines {
         Some(LeaseTimes { ttl_millis: known.ttl, remaining_millis })
     }
 
-    /// Reports whether the log must have the full time of a lease again before it is kept alive: the next
-    /// leader would end it too early.
+    /// Reports whether a checkpoint has shortened the time of a lease in the log. The full time
+    /// must be restored before the lease is kept alive, or the next leader would end it too early.
     pub(crate) fn is_checkpointed(&self, lease: LeaseId) -> bool {
         self.leases.get(&lease).is_some_and(|known| known.logged < known.ttl && !known.expired)
     }
@@ -193,20 +200,22 @@ impl LeaseDeadlines {
         self.queue.peek().map(|Reverse((queued, _))| *queued)
     }
 
-    /// Returns up to `count` expired leases, of which the caller must remove a step of the first one
-    /// at least. The others are returned again.
+    /// Returns up to `count` expired leases of one owner. The caller must make progress on the
+    /// first one at least. Leases that still exist afterwards are returned again.
     ///
     /// Removing a lease may take long. So the owners take turns, and so do the leases of each.
     pub(crate) fn next_expired(&mut self, now: u64, count: usize) -> Vec<LeaseId> {
         self.collect_expired(now);
 
         while let Some((owner, mut queue)) = self.take_next_owner() {
-            let exists =
+            // Drop the leases that were removed since they expired.
+            let is_expired =
                 |lease: &LeaseId| self.leases.get(lease).is_some_and(|known| known.expired);
             let queued = std::iter::from_fn(|| queue.pop_front());
-            let leases: Vec<_> = queued.filter(exists).take(count).collect();
+            let leases: Vec<_> = queued.filter(is_expired).take(count).collect();
             let Some((first, others)) = leases.split_first() else { continue };
 
+            // The first lease has had its turn and goes to the back. The others keep their places.
             for lease in others.iter().rev() {
                 queue.push_front(*lease);
             }
@@ -231,6 +240,7 @@ impl LeaseDeadlines {
                 known.queued = u64::MAX;
                 self.expired.entry(known.owner).or_default().push_back(lease);
             } else {
+                // The lease was kept alive since it was queued.
                 known.queued = known.ends;
                 self.queue.push(Reverse((known.queued, lease)));
             }
@@ -258,12 +268,13 @@ impl LeaseDeadlines {
             outdated.truncate(INHERITED_MAX);
         }
 
+        // `next_outdated` pops from the back, so that is where the earliest deadline goes.
         outdated.sort_unstable();
         self.outdated = outdated.into_iter().rev().map(|(_, lease)| lease).collect();
     }
 
-    /// Returns up to `count` of these leases in ascending order, each with its remaining time, which
-    /// the caller must write to the log. Skips those that were kept alive meanwhile.
+    /// Returns up to `count` outdated leases in the order of their ids, each with the remaining
+    /// time that the caller must write to the log. Skips those that were kept alive meanwhile.
     pub(crate) fn next_outdated(&mut self, now: u64, count: usize) -> Vec<(LeaseId, u64)> {
         let mut remaining = Vec::new();
         while remaining.len() < count
@@ -303,11 +314,13 @@ mod tests {
         leases.update(A, Some(lease(1_000, 1_000)), 0);
         leases.update(B, Some(lease(5_000, 2_000)), 0);
         leases.renew(A, 900);
+
         assert_eq!(leases.next_expired(1_899, 9), []);
         assert_eq!(leases.times(A, 1_899).map(|times| times.remaining_millis), Some(1));
         assert_eq!(leases.next_expired(2_000, 1), [A]);
         assert_eq!(leases.times(A, 2_000), None, "too late to keep it alive");
         assert_eq!(leases.next_expired(2_000, 9), [B, A], "again, if they still exist");
+
         leases.update(A, None, 3_000);
         leases.update(A, Some(lease(1_000, 1_000)), 3_000);
         leases.update(B, None, 3_000);
@@ -372,6 +385,7 @@ mod tests {
         leases.renew(B, 100);
         assert_eq!(checkpoint(&mut leases, 250), [(A, 3_750)]);
         assert!(leases.is_checkpointed(A));
+
         (4..5_000).for_each(|id| leases.inherit(LeaseId(id), lease(9_000, 9_000)));
         let many = checkpoint(&mut leases, 500);
         assert_eq!((many.len(), many[0]), (INHERITED_MAX, (A, 3_500)));
@@ -391,6 +405,7 @@ mod tests {
             "the log must have its full time before it is kept alive"
         );
         assert_eq!(checkpoint(&mut leases, 2 * CHECKPOINT_MILLIS - 1), [], "the log is recent");
+
         leases.restored(A);
         leases.renew(A, CHECKPOINT_MILLIS);
         assert_eq!(checkpoint(&mut leases, 2 * CHECKPOINT_MILLIS - 1), []);

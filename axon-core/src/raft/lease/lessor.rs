@@ -1,16 +1,24 @@
-//! The lessor: runs on the leader, expires leases and serves keep-alives.
+//! The lessor: runs on the leader, expires leases and serves keepalives.
 //!
-//! * **Never early.** A lease lasts at least its time to live, counted from the last time that somebody was told
-//!   that it is kept alive, whichever replicas lead meanwhile.
-//!   - To keep a lease alive needs no log entry. But before the lessor says so, it confirms with a quorum that it
-//!     is still the leader of its term. So the next leader begins later, and gives each lease its time in the log.
-//!   - A leader that loses its quorum begins again like the next one.
-//!   - A decision to end a lease is written in the term in which it was made, or never.
-//! * **Leases end** however often leaders change: the log gets the remaining time of those that are not kept alive,
-//!   each time that the age of the term has doubled, and later every few minutes. Before such a lease is kept alive again, the log gets its full time.
-//! * Time is [`LeaseClock`]'s: the leader's monotonic clock, without the time in which its process was stopped.
-//! * The leases of a user who is removed end at once, unless no user is left.
-//! * No lease ends during a migration. Afterwards the lessor begins again, like that of a new leader.
+//! **A lease never ends early.** It lasts at least its time to live, counted from the last
+//! acknowledged keepalive, whichever replicas lead meanwhile.
+//!
+//! * A keepalive needs no log entry. But before the lessor acknowledges one, a quorum confirms that
+//!   this replica is still the leader of its term. So any later leader begins after the keepalive,
+//!   and gives each lease its time in the log.
+//! * A leader that loses its quorum starts a new lessor, as its successor would.
+//! * A decision to end a lease is written in the term in which it was made, or never.
+//!
+//! **A lease does end**, however often leaders change. For leases that are not kept alive, the
+//! lessor *checkpoints* the remaining time in the log: each time the age of the term has doubled,
+//! and later every few minutes. Before such a lease is kept alive again, the log gets its full
+//! time.
+//!
+//! Besides:
+//!
+//! * Time is measured by [`LeaseClock`], which stands still while the process is suspended.
+//! * The leases of a removed user end at once, unless no user is left.
+//! * No lease ends during a migration. Afterwards a new lessor starts.
 //! * Many leases that end together are removed in steps, with other writes in between.
 
 use super::client::LeaseCall;
@@ -20,7 +28,7 @@ use crate::error::Error;
 use crate::machine::commands::{CheckpointLeases, Command, ExpireLeases, LoggedCommand};
 use crate::machine::leases::{self, LeaseRow};
 use crate::mvcc::{StateReader, View};
-use crate::raft::leader::LeaderClient;
+use crate::raft::leader::{Confirmation, LeaderClient};
 use crate::raft::peers::message::LeaseQuery;
 use crate::raft::ticker::Ticks;
 use crate::runtime;
@@ -33,14 +41,14 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-/// Batches of queries that wait for the lessor.
+/// The most batches of queries that wait for the lessor.
 pub(crate) const CALLS_MAX: usize = 256;
 /// How often a leader that waits for a quorum checks whether it still leads.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How long an expired lease waits for others, to end in the same command.
 const EXPIRY_DELAY: Duration = Duration::from_millis(50);
-/// The pause after a round of answers, for each query in it. A few queries are answered at once, and many share
-/// one confirmation by a quorum.
+/// The pause after a round of answers, for each query in it. So a few queries are answered at once,
+/// and many share one confirmation by a quorum.
 const PAUSE_PER_QUERY: Duration = Duration::from_millis(1);
 /// The longest such pause.
 const PAUSE_MAX: Duration = Duration::from_millis(25);
@@ -48,13 +56,13 @@ const PAUSE_MAX: Duration = Duration::from_millis(25);
 const CONFIRM_DEADLINE: Duration = Duration::from_millis(500);
 /// How long a new leader may take to apply what its predecessors wrote, before it tries again.
 const CATCH_UP_DEADLINE: Duration = Duration::from_secs(5);
-/// Leases in one command: a put behind it in the log waits for all of them.
+/// The most leases that expire in one command: a put behind it in the log waits for all of them.
 const EXPIRED_PER_COMMAND: usize = 100;
 /// When a new leader first checks the remaining times in the log.
 const FIRST_CHECKPOINT_MILLIS: u64 = 20;
 /// The longest time between two such checks.
 const CHECKPOINT_INTERVAL_MILLIS: u64 = 60_000;
-/// Leases in one checkpoint.
+/// The most leases in one command of a checkpoint.
 const CHECKPOINTED_PER_COMMAND: usize = 1_000;
 
 /// Why the lessor stops: this replica may not be the leader of its term any more, has no quorum, or
@@ -75,6 +83,7 @@ pub(crate) async fn run(
             let _ = lessor.serve(&mut ticks, &mut calls).await;
             reader.unfollow_leases();
         }
+
         // Dropping a call tells its sender to ask again.
         while calls.try_recv().is_ok() {}
         tokio::select! {
@@ -92,9 +101,9 @@ struct Lessor<'a> {
     term: u64,
     clock: LeaseClock,
     deadlines: LeaseDeadlines,
-    /// The users as it has last seen them.
+    /// The users as of the last step.
     access: Arc<Access>,
-    /// Whether a migration was in progress when it began.
+    /// Whether a migration was in progress when this lessor started.
     is_paused: bool,
     /// When the next checkpoint is due.
     checkpoint_at: u64,
@@ -103,8 +112,8 @@ struct Lessor<'a> {
 }
 
 impl<'a> Lessor<'a> {
-    /// Reads all leases, once this replica has applied everything from earlier terms. Returns `None` if it is
-    /// not the leader.
+    /// Reads all leases, once this replica has applied everything from earlier terms. Returns
+    /// `None` if it is not confirmed as the leader, or does not catch up in time.
     async fn start(
         leader_client: &'a LeaderClient,
         reader: &'a StateReader,
@@ -113,24 +122,26 @@ impl<'a> Lessor<'a> {
         let Ok(confirmed) = tokio::time::timeout(deadline, leader_client.confirm()).await else {
             return Ok(None);
         };
-        let Some((term, index)) = confirmed? else { return Ok(None) };
+        let Some(Confirmation { term, index }) = confirmed? else { return Ok(None) };
+
         let mut applied = reader.applied();
         let catching_up = applied.wait_for(|applied| *applied >= index);
         if !matches!(tokio::time::timeout(CATCH_UP_DEADLINE, catching_up).await, Ok(Ok(_))) {
             return Ok(None);
         }
+
         let view = reader.follow_leases();
         let is_paused = view.moment.metadata.is_migrating();
 
-        // After the view, so that it has the owner of each lease in there, unless that is removed.
+        // Read the users after the view, so that only a removed owner of a lease can be missing.
         let access = reader.access();
         let users = access.clone();
         let deadlines = runtime::blocking(move || read_leases(&view, &users)).await?;
 
         let clock = LeaseClock::start();
-        // The previous leader has counted it.
+        // Time that a test has skipped so far was counted by the previous leader.
         leader_client.clock.take_skipped();
-        let checkpoint_at = FIRST_CHECKPOINT_MILLIS;
+
         Ok(Some(Self {
             leader_client,
             reader,
@@ -139,18 +150,18 @@ impl<'a> Lessor<'a> {
             deadlines,
             access,
             is_paused,
-            checkpoint_at,
+            checkpoint_at: FIRST_CHECKPOINT_MILLIS,
             answer_at: runtime::now(),
         }))
     }
 
-    /// Serves its term.
+    /// Serves keepalives and expires leases until the lessor must stop.
     async fn serve(
         &mut self,
         ticks: &mut Ticks,
         calls: &mut mpsc::Receiver<LeaseCall>,
     ) -> Result<Infallible, TermEnded> {
-        // The lessor after the migration gives each lease its time in the log.
+        // The lessor after the migration starts from the times in the log, which must be full.
         if self.is_paused {
             self.restore_checkpointed(&self.deadlines.ids()).await?;
         }
@@ -166,38 +177,59 @@ impl<'a> Lessor<'a> {
         ticks: &mut Ticks,
         calls: &mut mpsc::Receiver<LeaseCall>,
     ) -> Result<(), TermEnded> {
-        let idle = self.idle_time();
-        // With more to do, the next calls are only answered in between.
-        let call = if idle == Some(Duration::ZERO) {
-            (runtime::now() >= self.answer_at).then(|| calls.try_recv().ok()).flatten()
-        } else {
-            tokio::select! {
-                biased;
-                Some(call) = calls.recv() => Some(call),
-                () = self.reader.leases_changed() => None,
-                () = ticks.next() => None,
-                () = tokio::time::sleep(idle.unwrap_or_default()), if idle.is_some() => None,
-            }
-        };
-        if let Some(first) = call {
-            tokio::time::sleep_until(self.answer_at).await;
-            let mut batch = vec![first];
-            while let Ok(call) = calls.try_recv() {
-                batch.push(call);
-            }
-            let queries: usize = batch.iter().map(|call| call.queries.len()).sum();
-            self.answer_at = runtime::now() + PAUSE_MAX.min(PAUSE_PER_QUERY * queries as u32);
+        if let Some(first) = self.wait_for_work(ticks, calls).await {
+            let batch = self.collect_batch(first, calls).await;
             self.answer(batch).await?;
         }
 
         if !self.leads_a_quorum() || self.was_user_removed() {
             return Err(TermEnded);
         }
-        self.update()?;
+        self.adopt_changes()?;
         if self.may_write() {
             self.write_due().await?;
         }
         Ok(())
+    }
+
+    /// Waits until there may be something to do, and returns the call if that is one.
+    async fn wait_for_work(
+        &mut self,
+        ticks: &mut Ticks,
+        calls: &mut mpsc::Receiver<LeaseCall>,
+    ) -> Option<LeaseCall> {
+        let idle = self.idle_time();
+
+        // While writes are due, take a call only if it can be answered without a pause.
+        if idle == Some(Duration::ZERO) {
+            return if runtime::now() >= self.answer_at { calls.try_recv().ok() } else { None };
+        }
+
+        tokio::select! {
+            biased;
+            Some(call) = calls.recv() => Some(call),
+            () = self.reader.leases_changed() => None,
+            () = ticks.next() => None,
+            () = tokio::time::sleep(idle.unwrap_or_default()), if idle.is_some() => None,
+        }
+    }
+
+    /// Waits for the next round of answers, and returns `first` with all calls that wait by then.
+    async fn collect_batch(
+        &mut self,
+        first: LeaseCall,
+        calls: &mut mpsc::Receiver<LeaseCall>,
+    ) -> Vec<LeaseCall> {
+        tokio::time::sleep_until(self.answer_at).await;
+
+        let mut batch = vec![first];
+        while let Ok(call) = calls.try_recv() {
+            batch.push(call);
+        }
+
+        let queries: usize = batch.iter().map(|call| call.queries.len()).sum();
+        self.answer_at = runtime::now() + PAUSE_MAX.min(PAUSE_PER_QUERY * queries as u32);
+        batch
     }
 
     fn may_write(&self) -> bool {
@@ -238,35 +270,42 @@ impl<'a> Lessor<'a> {
 
     /// Returns the time until the next step is due; `None` without leases.
     fn idle_time(&mut self) -> Option<Duration> {
-        let (next, now) = (self.deadlines.next_due()?, self.clock.now());
+        let next_due = self.deadlines.next_due()?;
+        let now = self.clock.now();
         let until = |due: u64| Duration::from_millis(due.saturating_sub(now));
-        let idle = match () {
-            () if !self.may_write() => Duration::MAX,
-            () if next <= now => Duration::ZERO,
-            () => until(self.checkpoint_at).min(until(next) + EXPIRY_DELAY),
+
+        let idle = if !self.may_write() {
+            Duration::MAX
+        } else if next_due <= now {
+            Duration::ZERO
+        } else {
+            until(self.checkpoint_at).min(until(next_due) + EXPIRY_DELAY)
         };
         Some(idle.min(LeaseClock::READ_INTERVAL))
     }
 
+    /// Keeps the leases of `calls` alive and reports their times, if a quorum confirms the leader.
     async fn answer(&mut self, calls: Vec<LeaseCall>) -> Result<(), TermEnded> {
-        // A lease that is kept alive lasts from here: the next leader cannot have begun earlier.
+        // Renew from before the confirmation: the next leader cannot have begun any earlier.
         let received = self.clock.now();
         let deadline = self.leader_client.peers.timing().deadline(CONFIRM_DEADLINE);
         match tokio::time::timeout(deadline, self.leader_client.confirm()).await {
-            Ok(Ok(Some((term, _)))) if term == self.term => {}
+            Ok(Ok(Some(confirmation))) if confirmation.term == self.term => {}
             Ok(Ok(Some(_)) | Err(_)) => return Err(TermEnded),
-            // The senders ask again.
+            // Dropping the calls tells their senders to ask again.
             Ok(Ok(None)) | Err(_) => return Ok(()),
         }
-        self.update()?;
+        self.adopt_changes()?;
+
+        // During a migration, every lease has its full time left.
         let queries = calls.iter().flat_map(|call| &call.queries);
-        // During a migration, each lease has its full time left.
-        let renewed = queries.filter(|query| query.renew || self.is_paused);
-        let renewed: Vec<LeaseId> = renewed.map(|query| query.lease).collect();
+        let renewals = queries.filter(|query| query.renew || self.is_paused);
+        let renewed: Vec<LeaseId> = renewals.map(|query| query.lease).collect();
         self.restore_checkpointed(&renewed).await?;
         for lease in renewed {
             self.deadlines.renew(lease, received);
         }
+
         let now = self.clock.now();
         for LeaseCall { queries, reply } in calls {
             let times = |query: &LeaseQuery| self.deadlines.times(query.lease, now);
@@ -285,6 +324,7 @@ impl<'a> Lessor<'a> {
         }
         full.sort_unstable();
         full.dedup();
+
         self.checkpoint(&full).await?;
         for (lease, _) in full {
             self.deadlines.restored(lease);
@@ -292,6 +332,7 @@ impl<'a> Lessor<'a> {
         Ok(())
     }
 
+    /// Writes the remaining milliseconds of these leases to the log.
     async fn checkpoint(&mut self, remaining: &[(LeaseId, u64)]) -> Result<(), TermEnded> {
         for remaining in remaining.chunks(CHECKPOINTED_PER_COMMAND) {
             self.write(CheckpointLeases { remaining: remaining.to_vec() }).await?;
@@ -299,12 +340,13 @@ impl<'a> Lessor<'a> {
         Ok(())
     }
 
-    /// Writes a decision, and waits until it is applied or the term has ended. Another lessor of the same term
-    /// must not begin before: it could keep a lease alive that this decision ends.
+    /// Writes a decision, and waits until it is applied or the term has ended. There is no timeout:
+    /// another lessor of the same term could keep a lease alive that this decision ends.
     async fn write(&mut self, command: impl Into<Command>) -> Result<(), TermEnded> {
         let command = LoggedCommand::repeatable(command);
         let leader_client = self.leader_client;
         let mut writing = std::pin::pin!(leader_client.write_in_term(self.term, &command));
+
         loop {
             match tokio::time::timeout(RETRY_INTERVAL, &mut writing).await {
                 Ok(Ok(Some(_))) => return Ok(()),
@@ -316,7 +358,7 @@ impl<'a> Lessor<'a> {
     }
 
     /// Adopts leases that were granted or have ended.
-    fn update(&mut self) -> Result<(), TermEnded> {
+    fn adopt_changes(&mut self) -> Result<(), TermEnded> {
         if self.is_paused != self.reader.is_migrating() {
             return Err(TermEnded);
         }

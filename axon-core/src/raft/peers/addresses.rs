@@ -1,31 +1,33 @@
 //! The current addresses of members, from the log and from gossip.
 //!
-//! The log has the address that a member announced to a leader. When a member restarts at another address
-//! and there is no leader to notify, only gossip has the new address. So the latest change from either
-//! source wins; a repeated address is not a change. A wrong address does no harm, since a dial names the id
-//! that must answer.
+//! The log has the address that a member announced to a leader. When a member restarts at another
+//! address and there is no leader to notify, only gossip has the new address. So the latest change
+//! from either source wins, and a repeated address is not a change. A wrong address does no harm,
+//! since each connection names the node id that must answer.
 
 use crate::types::NodeId;
 use std::collections::BTreeMap;
 
 /// The address of each member.
 #[derive(Debug, Default)]
-pub(crate) struct PeerAddresses(BTreeMap<NodeId, MemberAddress>);
+pub(crate) struct PeerAddresses {
+    members: BTreeMap<NodeId, MemberAddress>,
+}
 
 #[derive(Debug)]
 struct MemberAddress {
     from_log: String,
-    /// With the generation of the member's process: greater is later.
-    from_gossip: Option<(u64, String)>,
+    /// The generation of the member's process whose gossip was last accepted. Greater is later.
+    gossip_generation: Option<u64>,
     current: String,
 }
 
 impl PeerAddresses {
     /// Sets the members and their addresses as of the log.
     pub(crate) fn set_members(&mut self, members: BTreeMap<NodeId, String>) {
-        self.0.retain(|id, _| members.contains_key(id));
+        self.members.retain(|id, _| members.contains_key(id));
         for (id, from_log) in members {
-            match self.0.get_mut(&id) {
+            match self.members.get_mut(&id) {
                 Some(known) if known.from_log == from_log => {}
                 Some(known) => {
                     known.current.clone_from(&from_log);
@@ -33,38 +35,40 @@ impl PeerAddresses {
                 }
                 None => {
                     let current = from_log.clone();
-                    self.0.insert(id, MemberAddress { from_log, from_gossip: None, current });
+                    self.members
+                        .insert(id, MemberAddress { from_log, gossip_generation: None, current });
                 }
             }
         }
     }
 
-    /// Records the address that a running replica reports in gossip. Ignored if `id` is not a member.
+    /// Records the address that a replica reports in gossip. Ignored if `id` is not a member.
     #[cfg_attr(not(feature = "discovery"), allow(dead_code, reason = "only gossip calls it"))]
     pub(crate) fn update(&mut self, id: NodeId, generation: u64, address: &str) {
-        let Some(known) = self.0.get_mut(&id) else { return };
-        let is_newer = known.from_gossip.as_ref().is_none_or(|(last, _)| *last < generation);
-        if is_newer {
-            known.from_gossip = Some((generation, address.to_owned()));
+        let Some(known) = self.members.get_mut(&id) else { return };
+        if known.gossip_generation.is_none_or(|last| last < generation) {
+            known.gossip_generation = Some(generation);
             address.clone_into(&mut known.current);
         }
     }
 
     /// Returns the current address of `id`.
     pub(crate) fn get(&self, id: NodeId) -> Option<&str> {
-        self.0.get(&id).map(|known| known.current.as_str())
+        self.members.get(&id).map(|known| known.current.as_str())
     }
 
-    /// Returns the address to dial for `id`, given the `address` that the caller has: the current one if
-    /// `address` is the one from the log, otherwise `address`.
+    /// Returns the address to dial for `id`. That is the caller's `address`, unless it is the one
+    /// from the log, which gossip may have superseded.
     pub(crate) fn resolve<'a>(&'a self, id: NodeId, address: &'a str) -> &'a str {
-        let known = self.0.get(&id).filter(|known| known.from_log == address);
-        known.map_or(address, |known| &known.current)
+        match self.members.get(&id) {
+            Some(known) if known.from_log == address => &known.current,
+            _ => address,
+        }
     }
 
     /// Returns the member at `address`.
     pub(crate) fn member_at(&self, address: &str) -> Option<NodeId> {
-        self.0.iter().find(|(_, known)| known.current == address).map(|(id, _)| *id)
+        self.members.iter().find(|(_, known)| known.current == address).map(|(id, _)| *id)
     }
 }
 
@@ -89,12 +93,15 @@ mod tests {
         addresses.update(ONE, 10, "b");
         addresses.set_members(members("a"));
         assert_eq!(addresses.get(ONE), Some("b"));
+
         addresses.set_members(members("c"));
         addresses.update(ONE, 10, "b");
         assert_eq!(addresses.get(ONE), Some("c"), "it moved again and announced that to a leader");
+
         addresses.update(ONE, 11, "d");
         addresses.update(ONE, 10, "b");
         assert_eq!(addresses.get(ONE), Some("d"), "gossip of an earlier process is outdated");
+
         addresses.set_members(BTreeMap::new());
         assert_eq!(addresses.get(ONE), None);
     }

@@ -1,4 +1,4 @@
-//! When this replica last heard from a leader that has a quorum, and the elections that it took part in.
+//! When this replica last heard from a leader that has a quorum, and its recent elections.
 
 use crate::runtime::{self, lock};
 use crate::types::NodeId;
@@ -8,24 +8,38 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The elections that are remembered.
+/// The number of elections that are remembered.
 const ELECTIONS_MAX: usize = 32;
 
-/// See the module documentation.
+/// What the election timer and the leader stickiness are based on.
 #[derive(Debug, Default)]
 pub(crate) struct LeaderContact {
     last: Mutex<Option<Instant>>,
     leads_alone: AtomicBool,
-    /// The candidate that was last granted a pre-vote, and when.
-    pre_vote: Mutex<Option<(NodeId, Instant)>>,
+    /// The last pre-vote that this replica has granted.
+    pre_vote: Mutex<Option<PreVote>>,
     /// When this replica was last a leader whose entries did not arrive.
     stall: Mutex<Option<Instant>>,
-    /// Their terms, and when they began.
-    elections: Mutex<VecDeque<(u64, Instant)>>,
+    elections: Mutex<VecDeque<Election>>,
+}
+
+/// A pre-vote that this replica has granted.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct PreVote {
+    pub(crate) candidate: NodeId,
+    pub(crate) granted_at: Instant,
+}
+
+/// An election in which this replica was a candidate or was asked for its vote.
+#[derive(Debug)]
+struct Election {
+    term: u64,
+    begun: Instant,
 }
 
 impl LeaderContact {
-    /// Records a message from the leader; on the leader, when it sent what a quorum has acknowledged.
+    /// Records a message from the leader. The leader itself records when it sent the last message
+    /// that a quorum has acknowledged.
     pub(crate) fn record(&self, at: Instant) {
         let mut last = lock(&self.last);
         *last = (*last).max(Some(at));
@@ -43,6 +57,7 @@ impl LeaderContact {
 
     pub(crate) fn set_leads_alone(&self, leads_alone: bool) {
         if self.leads_alone() {
+            // Until now this replica was its own quorum.
             self.record(runtime::now());
         }
         self.leads_alone.store(leads_alone, Ordering::Release);
@@ -61,27 +76,28 @@ impl LeaderContact {
     }
 
     pub(crate) fn record_pre_vote(&self, candidate: NodeId) {
-        *lock(&self.pre_vote) = Some((candidate, runtime::now()));
+        *lock(&self.pre_vote) = Some(PreVote { candidate, granted_at: runtime::now() });
     }
 
-    pub(crate) fn pre_vote(&self) -> Option<(NodeId, Instant)> {
+    pub(crate) fn pre_vote(&self) -> Option<PreVote> {
         *lock(&self.pre_vote)
     }
 
     /// Records an election that replaces a silent leader. A leadership transfer is not one.
     pub(crate) fn record_election(&self, term: u64) {
         let mut elections = lock(&self.elections);
-        if elections.back().is_some_and(|(last, _)| *last >= term) {
+        if elections.back().is_some_and(|last| last.term >= term) {
             return;
         }
+
         if elections.len() == ELECTIONS_MAX {
             elections.pop_front();
         }
-        elections.push_back((term, runtime::now()));
+        elections.push_back(Election { term, begun: runtime::now() });
     }
 
     /// Counts the elections that began after `then`; all for `None`.
     pub(crate) fn elections_since(&self, then: Option<Instant>) -> usize {
-        lock(&self.elections).iter().filter(|(_, at)| Some(*at) > then).count()
+        lock(&self.elections).iter().filter(|election| Some(election.begun) > then).count()
     }
 }

@@ -1,4 +1,4 @@
-//! The messages between replicas keep their encoding: during an upgrade, two releases exchange them.
+//! The messages between replicas keep their encoding: during an upgrade, two releases talk.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use super::message::*;
@@ -52,7 +52,8 @@ fn report() -> MemberReport {
 }
 
 fn requests() -> Vec<Request> {
-    let (vote, last) = (Vote::new(2, 1), Some(log_id(3, 4)));
+    let vote = Vote::new(2, 1);
+    let last = Some(log_id(3, 4));
     let join = JoinRequest { nonce: 5, member: member() };
     vec![
         Request::Vote(VoteRequest::new(vote, last).into()),
@@ -130,23 +131,24 @@ fn append() -> AppendEntriesRequest<crate::raft::engine::types::TypeConfig> {
     ];
     let entries =
         (5..).zip(payloads).map(|(index, payload)| Entry { log_id: log_id(2, index), payload });
-    let (prev_log_id, leader_commit) = (Some(log_id(1, 4)), Some(log_id(1, 3)));
+
     AppendEntriesRequest {
         vote: Vote::new(2, 1),
-        prev_log_id,
+        prev_log_id: Some(log_id(1, 4)),
         entries: entries.collect(),
-        leader_commit,
+        leader_commit: Some(log_id(1, 3)),
     }
 }
 
 #[test]
 fn messages_keep_their_encoding() {
-    let (commands, heartbeat) =
-        ([Bytes::from("c")], AppendEntriesRequest { entries: Vec::new(), ..append() });
+    let commands = [Bytes::from("c")];
+    let heartbeat = AppendEntriesRequest { entries: Vec::new(), ..append() };
     let mut control: Vec<_> = requests().iter().map(Request::encode).collect();
     control.extend([true, false].map(|has_quorum| encode_heartbeat(&heartbeat, has_quorum)));
     let traces = [vec![], vec![(0, Trace::new("t").unwrap())]];
     control.extend(traces.map(|traces| encode_forward(commands.iter(), &traces)));
+
     let appended = [
         Ok(Some(log_id(3, 4))),
         Err(AppendError::Conflict { log_id: log_id(3, 4), hint: None }),
@@ -162,6 +164,7 @@ fn messages_keep_their_encoding() {
         Proposed::DiskFull,
         Proposed::Deferred,
     ];
+
     let mut lines = Vec::new();
     let mut check = |kind, frames: Vec<Bytes>, decodes: fn(Bytes) -> bool| {
         lines.extend(
@@ -169,16 +172,18 @@ fn messages_keep_their_encoding() {
         );
         assert!(frames.into_iter().all(decodes), "{kind}");
     };
-    check("control", control, |it| Control::decode(it).is_ok());
-    check("reply", replies().iter().map(codec::encode).collect(), |it| {
-        codec::decode::<Reply>(&it).is_ok()
+
+    check("control", control, |frame| Control::decode(frame).is_ok());
+    check("reply", replies().iter().map(codec::encode).collect(), |frame| {
+        codec::decode::<Reply>(&frame).is_ok()
     });
-    check("proposed", vec![codec::encode(&proposed)], |it| {
-        codec::decode::<Vec<Proposed>>(&it).is_ok()
+    check("proposed", vec![codec::encode(&proposed)], |frame| {
+        codec::decode::<Vec<Proposed>>(&frame).is_ok()
     });
-    check("append", vec![encode_append(&append())], |it| decode_append(it).is_ok());
-    check("appended", appended.iter().map(encode_appended).collect(), |it| {
-        decode_appended(&it).is_ok()
+    check("append", vec![encode_append(&append())], |frame| decode_append(frame).is_ok());
+    check("appended", appended.iter().map(encode_appended).collect(), |frame| {
+        decode_appended(&frame).is_ok()
     });
+
     assert!(lines.concat() == FIXTURE, "the frames are now:\n{}", lines.concat());
 }

@@ -1,5 +1,5 @@
-//! What the process that hosts a replica contributes: its responses to other hosts, which share the
-//! control lane and mean nothing to Axon, and facts for the replica's findings.
+//! What the process that hosts a replica contributes: responses to other hosts, and facts for the
+//! replica's findings. Requests between hosts share the control lane, and are opaque to Axon.
 
 use super::message::Reply;
 use crate::runtime::lock;

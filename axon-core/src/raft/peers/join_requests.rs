@@ -1,7 +1,7 @@
 //! Messages that arrive at a replica but do not concern Raft: join requests and gossip.
 //!
-//! Recent join requests are stored, so that they can be shown. Gossip is forwarded to its listener, and
-//! dropped when there is none.
+//! Recent join requests are stored, so that operators can see them. Gossip is forwarded to its
+//! listener, or dropped if there is none.
 
 use crate::runtime::{self, lock};
 use crate::types::{Member, NodeId};
@@ -11,9 +11,9 @@ use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Joining nodes that are stored.
+/// The most joining nodes that are stored.
 const REQUESTS_MAX: usize = 16;
-/// How long a join request is shown: somewhat longer than the pause between two rounds of requests.
+/// How long a join request is shown: somewhat longer than a joining node's pause between rounds.
 const RECENT_WITHIN: Duration = Duration::from_secs(15);
 
 /// Called with the address of the sender and the message; must not block.
@@ -53,8 +53,8 @@ impl JoinRequests {
         *lock(&self.alive_members) = members;
     }
 
-    /// Returns the members that are alive according to gossip, with their addresses. A node that knows no
-    /// member from its log yet asks these.
+    /// Returns the members that are alive according to gossip, with their addresses. A node asks
+    /// these while its log names no member yet.
     pub(crate) fn alive_members(&self) -> Vec<(NodeId, String)> {
         lock(&self.alive_members).clone()
     }
@@ -91,6 +91,7 @@ mod tests {
             };
             join_requests.record(&member);
         }
+
         let recent = join_requests.recent();
         let names: Vec<&str> = recent.iter().map(|request| request.member.name.as_str()).collect();
         let latest: Vec<String> = (84..100).map(|number| format!("node{number}")).collect();

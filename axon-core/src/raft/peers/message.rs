@@ -1,9 +1,11 @@
 //! The messages between replicas on the control and replication lanes.
 //!
-//! A control request is one frame: a tag byte, then the body. The two frequent kinds (forwarded commands
-//! and heartbeats) have a hand-written body that is sliced instead of copied; the others use the codec. The
-//! reply to an unknown tag or a newer encoding is [`Reply::Unsupported`], so that a newer replica never
-//! breaks an older one.
+//! A control request is one frame: a tag byte, then the body. The two frequent kinds, forwarded
+//! commands and heartbeats, have a hand-written body that is sliced instead of copied. It consists
+//! of *parts*, each prefixed with its length. The other kinds use the codec.
+//!
+//! The reply to an unknown tag or a newer encoding is [`Reply::Unsupported`], so that a newer
+//! replica never breaks an older one.
 
 use super::votes::{RequestVote, TimeoutNow, VoteReply};
 use crate::config::Promotion;
@@ -21,12 +23,17 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use serde::{Deserialize, Serialize};
 
-/// Commands in one forwarded batch. The limit matters because a frame of empty commands would take many times
-/// its size in memory.
+/// The most commands in one forwarded batch. Without a limit, a frame of empty commands would take
+/// many times its size in memory.
 pub(crate) const FORWARDED_MAX: usize = 1024;
 
 /// No log gets this long, and counting from here does not overflow.
 const INDEX_MAX: u64 = 1 << 62;
+
+/// The length prefix of a part: a `u32` in little endian.
+const LENGTH_BYTES: usize = 4;
+/// What precedes a trace id: the position of its command as a `u32`, and its length as a `u8`.
+const TRACE_HEADER_BYTES: usize = 5;
 
 const TAG_REQUEST: u8 = 0;
 const TAG_FORWARD: u8 = 1;
@@ -46,8 +53,8 @@ pub(crate) enum Request {
     Ping,
     /// A joining node asks for an id.
     Join(JoinRequest),
-    /// A member reports its identity and address; a joining node thereby confirms that its identity is on
-    /// disk.
+    /// A member reports its identity and address. A joining node thereby confirms that its identity
+    /// is on disk.
     Announce(Announcement),
     /// A caught-up learner, or an operator, asks for promotion.
     Promote(NodeId),
@@ -66,7 +73,7 @@ pub(crate) enum Request {
     Claim(Claim),
     /// Asks which replica runs at this address.
     Identify,
-    /// As [`Join`](Self::Join), but replaces a silent member of the same name, even at another address.
+    /// Like [`Join`](Self::Join), but replaces a silent member of the same name at any address.
     Replace(JoinRequest),
     /// Asks the leader for the remaining time of leases, and keeps some of them alive.
     Leases(Vec<LeaseQuery>),
@@ -152,8 +159,8 @@ pub(crate) enum Reply {
         needed: usize,
         voters: usize,
     },
-    /// From a member that is not the leader to a joining node: the address of the leader, if known, and
-    /// those of other members.
+    /// From a member that is not the leader to a joining node: the address of the leader, if known,
+    /// and those of other members.
     Elsewhere {
         leader: Option<String>,
         members: Vec<String>,
@@ -171,7 +178,7 @@ pub(crate) enum Reply {
         id: NodeId,
         peer_address: String,
     },
-    /// To a member that announces itself: another process with the same id answers at this address.
+    /// To a member that announces itself: another process with its id answers at this address.
     Duplicate(String),
     /// One for each lease query; `None`: the lease does not exist.
     Leases(Vec<Option<LeaseTimes>>),
@@ -179,12 +186,13 @@ pub(crate) enum Reply {
     Host(Bytes),
 }
 
+/// The reply to a ping, in which a replica describes itself.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Pong {
     pub(crate) id: NodeId,
     /// Differs with each start.
     pub(crate) boot: u64,
-    /// The newest that it supports.
+    /// The newest cluster version that it supports.
     pub(crate) cluster_version: u16,
     pub(crate) applied_index: u64,
     /// The last entry that it has, in its log or its state.
@@ -231,15 +239,21 @@ pub(crate) enum Proposed {
     Deferred,
 }
 
-/// The trace ids of the commands in a batch that have one, each with the command's position in the batch.
+/// The trace ids in a batch, each with the position of its command.
 pub(crate) type BatchTraces = Vec<(usize, Trace)>;
 
 /// A decoded control frame.
 pub(crate) enum Control {
     Request(Box<Request>),
-    Forward(Vec<Bytes>, BatchTraces),
-    /// With whether a quorum has recently acknowledged its sender.
-    Heartbeat(AppendEntriesRequest<TypeConfig>, bool),
+    Forward {
+        commands: Vec<Bytes>,
+        traces: BatchTraces,
+    },
+    Heartbeat {
+        append: AppendEntriesRequest<TypeConfig>,
+        /// Whether a quorum has recently acknowledged the sender.
+        has_quorum: bool,
+    },
 }
 
 impl Request {
@@ -255,18 +269,24 @@ impl Control {
         if frame.is_empty() {
             return Err("an empty request".into());
         }
+
         match frame.get_u8() {
-            TAG_REQUEST => codec::decode(&frame)
-                .map(|request| Self::Request(Box::new(request)))
-                .map_err(|error| error.to_string()),
-            TAG_FORWARD => split(frame, FORWARDED_MAX)
-                .map(|commands| Self::Forward(commands, BatchTraces::new())),
+            TAG_REQUEST => {
+                let request = codec::decode(&frame).map_err(|error| error.to_string())?;
+                Ok(Self::Request(Box::new(request)))
+            }
+            TAG_FORWARD => {
+                let commands = split_parts(frame, FORWARDED_MAX)?;
+                Ok(Self::Forward { commands, traces: BatchTraces::new() })
+            }
             TAG_FORWARD_TRACED => {
                 let traces = decode_traces(&take_part(&mut frame)?)?;
-                split(frame, FORWARDED_MAX).map(|commands| Self::Forward(commands, traces))
+                let commands = split_parts(frame, FORWARDED_MAX)?;
+                Ok(Self::Forward { commands, traces })
             }
             tag @ (TAG_HEARTBEAT | TAG_HEARTBEAT_WITHOUT_QUORUM) => {
-                decode_append(frame).map(|append| Self::Heartbeat(append, tag == TAG_HEARTBEAT))
+                let append = decode_append(frame)?;
+                Ok(Self::Heartbeat { append, has_quorum: tag == TAG_HEARTBEAT })
             }
             tag => {
                 Err(format!("request tag {tag} is unknown to Axon {}", env!("CARGO_PKG_VERSION")))
@@ -280,25 +300,34 @@ pub(crate) fn encode_forward<'a>(
     commands: impl Iterator<Item = &'a Bytes> + Clone,
     traces: &BatchTraces,
 ) -> Bytes {
-    let size: usize = commands.clone().map(|command| command.len() + 4).sum();
-    let mut out = BytesMut::with_capacity(5 + traces.len() * (5 + Trace::BYTES_MAX) + size);
+    let command_bytes: usize = commands.clone().map(|command| LENGTH_BYTES + command.len()).sum();
+    let trace_bytes_max = LENGTH_BYTES + traces.len() * (TRACE_HEADER_BYTES + Trace::BYTES_MAX);
+    let mut out = BytesMut::with_capacity(1 + trace_bytes_max + command_bytes);
+
     if traces.is_empty() {
         out.put_u8(TAG_FORWARD);
     } else {
         out.put_u8(TAG_FORWARD_TRACED);
-        let bytes: usize = traces.iter().map(|(_, trace)| 5 + trace.as_str().len()).sum();
-        out.put_u32_le(bytes as u32);
-        for (position, trace) in traces {
-            out.put_u32_le(*position as u32);
-            out.put_u8(trace.as_str().len() as u8);
-            out.put_slice(trace.as_str().as_bytes());
-        }
+        put_traces(traces, &mut out);
     }
+
     for command in commands {
         out.put_u32_le(command.len() as u32);
         out.put_slice(command);
     }
     out.freeze()
+}
+
+/// Appends all `traces` as one part.
+fn put_traces(traces: &BatchTraces, out: &mut BytesMut) {
+    let sizes = traces.iter().map(|(_, trace)| TRACE_HEADER_BYTES + trace.as_str().len());
+    out.put_u32_le(sizes.sum::<usize>() as u32);
+
+    for (position, trace) in traces {
+        out.put_u32_le(*position as u32);
+        out.put_u8(trace.as_str().len() as u8);
+        out.put_slice(trace.as_str().as_bytes());
+    }
 }
 
 fn decode_traces(mut bytes: &[u8]) -> Result<BatchTraces, String> {
@@ -307,18 +336,20 @@ fn decode_traces(mut bytes: &[u8]) -> Result<BatchTraces, String> {
         if traces.len() == FORWARDED_MAX {
             return Err(format!("more than {FORWARDED_MAX} trace ids"));
         }
-        let cut = || "a trace id is truncated".to_owned();
-        let position = bytes.try_get_u32_le().map_err(|_| cut())? as usize;
-        let len = usize::from(bytes.try_get_u8().map_err(|_| cut())?);
-        let (trace, rest) = bytes.split_at_checked(len).ok_or_else(cut)?;
+
+        let truncated = || "a trace id is truncated".to_owned();
+        let position = bytes.try_get_u32_le().map_err(|_| truncated())? as usize;
+        let len = usize::from(bytes.try_get_u8().map_err(|_| truncated())?);
+        let (trace, rest) = bytes.split_at_checked(len).ok_or_else(truncated)?;
         bytes = rest;
+
         let trace = std::str::from_utf8(trace).ok().and_then(Trace::new);
         traces.push((position, trace.ok_or("a trace id has invalid characters")?));
     }
     Ok(traces)
 }
 
-fn split(mut bytes: Bytes, parts_max: usize) -> Result<Vec<Bytes>, String> {
+fn split_parts(mut bytes: Bytes, parts_max: usize) -> Result<Vec<Bytes>, String> {
     let mut parts = Vec::new();
     while bytes.has_remaining() {
         if parts.len() == parts_max {
@@ -329,8 +360,9 @@ fn split(mut bytes: Bytes, parts_max: usize) -> Result<Vec<Bytes>, String> {
     Ok(parts)
 }
 
+/// Removes the first part from `bytes`, and returns it without copying.
 fn take_part(bytes: &mut Bytes) -> Result<Bytes, String> {
-    if bytes.len() < 4 {
+    if bytes.len() < LENGTH_BYTES {
         return Err("a length prefix is truncated".into());
     }
     let len = bytes.get_u32_le() as usize;
@@ -350,8 +382,8 @@ struct AppendHeader {
 
 /// Encodes an append for the replication lane.
 pub(crate) fn encode_append(request: &AppendEntriesRequest<TypeConfig>) -> Bytes {
-    let size: usize = request.entries.iter().map(|entry| entry::encoded_len(entry) + 4).sum();
-    let mut out = Vec::with_capacity(128 + size);
+    let sizes = request.entries.iter().map(|entry| LENGTH_BYTES + entry::encoded_len(entry));
+    let mut out = Vec::with_capacity(128 + sizes.sum::<usize>());
     put_append(request, &mut out);
     out.into()
 }
@@ -378,12 +410,14 @@ fn put_append(request: &AppendEntriesRequest<TypeConfig>, out: &mut Vec<u8>) {
     }
 }
 
+/// Appends what `put` writes as one part. Its length is filled in afterwards.
 fn put_part(out: &mut Vec<u8>, put: impl FnOnce(&mut Vec<u8>)) {
-    let at = out.len();
-    out.extend_from_slice(&[0; 4]);
+    let prefix = out.len()..out.len() + LENGTH_BYTES;
+    out.extend_from_slice(&[0; LENGTH_BYTES]);
     put(out);
-    let len = (out.len() - at - 4) as u32;
-    out[at..at + 4].copy_from_slice(&len.to_le_bytes());
+
+    let len = (out.len() - prefix.end) as u32;
+    out[prefix].copy_from_slice(&len.to_le_bytes());
 }
 
 /// Decodes an append; its commands are slices of the frame.
@@ -395,13 +429,13 @@ pub(crate) fn decode_append(mut frame: Bytes) -> Result<AppendEntriesRequest<Typ
         return Err(format!("entries after {first}"));
     }
 
-    let entries = split(frame, usize::MAX)?
+    let entries = split_parts(frame, usize::MAX)?
         .into_iter()
         .zip(first..)
         .map(|(bytes, index)| entry::decode(index, bytes))
         .collect::<Result<Vec<Entry>, StorageError>>()
         .map_err(|error| match error {
-            // Its advice is for a damaged disk, and nothing was stored.
+            // The full error would give advice for a damaged disk, but nothing was stored.
             StorageError::Corrupt { reason, .. } => reason,
             error => error.to_string(),
         })?;
@@ -437,6 +471,7 @@ pub(crate) fn decode_appended(frame: &[u8]) -> Result<AppendResult<TypeConfig>, 
     })
 }
 
+/// The serialized form of an [`AppendResult`].
 #[derive(Serialize, Deserialize)]
 enum Appended {
     Matched(Option<EncodedLogId>),
@@ -494,7 +529,8 @@ mod tests {
             let frame = encode_forward(commands.iter(), &traces);
             let bare: usize = commands.iter().map(|command| command.len() + 4).sum();
             prop_assert!(!traces.is_empty() || frame.len() == 1 + bare, "no bytes without trace ids");
-            let Control::Forward(decoded, decoded_traces) = Control::decode(frame).unwrap()
+            let Control::Forward { commands: decoded, traces: decoded_traces } =
+                Control::decode(frame).unwrap()
             else { panic!("a batch of commands is decoded as something else") };
             prop_assert_eq!((decoded, decoded_traces), (commands, traces));
         }

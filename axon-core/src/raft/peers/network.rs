@@ -1,7 +1,8 @@
-//! openraft's network, implemented on a transport: pipelined appends, votes, snapshots.
+//! openraft's network, implemented on a transport: pipelined appends, votes and snapshots.
 //!
-//! Each follower has its own replication channel. Appends are sent on it without waiting for their replies,
-//! which arrive in order. Heartbeats and votes use the control lane, so that they never wait behind a batch.
+//! Each follower has its own replication channel. Appends are sent on it without waiting for their
+//! replies, which arrive in order. Heartbeats and votes use the control lane, so that they never
+//! wait behind a batch.
 
 use super::Peers;
 use super::message::{self, Reply, Request};
@@ -30,9 +31,9 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// Bytes of unacknowledged appends to one follower.
+/// The most bytes of unacknowledged appends to one follower.
 const PIPELINE_BYTES_MAX: usize = 8 << 20;
-/// Unacknowledged appends to one follower: more than are sent within a long round trip.
+/// The most unacknowledged appends to one follower: more than are sent within a long round trip.
 const PIPELINE_APPENDS_MAX: usize = 256;
 /// The same after a failed append. A break loses all unacknowledged appends, so a link that keeps
 /// breaking within a full window would never advance the follower.
@@ -43,13 +44,19 @@ const APPEND_DEADLINE: Duration = Duration::from_secs(5);
 /// The slowest link. An append counts as sent when it is in the buffers of the kernel and of
 /// proxies, so most of it may still be on its way.
 const LINK_BYTES_PER_SECOND_MIN: f64 = 256.0 * 1024.0;
-/// The pause after a failed snapshot doubles between these. Its cause, such as a full disk, tends to last.
+/// The pause after a failed snapshot doubles from this to [`SNAPSHOT_PAUSE_MAX`]. The cause of the
+/// failure, such as a full disk, tends to last.
 const SNAPSHOT_PAUSE_MIN: Duration = Duration::from_millis(100);
 const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(5);
+/// The pause before an unreachable peer is tried again. It is short, so that a restarted peer is
+/// found quickly; the dial itself has a deadline.
+const BACKOFF: Duration = Duration::from_millis(100);
 /// How long a vote request may take on a fast network.
 pub(crate) const VOTE_DEADLINE: Duration = Duration::from_millis(500);
 
 type Result<T> = std::result::Result<T, RPCError<TypeConfig>>;
+/// A follower's encoded answer to an append.
+type Answer = std::result::Result<bytes::Bytes, TransportError>;
 type Appends<'a> = BoxStream<'a, Result<AppendResult<TypeConfig>>>;
 
 /// Creates the connections of one replica for openraft.
@@ -88,8 +95,8 @@ pub(crate) struct PeerConnection {
     /// How many appends may be unacknowledged. After a failure it doubles with each round trip, as
     /// in TCP's slow start (RFC 5681, section 3.1).
     window: usize,
-    /// Reused by the next stream of appends; dropped after any error. The lock only makes the type `Sync`, as
-    /// openraft requires.
+    /// Reused by the next stream of appends, and dropped after any error. The lock only makes the
+    /// type `Sync`, as openraft requires.
     channel: Mutex<Option<Channel>>,
 }
 
@@ -117,6 +124,10 @@ impl PeerConnection {
         self.channel.get_mut().expect("nobody holds the lock")
     }
 
+    async fn dial(&self, lane: Lane) -> Result<Channel> {
+        self.peers.dial(self.id, &self.address(), lane).await.map_err(rpc_error)
+    }
+
     async fn ask(&self, request: &Request, deadline: Duration) -> Result<Reply> {
         self.peers.ask(self.id, &self.address(), request, deadline).await.map_err(rpc_error)
     }
@@ -132,19 +143,21 @@ impl PeerConnection {
         let frame = message::encode_heartbeat(&request, self.peers.is_acknowledged());
         let deadline = self.peers.deadline_for(self.id, self.peers.timing().heartbeat_deadline());
         let reply = client.request(frame, deadline).await.map_err(rpc_error)?;
+
         match rpc::decode(&reply).map_err(rpc_error)? {
-            Reply::Appended(bytes) => self.appended(request.vote.leader_id.term, &bytes),
+            Reply::Appended(bytes) => self.check_result(request.vote.leader_id.term, &bytes),
             other => Err(unexpected(&other)),
         }
     }
 
     /// Decodes and checks the result of an append of the leader of `term`.
-    fn appended(&mut self, term: u64, frame: &[u8]) -> Result<AppendResult<TypeConfig>> {
+    fn check_result(&mut self, term: u64, frame: &[u8]) -> Result<AppendResult<TypeConfig>> {
         let result = message::decode_appended(frame).map_err(malformed)?;
         match &result {
             Ok(matched) => self.acknowledged = self.acknowledged.max(matched.map(|id| id.index)),
             Err(AppendError::HigherVote(vote)) => check_term(term, vote).map_err(malformed)?,
             Err(AppendError::Conflict { log_id, .. }) => {
+                // The peer no longer has an entry that it has acknowledged.
                 if Some(log_id.index) <= self.acknowledged {
                     self.peers.rollbacks().record_rollback(self.id);
                 }
@@ -191,29 +204,40 @@ struct Pipeline<'n, S> {
     connection: &'n mut PeerConnection,
     channel: Option<Channel>,
     input: S,
+    /// Whether no more appends are sent, because the input has ended or an append has failed.
     ended: bool,
-    /// The sizes of the unacknowledged appends.
+    /// The sizes of the unacknowledged appends, oldest first.
     unacknowledged: VecDeque<usize>,
-    bytes: usize,
+    /// The sum of those sizes.
+    unacknowledged_bytes: usize,
     /// The leader's term.
     term: u64,
 }
 
-impl<S> Pipeline<'_, S>
+impl<'n, S> Pipeline<'n, S>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
 {
-    /// Sends waiting appends, and returns the next reply; `None` at the end.
+    fn new(connection: &'n mut PeerConnection, channel: Option<Channel>, input: S) -> Self {
+        Self {
+            connection,
+            channel,
+            input,
+            ended: false,
+            unacknowledged: VecDeque::new(),
+            unacknowledged_bytes: 0,
+            term: 0,
+        }
+    }
+
+    /// Returns the result of the next append, or `None` at the end. Adapts the window to it.
     async fn next(&mut self) -> Option<Result<AppendResult<TypeConfig>>> {
-        let answer = match self.advance().await {
-            Ok(answer) => answer?,
-            Err(error) => Err(error),
-        };
+        let answer = self.send_until_answer().await.transpose()?;
 
         if matches!(answer, Ok(Ok(_))) {
             self.connection.window = PIPELINE_APPENDS_MAX.min(self.connection.window + 1);
         } else {
-            // The receiver also closes the channel after an error: the next stream dials again.
+            // The follower also closes the channel after an error, so the next stream dials again.
             self.channel = None;
             self.ended = true;
             self.unacknowledged.clear();
@@ -222,32 +246,27 @@ where
         Some(answer)
     }
 
-    async fn advance(&mut self) -> Result<Option<Result<AppendResult<TypeConfig>>>> {
+    /// Sends appends while the window has room, until the oldest one is answered.
+    async fn send_until_answer(&mut self) -> Result<Option<AppendResult<TypeConfig>>> {
         loop {
             if self.ended && self.unacknowledged.is_empty() {
+                // Keep the channel for the next stream.
                 *self.connection.channel() = self.channel.take();
                 return Ok(None);
             }
-            let may_send = !self.ended
-                && self.unacknowledged.len() < self.connection.window
-                && (self.unacknowledged.is_empty() || self.bytes < PIPELINE_BYTES_MAX);
-            let Self { connection, channel, input, unacknowledged, bytes, term, .. } = self;
+
+            let may_send = !self.ended && self.has_room();
+            let Self { channel, input, unacknowledged, .. } = self;
             let answer = async {
                 match (channel, unacknowledged.front()) {
                     (Some(channel), Some(bytes)) => next_answer(channel, *bytes).await,
                     _ => std::future::pending().await,
                 }
             };
+
             tokio::select! {
                 biased;
-                frame = answer => {
-                    *bytes -= unacknowledged.pop_front().unwrap_or(0);
-                    let frame = frame.map_err(rpc_error)?;
-
-                    let next_bytes = unacknowledged.front().copied().unwrap_or(0);
-                    connection.peers.set_append_bytes(connection.id, next_bytes);
-                    return Ok(Some(connection.appended(*term, &frame)));
-                }
+                frame = answer => return self.acknowledge(frame).map(Some),
                 request = input.next(), if may_send => match request {
                     Some(request) => self.send(&request).await?,
                     None => self.ended = true,
@@ -256,24 +275,41 @@ where
         }
     }
 
-    /// Sends one append. Dials the channel only now: openraft waits for its back-off inside the stream of
-    /// requests, so dialling before taking a request would retry without a pause.
+    /// Reports whether the window has room for another append.
+    fn has_room(&self) -> bool {
+        let has_bytes_left =
+            self.unacknowledged.is_empty() || self.unacknowledged_bytes < PIPELINE_BYTES_MAX;
+        has_bytes_left && self.unacknowledged.len() < self.connection.window
+    }
+
+    /// Removes the oldest append from the window, and decodes the `answer` to it.
+    fn acknowledge(&mut self, answer: Answer) -> Result<AppendResult<TypeConfig>> {
+        self.unacknowledged_bytes -= self.unacknowledged.pop_front().unwrap_or(0);
+        let frame = answer.map_err(rpc_error)?;
+
+        let oldest_bytes = self.unacknowledged.front().copied().unwrap_or(0);
+        self.connection.peers.set_append_bytes(self.connection.id, oldest_bytes);
+        self.connection.check_result(self.term, &frame)
+    }
+
+    /// Sends one append.
     async fn send(&mut self, request: &AppendEntriesRequest<TypeConfig>) -> Result<()> {
+        // openraft would postpone the purge for as long as this stream lags behind it.
         let previous = request.prev_log_id.map_or(0, |id| id.index);
         if previous < self.connection.peers.purge_index.load(Ordering::Relaxed) {
             return Err(NetworkError::from_string("the entries are being purged").into());
         }
-        let channel = if let Some(channel) = &mut self.channel {
-            channel
-        } else {
-            let address = self.connection.address();
-            let dialled =
-                self.connection.peers.dial(self.connection.id, &address, self.connection.lane);
-            self.channel.insert(dialled.await.map_err(rpc_error)?)
+
+        // Dial only now. openraft waits for its backoff inside the stream of requests, so dialling
+        // before a request is taken would retry without a pause.
+        let channel = match &mut self.channel {
+            Some(channel) => channel,
+            None => self.channel.insert(self.connection.dial(self.connection.lane).await?),
         };
+
         let frame = message::encode_append(request);
         self.term = request.vote.leader_id.term;
-        self.bytes += frame.len();
+        self.unacknowledged_bytes += frame.len();
         if self.unacknowledged.is_empty() {
             self.connection.peers.set_append_bytes(self.connection.id, frame.len());
         }
@@ -281,7 +317,7 @@ where
 
         let sent = within(channel.sink.send(frame)).await.flatten();
         if let Err(error @ TransportError::FrameTooLarge { .. }) = &sent {
-            // Unlike other errors this one never passes, and openraft retries without a word.
+            // Unlike other errors, this one is permanent, and openraft retries silently.
             tracing::error!(follower = %self.connection.id, %error, "cannot replicate the log");
         }
         sent.map_err(rpc_error)
@@ -289,10 +325,7 @@ where
 }
 
 /// Waits for the answer to an append of `bytes`.
-async fn next_answer(
-    channel: &mut Channel,
-    bytes: usize,
-) -> std::result::Result<bytes::Bytes, TransportError> {
+async fn next_answer(channel: &mut Channel, bytes: usize) -> Answer {
     let waited = APPEND_DEADLINE + transfer_time(bytes);
 
     match tokio::time::timeout(waited, channel.stream.next()).await {
@@ -312,20 +345,15 @@ impl NetStreamAppend<TypeConfig> for PeerConnection {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         async move {
+            // openraft sends each heartbeat as a stream of one append.
             if self.lane == Lane::Control {
                 let Some(request) = input.next().await else { return Ok(stream::empty().boxed()) };
                 let answer = self.heartbeat(request).await?;
                 return Ok(stream::once(async { Ok(answer) }).boxed());
             }
-            let pipeline = Pipeline {
-                channel: self.channel().take(),
-                connection: self,
-                input,
-                ended: false,
-                unacknowledged: VecDeque::new(),
-                bytes: 0,
-                term: 0,
-            };
+
+            let channel = self.channel().take();
+            let pipeline = Pipeline::new(self, channel, input);
             let answers = stream::unfold(pipeline, |mut pipeline| async move {
                 pipeline.next().await.map(|answer| (answer, pipeline))
             });
@@ -380,40 +408,35 @@ impl NetSnapshot<TypeConfig> for PeerConnection {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> std::result::Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let channel = self
-            .peers
-            .dial(self.id, &self.address(), Lane::Snapshot)
-            .await
-            .map_err(|error| StreamingError::from(rpc_error(error)))?;
+        let channel = self.dial(Lane::Snapshot).await?;
         let begun = runtime::now();
         let sending = async {
             let sent = snapshot::send(channel, vote, snapshot).await;
-            // openraft's own backoff would also delay the dial of a follower that has restarted.
+
+            // Pause here, because a longer `BACKOFF` would also delay the dial of a follower that
+            // has restarted.
             if sent.is_err() {
                 tokio::time::sleep(self.snapshot_pause).await;
                 self.snapshot_pause = SNAPSHOT_PAUSE_MAX.min(2 * self.snapshot_pause);
             }
             sent
         };
-        tokio::select! {
-            closed = cancel => Err(closed.into()),
-            sent = sending => {
-                let (sent, bytes) =
-                    sent.map_err(|error| StreamingError::from(rpc_error(error)))?;
-                check_term(vote.leader_id.term, &sent.vote)
-                    .map_err(|reason| StreamingError::from(malformed(reason)))?;
-                self.check_not_rolled_back().map_err(StreamingError::from)?;
-                self.snapshots.sent(self.id, bytes, begun.elapsed());
-                Ok(sent)
-            }
-        }
+
+        let (response, bytes) = tokio::select! {
+            closed = cancel => return Err(closed.into()),
+            sent = sending => sent.map_err(rpc_error)?,
+        };
+        check_term(vote.leader_id.term, &response.vote).map_err(malformed)?;
+        self.check_not_rolled_back()?;
+
+        self.snapshots.sent(self.id, bytes, begun.elapsed());
+        Ok(response)
     }
 }
 
 impl NetBackoff<TypeConfig> for PeerConnection {
     fn backoff(&self) -> Option<Backoff> {
-        // Short, so that a restarted peer is found quickly; the dial itself has a deadline.
-        Some(Backoff::new(std::iter::repeat(Duration::from_millis(100))))
+        Some(Backoff::new(std::iter::repeat(BACKOFF)))
     }
 }
 
@@ -466,15 +489,7 @@ mod tests {
             }
         });
 
-        let mut pipeline = Pipeline {
-            connection,
-            channel: Some(channel),
-            input,
-            ended: false,
-            unacknowledged: VecDeque::new(),
-            bytes: 0,
-            term: 0,
-        };
+        let mut pipeline = Pipeline::new(connection, Some(channel), input);
         while pipeline.next().await.is_some() {}
 
         sent.get() - replies

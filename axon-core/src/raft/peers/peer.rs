@@ -12,14 +12,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long the reason why a peer was unreachable stays valid: longer than the next attempt takes.
+/// How long a failure to reach a peer stays valid: longer than the next attempt takes.
 const FAILURE_VALID: Duration = Duration::from_secs(10);
 /// The shortest time between two log lines about an unreachable peer.
 const FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a peer counts as unreachable after it has lost forwarded writes, unless it answers
-/// others. Longer than it takes to lose their retry.
+/// How long a peer counts as unreachable after forwarded writes to it were lost, unless later ones
+/// succeed. Longer than it takes to lose their retry.
 const FORWARD_FAILURE_VALID: Duration = Duration::from_secs(3);
-/// The restarts of a peer that are remembered.
+/// The number of restarts that are remembered for each peer.
 const RESTARTS_MAX: usize = 32;
 
 /// The last reply of a peer to a ping.
@@ -38,6 +38,11 @@ impl PeerReport {
     pub(crate) fn is_alive(&self) -> bool {
         self.alive_until.is_some_and(|until| runtime::now() <= until)
     }
+
+    /// Estimates what the peer's wall clock shows now.
+    pub(super) fn wall_clock_millis(&self) -> u64 {
+        self.pong.clock_millis.saturating_add(self.received.elapsed().as_millis() as u64)
+    }
 }
 
 /// A peer at one address.
@@ -52,10 +57,15 @@ pub(super) struct Peer {
     pub(super) forward_failed: Option<Instant>,
     /// When it first answered after each restart.
     restarts: VecDeque<Instant>,
-    /// Why it could not be reached on a lane, and when; removed once it is reached there.
-    failures: BTreeMap<Lane, (TransportError, Instant)>,
-    /// The last failure that was logged, and when.
-    logged: Option<(TransportError, Instant)>,
+    /// The last failure on each lane, until the peer is reached on that lane.
+    failures: BTreeMap<Lane, Failure>,
+    /// The last failure that was logged, with the time of the log line.
+    logged: Option<Failure>,
+}
+
+struct Failure {
+    error: TransportError,
+    at: Instant,
 }
 
 impl Peer {
@@ -86,6 +96,13 @@ impl Peer {
         self.report = Some(report);
     }
 
+    /// Records that a connection failed or was rejected, so the peer no longer counts as alive.
+    pub(super) fn mark_down(&mut self) {
+        if let Some(report) = &mut self.report {
+            report.alive_until = None;
+        }
+    }
+
     pub(super) fn restarts_within(&self, time: Duration) -> usize {
         self.restarts.iter().filter(|restart| restart.elapsed() < time).count()
     }
@@ -108,32 +125,38 @@ impl Peer {
     /// Records the result of a ping or a dial.
     pub(super) fn record(&mut self, lane: Lane, error: Option<&TransportError>) {
         match error {
-            Some(error) => self.failures.insert(lane, (error.clone(), runtime::now())),
+            Some(error) => {
+                self.failures.insert(lane, Failure { error: error.clone(), at: runtime::now() })
+            }
             None => self.failures.remove(&lane),
         };
     }
 
     pub(super) fn failure(&self) -> Option<&TransportError> {
-        let mut failures = self.failures.values();
-        failures.find(|(_, at)| at.elapsed() < FAILURE_VALID).map(|(error, _)| error)
+        let recent = self.failures.values().find(|failure| failure.at.elapsed() < FAILURE_VALID)?;
+        Some(&recent.error)
     }
 
-    /// Logs a failure once, not at every attempt. Dials cannot: they run in openraft's tasks, which
-    /// do not log.
+    /// Logs the current failure once, not at every attempt. Pings call this for dials, too: those
+    /// run in openraft's tasks, which do not log.
     pub(super) fn log_failure(&mut self, id: NodeId) {
         let Some(error) = self.failure().cloned() else {
             self.logged = None;
             return;
         };
 
-        match (&error, &self.logged) {
-            (_, Some((logged, _))) if *logged == error => return,
-            (TransportError::Refused { reason, .. }, _) => {
-                tracing::warn!("id {id} at {} rejects this replica: {reason}", self.address);
-            }
-            (_, Some((_, at))) if at.elapsed() < FAILURE_LOG_INTERVAL => return,
-            _ => tracing::warn!(id = id.0, "a member is unreachable: {error}"),
+        let logged = self.logged.as_ref();
+        if logged.is_some_and(|logged| logged.error == error) {
+            return;
         }
-        self.logged = Some((error, runtime::now()));
+
+        if let TransportError::Refused { reason, .. } = &error {
+            tracing::warn!("id {id} at {} rejects this replica: {reason}", self.address);
+        } else if logged.is_some_and(|logged| logged.at.elapsed() < FAILURE_LOG_INTERVAL) {
+            return;
+        } else {
+            tracing::warn!(id = id.0, "a member is unreachable: {error}");
+        }
+        self.logged = Some(Failure { error, at: runtime::now() });
     }
 }

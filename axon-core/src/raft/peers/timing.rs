@@ -1,7 +1,11 @@
 //! Round trips to peers, and the deadlines that follow from them.
 //!
-//! Each deadline between replicas is a constant for a fast network plus a multiple of the measured round trip. Pings
-//! measure it, so it includes the time for which a throttled process does not run.
+//! Each deadline between replicas is a constant for a fast network plus a multiple of the measured
+//! round trip. So a fast network fails over quickly, and a slow one keeps its leader. No timeout
+//! affects safety.
+//!
+//! Pings measure the round trip, so it includes the time for which a throttled process does not
+//! run.
 
 use crate::config::Config;
 use crate::runtime;
@@ -12,16 +16,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// The pings that an estimate is based on: those of four seconds.
+/// The number of pings that an estimate is based on: those of four seconds.
 const SAMPLES: usize = 16;
-/// The round trips that a request may take. A follower's read takes up to five: one to the leader, and two for the
-/// leader's current round and for its next one, since a heartbeat waits for the reply to the previous one.
+/// The number of round trips that a request may take. A follower's read takes up to five: one to
+/// the leader, and two each for the leader's current round and its next one, since a heartbeat
+/// waits for the reply to the previous one.
 pub(super) const REQUEST_ROUND_TRIPS: u32 = 6;
 /// Below this round trip, requests do not [`Overlap`].
 const OVERLAP_FROM: Duration = Duration::from_millis(8);
-/// An overlapping request starts after this part of a round trip.
+/// An overlapping request starts after the round trip divided by this.
 const OVERLAP_DIVISOR: u32 = 8;
-/// Overlapping requests of one kind.
+/// The most overlapping requests of one kind.
 const OVERLAPPING_MAX: usize = 64;
 
 /// The latest round trips to one peer.
@@ -36,7 +41,8 @@ impl RoundTrips {
         self.0.push_back(round_trip);
     }
 
-    /// Returns their upper quartile, which follows a slower network within a second and ignores a short stall.
+    /// Returns the upper quartile, which follows a slower network within a second and ignores a
+    /// short stall.
     pub(super) fn estimate(&self) -> Option<Duration> {
         let mut sorted: Vec<Duration> = self.0.iter().copied().collect();
         sorted.sort_unstable();
@@ -75,20 +81,22 @@ impl Timing {
         base + REQUEST_ROUND_TRIPS * self.round_trip()
     }
 
-    /// Returns the range of the randomized election timeout. It widens with the round trip, because candidates that
-    /// start within one round trip split the vote.
+    /// Returns the range of the randomized election timeout. It widens with the round trip, because
+    /// candidates that start within one round trip split the vote.
     pub(crate) fn election_timeout(&self) -> Range<Duration> {
-        let (Range { start, end }, round_trip) = (self.election_timeout.clone(), self.round_trip());
+        let Range { start, end } = self.election_timeout;
+        let round_trip = self.round_trip();
         start + 3 * round_trip..end + 5 * round_trip
     }
 
-    /// Returns how long a replica supports its leader against other candidates after it has heard from it (Raft
-    /// thesis, section 4.2.3). Less than the election timeout, so that the first candidate finds voters.
+    /// Returns how long a replica refuses to vote after it has heard from its leader (Raft thesis,
+    /// section 4.2.3). This is less than the election timeout, so the first candidate finds voters.
     pub(crate) fn leader_stickiness(&self) -> Duration {
         self.election_timeout().start * 2 / 3
     }
 
-    /// Returns how long a heartbeat may take on a fast network. The next one must still arrive in time.
+    /// Returns how long a heartbeat may take on a fast network. If it is lost, the next one must
+    /// still arrive before the election timeout.
     pub(super) fn heartbeat_deadline(&self) -> Duration {
         self.election_timeout.start / 2
     }
@@ -96,8 +104,8 @@ impl Timing {
 
 /// Pipelines batched requests on a slow network.
 ///
-/// A batch that waits for the previous one grows, which saves work on a fast network. On a slow one it would wait for
-/// most of a round trip.
+/// On a fast network a batch waits for the previous one and grows meanwhile, which saves work. On a
+/// slow network that wait would take most of a round trip.
 #[derive(Clone)]
 pub(crate) struct Overlap(Arc<Semaphore>);
 
@@ -106,7 +114,8 @@ impl Overlap {
         Self(Arc::new(Semaphore::new(OVERLAPPING_MAX)))
     }
 
-    /// Runs `request` until the next one should start. If it has not ended by then, it continues in a task.
+    /// Runs `request`, and returns when the next one should start. If `request` has not ended by
+    /// then, it continues in a task.
     pub(crate) async fn run(
         &self,
         timing: &Timing,
@@ -116,6 +125,7 @@ impl Overlap {
         if round_trip < OVERLAP_FROM {
             return request.await;
         }
+
         let Ok(permit) = self.0.clone().try_acquire_owned() else { return request.await };
         let task = runtime::spawn(async move {
             request.await;

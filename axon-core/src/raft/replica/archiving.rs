@@ -46,7 +46,8 @@ impl Archiving {
         lock(&self.state)
     }
 
-    /// Returns whether the replica stops. It waits a moment for the receiver to be dropped.
+    /// Returns a receiver that turns `true` when the replica stops. The replica then waits a moment
+    /// for the receiver to be dropped.
     pub(crate) fn stopping(&self) -> watch::Receiver<bool> {
         self.stopping.subscribe()
     }
@@ -68,7 +69,8 @@ impl Replica {
         self.log.purged_index() < Some(index.0)
     }
 
-    /// Reads about `bytes_max` of the applied entries in `range`; none if the first one is purged. Blocks on the disk.
+    /// Reads about `bytes_max` of the applied entries in `range`, or none if the first one is
+    /// purged. Blocks on the disk.
     pub(crate) fn read_applied(
         &self,
         range: RangeInclusive<LogIndex>,
@@ -82,15 +84,16 @@ impl Replica {
     pub(crate) async fn snapshot(&self, timeout: Duration) -> Result<SnapshotSource, Error> {
         self.bootstrap(timeout).await?;
 
-        // A large checkpoint may take long, but one that waits for space may wait for ever.
+        // A large checkpoint may take long, but one that waits for space may wait forever.
         let mut checkpoint = std::pin::pin!(self.checkpointer.checkpoint_now());
-        loop {
+        let written = loop {
             match tokio::time::timeout(timeout, &mut checkpoint).await {
-                Ok(written) => break drop(written?),
+                Ok(written) => break written,
                 Err(_) if self.checkpointer.is_postponed() => return Err(Error::DiskFull),
                 Err(_) => {}
             }
-        }
+        };
+        written?;
 
         let store = self.state_store.clone();
         Ok(runtime::blocking(move || SnapshotSource::open(&*store)).await?)

@@ -3,6 +3,7 @@
 use super::Replica;
 use crate::error::{Error, ErrorOutcome, TransportError};
 use crate::raft::engine::types::{ChangeMembers, TypeConfig, without_log};
+use crate::raft::leader::halted;
 use crate::raft::peers::message::{Reply, Request};
 use crate::status::events::EventKind;
 use crate::transport::Lane;
@@ -21,15 +22,17 @@ const TRANSFER_DEADLINE: Duration = Duration::from_secs(3);
 /// How often a leadership transfer checks whether its target is still alive.
 const LIVENESS_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Changes the membership; waits until the change is committed and [`Replica::members`] shows it.
+/// Changes the membership, and waits until the change is committed and
+/// [`Replica::member_entries`] shows it.
 ///
-/// A removed voter leaves the membership altogether, whichever change completes the joint configuration: as a
-/// learner it would be only half removed.
+/// A removed voter leaves the membership altogether, whichever change completes the joint
+/// configuration. As a learner it would be only half removed.
 pub(crate) async fn change_membership(
     replica: &Replica,
     change: ChangeMembers,
 ) -> Result<(), Reply> {
-    match without_log(replica.raft.change_membership(change, false)).await {
+    let keep_as_learner = false;
+    match without_log(replica.raft.change_membership(change, keep_as_learner)).await {
         Ok(changed) => {
             replica.wait_until_applied(LogIndex(changed.log_id.index)).await;
             Ok(())
@@ -42,9 +45,15 @@ pub(crate) async fn change_membership(
     }
 }
 
+/// Returns the last index at which the log of `id` matches the leader's, according to `metrics`.
+pub(super) fn matched_index(metrics: &RaftMetrics<TypeConfig>, id: NodeId) -> Option<u64> {
+    let matched = metrics.replication.as_ref()?.get(&id.0)?;
+    matched.map(|log_id| log_id.index)
+}
+
 impl Replica {
-    /// Waits until the metrics of the Raft core include `index` as applied. The core answers a request before
-    /// it publishes its metrics.
+    /// Waits until the metrics of the Raft core show `index` as applied. The core answers a request
+    /// before it publishes its metrics.
     pub(crate) async fn wait_until_applied(&self, index: LogIndex) {
         let mut metrics = self.raft.metrics();
         let published = |metrics: &RaftMetrics<TypeConfig>| {
@@ -59,72 +68,81 @@ impl Replica {
 
     /// Returns the last index at which the log of `id` is known to match this leader's.
     pub(crate) fn matched_index(&self, id: NodeId) -> Option<u64> {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        Some(metrics.replication.as_ref()?.get(&id.0)?.as_ref()?.index)
+        matched_index(&self.raft.metrics().borrow_watched(), id)
     }
 
-    /// Reports whether `id` has caught up with this leader: it gets the current log within an election timeout (Raft
-    /// thesis, section 4.2.1). A count of entries would not tell how long they take.
+    /// Reports whether `id` has caught up with this leader: whether it gets the current log within
+    /// an election timeout (Raft thesis, section 4.2.1). A count of missing entries would not tell
+    /// how long they take.
     pub(crate) async fn has_caught_up(&self, id: NodeId) -> bool {
-        let (last, mut metrics) = (self.log.last_index(), self.raft.metrics());
+        let last = self.log.last_index();
+        let mut metrics = self.raft.metrics();
         let round_trip = self.peers.round_trip(id).unwrap_or_default();
         let deadline = self.config.election_timeout_min + 2 * round_trip;
+
         let has_log = || self.matched_index(id) >= Some(last);
         let replicating = async { while !has_log() && metrics.changed().await.is_ok() {} };
         let _ = tokio::time::timeout(deadline, replicating).await;
         has_log()
     }
 
-    /// Transfers leadership to `target`, waits until another replica is the leader, and records `why`.
+    /// Transfers leadership to `target`, and records `why`. Returns the new leader.
     pub(crate) async fn transfer_leadership_to(
         &self,
         target: NodeId,
         why: &str,
     ) -> Result<NodeId, Error> {
-        let stopped = |fatal| crate::raft::leader::halted(&fatal);
         let term = self.leader_client.term();
-        self.raft.trigger().transfer_leader(target.0).await.map_err(stopped)?;
-        let mut metrics = self.raft.metrics();
-        let moving = async {
-            loop {
-                let leader = self.leader_client.leader_and_term(&metrics.borrow_watched());
-                if let Some((leader, _)) = leader.filter(|(leader, _)| *leader != self.id().0) {
-                    return Ok(NodeId(leader));
-                }
+        self.raft.trigger().transfer_leader(target.0).await.map_err(|fatal| halted(&fatal))?;
 
-                // The new leader may be unable to connect to this replica.
-                let report = self.peers.report(target);
-                let is_leading = report.is_some_and(|report| {
-                    report.pong.health.leader == Some(target) && report.pong.health.term > term
-                });
-                if is_leading {
-                    return Ok(target);
-                }
-
-                // When the whole cluster stops, the target stops as well and nobody takes over.
-                if !self.peers.is_alive(target) {
-                    let reason = "the target stopped before becoming the leader";
-                    return Err(TransportError::unreachable(&target.to_string(), reason).into());
-                }
-                // While the disk is stalled, the core publishes nothing, but heartbeats name the new leader.
-                let changed = tokio::time::timeout(LIVENESS_INTERVAL, metrics.changed()).await;
-                if matches!(changed, Ok(Err(_))) {
-                    return Err(Error::ShutDown);
-                }
-            }
-        };
         let waited = self.deadline(TRANSFER_DEADLINE);
-        let late = Error::Timeout { waited, outcome: ErrorOutcome::Unknown };
-        let moved = tokio::time::timeout(waited, moving).await.unwrap_or(Err(late))?;
-        let name = self.member(moved).map_or_else(String::new, |(member, _)| member.name);
-        let text = format!("this replica transferred leadership to {name} (id {moved}): {why}");
+        let successor = tokio::time::timeout(waited, self.wait_for_successor(target, term))
+            .await
+            .map_err(|_| Error::Timeout { waited, outcome: ErrorOutcome::Unknown })??;
+
+        let name = self.member_entry(successor).map(|entry| entry.member.name).unwrap_or_default();
+        let text = format!("this replica transferred leadership to {name} (id {successor}): {why}");
         self.events.record(EventKind::LeadershipHandedOver, text);
-        Ok(moved)
+        Ok(successor)
     }
 
-    /// Sends `request` to the replica at `address`, which must be `id` if given. Returns `None` when there is
-    /// no answer, or one of a stranger or a removed member: it could make this replica halt.
+    /// Waits until another replica leads, after this leader of `term` has asked `target` to.
+    async fn wait_for_successor(&self, target: NodeId, term: u64) -> Result<NodeId, Error> {
+        let mut metrics = self.raft.metrics();
+
+        loop {
+            let leader = self.leader_client.leadership(&metrics.borrow_watched());
+            if let Some(leader) = leader
+                && leader.id != self.id()
+            {
+                return Ok(leader.id);
+            }
+
+            // The new leader may be unable to connect to this replica, but still answer its pings.
+            let is_target_leading = self.peers.report(target).is_some_and(|report| {
+                report.pong.health.leader == Some(target) && report.pong.health.term > term
+            });
+            if is_target_leading {
+                return Ok(target);
+            }
+
+            // When the whole cluster stops, the target stops as well and nobody takes over.
+            if !self.peers.is_alive(target) {
+                let reason = "the target stopped before becoming the leader";
+                return Err(TransportError::unreachable(&target.to_string(), reason).into());
+            }
+
+            // Poll as well. While the disk is stalled, the Raft core publishes nothing, but
+            // heartbeats still name the new leader.
+            let changed = tokio::time::timeout(LIVENESS_INTERVAL, metrics.changed()).await;
+            if matches!(changed, Ok(Err(_))) {
+                return Err(Error::ShutDown);
+            }
+        }
+    }
+
+    /// Sends `request` to the replica at `address`, which must be `id` if that is given. Returns
+    /// `None` if there is no trustworthy answer.
     pub(crate) async fn ask(
         &self,
         id: Option<NodeId>,
@@ -141,13 +159,21 @@ impl Replica {
                 None,
             )),
         };
-        let answer = client
-            .request(request.encode(), REQUEST_DEADLINE)
-            .await
-            .and_then(|answer| rpc::decode(&answer));
-        let reply = answer.inspect_err(|error| tracing::debug!("{address}: {error}")).ok()?;
-        let peer = client.peer().filter(|peer| peer.cluster_id == Some(myself.cluster_id))?;
-        self.check_not_removed(peer.node_id).ok().map(|()| reply)
+
+        let answer = client.request(request.encode(), REQUEST_DEADLINE).await;
+        let reply = match answer.and_then(|frame| rpc::decode(&frame)) {
+            Ok(reply) => reply,
+            Err(error) => {
+                tracing::debug!("{address}: {error}");
+                return None;
+            }
+        };
+
+        // A reply can make this replica halt, so ignore strangers and removed members.
+        let peer = client.peer()?;
+        let is_trusted = peer.cluster_id == Some(myself.cluster_id)
+            && self.check_not_removed(peer.node_id).is_ok();
+        is_trusted.then_some(reply)
     }
 }
 
@@ -177,6 +203,7 @@ pub(in crate::raft) mod tests {
                 tokio::time::sleep(LIVENESS_INTERVAL).await;
                 metrics = self.metrics();
             }
+
             let now = metrics.membership_config.membership();
             let nodes = now.nodes().map(|(id, member)| (*id, member.clone()));
             let configs = vec![now.get_joint_config()[0].clone(), voters];
@@ -204,7 +231,7 @@ pub(in crate::raft) mod tests {
         }
     }
 
-    /// Starts the only replica of a cluster, and waits until it has committed an entry as the leader.
+    /// Starts the only replica of a cluster, and waits until it has committed an entry as leader.
     pub(in crate::raft) async fn start_alone() -> Arc<Replica> {
         let storage = MemoryEngine::new();
         storage.create(Path::new(""), 1).unwrap();
@@ -222,24 +249,25 @@ pub(in crate::raft) mod tests {
             transport: Arc::new(MemNetwork::new().transport("one")),
             config: Arc::new(Config::default()),
         };
+
         let (replica, _changes) = start(parts).await.unwrap();
         replica.initialize(member("one")).await.unwrap();
         replica.linearize(REQUEST_DEADLINE).await.unwrap();
         replica
     }
 
-    /// The Raft core may answer before it publishes its metrics: about one change in a few hundred was not
-    /// visible yet when the call returned.
+    /// The Raft core may answer before it publishes its metrics. Without a wait, about one change
+    /// in a few hundred is not visible yet when the call returns.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_change_of_membership_is_visible_when_the_call_returns() {
         let replica = start_alone().await;
         for id in 2..1_000_u64 {
             let add = ChangeMembers::AddNodes(BTreeMap::from([(id, member("two"))]));
             change_membership(&replica, add).await.unwrap();
-            assert_eq!(replica.members().len(), 2, "{id} was added");
+            assert_eq!(replica.member_ids().len(), 2, "{id} was added");
             let remove = ChangeMembers::RemoveNodes(BTreeSet::from([id]));
             change_membership(&replica, remove).await.unwrap();
-            assert_eq!(replica.members().len(), 1, "{id} was removed");
+            assert_eq!(replica.member_ids().len(), 1, "{id} was removed");
         }
         replica.stop(true).await.unwrap();
     }

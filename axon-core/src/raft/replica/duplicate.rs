@@ -1,14 +1,14 @@
 //! Detects two running processes with the same identity, the result of a copied data directory.
 //!
-//! Both would vote, and a term could get two leaders. So one of them halts: always the one that is not at the
-//! address in the membership, as long as the other answers there.
+//! Both would vote, and a term could get two leaders. So one of them halts: always the one that is
+//! not at the address in the membership, as long as the other answers there.
 //!
-//! * A replica that starts at a new address first checks its old address, before it takes part in Raft.
+//! * A replica that starts at a new address checks its old address before it takes part in Raft.
 //! * A leader that learns of a new address of a member also checks the old one first.
 //!
-//! So the two never both halt, and a replica that restarts or moves never halts: its former process is
-//! gone. If the new address is only another name for the old one, the reply shows that it is the same
-//! process.
+//! So the two never both halt. A replica that restarts or moves never halts, because its former
+//! process is gone. If the new address is only another name for the old one, the reply shows that
+//! it is the same process.
 //!
 //! Limitation: while there is no leader, a copy that started before the original is not detected.
 
@@ -22,7 +22,7 @@ use crate::types::{Member, NodeId};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long the process at the old address may take to answer. That includes a dial: five round trips in all.
+/// How long the process at the old address may take to answer: five round trips, with the dial.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(3);
 
 /// Fails if another process with this replica's id answers at the address `registered`.
@@ -48,6 +48,7 @@ async fn runs_elsewhere(
     if registered.is_empty() || registered == announced {
         return false;
     }
+
     let hello = myself.hello(Lane::Control);
     let reply = ask_address(transport, registered, hello, &Request::Identify, ANSWER_DEADLINE);
     match reply.await {
@@ -67,12 +68,13 @@ fn halted(myself: &Myself, other: &str) -> Error {
 }
 
 impl Replica {
-    /// Returns the identity of this replica to the node `sender`, unless this replica has stopped: then it
-    /// is not a duplicate.
+    /// Returns the identity of this replica to the node `sender`. A replica that has halted
+    /// withholds it, since it no longer takes part in Raft.
     pub(super) fn identify(&self, sender: Option<NodeId>) -> Reply {
         if self.fault().is_some() {
             return Reply::Unavailable("this replica has halted".into());
         }
+
         let Myself { id, name, peer_address, .. } = self.peers.myself();
         if sender == Some(*id) {
             let text = format!(
@@ -84,8 +86,8 @@ impl Replica {
         Reply::Identity { id: *id, peer_address: peer_address.clone() }
     }
 
-    /// Reports whether the member `known` still runs at its old address, while a process with the same id
-    /// announces itself as `announced`.
+    /// Reports whether the member `known` still runs at its old address, while a process with the
+    /// same id announces itself as `announced`.
     ///
     /// # Errors
     /// When this replica is no longer the leader: only the leader has the current membership.
@@ -95,10 +97,12 @@ impl Replica {
         known: &Member,
         announced: &Member,
     ) -> Result<bool, Error> {
-        let (old, new) = (&known.peer_address, &announced.peer_address);
+        let old = &known.peer_address;
+        let new = &announced.peer_address;
         if !runs_elsewhere(&self.transport, self.peers.myself(), id, old, new).await {
             return Ok(false);
         }
+
         self.linearize(ANSWER_DEADLINE).await?;
         let text = format!(
             "{} (id {id}) runs twice, at {old} and at {new}, from copies of one data directory: the one \

@@ -1,17 +1,18 @@
 //! Turns changes of the Raft status and of the peers into events.
 //!
 //! A task observes the replica at each tick, compares the result with the previous one, and records
-//! the differences in [`Events`](crate::status::events::Events). Events that need an explanation (a leadership
-//! transfer, a snapshot) are recorded where they are caused. Guarantees:
+//! the differences in [`Events`](crate::status::events::Events). Events that need an explanation,
+//! such as a leadership transfer or a snapshot, are recorded where they are caused. Guarantees:
 //!
 //! * The state at the start of the replica produces no events.
 //! * Every election is detected, however short, by the vote that it leaves behind.
-//! * Only the leader records changes of membership, once they are committed. So the events of all replicas
-//!   together have each change once, even one that a leader completes for its predecessor.
-//! * A member is reported as unreachable only after it was reachable, or had the time to become so.
+//! * Only the leader records changes of membership, once they are committed. So the events of all
+//!   replicas together have each change once, even one that a leader completes for its predecessor.
+//! * A member is reported as unreachable only after it was reachable, or had time to become so.
 
 use super::Replica;
 use crate::raft::engine::types::StoredMembership;
+use crate::raft::leader::Leadership;
 use crate::runtime;
 use crate::status::Quorum;
 use crate::status::events::EventKind;
@@ -23,13 +24,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How often a replica that is behind is observed: a tick is too long to tell that it has caught up.
+/// How often a replica that is behind is observed. A tick is too long to tell it has caught up.
 const CATCH_UP_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a member may take to answer for the first time before it counts as unreachable.
 const FIRST_REPLY_WITHIN: Duration = Duration::from_secs(3);
 /// Purges of the log are recorded at most this often.
 const PURGE_EVENT_INTERVAL: Duration = Duration::from_mins(1);
-/// A wall clock that differs by so many milliseconds is reported. It agrees again at half of that.
+/// A wall clock that differs by this much is reported. It is in sync again below half of that.
 const CLOCK_SKEW_MILLIS: u64 = 2_000;
 
 type NewEvents = Vec<(EventKind, String)>;
@@ -48,8 +49,7 @@ struct Observation {
     myself: u64,
     /// The last term in which this replica voted for itself.
     campaigned: Option<u64>,
-    /// The leader and its term.
-    leader: Option<(u64, u64)>,
+    leader: Option<Leadership>,
     quorum: Quorum,
     /// The committed membership; `None` while a change of it is in progress.
     membership: Option<MemberSet>,
@@ -63,11 +63,18 @@ struct Observation {
     purged: Option<u64>,
 }
 
+impl Observation {
+    fn leader_id(&self) -> Option<u64> {
+        self.leader.map(|leader| leader.id.0)
+    }
+}
+
 #[derive(Debug)]
 struct EventDetector {
     last: Observation,
     /// Members that have not answered yet, with the time at which they were first observed.
     awaited: BTreeMap<u64, Instant>,
+    /// Members that were reported as unreachable.
     unreachable: BTreeSet<u64>,
     /// Members whose wall clock was reported to differ.
     skewed: BTreeSet<u64>,
@@ -88,11 +95,13 @@ async fn detect(replica: Arc<Replica>, mut event_detector: EventDetector) {
         } else {
             tokio::time::sleep(CATCH_UP_INTERVAL).await;
         }
+
         let now = observe(&replica);
-        // Measures the lag.
+
+        // This task is what measures the lag at each tick.
         replica.lag();
-        let leader = |observation: &Observation| observation.leader.map(|(id, _)| id);
-        if now.leader.is_some() && leader(&now) != leader(&event_detector.last) {
+
+        if now.leader.is_some() && now.leader_id() != event_detector.last.leader_id() {
             replica.counters().leader_changes.fetch_add(1, Ordering::Relaxed);
         }
         for (kind, text) in event_detector.compare(now) {
@@ -107,14 +116,16 @@ async fn detect(replica: Arc<Replica>, mut event_detector: EventDetector) {
     }
 }
 
-/// Logs where the silent members were expected. If all members moved at once, they find each other only
-/// when an operator gives the new address of one of them.
+/// Logs where the silent members were expected. If all members have moved at once, they find each
+/// other only when an operator gives the new address of one of them.
 fn log_silent_members(replica: &Replica) {
-    let silent = replica.members().into_iter().filter(|(id, ..)| !replica.peers.is_alive(*id));
-    let addresses = silent.map(|(id, member, _)| {
-        format!("{} at {}", member.name, replica.peers.address_of(id, &member))
+    let peers = &replica.peers;
+    let silent = replica.member_entries().into_iter().filter(|entry| !peers.is_alive(entry.id));
+    let addresses = silent.map(|entry| {
+        format!("{} at {}", entry.member.name, peers.address_of(entry.id, &entry.member))
     });
     let addresses = addresses.collect::<Vec<_>>().join(", ");
+
     tracing::warn!(
         "no answer from {addresses}; if they have moved, restart this node with --join and the new peer \
          address of any of them"
@@ -122,20 +133,23 @@ fn log_silent_members(replica: &Replica) {
 }
 
 fn observe(replica: &Replica) -> Observation {
-    let (metrics, peers) = (replica.raft.metrics(), &replica.peers);
+    let peers = &replica.peers;
+    let metrics = replica.raft.metrics();
     let metrics = metrics.borrow_watched();
     let vote = &metrics.vote.leader_id;
-    let membership = member_set(&metrics.committed_membership_config);
+
+    // A member has a clock offset once it has answered a ping.
     let listed = metrics.membership_config.membership().nodes().map(|(id, _)| *id);
     let clock_offsets: BTreeMap<u64, i64> =
         listed.filter_map(|id| Some((id, peers.report(NodeId(id))?.clock_offset_millis))).collect();
+
     Observation {
         at: runtime::now(),
         myself: metrics.id,
         campaigned: (vote.voted_for == metrics.id).then_some(vote.term),
-        leader: replica.leader_client.leader_and_term(&metrics),
+        leader: replica.leader_client.leadership(&metrics),
         quorum: peers.quorum(),
-        membership,
+        membership: member_set(&metrics.committed_membership_config),
         latest_membership: member_set(&metrics.membership_config),
         answered: clock_offsets.keys().map(|id| (*id, peers.is_alive(NodeId(*id)))).collect(),
         clock_offsets,
@@ -143,6 +157,7 @@ fn observe(replica: &Replica) -> Observation {
     }
 }
 
+/// Returns `None` for a joint configuration.
 fn member_set(stored: &StoredMembership) -> Option<MemberSet> {
     let membership = stored.membership();
     let [voters] = membership.get_joint_config().as_slice() else { return None };
@@ -159,6 +174,8 @@ impl EventDetector {
             skewed: BTreeSet::new(),
             purge_recorded: None,
         };
+
+        // Learn the initial state, and discard its events. A skewed clock is still reported later.
         event_detector.compare(event_detector.last.clone());
         event_detector.skewed.clear();
         event_detector
@@ -169,6 +186,7 @@ impl EventDetector {
         let mut events = Vec::new();
         self.elections(&now, &mut events);
         self.quorum(&now, &mut events);
+
         if now.membership.is_none() {
             now.membership.clone_from(&self.last.membership);
         }
@@ -176,10 +194,12 @@ impl EventDetector {
         self.reachability(&now, &mut events);
         self.clocks(&now, &mut events);
         self.purges(&mut now, &mut events);
+
         self.last = now;
         events
     }
 
+    /// Describes `id` by its name in any membership that is known.
     fn name(&self, now: &Observation, id: u64) -> String {
         let memberships = [&now.membership, &self.last.membership, &now.latest_membership];
         let mut members =
@@ -188,20 +208,24 @@ impl EventDetector {
     }
 
     fn elections(&self, now: &Observation, events: &mut NewEvents) {
-        if let Some(term) = now.campaigned.filter(|term| Some(*term) > self.last.campaigned) {
+        if let Some(term) = now.campaigned
+            && Some(term) > self.last.campaigned
+        {
             let text = format!("this replica started an election in term {term}");
             events.push((EventKind::ElectionStarted, text));
         }
+
         if now.leader == self.last.leader {
             return;
         }
-        let own = self.last.leader.filter(|(leader, _)| *leader == now.myself);
-        if let Some((_, term)) = own {
+        if let Some(Leadership { id, term }) = self.last.leader
+            && id.0 == now.myself
+        {
             let text = format!("this replica is no longer the leader; it led in term {term}");
             events.push((EventKind::LeadershipLost, text));
         }
-        if let Some((leader, term)) = now.leader {
-            let text = format!("{} became leader in term {term}", self.name(now, leader));
+        if let Some(Leadership { id, term }) = now.leader {
+            let text = format!("{} became leader in term {term}", self.name(now, id.0));
             events.push((EventKind::LeaderElected, text));
         }
     }
@@ -211,13 +235,16 @@ impl EventDetector {
         if lost == self.last.quorum.lost {
             return;
         }
+
+        let kind = if lost { EventKind::QuorumLost } else { EventKind::QuorumBack };
         let text = format!("{alive} of {voters} voters are reachable, {needed} are needed");
-        events.push((if lost { EventKind::QuorumLost } else { EventKind::QuorumBack }, text));
+        events.push((kind, text));
     }
 
     fn memberships(&self, now: &Observation, events: &mut NewEvents) {
-        let is_leader = now.leader.is_some_and(|(leader, _)| leader == now.myself);
+        let is_leader = now.leader_id() == Some(now.myself);
         let (Some(before), Some(after)) = (&self.last.membership, &now.membership) else { return };
+
         // The first membership of a new cluster contains its first node, which did not join.
         if is_leader && !before.members.is_empty() {
             membership_events(before, after, events);
@@ -229,18 +256,13 @@ impl EventDetector {
         let members = &now.membership.as_ref().unwrap_or(&none).members;
         self.awaited.retain(|id, _| members.contains_key(id));
         self.unreachable.retain(|id| members.contains_key(id));
+
         for (id, member) in members {
             if *id == now.myself {
                 continue;
             }
-            let alive = if let Some(alive) = now.answered.get(id) {
-                self.awaited.remove(id);
-                *alive
-            } else {
-                // A member that moved also has to answer again; until then it keeps its previous state.
-                let since = *self.awaited.entry(*id).or_insert(now.at);
-                now.at - since < FIRST_REPLY_WITHIN && !self.unreachable.contains(id)
-            };
+
+            let alive = self.counts_as_alive(now, *id);
             if !alive && self.unreachable.insert(*id) {
                 let text = format!("{} is unreachable", name_and_id(*id, member));
                 events.push((EventKind::MemberUnreachable, text));
@@ -251,11 +273,24 @@ impl EventDetector {
         }
     }
 
+    /// Reports whether `id` is alive, or has not had the time to answer yet.
+    fn counts_as_alive(&mut self, now: &Observation, id: u64) -> bool {
+        if let Some(alive) = now.answered.get(&id) {
+            self.awaited.remove(&id);
+            return *alive;
+        }
+
+        // A member that has moved must answer anew. If it was unreachable, it stays so until then.
+        let since = *self.awaited.entry(id).or_insert(now.at);
+        now.at - since < FIRST_REPLY_WITHIN && !self.unreachable.contains(&id)
+    }
+
     fn clocks(&mut self, now: &Observation, events: &mut NewEvents) {
         for (&id, offset) in &now.clock_offsets {
             let millis = offset.unsigned_abs();
             if millis >= CLOCK_SKEW_MILLIS && self.skewed.insert(id) {
-                let (name, seconds) = (self.name(now, id), millis / 1_000);
+                let name = self.name(now, id);
+                let seconds = millis / 1_000;
                 let direction = if *offset > 0 { "ahead of" } else { "behind" };
                 let text = format!("the clock of {name} is {seconds} s {direction} this replica's");
                 events.push((EventKind::ClockSkew, text));
@@ -270,10 +305,13 @@ impl EventDetector {
         if now.purged <= self.last.purged {
             return;
         }
+
+        // Too soon for another event. Keep the old index, so that a later comparison reports it.
         if self.purge_recorded.is_some_and(|last| now.at - last < PURGE_EVENT_INTERVAL) {
             now.purged = self.last.purged;
             return;
         }
+
         self.purge_recorded = Some(now.at);
         let upto = now.purged.unwrap_or_default();
         events.push((EventKind::LogPurged, format!("the log was purged up to entry {upto}")));
@@ -289,38 +327,42 @@ fn membership_events(before: &MemberSet, after: &MemberSet, events: &mut NewEven
     let removed: Vec<(&u64, &Member)> =
         before.members.iter().filter(|(id, _)| !after.members.contains_key(id)).collect();
     let mut replaced = BTreeSet::new();
+
     for (id, member) in &after.members {
-        let known = before.members.get(id);
-        let promoted = after.voters.contains(id) && !before.voters.contains(id);
-        if known.is_none() || promoted {
-            let (kind, what) = if promoted {
-                (EventKind::MemberPromoted, "was promoted to voter")
-            } else {
-                (EventKind::MemberJoined, "joined as a learner")
-            };
-            let mut text = format!("{} {what}", name_and_id(*id, member));
-            for (former, _) in removed.iter().filter(|(_, removed)| removed.name == member.name) {
-                text = format!("{text}, in place of id {former}");
-                replaced.insert(**former);
+        let is_promoted = after.voters.contains(id) && !before.voters.contains(id);
+        let (kind, what) = match before.members.get(id) {
+            _ if is_promoted => (EventKind::MemberPromoted, "was promoted to voter"),
+            None => (EventKind::MemberJoined, "joined as a learner"),
+            Some(known) => {
+                events.extend(move_event(*id, known, member));
+                continue;
             }
-            events.push((kind, text));
-        } else if let Some(known) = known {
-            let peer_address = (&known.peer_address, &member.peer_address);
-            let addresses = [peer_address, (&known.address, &member.address)];
-            if let Some((from, to)) = addresses.into_iter().find(|(from, to)| from != to) {
-                let text = format!("{} moved from {from:?} to {to:?}", name_and_id(*id, member));
-                events.push((EventKind::MemberMoved, text));
-            }
+        };
+
+        // A removed member of the same name was replaced, and gets no event of its own.
+        let mut text = format!("{} {what}", name_and_id(*id, member));
+        for (former, _) in removed.iter().filter(|(_, removed)| removed.name == member.name) {
+            text = format!("{text}, in place of id {former}");
+            replaced.insert(**former);
         }
+        events.push((kind, text));
     }
+
     for (id, member) in removed {
         if !replaced.contains(id) {
-            events.push((
-                EventKind::MemberRemoved,
-                format!("{} was removed", name_and_id(*id, member)),
-            ));
+            let text = format!("{} was removed", name_and_id(*id, member));
+            events.push((EventKind::MemberRemoved, text));
         }
     }
+}
+
+/// Returns the event for a member whose peer address, or else whose client address, has changed.
+fn move_event(id: u64, before: &Member, after: &Member) -> Option<(EventKind, String)> {
+    let addresses =
+        [(&before.peer_address, &after.peer_address), (&before.address, &after.address)];
+    let (from, to) = addresses.into_iter().find(|(from, to)| from != to)?;
+    let text = format!("{} moved from {from:?} to {to:?}", name_and_id(id, after));
+    Some((EventKind::MemberMoved, text))
 }
 
 #[cfg(test)]
@@ -340,6 +382,10 @@ mod tests {
     fn member_set(members: &[(u64, &str)], voters: &[u64]) -> MemberSet {
         let members = members.iter().map(|(id, name)| (*id, member(name, &format!("n{id}"))));
         MemberSet { members: members.collect(), voters: voters.iter().copied().collect() }
+    }
+
+    fn leader_in_term(id: u64, term: u64) -> Leadership {
+        Leadership { id: NodeId(id), term }
     }
 
     fn start() -> Observation {
@@ -365,14 +411,17 @@ mod tests {
     fn the_initial_state_and_unchanged_states_produce_no_events() {
         let mut event_detector = EventDetector::new(start());
         assert_eq!(texts(event_detector.compare(start())), [""; 0]);
-        let led = Observation { campaigned: Some(5), leader: Some((1, 5)), ..start() };
+
+        let led =
+            Observation { campaigned: Some(5), leader: Some(leader_in_term(1, 5)), ..start() };
         let elected = [
             "election_started: this replica started an election in term 5",
             "leader_elected: a (id 1) became leader in term 5",
         ];
         assert_eq!(texts(event_detector.compare(led.clone())), elected);
         assert_eq!(texts(event_detector.compare(led)), [""; 0]);
-        let lost = Observation { campaigned: None, leader: Some((2, 6)), ..start() };
+
+        let lost = Observation { campaigned: None, leader: Some(leader_in_term(2, 6)), ..start() };
         let deposed = [
             "leadership_lost: this replica is no longer the leader; it led in term 5",
             "leader_elected: b (id 2) became leader in term 6",
@@ -386,7 +435,8 @@ mod tests {
             Observation { membership: None, latest_membership: start().membership, ..start() };
         let mut event_detector = EventDetector::new(new.clone());
 
-        let events = event_detector.compare(Observation { leader: Some((1, 4)), ..new });
+        let events =
+            event_detector.compare(Observation { leader: Some(leader_in_term(1, 4)), ..new });
         assert_eq!(texts(events), ["leader_elected: a (id 1) became leader in term 4"]);
     }
 
@@ -397,11 +447,13 @@ mod tests {
         let gone = ["node_unreachable: b (id 2) is unreachable"];
         assert_eq!(texts(event_detector.compare(silent.clone())), gone);
         assert_eq!(texts(event_detector.compare(silent.clone())), [""; 0]);
+
         let later = Observation { at: start().at + FIRST_REPLY_WITHIN, ..silent };
         assert_eq!(
             texts(event_detector.compare(later)),
             ["node_unreachable: c (id 3) is unreachable"]
         );
+
         let back = Observation { answered: BTreeMap::from([(2, true), (3, true)]), ..start() };
         let back = texts(event_detector.compare(back));
         assert_eq!(
@@ -439,20 +491,25 @@ mod tests {
             ),
             (member_set(&[(1, "a"), (4, "b")], &[1, 4]), "removed: c (id 3) was removed"),
         ];
-        let mut leader = EventDetector::new(Observation { leader: Some((1, 5)), ..start() });
-        let mut follower = EventDetector::new(Observation { leader: Some((2, 5)), ..start() });
+
+        let mut leader =
+            EventDetector::new(Observation { leader: Some(leader_in_term(1, 5)), ..start() });
+        let mut follower =
+            EventDetector::new(Observation { leader: Some(leader_in_term(2, 5)), ..start() });
         let mut last = start();
         for (membership, expected) in steps {
             let now = Observation { membership: Some(membership), ..start() };
-            let in_progress = Observation { membership: None, leader: Some((1, 5)), ..start() };
+            let in_progress =
+                Observation { membership: None, leader: Some(leader_in_term(1, 5)), ..start() };
             assert_eq!(texts(leader.compare(in_progress)), [""; 0]);
-            last = Observation { leader: Some((1, 5)), ..now.clone() };
+            last = Observation { leader: Some(leader_in_term(1, 5)), ..now.clone() };
             assert_eq!(texts(leader.compare(last.clone())), [expected]);
             assert_eq!(
-                texts(follower.compare(Observation { leader: Some((2, 5)), ..now })),
+                texts(follower.compare(Observation { leader: Some(leader_in_term(2, 5)), ..now })),
                 [""; 0]
             );
         }
+
         let mut moved = last.membership.clone().unwrap();
         moved.members.insert(4, member("b", "n9"));
         let moved = Observation { membership: Some(moved), ..last };
@@ -467,6 +524,7 @@ mod tests {
         assert_eq!(gone, ["quorum_lost: 1 of 3 voters are reachable, 2 are needed"]);
         let back = texts(event_detector.compare(start()));
         assert_eq!(back, ["quorum_back: 2 of 3 voters are reachable, 2 are needed"]);
+
         let purged = |index, after| {
             let answered = BTreeMap::from([(2, true), (3, true)]);
             Observation { purged: Some(index), at: start().at + after, answered, ..start() }

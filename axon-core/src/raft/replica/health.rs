@@ -1,8 +1,12 @@
 //! Whether this replica can serve, and the reports from which the health of its cluster follows.
+//!
+//! Each replica describes itself in a report, which travels with its replies to pings.
+//! `status/health/` judges these reports.
 
 use super::Replica;
 use crate::config::Promotion;
 use crate::error::{Error, ErrorOutcome};
+use crate::raft::engine::members::MemberEntry;
 use crate::raft::peers::PeerReport;
 use crate::runtime::{self, lock};
 use crate::status::{ClusterView, DiskState, Finding, MemberReport, MemberView};
@@ -28,8 +32,8 @@ impl Replica {
         }
         self.check_split_brain()?;
 
-        // Its first snapshot brings the membership, without which it knows no leader.
-        let registered = self.member(self.id());
+        // A new replica gets the membership with its first snapshot, and knows no leader before.
+        let registered = self.member_entry(self.id());
         if registered.is_none() && self.incoming_snapshots.is_active() {
             return not_ready("receiving a snapshot from the leader");
         }
@@ -41,19 +45,22 @@ impl Replica {
         }
         self.check_leader_reachable()?;
 
-        let Some((registered, is_voter)) = registered else { return not_ready("not a member yet") };
+        let Some(registered) = registered else { return not_ready("not a member yet") };
 
         // Otherwise the first restart could take away the only voter of a new cluster.
-        if !is_voter && self.config.promotion == Promotion::Auto {
+        if !registered.is_voter && self.config.promotion == Promotion::Auto {
             return not_ready("not promoted to voter yet");
         }
 
-        // Others would be sent to its old address.
-        if registered != self.own_entry {
+        // Otherwise clients and peers would be sent to its old address.
+        if registered.member != self.own_entry {
             return not_ready("the membership does not have this replica's current address yet");
         }
 
-        self.lag().map_or(Ok(()), |reason| not_ready(&reason))
+        match self.lag() {
+            Some(reason) => not_ready(&reason),
+            None => Ok(()),
+        }
     }
 
     /// Fails if requests to the leader fail. Its heartbeats may still arrive, on its own
@@ -102,10 +109,14 @@ impl Replica {
             error => error.to_string(),
         });
 
+        // A leader counts once it has committed an entry of its own term.
+        let term = self.leader_client.term();
+        let leader = self.leader_commit().and(self.active_leader()).map(|(id, _)| id);
+
         MemberReport {
             version: env!("CARGO_PKG_VERSION").into(),
-            term: self.leader_client.term(),
-            leader: self.leader_commit().and(self.active_leader()).map(|(id, _)| id),
+            term,
+            leader,
             reachable: self.peers.reachable(),
             unreachable: self.peers.unreachable(),
             unready,
@@ -118,21 +129,21 @@ impl Replica {
 
     /// Returns the members with their latest reports.
     pub(crate) fn view(&self) -> ClusterView {
-        let listed = self.members();
+        let entries = self.member_entries();
         let pong_of = |id| self.report(id).filter(PeerReport::is_alive).map(|report| report.pong);
-        let pongs: Vec<_> = listed.iter().filter_map(|(id, ..)| pong_of(*id)).collect();
+        let pongs: Vec<_> = entries.iter().filter_map(|entry| pong_of(entry.id)).collect();
 
-        // To a leader that was deposed, everybody seems to be behind.
-        let term = pongs.iter().map(|pong| pong.health.term).max();
+        // Only the latest term counts: to a deposed leader, everybody seems to be behind.
+        let latest_term = pongs.iter().map(|pong| pong.health.term).max();
         let is_behind = |id: NodeId| {
             pongs.iter().any(|pong| {
-                let is_current = Some(pong.health.term) == term;
+                let is_current = Some(pong.health.term) == latest_term;
                 pong.rolled_back.contains(&id) || (is_current && pong.behind.contains(&id))
             })
         };
 
         let mut members = Vec::new();
-        for (id, member, _) in listed {
+        for MemberEntry { id, member, .. } in entries {
             let pong = pongs.iter().find(|pong| pong.id == id);
             members.push(MemberView {
                 id,

@@ -1,24 +1,26 @@
 //! Accepts channels from peers and serves their requests.
 //!
-//! * The transport connects only replicas that are trusted. They send a handshake first, and the number of
-//!   channels that have not is limited.
+//! * The transport connects only trusted replicas. They send a handshake first, and the number of
+//!   channels that have not done so is limited.
 //! * A peer of another cluster is rejected, with the reason, before any other frame.
-//! * A joining node without an identity may only send join requests, a removed member only ask whether it still is
-//!   one. A certificate admits one join, under its id.
+//! * A joining node without an identity may only send join requests. A certificate admits one join,
+//!   under its node id.
+//! * A removed member can only learn that it is removed.
 //! * Votes and log ids that no cluster reaches are rejected before Raft sees them.
-//! * Every channel has its own task; an error ends only that channel.
+//! * Every channel has its own task, and an error ends only that channel.
 
 use super::Replica;
 use super::receive_snapshot::receive;
 use crate::error::{RefusalCode, TransportError};
 use crate::raft::election;
+use crate::raft::engine::members::MemberEntry;
 use crate::raft::engine::types::{TypeConfig, without_log};
 use crate::raft::health::admission::HoldBypass;
 use crate::raft::peers::message::{self, Control, Reply, Request};
 use crate::runtime::{self, codec};
 use crate::transport::rpc::{self, Handler, Hello, Refusal};
 use crate::transport::unauthenticated::Unauthenticated;
-use crate::transport::{Channel, Lane, within};
+use crate::transport::{Channel, FrameStream, Lane, within};
 use crate::types::NodeId;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -29,16 +31,16 @@ use std::time::Duration;
 
 /// How long a peer may take to send its handshake.
 const HELLO_DEADLINE: Duration = Duration::from_secs(5);
-/// Channels before their handshake. A replica has at most a few dozen peers.
+/// The most channels before their handshake. A replica has at most a few dozen peers.
 const UNAUTHENTICATED_MAX: usize = 128;
-/// Concurrent requests of one peer.
+/// The most concurrent requests of one peer.
 const REQUESTS_IN_FLIGHT_MAX: usize = 1024;
 /// How long the Raft core may take to process a heartbeat. The sender gives up sooner.
 const HEARTBEAT_DEADLINE: Duration = Duration::from_secs(5);
-/// How long the leader may take to determine a read index on a fast network. The peer then asks again.
+/// How long the leader may take to determine a read index on a fast network. The peer then asks
+/// again.
 const READ_INDEX_DEADLINE: Duration = Duration::from_secs(2);
-
-/// Addresses of members in the reply to a join request.
+/// The most addresses of members in the reply to a join request.
 const ADDRESSES_MAX: usize = 16;
 
 /// Accepts channels until the transport is closed.
@@ -49,10 +51,10 @@ pub(crate) async fn accept(replica: Arc<Replica>) {
     }
 }
 
-/// Accepts the handshake of a member or a joining node, and spawns a task that serves it. The replica ends that
-/// task when it stops, so that a stopped replica replies to nobody.
+/// Accepts the handshake of a member or a joining node, and spawns a task that serves it. The
+/// replica ends that task when it stops, so that a stopped replica replies to nobody.
 async fn accept_peer(replica: Arc<Replica>, channel: Channel) {
-    match handshake(&replica, channel).await {
+    match rpc::accept(channel, HELLO_DEADLINE, |hello| answer_hello(&replica, hello)).await {
         Ok((peer, channel)) => {
             let served = replica.clone();
             replica.spawn(async move {
@@ -73,36 +75,34 @@ async fn accept_peer(replica: Arc<Replica>, channel: Channel) {
     }
 }
 
-async fn handshake(
-    replica: &Arc<Replica>,
-    channel: Channel,
-) -> Result<(Hello, Channel), TransportError> {
+/// Returns this replica's half of the handshake, or why the sender of `hello` is rejected.
+fn answer_hello(replica: &Replica, hello: &Hello) -> Result<Hello, Refusal> {
     let myself = replica.peers.myself();
-    rpc::accept(channel, HELLO_DEADLINE, |hello| match hello.cluster_id {
-        Some(id) if id != myself.cluster_id => {
-            let reason = format!("cluster id mismatch: got {id}, expected {}", myself.cluster_id);
-            Err(Refusal { code: RefusalCode::WrongCluster, reason })
+    if let Some(id) = hello.cluster_id
+        && id != myself.cluster_id
+    {
+        let reason = format!("cluster id mismatch: got {id}, expected {}", myself.cluster_id);
+        return Err(Refusal { code: RefusalCode::WrongCluster, reason });
+    }
+
+    // Joining and removed nodes may open the control lane, which authorizes each request.
+    let is_control = hello.lane == Lane::Control;
+    let has_identity = hello.cluster_id.is_some() && hello.node_id.is_some();
+    if !has_identity && !is_control {
+        let reason = "a joining node may only send join requests".into();
+        return Err(Refusal { code: RefusalCode::NotMember, reason });
+    }
+
+    if let Some(id) = replica.removed_id(hello) {
+        if !is_control {
+            let reason = format!("id {id} was removed from this cluster");
+            return Err(Refusal { code: RefusalCode::Removed, reason });
         }
-        _ if hello.lane != Lane::Control && hello.cluster_id.and(hello.node_id).is_none() => {
-            let reason = "a joining node may only send join requests".into();
-            Err(Refusal { code: RefusalCode::NotMember, reason })
-        }
-        _ => match replica.removed_id(hello) {
-            Some(id) if hello.lane != Lane::Control => {
-                let reason = format!("id {id} was removed from this cluster");
-                Err(Refusal { code: RefusalCode::Removed, reason })
-            }
-            Some(id) => {
-                let name = &hello.name;
-                tracing::info!(
-                    "{name} (id {id}) was removed from this cluster: its requests are rejected"
-                );
-                Ok(myself.hello(hello.lane))
-            }
-            None => Ok(myself.hello(hello.lane)),
-        },
-    })
-    .await
+        let name = &hello.name;
+        tracing::info!("{name} (id {id}) was removed from this cluster: its requests are rejected");
+    }
+
+    Ok(myself.hello(hello.lane))
 }
 
 async fn serve(
@@ -124,34 +124,57 @@ async fn append_entries(
     channel: Channel,
 ) -> Result<(), TransportError> {
     let Channel { mut sink, stream, .. } = channel;
-    let start = (stream, HoldBypass::default());
-    let receiver = replica.clone();
-    let appends = stream::unfold(start, move |(mut stream, mut bypass)| {
-        let replica = receiver.clone();
-        async move {
-            let decoded = message::decode_append(stream.next().await?.ok()?);
-            let checked = decoded.and_then(|append| replica.check_append(leader, append));
-            let append = checked
-                .inspect_err(|reason| tracing::warn!("rejected an append from a peer: {reason}"))
-                .ok()?;
-            replica.record_contact(&append);
-            let admission = &replica.leader_client.admission;
-            let admitted = admission.wait_to_append(&append, &mut bypass).await;
-            admitted.then_some((append, (stream, bypass)))
-        }
+    let incoming =
+        IncomingAppends { replica: replica.clone(), leader, stream, bypass: HoldBypass::default() };
+    let appends = stream::unfold(incoming, |mut incoming| async move {
+        let append = incoming.next().await?;
+        Some((append, incoming))
     });
+
     let mut results = std::pin::pin!(replica.raft.stream_append(appends));
     while let Some(result) = without_log(results.next()).await {
         let Ok(result) = result else { break };
         tracing::trace!(target: "axon_steps", "append acknowledged");
-        let failed = result.is_err();
         within(sink.send(message::encode_appended(&result))).await??;
-        if failed {
+
+        if result.is_err() {
             // The leader continues on a new channel, from the last entry that both logs have.
             break;
         }
     }
     Ok(())
+}
+
+/// The appends that arrive on one replication channel.
+struct IncomingAppends {
+    replica: Arc<Replica>,
+    leader: Option<NodeId>,
+    stream: FrameStream,
+    bypass: HoldBypass,
+}
+
+impl IncomingAppends {
+    /// Returns the next append once it may enter the log, or `None` if the channel must end.
+    async fn next(&mut self) -> Option<AppendEntriesRequest<TypeConfig>> {
+        let frame = self.stream.next().await?.ok()?;
+        let append = match self.decode(frame) {
+            Ok(append) => append,
+            Err(reason) => {
+                tracing::warn!("rejected an append from a peer: {reason}");
+                return None;
+            }
+        };
+        self.replica.record_contact(&append);
+
+        let is_admitted = self.replica.admission().wait_to_append(&append, &mut self.bypass).await;
+        is_admitted.then_some(append)
+    }
+
+    fn decode(&self, frame: Bytes) -> Result<AppendEntriesRequest<TypeConfig>, String> {
+        let append = message::decode_append(frame)?;
+        self.replica.check_append(self.leader, &append)?;
+        Ok(append)
+    }
 }
 
 #[async_trait]
@@ -164,15 +187,21 @@ impl Handler for Replica {
         if let Err(refusal) = self.authorize(peer, &message) {
             return codec::encode(&refusal);
         }
+
         match message {
-            Control::Forward(commands, traces) => {
+            Control::Forward { commands, traces } => {
                 self.leader_client.serve_forwarded(commands, &traces, &peer.name).await
             }
-            Control::Heartbeat(append, has_quorum) => {
-                codec::encode(&match self.check_append(peer.node_id, append) {
-                    Ok(append) => self.heartbeat(append, has_quorum).await,
-                    Err(reason) => implausible(peer, reason),
-                })
+            Control::Heartbeat { append, has_quorum } => {
+                if let Err(reason) = self.check_append(peer.node_id, &append) {
+                    return codec::encode(&implausible(peer, reason));
+                }
+
+                // A leader without a quorum must not keep this replica from campaigning.
+                if has_quorum {
+                    self.record_contact(&append);
+                }
+                codec::encode(&self.heartbeat(append).await)
             }
             Control::Request(request) => codec::encode(&self.reply(peer, *request).await),
         }
@@ -199,7 +228,8 @@ impl Replica {
     fn authorize(&self, peer: &Hello, message: &Control) -> Result<(), Reply> {
         let request = if let Control::Request(request) = message { Some(&**request) } else { None };
         match request {
-            // Also from a removed member, which halts on the reply: only the leader is certain.
+            // Even a removed member may announce itself. It halts on the reply, so that must come
+            // from the leader, which alone is certain.
             Some(Request::Announce(own)) if peer.node_id == Some(own.id) => Ok(()),
             _ if self.removed_id(peer).is_some() => Err(Reply::Removed),
             Some(Request::Announce(_)) => {
@@ -211,24 +241,26 @@ impl Replica {
         }
     }
 
-    /// Returns the refusal of a join request with the certificate for `id`, unless that is unused. A member that
-    /// has lost its log must not get its id again, and a certificate is valid for no other.
+    /// Refuses a join request with the certificate for `id`, unless that certificate is unused. A
+    /// member that has lost its log must not get its id again, and the certificate is valid for no
+    /// other id.
     async fn refuse_certified_join(&self, id: NodeId, nonce: u128) -> Option<Reply> {
         if let Err(error) = self.linearize(self.deadline(READ_INDEX_DEADLINE)).await {
             return Some(Reply::Unavailable(error.to_string()));
         }
-        let is_unused = self.reader.joined_with(id, nonce) && self.member(id).is_none();
-        (!is_unused).then_some(Reply::Removed)
+
+        let is_unused = self.reader.joined_with(id, nonce) && self.member_entry(id).is_none();
+        if is_unused { None } else { Some(Reply::Removed) }
     }
 
     /// Checks that `leader` may send this append.
     fn check_append(
         &self,
         leader: Option<NodeId>,
-        append: AppendEntriesRequest<TypeConfig>,
-    ) -> Result<AppendEntriesRequest<TypeConfig>, String> {
+        append: &AppendEntriesRequest<TypeConfig>,
+    ) -> Result<(), String> {
         self.check_not_removed(leader)?;
-        self.known().check_append(leader, &append).map(|()| append)
+        self.known().check_append(leader, append)
     }
 
     /// Checks that `peer` may send the vote in `request`, if there is one.
@@ -250,15 +282,12 @@ impl Replica {
         }
     }
 
-    async fn heartbeat(&self, append: AppendEntriesRequest<TypeConfig>, has_quorum: bool) -> Reply {
-        if has_quorum {
-            self.record_contact(&append);
-        }
+    async fn heartbeat(&self, append: AppendEntriesRequest<TypeConfig>) -> Reply {
         self.leader_client.admission.record_heartbeat(&append);
         self.leader_client.lag.record_heartbeat(&append);
 
+        // A Raft core whose disk is stalled never answers, and requests must not pile up.
         let appended = without_log(self.raft.append_entries(append));
-        // A core whose disk is stalled returns nothing: requests must not pile up.
         match tokio::time::timeout(HEARTBEAT_DEADLINE, appended).await {
             Ok(Ok(result)) => Reply::Appended(message::encode_appended(&result)),
             Ok(Err(_)) => Reply::Unavailable("this replica has halted".into()),
@@ -279,8 +308,10 @@ impl Replica {
 
         match request {
             Request::Vote(request) => {
-                let voted = election::vote(&self.leader_client, request.into()).await;
-                voted.map_or_else(halted, |response| Reply::Vote(response.into()))
+                match election::vote(&self.leader_client, request.into()).await {
+                    Ok(response) => Reply::Vote(response.into()),
+                    Err(error) => halted(error),
+                }
             }
             Request::PreVote(request) => {
                 Reply::Vote(election::pre_vote(&self.leader_client, &request.into()).into())
@@ -292,17 +323,16 @@ impl Replica {
                 }
             }
             Request::ReadIndex if self.is_leader() => {
-                let index = self.read_index.index(self.deadline(READ_INDEX_DEADLINE)).await;
-                index.map_or_else(
-                    |error| Reply::Unavailable(error.to_string()),
-                    |index| Reply::ReadIndex(index.0),
-                )
+                match self.read_index.index(self.deadline(READ_INDEX_DEADLINE)).await {
+                    Ok(index) => Reply::ReadIndex(index.0),
+                    Err(error) => Reply::Unavailable(error.to_string()),
+                }
             }
             Request::ReadIndex => self.not_leader(),
-            Request::Leases(queries) => {
-                let answers = self.lease_client.answer(queries).await;
-                answers.map_or_else(|| self.not_leader(), Reply::Leases)
-            }
+            Request::Leases(queries) => match self.lease_client.answer(queries).await {
+                Some(answers) => Reply::Leases(answers),
+                None => self.not_leader(),
+            },
             Request::Host(request) => self.host.reply(&request),
             Request::Ping => Reply::Pong(Box::new(self.pong())),
             Request::NotedHash(index) => Reply::Noted(self.state_hash_at(index).await),
@@ -331,8 +361,8 @@ impl Replica {
         Reply::NotLeader(leader.map(|(id, member)| (id, self.peers.address_of(id, &member))))
     }
 
-    /// Returns the reply to a join request. The leader assigns an id; any other member returns the
-    /// addresses of the others, which a joining node that knows only one member could not know.
+    /// Returns the reply to a join request. The leader assigns an id. Any other member returns the
+    /// addresses of the rest, since the joining node may know only this one.
     pub(crate) async fn answer_join_request(&self, request: Request) -> Reply {
         if let Request::Join(join) | Request::Replace(join) = &request {
             self.join_requests.record(&join.member);
@@ -348,13 +378,23 @@ impl Replica {
 
     /// Returns the addresses of the other members; those of alive members come first.
     fn other_addresses(&self) -> Vec<String> {
-        let others = self.members().into_iter().filter(|(id, ..)| *id != self.id());
-        let mut addresses: Vec<(bool, String)> = others
-            .map(|(id, member, _)| (!self.peers.is_alive(id), self.peers.address_of(id, &member)))
-            .filter(|(_, address)| !address.is_empty())
-            .collect();
-        addresses.sort();
-        addresses.truncate(ADDRESSES_MAX);
-        addresses.into_iter().map(|(_, address)| address).collect()
+        let mut alive = Vec::new();
+        let mut silent = Vec::new();
+        for MemberEntry { id, member, .. } in self.member_entries() {
+            let address = self.peers.address_of(id, &member);
+            if id == self.id() || address.is_empty() {
+                continue;
+            }
+
+            if self.peers.is_alive(id) {
+                alive.push(address);
+            } else {
+                silent.push(address);
+            }
+        }
+
+        alive.sort();
+        silent.sort();
+        alive.into_iter().chain(silent).take(ADDRESSES_MAX).collect()
     }
 }

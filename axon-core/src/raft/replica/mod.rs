@@ -1,8 +1,8 @@
 //! A running Raft replica: its parts, and its interface for the layers above.
 //!
-//! They use [`Replica::propose`], [`Replica::linearize`], the state's reader, the leader and the members.
-//! Changes of membership from peers and from local callers wait in one queue; `tasks/membership.rs` makes them
-//! one at a time.
+//! Those layers use [`Replica::propose`], [`Replica::linearize`], the state's reader, the leader
+//! and the members. Changes of membership, from peers and from local callers, wait in one queue,
+//! and `tasks/membership.rs` makes them one at a time.
 
 pub(crate) mod archiving;
 pub(crate) mod change;
@@ -10,6 +10,7 @@ mod duplicate;
 pub(crate) mod event_detector;
 mod health;
 mod inbound;
+mod members;
 mod purge;
 mod receive_snapshot;
 mod start;
@@ -22,7 +23,6 @@ use super::engine::apply::Raft;
 use super::engine::clock::ClusterClock;
 use super::engine::log::Log;
 use super::engine::plausible::Known;
-use super::engine::position::decode_position;
 use super::engine::snapshot::SnapshotCounters;
 use super::engine::snapshot::incoming::IncomingSnapshots;
 use super::engine::types::TypeConfig;
@@ -49,7 +49,7 @@ use crate::runtime::{self, lock};
 use crate::settings::Settings;
 use crate::sizes::Sizes;
 use crate::status::events::Events;
-use crate::status::{Counters, DiskStatus, Finding, RaftState};
+use crate::status::{Counters, DiskStatus, Finding, Metrics, RaftState};
 use crate::storage::disk::DiskSpace;
 use crate::storage::{LogMetrics, LogStore, StateStore};
 use crate::transport::Transport;
@@ -57,8 +57,8 @@ use crate::types::{LogIndex, Member, NodeId};
 use openraft::errors::{InitializeError, RaftError};
 use openraft::rt::WatchReceiver;
 use openraft::{RaftMetrics, ServerState};
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -71,8 +71,8 @@ const CORE_STOP_DEADLINE: Duration = Duration::from_secs(3);
 const TASKS_STOP_DEADLINE: Duration = Duration::from_secs(1);
 /// How long the last checkpoint may take.
 const LAST_CHECKPOINT_DEADLINE: Duration = Duration::from_secs(10);
-/// How long a read may wait on a replica that accepts no commands: either it already has the index, or it may
-/// never get it.
+/// How long a read may wait on a replica that accepts no commands. Such a replica either has the
+/// read index already, or may never get it.
 const PAUSED_READ_DEADLINE: Duration = Duration::from_secs(1);
 /// How long a leader may take to transfer leadership before it stops.
 const STEP_DOWN_DEADLINE: Duration = Duration::from_secs(3);
@@ -113,9 +113,9 @@ pub(crate) struct Replica {
     findings: Mutex<Vec<Finding>>,
     /// The findings about the cluster that have lasted long enough for an alert.
     alerts: Mutex<Vec<Finding>>,
-    /// The entry that it should have in the membership.
+    /// The entry that this replica should have in the membership.
     own_entry: Member,
-    /// Differs with each start.
+    /// A random number that differs with each start, by which peers detect restarts.
     boot: u64,
     /// Describes the other clusters at listed addresses, if there are any.
     other_clusters: Mutex<Option<String>>,
@@ -198,7 +198,8 @@ impl Replica {
 }
 
 impl Replica {
-    /// Spawns `task`, which is aborted when the replica stops, or dropped if it has. If it panics, the replica halts.
+    /// Spawns `task`, which is aborted when the replica stops, or dropped if it has stopped
+    /// already. If the task panics, the replica halts.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         if let Some(tasks) = &mut *lock(&self.tasks) {
             tasks.retain(|task| !task.is_finished());
@@ -216,9 +217,9 @@ impl Replica {
         }
     }
 
-    /// Returns an error with the reason once this replica has to halt because another cluster claims it.
+    /// Waits until this replica has to halt because another cluster claims it. Returns the reason.
     pub(crate) async fn claimed_elsewhere(&self) -> Error {
-        claims::claimed_elsewhere(&self.claims, &self.peers, || self.members().len()).await
+        claims::claimed_elsewhere(&self.claims, &self.peers, || self.member_ids().len()).await
     }
 
     /// Reports whether this replica was never initialised.
@@ -239,17 +240,19 @@ impl Replica {
         self.propose_admitted(command, None, timeout).await
     }
 
-    /// Like [`propose`](Self::propose), and keeps `permit` for as long as the command may be running.
+    /// Like [`propose`](Self::propose), and keeps `permit` until the command has ended.
     pub(crate) async fn propose_admitted(
         &self,
         command: &LoggedCommand,
         permit: Option<Arc<Permit>>,
         timeout: Duration,
     ) -> Result<Outcome, Error> {
+        // Nearly all commands are of version 1, and need not read the state.
         let version = command.command.cluster_version();
         if version > 1 && version > self.reader.cluster_version() {
             return Err(Error::UpgradeNeeded { version });
         }
+
         let encoded = codec::encode(command);
         let limit = Sizes::current().command_bytes_max;
         if encoded.len() > limit {
@@ -271,12 +274,15 @@ impl Replica {
         self.leader_client.write_step(step.into()).await
     }
 
-    /// Returns once this replica has applied every write that was acknowledged before the call. A replica
-    /// that accepts no commands, because its disk is full or stalled, may never get there: it fails early, so
-    /// that the caller can use another replica.
+    /// Returns once this replica has applied every write that was acknowledged before the call.
+    ///
+    /// A replica whose disk is full or stalled may never get there. It fails early, so that the
+    /// caller can use another replica.
     pub(crate) async fn linearize(&self, timeout: Duration) -> Result<LogIndex, Error> {
         let Some(paused) = self.paused() else { return self.read_index.linearize(timeout).await };
-        match self.read_index.linearize(timeout.min(self.deadline(PAUSED_READ_DEADLINE))).await {
+
+        let timeout = timeout.min(self.deadline(PAUSED_READ_DEADLINE));
+        match self.read_index.linearize(timeout).await {
             Err(Error::Timeout { .. } | Error::NoLeader { .. }) => Err(paused),
             answer => answer,
         }
@@ -312,14 +318,12 @@ impl Replica {
 
     /// Returns an error with the reason if this replica accepts no commands because of its disk.
     pub(crate) fn paused(&self) -> Option<Error> {
-        let reason = match () {
-            () if self.leader_client.admission.is_stalled() => {
-                "disk I/O is stalled: use another replica"
-            }
-            () if self.leader_client.admission.policy().pauses_replication => {
-                "the disk is full, and writes are paused until space is freed: use another replica"
-            }
-            () => return None,
+        let reason = if self.admission().is_stalled() {
+            "disk I/O is stalled: use another replica"
+        } else if self.admission().policy().pauses_replication {
+            "the disk is full, and writes are paused until space is freed: use another replica"
+        } else {
+            return None;
         };
         Some(Error::NotReady { reason: reason.into() })
     }
@@ -329,7 +333,7 @@ impl Replica {
         self.initial_settings.archive_expected
     }
 
-    /// Reports whether the cluster's settings say that each member should have one.
+    /// Reports whether the cluster's settings say that each member should have an archive.
     pub(crate) fn expects_archive(&self) -> bool {
         self.reader.settings().is_some_and(|stored| stored.current.archive_expected)
     }
@@ -342,7 +346,8 @@ impl Replica {
         *lock(&self.other_clusters) = description;
     }
 
-    /// Fails if this replica is the only voter, and another cluster is at a listed address. Both would take writes.
+    /// Fails if this replica is the only voter, and another cluster is at a listed address. Both
+    /// clusters would take writes.
     pub(crate) fn check_split_brain(&self) -> Result<(), Error> {
         match self.other_clusters() {
             Some(found) if self.voter_count() < 2 => {
@@ -352,32 +357,28 @@ impl Replica {
         }
     }
 
-    pub(crate) fn voter_count(&self) -> usize {
-        self.raft.metrics().borrow_watched().membership_config.membership().voter_ids().count()
-    }
-
     /// Queues a change of membership and waits for the reply.
     pub(crate) async fn submit_change(&self, request: Request) -> Reply {
-        // Before the queue, so that other changes do not wait for it.
+        // Wait for a learner outside of the queue, so that other changes do not wait with it.
         if let Request::Promote(id) = request
-            && let Some((learner, false)) = self.member(id)
+            && let Some(learner) = self.member_entry(id).filter(|entry| !entry.is_voter)
             && self.is_leader()
             && !self.has_caught_up(id).await
         {
-            return Reply::Unavailable(format!("{} is catching up", learner.name));
+            return Reply::Unavailable(format!("{} is catching up", learner.member.name));
         }
         self.queue(request, None).await
     }
 
-    /// Transfers leadership to the voter with the shortest lag, if this replica is the leader and there is
-    /// another one; `why` is the reason in the event.
+    /// Transfers leadership to the voter with the shortest lag, if this replica is the leader and
+    /// another voter may be alive. `why` is the reason in the event.
     pub(crate) async fn step_down(&self, why: &str) {
-        let can_lead = |(id, _, voter): &(NodeId, Member, bool)| {
-            *voter && *id != self.id() && self.peers.report(*id).is_none_or(|it| it.is_alive())
+        let can_lead = |id: NodeId| {
+            id != self.id() && self.peers.report(id).is_none_or(|report| report.is_alive())
         };
-        if self.is_leader() && self.members().iter().any(can_lead) {
-            let handed = self.queue(Request::Transfer(None), Some(why.into()));
-            let _ = tokio::time::timeout(self.deadline(STEP_DOWN_DEADLINE), handed).await;
+        if self.is_leader() && self.voters().into_iter().any(can_lead) {
+            let transfer = self.queue(Request::Transfer(None), Some(why.into()));
+            let _ = tokio::time::timeout(self.deadline(STEP_DOWN_DEADLINE), transfer).await;
         }
     }
 
@@ -388,12 +389,10 @@ impl Replica {
 
     async fn queue(&self, request: Request, why: Option<String>) -> Reply {
         let (reply, received) = oneshot::channel();
-        match self.changes.try_send(MembershipChange { request, why, reply }) {
-            Ok(()) => received
-                .await
-                .unwrap_or_else(|_| Reply::Unavailable("this replica is stopping".into())),
-            Err(_) => Reply::Unavailable("too many membership changes are queued".into()),
+        if self.changes.try_send(MembershipChange { request, why, reply }).is_err() {
+            return Reply::Unavailable("too many membership changes are queued".into());
         }
+        received.await.unwrap_or_else(|_| Reply::Unavailable("this replica is stopping".into()))
     }
 
     pub(crate) fn metrics(&self) -> RaftMetrics<TypeConfig> {
@@ -408,87 +407,16 @@ impl Replica {
         self.leader_client.is_leader()
     }
 
-    /// Returns the leader, if known, with its entry in the membership.
-    pub(crate) fn leader(&self) -> Option<(NodeId, Member)> {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let (leader, _) = self.leader_client.leader_and_term(&metrics)?;
-        let member = metrics.membership_config.membership().get_node(&leader)?.clone();
-        Some((NodeId(leader), member))
-    }
-
-    /// Returns the members of the effective membership, each with whether it is a voter.
-    pub(crate) fn members(&self) -> Vec<(NodeId, Member, bool)> {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let membership = metrics.membership_config.membership();
-        let voters: BTreeSet<u64> = membership.voter_ids().collect();
-        membership
-            .nodes()
-            .map(|(id, member)| (NodeId(*id), member.clone(), voters.contains(id)))
-            .collect()
-    }
-
-    /// Returns the entry of `id` in the membership, and whether it is a voter.
-    pub(crate) fn member(&self, id: NodeId) -> Option<(Member, bool)> {
-        let found = self.members().into_iter().find(|(member, ..)| *member == id);
-        found.map(|(_, member, voter)| (member, voter))
-    }
-
-    /// Reports whether this replica has applied the entry that made it a member. Before, its state is empty, or one
-    /// that the cluster had long ago.
-    pub(crate) fn has_joined(&self) -> bool {
-        if self.joined.load(Ordering::Acquire) {
-            return true;
-        }
-        let applied = decode_position(self.reader.view().position());
-        let joined = applied.is_ok_and(|(_, it)| it.membership().get_node(&self.id().0).is_some());
-        self.joined.fetch_or(joined, Ordering::Release);
-        joined
-    }
-
-    /// Reports whether `id` was removed from the cluster, as far as this replica knows. Ids are never reused, so this
-    /// is final. A higher id than it knows belongs to a member that joined later.
-    pub(crate) fn is_removed(&self, id: NodeId) -> bool {
-        let is_member = {
-            let metrics = self.raft.metrics();
-            let metrics = metrics.borrow_watched();
-            // A removal counts once it is committed. Until then the member may be elected, and must
-            // be able to overwrite that entry.
-            let latest = &metrics.membership_config;
-            let committed = &metrics.committed_membership_config;
-            let is_listed = latest.get_node(&id.0).is_some() || committed.get_node(&id.0).is_some();
-
-            // Without any member, the membership is not known yet.
-            is_listed || latest.nodes().next().is_none()
-        };
-        !is_member && id <= self.reader.metadata().last_node_id && !self.reader.is_joining(id)
-    }
-
-    /// Rejects the sender of a message if it was removed.
-    fn check_not_removed(&self, sender: Option<NodeId>) -> Result<(), String> {
-        match sender.filter(|id| self.is_removed(*id)) {
-            Some(id) => Err(format!("id {id} was removed from this cluster")),
-            None => Ok(()),
-        }
-    }
-
     /// Returns the term and log index that messages are checked against.
     pub(super) fn known(&self) -> Known {
         let term = self.raft.metrics().borrow_watched().current_term;
         Known { term, last_index: self.log.last_index() }
     }
 
-    /// Returns the sets of voters: two while a change of membership is in progress.
-    pub(crate) fn configs(&self) -> Vec<BTreeSet<u64>> {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        metrics.membership_config.membership().get_joint_config().clone()
-    }
-
     pub(crate) fn raft_state(&self) -> RaftState {
         let state = self.raft.metrics().borrow_watched().state;
         match state {
+            // A heartbeat has named a later leader, which the Raft core has not processed yet.
             ServerState::Leader if !self.is_leader() => RaftState::Follower,
             ServerState::Leader => RaftState::Leader,
             ServerState::Candidate => RaftState::Candidate,
@@ -502,8 +430,10 @@ impl Replica {
         if let Some(error) = self.reader.faults().borrow().as_ref() {
             return Some(Error::Halted { cause: error.to_string() });
         }
-        // The core notices a failed log only with its next write. The log is closed after the core has stopped, so
-        // in this order a closed log is never taken for a failed one.
+
+        // The Raft core notices a failed log only with its next write, so ask the log, too. Ask it
+        // first: it is closed after the core has stopped, so in this order a closed log is never
+        // taken for a failed one.
         let log_failure = self.log_store.failure();
         match &self.raft.metrics().borrow_watched().running_state {
             Ok(()) => log_failure.map(|error| Error::Halted { cause: error.to_string() }),
@@ -513,11 +443,13 @@ impl Replica {
 
     /// Waits until the replica halts; returns the first cause.
     pub(crate) async fn faulted(&self) -> Error {
-        let (mut faults, mut ticks) = (self.reader.faults(), self.ticks());
+        let mut faults = self.reader.faults();
+        let mut ticks = self.ticks();
         loop {
             if let Some(fault) = self.fault() {
                 return fault;
             }
+
             // Polling is cheaper than waiting for the metrics, which change with every entry.
             tokio::select! {
                 _ = faults.changed() => {}
@@ -542,7 +474,7 @@ impl Replica {
     }
 
     /// Adds the replica's counters to `metrics`.
-    pub(crate) fn add_metrics(&self, metrics: &mut crate::status::Metrics) {
+    pub(crate) fn add_metrics(&self, metrics: &mut Metrics) {
         let state = self.reader.metrics();
         metrics.log = self.log_metrics();
         metrics.pending_proposals = self.proposer.pending();
@@ -550,6 +482,7 @@ impl Replica {
         metrics.checkpoint_micros = state.checkpoint_micros;
         metrics.overlay_bytes = state.overlay_bytes;
         metrics.state_disk_bytes = state.disk_bytes;
+
         let view = self.reader.view();
         metrics.state_row_bytes = view.totals().all_bytes();
         metrics.cluster_version = self.reader.cluster_version();
@@ -557,6 +490,7 @@ impl Replica {
         metrics.history_bytes = view.history_bytes();
         metrics.compacted_revision = view.compacted_revision();
         metrics.swept_revision = view.swept_revision();
+
         metrics.snapshot_sends = *lock(&self.snapshots.sent);
         metrics.snapshot_receipts = *lock(&self.snapshots.installed);
         metrics.counters = self.counters().read();
@@ -568,38 +502,55 @@ impl Replica {
         let _ = tokio::time::timeout(CORE_STOP_DEADLINE, self.raft.shutdown()).await;
     }
 
-    /// Stops the replica: its core, then its tasks. In between it makes a last `checkpoint`, unless the disk
-    /// has no space for one: the log has everything anyway. Then nothing writes to its files.
+    /// Stops the replica. Afterwards nothing writes to its files.
+    ///
+    /// With `checkpoint`, it makes a last checkpoint, which shortens the next start.
     pub(crate) async fn stop(&self, checkpoint: bool) -> Result<(), Error> {
         self.stop_core().await;
-        let writable = checkpoint
-            && self.reader.faults().borrow().is_none()
-            && self.checkpointer.has_disk_space();
-        let checkpointed = if writable {
-            let checkpoint = self.checkpointer.checkpoint_now();
-            // A stalled disk must not keep the process running.
-            let in_time = tokio::time::timeout(LAST_CHECKPOINT_DEADLINE, checkpoint).await;
-            in_time.map_or(Ok(()), |checkpointed| checkpointed.map(drop))
-        } else {
-            Ok(())
-        };
+
+        // The deadlines keep a stalled disk from holding up the stop.
+        let checkpointed = if checkpoint { self.make_last_checkpoint().await } else { Ok(()) };
         let _ = tokio::time::timeout(LAST_CHECKPOINT_DEADLINE, self.checkpointer.close()).await;
+
+        self.stop_tasks().await;
+        let _ = tokio::time::timeout(TASKS_STOP_DEADLINE, self.transport.close()).await;
+
+        let log = self.log_store.clone();
+        let state = self.state_store.clone();
+        runtime::blocking(move || {
+            log.close();
+            state.close();
+        })
+        .await;
+
+        checkpointed
+    }
+
+    /// Makes a checkpoint if that is possible in time. Skipping it is safe: the log has everything.
+    async fn make_last_checkpoint(&self) -> Result<(), Error> {
+        let has_fault = self.reader.faults().borrow().is_some();
+        if has_fault || !self.checkpointer.has_disk_space() {
+            return Ok(());
+        }
+
+        let checkpoint = self.checkpointer.checkpoint_now();
+        match tokio::time::timeout(LAST_CHECKPOINT_DEADLINE, checkpoint).await {
+            Ok(Err(error)) => Err(error.into()),
+            Ok(Ok(_)) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Aborts all tasks, and waits until they have ended.
+    async fn stop_tasks(&self) {
         let tasks = lock(&self.tasks).take().unwrap_or_default();
         tasks.iter().for_each(JoinHandle::abort);
+
         let ended = async {
             for task in tasks {
                 let _ = task.await;
             }
         };
         let _ = tokio::time::timeout(TASKS_STOP_DEADLINE, ended).await;
-        let _ = tokio::time::timeout(TASKS_STOP_DEADLINE, self.transport.close()).await;
-        let (log, state) = (self.log_store.clone(), self.state_store.clone());
-        let closing = move || {
-            log.close();
-            state.close();
-        };
-        runtime::blocking(closing).await;
-        checkpointed.map_err(Error::from)
     }
 }
 

@@ -1,15 +1,21 @@
-//! Purges the log down to its retention.
+//! Purges the log. This module alone decides how much of the log stays.
 //!
 //! * A purge never goes beyond the last checkpoint.
-//! * It spares what the archive and the followers that are alive still need, each up to a limit.
-//! * When disk space is scarce, nothing else stays, and that limit is low. It stays high for an
-//!   archive that makes progress: a gap is worse than writes that wait for an upload.
+//! * Normally the retention stays. So does what the archive still needs, up to its backlog limit,
+//!   and what a live follower needs, up to the size of the state more.
+//! * When disk space is scarce, only entries that somebody needs stay, and at most a checkpoint's
+//!   worth. An archive that makes progress keeps its full backlog limit: a gap is worse than writes
+//!   that wait for an upload.
+//!
+//! openraft would postpone a purge for any replication stream that lags, so such a stream is ended
+//! (`peers/network.rs`).
 
 use super::Replica;
-use crate::raft::engine::types::without_log;
+use crate::raft::engine::types::{TypeConfig, without_log};
 use crate::raft::ticker::TICK;
 use crate::runtime;
 use crate::storage::space::SpaceLevel;
+use openraft::errors::Fatal;
 use openraft::rt::WatchReceiver;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -27,7 +33,7 @@ const SPARED_BYTES_MIN: u64 = 1 << 20;
 pub(super) async fn run(replica: Arc<Replica>) {
     let mut ticks = replica.ticks();
     let mut last_needed = None;
-    let mut advanced = runtime::now();
+    let mut archive_advanced = runtime::now();
 
     loop {
         let is_scarce = replica.admission().policy().own.level >= SpaceLevel::Scarce;
@@ -36,9 +42,10 @@ pub(super) async fn run(replica: Arc<Replica>) {
         let needed = replica.archiving.state().needed;
         if needed != last_needed {
             last_needed = needed;
-            advanced = runtime::now();
+            archive_advanced = runtime::now();
         }
-        let is_archiving = advanced.elapsed() < ARCHIVE_INTERVALS * replica.config.archive_interval;
+        let is_archiving =
+            archive_advanced.elapsed() < ARCHIVE_INTERVALS * replica.config.archive_interval;
 
         let upto = if is_scarce && is_archiving {
             spare_archive(&replica, unneeded(&replica))
@@ -49,31 +56,42 @@ pub(super) async fn run(replica: Arc<Replica>) {
             spare_archive(&replica, spare_followers(&replica, beyond_retention))
         };
 
-        // Does not make a checkpoint for this: the next one is soon enough, and each costs as much as many
-        // writes.
-        let upto = upto.min(replica.reader.checkpoint_position().index.0);
-        let known =
-            replica.raft.metrics().borrow_watched().snapshot.as_ref().map_or(0, |id| id.index);
-        let raft = replica.raft.trigger();
-        // openraft purges only what a snapshot that it knows covers; this reports the last checkpoint to it.
-        if upto > known && without_log(raft.snapshot()).await.is_err() {
+        if purge(&replica, upto).await.is_err() {
             return;
-        }
-        if upto > replica.log.purged_index().unwrap_or(0) {
-            let Ok(()) = without_log(raft.purge_log(upto)).await else { return };
-            replica.peers.purge_index.fetch_max(upto.min(known), Ordering::Relaxed);
         }
     }
 }
 
-/// Returns the index up to which neither a member nor the archive needs the log, or up to which it
-/// must go to leave one checkpoint's worth.
+/// Asks openraft to purge the log up to `upto`, or up to the last checkpoint if that is lower.
+async fn purge(replica: &Replica, upto: u64) -> Result<(), Fatal<TypeConfig>> {
+    // Do not make a checkpoint for this. Each costs as much as many writes, and the next one is
+    // soon enough.
+    let upto = upto.min(replica.reader.checkpoint_position().index.0);
+
+    // openraft purges only what its last snapshot covers. Triggering a snapshot merely tells it
+    // about the last checkpoint.
+    let snapshot = replica.raft.metrics().borrow_watched().snapshot;
+    let snapshot_index = snapshot.map_or(0, |log_id| log_id.index);
+    let trigger = replica.raft.trigger();
+    if upto > snapshot_index {
+        without_log(trigger.snapshot()).await?;
+    }
+
+    if upto > replica.log.purged_index().unwrap_or(0) {
+        without_log(trigger.purge_log(upto)).await?;
+        replica.peers.purge_index.fetch_max(upto.min(snapshot_index), Ordering::Relaxed);
+    }
+    Ok(())
+}
+
+/// Returns the index up to which neither a member nor the archive needs the log. It is raised if
+/// more than the retention, or than a checkpoint's worth, would stay.
 ///
 /// A follower spares the members, too: it may be the next leader, and on a full disk they have no
 /// space for a snapshot.
 fn unneeded(replica: &Replica) -> u64 {
     let applied = |id| replica.report(id).map_or(0, |report| report.pong.applied_index);
-    let members = replica.members().into_iter().map(|(id, ..)| applied(id));
+    let members = replica.member_ids().into_iter().map(applied);
     let archived = replica.archiving.state().needed.map(|needed| needed.0.saturating_sub(1));
     let unneeded = members.chain(archived).min().unwrap_or(0);
 
@@ -82,25 +100,25 @@ fn unneeded(replica: &Replica) -> u64 {
     unneeded.max(replica.log.purgeable(retention_bytes.min(checkpoint_bytes)))
 }
 
-/// Lowers the index `upto` of a purge so that the entries that are not archived yet stay, within their limit.
+/// Lowers the index `upto` of a purge so that unarchived entries stay, up to the backlog limit.
 fn spare_archive(replica: &Replica, upto: u64) -> u64 {
     let Some(needed) = replica.archiving.state().needed else { return upto };
     let beyond_limit = replica.log.purgeable(replica.config.archive_backlog_bytes);
     upto.min(needed.0.saturating_sub(1).max(beyond_limit))
 }
 
-/// Lowers the index `upto` of a leader's purge so that its followers can continue with the log. Otherwise one with a slow
-/// link would get one snapshot after the other. The size of the state limits that: beyond it, a snapshot is faster.
+/// Lowers the index `upto` of a leader's purge so that its followers can continue with the log.
+/// Otherwise a follower with a slow link would get one snapshot after the other.
 fn spare_followers(replica: &Replica, upto: u64) -> u64 {
     if !replica.is_leader() {
         return upto;
     }
-    let is_receiving = |id: &_| replica.peers.has_space(*id);
-    let followers = replica.members().into_iter().map(|(id, ..)| id).filter(is_receiving);
+
+    let followers = replica.member_ids().into_iter().filter(|id| replica.peers.has_space(*id));
     let needed = followers.map(|id| replica.matched_index(id).unwrap_or(0)).fold(upto, u64::min);
-    let limit = replica
-        .config
-        .log_retention_bytes
-        .saturating_add(replica.reader.view().totals().all_bytes());
+
+    // Beyond the size of the state, a snapshot is faster than the log.
+    let state_bytes = replica.reader.view().totals().all_bytes();
+    let limit = replica.config.log_retention_bytes.saturating_add(state_bytes);
     needed.max(replica.log.purgeable(limit))
 }

@@ -2,6 +2,7 @@
 
 use crate::error::TransportError;
 use crate::mvcc::transfer::SnapshotSink;
+use crate::raft::engine::snapshot::incoming::ReceivePermit;
 use crate::raft::engine::snapshot::{SnapshotData, SnapshotHeader, SnapshotReply, failed, meta};
 use crate::raft::engine::types::{LogId, TypeConfig, Vote};
 use crate::raft::replica::Replica;
@@ -33,6 +34,7 @@ pub(crate) async fn receive(
         }
     };
     within(channel.sink.send(codec::encode(&reply))).await??;
+
     // Closing a connection with unread chunks resets it, which could discard the reply.
     within(async { while let Some(Ok(_)) = channel.stream.next().await {} }).await
 }
@@ -43,11 +45,10 @@ async fn receive_and_install(
     channel: &mut Channel,
 ) -> Result<SnapshotResponse<TypeConfig>, TransportError> {
     let begun = runtime::now();
-    let first = next(replica, leader, channel).await?;
-    let SnapshotHeader { vote, position, bytes: expected_bytes } =
-        codec::decode(&first).map_err(failed)?;
-    let vote = Vote::from(vote);
-    let meta = meta(&position).map_err(failed)?;
+    let frame = next_frame(replica, leader, channel).await?;
+    let header: SnapshotHeader = codec::decode(&frame).map_err(failed)?;
+    let vote = Vote::from(header.vote);
+    let meta = meta(&header.position).map_err(failed)?;
     replica.known().check(leader, &vote, &meta.last_log_id).map_err(failed)?;
 
     let last = meta.last_log_id;
@@ -62,10 +63,30 @@ async fn receive_and_install(
         return install(SnapshotData::Covered).await;
     }
     check_consistent(replica, last)?;
-    check_disk_space(replica, expected_bytes, 0)?;
+    check_disk_space(replica, header.bytes, 0)?;
 
     let permit = within(replica.incoming_snapshots.begin(vote)).await?;
     let permit = permit.ok_or_else(|| failed("a newer leader is already sending a snapshot"))?;
+    let (snapshot, bytes) = load(replica, leader, channel, &header, permit).await?;
+
+    // More may have been committed during the transfer.
+    check_consistent(replica, last)?;
+    let installed = install(snapshot).await?;
+    replica.snapshots.received(bytes, begun.elapsed());
+    Ok(installed)
+}
+
+/// Loads the chunks of a snapshot beside the state, and verifies them. Returns the snapshot and the
+/// number of bytes received.
+async fn load(
+    replica: &Replica,
+    leader: Option<NodeId>,
+    channel: &mut Channel,
+    header: &SnapshotHeader,
+    permit: ReceivePermit,
+) -> Result<(SnapshotData, u64), TransportError> {
+    // The permit moves to each blocking thread along with the sink. So it stays taken while that
+    // thread works, even if this future is dropped.
     let store = replica.state_store.clone();
     let cluster_id = replica.peers.myself().cluster_id;
     let open = move || SnapshotSink::begin(&*store, Some(cluster_id)).map(|sink| (sink, permit));
@@ -76,12 +97,13 @@ async fn receive_and_install(
         let chunk = tokio::select! {
             biased;
             () = permit.superseded() => return Err(failed("superseded by a newer snapshot")),
-            chunk = next(replica, leader, channel) => chunk?,
+            chunk = next_frame(replica, leader, channel) => chunk?,
         };
         if chunk.is_empty() {
             break;
         }
-        check_disk_space(replica, expected_bytes, bytes)?;
+
+        check_disk_space(replica, header.bytes, bytes)?;
         bytes += chunk.len() as u64;
         replica.incoming_snapshots.received_bytes.fetch_add(chunk.len() as u64, Ordering::Relaxed);
 
@@ -91,14 +113,10 @@ async fn receive_and_install(
 
     let verify = move || sink.verify().map(|verified| (verified, permit));
     let (verified, permit) = runtime::blocking(verify).await.map_err(failed)?;
-    if *verified.position() != position {
+    if *verified.position() != header.position {
         return Err(failed("the snapshot's log position does not match its header"));
     }
-    check_consistent(replica, last)?;
-
-    let installed = install(SnapshotData::Verified(Box::new(verified), Some(permit))).await?;
-    replica.snapshots.received(bytes, begun.elapsed());
-    Ok(installed)
+    Ok((SnapshotData::Verified(Box::new(verified), Some(permit)), bytes))
 }
 
 /// Fails unless the disk has space for a snapshot of `bytes`, of which some are `received`. Until
@@ -109,7 +127,7 @@ fn check_disk_space(replica: &Replica, bytes: u64, received: u64) -> Result<(), 
     let needed = if received == 0 { bytes } else { 0 };
     let has_space = free.saturating_sub(needed) > FREE_BYTES_MIN;
 
-    // One that is smaller than the state frees space, so it may use the reserve.
+    // A snapshot that is smaller than the state frees space, so it may use the reserve.
     let is_smaller = bytes < replica.reader.view().totals().all_bytes();
     if has_space && (is_smaller || !policy.own.is_low()) {
         return Ok(());
@@ -152,7 +170,7 @@ fn check_consistent(replica: &Replica, last: Option<LogId>) -> Result<(), Transp
 }
 
 /// Returns the next frame, unless its sender was removed from the cluster meanwhile.
-async fn next(
+async fn next_frame(
     replica: &Replica,
     leader: Option<NodeId>,
     channel: &mut Channel,

@@ -37,7 +37,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 
-/// Queued changes of membership.
+/// The most queued changes of membership.
 const CHANGES_MAX: usize = 256;
 /// What the longest round trip may add to a timeout.
 const ROUND_TRIPS_MAX: Duration = Duration::from_secs(10);
@@ -45,62 +45,95 @@ const ROUND_TRIPS_MAX: Duration = Duration::from_secs(10);
 /// The inputs of a starting replica.
 pub(crate) struct Parts {
     pub(crate) myself: Myself,
-    /// The entry that it should have in the membership.
+    /// The entry that the replica should have in the membership.
     pub(crate) own_entry: Member,
     pub(crate) storage: Storage,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) config: Arc<Config>,
-    /// The settings of a cluster that it creates.
+    /// The settings of the cluster, if this replica creates it.
     pub(crate) initial_settings: Settings,
     pub(crate) host: Host,
 }
 
-/// Starts a replica from its storage. Also returns the queue of changes of membership, which `tasks/membership.rs`
-/// serves.
+/// Starts a replica from its storage. Also returns the queue of changes of membership, which
+/// `tasks/membership.rs` serves.
 pub(crate) async fn start(
     parts: Parts,
 ) -> Result<(Arc<Replica>, mpsc::Receiver<MembershipChange>), Error> {
+    // The log publishes how far it is durable, and checkpoints wait for that.
     let (durable, durable_receiver) = watch::channel(LogIndex(0));
-    let (state_store, state_config) = (parts.storage.state.clone(), parts.config.clone());
-    let state =
-        runtime::blocking(move || State::open(state_store, durable_receiver, state_config)).await?;
+    let store = parts.storage.state.clone();
+    let config = parts.config.clone();
+    let state = runtime::blocking(move || State::open(store, durable_receiver, config)).await?;
+
+    // All tasks that are spawned from here on inherit the supervision.
     let faults = state.reader().fault_latch().clone();
-    faults.supervise(Box::pin(start_tasks(parts, state, durable))).await
+    faults.supervise(Box::pin(assemble(parts, state, durable))).await
 }
 
-/// Starts the Raft core and the tasks around it. They inherit the caller's supervision.
-async fn start_tasks(
-    parts: Parts,
+/// A running Raft core, and the parts that it shares with the rest of the replica.
+struct Core {
+    raft: Raft,
+    log: Log,
+    peers: Arc<Peers>,
+    clock: Arc<ClusterClock>,
+    events: Arc<Events>,
+    snapshots: Arc<SnapshotCounters>,
+}
+
+/// Opens the log, and starts openraft on it.
+async fn start_core(
+    parts: &Parts,
     state: State,
     durable: watch::Sender<LogIndex>,
-) -> Result<(Arc<Replica>, mpsc::Receiver<MembershipChange>), Error> {
-    let Parts { myself, own_entry, storage, transport, config, initial_settings, host } = parts;
-    let (reader, checkpointer) = (state.reader(), state.checkpointer());
+) -> Result<Core, Error> {
+    let Parts { myself, storage, transport, config, .. } = parts;
+    let reader = state.reader();
     let log = Log::open(storage.log.clone(), reader.clone(), durable, config.log_cache_bytes)?;
     check_state_reaches_log(&log, &reader)?;
+
     let clock = Arc::new(ClusterClock::new(reader.metadata().clock.millis()));
     let events = Arc::new(Events::default());
     let snapshots = Arc::new(SnapshotCounters::new(events.clone()));
     let store = storage.state.clone();
-    let machine = Applier::new(state, Some(log.clone()), store, clock.clone(), snapshots.clone())?;
-    if let Some(registered) = machine.peer_address_of(myself.id) {
-        duplicate::check_single(&transport, &myself, &registered).await?;
+    let applier = Applier::new(state, Some(log.clone()), store, clock.clone(), snapshots.clone())?;
+
+    // A copy of a running replica must find out before it can vote.
+    if let Some(registered) = applier.peer_address_of(myself.id) {
+        duplicate::check_single(transport, myself, &registered).await?;
     }
-    let peers = Arc::new(Peers::new(myself.clone(), transport.clone(), &config));
+
+    let peers = Arc::new(Peers::new(myself.clone(), transport.clone(), config));
     let network = NetworkFactory { peers: peers.clone(), snapshots: snapshots.clone() };
-    let raft_config = Arc::new(openraft_config(&config));
-    let raft = Raft::new(myself.id.0, raft_config, network, log.clone(), machine)
+    let raft_config = Arc::new(openraft_config(config));
+    let raft = Raft::new(myself.id.0, raft_config, network, log.clone(), applier)
         .await
         .map_err(|error| halted(error.fatal().expect("tokio accepts the sizes of the channels")))?;
-    let is_alone = election::is_only_voter(&raft, myself.id).await?;
+    Ok(Core { raft, log, peers, clock, events, snapshots })
+}
 
+/// Starts the Raft core and the tasks around it.
+async fn assemble(
+    parts: Parts,
+    state: State,
+    durable: watch::Sender<LogIndex>,
+) -> Result<(Arc<Replica>, mpsc::Receiver<MembershipChange>), Error> {
+    let reader = state.reader();
+    let checkpointer = state.checkpointer();
+    let Core { raft, log, peers, clock, events, snapshots } =
+        Box::pin(start_core(&parts, state, durable)).await?;
+    let Parts { myself, own_entry, storage, transport, config, initial_settings, host } = parts;
+    let starts_alone = election::is_only_voter(&raft, myself.id).await?;
+
+    // The paths of writes, linearizable reads and keepalives.
     let leader_client =
         Arc::new(LeaderClient::new(raft.clone(), peers.clone(), clock, reader.clone()));
     let proposer = Proposer::start(leader_client.clone(), config.inflight_bytes_max);
     let read_index = ReadIndex::start(leader_client.clone(), reader.applied());
-    let (lease_calls, waiting_lease_calls) = mpsc::channel(lessor::CALLS_MAX);
-    let lease_client = LeaseClient::start(leader_client.clone(), lease_calls);
-    let (changes, queue) = mpsc::channel(CHANGES_MAX);
+    let (lessor, lease_calls) = mpsc::channel(lessor::CALLS_MAX);
+    let lease_client = LeaseClient::start(leader_client.clone(), lessor);
+
+    let (changes, queued_changes) = mpsc::channel(CHANGES_MAX);
     let (ticks, ticking) = ticker(&raft, storage.log.clone());
     let replica = Arc::new(Replica {
         raft,
@@ -136,26 +169,32 @@ async fn start_tasks(
         tasks: Mutex::new(Some(Vec::new())),
         joined: AtomicBool::new(false),
     });
+
     replica.spawn(ticking);
-    spawn_tasks(&replica, waiting_lease_calls, is_alone);
-    Ok((replica, queue))
+    spawn_tasks(&replica, lease_calls);
+    let heartbeat_interval = replica.config.heartbeat_interval;
+    replica.spawn(election::run(replica.leader_client.clone(), heartbeat_interval, starts_alone));
+    Ok((replica, queued_changes))
 }
 
-fn spawn_tasks(replica: &Arc<Replica>, lease_calls: mpsc::Receiver<LeaseCall>, is_alone: bool) {
+fn spawn_tasks(replica: &Arc<Replica>, lease_calls: mpsc::Receiver<LeaseCall>) {
     replica.spawn(inbound::accept(replica.clone()));
-    let members = replica.clone();
-    let members = move || (members.members(), members.configs());
-    replica.spawn(replica.peers.clone().monitor(replica.ticks(), members));
+
+    let monitored = replica.clone();
+    let membership = move || (monitored.member_entries(), monitored.configs());
+    replica.spawn(replica.peers.clone().monitor(replica.ticks(), membership));
+
     replica.spawn(purge::run(replica.clone()));
-    let (leader_client, reader) = (replica.leader_client.clone(), replica.reader.clone());
-    replica.spawn(lessor::run(leader_client, reader, replica.ticks(), lease_calls));
+
+    let leader_client = replica.leader_client.clone();
+    replica.spawn(lessor::run(leader_client, replica.reader.clone(), replica.ticks(), lease_calls));
+
     replica.spawn(event_detector::run(replica.clone()));
-    let heartbeat_interval = replica.config.heartbeat_interval;
-    replica.spawn(election::run(replica.leader_client.clone(), heartbeat_interval, is_alone));
 }
 
 fn openraft_config(config: &Config) -> openraft::Config {
-    // The timers are those of `election.rs`. openraft still uses these times as deadlines, which must not end first.
+    // `election.rs` has the timers. openraft still uses these times as deadlines, which must not
+    // end before Axon's own.
     let longest = (config.election_timeout_max + ROUND_TRIPS_MAX).as_millis() as u64;
     openraft::Config {
         cluster_name: "axon".into(),
@@ -169,19 +208,19 @@ fn openraft_config(config: &Config) -> openraft::Config {
         max_payload_entries: 1024,
         max_append_entries: Some(4096),
         replication_lag_threshold: 1_000_000,
-        // Snapshots are checkpoints; `purge.rs` reports the last one to openraft before it purges.
+        // Snapshots are checkpoints. `purge.rs` reports the last one to openraft before it purges.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
         purge_batch_size: 4096,
-        // The core must continue while apply waits for a checkpoint that does not fit on the disk yet.
+        // The Raft core must continue while apply waits for a checkpoint that waits for space.
         state_machine_channel_size: Some(65_536),
         install_snapshot_timeout: 120_000,
         ..openraft::Config::default()
     }
 }
 
-/// Checks that no entry is missing between the state and the log. The log begins at a former checkpoint; an
-/// older state is the result of corruption or of a restored copy.
+/// Checks that no entry is missing between the state and the log. The log begins at a former
+/// checkpoint, so an older state is the result of corruption or of a restored copy.
 fn check_state_reaches_log(log: &Log, reader: &StateReader) -> Result<(), StorageError> {
     let state = reader.checkpoint_position();
     match log.purged_index() {

@@ -1,7 +1,9 @@
 //! The Raft status of a replica, and how it sees the other members. Reading it never waits.
 
 use super::Replica;
+use super::change::matched_index;
 use crate::machine::commands::{CLUSTER_VERSION, Noted};
+use crate::raft::engine::members::MemberEntry;
 use crate::raft::engine::types::TypeConfig;
 use crate::raft::peers::PeerReport;
 use crate::raft::peers::message::Pong;
@@ -24,21 +26,34 @@ impl Replica {
         let members = metrics.membership_config.membership();
         let voters: Vec<NodeId> = members.voter_ids().map(NodeId).collect();
         let learners: Vec<NodeId> = members.non_write_voter_ids().map(NodeId).collect();
-        let (id, view, vote) = (self.id(), self.reader.view(), &metrics.vote.leader_id);
-        let lost = self.peers.quorum().lost;
-        let acked = metrics.last_quorum_acked.as_ref();
+        let configs = members.get_joint_config();
+
+        let id = self.id();
+        let membership = if voters.contains(&id) {
+            Membership::Voter
+        } else if learners.contains(&id) {
+            Membership::Learner
+        } else {
+            Membership::None
+        };
         let others = members.nodes().map(|(other, _)| NodeId(*other)).filter(|other| *other != id);
+
+        // The voters are counted now, but a lost quorum is reported only after a grace period.
+        let quorum =
+            Quorum { lost: self.peers.quorum().lost, ..self.peers.weakest_quorum(configs) };
+        let quorum_acked =
+            if is_leader(&metrics) { metrics.last_quorum_acked.as_ref() } else { None };
+
+        let view = self.reader.view();
+        let vote = &metrics.vote.leader_id;
         let archive = self.archiving.state().status.clone();
+
         Status {
             cluster_id: self.peers.myself().cluster_id,
             node_id: id,
             name: self.peers.myself().name.clone(),
             raft_state: self.raft_state(),
-            membership: match () {
-                () if voters.contains(&id) => Membership::Voter,
-                () if learners.contains(&id) => Membership::Learner,
-                () => Membership::None,
-            },
+            membership,
             leader: self.active_leader().map(|(id, Member { name, address, .. })| Leader {
                 id,
                 name,
@@ -53,10 +68,9 @@ impl Replica {
             checkpoint_index: self.reader.checkpoint_position().index,
             purged_index: LogIndex(metrics.purged.map_or(0, |purged| purged.index)),
             vote: (vote.term > 0).then_some(NodeId(vote.voted_for)),
-            quorum_ack_age: acked.filter(|_| is_leader(&metrics)).map(|at| at.elapsed()),
-            joint: members.get_joint_config().len() > 1,
-            // Counted for the membership of this moment; `lost` is reported with a delay.
-            quorum: Quorum { lost, ..self.peers.weakest_quorum(members.get_joint_config()) },
+            quorum_ack_age: quorum_acked.map(|at| at.elapsed()),
+            joint: configs.len() > 1,
+            quorum,
             peers: others.map(|id| self.peer_status(&metrics, id)).collect(),
             voters,
             learners,
@@ -71,12 +85,11 @@ impl Replica {
     }
 
     fn peer_status(&self, metrics: &RaftMetrics<TypeConfig>, id: NodeId) -> PeerStatus {
-        // Unknown until the member has replied to an append of this leader: a new leader has not compared
-        // its log with theirs yet.
-        let replication = metrics.replication.as_ref().filter(|_| is_leader(metrics));
-        let matched = replication.and_then(|all| all.get(&id.0)?.as_ref()).map(|id| id.index);
+        // The matched index is unknown until the member has replied to an append of this leader.
+        let matched = if is_leader(metrics) { matched_index(metrics, id) } else { None };
         let last = metrics.last_log_index.unwrap_or(0);
         let report = self.peers.report(id);
+
         PeerStatus {
             id,
             matched: matched.map(LogIndex),
@@ -92,20 +105,22 @@ impl Replica {
     /// Returns the members as this replica sees them.
     pub(crate) fn member_statuses(&self) -> Vec<MemberStatus> {
         let leader = self.leader().map(|(id, _)| id);
-        let members = self.members().into_iter().map(|(id, member, voter)| {
+
+        let mut statuses = Vec::new();
+        for MemberEntry { id, member, is_voter } in self.member_entries() {
             let report = self.report(id);
-            MemberStatus {
+            statuses.push(MemberStatus {
                 id,
                 member,
-                membership: if voter { Membership::Voter } else { Membership::Learner },
+                membership: if is_voter { Membership::Voter } else { Membership::Learner },
                 leader: leader == Some(id),
                 alive: self.peers.is_alive(id),
                 version: report.as_ref().map(|report| report.pong.health.version.clone()),
                 applied_index: report.as_ref().map(|report| LogIndex(report.pong.applied_index)),
                 last_contact: report.map(|report| report.received.elapsed()),
-            }
-        });
-        members.collect()
+            });
+        }
+        statuses
     }
 
     /// Returns the last reply of a member to a ping; for this replica, its reply now.
@@ -147,11 +162,12 @@ impl Replica {
         }
     }
 
-    /// Returns the hash that this replica stored at entry `index`; waits until that entry is applied.
+    /// Returns the hash that this replica stored at entry `index`, once that entry is applied.
     pub(crate) async fn state_hash_at(&self, index: LogIndex) -> Noted {
         let mut applied = self.reader.applied();
         let caught_up = applied.wait_for(|applied| *applied >= index);
         let _ = tokio::time::timeout(APPLY_DEADLINE, caught_up).await;
+
         if self.state_health.corrupt.get().is_some() {
             return Noted::Damaged;
         }
@@ -169,8 +185,8 @@ impl Replica {
         }
     }
 
-    /// Returns why this replica could not serve a linearizable read immediately; `None` when it could. Must
-    /// be called at each tick.
+    /// Returns why this replica could not serve a linearizable read immediately, or `None` if it
+    /// could. This measures the lag, and must be called at each tick.
     pub(crate) fn lag(&self) -> Option<String> {
         let committed = self.leader_commit();
         let applied = *self.reader.applied().borrow();
@@ -184,7 +200,7 @@ impl Replica {
 
     /// Returns the leader's commit index, once it has committed an entry of its own term.
     pub(super) fn leader_commit(&self) -> Option<u64> {
-        let (term, own) = {
+        let (term, own_commit) = {
             let metrics = self.raft.metrics();
             let metrics = metrics.borrow_watched();
             (metrics.current_term, metrics.cluster_committed)
@@ -196,8 +212,8 @@ impl Replica {
         }
 
         let quorum = self.peers.weakest_quorum(&self.configs());
-        let own = own?;
-        (*own.leader_id == term && quorum.alive >= quorum.needed).then_some(own.index)
+        let committed = own_commit.filter(|log_id| log_id.leader_id.term == term)?;
+        (quorum.alive >= quorum.needed).then_some(committed.index)
     }
 }
 

@@ -1,35 +1,66 @@
 //! The cluster version, which decides what commands and formats the members may write.
 //!
-//! A new cluster has the newest version of the replica that creates it. After that, only an operator raises it, and never
-//! beyond what every member supports. So until then any member can return to its previous program.
+//! The version is replicated state, and a command is proposed only when the cluster has the version
+//! that it needs. A new cluster has the newest version of the replica that creates it. After that,
+//! only an operator raises the version, and never beyond what every member supports. Until then any
+//! member can return to its previous program.
 
 use super::Replica;
 use crate::error::Error;
 use crate::machine::commands::{LoggedCommand, Upgrade};
+use crate::raft::engine::members::MemberEntry;
 use crate::status::UpgradeStatus;
+use crate::types::Member;
 use std::time::Duration;
 
+/// The cluster version that a member supports.
+struct Support {
+    member: Member,
+    /// The version that the member reports, if it is alive. The membership learns of a restart
+    /// with another program only a moment later.
+    running: Option<u16>,
+}
+
+impl Support {
+    fn version(&self) -> u16 {
+        self.running.unwrap_or(self.member.cluster_version)
+    }
+
+    /// Returns why this member prevents an upgrade to `target`, if it does.
+    fn obstacle(&self, target: u16) -> Option<String> {
+        let name = &self.member.name;
+        match self.running {
+            None => Some(format!("{name} is unreachable: start it, or remove it")),
+            Some(version) if version < target => Some(format!(
+                "{name} supports only cluster version {version}: restart it with the new program"
+            )),
+            Some(_) => None,
+        }
+    }
+}
+
 impl Replica {
+    /// Returns the newest version that any member supports, and what prevents an upgrade to it.
     pub(crate) fn upgrade_status(&self) -> UpgradeStatus {
-        let members = self.members().into_iter().map(|(id, member, _)| {
-            // The membership learns of a restart with another program a moment later.
-            let running = self.report(id).filter(|_| self.peers.is_alive(id));
-            (member, running.map(|report| report.pong.cluster_version))
-        });
-        let (members, current): (Vec<_>, _) = (members.collect(), self.reader.cluster_version());
-        let supported = members.iter().map(|(it, running)| running.unwrap_or(it.cluster_version));
-        let target = supported.fold(current, u16::max);
-        let obstacles = members.iter().filter(|_| target > current).filter_map(|(member, running)| {
-            let name = &member.name;
-            match running {
-                None => Some(format!("{name} is unreachable: start it, or remove it")),
-                Some(version) if *version < target => {
-                    Some(format!("{name} supports only cluster version {version}: restart it with the new program"))
-                }
-                Some(_) => None,
-            }
-        });
-        UpgradeStatus { current, target, obstacles: obstacles.collect() }
+        let members: Vec<Support> =
+            self.member_entries().into_iter().map(|entry| self.support_of(entry)).collect();
+        let current = self.reader.cluster_version();
+        let target = members.iter().map(Support::version).fold(current, u16::max);
+
+        let obstacles = if target > current {
+            members.iter().filter_map(|member| member.obstacle(target)).collect()
+        } else {
+            Vec::new()
+        };
+        UpgradeStatus { current, target, obstacles }
+    }
+
+    fn support_of(&self, entry: MemberEntry) -> Support {
+        let running = match self.report(entry.id) {
+            Some(report) if self.peers.is_alive(entry.id) => Some(report.pong.cluster_version),
+            _ => None,
+        };
+        Support { member: entry.member, running }
     }
 
     /// Raises the cluster version to `target`. Only the leader can.
@@ -51,7 +82,6 @@ mod tests {
     use crate::machine::commands::CLUSTER_VERSION;
     use crate::raft::engine::types::ChangeMembers;
     use crate::raft::replica::change::change_membership;
-    use crate::types::Member;
 
     const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -60,10 +90,12 @@ mod tests {
         let cluster = crate::Cluster::builder().in_memory().init().start().await.unwrap();
         cluster.wait_ready(TIMEOUT).await.unwrap();
         assert_eq!(cluster.finish_upgrade().await, Ok(CLUSTER_VERSION));
-        let (replica, next) = (cluster.handle().replica().unwrap(), CLUSTER_VERSION + 1);
+
+        let replica = cluster.handle().replica().unwrap();
+        let next = CLUSTER_VERSION + 1;
         let newer = Member { name: "new".into(), cluster_version: next, ..Member::default() };
         change_membership(&replica, ChangeMembers::AddNodes([(9, newer)].into())).await.unwrap();
-        axon_testkit::until("it is a member", async || replica.members().get(1).map(drop)).await;
+        axon_testkit::until("it is a member", async || replica.member_ids().get(1).map(drop)).await;
 
         let refused = cluster.finish_upgrade().await.unwrap_err().to_string();
         assert!(

@@ -1,32 +1,38 @@
 //! Allows one incoming snapshot at a time.
 //!
-//! A snapshot is loaded beside the state and then replaces it. There is space for only one: with two at a
-//! time, one would be installed under the other's name while incomplete. Two do arrive: a leader that was
-//! deposed while it sent a snapshot continues until it learns of that, and its successor sends another. So
-//! each incoming snapshot needs a permit, and a snapshot from a newer leader, or a second one from the same
-//! leader, aborts the current one.
+//! A snapshot is loaded beside the state and then replaces it. There is room for only one: with two
+//! at a time, an incomplete one could be installed in place of the other. Two do arrive, because a
+//! deposed leader keeps sending until it learns of its successor, which sends another. So each
+//! incoming snapshot needs a permit. A snapshot from a newer leader, or a second one from the same
+//! leader, aborts the current transfer.
 
 use crate::raft::engine::types::Vote;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use tokio::sync::{Mutex, OwnedMutexGuard, watch};
 
-/// The number of the newest transfer, and the vote of its sender.
-type NewestTransfer = Option<(u64, Vote)>;
+/// A transfer that has asked for the permit.
+#[derive(Clone, Copy)]
+struct Transfer {
+    /// Later transfers have higher numbers.
+    number: u64,
+    /// The vote of its sender.
+    vote: Vote,
+}
 
 /// The incoming snapshots of a replica.
 pub(crate) struct IncomingSnapshots {
     lock: Arc<Mutex<()>>,
-    newest: watch::Sender<NewestTransfer>,
+    newest: watch::Sender<Option<Transfer>>,
     /// The bytes of all chunks so far, by which the leader sees that a transfer makes progress.
     pub(crate) received_bytes: AtomicU64,
 }
 
-/// The permit to receive a snapshot. Loaded data must be dropped before its permit, so the two travel
-/// together.
+/// The permit to receive a snapshot. Loaded data must be dropped before its permit, so the two are
+/// always passed together.
 pub(crate) struct ReceivePermit {
     number: u64,
-    newest: watch::Receiver<NewestTransfer>,
+    newest: watch::Receiver<Option<Transfer>>,
     _guard: OwnedMutexGuard<()>,
 }
 
@@ -40,25 +46,28 @@ impl IncomingSnapshots {
         self.lock.try_lock().is_err()
     }
 
-    /// Waits until the previous snapshot is installed or aborted. Returns `None` when a newer leader already
-    /// sends one.
+    /// Waits until the previous snapshot is installed or aborted. Returns `None` if a newer leader
+    /// has already begun to send one.
     ///
     /// Cancel safe.
     pub(crate) async fn begin(&self, vote: Vote) -> Option<ReceivePermit> {
         let mut number = 0;
         let is_newest = self.newest.send_if_modified(|newest| {
-            if newest.as_ref().is_some_and(|(_, known)| *known > vote) {
+            if newest.is_some_and(|newest| newest.vote > vote) {
                 return false;
             }
-            number = newest.as_ref().map_or(0, |(last, _)| last + 1);
-            *newest = Some((number, vote));
+            number = newest.map_or(0, |newest| newest.number + 1);
+            *newest = Some(Transfer { number, vote });
             true
         });
         if !is_newest {
             return None;
         }
+
+        // The current transfer sees that it is superseded, and releases the lock.
         let newest = self.newest.subscribe();
-        Some(ReceivePermit { number, newest, _guard: self.lock.clone().lock_owned().await })
+        let guard = self.lock.clone().lock_owned().await;
+        Some(ReceivePermit { number, newest, _guard: guard })
     }
 }
 
@@ -66,9 +75,9 @@ impl ReceivePermit {
     /// Returns when a newer transfer waits for this one to give up.
     pub(crate) async fn superseded(&mut self) {
         let number = self.number;
-        let another =
-            |newest: &NewestTransfer| newest.as_ref().is_some_and(|(last, _)| *last > number);
-        if self.newest.wait_for(another).await.is_err() {
+        let is_newer =
+            |newest: &Option<Transfer>| newest.is_some_and(|newest| newest.number > number);
+        if self.newest.wait_for(is_newer).await.is_err() {
             // The replica has stopped, so no other transfer can wait.
             std::future::pending::<()>().await;
         }

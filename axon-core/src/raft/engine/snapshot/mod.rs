@@ -1,9 +1,13 @@
-//! Snapshots: the last checkpoint is the snapshot, so building one is O(1). Sending it streams its rows.
+//! Snapshots. The last checkpoint is the snapshot, so building one is O(1), and sending one streams
+//! its rows.
 //!
-//! Each transfer has its own channel: one frame with a [`SnapshotHeader`], then the
-//! chunks of [`transfer`](crate::mvcc::transfer), an empty frame at the end, and one frame back. Both
-//! replicas continue to serve reads and writes until the follower has verified the complete new state and
-//! replaces its own with it. A follower that does not need or cannot take the snapshot replies early, which ends the transfer.
+//! Each transfer has its own channel. The leader sends a [`SnapshotHeader`], then the chunks of
+//! [`transfer`](crate::mvcc::transfer), and then an empty frame. The follower sends one
+//! [`SnapshotReply`]. If it does not need the snapshot or cannot take it, it replies early, which
+//! ends the transfer.
+//!
+//! Both replicas keep serving reads and writes until the follower has verified the complete new
+//! state and replaces its own.
 
 pub(crate) mod incoming;
 
@@ -130,8 +134,8 @@ pub(crate) enum SnapshotReply {
     Failed(String),
 }
 
-/// Sends a snapshot over a new channel and waits until the follower has installed it. Also returns its size
-/// in bytes.
+/// Sends a snapshot over a new channel, and waits until the follower has installed it. Returns the
+/// follower's response and the number of bytes sent.
 pub(crate) async fn send(
     channel: Channel,
     vote: Vote,
@@ -150,17 +154,21 @@ pub(crate) async fn send(
     let mut bytes = 0;
     let sending = async {
         within(sink.send(codec::encode(&header))).await??;
+
         loop {
+            // The source moves to a blocking thread for each chunk, and comes back with it.
             let (returned, chunk) = runtime::paced(move || {
                 let chunk = source.next_chunk();
                 (source, chunk)
             })
             .await;
             source = returned;
+
             let Some(chunk) = chunk.map_err(failed)? else { break };
             bytes += chunk.len() as u64;
             within(sink.send(chunk)).await??;
         }
+
         within(sink.send(Bytes::new())).await?
     };
 
@@ -181,6 +189,7 @@ pub(crate) async fn send(
     }
 }
 
+/// Returns the error that ends a transfer.
 pub(crate) fn failed(reason: impl std::fmt::Display) -> TransportError {
     TransportError::Closed { message: format!("{reason}") }
 }

@@ -1,0 +1,27 @@
+//! The members of a membership, in Axon's types.
+
+use super::types::Membership;
+use crate::types::{Member, NodeId};
+use std::collections::BTreeSet;
+
+/// A member as the membership lists it.
+#[derive(Debug, Clone)]
+pub(crate) struct MemberEntry {
+    pub(crate) id: NodeId,
+    pub(crate) member: Member,
+    /// Whether it is a voter, in either half of a joint configuration. Otherwise it is a learner.
+    pub(crate) is_voter: bool,
+}
+
+impl MemberEntry {
+    /// Returns all members of `membership`, in the order of their ids.
+    pub(crate) fn list(membership: &Membership) -> Vec<Self> {
+        let voters: BTreeSet<u64> = membership.voter_ids().collect();
+        let entries = membership.nodes().map(|(id, member)| Self {
+            id: NodeId(*id),
+            member: member.clone(),
+            is_voter: voters.contains(id),
+        });
+        entries.collect()
+    }
+}

@@ -1,0 +1,178 @@
+//! Pings all members at each tick, and derives from their replies whether there is a quorum.
+//!
+//! A lost quorum is reported only after [`QUORUM_GRACE`], so that a restart or an election does not
+//! count as one.
+
+use super::message::{Pong, Reply, Request};
+use super::{PeerReport, Peers};
+use crate::error::{RefusalCode, TransportError};
+use crate::raft::engine::members::MemberEntry;
+use crate::raft::ticker::{TICK, Ticks};
+use crate::runtime::{self, lock};
+use crate::transport::Lane;
+use crate::types::{Member, NodeId};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long a peer counts as alive after its last reply, unless the election timeout is longer.
+const ALIVE_WITHIN: Duration = Duration::from_secs(1);
+/// How long too few voters must be alive before the quorum counts as lost.
+const QUORUM_GRACE: Duration = Duration::from_millis(750);
+/// The same before a round trip is measured. The first ping waits for a dial, and may take five
+/// round trips of 400 ms.
+const FIRST_QUORUM_GRACE: Duration = Duration::from_secs(2);
+
+impl Peers {
+    /// Pings the members at each tick, and keeps the round trip and the quorum up to date.
+    /// `membership` returns the current members and the sets of voters.
+    pub(crate) async fn monitor(
+        self: Arc<Self>,
+        mut ticks: Ticks,
+        mut membership: impl FnMut() -> (Vec<MemberEntry>, Vec<BTreeSet<u64>>),
+    ) {
+        let mut no_quorum_since: Option<Instant> = None;
+
+        loop {
+            let (members, configs) = membership();
+            self.set_members(&members);
+            for entry in &members {
+                self.start_ping(entry.id, &entry.member);
+            }
+            ticks.after(TICK).await;
+
+            self.update_round_trip(&members, &configs);
+
+            let mut quorum = self.weakest_quorum(&configs);
+            if quorum.alive >= quorum.needed {
+                no_quorum_since = None;
+            } else {
+                let since = no_quorum_since.get_or_insert_with(runtime::now);
+                quorum.lost = since.elapsed() >= self.quorum_grace(&members);
+            }
+            self.quorum.send_if_modified(|known| std::mem::replace(known, quorum) != quorum);
+        }
+    }
+
+    /// Takes over the addresses of `members`, and forgets the peers that are not among them.
+    fn set_members(&self, members: &[MemberEntry]) {
+        let addresses = members
+            .iter()
+            .filter(|entry| !entry.member.peer_address.is_empty())
+            .map(|entry| (entry.id, entry.member.peer_address.clone()))
+            .collect();
+        lock(&self.addresses).set_members(addresses);
+
+        let is_member = |id| members.iter().any(|entry| entry.id == id);
+        lock(&self.table).retain(|id, _| is_member(*id));
+        self.rollbacks.retain(is_member);
+    }
+
+    /// Bases the timeouts on the most distant voter that is alive. While no other voter answers,
+    /// the last estimate stays.
+    fn update_round_trip(&self, members: &[MemberEntry], configs: &[BTreeSet<u64>]) {
+        let alive_voters = members.iter().filter(|entry| entry.is_voter && self.is_alive(entry.id));
+        let longest = alive_voters.filter_map(|entry| self.round_trip(entry.id)).max();
+
+        if let Some(longest) = longest {
+            self.timing.set_round_trip(longest);
+        } else if configs.iter().all(|voters| voters.len() < 2) {
+            self.timing.set_round_trip(Duration::ZERO);
+        }
+    }
+
+    fn quorum_grace(&self, members: &[MemberEntry]) -> Duration {
+        let is_round_trip_known =
+            members.iter().any(|entry| entry.is_voter && self.round_trip(entry.id).is_some());
+        if is_round_trip_known { self.timing.deadline(QUORUM_GRACE) } else { FIRST_QUORUM_GRACE }
+    }
+
+    /// Pings a member in a task, unless it is this replica or has no address.
+    fn start_ping(self: &Arc<Self>, id: NodeId, member: &Member) {
+        if id == self.myself.id || member.peer_address.is_empty() {
+            return;
+        }
+
+        let peers = self.clone();
+        let address = self.address_of(id, member);
+        let name = member.name.clone();
+        runtime::spawn(async move {
+            if peers.ping(id, address.clone()).await == Some(RefusalCode::WrongCluster) {
+                peers.send_claim(&address, name).await;
+            }
+        });
+    }
+
+    /// Pings a member and records its reply.
+    pub(crate) async fn ping_member(&self, id: NodeId) {
+        if let Some(address) = self.address(id) {
+            self.ping(id, address).await;
+        }
+    }
+
+    /// Pings `id` at `address` and records the result. Returns the reason if the peer rejects this
+    /// replica.
+    async fn ping(&self, id: NodeId, address: String) -> Option<RefusalCode> {
+        let alive_within = ALIVE_WITHIN.max(self.timing.election_timeout().end);
+        let begun = runtime::now();
+        let sent_millis = runtime::wall_clock_millis();
+
+        // Read before the ping, because the reply to a later ping may be processed first.
+        let durable_index = self.rollbacks.durable_index(id);
+
+        // A ping that waits for a dial takes several round trips, so it does not measure one.
+        let was_connected = self.client(id, &address).is_connected();
+        let reply = self.ask(id, &address, &Request::Ping, alive_within).await;
+
+        // The peer may have moved or left meanwhile.
+        let mut table = lock(&self.table);
+        let peer = table.get_mut(&id).filter(|peer| peer.address == address)?;
+        peer.record(Lane::Control, reply.as_ref().err());
+        peer.log_failure(id);
+
+        match reply {
+            Ok(Reply::Pong(pong)) if pong.id == id => {
+                self.check_rollbacks(&pong, durable_index);
+
+                let clock_offset_millis = clock_offset_millis(&pong, sent_millis);
+                let received = runtime::now();
+                let alive_until = Some(received + alive_within + TICK);
+                let pong = Arc::from(pong);
+                peer.set_report(PeerReport { received, alive_until, clock_offset_millis, pong });
+                if was_connected {
+                    peer.round_trips.record(received - begun);
+                }
+            }
+            Err(TransportError::Refused { code, .. }) => {
+                peer.mark_down();
+                return Some(code);
+            }
+            Err(TransportError::Unreachable { .. } | TransportError::Closed { .. }) => {
+                peer.mark_down();
+            }
+            // After a mere timeout, the peer stays alive until its last report expires.
+            _ => {}
+        }
+        None
+    }
+
+    /// Checks the reply of a peer that had synced the entries up to `durable_index` before.
+    fn check_rollbacks(&self, pong: &Pong, durable_index: u64) {
+        if pong.last_index < durable_index {
+            self.rollbacks.record_rollback(pong.id);
+        }
+        self.rollbacks.record_durable(pong.id, pong.durable_index);
+
+        if pong.rolled_back.contains(&self.myself.id) {
+            self.rollbacks.record_witness(pong.id);
+        }
+    }
+}
+
+/// Returns the least offset of the peer's wall clock that explains `pong`. The peer has read its
+/// clock at some moment between `sent_millis` and now.
+fn clock_offset_millis(pong: &Pong, sent_millis: u64) -> i64 {
+    let nearest = pong.clock_millis.max(sent_millis).min(runtime::wall_clock_millis());
+    pong.clock_millis.wrapping_sub(nearest).cast_signed()
+}

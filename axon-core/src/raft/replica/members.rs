@@ -1,0 +1,119 @@
+//! The members of the cluster, as this replica's log has them.
+//!
+//! Unless a method says otherwise, it uses the effective membership: the last one in the log,
+//! whether or not it is committed.
+
+use super::Replica;
+use crate::raft::engine::members::MemberEntry;
+use crate::raft::engine::position::decode_position;
+use crate::raft::engine::types::Membership;
+use crate::types::{Member, NodeId};
+use openraft::rt::WatchReceiver;
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+
+impl Replica {
+    /// Returns all members, in the order of their ids.
+    pub(crate) fn member_entries(&self) -> Vec<MemberEntry> {
+        self.with_membership(MemberEntry::list)
+    }
+
+    /// Returns the member `id`, if there is one.
+    pub(crate) fn member_entry(&self, id: NodeId) -> Option<MemberEntry> {
+        self.member_entries().into_iter().find(|entry| entry.id == id)
+    }
+
+    /// Like [`member_entries`](Self::member_entries), as `(id, member, is_voter)`.
+    pub(crate) fn members(&self) -> Vec<(NodeId, Member, bool)> {
+        let entries = self.member_entries().into_iter();
+        entries.map(|entry| (entry.id, entry.member, entry.is_voter)).collect()
+    }
+
+    /// Like [`member_entry`](Self::member_entry), as `(member, is_voter)`.
+    pub(crate) fn member(&self, id: NodeId) -> Option<(Member, bool)> {
+        self.member_entry(id).map(|entry| (entry.member, entry.is_voter))
+    }
+
+    /// Returns the ids of the voters and the learners, in ascending order.
+    pub(crate) fn member_ids(&self) -> Vec<NodeId> {
+        self.with_membership(|membership| membership.nodes().map(|(id, _)| NodeId(*id)).collect())
+    }
+
+    /// Returns the ids of the voters. A joint configuration has those of both of its halves.
+    pub(crate) fn voters(&self) -> Vec<NodeId> {
+        self.with_membership(|membership| membership.voter_ids().map(NodeId).collect())
+    }
+
+    pub(crate) fn voter_count(&self) -> usize {
+        self.with_membership(|membership| membership.voter_ids().count())
+    }
+
+    /// Returns the sets of voters: two while a change of membership is in progress.
+    pub(crate) fn configs(&self) -> Vec<BTreeSet<u64>> {
+        self.with_membership(|membership| membership.get_joint_config().clone())
+    }
+
+    fn with_membership<T>(&self, read: impl FnOnce(&Membership) -> T) -> T {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        read(metrics.membership_config.membership())
+    }
+
+    /// Returns the leader, if known, with its entry in the membership.
+    pub(crate) fn leader(&self) -> Option<(NodeId, Member)> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let id = self.leader_client.leadership(&metrics)?.id;
+        let member = metrics.membership_config.membership().get_node(&id.0)?;
+        Some((id, member.clone()))
+    }
+
+    /// Reports whether this replica has applied the entry that made it a member. Until then its
+    /// state is empty, or one that the cluster had long ago.
+    pub(crate) fn has_joined(&self) -> bool {
+        if self.joined.load(Ordering::Acquire) {
+            return true;
+        }
+
+        let Ok((_, applied)) = decode_position(self.reader.view().position()) else { return false };
+        let has_joined = applied.membership().get_node(&self.id().0).is_some();
+        self.joined.fetch_or(has_joined, Ordering::Release);
+        has_joined
+    }
+
+    /// Reports whether `id` was removed from the cluster, as far as this replica knows. Ids are
+    /// never reused, so a removal is final.
+    pub(crate) fn is_removed(&self, id: NodeId) -> bool {
+        if self.may_be_member(id) {
+            return false;
+        }
+
+        // A higher id belongs to a member that joined later than this replica knows.
+        let was_assigned = id <= self.reader.metadata().last_node_id;
+        was_assigned && !self.reader.is_joining(id)
+    }
+
+    fn may_be_member(&self, id: NodeId) -> bool {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+
+        // A removal counts once it is committed. Until then the member may be elected, and must be
+        // able to overwrite that entry.
+        let latest = &metrics.membership_config;
+        let committed = &metrics.committed_membership_config;
+        let is_listed = latest.get_node(&id.0).is_some() || committed.get_node(&id.0).is_some();
+
+        // Without any member, the membership is not known yet.
+        is_listed || latest.nodes().next().is_none()
+    }
+
+    /// Rejects the sender of a message if it was removed.
+    pub(super) fn check_not_removed(&self, sender: Option<NodeId>) -> Result<(), String> {
+        match sender {
+            Some(id) if self.is_removed(id) => {
+                Err(format!("id {id} was removed from this cluster"))
+            }
+            _ => Ok(()),
+        }
+    }
+}
