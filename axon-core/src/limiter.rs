@@ -1,16 +1,16 @@
-//! Limits the cost of the writes in flight, so that the writes of one tenant cannot hold up all others.
+//! Limits the cost of the writes in flight, so that one tenant cannot hold up all others.
 //!
-//! Every replica applies the commands of all users one after the other. A write waits for all that are
-//! before it in the log, so their cost must be bounded before they get there. What a command costs is
-//! known only afterwards; but it cannot exceed its allowance (see [`meter`](crate::machine::meter)).
+//! Every replica applies the commands of all users one after the other. A write waits for all that
+//! precede it in the log, so their cost must be bounded before they get there. What a command costs
+//! is known only afterwards, but it cannot exceed its allowance ([`meter`](crate::machine::meter)).
 //!
-//! * A command first gets a small allowance, which is enough for nearly all of them. One that exceeds it
-//!   is proposed again with a higher one.
+//! * A command first gets a small allowance, which is enough for nearly all commands. One that
+//!   exceeds it is proposed again with eight times as much, up to the highest cost.
 //! * Small, medium and costly commands each have a [`Lane`], which bounds the sum of their
-//!   allowances in flight. So what a write finds before it in the log is bounded, however many
-//!   tenants there are.
+//!   allowances in flight. So the work ahead of a write is bounded, however many tenants there are.
 //! * When a lane is full, [tenants](Tenant) take turns in it.
-//! * A pause follows each costly command.
+//! * A pause follows each costly command, which leaves the replicas to the other lanes.
+//! * A command counts until it has ended, even if its caller is gone.
 
 use crate::error::Error;
 use crate::runtime::{self, lock};
@@ -26,7 +26,7 @@ use tokio::time::Instant;
 
 /// The first allowance for each byte of a command: enough to store it, and to return as much.
 const BYTE_ALLOWANCE: u64 = 6;
-/// The factor from one allowance to the next. A failed attempt wastes at most this share of the next.
+/// The factor from one allowance to the next. It keeps the work of failed attempts a small share.
 const GROWTH: u64 = 8;
 
 /// The most writes of one tenant that are in flight or wait.
@@ -103,8 +103,8 @@ impl Lane {
     }
 }
 
-/// A lock for each lane. It is held while a command waits, so that each tenant has only one in the
-/// lane's queue.
+/// A tenant's lock for each lane. A command holds it while it waits, so that the tenant has only
+/// one command in the lane's queue. Each of the tenant's writes holds a reference, which counts it.
 type Turns = [tokio::sync::Mutex<()>; Lane::ALL.len()];
 
 /// Admits the writes of one replica.
@@ -135,6 +135,10 @@ impl Limiter {
         }
         Ok(Share { limiter: self, turns: turns.clone() })
     }
+
+    fn semaphore(&self, lane: Lane) -> Arc<Semaphore> {
+        self.lanes[lane as usize].clone()
+    }
 }
 
 /// A tenant's access to the limiter, for one write.
@@ -155,8 +159,7 @@ impl Share<'_> {
         // Nearly all writes need not wait, and so need no timer.
         if lane != Lane::Costly
             && let Ok(_turn) = self.turns[lane as usize].try_lock()
-            && let Ok(permit) =
-                self.limiter.lanes[lane as usize].clone().try_acquire_many_owned(permits)
+            && let Ok(permit) = self.limiter.semaphore(lane).try_acquire_many_owned(permits)
         {
             return Ok(Permit { _pause: None, _allowance: permit });
         }
@@ -165,16 +168,19 @@ impl Share<'_> {
         Box::pin(waiting).await.map_err(|_| Error::Overloaded { retry_after: RETRY_AFTER })
     }
 
+    /// Waits for the tenant's turn, for room in `lane`, and for the pause after costly commands.
     async fn take_turn(&self, lane: Lane, permits: u32) -> Permit {
         let _turn = self.turns[lane as usize].lock().await;
-        let acquiring = self.limiter.lanes[lane as usize].clone().acquire_many_owned(permits);
+        let acquiring = self.limiter.semaphore(lane).acquire_many_owned(permits);
         let permit = acquiring.await.expect("the semaphore is never closed");
         if lane != Lane::Costly {
             return Permit { _pause: None, _allowance: permit };
         }
 
         let resume_at = *lock(&self.limiter.resume_at);
-        if let Some(resume_at) = resume_at.filter(|resume_at| *resume_at > runtime::now()) {
+        if let Some(resume_at) = resume_at
+            && resume_at > runtime::now()
+        {
             tokio::time::sleep_until(resume_at).await;
         }
 
@@ -185,14 +191,15 @@ impl Share<'_> {
     }
 }
 
-/// The admission of a command. It must be kept until the command has ended, even if its caller is gone.
+/// The admission of a command. Keep it until the command has ended, even if its caller is gone.
 pub(crate) struct Permit {
     /// Dropped first, so that the next costly command sees the pause.
     _pause: Option<Pause>,
     _allowance: OwnedSemaphorePermit,
 }
 
-/// When it is dropped, other commands have the replicas to themselves for as long as a costly one had.
+/// Times a costly command. When it is dropped, further costly commands pause for as long as this
+/// one has taken, weighted by its share.
 struct Pause {
     resume_at: Arc<Mutex<Option<Instant>>>,
     /// The command's share of the bound for all costly commands, from 0 to 1.

@@ -1,8 +1,8 @@
 //! The client side of sessions: numbers requests so that each is applied once.
 //!
-//! A replica, or a client, opens a session when it first writes, and another one when that has expired. A sequence
-//! number identifies one command and is never reused: it is taken before the command is sent, and if
-//! the caller is dropped in between, the number is skipped.
+//! A replica or a client opens a session when it first writes, and another one when that has
+//! expired. A sequence number identifies one command and is never reused. It is taken before the
+//! command is sent, and if the caller is dropped in between, the number is skipped.
 
 use crate::error::Error;
 use crate::runtime::{self, lock};
@@ -12,8 +12,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 
-/// The most requests in flight, and the widest span of their numbers: the window of outcomes that the
-/// state machine stores for a session.
+/// The most requests in flight, and the widest span of their numbers: the window of outcomes that
+/// the state machine stores for a session.
 const IN_FLIGHT_MAX: usize = SessionId::WINDOW as usize;
 /// The `retry_after` for further callers.
 const OVERLOAD_RETRY: Duration = Duration::from_millis(50);
@@ -37,7 +37,9 @@ struct SharedNumbers {
 #[derive(Default)]
 struct Numbers {
     session: Option<SessionId>,
+    /// The last sequence number that was taken.
     last: u64,
+    /// The first sequence number of each request in flight.
     in_flight: BTreeSet<u64>,
 }
 
@@ -62,10 +64,13 @@ impl Drop for Ticket {
         if numbers.session != Some(self.id.session) {
             return;
         }
-        let oldest = numbers.in_flight.first() == Some(&self.id.sequence);
+
+        let was_oldest = numbers.in_flight.first() == Some(&self.id.sequence);
         numbers.in_flight.remove(&self.id.sequence);
         drop(numbers);
-        if oldest {
+
+        // Only the end of the oldest request moves the window.
+        if was_oldest {
             self.shared.advanced.notify_waiters();
         }
     }
@@ -93,7 +98,7 @@ impl InFlight {
             return Ok(permit);
         }
 
-        // A write that begins at its deadline would have an unknown outcome.
+        // Give up early: a write that begins at its deadline would have an unknown outcome.
         let wait_max = timeout / 8 * 7;
         match Box::pin(tokio::time::timeout(wait_max, self.0.acquire())).await {
             Ok(permit) => Ok(permit.expect("the semaphore is never closed")),
@@ -120,6 +125,7 @@ impl Session {
             // Subscribe before the check, so that no notification is missed.
             let mut advanced = std::pin::pin!(self.shared.advanced.notified());
             advanced.as_mut().enable();
+
             match self.take(count) {
                 TicketResult::Taken(ticket) => return Ok(ticket),
                 TicketResult::NoSession => Box::pin(self.open(open())).await?,
@@ -149,11 +155,14 @@ impl Session {
     fn take(&self, count: u64) -> TicketResult {
         let mut numbers = lock(&self.shared.numbers);
         let Some(session) = numbers.session else { return TicketResult::NoSession };
-        let (sequence, last) = (numbers.last + 1, numbers.last + count);
+
+        let sequence = numbers.last + 1;
+        let last = numbers.last + count;
         let lowest_unacknowledged = numbers.in_flight.first().copied().unwrap_or(sequence);
         if last - lowest_unacknowledged >= session.window() {
             return TicketResult::WindowFull;
         }
+
         numbers.last = last;
         numbers.in_flight.insert(sequence);
         let id = RequestId { session, sequence, lowest_unacknowledged };
@@ -185,11 +194,13 @@ mod tests {
             TicketResult::Taken(ticket) => Some(ticket),
             TicketResult::NoSession | TicketResult::WindowFull => None,
         };
+
         let late = take().unwrap();
         for _ in 1..IN_FLIGHT_MAX {
             assert_eq!(take().unwrap().id.lowest_unacknowledged, late.id.sequence);
         }
         assert!(matches!(session.take(1), TicketResult::WindowFull));
+
         let mut advanced = std::pin::pin!(session.shared.advanced.notified());
         assert!(advanced.as_mut().now_or_never().is_none());
         drop(late);

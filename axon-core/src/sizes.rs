@@ -4,7 +4,7 @@
 //! checked at compile time. So whatever can be written can be replicated, read and restored.
 //!
 //! A simulation may shrink them, so that small requests meet the limits. They decide outcomes and
-//! rows, so they are no settings: all replicas of a cluster must have the same ones.
+//! rows, so they are not settings: all replicas of a cluster must have the same ones.
 
 use crate::runtime::simulation;
 use crate::types::{Limits, SessionId};
@@ -13,8 +13,8 @@ use crate::types::{Limits, SessionId};
 ///
 /// A write costs the bytes of the rows that it reads and writes, 128 more for each row, 512 for
 /// each range or validated key, and four times the bytes that it returns. Beyond its first 256
-/// bytes, a key counts four times, too. A write that would cost
-/// more fails with [`Error::TooCostly`](crate::Error::TooCostly), and changes nothing.
+/// bytes, a key counts four times, too. A write that would cost more fails with
+/// [`Error::TooCostly`](crate::Error::TooCostly), and changes nothing.
 ///
 /// This allows a transaction to store 16 MiB, to return 16 MiB, or to delete 40,000 to 100,000
 /// short keys, however large their values are.
@@ -46,7 +46,7 @@ pub struct Sizes {
     pub batch_bytes: usize,
     /// The longest frame between replicas.
     pub frame_bytes_max: usize,
-    /// The key-values in the outcomes of one entry. The caller reads further ones by itself.
+    /// The key-values in the outcomes of one entry. The caller reads any further ones itself.
     pub answer_bytes: usize,
     /// The key-values in the reply to a forwarded batch.
     pub reply_bytes: usize,

@@ -1,7 +1,10 @@
 //! Encodes and decodes the contents of files and frames. The only file that uses `bincode`.
 //!
-//! Every encoding starts with a version byte. Decoding has a size limit, so that a few hostile bytes cannot
-//! claim gigabytes, and rejects trailing bytes.
+//! bincode is finished and no longer maintained, so its version is pinned. Every encoding starts
+//! with a version byte, so that it can be replaced.
+//!
+//! Decoding has a size limit, so that a few hostile bytes cannot claim gigabytes, and rejects
+//! trailing bytes.
 
 use bincode::config::{Configuration, Limit, LittleEndian, Varint};
 use bincode::enc::write::SizeWriter;
@@ -15,8 +18,8 @@ pub const VERSION: u8 = 1;
 /// The size limit of decoding: larger than any valid message.
 const DECODE_BYTES_MAX: usize = 4 * crate::types::Limits::COMMAND_BYTES_MAX;
 
-/// The most levels of nested values of the same type: more than any valid value has, and few enough for the
-/// stack.
+/// The most levels of nested values of the same type: more than any valid value has, and few enough
+/// for the stack.
 const NESTING_MAX: usize = 40;
 
 /// Why bytes could not be decoded.
@@ -42,7 +45,7 @@ const fn config() -> Configuration<LittleEndian, Varint, Limit<DECODE_BYTES_MAX>
 /// # Panics
 /// Never for the types of this crate, whose derived serializers cannot fail.
 pub fn encode<T: Serialize>(value: &T) -> Bytes {
-    // With the exact size, the buffer never grows, and `Bytes` takes it without another allocation.
+    // With the exact size, the buffer never grows, and `Bytes` takes it without allocating.
     let mut out = Vec::with_capacity(1 + encoded_len(value));
     out.push(VERSION);
     encode_into(value, &mut out);
@@ -91,18 +94,22 @@ pub(crate) fn decode_first<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     Some(first)
 }
 
-/// Decodes a value that may contain values of its own type, for `#[serde(deserialize_with)]`. Too many levels
-/// are an error: each takes only a few bytes, so the size limit does not protect the stack.
+/// Decodes a value that may contain values of its own type, for `#[serde(deserialize_with)]`.
+///
+/// Too many levels are an error. Each takes only a few bytes, so the size limit does not protect
+/// the stack.
 pub fn nested<'de, D, T>(deserializer: D) -> Result<T, D::Error>
 where
     D: Deserializer<'de>,
     T: Deserialize<'de>,
 {
     thread_local!(static LEVEL: Cell<usize> = const { Cell::new(0) });
+
     let level = LEVEL.get();
     if level >= NESTING_MAX {
         return Err(D::Error::custom("nested too deeply"));
     }
+
     LEVEL.set(level + 1);
     let decoded = T::deserialize(deserializer);
     LEVEL.set(level);
@@ -165,9 +172,11 @@ mod tests {
         assert!(decode::<LoggedCommand>(&nested(NESTING_MAX)).is_ok());
         assert!(decode::<LoggedCommand>(&nested(NESTING_MAX + 1)).is_err());
         assert!(decode::<LoggedCommand>(&nested(NESTING_MAX)).is_ok(), "the count starts again");
+
         let level = |inner| Txn { then: vec![TxnOp::txn(inner)], ..Txn::default() };
         let op = Command::Txn((0..=NESTING_MAX).fold(Txn::default(), |inner, _| level(inner)));
         assert!(decode::<LoggedCommand>(&encode(&LoggedCommand::repeatable(op))).is_err());
+
         // A million levels of `Idempotent` with an empty key.
         let mut hostile = vec![VERSION, 0];
         hostile.extend([10, 0, 0].repeat(1 << 20));

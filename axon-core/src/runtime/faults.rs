@@ -1,8 +1,10 @@
 //! Turns panics into faults, so that a broken invariant halts the replica with its cause.
 //!
-//! Otherwise a panic would end only its own task or thread, and the rest of the replica would wait for it.
+//! Otherwise a panic would end only its own task or thread, and the rest of the replica would wait
+//! for that forever.
 //!
-//! * A task is supervised by a [`FaultLatch`], and so is every task that it spawns, openraft's included.
+//! * A task is supervised by a [`FaultLatch`], and so is every task that it spawns, including
+//!   those of openraft.
 //! * A worker runs its work in [`catch_panic`], and treats the error like a failed write.
 
 use super::simulation;
@@ -32,17 +34,20 @@ impl FaultLatch {
     /// Stores `error`, if it is the first.
     pub(crate) fn latch(&self, error: &StorageError) {
         self.0.send_if_modified(|first| {
-            let is_first = first.is_none();
-            first.get_or_insert_with(|| error.clone());
-            is_first
+            if first.is_some() {
+                return false;
+            }
+            *first = Some(error.clone());
+            true
         });
     }
 
+    /// Returns the fault, if there is one.
     pub(crate) fn check(&self) -> Result<(), StorageError> {
         self.0.borrow().clone().map_or(Ok(()), Err)
     }
 
-    /// Runs `future`. A panic in it, or in a task that it spawns, is latched and then continues to unwind.
+    /// Runs `future`. A panic in it, or in a task that it spawns, is latched and keeps unwinding.
     pub(crate) async fn supervise<T>(self, future: BoxFuture<'_, T>) -> T {
         let caught = SUPERVISOR.scope(self.clone(), AssertUnwindSafe(future).catch_unwind());
         caught.await.unwrap_or_else(|panic| {
@@ -57,7 +62,8 @@ impl FaultLatch {
     }
 }
 
-/// Runs `work`, and returns its panic as an error of `what`. The caller must not use what `work` has changed.
+/// Runs `work`, and returns its panic as an error of `what`. After a panic, the caller must not use
+/// anything that `work` has changed.
 pub(crate) fn catch_panic<T>(
     what: &'static str,
     work: impl FnOnce() -> Result<T, StorageError>,

@@ -1,7 +1,7 @@
 //! A histogram with a bucket for each power of two.
 //!
-//! Finding a value's bucket takes one instruction, for any unit (microseconds, entries, bytes), and a
-//! quantile is off by at most a factor of two. It has no lock of its own.
+//! Finding a value's bucket takes one instruction, for any unit (microseconds, entries, bytes), and
+//! a quantile is off by at most a factor of two. It has no lock of its own.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -19,8 +19,8 @@ impl Default for Histogram {
 }
 
 impl Histogram {
-    /// The number of buckets. Bucket `i` counts values of at most `1 << i` that exceed the bucket before; the
-    /// last one counts all larger values.
+    /// The number of buckets. Bucket `i` counts the values up to `1 << i` that no earlier bucket
+    /// counts. The last bucket also counts all larger values.
     pub const BUCKETS: usize = 28;
 
     /// Counts `value`.

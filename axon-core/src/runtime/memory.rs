@@ -1,17 +1,20 @@
 //! How much memory the process may use, and returning what it no longer needs.
 
 use std::fs::read_to_string;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-/// Returns the memory of the machine or the limit of a control group, whichever is less, in bytes. `None` where Linux's
-/// files do not exist. It is read once.
+/// Returns the memory of the machine or the limit of its control group, whichever is less, in
+/// bytes. Returns `None` on systems other than Linux. The limit is read once.
 pub fn memory_limit() -> Option<usize> {
     static LIMIT: LazyLock<Option<usize>> = LazyLock::new(|| limit_below(Path::new("/")));
     *LIMIT
 }
 
-/// Returns free memory to the operating system. glibc's allocator keeps it otherwise. Takes some milliseconds.
+/// Returns free memory to the operating system. Takes some milliseconds.
+///
+/// glibc otherwise keeps the memory of dropped overlays after a burst of writes. A library cannot
+/// avoid glibc's allocator, since the host chooses it.
 pub(crate) fn trim() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     {
@@ -23,20 +26,32 @@ pub(crate) fn trim() {
     }
 }
 
+/// Reads the limit from a file system that begins at `root`.
 fn limit_below(root: &Path) -> Option<usize> {
-    let machine = read_to_string(root.join("proc/meminfo")).ok().and_then(|text| {
-        let total = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
-        total.trim_end_matches("kB").trim().parse::<usize>().ok().map(|kib| kib << 10)
-    });
+    [machine_bytes(root), cgroup_limit(root)].into_iter().flatten().min()
+}
+
+fn machine_bytes(root: &Path) -> Option<usize> {
+    let meminfo = read_to_string(root.join("proc/meminfo")).ok()?;
+    let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+    let kib: usize = total.trim_end_matches("kB").trim().parse().ok()?;
+    Some(kib << 10)
+}
+
+fn cgroup_limit(root: &Path) -> Option<usize> {
     let groups = read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
-    let own = groups.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default();
-    // The limit of each enclosing group applies. A group without one has the word `max`.
-    let files = Path::new(own).ancestors().map(|group| group.join("memory.max"));
-    let files = files.chain(["memory/memory.limit_in_bytes".into()]);
-    let limits = files.filter_map(|file| {
-        read_to_string(root.join("sys/fs/cgroup").join(file)).ok()?.trim().parse().ok()
-    });
-    limits.chain(machine).min()
+    let own_group = groups.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default();
+
+    // With cgroup v2, the limit of each enclosing group applies.
+    let v2_files = Path::new(own_group).ancestors().map(|group| group.join("memory.max"));
+    let v1_file = PathBuf::from("memory/memory.limit_in_bytes");
+
+    // A group without a limit has the word `max`, which does not parse.
+    let read_limit = |file: PathBuf| {
+        let text = read_to_string(root.join("sys/fs/cgroup").join(file)).ok()?;
+        text.trim().parse::<usize>().ok()
+    };
+    v2_files.chain([v1_file]).filter_map(read_limit).min()
 }
 
 #[cfg(test)]

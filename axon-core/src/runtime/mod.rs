@@ -1,11 +1,12 @@
-//! The interface to the environment: tasks, threads, clocks and random numbers. The only file that uses them
-//! directly.
+//! The interface to the environment: tasks, threads, clocks and random numbers.
 //!
-//! In production, tasks run on tokio, workers are threads, the wall clock is the system's, and random numbers
-//! come from the operating system. Under [`simulation`], everything runs on one thread with a paused clock,
-//! workers are tasks, and every random number is derived from a seed. The calling code does not notice.
+//! In production, tasks run on tokio, workers are threads, the wall clock is the system's, and
+//! random numbers come from the operating system. Under [`simulation`], everything runs on one
+//! thread with a paused clock, workers are tasks, and every random number is derived from a seed.
+//! The calling code does not notice.
 //!
-//! * No other file calls `tokio::spawn`, `std::thread`, `Instant::now`, `SystemTime::now` or `rand`.
+//! * No other module calls `tokio::spawn`, `std::thread`, `Instant::now`, `SystemTime::now` or
+//!   `rand::rng`.
 //! * Decisions use only `tokio::time::Instant`, from [`now`].
 
 pub mod codec;
@@ -14,20 +15,21 @@ pub(crate) mod histogram;
 pub(crate) mod memory;
 mod pacing;
 mod scan_pool;
+#[cfg_attr(not(feature = "testing"), allow(dead_code, reason = "only tests control a simulation"))]
+pub mod simulation;
 pub(crate) mod system;
 pub(crate) mod trace;
 
 pub(crate) use faults::{FaultLatch, catch_panic};
 pub use pacing::throttle;
 pub(crate) use pacing::{Pace, Pacer, pace};
-pub(crate) use scan_pool::{ScanPool, in_task};
+pub(crate) use scan_pool::ScanPool;
 
 use futures_util::FutureExt;
 use pin_project_lite::pin_project;
 use rand::rngs::SmallRng;
 use rand::{Rng, RngExt, SeedableRng};
 use std::any::Any;
-use std::cell::Cell;
 use std::fmt;
 use std::future::Future;
 use std::io;
@@ -38,7 +40,7 @@ use std::thread::Thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::runtime::{Handle, Runtime, RuntimeFlavor};
 use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinError, JoinHandle};
 use tokio::time::Instant;
 
 /// Spawns a task on the caller's runtime; under simulation, on the caller's node.
@@ -48,7 +50,7 @@ pub fn spawn<F>(future: F) -> JoinHandle<F::Output>
 where
     F: Future<Output: Send + 'static> + Send + 'static,
 {
-    // Boxed: tokio's code for a task would be compiled for each type of future, over a megabyte in all.
+    // Without the box, tokio's task code is compiled for each type of future: over a megabyte.
     let future = future.boxed();
     match FaultLatch::current() {
         Some(faults) => faults.spawn(future),
@@ -99,8 +101,8 @@ impl TaskRuntime {
         if simulation::active() { simulation::spawn(future) } else { self.handle.spawn(future) }
     }
 
-    /// Runs `future` in the caller's task, but with the timers, tasks and blocking reads of this runtime. So
-    /// the caller needs no runtime, and may have paused the clock of its own.
+    /// Runs `future` in the caller's task, but with the timers, tasks and blocking reads of this
+    /// runtime. So the caller needs no runtime, and may have paused the clock of its own.
     pub fn run<F: Future>(&self, future: F) -> impl Future<Output = F::Output> {
         InRuntime { runtime: self, future }
     }
@@ -113,7 +115,7 @@ impl TaskRuntime {
 }
 
 pin_project! {
-    /// Not an `async fn`, which would store `future` twice: nested calls would have huge futures.
+    /// Not an `async fn`, which would store `future` twice and make nested calls huge.
     struct InRuntime<'a, F> {
         runtime: &'a TaskRuntime,
         #[pin]
@@ -130,8 +132,10 @@ impl<F: Future> Future for InRuntime<'_, F> {
     }
 }
 
-/// Runs `future` on this thread, and blocks it until the result is there. For threads without a runtime: an
-/// async task would block all others of its thread.
+/// Runs `future` to completion on this thread, and returns its output.
+///
+/// This is for threads without a runtime. Inside an async task it would block all other tasks of
+/// that thread.
 ///
 /// ```
 /// # let dir = tempfile::tempdir().expect("a directory");
@@ -191,8 +195,8 @@ pub fn now() -> Instant {
     Instant::now()
 }
 
-/// Returns the wall clock in milliseconds since 1970. It is shown to people, and decides only where the
-/// revisions of a restored cluster start.
+/// Returns the wall clock in milliseconds since 1970. It is shown to people, and decides only where
+/// the revisions of a restored cluster start.
 #[must_use]
 pub fn wall_clock_millis() -> u64 {
     if simulation::active() {
@@ -243,8 +247,8 @@ impl<T> fmt::Debug for WorkerQueue<T> {
 impl<T> WorkerQueue<T> {
     /// Queues `item`, or returns it if the worker has ended.
     ///
-    /// The queue is unbounded, so that any code can call this without waiting. The admission limit in front
-    /// of the log bounds it.
+    /// The queue is unbounded, so that any code can call this without waiting. The admission limit
+    /// in front of the log bounds it.
     pub fn push(&self, item: T) -> Result<(), T> {
         self.sender.send(item).map_err(|rejected| rejected.0)
     }
@@ -252,9 +256,9 @@ impl<T> WorkerQueue<T> {
 
 /// Starts a worker: a synchronous function that is called with all queued items.
 ///
-/// `work` may block. To process only a part of a batch, it must store the rest itself. In production it runs
-/// on a thread called `name`; under simulation in a task that sleeps for a seeded time before each call, as a
-/// disk would.
+/// `work` may block. To process only a part of a batch, it must store the rest itself. In
+/// production it runs on a thread called `name`. Under simulation it runs in a task that sleeps for
+/// a seeded time before each call, as a disk would.
 pub fn worker<T, W>(name: &str, work: W) -> WorkerQueue<T>
 where
     T: Send + 'static,
@@ -263,8 +267,8 @@ where
     start_worker(name, || {}, work)
 }
 
-/// Starts a [`worker`] with low priority: when processors are busy, its thread gets a third of the time of
-/// another one. `pacer` controls its pauses.
+/// Starts a [`worker`] with low priority: when all processors are busy, its thread gets a third of
+/// the time that another thread gets. `pacer` controls its pauses.
 pub(crate) fn background_worker<T, W>(name: &str, pacer: Pacer, mut work: W) -> WorkerQueue<T>
 where
     T: Send + 'static,
@@ -274,12 +278,14 @@ where
     start_worker(name, || system::lower_priority(NICE), move |items| pacer.run(|| work(items)))
 }
 
+/// Starts a worker whose thread, if it gets one, first calls `prepare`.
 fn start_worker<T, W>(name: &str, prepare: fn(), mut work: W) -> WorkerQueue<T>
 where
     T: Send + 'static,
     W: FnMut(Vec<T>) + Send + 'static,
 {
     let (sender, mut receiver) = mpsc::unbounded_channel();
+
     if simulation::active() {
         spawn(async move {
             let mut batch = Vec::new();
@@ -301,10 +307,11 @@ where
             .spawn(body)
             .expect("the operating system can start a thread when a replica opens");
     }
+
     WorkerQueue { sender }
 }
 
-/// Runs `work`, which may block on the disk, without blocking other tasks. Must be called inside a runtime.
+/// Runs `work`, which may block on the disk, without blocking other tasks. Needs a runtime.
 pub async fn blocking<T, W>(work: W) -> T
 where
     T: Send + 'static,
@@ -314,18 +321,34 @@ where
         tokio::time::sleep(simulation::disk_delay()).await;
         return work();
     }
+
     // One type of task for all callers, as in `spawn`.
     let work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send> = Box::new(|| Box::new(work()));
-    match tokio::task::spawn_blocking(work).await {
-        Ok(value) => *value.downcast().expect("the value has the type that `work` returns"),
+    let value = join(tokio::task::spawn_blocking(work)).await;
+    *value.downcast().expect("the value has the type that `work` returns")
+}
+
+/// Runs `work` in a task, so that it makes progress while the caller is not polled. Dropping the
+/// future cancels it.
+pub(crate) async fn in_task<T: Send + 'static>(
+    work: impl Future<Output = T> + Send + 'static,
+) -> T {
+    let mut task = AbortOnDrop(spawn(work));
+    join(&mut task.0).await
+}
+
+/// Returns the output of a task that nobody else aborts. Its panic continues in the caller.
+async fn join<T>(task: impl Future<Output = Result<T, JoinError>>) -> T {
+    match task.await {
+        Ok(output) => output,
         Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-        // The runtime shuts down, and ends this task at its next await.
+        // The runtime is shutting down, and will end the caller's task, too.
         Err(_) => std::future::pending().await,
     }
 }
 
-/// Runs `work` on this thread, while another one takes over its other tasks. A runtime with only one thread is
-/// blocked.
+/// Runs `work` on this thread, while another thread takes over its other tasks. A runtime with only
+/// one thread is blocked.
 pub(crate) fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
@@ -342,8 +365,8 @@ where
     blocking(move || Pacer::default().run(work)).await
 }
 
-/// Blocks this thread, which must be a worker's or [`blocking`]'s, for `time`. Under simulation, it returns
-/// `false` immediately: all tasks share one thread, so nothing could happen meanwhile.
+/// Blocks this thread, which must be a worker's or [`blocking`]'s, for `time`. Under simulation it
+/// returns `false` immediately: all tasks share one thread, so nothing could happen meanwhile.
 #[must_use]
 pub fn rest(time: Duration) -> bool {
     let can_sleep = !simulation::active();
@@ -351,156 +374,4 @@ pub fn rest(time: Duration) -> bool {
         std::thread::sleep(time);
     }
     can_sleep
-}
-
-/// Runs many replicas on one thread, from one seed. See the module documentation.
-#[cfg_attr(not(feature = "testing"), allow(dead_code, reason = "only tests control a simulation"))]
-pub mod simulation {
-    use super::{Cell, Duration, Future, FutureExt, JoinHandle, SeedableRng, SmallRng};
-    use rand::{Rng, RngExt};
-    use std::cell::RefCell;
-    use std::collections::BTreeMap;
-    use std::task::{Poll, Waker};
-    use tokio::task::AbortHandle;
-
-    thread_local! {
-        static SEED: Cell<Option<u64>> = const { Cell::new(None) };
-        static BEGUN: Cell<Option<super::Instant>> = const { Cell::new(None) };
-        static NODE: Cell<u64> = const { Cell::new(0) };
-        static SHRINK: Cell<u32> = const { Cell::new(0) };
-        static TASKS: RefCell<BTreeMap<u64, Vec<AbortHandle>>> = const { RefCell::new(BTreeMap::new()) };
-        static PAUSED: RefCell<BTreeMap<u64, Vec<Waker>>> = const { RefCell::new(BTreeMap::new()) };
-        static SLOW: RefCell<BTreeMap<u64, Duration>> = const { RefCell::new(BTreeMap::new()) };
-        static CLOCKS: RefCell<BTreeMap<u64, i64>> = const { RefCell::new(BTreeMap::new()) };
-    }
-
-    /// Turns this thread into a simulation with `seed`, until [`end`]. Call it inside a current-thread
-    /// runtime with a paused clock.
-    pub fn begin(seed: u64) {
-        SEED.set(Some(seed));
-        BEGUN.set(Some(super::now()));
-        NODE.set(0);
-        TASKS.with_borrow_mut(BTreeMap::clear);
-        PAUSED.with_borrow_mut(BTreeMap::clear);
-        SLOW.with_borrow_mut(BTreeMap::clear);
-        CLOCKS.with_borrow_mut(BTreeMap::clear);
-    }
-
-    /// Ends the simulation on this thread.
-    pub fn end() {
-        SEED.set(None);
-        SHRINK.set(0);
-    }
-
-    /// Halves the sizes of commands, frames, chunks and costs so many `times`, until [`end`]. Call it
-    /// before any replica starts.
-    pub fn set_shrink(times: u32) {
-        SHRINK.set(times);
-    }
-
-    /// Returns how often the sizes are halved on this thread.
-    pub(crate) fn shrink() -> u32 {
-        SHRINK.get()
-    }
-
-    /// Reports whether this thread is a simulation.
-    #[must_use]
-    pub fn active() -> bool {
-        SEED.get().is_some()
-    }
-
-    /// Runs `future` as a part of `node`: [`pause`] stops it, and [`kill`] ends the tasks that it spawns.
-    pub async fn on_node<F: Future>(node: u64, future: F) -> F::Output {
-        let mut future = std::pin::pin!(future);
-        std::future::poll_fn(move |context| {
-            if waits_for_resume(node, context.waker()) {
-                return Poll::Pending;
-            }
-            let outer = NODE.replace(node);
-            let polled = future.as_mut().poll(context);
-            NODE.set(outer);
-            polled
-        })
-        .await
-    }
-
-    /// Aborts all tasks of `node`, as a crash would.
-    pub fn kill(node: u64) {
-        let tasks = TASKS.with_borrow_mut(|tasks| tasks.remove(&node)).unwrap_or_default();
-        tasks.iter().for_each(AbortHandle::abort);
-    }
-
-    /// Pauses `node` as a debugger would: its tasks stop, while time continues and messages for it
-    /// accumulate.
-    pub fn pause(node: u64) {
-        PAUSED.with_borrow_mut(|paused| {
-            paused.entry(node).or_default();
-        });
-    }
-
-    /// Resumes `node`: everything that happened meanwhile reaches it immediately.
-    pub fn resume(node: u64) {
-        let waiting = PAUSED.with_borrow_mut(|paused| paused.remove(&node)).unwrap_or_default();
-        waiting.into_iter().for_each(Waker::wake);
-    }
-
-    /// Sets the longest delay of the disk of `node`; zero restores the default.
-    pub fn slow_disk(node: u64, longest: Duration) {
-        SLOW.with_borrow_mut(|slow| slow.insert(node, longest));
-    }
-
-    /// Moves the wall clock of `node` forwards or backwards.
-    pub fn shift_wall_clock(node: u64, millis: i64) {
-        CLOCKS.with_borrow_mut(|clocks| *clocks.entry(node).or_default() += millis);
-    }
-
-    fn waits_for_resume(node: u64, waker: &Waker) -> bool {
-        PAUSED.with_borrow_mut(|paused| match paused.get_mut(&node) {
-            Some(waiting) => {
-                if !waiting.iter().any(|known| known.will_wake(waker)) {
-                    waiting.push(waker.clone());
-                }
-                true
-            }
-            None => false,
-        })
-    }
-
-    pub(super) fn spawn<F>(future: F) -> JoinHandle<F::Output>
-    where
-        F: Future<Output: Send + 'static> + Send + 'static,
-    {
-        if !active() {
-            return tokio::spawn(future);
-        }
-        let node = NODE.get();
-        let handle = tokio::spawn(on_node(node, future).boxed());
-        TASKS.with_borrow_mut(|tasks| {
-            let tasks = tasks.entry(node).or_default();
-            tasks.retain(|task| !task.is_finished());
-            tasks.push(handle.abort_handle());
-        });
-        handle
-    }
-
-    pub(super) fn next_seed() -> Option<u64> {
-        let seed = SEED.get()?;
-        let next = SmallRng::seed_from_u64(seed).next_u64();
-        SEED.set(Some(next));
-        Some(next)
-    }
-
-    pub(super) fn disk_delay() -> Duration {
-        let longest = SLOW.with_borrow(|slow| slow.get(&NODE.get()).map(Duration::as_micros));
-        let longest = longest.unwrap_or_default().max(4_000) as u64;
-        Duration::from_micros(super::rng().random_range(200..longest))
-    }
-
-    pub(super) fn wall_clock_millis() -> u64 {
-        // A fixed date plus the simulated time, so that runs show the same dates.
-        let simulated = BEGUN.get().map_or(Duration::ZERO, |begun| begun.elapsed());
-        let shown = 1_700_000_000_000 + simulated.as_millis() as u64;
-        let shift = CLOCKS.with_borrow(|clocks| clocks.get(&NODE.get()).copied());
-        shown.saturating_add_signed(shift.unwrap_or_default())
-    }
 }

@@ -1,8 +1,9 @@
 //! Paces background work, so that requests do not wait behind it.
 //!
-//! Low priority is not enough: a busy thread keeps its processor for milliseconds while other threads become ready, and
-//! a put passes through several threads. A sync of the log also waits behind everything that the disk was given before.
-//! So background work proceeds in small steps, and only as fast as it must, like the spread checkpoints of Postgres.
+//! Low priority is not enough. A busy thread keeps its processor for milliseconds while other
+//! threads become ready, and a put passes through several threads. A sync of the log also waits
+//! behind everything that the disk was given before. So background work proceeds in small steps,
+//! and only as fast as it must, like the spread checkpoints of Postgres.
 
 use super::{lock, now, rest};
 use std::cell::RefCell;
@@ -12,7 +13,7 @@ use tokio::time::Instant;
 
 /// How long work runs between two pauses.
 const STEP_MAX: Duration = Duration::from_micros(200);
-/// How long [`Pace::Slow`] lasts unless it is set again: without requests, nothing is gained by it.
+/// How long [`Pace::Slow`] lasts unless it is set again. Without requests, it gains nothing.
 const SLOW_MAX: Duration = Duration::from_millis(100);
 /// The longest pause, however long a step took.
 const PAUSE_MAX: Duration = Duration::from_millis(10);
@@ -48,9 +49,12 @@ impl Pace {
     }
 }
 
-/// Controls the pace of some work from any thread. Starts at [`Pace::Normal`]; clones share the pace.
+/// Controls the pace of some work from any thread. Starts at [`Pace::Normal`]. Clones share it.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Pacer(Arc<Mutex<Option<(Pace, Instant)>>>);
+pub(crate) struct Pacer {
+    /// The pace that was last set, and when.
+    setting: Arc<Mutex<Option<(Pace, Instant)>>>,
+}
 
 /// The current step of paced work.
 struct Step {
@@ -64,24 +68,27 @@ thread_local! {
 
 impl Pacer {
     pub(crate) fn set(&self, pace: Pace) {
-        *lock(&self.0) = Some((pace, now()));
+        *lock(&self.setting) = Some((pace, now()));
     }
 
     fn get(&self) -> Pace {
-        match *lock(&self.0) {
-            Some((pace, since)) if pace != Pace::Slow || since.elapsed() < SLOW_MAX => pace,
-            _ => Pace::Normal,
+        match *lock(&self.setting) {
+            Some((Pace::Slow, since)) if since.elapsed() >= SLOW_MAX => Pace::Normal,
+            Some((pace, _)) => pace,
+            None => Pace::Normal,
         }
     }
 
     /// Runs `work` on this thread, which pauses in [`throttle`].
     pub(crate) fn run<T>(&self, work: impl FnOnce() -> T) -> T {
+        /// Ends the pacing of this thread, even if `work` panics.
         struct Unpace;
         impl Drop for Unpace {
             fn drop(&mut self) {
                 STEP.set(None);
             }
         }
+
         STEP.set(Some(Step { pacer: self.clone(), since: now() }));
         let _unpace = Unpace;
         work()
@@ -93,8 +100,8 @@ pub(crate) fn pace() -> Pace {
     STEP.with_borrow(|step| step.as_ref().map_or(Pace::Normal, |step| step.pacer.get()))
 }
 
-/// Throttles background work, such as a checkpoint, if it has run for a while and has time. Returns whether it paused.
-/// Does nothing in other work.
+/// Pauses paced work, such as a checkpoint, if it has run for a while and is in no hurry. Returns
+/// whether it paused. Does nothing on a thread whose work is not paced.
 pub fn throttle() -> bool {
     STEP.with_borrow_mut(|step| {
         let Some(Step { pacer, since }) = step else { return false };
@@ -102,7 +109,11 @@ pub fn throttle() -> bool {
         if worked < STEP_MAX {
             return false;
         }
-        let paused = pacer.get().pause(worked).is_some_and(rest);
+
+        let paused = match pacer.get().pause(worked) {
+            Some(pause) => rest(pause),
+            None => false,
+        };
         *since = now();
         paused
     })

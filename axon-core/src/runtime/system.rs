@@ -1,7 +1,7 @@
 //! Platform-specific code.
 //!
-//! On Unix, and so on Linux and macOS, everything works. Windows is for development: directories are not synced
-//! there, and the space of the disk is not monitored.
+//! On Unix, and so on Linux and macOS, everything works. Windows is for development: directories
+//! are not synced there, and disk space is not monitored.
 
 use std::fs::File;
 use std::io;
@@ -64,8 +64,8 @@ mod unix {
         Ok(())
     }
 
-    /// Lowers the priority of this thread. Only on Linux: elsewhere it would affect the whole process. If it
-    /// fails, the thread keeps its priority.
+    /// Lowers the priority of this thread, on Linux only: elsewhere the call would affect the whole
+    /// process. If it fails, the thread keeps its priority.
     pub(crate) fn lower_priority(nice: i32) {
         if cfg!(target_os = "linux") {
             let _ = rustix::process::setpriority_process(None, nice);

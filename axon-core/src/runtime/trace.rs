@@ -1,7 +1,8 @@
 //! Trace ids that callers give to requests.
 //!
-//! A write carries the trace id of its [`Trace::scope`] from a follower to the leader, and both replicas log
-//! its result with that id. A request without one costs only a look-up in task-local storage.
+//! A write carries the trace id of its [`Trace::scope`] from a follower to the leader, and both
+//! replicas log its result with that id. A request without one costs only a lookup in task-local
+//! storage.
 //!
 //! The trace id belongs to the task of the call. It does not reach tasks that this task spawns.
 
@@ -24,9 +25,11 @@ impl Trace {
     /// Creates a trace id; `None` if `name` is invalid.
     #[must_use]
     pub fn new(name: &str) -> Option<Self> {
-        let valid = (1..=Self::BYTES_MAX).contains(&name.len())
-            && name.bytes().all(|byte| byte.is_ascii_graphic());
-        valid.then(|| Self(name.into()))
+        let has_valid_length = (1..=Self::BYTES_MAX).contains(&name.len());
+        if !has_valid_length || !name.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return None;
+        }
+        Some(Self(name.into()))
     }
 
     /// Returns the trace id as text.
