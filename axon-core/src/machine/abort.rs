@@ -16,7 +16,8 @@ pub(crate) enum Abort {
     Failed(StorageError),
 }
 
-/// Why a command is rejected after it may have made changes. Each has an outcome of the same name.
+/// Why a command is rejected after it may have made changes. Each variant has an outcome of the
+/// same name.
 #[derive(Debug)]
 pub(crate) enum Rejection {
     OverBudget { allowance: u64 },

@@ -11,8 +11,8 @@ use crate::storage::{Result, Space};
 use bytes::Bytes;
 use std::sync::Arc;
 
-/// The first byte of the keys. The id of a session is the index of a log entry, and no log grows to 2^56
-/// entries.
+/// The first byte of the keys. The keys of sessions begin with lower bytes: their ids are below
+/// 2^63.
 pub const PREFIX: u8 = 0xfb;
 
 const USER: u8 = b'u';
@@ -41,11 +41,13 @@ pub(crate) fn row(access: &Access, item: &Item) -> Option<Bytes> {
         Item::Role(name) => access.roles.get(name).map(codec::encode),
         Item::Token(digest) => access.tokens.get(digest).map(codec::encode),
         Item::Invitation(id) => access.invitations.get(id).map(codec::encode),
-        Item::Disabled => access.disabled.then(|| codec::encode(&())),
+        Item::Disabled if access.disabled => Some(codec::encode(&())),
+        Item::Disabled => None,
     }
 }
 
-/// Applies `edit` to a copy of the users and roles, and stores the items that it returns.
+/// Applies `edit` to a copy of the users and roles. Writes the rows of the items that `edit`
+/// returns, as far as they have changed.
 pub(super) fn change(
     context: &mut Context<'_>,
     edit: impl FnOnce(&mut Access, Applied) -> std::result::Result<Vec<Item>, String>,
@@ -83,14 +85,17 @@ pub(crate) fn all_rows(access: &Access) -> impl Iterator<Item = (Bytes, Bytes)> 
 pub fn load(access: &mut Access, key: &[u8], row: &Bytes) -> Result<()> {
     let broken = |reason: &str| corrupt("users and roles", reason);
     let malformed = |error: DecodeError| broken(&error.to_string());
-    let (kind, name) = match key {
-        [PREFIX, kind, name @ ..] => (*kind, name),
-        _ => return Err(broken("an unknown key")),
-    };
+
+    let [PREFIX, kind, name @ ..] = key else { return Err(broken("an unknown key")) };
     let text = || String::from_utf8(name.to_vec()).map_err(|_| broken("a name is not UTF-8"));
-    match kind {
-        USER => drop(access.users.insert(text()?, codec::decode(row).map_err(malformed)?)),
-        ROLE => drop(access.roles.insert(text()?, codec::decode(row).map_err(malformed)?)),
+
+    match *kind {
+        USER => {
+            access.users.insert(text()?, codec::decode(row).map_err(malformed)?);
+        }
+        ROLE => {
+            access.roles.insert(text()?, codec::decode(row).map_err(malformed)?);
+        }
         TOKEN => {
             let digest = name.try_into().map_err(|_| broken("a hash is not 32 bytes long"))?;
             let token = codec::decode(row).map_err(malformed)?;
@@ -109,7 +114,12 @@ pub fn load(access: &mut Access, key: &[u8], row: &Bytes) -> Result<()> {
 
 /// Counts the rows.
 pub fn rows(access: &Access) -> u64 {
-    (access.users.len() + access.roles.len() + access.tokens.len() + access.invitations.len())
-        as u64
-        + u64::from(access.disabled)
+    let counts = [
+        access.users.len(),
+        access.roles.len(),
+        access.tokens.len(),
+        access.invitations.len(),
+        usize::from(access.disabled),
+    ];
+    counts.iter().sum::<usize>() as u64
 }

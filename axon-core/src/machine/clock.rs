@@ -1,7 +1,8 @@
 //! Cluster time: the time as replicated by the log.
 //!
-//! Leaders stamp entries, and the highest stamp so far is the time. It never decreases, does not follow
-//! jumps of a wall clock, and does not advance without a leader. Expiry uses no other time.
+//! Leaders stamp entries, and the highest stamp so far is the time. It never decreases, does not
+//! follow jumps of a wall clock, and does not advance without a leader. Expiry in the state machine
+//! uses no other time.
 
 use serde::{Deserialize, Serialize};
 use std::time::Duration;

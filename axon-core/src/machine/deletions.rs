@@ -1,11 +1,13 @@
-//! Which keys were deleted in the part of the history that is swept.
+//! A bounded summary of the keys that were deleted in the swept part of the history.
 //!
-//! A watch that starts there has missed nothing if its range did not change. The keys that exist tell of puts. Of
-//! deletes, only this summary is left: a few prefixes, each with the last revision that deleted a key below it. Like
-//! the timestamp cache of `CockroachDB`, it stays bounded by losing precision, and errs only on the safe side: it may
-//! report a delete in a range that had none.
+//! A watch that starts in that part has missed nothing if its range did not change. A missed put is
+//! detected by the key's `mod_revision`. Missed deletes are detected by this summary: a few
+//! prefixes, each with the last revision that deleted a key below it.
+//!
+//! Like the timestamp cache of `CockroachDB`, the summary stays bounded by losing precision. It
+//! errs only on the safe side: it may report a delete in a range that had none.
 
-use super::rows::{Reader, put_varint};
+use super::rows::{Reader, common_prefix, put_varint};
 use crate::storage::Result;
 use crate::types::{KeyRange, Revision};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -15,70 +17,98 @@ use std::sync::Arc;
 const PREFIXES_MAX: usize = 256;
 const PREFIX_BYTES_MAX: usize = 128;
 
-/// Prefixes in order, none of which starts with another one. Cheap to clone.
+/// The prefixes of deleted keys, sorted. None starts with another one. Cheap to clone.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Deletions(Arc<Vec<(Bytes, Revision)>>);
+pub struct Deletions(Arc<Vec<Entry>>);
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Entry {
+    prefix: Bytes,
+    /// The last revision that deleted a key with the prefix.
+    last_deleted: Revision,
+}
 
 impl Deletions {
     /// Records that `revision` has deleted `key`.
     pub fn record(&mut self, key: &[u8], revision: Revision) {
-        let prefixes = Arc::make_mut(&mut self.0);
-        insert(prefixes, &key[..key.len().min(PREFIX_BYTES_MAX)], revision);
-        if prefixes.len() > PREFIXES_MAX {
-            // The two most similar ones are merged, so that keys far from any delete stay uncovered.
-            let common = prefixes.windows(2).map(|pair| {
-                let (one, other) = (&pair[0].0, &pair[1].0);
-                &one[..one.iter().zip(other).take_while(|(one, other)| one == other).count()]
-            });
-            let longest = common.max_by_key(|prefix| prefix.len()).unwrap_or_default().to_vec();
-            insert(prefixes, &longest, Revision(0));
+        let entries = Arc::make_mut(&mut self.0);
+        insert(entries, &key[..key.len().min(PREFIX_BYTES_MAX)], revision);
+
+        if entries.len() > PREFIXES_MAX {
+            merge_most_similar(entries);
         }
     }
 
     /// Forgets the deletes before `revision`.
     pub fn drop_below(&mut self, revision: Revision) {
-        Arc::make_mut(&mut self.0).retain(|(_, last)| *last >= revision);
+        Arc::make_mut(&mut self.0).retain(|entry| entry.last_deleted >= revision);
     }
 
     /// Reports whether a key of `range` may have been deleted by `revision` or a later one.
     #[must_use]
     pub fn any_since(&self, range: &KeyRange, revision: Revision) -> bool {
-        self.0.iter().filter(|(_, last)| *last >= revision).any(|(prefix, _)| match &range.start {
-            Bound::Included(start) | Bound::Excluded(start) if start.starts_with(prefix) => true,
-            _ => range.contains(prefix),
-        })
+        self.0.iter().any(|entry| entry.last_deleted >= revision && entry.overlaps(range))
     }
 
     pub(super) fn encode(&self, out: &mut BytesMut) {
         put_varint(out, self.0.len() as u64);
-        for (prefix, last) in self.0.iter() {
-            put_varint(out, last.0);
+        for Entry { prefix, last_deleted } in self.0.iter() {
+            put_varint(out, last_deleted.0);
             put_varint(out, prefix.len() as u64);
             out.put_slice(prefix);
         }
     }
 
     pub(super) fn decode(reader: &mut Reader) -> Result<Self> {
-        let prefixes = (0..reader.varint()?).map(|_| {
-            let (last, len) = (Revision(reader.varint()?), reader.varint()?);
-            Ok((reader.bytes(len)?, last))
-        });
-        Ok(Self(Arc::new(prefixes.collect::<Result<_>>()?)))
+        let mut entries = Vec::new();
+        for _ in 0..reader.varint()? {
+            let last_deleted = Revision(reader.varint()?);
+            let len = reader.varint()?;
+            entries.push(Entry { prefix: reader.bytes(len)?, last_deleted });
+        }
+        Ok(Self(Arc::new(entries)))
     }
 }
 
-/// Adds `prefix` in place of those that start with it, unless it starts with one itself.
-fn insert(prefixes: &mut Vec<(Bytes, Revision)>, prefix: &[u8], revision: Revision) {
-    let at = prefixes.partition_point(|(known, _)| **known <= *prefix);
-    if let Some((shorter, last)) = prefixes[..at].last_mut()
-        && prefix.starts_with(shorter)
+impl Entry {
+    /// Reports whether `range` may have a key with this prefix.
+    fn overlaps(&self, range: &KeyRange) -> bool {
+        let starts_inside = match &range.start {
+            Bound::Included(start) | Bound::Excluded(start) => start.starts_with(&self.prefix),
+            Bound::Unbounded => false,
+        };
+        starts_inside || range.contains(&self.prefix)
+    }
+}
+
+/// Records a delete below `prefix`.
+fn insert(entries: &mut Vec<Entry>, prefix: &[u8], revision: Revision) {
+    let at = entries.partition_point(|entry| *entry.prefix <= *prefix);
+
+    // If an entry covers the prefix already, it is the one before.
+    if let Some(covering) = entries[..at].last_mut()
+        && prefix.starts_with(&covering.prefix)
     {
-        *last = revision.max(*last);
+        covering.last_deleted = revision.max(covering.last_deleted);
         return;
     }
-    let longer = at..at + prefixes[at..].partition_point(|(known, _)| known.starts_with(prefix));
-    let last = prefixes[longer.clone()].iter().map(|(_, last)| *last).fold(revision, Ord::max);
-    prefixes.splice(longer, [(Bytes::copy_from_slice(prefix), last)]);
+
+    // Otherwise the new entry replaces those that it covers, and inherits their last revision.
+    let covered_count = entries[at..].partition_point(|entry| entry.prefix.starts_with(prefix));
+    let covered = at..at + covered_count;
+    let revisions = entries[covered.clone()].iter().map(|entry| entry.last_deleted);
+    let last_deleted = revisions.fold(revision, Ord::max);
+    entries.splice(covered, [Entry { prefix: Bytes::copy_from_slice(prefix), last_deleted }]);
+}
+
+/// Merges the neighbours with the longest common prefix, so that keys far from any delete stay
+/// uncovered.
+fn merge_most_similar(entries: &mut Vec<Entry>) {
+    let common = entries.windows(2).map(|pair| common_prefix(&pair[0].prefix, &pair[1].prefix));
+    let longest = common.max_by_key(|prefix| prefix.len()).unwrap_or_default().to_vec();
+
+    // This is no delete of its own: the revision comes from the entries that it replaces.
+    insert(entries, &longest, Revision(0));
 }
 
 #[cfg(test)]
@@ -94,6 +124,7 @@ mod tests {
             let mut deletions = Deletions::default();
             (1..).zip(&keys).for_each(|(revision, key)| deletions.record(key, Revision(revision)));
             prop_assert!(deletions.0.len() <= PREFIXES_MAX);
+
             let after = KeyRange { start: Bound::Excluded(start.into()), end: Bound::Unbounded };
             for (revision, key) in (1..).zip(&keys) {
                 for range in [KeyRange::key(key), KeyRange::prefix(&key[..key.len() / 2]), after.clone()] {
@@ -111,6 +142,7 @@ mod tests {
             let key = format!("app/jobs/{:x}", number.wrapping_mul(0x9e37_79b9_7f4a_7c15));
             deletions.record(key.as_bytes(), Revision(number));
         }
+
         let since =
             |prefix, revision| deletions.any_since(&KeyRange::prefix(prefix), Revision(revision));
         assert!(since("app/", 4_999) && !since("app/", 5_000));

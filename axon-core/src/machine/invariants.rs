@@ -6,8 +6,19 @@ use super::commands::Outcome;
 use super::{Batch, Metadata};
 use crate::storage::Space;
 
-/// Asserts that a command with `outcome` may have led from `before` to `after`, and written `batch`.
+/// Asserts that a command with `outcome` may have led from `before` to `after`, and written
+/// `batch`.
 pub(super) fn assert_step(before: &Metadata, after: &Metadata, batch: &Batch, outcome: &Outcome) {
+    assert_revisions(before, after, batch, outcome);
+    assert_compaction(before, after);
+
+    let same_cluster = before.cluster_id.is_none() || before.cluster_id == after.cluster_id;
+    assert!(same_cluster, "the cluster id changes");
+}
+
+/// Asserts that each new revision has a row in `changes`, and that a rejected command has made
+/// none.
+fn assert_revisions(before: &Metadata, after: &Metadata, batch: &Batch, outcome: &Outcome) {
     // A migration skips the revisions that it loads, up to the swept one.
     let is_loading = before.is_migrating() && after.swept_revision > before.revision;
     let start = if is_loading { after.swept_revision } else { before.revision };
@@ -15,12 +26,17 @@ pub(super) fn assert_step(before: &Metadata, after: &Metadata, batch: &Batch, ou
     // Mostly none or one, but leases that expire together get a revision each.
     let revisions = after.revision.0.wrapping_sub(start.0);
     let rows = batch.changes.iter().filter(|change| {
+        let is_new_row = change.space == Space::Changes && change.new.is_some();
         let is_loaded = is_loading && change.key == start.0.to_be_bytes()[..];
-        change.space == Space::Changes && change.new.is_some() && !is_loaded
+        is_new_row && !is_loaded
     });
+
     assert_eq!(revisions, rows.count() as u64, "not one row of changes for each revision");
     assert!(revisions == 0 || !outcome.is_rejection(), "a rejected command changes keys");
+}
 
+/// Asserts that the compacted and the swept revision only grow, and stay in order.
+fn assert_compaction(before: &Metadata, after: &Metadata) {
     let compacted = after.compacted_revision;
     if compacted != before.compacted_revision {
         assert!(compacted > before.compacted_revision, "the compacted revision goes back");
@@ -32,7 +48,4 @@ pub(super) fn assert_step(before: &Metadata, after: &Metadata, batch: &Batch, ou
         assert!(swept > before.swept_revision, "the swept revision goes back");
         assert!(swept <= compacted, "a readable revision is swept");
     }
-
-    let same_cluster = before.cluster_id.is_none() || before.cluster_id == after.cluster_id;
-    assert!(same_cluster, "the cluster id changes");
 }

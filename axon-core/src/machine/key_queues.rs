@@ -28,8 +28,9 @@ const OVERHEAD_BYTES: u64 = 48;
 
 /// An entry of a queue.
 pub(super) struct Entry {
-    /// What is charged for it.
+    /// The size that is charged to the user.
     pub bytes: u64,
+    /// When the key was stored.
     pub at: ClusterTime,
     /// The idempotency key.
     pub key: Bytes,
@@ -97,15 +98,15 @@ impl KeyQueues {
         self.by_user.get(user).map_or(0..0, |queue| queue.numbers.clone())
     }
 
-    /// Returns the user whose keys must make room: one whose keys have all outlived their
+    /// Returns the user whose keys are evicted next: one whose keys have all outlived their
     /// `lifetime`, or else the one who has the most.
     pub(super) fn victim(&self, now: ClusterTime, lifetime: Duration) -> Option<&Bytes> {
         let rank = |queue: &Queue| (now.since(queue.newest) >= lifetime, queue.bytes);
         self.by_user.iter().max_by_key(|(_, queue)| rank(queue)).map(|(user, _)| user)
     }
 
-    /// Follows a change of a row: an entry is appended to its queue, or removed from the front.
-    pub(super) fn follow(&mut self, change: &Change) -> Result<()> {
+    /// Applies the change of a row, which appends an entry to its queue or removes the first one.
+    pub(super) fn update(&mut self, change: &Change) -> Result<()> {
         let broken = || corrupt("idempotency keys", "an entry is out of order");
         let (user, number) = change.key[1..].split_last_chunk::<8>().ok_or_else(broken)?;
         let number = rows::number(number)?;

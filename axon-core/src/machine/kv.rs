@@ -1,18 +1,21 @@
-//! Edits of keys: the key space, its history and its changes.
+//! Edits of keys: writes the spaces `kv`, `changes` and `history`.
 //!
-//! A command collects its changes as [`KeyEdit`]s, of different keys, and [`commit`]s
-//! them together. Until then it can still be aborted.
+//! A command collects its changes as [`KeyEdit`]s, at most one for each key, and [`commit`]s them
+//! together.
 //!
-//! * Only [`commit`] adds to the history. It increments the revision by one, however many keys change.
-//!   Before a store has any history, a migration may [`load`] keys and skip revisions.
-//! * `kv` holds the current version of each key.
-//! * A version is small: a large value is [stored apart](super::values).
-//! * `changes` has one row a revision, with its keys in the order of the edits, and no gaps above the swept revision.
-//! * A superseded version is in one of two places. Most are inlined in the row of `changes` that superseded
-//!   them, which an engine appends. The others are in `history` with the tombstones, in key order, where each row
-//!   costs an engine a page.
-//! * `history` has the last version of a removed key, and of any [`CHAIN_MAX`] consecutive versions at least one. So
-//!   a read finds a key that no longer exists, and reaches any version in a few steps.
+//! * `kv` holds the current version of each key. A version is small, because a large value is
+//!   [stored separately](super::values). A small value is inside its version, so that gets and
+//!   lists need no second lookup, and a new key is written once.
+//! * `changes` has one row for each revision, which lists its keys in the order of the edits. It
+//!   has no gaps above the swept revision.
+//! * A superseded version is in one of two places. Most are inlined in the row of `changes` that
+//!   superseded them, which is cheap because an engine appends these rows. The others are in
+//!   `history` with the tombstones. That space is in key order, so each row costs an engine a page.
+//! * `history` has the last version of a removed key, and at least one of any [`CHAIN_MAX`]
+//!   consecutive versions. So a read finds a key that no longer exists, and reaches any version in
+//!   a few steps.
+//! * Only [`commit`] adds to the history. It increments the revision by one, however many keys
+//!   change. Before a store has any history, a migration may [`load`] keys and skip revisions.
 
 use super::abort::Result;
 use super::meter::{MeteredRows, keyed_row_cost};
@@ -26,9 +29,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 // The hash of the state depends on these two limits.
 
-/// A version whose number is a multiple of this is not inlined.
+/// A version whose number is a multiple of this goes to `history`, which ends a chain of inlined
+/// versions.
 pub const CHAIN_MAX: u64 = 8;
-/// The most keys of a revision that inlines versions: a read of one of them reads all.
+/// A revision that changes more keys inlines no versions, because reading one of them would decode
+/// the whole row.
 const INLINED_KEYS_MAX: usize = 8;
 
 /// The current version of a key, as a row and decoded.
@@ -40,11 +45,11 @@ pub(crate) struct Current {
 /// What an edit does to the value of its key.
 #[derive(PartialEq, Eq)]
 pub(crate) enum ValueEdit {
-    /// It stores these bytes.
+    /// Stores these bytes.
     Put(Bytes),
     /// The new version shares the value of the previous one, which must exist.
     Keep,
-    /// It removes the key, which must exist.
+    /// Removes the key, which must exist.
     Remove,
 }
 
@@ -69,7 +74,7 @@ impl KeyEdit {
         self.before.as_ref().map(|before| before.version.mod_revision)
     }
 
-    /// Returns the least that it costs to write this edit, if it is a removal.
+    /// Returns a lower bound for the cost of writing this edit, which must be a removal.
     pub fn removal_cost(&self) -> u64 {
         let row_bytes = self.before.as_ref().map_or(0, |before| before.row.len());
 
@@ -77,8 +82,8 @@ impl KeyEdit {
         3 * keyed_row_cost(&self.key, 0) + (row_bytes + self.key.len()) as u64
     }
 
-    /// Returns the version that it makes as part of `revision`; `None` when it removes the key. A new
-    /// value is inline, whatever its size.
+    /// Returns the version that this edit creates at `revision`, or `None` if it removes the key.
+    /// A new value is still inline here, whatever its size.
     pub fn after(&self, revision: Revision) -> Option<Version> {
         let before = self.before.as_ref().map(|before| &before.version);
         let value = match &self.value {
@@ -104,24 +109,26 @@ impl KeyEdit {
         }
     }
 
-    /// Describes it for the row of `changes`. That has the superseded version if `may_inline` is set,
-    /// and the version need not be in `history`.
-    fn describe(&self, may_inline: bool) -> KeyChange {
-        let kind = if self.value == ValueEdit::Remove { Kind::Delete } else { Kind::Put };
-
-        let mut superseded = None;
-        if let Some(before) = &self.before {
-            let ends_chain = kind == Kind::Delete || before.version.version % CHAIN_MAX == 0;
-            if may_inline && !ends_chain {
-                superseded = Some(before.row.clone());
-            }
-        }
-
-        let key = self.key.clone();
-        KeyChange { kind, previous: self.previous(), key, superseded, released: self.released() }
+    /// Returns the row of the superseded version, unless that version must go to `history`.
+    fn row_to_inline(&self) -> Option<Bytes> {
+        let before = self.before.as_ref()?;
+        let ends_chain = self.value == ValueEdit::Remove || before.version.version % CHAIN_MAX == 0;
+        if ends_chain { None } else { Some(before.row.clone()) }
     }
 
-    /// `inlined` is the copy of the superseded row in `changes`, if there is one.
+    /// Describes this edit for the row of `changes`, with the `superseded` row if that is inlined.
+    fn describe(&self, superseded: Option<Bytes>) -> KeyChange {
+        KeyChange {
+            kind: if self.value == ValueEdit::Remove { Kind::Delete } else { Kind::Put },
+            previous: self.previous(),
+            key: self.key.clone(),
+            superseded,
+            released: self.released(),
+        }
+    }
+
+    /// Writes all rows of this edit except the one in `changes`. If that row has the superseded
+    /// version, `inlined` is the copy in it.
     fn write(self, metadata: &mut Metadata, batch: &mut Batch, inlined: Option<Bytes>) {
         let revision = metadata.revision;
 
@@ -141,19 +148,19 @@ impl KeyEdit {
             batch.change(Space::History, history_key, None, Some(row.clone()));
         }
 
-        let new = self.after(revision).map(|mut version| {
+        let new = if let Some(mut version) = self.after(revision) {
             if let Value::Inline(bytes) = version.value {
                 version.value = values::store(metadata, batch, bytes);
             }
-            rows::encode_version(&version)
-        });
-
-        if new.is_none() {
+            Some(rows::encode_version(&version))
+        } else {
             assert!(self.before.is_some(), "an absent key is removed");
             let tombstone_key = history_key(batch, &self.key, revision);
             batch.change(Space::History, tombstone_key, None, Some(rows::tombstone()));
-        }
+            None
+        };
 
+        // The overlay keeps `old` for earlier views. The inlined copy takes no further memory.
         let old = inlined.or(self.before.map(|before| before.row));
         batch.change(Space::Kv, self.key, old, new);
     }
@@ -171,40 +178,55 @@ where
     let revision = metadata.revision.next();
     metadata.revision = revision;
 
-    // Remember where each inlined version is, so that the overlay can share its memory.
-    let may_inline = edits.as_ref().len() <= INLINED_KEYS_MAX;
-    let mut copies = [const { None }; INLINED_KEYS_MAX];
-    let author = batch.author.clone();
-    let changes = batch.row(|out| {
-        rows::put_header(out, metadata.wall_clock.millis(), author.as_deref());
-        for (position, edit) in edits.as_ref().iter().enumerate() {
-            let change = edit.describe(may_inline);
-            rows::put_change(out, &change);
-            if let Some(row) = change.superseded {
-                copies[position] = Some(out.len() - row.len()..out.len());
-            }
-        }
-    });
-
-    let key = batch.row(|out| out.extend_from_slice(&revision.0.to_be_bytes()));
-    batch.change(Space::Changes, key, None, Some(changes.clone()));
-
-    let mut copies = copies.into_iter();
+    let mut inlined = write_changes_row(metadata, batch, edits.as_ref()).into_iter();
     for edit in edits {
-        let inlined = copies.next().flatten().map(|range| changes.slice(range));
-        edit.write(metadata, batch, inlined);
+        edit.write(metadata, batch, inlined.next().flatten());
     }
     revision
 }
 
-/// Applies `changes` without a history, and skips to `revision`, which none of them is above. The
-/// store must have no history either.
+/// Writes the row of `changes` for the current revision. Returns the version that it has inlined
+/// for each of the first edits, as a slice of that row.
+fn write_changes_row(
+    metadata: &Metadata,
+    batch: &mut Batch,
+    edits: &[KeyEdit],
+) -> [Option<Bytes>; INLINED_KEYS_MAX] {
+    let may_inline = edits.len() <= INLINED_KEYS_MAX;
+    let author = batch.author.clone();
+    let mut inlined_at = [const { None }; INLINED_KEYS_MAX];
+
+    let row = batch.row(|out| {
+        rows::put_header(out, metadata.wall_clock.millis(), author.as_deref());
+
+        for (position, edit) in edits.iter().enumerate() {
+            let superseded = if may_inline { edit.row_to_inline() } else { None };
+            let change = edit.describe(superseded);
+            rows::put_change(out, &change);
+
+            // `put_change` writes the superseded version last.
+            if let Some(superseded) = change.superseded {
+                inlined_at[position] = Some(out.len() - superseded.len()..out.len());
+            }
+        }
+    });
+
+    let key = batch.row(|out| out.extend_from_slice(&metadata.revision.0.to_be_bytes()));
+    batch.change(Space::Changes, key, None, Some(row.clone()));
+
+    inlined_at.map(|range| range.map(|range| row.slice(range)))
+}
+
+/// Applies `changes` without writing a history, and skips ahead to `revision`.
+///
+/// No change may be newer than `revision`, and the store must not have a history yet.
 pub(crate) fn load(
     context: &mut Context<'_>,
     written: &mut Written,
     revision: Revision,
     changes: &[Change],
 ) -> Result<()> {
+    // Only the last revision keeps a row in `changes`. An earlier step may have left one.
     let former_key = rows::number_key(context.metadata.revision.0);
     if let Some(row) = context.rows.get(Space::Changes, &former_key)? {
         context.batch.change(Space::Changes, former_key, Some(row), None);
@@ -217,17 +239,24 @@ pub(crate) fn load(
     }
     context.metadata.forget_history();
 
-    // As after a sweep, a watch can start with this revision. The last change of a key counts.
+    write_loaded_changes_row(context, revision, changes);
+    Ok(())
+}
+
+/// Writes the row of `changes` for the `revision` that a load has reached, so that a watch can
+/// start there, as it can after a sweep.
+fn write_loaded_changes_row(context: &mut Context<'_>, revision: Revision, changes: &[Change]) {
+    // Go backwards, because only the last change of each key counts.
     let mut keys = BTreeSet::new();
-    let newest = changes.iter().rev().take_while(|change| change.revision() == revision);
-    let newest: Vec<_> = newest.filter(|change| keys.insert(change.key())).collect();
-    if newest.is_empty() {
-        return Ok(());
+    let of_revision = changes.iter().rev().take_while(|change| change.revision() == revision);
+    let last_changes: Vec<_> = of_revision.filter(|change| keys.insert(change.key())).collect();
+    if last_changes.is_empty() {
+        return;
     }
 
     let row = context.batch.row(|out| {
         rows::put_header(out, context.metadata.wall_clock.millis(), None);
-        for change in newest.into_iter().rev() {
+        for change in last_changes.into_iter().rev() {
             let kind = if change.stored().is_some() { Kind::Put } else { Kind::Delete };
             let key = change.key().clone();
             let change = KeyChange { kind, key, previous: None, superseded: None, released: None };
@@ -235,10 +264,9 @@ pub(crate) fn load(
         }
     });
     context.batch.change(Space::Changes, rows::number_key(revision.0), None, Some(row));
-    Ok(())
 }
 
-/// Replaces the version `before` by that of `change`, and keeps nothing of it.
+/// Replaces the version `before` with that of `change`, without adding it to the history.
 fn overwrite(metadata: &mut Metadata, batch: &mut Batch, before: Option<Current>, change: &Change) {
     let lease_before = before.as_ref().and_then(|before| before.version.lease);
     let lease = change.stored().and_then(|stored| stored.lease);
@@ -246,7 +274,8 @@ fn overwrite(metadata: &mut Metadata, batch: &mut Batch, before: Option<Current>
         leases::move_key(metadata, batch, change.key(), lease_before, lease);
     }
 
-    if let Some(Current { version: Version { value: Value::Separate(reference), .. }, .. }) = before
+    if let Some(before) = &before
+        && let Value::Separate(reference) = before.version.value
     {
         values::remove(metadata, batch, reference);
     }
@@ -266,7 +295,7 @@ fn overwrite(metadata: &mut Metadata, batch: &mut Batch, before: Option<Current>
     }
 }
 
-/// The keys that a command has written so far. Its rows do not show them yet.
+/// The keys that a command has written so far, which its [`MeteredRows`] do not show yet.
 #[derive(Default)]
 pub(crate) struct Written {
     rows: BTreeMap<Bytes, Option<Bytes>>,
@@ -320,7 +349,8 @@ pub(crate) struct Step {
 }
 
 impl Step {
-    /// Takes the first of `keys`: at least one, at most `keys_max`, and no more once the step is full.
+    /// Takes the first of `keys`: at least one, at most `keys_max`, and no more once the meter
+    /// reports that the step is full.
     pub fn take(
         store: &MeteredRows,
         keys: impl Iterator<Item = Result<(Bytes, Current)>>,

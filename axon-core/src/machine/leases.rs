@@ -1,18 +1,23 @@
-//! Leases: when one ends, the keys that are attached to it are removed.
+//! Leases: when a lease ends, the keys that are attached to it are removed.
 //!
-//! * The state has the time to live of each lease, and its keys. When a lease ends is decided by the leader
-//!   (`raft/lease/lessor.rs`), which proposes that as a command.
-//! * A key has at most one lease, and that exists.
+//! * The state has the time to live of each lease, and its keys. The leader decides when a lease
+//!   expires (`raft/lease/lessor.rs`), and proposes that as a command.
+//! * A key has at most one lease, and that lease exists.
 //! * A lease belongs to the user who has created it. Each user has a limit, and the leader ends the
 //!   leases of a user who is removed.
 //! * A user may attach keys to a lease, or revoke it, as its owner or with the permission to write
 //!   all its keys. That is checked at apply, because the id may have been granted again meanwhile.
-//! * The source of a migration knows no owners. Any user may use its leases while they have no keys.
-//! * All keys of a lease are removed under one revision. Only a lease with thousands of keys
-//!   takes several [steps](super::kv::Step). After the first one it is ending, and accepts no more keys.
+//! * Leases from a migration have no owner. Any user may use one while it has no keys.
+//! * All keys of a lease are removed under one revision. Only a lease with thousands of keys takes
+//!   several [steps](super::kv::Step). After the first step it is *ending*, and accepts no more
+//!   keys.
 //!
-//! The rows, in `sessions`: `fc` and the lease (big endian) to `1`, time to live and remaining time in
-//! milliseconds (varints), and its owner, if it has one; `fd`, the lease and a key to `1`.
+//! The rows, in `sessions`, with the lease in big endian and times as varints of milliseconds:
+//!
+//! | key | row |
+//! |---|---|
+//! | `fc`, lease | `1`, time to live, remaining time, the owner if there is one |
+//! | `fd`, lease, key | `1` |
 
 use super::abort::{self, Rejection};
 use super::meter::{KEY_PERMISSION_COST, MeteredRows};
@@ -31,7 +36,7 @@ pub const ROWS_FROM: &[u8] = &[LEASE];
 
 /// The first byte of the key of a lease's row.
 pub(super) const LEASE: u8 = 0xfc;
-/// The same for a leased key.
+/// The first byte of the key of a leased key's row.
 pub const LEASED_KEY: u8 = 0xfd;
 /// The owner of a lease that a migration has created. No user has this name.
 pub const SHARED: &[u8] = b"*";
@@ -58,7 +63,8 @@ impl LeaseRow {
     /// Decodes its row.
     pub fn decode(row: &Bytes) -> Result<Self> {
         let mut reader = Reader::new("a lease", row, FORMAT)?;
-        let (ttl_millis, remaining_millis) = (reader.varint()?, reader.varint()?);
+        let ttl_millis = reader.varint()?;
+        let remaining_millis = reader.varint()?;
         Ok(Self { ttl_millis, remaining_millis, owner: reader.rest() })
     }
 
@@ -69,7 +75,7 @@ impl LeaseRow {
         out.put_slice(&self.owner);
     }
 
-    /// Reports whether it is ending: only its removal is incomplete.
+    /// Reports whether the lease has ended, but some of its keys are not removed yet.
     #[must_use]
     pub const fn is_ending(&self) -> bool {
         self.remaining_millis == 0
@@ -90,10 +96,12 @@ pub fn lease_of(row_key: &[u8]) -> Option<LeaseId> {
 /// Returns the bounds of the rows of all leases after `after`.
 #[must_use]
 pub fn rows_after(after: Option<LeaseId>) -> (Bytes, Bytes) {
-    (
-        after.map_or(Bytes::from_static(ROWS_FROM), |after| prefixed(LEASE, after, &[0])),
-        Bytes::from_static(&[LEASED_KEY]),
-    )
+    let start = match after {
+        // With a zero appended, this is the first key after the row of that lease.
+        Some(lease) => prefixed(LEASE, lease, &[0]),
+        None => Bytes::from_static(ROWS_FROM),
+    };
+    (start, Bytes::from_static(&[LEASED_KEY]))
 }
 
 /// Returns the bounds of the rows of the keys of `lease` after `after`.
@@ -106,12 +114,13 @@ pub fn key_rows_after(lease: LeaseId, after: Option<&[u8]>) -> (Bound<Bytes>, Bo
     (start, KeyRange::prefix(prefixed(LEASED_KEY, lease, &[])).end)
 }
 
-/// Returns the lease in the key of such a row.
+/// Returns the lease of a leased key's row.
 pub fn lease_of_key(row_key: &[u8]) -> Option<LeaseId> {
-    Some(LeaseId(u64::from_be_bytes(*row_key.get(1..)?.first_chunk()?)))
+    let id = row_key.get(1..)?.first_chunk()?;
+    Some(LeaseId(u64::from_be_bytes(*id)))
 }
 
-/// Returns the key in the key of such a row.
+/// Returns the key that a leased key's row refers to.
 pub fn leased_key(mut row_key: Bytes) -> Result<Bytes> {
     if row_key.len() <= KEY_PREFIX_BYTES {
         return Err(corrupt("a leased key", "empty key"));
@@ -140,7 +149,7 @@ pub(super) fn authorize(context: &Context<'_>, lease: LeaseId) -> abort::Result<
         return Ok(());
     }
 
-    let Some(user) = context.tenant()? else { return Ok(()) };
+    let Some(user) = context.restricted_author()? else { return Ok(()) };
     let is_unclaimed = row.owner == SHARED && !has_keys(context.rows, lease)?;
     if is_unclaimed || may_write_keys(context, user, lease)? {
         return Ok(());
@@ -162,7 +171,8 @@ fn may_write_keys(context: &Context<'_>, user: &str, lease: LeaseId) -> abort::R
     for found in context.rows.scan(Space::Sessions, &start, &end)? {
         context.rows.charge(check_cost)?;
 
-        let key = leased_key(found?.0)?;
+        let (row_key, _) = found?;
+        let key = leased_key(row_key)?;
         if !context.access.allows(user, &Permission::Write(KeyRange::key(key))) {
             return Ok(false);
         }
@@ -176,10 +186,11 @@ pub(super) fn is_reserved(lease: LeaseId) -> bool {
     lease.0 & !CHOSEN_BITS == CHOSEN_PREFIX
 }
 
-/// Chooses the id of the `nth` lease that the command at `position` of the entry at `index` creates.
+/// Chooses the id of the `nth` lease that the command at `position` of the entry at `index`
+/// creates.
 ///
-/// It is a hash, so that a cluster with the state of another one does not choose the ids that holders of
-/// the old cluster's leases still use.
+/// The id is a hash that includes the cluster's id. So a restored cluster does not choose the ids
+/// that holders of the old cluster's leases still use.
 pub(super) fn choose_id(
     metadata: &Metadata,
     store: &MeteredRows,
@@ -191,6 +202,8 @@ pub(super) fn choose_id(
     let within_entry = (position as u128) << 64 | nth as u128;
     let numbers = [cluster, u128::from(index.0), within_entry].map(u128::to_be_bytes);
     let mut number = xxh3_64(numbers.as_flattened());
+
+    // After a collision, take the next free id.
     loop {
         let lease = LeaseId(CHOSEN_PREFIX | (number & CHOSEN_BITS));
         if store.get(Space::Sessions, &row_key(lease))?.is_none() {
@@ -202,24 +215,27 @@ pub(super) fn choose_id(
 
 /// The number of leases of each user.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct LeaseCounts(BTreeMap<Bytes, u64>);
+pub struct LeaseCounts {
+    by_owner: BTreeMap<Bytes, u64>,
+}
 
 impl LeaseCounts {
-    /// Follows a change of the row of a lease.
-    pub(super) fn follow(&mut self, change: &Change) -> Result<()> {
+    /// Applies the change of a lease's row.
+    pub(super) fn update(&mut self, change: &Change) -> Result<()> {
         match (&change.old, &change.new) {
             (None, Some(row)) => {
                 let owner = Bytes::copy_from_slice(&LeaseRow::decode(row)?.owner);
-                *self.0.entry(owner).or_default() += 1;
+                *self.by_owner.entry(owner).or_default() += 1;
             }
             (Some(row), None) => {
                 let owner = LeaseRow::decode(row)?.owner;
-                let count = self.0.get_mut(&owner).expect("each lease is counted");
+                let count = self.by_owner.get_mut(&owner).expect("each lease is counted");
                 *count -= 1;
                 if *count == 0 {
-                    self.0.remove(&owner);
+                    self.by_owner.remove(&owner);
                 }
             }
+            // The owner of a lease never changes.
             _ => {}
         }
         Ok(())
@@ -237,7 +253,7 @@ pub(super) fn grant(context: &mut Context<'_>, leases: &[(LeaseId, u64)]) -> abo
     let is_user = str::from_utf8(&author).is_ok_and(|name| context.access.users.contains_key(name));
     let owner = if is_user { author } else { Bytes::new() };
 
-    let held = context.lease_counts.0.get(&owner).copied().unwrap_or_default();
+    let held = context.lease_counts.by_owner.get(&owner).copied().unwrap_or_default();
     let limit = context.current_settings().leases_per_user;
     if is_user && held + leases.len() as u64 > limit {
         return Err(Rejection::Refused(format!("a user can have at most {limit} leases")).into());
@@ -276,7 +292,7 @@ pub(super) fn import(
     Ok(())
 }
 
-/// Removes a lease unless it has keys, so that no revision is made.
+/// Removes a lease, unless it has keys. So this never makes a revision.
 pub(super) fn remove_if_unused(context: &mut Context<'_>, lease: LeaseId) -> abort::Result<()> {
     let key = row_key(lease);
     let Some(row) = context.rows.get(Space::Sessions, &key)? else { return Ok(()) };
@@ -288,8 +304,8 @@ pub(super) fn remove_if_unused(context: &mut Context<'_>, lease: LeaseId) -> abo
     Ok(())
 }
 
-/// Sets the time that a lease has after a change of leader. Has no effect on one that does not exist or is
-/// ending.
+/// Sets the time that a lease has left after a change of leader. Has no effect on a lease that does
+/// not exist or is ending.
 pub(super) fn set_remaining(
     store: &MeteredRows,
     batch: &mut Batch,
@@ -299,6 +315,8 @@ pub(super) fn set_remaining(
     let key = row_key(lease);
     let Some(row) = store.get(Space::Sessions, &key)? else { return Ok(()) };
     let known = LeaseRow::decode(&row)?;
+
+    // At least 1, because 0 would mark the lease as ending.
     let remaining_millis = remaining_millis.clamp(1, known.ttl_millis.max(1));
     if !known.is_ending() && known.remaining_millis != remaining_millis {
         let new = batch.row(|out| LeaseRow { remaining_millis, ..known }.encode(out));
@@ -307,7 +325,8 @@ pub(super) fn set_remaining(
     Ok(())
 }
 
-/// Detaches `key` from one lease and attaches it to another.
+/// Detaches `key` from one lease and attaches it to another. Keeps the index of [`places`] up to
+/// date.
 pub(super) fn move_key(
     metadata: &mut Metadata,
     batch: &mut Batch,
@@ -323,6 +342,7 @@ pub(super) fn move_key(
             metadata.places -= 1;
         }
     }
+
     if let Some(lease) = to {
         batch.change(Space::Sessions, prefixed(LEASED_KEY, lease, key), None, Some(KEY_ROW));
         metadata.leased_keys += 1;

@@ -20,8 +20,8 @@ pub struct Metadata {
     pub revision: Revision,
     /// The store can no longer be read at earlier revisions.
     pub compacted_revision: Revision,
-    /// The last compaction that a client has requested, or a restore has made; 0 if there was none. No watch starts
-    /// before it.
+    /// The last compaction that a client has requested, or a restore has made; 0 if there was none.
+    /// No watch can start before it.
     pub requested_compaction: Revision,
     /// Cluster time.
     pub clock: ClusterTime,
@@ -35,7 +35,8 @@ pub struct Metadata {
     pub cluster_version: u16,
     /// The highest node id handed out.
     pub last_node_id: NodeId,
-    /// The versions that were superseded up to this revision are deleted; at most the compacted revision.
+    /// The versions that were superseded up to this revision are deleted. It is at most the
+    /// compacted revision.
     pub swept_revision: Revision,
     /// The time of the swept revision, which has no row after a restore.
     pub swept_millis: u64,
@@ -43,7 +44,7 @@ pub struct Metadata {
     pub deletions: Deletions,
     /// How many idempotency keys were ever removed.
     pub idempotency_removed: u64,
-    /// How many were ever stored.
+    /// How many idempotency keys were ever stored.
     pub idempotency_stored: u64,
     /// When revisions were made.
     pub revision_times: RevisionTimes,
@@ -51,9 +52,9 @@ pub struct Metadata {
     pub leases: u64,
     /// The number of keys that are attached to a lease.
     pub leased_keys: u64,
-    /// The number of those that are in the index of [`places`](super::places).
+    /// The number of leased keys that are in the index of [`places`](super::places).
     pub places: u64,
-    /// The id of the next value that is stored apart.
+    /// The id of the next value that is stored separately.
     pub next_value_id: u64,
     /// The bytes of the values that are released and not swept yet.
     pub released_value_bytes: u64,
@@ -70,7 +71,8 @@ const METADATA_FORMAT: u8 = 3;
 const BACKUP_METADATA_FORMATS: [u8; 2] = [1, 2];
 
 impl Default for Metadata {
-    /// Those of an empty store. Like a restored one, it has no history up to its first revision.
+    /// Returns the counters of an empty store. Like a restored one, it has no history up to its
+    /// first revision.
     fn default() -> Self {
         Self {
             revision: Revision::INITIAL,
@@ -109,10 +111,11 @@ impl Metadata {
         matches!(self.migration, Some(MigrationState::Following(_)))
     }
 
-    pub(super) fn follow_clocks(&mut self, stamp: Stamp) {
+    /// Advances cluster time and the wall clock to the stamp of an entry.
+    pub(super) fn advance_clocks(&mut self, stamp: Stamp) {
         let elapsed = stamp.cluster_millis.saturating_sub(self.clock.millis());
         self.clock.advance(stamp.cluster_millis);
-        self.wall_clock.follow(stamp.wall_millis, elapsed, self.revision);
+        self.wall_clock.advance(stamp.wall_millis, elapsed, self.revision);
     }
 
     /// Raises the compacted revision to `upto`, or at most to the store's revision.
@@ -124,7 +127,8 @@ impl Metadata {
         }
     }
 
-    /// Raises the revision of the last requested compaction likewise.
+    /// Raises the revision of the last requested compaction to `upto`, or at most to the store's
+    /// revision.
     pub(super) fn reject_watches_below(&mut self, upto: Revision) {
         let upto = upto.min(self.revision);
         if upto > self.requested_compaction {
@@ -133,7 +137,8 @@ impl Metadata {
         }
     }
 
-    /// Marks everything before the current revision as compacted and swept. The caller removes the rows.
+    /// Marks everything before the current revision as compacted and swept. The caller removes the
+    /// rows.
     pub(crate) fn forget_history(&mut self) {
         self.compact(self.revision);
         self.reject_watches_below(self.revision);
@@ -146,6 +151,7 @@ impl Metadata {
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(64);
         out.extend_from_slice(&[METADATA_FORMAT]);
+
         put_varint(&mut out, self.revision.0);
         put_varint(&mut out, self.compacted_revision.0);
         put_varint(&mut out, self.clock.millis());
@@ -165,34 +171,43 @@ impl Metadata {
         self.wall_clock.encode_jumps(&mut out);
         put_varint(&mut out, self.places);
 
-        // Each of these is left out if it and all later ones have their defaults.
-        let Some(ClusterId(id)) = self.cluster_id else { return out.freeze() };
-        let has_ancestor = self.ancestor.is_some() || self.migration.is_some();
+        self.encode_optional_fields(&mut out);
+        out.freeze()
+    }
 
+    /// Appends the last fields of the row. Each is left out if it and all later ones have their
+    /// defaults.
+    fn encode_optional_fields(&self, out: &mut BytesMut) {
+        let Some(ClusterId(id)) = self.cluster_id else { return };
         out.extend_from_slice(&id.to_be_bytes());
-        if self.cluster_version > 1 || has_ancestor {
-            put_varint(&mut out, self.cluster_version.into());
+
+        let needs_ancestor = self.ancestor.is_some() || self.migration.is_some();
+        if self.cluster_version > 1 || needs_ancestor {
+            put_varint(out, self.cluster_version.into());
         }
-        if has_ancestor {
+        if needs_ancestor {
             out.extend_from_slice(&self.ancestor.unwrap_or_default().0.to_be_bytes());
         }
+
         if let Some(MigrationState::Following(migration) | MigrationState::Finished(migration)) =
             self.migration
         {
-            put_varint(&mut out, migration.source);
-            put_varint(&mut out, migration.base.0);
-            put_varint(&mut out, self.is_migrating().into());
+            put_varint(out, migration.source);
+            put_varint(out, migration.base.0);
+            put_varint(out, self.is_migrating().into());
         }
-        out.freeze()
     }
 
     /// Decodes the row.
     pub fn decode(row: &Bytes) -> Result<Self> {
-        let older = row.first().filter(|format| BACKUP_METADATA_FORMATS.contains(format));
-        let format = older.copied().unwrap_or(METADATA_FORMAT);
+        let format = match row.first() {
+            Some(older) if BACKUP_METADATA_FORMATS.contains(older) => *older,
+            _ => METADATA_FORMAT,
+        };
         let has_values = format > BACKUP_METADATA_FORMATS[0];
         let mut reader = Reader::new("metadata", row, format)?;
 
+        // The fields are read in the order in which they stand here.
         let mut metadata = Self {
             revision: Revision(reader.varint()?),
             compacted_revision: Revision(reader.varint()?),
@@ -221,24 +236,7 @@ impl Metadata {
             metadata.wall_clock.decode_jumps(&mut reader)?;
             metadata.places = reader.varint()?;
         }
-        if reader.remaining() > 0 {
-            metadata.cluster_id = Some(ClusterId(u128::from_be_bytes(reader.array()?)));
-        }
-        if reader.remaining() > 0 {
-            metadata.cluster_version = check_cluster_version(reader.varint()?)?;
-        }
-        if reader.remaining() > 0 {
-            let id = u128::from_be_bytes(reader.array()?);
-            metadata.ancestor = (id != 0).then_some(ClusterId(id));
-        }
-        if reader.remaining() > 0 {
-            let source = reader.varint()?;
-            let migration = Migration { source, base: Revision(reader.varint()?) };
-            metadata.migration = Some(match reader.varint()? {
-                0 => MigrationState::Finished(migration),
-                _ => MigrationState::Following(migration),
-            });
-        }
+        metadata.decode_optional_fields(&mut reader)?;
         reader.end()?;
 
         let Self { swept_revision, compacted_revision, revision, .. } = metadata;
@@ -246,6 +244,35 @@ impl Metadata {
             return Err(corrupt("metadata", "revisions out of order"));
         }
         Ok(metadata)
+    }
+
+    /// Reads what [`encode_optional_fields`](Self::encode_optional_fields) appended.
+    fn decode_optional_fields(&mut self, reader: &mut Reader) -> Result<()> {
+        if reader.remaining() > 0 {
+            self.cluster_id = Some(ClusterId(u128::from_be_bytes(reader.array()?)));
+        }
+
+        if reader.remaining() > 0 {
+            self.cluster_version = check_cluster_version(reader.varint()?)?;
+        }
+
+        if reader.remaining() > 0 {
+            self.ancestor = match u128::from_be_bytes(reader.array()?) {
+                0 => None,
+                id => Some(ClusterId(id)),
+            };
+        }
+
+        if reader.remaining() > 0 {
+            let source = reader.varint()?;
+            let base = Revision(reader.varint()?);
+            let migration = Migration { source, base };
+            self.migration = Some(match reader.varint()? {
+                0 => MigrationState::Finished(migration),
+                _ => MigrationState::Following(migration),
+            });
+        }
+        Ok(())
     }
 
     /// Returns the newest revision known to be older than `age` at `now`; `None` if there is none.
@@ -261,8 +288,12 @@ impl Metadata {
 
 /// Rejects a cluster version that is newer than this Axon.
 pub(super) fn check_cluster_version(version: u64) -> Result<u16> {
-    u16::try_from(version).ok().filter(|version| *version <= CLUSTER_VERSION).ok_or_else(|| {
-        let (found, supported) = (version.try_into().unwrap_or(u32::MAX), CLUSTER_VERSION.into());
-        StorageError::NewerFormat { path: "the cluster's state".into(), found, supported }
-    })
+    match u16::try_from(version) {
+        Ok(version) if version <= CLUSTER_VERSION => Ok(version),
+        _ => Err(StorageError::NewerFormat {
+            path: "the cluster's state".into(),
+            found: version.try_into().unwrap_or(u32::MAX),
+            supported: CLUSTER_VERSION.into(),
+        }),
+    }
 }

@@ -1,12 +1,15 @@
-//! Counts what a command costs, and ends one that exceeds its allowance.
+//! Counts what a command costs, and aborts a command that exceeds its allowance.
 //!
-//! A command reads only through [`MeteredRows`] and writes only into the batch, and both are counted
-//! outside of it. So no command can evade the limit. The model is `FoundationDB`'s limit on the size
-//! of a transaction, with an allowance for each command like Ethereum's gas limit.
+//! A command reads only through [`MeteredRows`] and writes only into the batch. Both are counted
+//! outside of the command, so no command can evade the limit. The model is `FoundationDB`'s limit
+//! on the size of a transaction, with an allowance for each command like Ethereum's gas limit.
 //!
+//! * The cost is the rows and bytes that a command reads, writes and returns. It bounds both the
+//!   time and the memory that the command takes.
 //! * The cost depends only on the command and the rows, never on caches, batches or settings. So
 //!   every replica rejects the same commands.
-//! * The cost bounds both the time and the memory that a command takes.
+//! * A command that exceeds its allowance is rolled back. Work that is done in steps (sweeps,
+//!   expiry of leases, range deletes) ends its step instead: see [`MeteredRows::is_step_full`].
 
 use super::ReadRows;
 use super::abort::{Rejection, Result};
@@ -19,7 +22,7 @@ use std::ops::Bound;
 /// The cost of a row besides its bytes: about the memory that it takes in the overlay.
 pub const ROW_COST: u64 = 128;
 
-/// The cost of searching each layer for a key, also if there is no row.
+/// The cost of searching all layers of the state for a key, even if there is no row.
 pub const SEARCH_COST: u64 = 4 * ROW_COST;
 
 /// The cost of comparing a granted permission with a needed key.
@@ -28,7 +31,8 @@ pub const KEY_PERMISSION_COST: u64 = 2;
 /// The cost of comparing a granted permission with a needed range.
 pub const RANGE_PERMISSION_COST: u64 = 64;
 
-/// The cost of a returned byte. It is read, sent to the caller's replica, and encoded for a client.
+/// The cost of a returned byte, which is read, sent to the caller's replica, and encoded for a
+/// client.
 const RETURNED_BYTE_COST: u64 = COST_MAX / RETURNED_BYTES_MAX as u64;
 
 /// Returns the cost of reading or writing a row that has `bytes`, including its key.
@@ -36,9 +40,10 @@ pub fn row_cost(bytes: usize) -> u64 {
     ROW_COST + bytes as u64
 }
 
-/// Returns what a key of `bytes` costs besides them. Only a few long keys fit into a page of the
-/// engine, and the pages above repeat them. So a checkpoint takes several times as long as for
-/// other bytes.
+/// Returns the surcharge for a key that is `bytes` long.
+///
+/// Only a few long keys fit into a page of the engine, and the branch pages repeat them. So a
+/// checkpoint takes several times as long for them as for other bytes.
 pub fn long_key_cost(bytes: usize) -> u64 {
     const SHORT_BYTES: usize = 256;
     // A key of this length has pages of its own, like a large row.
@@ -96,8 +101,8 @@ impl<'a> MeteredRows<'a> {
         }))
     }
 
-    /// Charges `cost` for a read before it waits for the disk. Returns the rows from which the command may
-    /// then read without a further charge.
+    /// Charges `cost` for a read in advance, before it waits for the disk. Returns the rows from
+    /// which the command may then read without a further charge.
     pub fn prepay(&self, cost: u64) -> Result<&'a dyn ReadRows> {
         self.charge(cost)?;
         Ok(self.rows)
@@ -129,8 +134,8 @@ impl<'a> MeteredRows<'a> {
         self.cost.get() >= Sizes::current().step_cost
     }
 
-    /// Lets a command finish whatever it costs. Only for housekeeping that works in steps: nobody
-    /// could correct it after a rejection.
+    /// Lets a command finish whatever it costs. Only for housekeeping that works in steps, which
+    /// has no client that could correct it after a rejection.
     pub fn lift_limit(&self) {
         self.allowance.set(u64::MAX);
     }

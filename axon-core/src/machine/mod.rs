@@ -1,17 +1,26 @@
-//! Applies committed commands to the rows of the store.
+//! The deterministic state machine: applies committed commands to the rows of the store.
 //!
-//! This module has what commands share: rows, edits of keys, leases, sessions. What a command
-//! does is in [`commands`](crate::machine::commands). Nothing here knows of Raft or disks. Given
-//! the same rows and commands, every replica makes the same changes:
+//! This module has what commands share: rows, edits of keys, leases and sessions. The commands
+//! themselves are in [`commands`](crate::machine::commands). Nothing here knows about Raft or
+//! disks. Given the same rows and commands, every replica makes the same changes:
 //!
-//! * Commands read only through the [meter](meter) and write only into the [`Batch`]. One that costs more
-//!   than its allowance is rejected, and so is one whose batch breaks a size limit or a quota.
+//! * Commands read only through the [meter](meter) and write only into the [`Batch`]. A command is
+//!   rolled back if it costs more than its allowance, or if its batch breaks a size limit or a
+//!   quota.
+//! * Limits and quotas are checked after the lookup of the command's session and idempotency key.
+//!   So they never reject the retry of a command that was applied.
 //! * Nothing iterates a hash map, reads a clock or draws a random number.
 //! * The state in memory ([`StateMachine`]) is a function of the log alone:
 //!   [`StateMachine::load`] rebuilds an equal one from the rows of a checkpoint.
 //! * What is written depends on the log up to an index, never on how entries were batched.
 //!
-//! Every row but a value begins with the version byte of its layout ([`rows`]).
+//! An empty store is at revision 1, as in etcd, whose clients reject 0. A write increments the
+//! revision by one, however many keys it changes ([`kv`]).
+//!
+//! The tables that all users share (sessions, leases and idempotency keys) are charged to the user
+//! who adds to them. These sums are only in memory, and are rebuilt from the rows.
+//!
+//! Every row except a value begins with the version byte of its layout ([`rows`]).
 
 mod abort;
 pub mod access;
@@ -58,7 +67,7 @@ use std::ops::{Bound, Range};
 use std::sync::{Arc, LazyLock};
 use values::ValueChange;
 
-/// The current rows: with every change of earlier batches, and of this one so far.
+/// Reads the current rows, which include the changes of all earlier commands.
 pub trait ReadRows {
     /// Reads one row.
     fn get(&self, space: Space, key: &Bytes) -> Result<Option<Bytes>>;
@@ -72,7 +81,7 @@ pub trait ReadRows {
     ) -> Result<Box<dyn Iterator<Item = Result<Row>> + '_>>;
 }
 
-/// One change of a row. It has the old row because the hash of the state subtracts that.
+/// One change of a row. It includes the old row, which must be subtracted from the state hash.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
     /// The row's space.
@@ -101,25 +110,27 @@ pub struct Batch {
     pub author: Option<Bytes>,
     /// The position of this command in its log entry.
     pub position: usize,
-    /// The revision at which a restore stops. Expiry stops there, too. A step of a migration passes it,
-    /// because a part of it might be accepted where the whole was rejected.
+    /// The revision at which a restore stops, even in the middle of an expiry of leases. A step of
+    /// a migration runs past it, because a part of the step might be accepted where the whole was
+    /// rejected.
     pub(crate) last_revision: Option<Revision>,
     /// Bytes of key-values that the outcomes of this log entry may still carry.
     answer_bytes_left: usize,
+    /// The buffer from which [`row`](Self::row) allocates.
     chunk: BytesMut,
 }
 
 /// A request of a command about the hash of the state, which this module does not compute.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum HashRequest {
-    /// Note the hash at this entry.
+    /// Record the hash at this entry.
     Note,
-    /// Compare it with the hashes that all members noted, some of which differ.
+    /// Compare the recorded hash with those of all members, some of which differ.
     Compare(Comparison),
 }
 
-/// Rows are allocated from chunks of this size, dozens from each. A row keeps its whole chunk alive, so
-/// that chunks must stay small.
+/// Rows are allocated from chunks of this size, dozens from each. A row keeps its whole chunk
+/// alive, so chunks must stay small.
 const CHUNK_BYTES: usize = 32 << 10;
 
 impl Batch {
@@ -131,18 +142,28 @@ impl Batch {
     /// Builds a row, mostly without an allocation of its own.
     pub fn row(&mut self, build: impl FnOnce(&mut BytesMut)) -> Bytes {
         if self.chunk.capacity() == 0 {
-            // When it is full while a row is built, it continues in a new chunk of the same size.
+            // A row that outgrows the chunk continues in a new one of the same size.
             self.chunk = BytesMut::with_capacity(CHUNK_BYTES);
         }
         build(&mut self.chunk);
         self.chunk.split().freeze()
     }
 
-    /// Reports whether it changes a key, or creates or ends a lease.
+    /// Discards the changes of a rejected command.
+    fn discard(&mut self) {
+        self.changes.clear();
+        self.values.clear();
+
+        // The discarded rows may have enlarged the chunk, which the next row would keep alive.
+        self.chunk = BytesMut::new();
+    }
+
+    /// Reports whether the batch changes a key, or creates or ends a lease.
     fn changes_data(&self) -> bool {
         self.changes.iter().any(|Change { space, key, old, new }| {
             let is_lease = *space == Space::Sessions && leases::lease_of(key).is_some();
-            *space == Space::Kv || (is_lease && old.is_some() != new.is_some())
+            let creates_or_ends_lease = is_lease && old.is_some() != new.is_some();
+            *space == Space::Kv || creates_or_ends_lease
         })
     }
 
@@ -186,18 +207,19 @@ pub(crate) struct Context<'a> {
 }
 
 impl Context<'_> {
-    /// Returns the author, unless it may write all keys.
-    pub fn tenant(&self) -> abort::Result<Option<&str>> {
+    /// Returns the name of the author, if it is a user who may not write all keys.
+    pub fn restricted_author(&self) -> abort::Result<Option<&str>> {
         if !self.is_author_restricted {
             return Ok(None);
         }
         let Some(author) = self.batch.author.as_deref() else { return Ok(None) };
 
         let name = str::from_utf8(author).expect("the name of a user is text");
-        self.rows.charge(RANGE_PERMISSION_COST * self.access.permissions(name).count() as u64)?;
+        let granted = self.access.permissions(name).count() as u64;
+        self.rows.charge(RANGE_PERMISSION_COST * granted)?;
 
         let may_write_all = self.access.allows(name, &Permission::Write(KeyRange::all()));
-        Ok((!may_write_all).then_some(name))
+        Ok(if may_write_all { None } else { Some(name) })
     }
 
     /// Returns the settings, or their defaults if there are none yet.
@@ -255,12 +277,8 @@ impl StateMachine {
                     access::load(Arc::make_mut(&mut machine.access), &key, &row)?;
                 }
                 [leases::LEASE..=u8::MAX, ..] => {
-                    machine.tally(&Change {
-                        space: Space::Sessions,
-                        key,
-                        old: None,
-                        new: Some(row),
-                    })?;
+                    let added = Change { space: Space::Sessions, key, old: None, new: Some(row) };
+                    machine.update_user_totals(&added)?;
                 }
                 _ => machine.sessions.load(&key, &row)?,
             }
@@ -268,11 +286,12 @@ impl StateMachine {
         Ok(machine)
     }
 
-    /// Follows a change of a row in what is counted for each user.
-    fn tally(&mut self, change: &Change) -> Result<()> {
+    /// Updates the leases or the idempotency keys that are charged to a user, if `change` affects
+    /// them.
+    fn update_user_totals(&mut self, change: &Change) -> Result<()> {
         match (change.space, change.key.first()) {
-            (Space::Sessions, Some(&leases::LEASE)) => self.lease_counts.follow(change),
-            (Space::Sessions, Some(&key_queues::PREFIX)) => self.key_queues.follow(change),
+            (Space::Sessions, Some(&leases::LEASE)) => self.lease_counts.update(change),
+            (Space::Sessions, Some(&key_queues::PREFIX)) => self.key_queues.update(change),
             _ => Ok(()),
         }
     }
@@ -294,8 +313,9 @@ impl StateMachine {
         self.apply_decoded(rows, batch, index, stamp, command)
     }
 
-    /// Applies one command of the log; `None` for a blank or membership entry. `batch` must be drained.
-    /// After an error the replica must halt.
+    /// Applies one command of the log, or `None` for a blank or membership entry.
+    ///
+    /// `batch` must be drained. After an error the replica must halt.
     pub(crate) fn apply_decoded(
         &mut self,
         rows: &impl ReadRows,
@@ -304,23 +324,27 @@ impl StateMachine {
         stamp: Stamp,
         command: Option<LoggedCommand>,
     ) -> Result<Outcome> {
-        if batch.last_revision.is_some_and(|last| last <= self.metadata.revision) {
+        let has_stopped = batch.last_revision.is_some_and(|last| last <= self.metadata.revision);
+        if has_stopped {
             return Ok(Outcome::Done);
         }
 
+        // The commands of one log entry share a limit for the values that they return.
         if batch.position == 0 {
             batch.answer_bytes_left = Sizes::current().answer_bytes;
         }
 
-        self.metadata.follow_clocks(stamp);
+        self.metadata.advance_clocks(stamp);
         let Some(LoggedCommand { allowance, request, command }) = command else {
             return Ok(Outcome::Done);
         };
 
-        // Even if the command changes nothing, so that the last revision of an idle store gets a time, too.
+        // Sample even if the command changes nothing, so that the last revision of an idle store
+        // gets a time, too.
         let now = self.metadata.clock;
         self.metadata.revision_times.record(now, self.metadata.revision);
 
+        // A retry gets the outcome that its session has stored, and is not applied again.
         let allowance = allowance.min(Sizes::current().cost_max);
         if let Some(request) = request
             && let Some(outcome) = self.sessions.admit(request, allowance, now)
@@ -332,7 +356,7 @@ impl StateMachine {
         if let Some(request) = request {
             self.sessions.record(request, &result.stored);
         }
-        Ok(result.into_first())
+        Ok(result.into_first_response())
     }
 
     /// Applies a command completely, or rejects it and changes nothing.
@@ -343,7 +367,8 @@ impl StateMachine {
         batch: &mut Batch,
         index: LogIndex,
     ) -> Result<CommandResult> {
-        // The commands that change sessions, joiners or quotas are never rolled back afterwards.
+        // Save what a rollback restores. Sessions, joiners and quotas need no copy: a command is
+        // never rolled back after it has changed them.
         let metadata_before = self.metadata.clone();
         let access_before = self.access.clone();
         let settings_before = self.settings.clone();
@@ -351,19 +376,16 @@ impl StateMachine {
         match self.apply_within_limits(command, rows, batch, index) {
             Ok(result) => {
                 invariants::assert_step(&metadata_before, &self.metadata, batch, &result.stored);
-                batch.changes.iter().try_for_each(|change| self.tally(change))?;
+                for change in &batch.changes {
+                    self.update_user_totals(change)?;
+                }
                 Ok(result)
             }
             Err(Abort::Rejected(rejection)) => {
                 self.metadata = metadata_before;
                 self.access = access_before;
                 self.settings = settings_before;
-                batch.changes.clear();
-                batch.values.clear();
-
-                // The discarded rows may have enlarged the chunk, which the next row would keep
-                // alive.
-                batch.chunk = BytesMut::new();
+                batch.discard();
                 Ok(Outcome::from(rejection).into())
             }
             Err(Abort::Failed(error)) => Err(error),
@@ -405,7 +427,7 @@ impl StateMachine {
             settings::check_limits(stored.current.limits, &batch.changes)?;
         }
 
-        // Last, because the usage is not rolled back.
+        // Quotas come last, because their usage cannot be rolled back.
         self.quotas.charge(&batch.changes)?;
         Ok(result)
     }
@@ -434,8 +456,10 @@ impl StateMachine {
     }
 }
 
-/// Decodes a command. The log has verified its bytes, so that one that cannot be decoded is newer than
-/// this Axon. To skip it would make this replica differ from its peers.
+/// Decodes a command.
+///
+/// The log has verified its bytes, so a command that cannot be decoded comes from a newer version
+/// of Axon. That is an error: skipping it would make this replica differ from its peers.
 pub(crate) fn decode(index: LogIndex, command: &[u8]) -> Result<LoggedCommand> {
     codec::decode(command).map_err(|error| {
         let reason = "this version of Axon does not know the command: start a newer version";

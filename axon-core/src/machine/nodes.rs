@@ -1,8 +1,8 @@
 //! Ids of joining nodes: strictly increasing, never reused.
 //!
-//! A join request that is repeated with the same nonce gets the same id, so that a lost response does
-//! not use up another one. The table of nonces is bounded: the oldest is dropped first, and its node
-//! gets a new id if it asks again.
+//! A join request that is repeated with the same nonce gets the same id, so that a lost response
+//! does not use up another one. The table of nonces is bounded: the oldest is dropped first, and
+//! its node gets a new id if it asks again.
 
 use super::rows::{Reader, put_varint};
 use crate::storage::Result;
@@ -22,17 +22,18 @@ pub struct Joiners {
 }
 
 impl Joiners {
-    /// Returns the id of the node that holds `nonce`; allocates one for a new nonce.
+    /// Returns the id of the node that holds `nonce`. A new nonce gets the id after `last`.
     pub fn allocate(&mut self, last: &mut NodeId, nonce: u128) -> NodeId {
-        let known = self.nonces.iter().find(|(_, known)| **known == nonce).map(|(id, _)| *id);
-        known.unwrap_or_else(|| {
-            *last = last.next();
-            self.nonces.insert(*last, nonce);
-            if self.nonces.len() > JOINERS_MAX {
-                self.nonces.pop_first();
-            }
-            *last
-        })
+        if let Some((id, _)) = self.nonces.iter().find(|(_, known)| **known == nonce) {
+            return *id;
+        }
+
+        *last = last.next();
+        self.nonces.insert(*last, nonce);
+        if self.nonces.len() > JOINERS_MAX {
+            self.nonces.pop_first();
+        }
+        *last
     }
 
     /// Reports whether `id` belongs to a joining node that holds `nonce`.
@@ -73,7 +74,9 @@ impl Joiners {
         let mut reader = Reader::new("joiners", row, FORMAT)?;
         let mut nonces = BTreeMap::new();
         while reader.remaining() > 0 {
-            nonces.insert(NodeId(reader.varint()?), u128::from_be_bytes(reader.array()?));
+            let id = NodeId(reader.varint()?);
+            let nonce = u128::from_be_bytes(reader.array()?);
+            nonces.insert(id, nonce);
         }
         Ok(Self { nonces })
     }
@@ -86,10 +89,12 @@ mod tests {
 
     #[test]
     fn a_repeated_nonce_gets_the_same_id_and_no_id_is_reused() {
-        let (mut joiners, mut last) = (Joiners::default(), NodeId(3));
+        let mut joiners = Joiners::default();
+        let mut last = NodeId(3);
         assert_eq!(joiners.allocate(&mut last, 7), NodeId(4));
         assert_eq!(joiners.allocate(&mut last, 7), NodeId(4));
         assert_eq!(joiners.allocate(&mut last, 8), NodeId(5));
+
         joiners.settle(NodeId(4));
         assert_eq!(joiners.allocate(&mut last, 7), NodeId(6));
         assert_eq!(Joiners::decode(&joiners.encode()).unwrap(), joiners);
@@ -97,11 +102,13 @@ mod tests {
 
     #[test]
     fn the_table_is_bounded_and_drops_the_oldest_first() {
-        let (mut joiners, mut last) = (Joiners::default(), NodeId(0));
+        let mut joiners = Joiners::default();
+        let mut last = NodeId(0);
         for nonce in 0..=JOINERS_MAX as u128 {
             joiners.allocate(&mut last, nonce);
         }
         assert_eq!(joiners.nonces.len(), JOINERS_MAX);
+
         let fresh = last.next();
         assert_eq!(joiners.allocate(&mut last, 0), fresh, "its old id is not reused");
         assert_eq!(joiners.allocate(&mut last, 900), NodeId(901));

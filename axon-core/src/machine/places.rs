@@ -1,9 +1,11 @@
-//! The index of the places in the queues of locks and elections.
+//! An index of the keys that queue for a lock or an election.
 //!
-//! Places are ordinary keys below the name of their queue, among any amount of data. With this
-//! index a queue is read without that data. `LeaseId::queue_of` decides which keys it has.
+//! Such a key is a *place* in a queue. It is an ordinary leased key below the name of the queue,
+//! among any amount of other data. With this index, a queue is read without scanning that data.
+//! `LeaseId::queue_of` decides which keys are places.
 //!
-//! The rows, in `sessions`: `f8`, the escaped name, and the rest of the key to `1`.
+//! The rows, in `sessions`: the key is `f8`, the escaped name, and the rest of the place's key. The
+//! row is `1`.
 
 use super::rows::put_escaped;
 use crate::types::LeaseId;

@@ -1,14 +1,14 @@
 //! Quotas: limits for the bytes and the number of the keys with a prefix.
 //!
-//! * The usage follows from the changes of each command, outside of it. So no command can evade a
+//! * The usage is derived from the batch that a command has written, so no command can evade a
 //!   quota.
-//! * A command is rejected only if it raises a usage, and that ends above its limit.
-//! * The keys that exist before their quota are counted in steps, in key order. Changes count only
-//!   for keys that the steps have passed, so the usage is exact after the last step.
+//! * A command is rejected only if it raises a usage, and that usage ends above its limit.
+//! * The keys that are older than their quota are counted in steps, in key order. Changes count
+//!   only for keys that the steps have passed, so the usage is exact after the last step.
 //! * A quota's row is written once a batch, and its content depends only on the log up to there.
 //!
-//! The rows, in `sessions`: `f9` and the prefix to [`Account`], encoded by [`codec`]. All are in
-//! memory as well.
+//! The rows, in `sessions`: the key is `f9` and the prefix, the row an [`Account`] encoded by
+//! [`codec`]. All rows are in memory as well.
 
 use super::abort::{self, Rejection};
 use super::meter::MeteredRows;
@@ -36,7 +36,7 @@ struct Account {
     uncounted: Option<Bytes>,
 }
 
-/// What a command changes of a usage.
+/// A change of a usage.
 #[derive(Debug, Clone, Copy, Default)]
 struct Delta {
     bytes: i64,
@@ -74,12 +74,12 @@ impl Quotas {
         Ok(())
     }
 
-    /// Counts them.
+    /// Returns the number of quotas.
     pub fn count(&self) -> usize {
         self.by_prefix.len()
     }
 
-    /// Returns each with its usage, in the order of their prefixes.
+    /// Returns each quota with its usage, in the order of their prefixes.
     pub fn statuses(&self) -> impl Iterator<Item = QuotaStatus> {
         self.by_prefix.iter().map(|(prefix, account)| QuotaStatus {
             prefix: prefix.clone(),
@@ -103,7 +103,10 @@ impl Quotas {
         let new = Account { quota, bytes: 0, keys: 0, uncounted: Some(prefix.clone()) };
 
         self.dirty.insert(prefix.clone());
-        Arc::make_mut(&mut self.by_prefix).entry(prefix).or_insert(new).quota = quota;
+
+        // An existing quota keeps its usage.
+        let account = Arc::make_mut(&mut self.by_prefix).entry(prefix).or_insert(new);
+        account.quota = quota;
     }
 
     /// Removes the quota of `prefix`, if it has one.
@@ -184,7 +187,8 @@ impl Quotas {
 
     /// Returns the quotas whose prefixes `key` begins with, longest first.
     fn covering<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = (&'a Bytes, &'a Account)> {
-        // Every further match is a prefix of this.
+        // Every further match is a prefix of `rest`. Each round looks at the last quota that sorts
+        // at or before it, and shortens it.
         let mut rest = Some(key);
 
         std::iter::from_fn(move || {
@@ -198,12 +202,13 @@ impl Quotas {
                     return Some((prefix, account));
                 }
 
-                let common = upper.iter().zip(prefix).take_while(|(one, other)| one == other);
-                rest = Some(&upper[..common.count()]);
+                // A match sorts before this quota, so it can only be a prefix of both.
+                rest = Some(rows::common_prefix(upper, prefix));
             }
         })
     }
 
+    /// Returns an account that is about to change, and marks it for the next flush.
     fn account_mut(&mut self, prefix: &Bytes) -> &mut Account {
         self.dirty.insert(prefix.clone());
         Arc::make_mut(&mut self.by_prefix).get_mut(prefix).expect("the quota exists")

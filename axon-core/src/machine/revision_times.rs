@@ -1,12 +1,12 @@
 //! When revisions were made: finds the revision that is as old as a given age.
 //!
-//! A sparse list of samples, a function of the log alone.
+//! This is a sparse list of samples, which is a function of the log alone.
 //!
-//! * Samples are at least [`SPACING_MIN`] apart, and at least a [`SPAN_SHARE`]th of the span that the
-//!   list covered when they were taken. So the list is sparser the further it reaches back, and every
-//!   age finds a sample that is hardly older.
-//! * No two samples have the same revision, and there are at most [`SAMPLES_MAX`]: beyond that, every
-//!   second one is dropped.
+//! * Samples are at least [`SPACING_MIN`] apart, and at least a [`SPAN_SHARE`]th of the span that
+//!   the list covered when they were taken. So the longer the history, the sparser the list, and
+//!   every age finds a sample that is hardly older.
+//! * No two samples have the same revision.
+//! * There are at most [`SAMPLES_MAX`] samples. Beyond that, every second one is dropped.
 
 use super::clock::ClusterTime;
 use super::corrupt;
@@ -24,22 +24,21 @@ pub const SPAN_SHARE: u32 = 256;
 /// The most samples that are stored.
 pub const SAMPLES_MAX: usize = 512;
 
-/// Moments of cluster time, each with the newest revision at that time; oldest first. Cheap to clone.
+/// Samples of cluster time, each with the newest revision at that time; oldest first. Cheap to
+/// clone.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RevisionTimes(Arc<Vec<(ClusterTime, Revision)>>);
 
 impl RevisionTimes {
     /// Records that `revision` is the newest at `now`.
     pub fn record(&mut self, now: ClusterTime, revision: Revision) {
-        if let (Some((first, _)), Some((last, sampled))) = (self.0.first(), self.0.last()) {
-            let since = now.since(*last);
-            let early = since < SPACING_MIN || since < now.since(*first) / SPAN_SHARE;
-            if early || *sampled == revision {
-                return;
-            }
+        if !self.is_sample_due(now, revision) {
+            return;
         }
+
         let samples = Arc::make_mut(&mut self.0);
         if samples.len() >= SAMPLES_MAX {
+            // Keep every second sample, beginning with the oldest.
             let mut keep = false;
             samples.retain(|_| {
                 keep = !keep;
@@ -49,11 +48,20 @@ impl RevisionTimes {
         samples.push((now, revision));
     }
 
+    fn is_sample_due(&self, now: ClusterTime, revision: Revision) -> bool {
+        let Some(&(first_at, _)) = self.0.first() else { return true };
+        let (last_at, last_revision) = self.0[self.0.len() - 1];
+
+        let spacing = now.since(last_at);
+        let is_early = spacing < SPACING_MIN || spacing < now.since(first_at) / SPAN_SHARE;
+        !is_early && last_revision != revision
+    }
+
     /// Returns the newest revision known to be older than `age` at `now`.
     #[must_use]
     pub fn older_than(&self, age: Duration, now: ClusterTime) -> Option<Revision> {
         let old = self.0.partition_point(|(at, _)| now.since(*at) >= age);
-        old.checked_sub(1).map(|last| self.0[last].1)
+        self.0[..old].last().map(|(_, revision)| *revision)
     }
 
     /// Drops the samples below `revision`, except the newest of them.
@@ -62,28 +70,34 @@ impl RevisionTimes {
         Arc::make_mut(&mut self.0).drain(..below.saturating_sub(1));
     }
 
+    /// Appends the number of samples, and then each as its distance from the previous one.
     pub(super) fn encode(&self, out: &mut BytesMut) {
         put_varint(out, self.0.len() as u64);
-        let (mut time, mut last) = (0, 0);
+
+        let mut previous_millis = 0;
+        let mut previous_revision = 0;
         for (at, revision) in self.0.iter() {
-            put_varint(out, at.millis() - time);
-            put_varint(out, revision.0 - last);
-            (time, last) = (at.millis(), revision.0);
+            put_varint(out, at.millis() - previous_millis);
+            put_varint(out, revision.0 - previous_revision);
+            previous_millis = at.millis();
+            previous_revision = revision.0;
         }
     }
 
     pub(super) fn decode(reader: &mut Reader) -> Result<Self> {
-        let wrong = || corrupt("revision times", "out of range");
+        let out_of_range = || corrupt("revision times", "out of range");
         let count = reader.varint()?;
         if count > SAMPLES_MAX as u64 {
-            return Err(wrong());
+            return Err(out_of_range());
         }
+
         let mut samples = Vec::with_capacity(count as usize);
-        let (mut time, mut last) = (0_u64, 0_u64);
+        let mut millis = 0_u64;
+        let mut revision = 0_u64;
         for _ in 0..count {
-            time = time.checked_add(reader.varint()?).ok_or_else(wrong)?;
-            last = last.checked_add(reader.varint()?).ok_or_else(wrong)?;
-            samples.push((ClusterTime::at(time), Revision(last)));
+            millis = millis.checked_add(reader.varint()?).ok_or_else(out_of_range)?;
+            revision = revision.checked_add(reader.varint()?).ok_or_else(out_of_range)?;
+            samples.push((ClusterTime::at(millis), Revision(revision)));
         }
         Ok(Self(Arc::new(samples)))
     }
@@ -106,14 +120,15 @@ mod tests {
             samples.record(at(second), Revision(second * 10));
             samples.record(ClusterTime::at(second * 1000 + 999), Revision(second * 10 + 9));
         }
+
         let old = |age| samples.older_than(Duration::from_secs(age), at(100));
         assert_eq!(old(10), Some(Revision(900)));
         assert_eq!(old(100), Some(Revision(0)));
         assert_eq!(old(101), None);
     }
 
-    /// One revision a second for days. The revision found is never too young, and hardly older than
-    /// the age, whether the history is compacted meanwhile or not.
+    /// One revision a second for days. The revision found is never too young, and hardly older
+    /// than the age, whether the history is compacted meanwhile or not.
     #[test]
     fn stays_precise_however_long_writes_continue() {
         for (age, compacts) in [(2, true), (60, true), (3_600, true), (60_000, true), (9, false)] {
@@ -122,15 +137,18 @@ mod tests {
             for second in 0..300_000 {
                 samples.record(at(second), Revision(second));
                 assert!(samples.0.len() <= SAMPLES_MAX);
+
                 let Some(old) = samples.older_than(Duration::from_secs(age), at(second)) else {
                     assert!(second < age);
                     continue;
                 };
+
                 let found_age = second - old.0;
                 assert!(found_age >= age, "{found_age} s at {second}");
                 let span = if compacts { age } else { second };
                 let late = found_age - age;
                 assert!(late <= 2 + span / 100, "{late} s late of {age} at {second}");
+
                 if compacts && old.0 > compacted {
                     compacted = old.0;
                     samples.drop_below(old);
@@ -156,11 +174,13 @@ mod tests {
         }
         assert!(samples.0.len() <= SAMPLES_MAX);
         assert_eq!(samples.0[0], (at(0), Revision(0)), "the oldest one remains");
+
         let mut out = BytesMut::new();
         out.put_u8(1);
         samples.encode(&mut out);
         let mut reader = Reader::new("revision times", &out.freeze(), 1).unwrap();
         assert_eq!(RevisionTimes::decode(&mut reader).unwrap(), samples);
+
         let last = *samples.0.last().unwrap();
         samples.drop_below(last.1);
         assert_eq!(samples.0.len(), 2, "the newest sample below may still be needed");

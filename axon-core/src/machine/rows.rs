@@ -1,10 +1,10 @@
-//! The layout of rows and their keys. A new layout gets a new version byte: backups have the old ones.
+//! The layout of rows and their keys.
 //!
 //! | space | key | row |
 //! |---|---|---|
-//! | kv | the key | version row: `1`, create, mod - create, version, lease or 0 (varints), value; or `2`, the same numbers, and a value reference |
-//! | history | escaped key, mod revision (big endian) | the version row, or only `1` for a tombstone |
-//! | changes | revision (big endian) | `1`, milliseconds since 1970 (varint), the user's name after its length (varint; 0 if unknown); then for each key: kind, revision it superseded or 0, length (varints), key; with `8` added to the kind, the value reference that it released; with `4` added, length (varint) and row of the version that it superseded |
+//! | kv | the key | a version |
+//! | history | escaped key, mod revision (big endian) | a version, or only `1` for a tombstone |
+//! | changes | revision (big endian) | a header, then one change for each key |
 //! | values | id (big endian) | the value |
 //! | sessions | session id (big endian) | see [`session`](super::session) |
 //! | sessions | `f8`, escaped name, rest of the key | see [`places`](super::places) |
@@ -15,10 +15,22 @@
 //! | sessions | `fe`, user, number (big endian) | see [`key_queues`](super::key_queues) |
 //! | sessions | `ff`, idempotency key | see [`idempotency`](super::commands::idempotency) |
 //!
-//! Encoded keys sort like the keys that they encode. In a composite key a part is escaped (`00` becomes
-//! `00 FF`) and terminated by `00 00`, so that no part is a prefix of another. A version row moves from
-//! `kv` to `history` or `changes` unchanged. A value reference is id, length (varints) and digest (8 bytes,
-//! big endian).
+//! In these parts of a row, numbers are varints unless they have a size:
+//!
+//! ```text
+//! version    1 | create revision | mod - create revision | version | lease or 0 | value
+//!            2 | the same four numbers | reference
+//! reference  value id | length | digest (u64, big endian)
+//! header     1 | milliseconds since 1970 | length of the user's name, 0 if unknown | name
+//! change     tag (u8) | superseded revision or 0 | length of the key | key
+//!            if the tag has the flag 8: the reference that the change released
+//!            if the tag has the flag 4: length | the version that the change superseded
+//! ```
+//!
+//! * A version moves from `kv` to `history` or `changes` unchanged.
+//! * Encoded keys sort like the keys that they encode. In a composite key, a part is escaped (`00`
+//!   becomes `00 FF`) and terminated by `00 00`, so that no part is a prefix of another.
+//! * A new layout gets a new version byte, because backups have the old ones.
 
 use super::corrupt;
 use crate::storage::Result;
@@ -29,10 +41,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 const FORMAT: u8 = 1;
-/// The format of a version whose value is stored apart.
+/// The format of a version whose value is stored separately.
 const FORMAT_SEPARATE: u8 = 2;
 
-/// Flags in the kind of a change, for the fields that follow its key.
+/// Flags in the tag of a change, for the fields that follow its key. The other bits are its kind.
 const HAS_SUPERSEDED: u8 = 4;
 const HAS_RELEASED: u8 = 8;
 
@@ -74,9 +86,11 @@ impl Reader {
         let mut number = 0_u64;
         for (place, byte) in self.rest.iter().take(VARINT_BYTES_MAX).enumerate() {
             let bits = u64::from(byte & 0x7f);
-            if place == VARINT_BYTES_MAX - 1 && bits > 1 {
+            let overflows = place == VARINT_BYTES_MAX - 1 && bits > 1;
+            if overflows {
                 break;
             }
+
             number |= bits << (7 * place);
             if byte & 0x80 == 0 {
                 self.rest.advance(place + 1);
@@ -84,6 +98,12 @@ impl Reader {
             }
         }
         Err(corrupt(self.what, "an unterminated number"))
+    }
+
+    /// Reads a number for which 0 stands for `None`.
+    pub(super) fn nonzero_varint(&mut self) -> Result<Option<u64>> {
+        let number = self.varint()?;
+        Ok(if number > 0 { Some(number) } else { None })
     }
 
     /// Reads `N` bytes.
@@ -114,7 +134,7 @@ impl Reader {
     }
 }
 
-/// Refers to a value that is [stored apart](super::values).
+/// Refers to a value that is [stored separately](super::values).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ValueRef {
     /// The key of its row.
@@ -148,9 +168,9 @@ impl ValueRef {
 /// The value of a version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Value {
-    /// It is in the row of the version.
+    /// The value is in the row of the version.
     Inline(Bytes),
-    /// It is a row of `values`.
+    /// The value is a row of `values`.
     Separate(ValueRef),
 }
 
@@ -187,7 +207,8 @@ impl Version {
     }
 }
 
-/// Encodes a version row. It has its own allocation, which is freed when the version is superseded.
+/// Encodes a version row. It gets an allocation of its own, so that the memory is freed when the
+/// version is superseded.
 pub fn encode_version(version: &Version) -> Bytes {
     let (format, value_bytes) = match &version.value {
         Value::Inline(bytes) => (FORMAT, bytes.len()),
@@ -219,7 +240,7 @@ pub fn version(row: &Bytes) -> Result<Version> {
         .checked_add(reader.varint()?)
         .ok_or_else(|| corrupt("a version", "a revision out of range"))?;
     let version = reader.varint()?;
-    let lease = Some(reader.varint()?).filter(|lease| *lease > 0).map(LeaseId);
+    let lease = reader.nonzero_varint()?.map(LeaseId);
 
     let value = if is_separate {
         Value::Separate(ValueRef::decode(&mut reader)?)
@@ -259,6 +280,12 @@ pub fn encode_history_key(key: &[u8], mod_revision: Revision) -> Bytes {
     out.freeze()
 }
 
+/// Returns the longest prefix that two keys have in common.
+pub(super) fn common_prefix<'a>(one: &'a [u8], other: &[u8]) -> &'a [u8] {
+    let len = one.iter().zip(other).take_while(|(one, other)| one == other).count();
+    &one[..len]
+}
+
 /// Appends one part of a composite key.
 pub fn put_escaped(out: &mut BytesMut, part: &[u8]) {
     let mut pieces = part.split(|byte| *byte == 0);
@@ -280,19 +307,22 @@ pub fn split_history_key(encoded: &[u8]) -> Result<(&[u8], Revision)> {
 
 /// Decodes a history key.
 pub fn history_key(encoded: &[u8]) -> Result<(Bytes, Revision)> {
-    let wrong = || corrupt("a history key", "invalid encoding");
+    let malformed = || corrupt("a history key", "invalid encoding");
     let (mut rest, revision) = split_history_key(encoded)?;
     let mut key = BytesMut::with_capacity(rest.len());
+
     loop {
-        let zero = rest.iter().position(|byte| *byte == 0).ok_or_else(wrong)?;
+        let zero = rest.iter().position(|byte| *byte == 0).ok_or_else(malformed)?;
         key.extend_from_slice(&rest[..zero]);
+
+        // A zero begins either the terminator or an escaped zero.
         match rest[zero + 1..] {
             [0] => return Ok((key.freeze(), revision)),
             [0xff, ..] => {
                 key.put_u8(0);
                 rest = &rest[zero + 2..];
             }
-            _ => return Err(wrong()),
+            _ => return Err(malformed()),
         }
     }
 }
@@ -370,23 +400,33 @@ impl Header {
     }
 }
 
-/// Starts to decode a changes row: reads its time and its user, who may be empty.
-fn split_header(row: &Bytes) -> Result<(u64, Bytes, Reader)> {
+/// A changes row of which only the header is decoded.
+struct SplitChanges {
+    millis: u64,
+    /// Empty if the user is unknown.
+    author: Bytes,
+    changes: Reader,
+}
+
+fn split_header(row: &Bytes) -> Result<SplitChanges> {
     let mut reader = Reader::new("a changes row", row, FORMAT)?;
-    let (millis, len) = (reader.varint()?, reader.varint()?);
-    Ok((millis, reader.bytes(len)?, reader))
+    let millis = reader.varint()?;
+    let author_len = reader.varint()?;
+    let author = reader.bytes(author_len)?;
+    Ok(SplitChanges { millis, author, changes: reader })
 }
 
 /// Decodes the header of a changes row.
 pub fn header(row: &Bytes) -> Result<Header> {
-    let (millis, author, _) = split_header(row)?;
-    let author = std::str::from_utf8(&author).map_err(|error| corrupt("a changes row", error))?;
-    Ok(Header { millis, author: (!author.is_empty()).then(|| author.into()) })
+    let SplitChanges { millis, author, .. } = split_header(row)?;
+    let name = str::from_utf8(&author).map_err(|error| corrupt("a changes row", error))?;
+    let author = if name.is_empty() { None } else { Some(name.into()) };
+    Ok(Header { millis, author })
 }
 
 /// Decodes the changes of a changes row.
 pub fn changes(row: &Bytes) -> Result<Vec<KeyChange>> {
-    let (_, _, mut reader) = split_header(row)?;
+    let mut reader = split_header(row)?.changes;
     let mut changes = Vec::with_capacity(1);
     while reader.remaining() > 0 {
         changes.push(take_change(&mut reader)?);
@@ -403,7 +443,7 @@ fn take_change(reader: &mut Reader) -> Result<KeyChange> {
         other => return Err(corrupt("a changes row", format_args!("kind {other}"))),
     };
 
-    let previous = Some(reader.varint()?).filter(|revision| *revision > 0).map(Revision);
+    let previous = reader.nonzero_varint()?.map(Revision);
     let key_len = reader.varint()?;
     let key = reader.bytes(key_len)?;
     let mut change = KeyChange { kind, previous, key, superseded: None, released: None };
@@ -418,7 +458,8 @@ fn take_change(reader: &mut Reader) -> Result<KeyChange> {
     Ok(change)
 }
 
-/// Encodes the number of a revision, a session or a value as a key: big endian, which sorts like the number.
+/// Encodes the number of a revision, a session or a value as a key. It is big endian, so that keys
+/// sort like their numbers.
 pub fn number_key(number: u64) -> Bytes {
     Bytes::copy_from_slice(&number.to_be_bytes())
 }

@@ -1,26 +1,29 @@
-//! Client sessions: each request of a session is applied once.
+//! Client sessions: each request of a session is applied exactly once (Raft thesis, section 6.3).
 //!
 //! A session stores a window of outcomes by sequence number.
 //!
-//! * A request whose outcome is in the window is answered with it, and not applied again. Only
-//!   one that exceeded its allowance is tried again, if it comes with a higher one.
-//! * A request below the window, or of an unknown session, is answered with [`Outcome::Expired`] and
-//!   not applied. Whether it was applied before is no longer known.
+//! * A request whose outcome is in the window gets that outcome, and is not applied again. The
+//!   exception is a request that exceeded its allowance, and is retried with a higher one.
+//! * A request below the window, or of an unknown session, gets [`Outcome::Expired`] and is not
+//!   applied. Whether it was applied before is no longer known.
 //! * A window spans at most [`SessionId::window`] sequence numbers, and at most [`SESSIONS_MAX`]
 //!   sessions of replicas are open.
-//! * A session that was idle for [`IDLE_MAX`] may expire, the longest idle first. All of this
-//!   depends on the log alone, so that it happens on every replica alike.
-//! * Clients of servers are not trusted to acknowledge outcomes. So their sessions are bounded by [weight](weight), each
-//!   and together, and never displace those of replicas. When they are too heavy together, the user
-//!   who has the most loses its longest idle session.
+//! * A session that was idle for [`IDLE_MAX`] may expire, the longest idle first. Expiry depends on
+//!   the log alone, so it is the same on every replica.
+//! * Clients of servers are not trusted to acknowledge outcomes. So their sessions are bounded by
+//!   [weight](weight), each and together, and never displace those of replicas. When they are too
+//!   heavy together, the user who has the most loses the session that was idle longest.
 //! * A session's row is written once a batch, and its content depends only on the log up to there.
 //!
 //! The sender is not checked here: a server derives the id of a client's session from its user.
 //!
-//! The row: `1`, lowest sequence number, time of the last request (varints), then for each outcome, in
-//! order: the distance of its sequence number from the one before (at first from the lowest) as a
-//! varint, and the outcome ([`Outcome::put`]). The row of a user's session begins with `2` and the
-//! name after its length instead.
+//! The row of a session, with numbers as varints:
+//!
+//! ```text
+//! 1, or 2 | length of the user's name | name
+//! lowest sequence number | time of the last request
+//! for each outcome: distance from the previous (or the lowest) sequence number | outcome
+//! ```
 
 use super::clock::ClusterTime;
 use super::commands::{OpOutcome, Outcome};
@@ -40,8 +43,8 @@ pub const CLIENTS_WEIGHT_MAX: u64 = 400_000;
 const SESSION_WEIGHT: u64 = 4;
 /// Cluster time after which an idle session may expire.
 pub const IDLE_MAX: Duration = Duration::from_hours(1);
-/// Sessions that expire when one opens, at most. More than one, so that a backlog shrinks; bounded, so
-/// that no entry takes long.
+/// The most sessions that expire when one opens. It is more than one so that a backlog shrinks, and
+/// bounded so that no entry takes long.
 const EXPIRED_PER_OPEN: usize = 16;
 
 const FORMAT: u8 = 1;
@@ -50,17 +53,27 @@ const FORMAT_WITH_USER: u8 = 2;
 
 #[derive(Debug, Default, PartialEq, Eq)]
 struct SessionState {
-    /// Who has opened it; empty if that was no user.
+    /// The user who has opened it; empty if there was none.
     user: Bytes,
     last_active: ClusterTime,
+    /// The lowest sequence number of the window. Requests below it have expired.
     floor: u64,
-    /// Sorted by sequence; nearly always appended to.
-    outcomes: VecDeque<(u64, Outcome)>,
-    /// The sum of their [weights](weight).
+    /// Sorted by sequence number; nearly always appended to.
+    outcomes: VecDeque<StoredOutcome>,
+    /// The sum of the [weights](weight) of the outcomes.
     weight: u64,
 }
 
-/// Returns about how much memory an outcome takes: 1, or the number of a transaction's operations.
+#[derive(Debug, PartialEq, Eq)]
+struct StoredOutcome {
+    sequence: u64,
+    outcome: Outcome,
+}
+
+/// Sessions with the time of their last request, the longest idle first.
+type ByIdleness = BTreeSet<(ClusterTime, SessionId)>;
+
+/// Estimates the memory of an outcome: 1, or the number of a transaction's operations.
 fn weight(outcome: &Outcome) -> u64 {
     fn count(results: &[OpOutcome]) -> u64 {
         let inner = |result: &OpOutcome| match result {
@@ -81,16 +94,18 @@ fn weight(outcome: &Outcome) -> u64 {
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Share {
     weight: u64,
-    by_idleness: BTreeSet<(ClusterTime, SessionId)>,
+    by_idleness: ByIdleness,
 }
 
 /// All open sessions.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Sessions {
     open: BTreeMap<SessionId, SessionState>,
-    /// Those of replicas, and those of clients.
-    by_idleness: [BTreeSet<(ClusterTime, SessionId)>; 2],
+    of_replicas: ByIdleness,
+    of_clients: ByIdleness,
+    /// The sessions of clients again, for each user.
     by_user: BTreeMap<Bytes, Share>,
+    /// The sum of the weights of all shares.
     clients_weight: u64,
     /// Changed since the last flush.
     dirty: BTreeSet<SessionId>,
@@ -115,7 +130,7 @@ impl Sessions {
         }
 
         for _ in 0..EXPIRED_PER_OPEN {
-            let kind = self.kind(id);
+            let kind = self.same_kind(id);
             let Some(&(since, oldest)) = kind.first() else { break };
 
             let has_too_many = !id.is_of_client() && kind.len() >= SESSIONS_MAX;
@@ -127,11 +142,13 @@ impl Sessions {
 
         self.insert(id, SessionState { user, last_active: now, ..SessionState::default() });
         self.dirty.insert(id);
-        self.bound_clients();
+        self.evict_clients();
     }
 
-    /// Returns the outcome of a request that must not be applied. A new one must be applied, and its
-    /// outcome [recorded](Self::record). Drops the outcomes that the client has acknowledged.
+    /// Looks up a request, and drops the outcomes that it acknowledges.
+    ///
+    /// Returns its outcome if it must not be applied. Otherwise the caller must apply it, and
+    /// [record](Self::record) its outcome.
     pub fn admit(
         &mut self,
         request: RequestId,
@@ -140,56 +157,67 @@ impl Sessions {
     ) -> Option<Outcome> {
         let id = request.session;
         let Some(session) = self.open.get(&id) else { return Some(Outcome::Expired) };
+
+        // The indexes are sorted by the time of the last request, so the session moves in them.
         if session.last_active != now {
             let session = self.remove(id);
             self.insert(id, SessionState { last_active: now, ..session });
         }
         self.dirty.insert(id);
 
-        self.change(id, |session| {
+        self.update(id, |session| {
             session.raise_floor(request.lowest_unacknowledged.min(request.sequence));
             if request.sequence < session.floor {
                 return Some(Outcome::Expired);
             }
 
-            let known = session.find(request.sequence).ok()?;
-            if let (_, outcome @ Outcome::OverBudget(tried)) = &session.outcomes[known]
+            let Ok(known) = session.find(request.sequence) else { return None };
+
+            // An attempt that exceeded its allowance changed nothing, so it may be tried with more.
+            let outcome = &session.outcomes[known].outcome;
+            if let Outcome::OverBudget(tried) = outcome
                 && allowance > tried.allowance
             {
                 session.weight -= weight(outcome);
                 session.outcomes.remove(known);
                 return None;
             }
-            Some(session.outcomes[known].1.clone())
+
+            Some(session.outcomes[known].outcome.clone())
         })?
     }
 
     /// Stores the outcome of a request that was admitted.
     pub fn record(&mut self, request: RequestId, outcome: &Outcome) {
-        self.change(request.session, |session| {
-            assert!(request.sequence >= session.floor, "an expired request is applied");
-            let position = session.find(request.sequence).expect_err("a request is applied twice");
-            session.outcomes.insert(position, (request.sequence, outcome.clone()));
+        let RequestId { session: id, sequence, .. } = request;
+
+        self.update(id, |session| {
+            assert!(sequence >= session.floor, "an expired request is applied");
+            let position = session.find(sequence).expect_err("a request is applied twice");
+            session.outcomes.insert(position, StoredOutcome { sequence, outcome: outcome.clone() });
             session.weight += weight(outcome);
-            // A client that keeps to the window loses nothing here. For any other, a request that drops out
-            // of the window is answered `Expired`: an unknown outcome is correct, applying it twice is not.
-            let window = request.session.window();
-            session.raise_floor(request.sequence.saturating_sub(window - 1));
-            while request.session.is_of_client() && session.weight > window {
-                // It is not the last outcome, so its number is not the highest possible one.
-                session.raise_floor(session.outcomes[0].0 + 1);
+
+            // A client that keeps to the window loses nothing here. Any other gets `Expired` for a
+            // request that drops out: an unknown outcome is correct, applying it twice is not.
+            let window = id.window();
+            session.raise_floor(sequence.saturating_sub(window - 1));
+
+            while id.is_of_client() && session.weight > window {
+                // This cannot overflow: the oldest outcome is not the last one.
+                session.raise_floor(session.outcomes[0].sequence + 1);
             }
         });
-        self.bound_clients();
+
+        self.evict_clients();
     }
 
-    /// Returns the sessions of the same kind as `id`, the longest idle first.
-    fn kind(&mut self, id: SessionId) -> &mut BTreeSet<(ClusterTime, SessionId)> {
-        &mut self.by_idleness[usize::from(id.is_of_client())]
+    /// Returns the sessions of the same kind as `id`: those of clients, or those of replicas.
+    fn same_kind(&mut self, id: SessionId) -> &mut ByIdleness {
+        if id.is_of_client() { &mut self.of_clients } else { &mut self.of_replicas }
     }
 
     fn insert(&mut self, id: SessionId, session: SessionState) {
-        self.kind(id).insert((session.last_active, id));
+        self.same_kind(id).insert((session.last_active, id));
 
         if id.is_of_client() {
             let share = self.by_user.entry(session.user.clone()).or_default();
@@ -202,7 +230,7 @@ impl Sessions {
 
     fn remove(&mut self, id: SessionId) -> SessionState {
         let session = self.open.remove(&id).expect("a listed session is open");
-        self.kind(id).remove(&(session.last_active, id));
+        self.same_kind(id).remove(&(session.last_active, id));
 
         if id.is_of_client() {
             let share = self.by_user.get_mut(&session.user).expect("its user has a share");
@@ -217,8 +245,8 @@ impl Sessions {
         session
     }
 
-    /// Changes the outcomes of a session, if it is open.
-    fn change<T>(
+    /// Changes the outcomes of a session if it is open, and keeps the sums of weights up to date.
+    fn update<T>(
         &mut self,
         id: SessionId,
         change: impl FnOnce(&mut SessionState) -> T,
@@ -240,7 +268,8 @@ impl Sessions {
         self.dirty.insert(id);
     }
 
-    fn bound_clients(&mut self) {
+    /// Expires sessions of the heaviest user until all sessions of clients are within their limit.
+    fn evict_clients(&mut self) {
         while self.clients_weight > CLIENTS_WEIGHT_MAX {
             let heaviest = self.by_user.values().max_by_key(|share| share.weight);
             let idlest = heaviest.and_then(|share| share.by_idleness.first());
@@ -264,20 +293,21 @@ impl Sessions {
 }
 
 impl SessionState {
+    /// Moves the window up to `floor`, and drops the outcomes below it.
     fn raise_floor(&mut self, floor: u64) {
         self.floor = self.floor.max(floor);
-        let floor = self.floor;
-        while let Some((_, outcome)) = self.outcomes.pop_front_if(|(sequence, _)| *sequence < floor)
+
+        while let Some(dropped) = self.outcomes.pop_front_if(|stored| stored.sequence < self.floor)
         {
-            self.weight -= weight(&outcome);
+            self.weight -= weight(&dropped.outcome);
         }
     }
 
     /// Returns the position of the outcome of `sequence`, or `Err` with the one to insert it at.
     fn find(&self, sequence: u64) -> std::result::Result<usize, usize> {
         match self.outcomes.back() {
-            Some((last, _)) if *last >= sequence => {
-                self.outcomes.binary_search_by_key(&sequence, |(known, _)| *known)
+            Some(last) if last.sequence >= sequence => {
+                self.outcomes.binary_search_by_key(&sequence, |stored| stored.sequence)
             }
             _ => Err(self.outcomes.len()),
         }
@@ -294,11 +324,12 @@ impl SessionState {
 
         put_varint(out, self.floor);
         put_varint(out, self.last_active.millis());
-        let mut before = self.floor;
-        for (sequence, outcome) in &self.outcomes {
-            put_varint(out, sequence - before);
+
+        let mut previous = self.floor;
+        for StoredOutcome { sequence, outcome } in &self.outcomes {
+            put_varint(out, sequence - previous);
             outcome.put(out);
-            before = *sequence;
+            previous = *sequence;
         }
     }
 
@@ -311,16 +342,22 @@ impl SessionState {
         let user = Bytes::copy_from_slice(&reader.bytes(user_len)?);
         let floor = reader.varint()?;
         let last_active = ClusterTime::at(reader.varint()?);
+
+        let out_of_order = || corrupt("a session", "sequences out of order");
         let mut outcomes = VecDeque::new();
-        let mut before = floor;
+        let mut sequence = floor;
         while reader.remaining() > 0 {
+            // Only the first outcome can be at a distance of 0, from the floor.
             let distance = reader.varint()?;
-            let out_of_order = distance == 0 && !outcomes.is_empty();
-            let sequence = before.checked_add(distance).filter(|_| !out_of_order);
-            before = sequence.ok_or_else(|| corrupt("a session", "sequences out of order"))?;
-            outcomes.push_back((before, Outcome::take(&mut reader)?));
+            if distance == 0 && !outcomes.is_empty() {
+                return Err(out_of_order());
+            }
+
+            sequence = sequence.checked_add(distance).ok_or_else(out_of_order)?;
+            outcomes.push_back(StoredOutcome { sequence, outcome: Outcome::take(&mut reader)? });
         }
-        let weight = outcomes.iter().map(|(_, outcome)| weight(outcome)).sum();
+
+        let weight = outcomes.iter().map(|stored| weight(&stored.outcome)).sum();
         Ok(Self { user, last_active, floor, outcomes, weight })
     }
 }

@@ -1,11 +1,13 @@
 //! The settings of the cluster, and the size limits among them.
 //!
-//! The limits are checked when a write is applied, after its session and its idempotency key have
-//! been looked up. So a limit that is lowered never rejects the repetition of a write that was
-//! applied.
+//! Whatever all members must agree on is replicated state. The first node seeds it from its
+//! configuration.
 //!
-//! The row, in `sessions`: `fa` to [`StoredSettings`], encoded by [`codec`]. It is in memory as
-//! well.
+//! The limits are checked when a write is applied, after its session and its idempotency key have
+//! been looked up. So a limit that is lowered never rejects the retry of a write that was applied.
+//!
+//! The row, in `sessions`: the key is `fa`, the row [`StoredSettings`] encoded by [`codec`]. It is
+//! in memory as well.
 
 use super::abort::{self, Rejection};
 use super::rows::{self, Version};
@@ -24,7 +26,7 @@ pub const KEY: u8 = 0xfa;
 /// The settings of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredSettings {
-    /// The current ones.
+    /// The current settings.
     pub current: Settings,
     /// The highest limits that the cluster has ever had. No larger key or value was ever accepted,
     /// so these may be checked before the log.
@@ -53,6 +55,8 @@ pub(super) fn store(context: &mut Context<'_>, current: Settings) {
 }
 
 /// Rejects a command whose `changes` create a key or store a value that is over the `limits`.
+///
+/// A key or a value that was stored before a limit was lowered may stay.
 pub(super) fn check_limits(limits: Limits, changes: &[Change]) -> abort::Result<()> {
     for Change { space, key, old, new } in changes {
         let (Space::Kv, Some(new)) = (space, new) else { continue };

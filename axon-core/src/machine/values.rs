@@ -1,11 +1,12 @@
-//! Large values, which are stored apart from their keys and written once.
+//! Large values, which are stored separately from their keys and written once.
 //!
-//! A large value is a row of its own in `values`, and its version has a [`ValueRef`]. So whatever
-//! moves or inspects a version touches no value: an overwrite, a delete, a compare of revisions, a
-//! list of keys, a sweep. See Lu et al., "`WiscKey`: Separating Keys from Values in SSD-conscious
-//! Storage", FAST 2016.
+//! A value of more than 512 bytes ([`Sizes::inline_value_bytes_max`]) is a row of its own in
+//! `values`, and its version has a [`ValueRef`]. So whatever moves or inspects a version touches no
+//! value: an overwrite, a delete, a compare of revisions, a list of keys, a sweep. See Lu et al.,
+//! "`WiscKey`: Separating Keys from Values in SSD-conscious Storage", FAST 2016.
 //!
-//! * Ids only grow, and are equal on all replicas. The row of a value never changes.
+//! * Ids only grow, and are equal on all replicas. So hashes, snapshots and plug-in engines see
+//!   ordinary rows. The row of a value never changes.
 //! * Consecutive versions of a key may share a value. The revision that supersedes the last of them
 //!   *releases* the value, and the sweep of that revision removes it.
 
@@ -27,7 +28,7 @@ pub struct ValueChange {
     pub bytes: Option<Bytes>,
 }
 
-/// Stores `bytes` apart if they are large. Returns what the row of their version has.
+/// Stores `bytes` separately if they are large. Returns the value for the row of their version.
 pub(super) fn store(metadata: &mut Metadata, batch: &mut Batch, bytes: Bytes) -> Value {
     if bytes.len() <= Sizes::current().inline_value_bytes_max {
         return Value::Inline(bytes);
@@ -50,7 +51,7 @@ pub(super) fn remove(metadata: &mut Metadata, batch: &mut Batch, reference: Valu
     batch.values.push(ValueChange { reference, bytes: None });
 }
 
-/// Returns the values that only the history needs according to a row of `changes`, in a state that is
+/// Returns the values that a row of `changes` has released, and that still exist in a state that is
 /// swept up to `swept`.
 pub(crate) fn released_by(key: &[u8], row: &Bytes, swept: Revision) -> Result<Vec<ValueRef>> {
     if rows::number(key)? <= swept.0 {
@@ -70,7 +71,7 @@ pub fn read(store: &dyn ReadRows, value: &Value) -> Result<Bytes> {
     }
 }
 
-/// Like [`read`], at the cost of a command.
+/// Like [`read`], but charges the command for it.
 pub(super) fn read_metered(store: &MeteredRows, value: &Value) -> abort::Result<Bytes> {
     let cost = match value {
         // It was paid for with the row of its version.

@@ -1,13 +1,14 @@
 //! The wall clock in the log, from which revisions get their times.
 //!
-//! The times of revisions never decrease, so that the revision of a time can be found by bisection.
-//! A clock that is behind therefore has no effect. But if all clocks jump into the future and
-//! return, that would keep every later revision there. So:
+//! The leader stamps its wall clock into each entry, and a revision gets the highest stamp so far.
+//! So times never decrease, and the revision of a time can be found by bisection. A clock that is
+//! behind has no effect. But if all clocks jump into the future and return, every later revision
+//! would stay in the future. Therefore:
 //!
-//! * A jump is an advance of the wall clock that cluster time does not share. A downtime is one,
-//!   too.
+//! * A *jump* is an advance of the wall clock that cluster time does not share. A downtime is a
+//!   jump, too.
 //! * The clock may go back, but only to undo a jump of about that size.
-//! * The revisions in between keep their rows. A correction limits the time that is read from them.
+//! * The revisions in between keep their rows. A *correction* caps the time that is read from them.
 
 use super::corrupt;
 use super::rows::{Reader, put_varint};
@@ -53,13 +54,14 @@ impl WallClock {
         self.millis
     }
 
-    /// Follows the `stamp` of an entry, which was made `elapsed` milliseconds of cluster time after
-    /// the previous one. The store is at `revision`.
-    pub(super) fn follow(&mut self, stamp: u64, elapsed: u64, revision: Revision) {
+    /// Advances to the `stamp` of an entry, which was made `elapsed` milliseconds of cluster time
+    /// after the previous one. The store is at `revision`.
+    pub(super) fn advance(&mut self, stamp: u64, elapsed: u64, revision: Revision) {
         let expected = self.millis.saturating_add(elapsed);
 
         let ahead = stamp.saturating_sub(expected);
-        if ahead >= JUMP_MILLIS_MIN && self.millis > 0 {
+        let is_first_stamp = self.millis == 0;
+        if ahead >= JUMP_MILLIS_MIN && !is_first_stamp {
             self.add_jump(ahead);
         }
 
@@ -91,13 +93,15 @@ impl WallClock {
         true
     }
 
+    /// Adds a correction, which replaces the earlier ones that cap at the same time or later.
     fn correct(&mut self, correction: Correction) {
         let corrections = Arc::make_mut(&mut self.corrections);
         corrections.retain(|earlier| earlier.millis < correction.millis);
         corrections.push(correction);
 
         if corrections.len() > CORRECTIONS_MAX {
-            corrections[0].revision = corrections.remove(1).revision;
+            let second = corrections.remove(1);
+            corrections[0].revision = second.revision;
         }
     }
 
@@ -108,7 +112,8 @@ impl WallClock {
         next.map_or(stored, |correction| stored.min(correction.millis))
     }
 
-    /// Encodes all but [`millis`](Self::millis), which older backups have as well.
+    /// Encodes the jumps and the corrections. The caller encodes [`millis`](Self::millis), which
+    /// older backups have as well.
     pub(super) fn encode_jumps(&self, out: &mut BytesMut) {
         put_varint(out, self.jumps.len() as u64);
         for size in self.jumps.iter() {
@@ -157,7 +162,7 @@ mod tests {
         let mut clock = WallClock::default();
         let mut stored = Vec::new();
         for (revision, stamp) in (0..).zip(stamps) {
-            clock.follow(stamp * 1_000, 1_000, Revision(revision));
+            clock.advance(stamp * 1_000, 1_000, Revision(revision));
             stored.push((Revision(revision + 1), clock.millis()));
         }
         stored

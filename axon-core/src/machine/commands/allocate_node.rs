@@ -21,11 +21,13 @@ impl ReplicatedCommand for AllocateNode {
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
-        // `Bootstrap` records the id of the first node. Before it, that id could be handed out again.
+        // `Bootstrap` records the id of the first node. Until then, that id could be handed out
+        // again.
         if context.metadata.cluster_id.is_none() {
             let reason = "the cluster is not bootstrapped yet; try again";
             return Ok(Outcome::Refused(reason.into()).into());
         }
+
         let id = context.joiners.allocate(&mut context.metadata.last_node_id, self.nonce);
         Ok(Outcome::NodeAllocated(id).into())
     }

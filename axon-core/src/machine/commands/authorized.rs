@@ -1,4 +1,4 @@
-//! Applies another command in the name of its author, if that still has the permissions for it.
+//! Applies another command on behalf of its author, if the author still has the permissions for it.
 
 use super::{Checked, Command, CommandResult, Outcome, ReplicatedCommand, SpaceUse, refused};
 use crate::access::{Access, Author, Authorization, Denial, Permission, check_name};
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 /// it stores besides keys, belong to the author.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Authorized {
-    /// Who sends it, and what that needs.
+    /// The author, and the permissions that the command needs.
     pub authorization: Authorization,
     /// Any command of a client.
     #[serde(deserialize_with = "crate::runtime::codec::nested")]
@@ -52,16 +52,18 @@ impl ReplicatedCommand for Authorized {
 
         let name = authorization.author.name();
         context.batch.author = name.map(|name| Bytes::copy_from_slice(name.as_bytes()));
-        context.is_author_restricted =
-            matches!(authorization.author, Author::User { .. }) && context.access.is_enforced();
+        let is_user = matches!(authorization.author, Author::User { .. });
+        context.is_author_restricted = is_user && context.access.is_enforced();
 
+        // The batch outlives this command, so the author is cleared after a rejection, too.
         let result = command.apply(context);
         context.batch.author = None;
         result
     }
 }
 
-/// Returns the cost of checking `authorization`: each needed permission meets each granted one.
+/// Returns the cost of checking `authorization`, which compares each needed permission with each
+/// granted one.
 fn cost(access: &Access, authorization: &Authorization) -> u64 {
     let Author::User { name, .. } = &authorization.author else { return 0 };
 

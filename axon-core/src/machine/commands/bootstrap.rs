@@ -7,8 +7,8 @@ use crate::settings::Settings;
 use crate::types::{ClusterId, Limits, NodeId};
 use serde::{Deserialize, Serialize};
 
-/// Records the cluster's id and its settings, unless it has them: before the first write, the first
-/// backup, and before a second node joins.
+/// Records the cluster's id and its settings, unless it has them already. This happens before the
+/// first write, the first backup, and the join of a second node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bootstrap {
     /// The new cluster's id.

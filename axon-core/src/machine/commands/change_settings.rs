@@ -17,7 +17,7 @@ pub struct ChangeSettings {
 }
 
 impl ReplicatedCommand for ChangeSettings {
-    /// A quota or a shorter history is what a full cluster needs.
+    /// A cluster whose disks are full may need a quota or a shorter history.
     fn space_use(&self) -> SpaceUse {
         SpaceUse::Essential
     }
@@ -38,6 +38,7 @@ impl ReplicatedCommand for ChangeSettings {
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
+        // Work on copies, so that an invalid result changes nothing.
         let mut changed = context.current_settings().clone();
         let mut quotas = context.quotas.clone();
 
@@ -63,7 +64,7 @@ impl ReplicatedCommand for ChangeSettings {
             return Ok(Outcome::Refused(format!("there can be at most {QUOTAS_MAX} quotas")).into());
         }
 
-        // Most prefixes are small. Their quotas then hold from this command on.
+        // Most prefixes have few keys. One step counts them, so their quotas hold at once.
         quotas.count_step(context.metadata, context.rows)?;
         settings::store(context, changed);
 

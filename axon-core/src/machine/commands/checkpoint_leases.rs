@@ -24,12 +24,15 @@ impl ReplicatedCommand for CheckpointLeases {
         // The lessor bounds the number of leases.
         context.rows.lift_limit();
 
-        let mut last = None;
+        let mut previous: Option<LeaseId> = None;
         for (lease, remaining_millis) in self.remaining {
-            // Rows that this command has changed cannot be read again: a repeated lease is skipped.
-            if last.replace(lease) >= Some(lease) {
+            // A command cannot read its own changes, so no lease may come twice.
+            let is_ascending = previous.is_none_or(|previous| previous < lease);
+            if !is_ascending {
                 break;
             }
+            previous = Some(lease);
+
             leases::set_remaining(context.rows, context.batch, lease, remaining_millis)?;
         }
         Ok(Outcome::Done.into())

@@ -1,17 +1,18 @@
 //! Commits an optimistic transaction: validates its reads, then applies its writes.
 //!
-//! This is backward validation (Kung and Robinson, "On Optimistic Methods for Concurrency Control", 1981). If every
-//! read returns now what it returned then, the transaction takes effect at this point of the log.
+//! This is backward validation (Kung and Robinson, "On Optimistic Methods for Concurrency Control",
+//! 1981). If every read still returns what it returned in the snapshot, the transaction takes
+//! effect at this point of the log.
 //!
-//! A range is unchanged if none of its keys is newer than the snapshot, and it has as many keys as before. That
-//! finds inserts, updates and deletes, and needs no history.
+//! A range is unchanged if none of its keys is newer than the snapshot, and it has as many keys as
+//! before. That detects inserts, updates and deletes, and needs no history.
 
 use super::txn::{self, check_arguments};
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, check_range};
 use crate::error::check_len;
 use crate::machine::Context;
 use crate::machine::abort::Result;
-use crate::machine::kv::{self, Current};
+use crate::machine::kv;
 use crate::machine::meter::SEARCH_COST;
 use crate::sizes::COST_MAX;
 use crate::txn::{Commit, OPERATIONS_MAX, Read, Txn, at_most};
@@ -24,20 +25,24 @@ pub const MEMO_BYTES_MAX: usize = 8 << 10;
 const READS_MAX: usize = (COST_MAX / SEARCH_COST) as usize;
 
 impl Read {
+    /// Reports whether this read still returns what it returned at revision `since`.
     fn is_unchanged(&self, context: &Context<'_>, since: Revision) -> Result<bool> {
-        let is_old = |current: Current| current.version.mod_revision <= since;
         match self {
             Self::Key { key, existed } => {
                 // Unlike the operations of a transaction, reads are bounded only by their cost.
                 context.rows.charge(SEARCH_COST)?;
-                Ok(kv::current(context.metadata, context.rows, key)?.map_or(!existed, is_old))
+
+                Ok(match kv::current(context.metadata, context.rows, key)? {
+                    Some(current) => current.version.mod_revision <= since,
+                    None => !existed,
+                })
             }
             Self::Range { range, keys } => {
                 let mut found = 0;
                 for row in kv::scan(context.metadata, context.rows, range)? {
                     let (_, current) = row?;
                     found += 1;
-                    if !is_old(current) || found > *keys {
+                    if current.version.mod_revision > since || found > *keys {
                         return Ok(false);
                     }
                 }
@@ -87,7 +92,9 @@ impl ReplicatedCommand for Commit {
             }
         }
 
-        Ok(match (Txn { then: writes, ..Txn::default() }).apply(context)?.stored {
+        let txn = Txn { then: writes, ..Txn::default() };
+        let outcome = txn.apply(context)?.stored;
+        Ok(match outcome {
             Outcome::Txn(done) => {
                 CommandResult { memo, ..Outcome::Committed(done.revision).into() }
             }

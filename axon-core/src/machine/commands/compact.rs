@@ -6,14 +6,14 @@ use crate::machine::abort::Result;
 use crate::types::Revision;
 use serde::{Deserialize, Serialize};
 
-/// Raises the compacted revision to `upto`: reads below it are rejected from here on. [`Sweep`](super::Sweep) removes
-/// the rows.
+/// Raises the compacted revision to `upto`, so that reads below it are rejected from here on.
+/// [`Sweep`](super::Sweep) removes the rows later, in bounded steps.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Compact {
     /// The new compacted revision, at most the store's revision. It never decreases.
     pub upto: Revision,
-    /// Whether a client has requested it. Then watches below it are rejected, too, as in etcd. Otherwise only those
-    /// that would miss a change.
+    /// Whether a client has requested it. Then all watches below `upto` are rejected, as in etcd.
+    /// Otherwise only those that would miss a change are.
     pub is_requested: bool,
 }
 

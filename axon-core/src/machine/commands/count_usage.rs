@@ -6,7 +6,7 @@ use crate::machine::abort::Result;
 use crate::types::Limits;
 use serde::{Deserialize, Serialize};
 
-/// Takes the next step, if there is one.
+/// Counts the next keys of a quota whose usage is not known yet, if there is one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CountUsage;
 

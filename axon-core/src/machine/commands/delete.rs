@@ -40,11 +40,15 @@ impl ReplicatedCommand for Delete {
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
         let Self { key } = self;
-        let before = kv::current(context.metadata, context.rows, &key)?;
-        let edit = before.map(|before| KeyEdit::removal(key, before));
-        let previous = edit.as_ref().and_then(KeyEdit::previous);
-        let edits: Vec<KeyEdit> = edit.into_iter().collect();
-        let revision = kv::commit(context.metadata, context.batch, edits);
+
+        let Some(before) = kv::current(context.metadata, context.rows, &key)? else {
+            let revision = context.metadata.revision;
+            return Ok(Outcome::Deleted(DeleteOutcome { revision, previous: None }).into());
+        };
+
+        let edit = KeyEdit::removal(key, before);
+        let previous = edit.previous();
+        let revision = kv::commit(context.metadata, context.batch, [edit]);
         Ok(Outcome::Deleted(DeleteOutcome { revision, previous }).into())
     }
 }

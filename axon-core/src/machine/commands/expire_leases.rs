@@ -14,14 +14,15 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Keys after which a command ends no further lease. The lessor proposes those again.
+/// Once a command has removed this many keys, it ends no further lease. The lessor proposes the
+/// remaining leases again.
 const EXPIRED_KEYS_MAX: u64 = 1_000;
 
-/// Removes these leases and their keys, each lease under its own revision. It does so for the user who has attached the
-/// keys.
+/// Removes these leases and their keys, each lease under its own revision. The author of that
+/// revision is the user who has attached the keys.
 ///
-/// Only the lessor proposes it, to its own log and for the term in which it decided: another leader may have
-/// kept the lease alive since then.
+/// Only the lessor proposes it, to its own log and for the term in which it decided: another leader
+/// may have kept the lease alive since then.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpireLeases {
     /// The leases. A command may end before the last one.
@@ -40,15 +41,16 @@ impl ReplicatedCommand for ExpireLeases {
         let mut seen = BTreeSet::new();
         let mut authors = Authors::default();
         for lease in self.leases {
-            // Rows that this command has changed cannot be read again.
+            // A command cannot read its own changes, so no lease may come twice.
             let is_repeated = !seen.insert(lease);
-            if is_repeated || deleted >= EXPIRED_KEYS_MAX || context.rows.is_step_full() {
+            let is_full = deleted >= EXPIRED_KEYS_MAX || context.rows.is_step_full();
+            if is_repeated || is_full {
                 break;
             }
 
             let Some(revocation) = Revocation::prepare(context, lease)? else { continue };
 
-            // A lease that would fit into a step of its own must not lose its keys in two.
+            // The lease may fit into a command of its own, which removes its keys atomically.
             if revocation.step.more && deleted > 0 {
                 break;
             }
@@ -58,6 +60,7 @@ impl ReplicatedCommand for ExpireLeases {
             context.batch.author = None;
             deleted += ended?.deleted;
 
+            // A restore may stop between two leases.
             if context.batch.last_revision == Some(context.metadata.revision) {
                 break;
             }
@@ -66,10 +69,10 @@ impl ReplicatedCommand for ExpireLeases {
     }
 }
 
-/// Looks up who has made revisions.
+/// Looks up the authors of revisions.
 ///
-/// Their rows may be large. So they have a budget of their own, a step for the whole command: a
-/// name is not worth that leases end late.
+/// Their rows may be large, and finding a name must not delay the expiry of leases. So these reads
+/// are not metered, but have a budget of their own: one step for the whole command.
 #[derive(Default)]
 struct Authors {
     known: BTreeMap<Revision, Option<Arc<str>>>,
@@ -100,6 +103,7 @@ impl Authors {
         Ok(common.map(|author| Bytes::copy_from_slice(author.as_bytes())))
     }
 
+    /// Returns the author of `revision`; `None` if it is unknown, or the budget is used up.
     fn of(&mut self, context: &Context<'_>, revision: Revision) -> Result<Option<Arc<str>>> {
         if let Some(author) = self.known.get(&revision) {
             return Ok(author.clone());

@@ -19,13 +19,16 @@ impl ReplicatedCommand for GrantLease {
     const TAKES_IDEMPOTENCY_KEY: bool = true;
 
     fn check(&self, _: &Limits) -> Checked {
-        self.lease.map_or(Ok(()), check_lease)?;
+        if let Some(lease) = self.lease {
+            check_lease(lease)?;
+        }
         check_ttl(self.ttl_millis)
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
-        // Otherwise it could take the id of an ended lease, whose holder would keep that one alive.
-        if self.lease.is_some_and(leases::is_reserved) && context.tenant()?.is_some() {
+        // Otherwise a user could take the id of an ended lease, whose former holder would then keep
+        // the new lease alive.
+        if self.lease.is_some_and(leases::is_reserved) && context.restricted_author()?.is_some() {
             let reason = "this lease id is reserved: choose another, or let the cluster choose";
             return Ok(Outcome::Refused(reason.into()).into());
         }

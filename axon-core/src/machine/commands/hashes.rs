@@ -6,7 +6,7 @@ use crate::machine::{Context, HashRequest};
 use crate::types::{Limits, LogIndex, NodeId};
 use serde::{Deserialize, Serialize};
 
-/// Lets every replica note the hash of its state as of this entry.
+/// Makes every replica note the hash of its state as of this entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NoteHash;
 
@@ -61,7 +61,7 @@ impl ReplicatedCommand for CompareHashes {
         SpaceUse::Essential
     }
 
-    /// It makes replicas halt, so that only the leader that gathered the reports may propose it.
+    /// It can halt replicas, so only the leader that gathered the reports may propose it.
     fn check(&self, _: &Limits) -> Checked {
         Err(refused("only a leader compares hashes"))
     }

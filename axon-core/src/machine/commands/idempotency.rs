@@ -1,20 +1,21 @@
 //! Idempotency keys: a command is applied once under its key, whichever client or replica sends it.
 //!
-//! Sessions do this for the retries of one client. An idempotency key is chosen by the application and
-//! is valid for the whole cluster.
+//! Sessions do this for the retries of one client. An idempotency key is chosen by the application
+//! and is valid for the whole cluster.
 //!
-//! * A command under a stored key is not applied; its answer is the outcome of the first one.
+//! * A command under a stored key is not applied. It gets the outcome of the first one.
 //! * Keys expire after [`EXPIRES_AFTER`] of cluster time. Each command that stores a key removes a
-//!   few expired ones of the same user.
-//! * All keys together have a limit in bytes. Beyond it, the user who has the most loses its oldest
-//!   ones ([`key_queues`]). So nobody loses a key early who has no more than an equal share.
+//!   few expired keys of the same user.
+//! * All keys together have a limit in bytes. Beyond it, the user who has the most loses the oldest
+//!   ones ([`key_queues`]). So a user who has no more than an equal share never loses a key early.
+//! * The key of a rejected command is not stored, because the command changed nothing. The client
+//!   can correct it and send it again.
+//! * The key of a transaction whose compares failed is stored, so that a late copy of it is not
+//!   applied. But another command may take that key over.
 //!
-//! A rejected command changed nothing, so that its key is not stored: the client can correct the
-//! command and send it again. The key of a transaction whose compares failed is stored, so that a late copy of it is
-//! not applied, but another command may take it over.
-//!
-//! The rows, in `sessions`: `ff` and the key to `1`, fingerprint (16 bytes, big endian), the number
-//! of its entry, cluster time (varints), outcome, memo.
+//! The rows, in `sessions`: the key is `ff` and the idempotency key. The row is `1`, the
+//! fingerprint (16 bytes, big endian), the number of its queue entry and cluster time (varints),
+//! the outcome, and the memo.
 
 use super::{CommandResult, Outcome};
 use crate::machine::abort::Result;
@@ -30,17 +31,21 @@ use std::time::Duration;
 pub const STORED_KEY_BYTES_MAX: usize = 256;
 /// Cluster time after which a key can be used again.
 pub const EXPIRES_AFTER: Duration = Duration::from_hours(24);
-/// How many times its own size a new key removes at most: more than once, so that a backlog
+/// A new key evicts up to this many times its own size. It is more than 1, so that a backlog
 /// shrinks.
 const REMOVED_PER_BYTE: u64 = 2;
 
-const BY_KEY: u8 = 0xff;
+/// The first byte of the keys of the rows.
+const PREFIX: u8 = 0xff;
 const FORMAT: u8 = 1;
 
 /// The stored data of a command that was applied under a key.
 pub struct KeyRecord {
+    /// A hash of the command.
     fingerprint: u128,
+    /// The number of the key's entry in its user's queue.
     number: u64,
+    /// When the command was applied.
     at: ClusterTime,
     /// The outcome of the command.
     pub outcome: Outcome,
@@ -54,7 +59,7 @@ pub fn used(
     now: ClusterTime,
     get: impl FnOnce(&Bytes) -> storage::Result<Option<Bytes>>,
 ) -> storage::Result<Option<KeyRecord>> {
-    let known = get(&by_key(key))?.as_ref().map(KeyRecord::decode).transpose()?;
+    let known = get(&row_key(key))?.as_ref().map(KeyRecord::decode).transpose()?;
     Ok(known.filter(|known| !known.is_expired(now) && !known.is_conflict()))
 }
 
@@ -66,7 +71,7 @@ pub fn earlier_outcome(
     now: ClusterTime,
     get: impl FnOnce(&Bytes) -> storage::Result<Option<Bytes>>,
 ) -> storage::Result<Option<Outcome>> {
-    let Some(row) = get(&by_key(key))? else { return Ok(None) };
+    let Some(row) = get(&row_key(key))? else { return Ok(None) };
     let known = KeyRecord::decode(&row)?;
 
     let is_repeated = known.fingerprint == fingerprint && !known.is_expired(now);
@@ -86,21 +91,34 @@ pub(super) fn apply_once(
     }
 
     let now = context.metadata.clock;
-    let old = context.rows.get(Space::Sessions, &by_key(key))?;
+    let old = context.rows.get(Space::Sessions, &row_key(key))?;
     match old.as_ref().map(KeyRecord::decode).transpose()? {
         Some(known) if known.is_expired(now) => {}
         Some(known) if known.fingerprint == fingerprint => return Ok(known.outcome.into()),
-        Some(known) if !known.is_conflict() => return Ok(Outcome::KeyReused.into()),
-        _ => {}
+        Some(known) if known.is_conflict() => {}
+        Some(_) => return Ok(Outcome::KeyReused.into()),
+        None => {}
     }
 
     let result = run(context)?;
-    if result.stored.is_rejection() {
-        return Ok(result);
+    if !result.stored.is_rejection() {
+        store(context, key, fingerprint, &result, old)?;
     }
+    Ok(result)
+}
 
+/// Stores `result` under `key` in place of the `old` row, and appends the key to its user's queue.
+fn store(
+    context: &mut Context<'_>,
+    key: &Bytes,
+    fingerprint: u128,
+    result: &CommandResult,
+    old: Option<Bytes>,
+) -> Result<()> {
+    let now = context.metadata.clock;
     let user = context.batch.author.clone().unwrap_or_default();
     let number = context.key_queues.numbers(&user).end;
+
     let record = KeyRecord {
         fingerprint,
         number,
@@ -109,19 +127,22 @@ pub(super) fn apply_once(
         memo: result.memo.clone(),
     };
     let row = context.batch.row(|out| record.encode(out));
+
     let entry = Entry::new(key.clone(), row.len(), now);
     make_room(context, &user, &entry)?;
 
     context.metadata.idempotency_stored += u64::from(old.is_none());
-    context.batch.change(Space::Sessions, by_key(key), old, Some(row));
+    context.batch.change(Space::Sessions, row_key(key), old, Some(row));
 
     let entry = context.batch.row(|out| entry.encode(out));
     context.batch.change(Space::Sessions, key_queues::row_key(&user, number), None, Some(entry));
-    Ok(result)
+    Ok(())
 }
 
-/// Removes the oldest entries of one queue before `user` gets a `new` one: those that are over the
-/// limit if all keys are too large together, and otherwise the expired ones of `user`.
+/// Removes the oldest entries of one queue before `user` gets a `new` one.
+///
+/// If all keys together would be over the limit, it evicts from the queue that
+/// [`victim`](key_queues::KeyQueues::victim) chooses. Otherwise it removes expired keys of `user`.
 fn make_room(context: &mut Context<'_>, user: &Bytes, new: &Entry) -> Result<()> {
     let now = context.metadata.clock;
     let queues = context.key_queues;
@@ -141,22 +162,26 @@ fn make_room(context: &mut Context<'_>, user: &Bytes, new: &Entry) -> Result<()>
         let entry_row = context.rows.get(Space::Sessions, &entry_key)?;
         let entry_row = entry_row.ok_or_else(|| corrupt("idempotency keys", "a row is missing"))?;
         let entry = Entry::decode(&entry_row)?;
-        if freed >= excess && now.since(entry.at) < EXPIRES_AFTER {
+
+        // Once the keys are within the limit, only expired ones are removed.
+        let is_within_limit = freed >= excess;
+        if is_within_limit && now.since(entry.at) < EXPIRES_AFTER {
             break;
         }
 
-        // The key may have been stored again since, or is being stored now.
-        let row = context.rows.get(Space::Sessions, &by_key(&entry.key))?;
+        // The key may have been stored again since, or is being stored now. Then only the entry is
+        // removed.
+        let row = context.rows.get(Space::Sessions, &row_key(&entry.key))?;
         let record = row.as_ref().map(KeyRecord::decode).transpose()?;
         if let Some(record) = record
             && record.number == number
             && entry.key != new.key
         {
             // An entry from an older backup has no time of its own.
-            if freed >= excess && !record.is_expired(now) {
+            if is_within_limit && !record.is_expired(now) {
                 break;
             }
-            context.batch.change(Space::Sessions, by_key(&entry.key), row, None);
+            context.batch.change(Space::Sessions, row_key(&entry.key), row, None);
             context.metadata.idempotency_removed += 1;
         }
 
@@ -166,8 +191,8 @@ fn make_room(context: &mut Context<'_>, user: &Bytes, new: &Entry) -> Result<()>
     Ok(())
 }
 
-fn by_key(key: &[u8]) -> Bytes {
-    [&[BY_KEY], key].concat().into()
+fn row_key(key: &[u8]) -> Bytes {
+    [&[PREFIX], key].concat().into()
 }
 
 impl KeyRecord {
@@ -175,6 +200,7 @@ impl KeyRecord {
         now.since(self.at) >= EXPIRES_AFTER
     }
 
+    /// Reports whether the command was a transaction whose compares failed, and that only read.
     fn is_conflict(&self) -> bool {
         matches!(&self.outcome, Outcome::Txn(done) if done.is_conflict())
     }

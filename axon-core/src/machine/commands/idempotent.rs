@@ -7,7 +7,8 @@ use crate::types::Limits;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Applies `command` unless one was applied under the same key before: then it returns that one's outcome.
+/// Applies `command`, unless one was applied under the same key before. Then it returns the outcome
+/// of that one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Idempotent {
     /// The client's idempotency key.

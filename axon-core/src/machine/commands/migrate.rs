@@ -1,4 +1,11 @@
-//! Applies a step of a [migration](crate::migration).
+//! Applies a step of a [migration](crate::migration) from another store.
+//!
+//! * A step that changes keys names the revision that it expects. A replayed revision must give the
+//!   same versions as it did in the source.
+//! * Up to the base revision, a step skips ahead and leaves everything before it compacted. So the
+//!   keys never change without the revision, and no cache or watcher needs to know of migrations.
+//! * While a migration is in progress, the state machine rejects every other command that changes a
+//!   key, or creates or ends a lease.
 
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse};
 use super::{check_key_value, check_lease, check_ttl, refused};
@@ -46,9 +53,10 @@ impl ReplicatedCommand for Migrate {
                 check_lease(*lease)?;
                 check_ttl(*ttl_millis)
             }),
-            Step::Finish { accounts, .. } => {
-                accounts.problems().first().map_or(Ok(()), |problem| Err(refused(problem)))
-            }
+            Step::Finish { accounts, .. } => match accounts.problems().first() {
+                Some(problem) => Err(refused(problem)),
+                None => Ok(()),
+            },
         }
     }
 
@@ -58,8 +66,8 @@ impl ReplicatedCommand for Migrate {
         match (self.step, context.metadata.migration) {
             (Step::Begin { migration, revision }, _) => begin(context, migration, revision)?,
             (Step::Apply { after, upto, changes }, Some(Following(Migration { base, .. }))) => {
-                // Otherwise an earlier attempt has applied it.
-                if upto > context.metadata.revision {
+                let is_applied_already = upto <= context.metadata.revision;
+                if !is_applied_already {
                     expect_revision(context, after)?;
                     apply_changes(context, base, upto, &changes)?;
                 }
@@ -80,9 +88,7 @@ impl ReplicatedCommand for Migrate {
             (Step::Abort, Some(Following(_))) => context.metadata.migration = None,
             // An earlier attempt has done it.
             (Step::Finish { .. }, Some(Finished(_))) | (Step::Abort, None) => {}
-            _ => {
-                return Err(reject("no migration is in progress".into()));
-            }
+            _ => return Err(reject("no migration is in progress".into())),
         }
         Ok(Outcome::Done.into())
     }
@@ -101,7 +107,9 @@ fn check_changes(upto: Revision, changes: &[Change], limits: &Limits) -> Checked
         };
 
         check_key_value(&stored.key, &stored.value, limits)?;
-        stored.lease.map_or(Ok(()), check_lease)?;
+        if let Some(lease) = stored.lease {
+            check_lease(lease)?;
+        }
 
         let is_possible = (Revision(1)..=stored.mod_revision).contains(&stored.create_revision)
             && (1..=REVISION_MAX.0).contains(&stored.version);
@@ -116,9 +124,10 @@ fn begin(context: &mut Context<'_>, migration: Migration, revision: Revision) ->
     expect_revision(context, revision)?;
 
     // Skipping revisions would leave the rows of an earlier history behind.
-    let is_new = revision == Revision::INITIAL;
+    let skips_revisions = migration.base > revision;
+    let has_history = revision != Revision::INITIAL;
     let is_repeated = context.metadata.migration == Some(Following(migration));
-    if migration.base > revision && !is_new && !is_repeated {
+    if skips_revisions && has_history && !is_repeated {
         return Err(reject("the store has been written to".into()));
     }
 
@@ -136,15 +145,15 @@ fn apply_changes(
     add_unknown_leases(context, changes)?;
     let mut written = Written::default();
 
-    if context.metadata.revision < base.min(upto) {
-        let loaded;
-        (loaded, changes) =
-            changes.split_at(changes.partition_point(|change| change.revision() <= base));
-        kv::load(context, &mut written, base.min(upto), loaded)?;
+    let load_upto = base.min(upto);
+    if context.metadata.revision < load_upto {
+        let count = changes.partition_point(|change| change.revision() <= base);
+        kv::load(context, &mut written, load_upto, &changes[..count])?;
+        changes = &changes[count..];
     }
 
-    for revision in changes.chunk_by(|one, other| one.revision() == other.revision()) {
-        replay(context, &mut written, revision)?;
+    for of_revision in changes.chunk_by(|one, other| one.revision() == other.revision()) {
+        replay(context, &mut written, of_revision)?;
     }
 
     if context.metadata.revision < upto {

@@ -1,13 +1,14 @@
 //! The replicated commands: one file each, and one table of them.
 //!
-//! A command's file has its arguments, its limits, what it does to the state and its outcome. To add
-//! a command: write its file, append it to the table of [`Command`]s and its outcome to the table of
-//! [`Outcome`]s, and call it from `local/`.
+//! A command's file has its arguments, its limits, what it does to the state, and its outcome. To
+//! add a command: write its file, append it to the table of [`Command`]s and its outcome to the
+//! table of [`Outcome`]s, and call it from `local/`.
 //!
-//! * Both tables are append-only, and a field is never removed: a command's position in its table
-//!   is in every log, an outcome's number in stored rows and in messages between replicas.
-//! * A replica halts at a command that it does not know. So a new command raises [`CLUSTER_VERSION`], and is proposed
-//!   only once the cluster was [upgraded](Upgrade) to the version that it needs ([`Command::cluster_version`]).
+//! * Both tables are append-only, and a field is never removed. A command's position in its table
+//!   is in every log, and an outcome's number is in stored rows and in messages between replicas.
+//! * A replica halts at a command that it does not know. So a new command raises
+//!   [`CLUSTER_VERSION`], and is proposed only once the cluster was [upgraded](Upgrade) to the
+//!   version that the command needs ([`Command::cluster_version`]).
 
 #[macro_use]
 mod table;
@@ -122,8 +123,8 @@ outcomes! {
     4 => NodeAllocated(NodeId),
     /// The request's session is unknown or expired, or its outcome is no longer stored.
     5 => Expired,
-    /// The command is rejected; nothing changed. The text is stored, and the hash of the state covers it:
-    /// the text of a given reason must never change.
+    /// The command is rejected; nothing changed. The text is stored and covered by the state hash,
+    /// so the text of a given reason must never change.
     6 => Refused(String),
     /// The transaction is done.
     7 => Txn(TxnOutcome),
@@ -229,24 +230,25 @@ pub(crate) trait ReplicatedCommand: Sized {
 pub struct LoggedCommand {
     /// The most that it may cost. It is the first field, so that [`packed`] can read it alone.
     pub allowance: u64,
-    /// Identifies the request, so that it is applied once; `None` only for commands that may safely be
-    /// applied twice.
+    /// Identifies the request, so that it is applied once; `None` only for commands that may safely
+    /// be applied twice.
     pub request: Option<RequestId>,
     /// The command.
     pub command: Command,
 }
 
 impl LoggedCommand {
-    /// Wraps a command that may safely be applied twice. It has the highest allowance, and so a log entry
-    /// of its own.
+    /// Wraps a command that may safely be applied twice. It gets the highest allowance, and
+    /// therefore a log entry of its own.
     pub fn repeatable(command: impl Into<Command>) -> Self {
         Self { allowance: COST_MAX, request: None, command: command.into() }
     }
 }
 
-/// Checks the encoded command of another replica before it enters the log: members may send it, it is
-/// within the highest possible limits, and every member understands it. A command that a replica
-/// cannot decode would make it halt.
+/// Checks the encoded command of another replica before it enters the log.
+///
+/// It must be a command that members may send, within the highest possible limits, and known to
+/// every member. A replica would halt at a command that it cannot decode.
 ///
 /// # Errors
 /// Why it is rejected.
@@ -258,6 +260,7 @@ pub(crate) fn check(encoded: &[u8], cluster_version: u16) -> Result<(), String> 
 
     let reason = |error: Error| error.to_string();
     check_len("command", encoded.len(), Sizes::current().command_bytes_max).map_err(reason)?;
+
     let LoggedCommand { command, .. } =
         codec::decode(encoded).map_err(|error| format!("not a command: {error}"))?;
     if command.cluster_version() > cluster_version {
@@ -348,6 +351,7 @@ mod tests {
         checked(OpenSession).unwrap();
         checked(Sweep { limit: 3 }).unwrap();
         checked(GrantLease { lease: None, ttl_millis: 1_000 }).unwrap();
+
         for (command, reason) in [
             (put("", "value"), "at least one byte"),
             (put("a key", "value"), "key has 5 bytes, the limit is 4"),
@@ -373,6 +377,7 @@ mod tests {
             let error = checked(command).unwrap_err();
             assert!(error.contains(reason), "{error}");
         }
+
         let large = vec![0; Limits::COMMAND_BYTES_MAX + 1];
         assert!(check(&large, CLUSTER_VERSION).unwrap_err().contains("command has"));
     }
@@ -415,6 +420,7 @@ mod tests {
         let changes = vec![Change::HistoryBytes(6), Change::SetQuota { prefix: "k".into(), quota }];
         let migration = Migration { source: 7, base: Revision(8) };
         let deleted = migration::Change::Delete { key: "k".into(), revision: Revision(2) };
+
         let commands: [Command; 26] = [
             OpenSession.into(),
             put("k", "v"),
@@ -446,6 +452,7 @@ mod tests {
             }
             .into(),
         ];
+
         let encoded = commands.map(|command| {
             let command = LoggedCommand { allowance: 9, request: Some(request), command };
             let encoded = codec::encode(&command);
@@ -453,6 +460,7 @@ mod tests {
             assert_eq!(codec::decode::<LoggedCommand>(&encoded), Ok(command));
             hex(&encoded)
         });
+
         let known = [
             "010901fb2c01020100",
             "010901fb2c01020101016b0176",

@@ -1,10 +1,11 @@
 //! Stored outcomes: the response to a repeated request.
 //!
-//! A stored outcome has a bounded size and no values: the values that a transaction read are read again,
-//! at the revision in [`OpOutcome::GotAt`]. It is the same in memory and in rows.
+//! A stored outcome has a bounded size and no values. The values that a transaction read are read
+//! again, at the revision in [`OpOutcome::GotAt`]. A stored outcome is the same in memory and in
+//! rows.
 //!
-//! A row has the outcome's number, then its fields in order: numbers as varints, a missing revision as
-//! 0, a text after its length.
+//! A row has the outcome's number, then its fields in order: numbers as varints, a missing revision
+//! as 0, a text after its length.
 
 use super::{OpOutcome, Outcome};
 use crate::machine::abort::Rejection;
@@ -83,19 +84,19 @@ impl From<Outcome> for CommandResult {
 }
 
 impl CommandResult {
-    /// Returns the response to the first request.
-    pub fn into_first(self) -> Outcome {
+    /// Returns the response to the first request: the stored outcome with the values that it read.
+    pub fn into_first_response(self) -> Outcome {
         let Self { mut stored, reads, .. } = self;
         if let Outcome::Txn(done) = &mut stored {
-            done.insert(reads);
+            done.fill_reads(reads);
         }
         stored
     }
 }
 
 impl Outcome {
-    /// Reports whether the command was rejected and changed nothing, so that a corrected one may be sent under
-    /// the same idempotency key.
+    /// Reports whether the command was rejected and changed nothing, so that a corrected one may be
+    /// sent under the same idempotency key.
     pub(crate) fn is_rejection(&self) -> bool {
         matches!(
             self,
@@ -199,11 +200,12 @@ impl Stored for Option<Revision> {
     }
 
     fn take(reader: &mut Reader) -> Result<Self> {
-        Ok(Some(Revision::take(reader)?).filter(|revision| revision.0 > 0))
+        Ok(reader.nonzero_varint()?.map(Revision))
     }
 }
 
-/// In backups of format 1 its tag is that of a rejected range, with a limit and a flag. So it keeps the flag.
+/// In backups of format 1, this tag stands for a rejected range with a limit and a flag. The unused
+/// flag stays, so that those rows can be read.
 impl Stored for OverBudget {
     fn put(&self, out: &mut BytesMut) {
         self.allowance.put(out);

@@ -1,10 +1,11 @@
 //! Several commands in one log entry, so that Raft does its work once for all of them.
 //!
-//! An entry has each encoded command after its length (`u32`, little endian). The commands of an entry are applied in
-//! order, and each has its own session, revision and outcome.
+//! An entry has each encoded command after its length (`u32`, little endian). The commands of an
+//! entry are applied in order, and each has its own session, revision and outcome.
 //!
-//! No checkpoint can end inside an entry. So the allowances of its commands are bounded together, and with them
-//! the memory that it takes to apply it.
+//! A checkpoint is the state after a whole entry, so apply cannot wait for one in the middle of an
+//! entry. Instead, the sum of the allowances in an entry is bounded, and with it the memory that it
+//! takes to apply the entry.
 
 use super::LoggedCommand;
 use crate::runtime::codec;
@@ -60,17 +61,21 @@ pub fn single(command: &LoggedCommand) -> Bytes {
     pack(&[codec::encode(command)]).swap_remove(0)
 }
 
-/// Returns the encoded commands of an entry: at least one. A truncated command is empty, so it cannot be decoded.
+/// Returns the encoded commands of an entry: at least one. A truncated command is returned as an
+/// empty one, which cannot be decoded.
 pub fn unpack(entry: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut rest = Some(entry);
     std::iter::from_fn(move || {
-        let split = rest?
-            .split_first_chunk::<LENGTH_BYTES>()
-            .and_then(|(length, rest)| rest.split_at_checked(u32::from_le_bytes(*length) as usize));
-        let (command, after) = split.unwrap_or_default();
-        rest = Some(after).filter(|after| !after.is_empty());
+        let (command, after) = split_first_command(rest?).unwrap_or_default();
+        rest = if after.is_empty() { None } else { Some(after) };
         Some(command)
     })
+}
+
+/// Returns the first command of `entry` and the bytes after it; `None` if it is truncated.
+fn split_first_command(entry: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (length, rest) = entry.split_first_chunk::<LENGTH_BYTES>()?;
+    rest.split_at_checked(u32::from_le_bytes(*length) as usize)
 }
 
 /// Returns the number of commands in a log entry.
@@ -93,7 +98,8 @@ mod tests {
     fn an_entry_is_bounded_and_opens_at_most_one_session() {
         let small = || Bytes::from("x");
 
-        // A session's id is the index of its entry. The highest allowance gives the command one of its own.
+        // A session's id is the index of its entry. The highest allowance gives the command an
+        // entry of its own.
         let open = || codec::encode(&LoggedCommand::repeatable(OpenSession));
         assert_eq!(counts(&[small(), open(), open(), small(), small()]), [1, 1, 1, 2]);
 

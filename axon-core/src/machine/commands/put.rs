@@ -38,9 +38,11 @@ impl ReplicatedCommand for Put {
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
         let Self { key, value } = self;
+
         let before = kv::current(context.metadata, context.rows, &key)?;
         let edit = KeyEdit { key, before, value: ValueEdit::Put(value), lease: None };
         let previous = edit.previous();
+
         let revision = kv::commit(context.metadata, context.batch, [edit]);
         Ok(Outcome::Put(PutOutcome { revision, previous }).into())
     }

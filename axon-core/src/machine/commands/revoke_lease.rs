@@ -64,11 +64,12 @@ impl Revocation {
 
         let (start, end) = key_rows_after(lease, None);
         let keys = store.scan(Space::Sessions, &start, &end)?.map(|found| {
-            let key = leased_key(found?.0)?;
-            let current = kv::current(metadata, store, &key)?;
-            let current =
-                current.ok_or_else(|| corrupt("a leased key", "the key does not exist"))?;
-            Ok((key, current))
+            let (row_key, _) = found?;
+            let key = leased_key(row_key)?;
+            match kv::current(metadata, store, &key)? {
+                Some(current) => Ok((key, current)),
+                None => Err(corrupt("a leased key", "the key does not exist").into()),
+            }
         });
 
         let step = Step::take(store, keys, u64::MAX)?;

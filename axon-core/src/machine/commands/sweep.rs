@@ -1,16 +1,17 @@
 //! Removes the rows that compaction made unreadable, a few revisions at a time.
 //!
-//! * A read at the compacted revision or above finds what it would find without compaction: a sweep
-//!   removes only versions that were superseded at or below that revision, and tombstones written at
-//!   or below it; and no older version outlives the tombstone that hides it.
-//! * Above the swept revision all rows of `changes` exist, one a revision, and so do the history rows
-//!   that they name, since each of those is removed by one revision alone. A missing one is damage.
-//! * The swept revision keeps its own row of `changes`, so that a watch can start with the compacted revision.
+//! * A read at or above the compacted revision finds what it would find without compaction. A sweep
+//!   removes only the versions that were superseded, and the tombstones that were written, at or
+//!   below that revision. No older version outlives the tombstone that hides it.
+//! * Above the swept revision, each revision has its row in `changes`. The history rows that these
+//!   name exist too, since each is removed by one revision alone. A missing row is corruption.
+//! * The swept revision keeps its own row of `changes`, because etcd's clients watch from the
+//!   compacted revision.
 //! * A step is limited in revisions and by the meter. But each revision is swept completely, which
 //!   costs about as much as the command that made it.
 //!
-//! What a step removes depends on the rows alone. It reads each row before it deletes it, because the
-//! hash of the state subtracts it. It reads no value.
+//! What a step removes depends on the rows alone. It reads each row before deleting it, because the
+//! row must be subtracted from the state hash. It reads no value.
 
 use super::outcome::stored;
 use super::{CommandResult, Outcome, ReplicatedCommand};
@@ -57,6 +58,8 @@ impl ReplicatedCommand for Sweep {
         let kept_key = rows::number_key(swept.0);
         let start = Bound::Excluded(kept_key.clone());
         let mut changes = store.scan(Space::Changes, &start, &Bound::Unbounded)?;
+
+        // The row of the swept revision is removed only once the next revision is swept.
         let mut kept = store.get(Space::Changes, &kept_key)?.map(|row| (kept_key, row));
 
         let last = compacted.0.min(swept.0 + self.limit.min(SWEEP_REVISIONS_MAX));
@@ -87,7 +90,10 @@ impl ReplicatedCommand for Sweep {
 
 /// Removes what one change of `revision` superseded, and its tombstone.
 fn sweep_change(context: &mut Context<'_>, revision: Revision, change: &KeyChange) -> Result<()> {
-    if let (Some(previous), None) = (change.previous, &change.superseded) {
+    // An inlined version disappears with its row of `changes`.
+    if let Some(previous) = change.previous
+        && change.superseded.is_none()
+    {
         remove_history(context, &change.key, previous)?;
     }
     if let Some(reference) = change.released {
@@ -96,6 +102,8 @@ fn sweep_change(context: &mut Context<'_>, revision: Revision, change: &KeyChang
 
     if change.kind == Kind::Delete {
         remove_history(context, &change.key, revision)?;
+
+        // No watch can start before a requested compaction, so earlier deletes need no record.
         if revision >= context.metadata.requested_compaction {
             context.metadata.deletions.record(&change.key, revision);
         }

@@ -1,12 +1,13 @@
-//! Compares and changes many keys under one revision, or nothing at all.
+//! Compares and changes many keys under one revision, or changes nothing at all.
 //!
-//! A transaction first only reads and collects its changes ([`Execution`]). If it cannot be applied
-//! completely, nothing changes.
+//! A transaction first only reads and collects its edits ([`Execution`]), and then commits them
+//! together.
 //!
-//! * All compares see the store as it was. Operations take effect in their order: reads see those before them.
-//! * No key is stored twice, or stored and removed ([`Txn::check`]). So an edit always starts from the version
-//!   in the store.
-//! * The meter limits how much its ranges visit and its reads return.
+//! * All compares see the store as it was before the transaction.
+//! * Operations take effect in their order: a read sees the operations before it.
+//! * No key is stored twice, or stored and removed ([`Txn::check`]). So an edit always starts from
+//!   the version in the store.
+//! * The meter limits how many keys its ranges visit, and how much its reads return.
 
 use super::outcome::Stored;
 use super::{
@@ -18,7 +19,7 @@ use crate::machine::abort::{Rejection, Result};
 use crate::machine::kv::{self, Current, KeyEdit, ValueEdit};
 use crate::machine::meter::{MeteredRows, returned_cost};
 use crate::machine::rows::{Reader, Version, put_varint};
-use crate::machine::{Context, Metadata, corrupt, leases, values};
+use crate::machine::{Batch, Context, Metadata, corrupt, leases, values};
 use crate::storage;
 use crate::txn::{Compare, DEPTH_MAX, KeyLease, OPERATIONS_MAX, Op, Relation, Target, Txn, sum};
 use crate::types::{KeyRange, KeyValue, LeaseId, Limits, LogIndex, Revision};
@@ -43,9 +44,11 @@ pub struct TxnOutcome {
 pub enum OpOutcome {
     /// The key-value at that moment; `None` when the key was absent.
     Got(Option<KeyValue>),
-    /// The caller must read the key at this revision: the values of its entry would be too large, or the request is
-    /// repeated, and values are not stored. It is the transaction's own revision if an earlier operation
-    /// changed the key, and otherwise the one before.
+    /// The caller must read the key at this revision. Either the values of the log entry would be
+    /// too large together, or the request is a retry, and values are not stored.
+    ///
+    /// It is the transaction's own revision if an earlier operation changed the key, and otherwise
+    /// the one before.
     GotAt(Revision),
     /// The value is stored.
     Put {
@@ -93,24 +96,13 @@ impl ReplicatedCommand for Txn {
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
-        if let Err(fault) = Self::check(&self) {
-            return Ok(Outcome::Refused(describe(&fault)).into());
+        if let Err(error) = Self::check(&self) {
+            return Ok(Outcome::Refused(describe(&error)).into());
         }
 
-        let mut execution = Execution {
-            metadata: context.metadata,
-            store: context.rows,
-            index: context.index,
-            position: context.batch.position,
-            edits: Vec::new(),
-            edited: BTreeMap::new(),
-            granted: Vec::new(),
-            attached: BTreeSet::new(),
-            reads: Vec::new(),
-            answer_bytes_left: context.batch.answer_bytes_left,
-            removals_cost: 0,
-        };
-        let (succeeded, results) = execution.branch(self)?;
+        let mut execution =
+            Execution::new(context.metadata, context.rows, context.index, context.batch);
+        let BranchOutcome { succeeded, results } = execution.run(self)?;
         let Execution { edits, granted, attached, reads, answer_bytes_left, .. } = execution;
         context.batch.answer_bytes_left = answer_bytes_left;
 
@@ -165,9 +157,9 @@ pub(super) fn check_arguments(txn: &Txn, limits: &Limits) -> Checked {
     Ok(())
 }
 
-/// Describes a fault without its key, to keep the stored outcome short.
-fn describe(fault: &Error) -> String {
-    match fault {
+/// Describes an error without its key, to keep the stored outcome short.
+fn describe(error: &Error) -> String {
+    match error {
         Error::DuplicateKey { .. } => "a transaction changes each key at most once".into(),
         other => other.to_string(),
     }
@@ -177,6 +169,7 @@ fn describe(fault: &Error) -> String {
 struct Execution<'a> {
     metadata: &'a Metadata,
     store: &'a MeteredRows<'a>,
+    /// The log entry of the command, and its position in it. New lease ids are derived from them.
     index: LogIndex,
     position: usize,
     /// In the order of the operations.
@@ -187,51 +180,69 @@ struct Execution<'a> {
     granted: Vec<(LeaseId, u64)>,
     /// The existing leases to which it attaches keys.
     attached: BTreeSet<LeaseId>,
-    /// One for each `GotAt` of the results, in their order: the key-value, or `GotAt` if it is too large.
+    /// One for each `GotAt` of the results, in their order: the key-value, or `GotAt` again if that
+    /// is too large.
     reads: Vec<OpOutcome>,
+    /// Bytes of key-values that `reads` may still take.
     answer_bytes_left: usize,
-    /// The least that it will cost to write the removals of its ranges.
+    /// A lower bound for the cost of writing the removals of its ranges.
     removals_cost: u64,
 }
 
-impl Execution<'_> {
-    fn branch(&mut self, txn: Txn) -> Result<(bool, Vec<OpOutcome>)> {
-        let Txn { when, then, or_else } = txn;
-        let mut succeeded = true;
-        for compare in &when {
-            succeeded = succeeded && self.holds(compare)?;
+/// What a transaction, or an inner one, has done.
+struct BranchOutcome {
+    /// Whether its compares held.
+    succeeded: bool,
+    results: Vec<OpOutcome>,
+}
+
+impl<'a> Execution<'a> {
+    fn new(
+        metadata: &'a Metadata,
+        store: &'a MeteredRows<'a>,
+        index: LogIndex,
+        batch: &Batch,
+    ) -> Self {
+        Self {
+            metadata,
+            store,
+            index,
+            position: batch.position,
+            edits: Vec::new(),
+            edited: BTreeMap::new(),
+            granted: Vec::new(),
+            attached: BTreeSet::new(),
+            reads: Vec::new(),
+            answer_bytes_left: batch.answer_bytes_left,
+            removals_cost: 0,
         }
-        let ops = if succeeded { then } else { or_else };
-        let results: Result<_> = ops.into_iter().map(|op| self.apply(op)).collect();
-        Ok((succeeded, results?))
+    }
+
+    /// Evaluates the compares of `txn`, and applies the operations of the branch that they choose.
+    fn run(&mut self, txn: Txn) -> Result<BranchOutcome> {
+        let succeeded = self.all_hold(&txn.when)?;
+
+        let ops = if succeeded { txn.then } else { txn.or_else };
+        let results = ops.into_iter().map(|op| self.apply(op)).collect::<Result<_>>()?;
+        Ok(BranchOutcome { succeeded, results })
     }
 
     fn apply(&mut self, op: Op) -> Result<OpOutcome> {
-        Ok(match op {
-            Op::Get { key } => self.get(key)?,
+        match op {
+            Op::Get { key } => self.get(key),
             Op::Put { key, value } => {
                 let before = kv::current(self.metadata, self.store, &key)?;
-                self.put(KeyEdit { key, before, value: ValueEdit::Put(value), lease: None })
+                Ok(self.put(KeyEdit { key, before, value: ValueEdit::Put(value), lease: None }))
             }
-            Op::PutLeased { key, value, lease } => self.put_leased(key, value, lease)?,
-            Op::Add { key, amount } => self.add(key, amount)?,
-            // An earlier operation can only have removed it.
-            Op::Delete { key } if self.edited.contains_key(&key) => {
-                OpOutcome::Deleted { previous: None }
-            }
-            Op::Delete { key } => {
-                let before = kv::current(self.metadata, self.store, &key)?;
-                let edit = before.map(|before| KeyEdit::removal(key, before));
-                OpOutcome::Deleted { previous: edit.and_then(|edit| self.edit(edit)) }
-            }
-            Op::DeleteRange { range } => {
-                OpOutcome::DeletedRange { deleted: self.delete_range(&range)? }
-            }
+            Op::PutLeased { key, value, lease } => self.put_leased(key, value, lease),
+            Op::Add { key, amount } => self.add(key, amount),
+            Op::Delete { key } => self.delete(key),
+            Op::DeleteRange { range } => self.delete_range(&range),
             Op::Txn(inner) => {
-                let (succeeded, results) = self.branch(*inner)?;
-                OpOutcome::Txn { succeeded, results }
+                let BranchOutcome { succeeded, results } = self.run(*inner)?;
+                Ok(OpOutcome::Txn { succeeded, results })
             }
-        })
+        }
     }
 
     /// Adds an edit, and returns the revision that it supersedes.
@@ -248,6 +259,7 @@ impl Execution<'_> {
         OpOutcome::Put { version: version.saturating_add(1), previous: self.edit(edit) }
     }
 
+    /// Stores a key with a lease. Without a `value`, the key keeps its current one.
     fn put_leased(
         &mut self,
         key: Bytes,
@@ -258,22 +270,23 @@ impl Execution<'_> {
         let current = before.as_ref().map(|before| &before.version);
 
         let value = match (value, current) {
-            (Some(_), None) if lease == KeyLease::KeepExisting => None,
-            (Some(bytes), _) => Some(ValueEdit::Put(bytes)),
+            (None, None) => return Err(Rejection::KeyNotFound.into()),
+            (Some(_), None) if lease == KeyLease::KeepExisting => {
+                return Err(Rejection::KeyNotFound.into());
+            }
+            (Some(bytes), _) => ValueEdit::Put(bytes),
             (None, Some(current)) => {
                 // The value is not copied here, but each watcher of the key receives it.
                 self.store.charge(current.value.size() as u64)?;
-                Some(ValueEdit::Keep)
+                ValueEdit::Keep
             }
-            (None, None) => None,
         };
-        let value = value.ok_or(Rejection::KeyNotFound)?;
 
         let lease = self.resolve_lease(lease, current.and_then(|current| current.lease))?;
         Ok(self.put(KeyEdit { key, before, value, lease }))
     }
 
-    /// Returns the lease that a key will have, which has the lease `current` now.
+    /// Returns the lease that a key will have. `current` is the one that it has now.
     fn resolve_lease(
         &mut self,
         lease: KeyLease,
@@ -304,8 +317,11 @@ impl Execution<'_> {
         let current = before.as_ref().map(|before| &before.version);
         let lease = current.and_then(|current| current.lease);
 
-        let number = current.map(|current| values::read_metered(self.store, &current.value));
-        let sum = match sum(number.transpose()?.as_ref(), amount) {
+        let number = match current {
+            Some(current) => Some(values::read_metered(self.store, &current.value)?),
+            None => None,
+        };
+        let sum = match sum(number.as_ref(), amount) {
             Ok(sum) => sum,
             Err(Error::Overflow) => return Err(Rejection::Overflow.into()),
             Err(_) => return Err(Rejection::NotANumber.into()),
@@ -315,6 +331,7 @@ impl Execution<'_> {
         Ok(OpOutcome::Added(sum))
     }
 
+    /// Reads a key. Returns the outcome that is stored, and adds the key-value to `reads`.
     fn get(&mut self, key: Bytes) -> Result<OpOutcome> {
         let (revision, version) = self.current(&key)?;
         let stored = OpOutcome::GotAt(revision);
@@ -337,7 +354,20 @@ impl Execution<'_> {
         Ok(stored)
     }
 
-    fn delete_range(&mut self, range: &KeyRange) -> Result<u64> {
+    fn delete(&mut self, key: Bytes) -> Result<OpOutcome> {
+        // An earlier operation on this key can only have removed it.
+        if self.edited.contains_key(&key) {
+            return Ok(OpOutcome::Deleted { previous: None });
+        }
+
+        let previous = match kv::current(self.metadata, self.store, &key)? {
+            Some(before) => self.edit(KeyEdit::removal(key, before)),
+            None => None,
+        };
+        Ok(OpOutcome::Deleted { previous })
+    }
+
+    fn delete_range(&mut self, range: &KeyRange) -> Result<OpOutcome> {
         let mut deleted = 0;
         for found in kv::scan(self.metadata, self.store, range)? {
             let (key, current) = found?;
@@ -353,17 +383,29 @@ impl Execution<'_> {
             self.edit(removal);
             deleted += 1;
         }
-        Ok(deleted)
+        Ok(OpOutcome::DeletedRange { deleted })
     }
 
-    /// Returns the current version of a key, and the revision at which it can be read later.
+    /// Returns the version of a key after the operations so far, and the revision at which that
+    /// version can be read later.
     fn current(&self, key: &Bytes) -> Result<(Revision, Option<Version>)> {
-        let before = self.metadata.revision;
         if let Some(position) = self.edited.get(key) {
-            return Ok((before.next(), self.edits[*position].after(before.next())));
+            let revision = self.metadata.revision.next();
+            return Ok((revision, self.edits[*position].after(revision)));
         }
+
         let current = kv::current(self.metadata, self.store, key)?;
-        Ok((before, current.map(|current| current.version)))
+        Ok((self.metadata.revision, current.map(|current| current.version)))
+    }
+
+    /// Reports whether all `compares` hold. Those after the first that fails cost nothing.
+    fn all_hold(&self, compares: &[Compare]) -> Result<bool> {
+        for compare in compares {
+            if !self.holds(compare)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Reports whether `compare` holds in the store as it was before the transaction.
@@ -383,10 +425,12 @@ impl Execution<'_> {
             }
             is_empty = false;
         }
-        Ok(!is_empty || self.holds_for(None, target, *relation)?)
+
+        // An empty range is compared like an absent key.
+        if is_empty { self.holds_for(None, target, *relation) } else { Ok(true) }
     }
 
-    /// Reports whether `relation` holds between `target` and a key's current version; `None` if it is absent.
+    /// Reports whether `relation` holds between a key's `current` version and `target`.
     fn holds_for(
         &self,
         current: Option<&Current>,
@@ -394,7 +438,11 @@ impl Execution<'_> {
         relation: Relation,
     ) -> Result<bool> {
         let found = current.map(|current| &current.version);
-        let number = |of: fn(&Version) -> u64, with| relation.holds(&found.map_or(0, of), &with);
+
+        // The numbers of an absent key are 0.
+        let number = |field: fn(&Version) -> u64, expected| {
+            relation.holds(&found.map_or(0, field), &expected)
+        };
 
         Ok(match target {
             Target::Version(version) => number(|found| found.version, *version),
@@ -407,11 +455,11 @@ impl Execution<'_> {
                 None => false,
             },
             Target::Lease(lease) => {
-                // As in etcd, where ids have a sign.
+                // Ids are compared as signed numbers, as in etcd.
                 let id = |lease: Option<LeaseId>| lease.map_or(0, |lease| lease.0.cast_signed());
                 relation.holds(&id(found.and_then(|found| found.lease)), &id(*lease))
             }
-            // This is one of the keys.
+            // `current` is one key of the range already.
             Target::Each { target, .. } => self.holds_for(current, target, relation)?,
         })
     }
@@ -428,6 +476,7 @@ impl TxnOutcome {
             });
             bytes.sum()
         }
+
         of(&self.results)
     }
 
@@ -437,7 +486,7 @@ impl TxnOutcome {
     }
 
     /// Replaces each `GotAt` by the next of `reads`.
-    pub(super) fn insert(&mut self, reads: Vec<OpOutcome>) {
+    pub(super) fn fill_reads(&mut self, reads: Vec<OpOutcome>) {
         fn fill(results: &mut [OpOutcome], reads: &mut impl Iterator<Item = OpOutcome>) {
             for result in results {
                 match result {
@@ -451,6 +500,7 @@ impl TxnOutcome {
                 }
             }
         }
+
         let mut reads = reads.into_iter();
         fill(&mut self.results, &mut reads);
         assert!(reads.next().is_none(), "a read belongs to no operation");
@@ -509,11 +559,13 @@ fn put_results(out: &mut BytesMut, results: &[OpOutcome]) {
     }
 }
 
+/// Reads what [`put_results`] appended, for a transaction that is nested `depth` levels deep.
 fn take_results(reader: &mut Reader, depth: usize) -> storage::Result<Vec<OpOutcome>> {
     let count = reader.varint()?;
     if count > OPERATIONS_MAX as u64 || depth > DEPTH_MAX {
         return Err(corrupt("an outcome", "more results than a transaction can have"));
     }
+
     let results = (0..count).map(|_| {
         let [tag] = reader.array()?;
         Ok(match tag {

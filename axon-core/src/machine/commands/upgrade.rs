@@ -7,7 +7,8 @@ use crate::machine::metadata::check_cluster_version;
 use crate::types::Limits;
 use serde::{Deserialize, Serialize};
 
-/// Allows the commands and formats of the next cluster version. A replica that does not support it halts.
+/// Allows the commands and formats of the next cluster version. A replica that does not support it
+/// halts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Upgrade {
     /// The new version.
@@ -29,8 +30,8 @@ impl ReplicatedCommand for Upgrade {
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
-        let version = &mut context.metadata.cluster_version;
-        *version = check_cluster_version(self.version.into())?.max(*version);
+        let version = check_cluster_version(self.version.into())?;
+        context.metadata.cluster_version = context.metadata.cluster_version.max(version);
         Ok(Outcome::Done.into())
     }
 }
