@@ -1,8 +1,8 @@
-//! The checkpointed state in the engine: the rows, and in `meta` what belongs to them.
+//! The checkpointed state in the engine: the rows, and in `meta` their [`Summary`].
 //!
 //! The `meta` rows are the log position, the metadata, the joining nodes and the totals. They are
-//! committed together with the rows that they describe, and read from the same view. Either all four
-//! exist, or nothing was ever applied and the engine is empty.
+//! committed together with the rows that they describe, and read from the same view. Either all
+//! four exist, or nothing was ever applied and the engine is empty.
 
 use super::row_cache::RowCache;
 use super::row_checksums::{RowHasher, Totals, seal, unseal};
@@ -86,6 +86,7 @@ impl Summary {
             (METADATA, self.metadata.encode()),
             (TOTALS, self.totals.encode()),
         ];
+
         let mut arena = BytesMut::new();
         rows.into_iter()
             .map(|(key, row)| RowChange {
@@ -102,6 +103,7 @@ impl Summary {
             Some(sealed) => unseal(Space::Meta, key, sealed).map(Some),
             None => Ok(None),
         };
+
         match (row(JOINERS)?, row(POSITION)?, row(METADATA)?, row(TOTALS)?) {
             (Some(joiners), Some(position), Some(metadata), Some(totals)) => Ok(Some(Self {
                 position: decode_position(&position)?,
@@ -123,8 +125,8 @@ impl Summary {
         Ok(Some(summary))
     }
 
-    /// Turns the state in `store` into the first state of a new cluster: gives it new revisions (see
-    /// [`renumber`](super::renumber)), and lets `change` edit the `meta` rows.
+    /// Turns the state in `store` into the first state of a new cluster: gives it new revisions
+    /// (see [`renumber`](super::renumber)), and lets `change` edit the `meta` rows.
     pub(crate) fn start_new_cluster<T>(
         store: &dyn StateStore,
         certain: Revision,
@@ -134,8 +136,10 @@ impl Summary {
         let mut summary =
             Self::read(&*view)?.ok_or_else(|| corrupt("meta", "nothing was ever applied"))?;
         drop(view);
+
         summary.renumber(store, certain)?;
         summary.index_places(store)?;
+
         let result = change(&mut summary)?;
         store.commit(&mut summary.rows().into_iter())?;
         Ok(result)
@@ -170,8 +174,9 @@ impl Summary {
     /// Reads the users, roles and tokens of a state.
     pub(crate) fn access(view: &dyn StateView) -> Result<Access> {
         let mut found = Access::default();
-        let (start, end) =
-            (Bound::Included(&[access::PREFIX][..]), Bound::Excluded(leases::ROWS_FROM));
+        let start = Bound::Included(&[access::PREFIX][..]);
+        let end = Bound::Excluded(leases::ROWS_FROM);
+
         for row in view.scan(Space::Sessions, start, end, false)? {
             let (key, sealed) = row?;
             access::load(&mut found, &key, &unseal(Space::Sessions, &key, sealed)?)?;
@@ -182,9 +187,13 @@ impl Summary {
     /// Replaces the users, roles and tokens of the state in `store`, which no replica has open.
     pub(crate) fn replace_access(store: &dyn StateStore, new: &Access) -> Result<()> {
         let view = store.view()?;
-        let (old, mut summary) = (Self::access(&*view)?, Self::read(&*view)?.unwrap_or_default());
-        let (space, mut hasher, mut rows) =
-            (Space::Sessions, RowHasher::default(), BTreeMap::new());
+        let old = Self::access(&*view)?;
+        let mut summary = Self::read(&*view)?.unwrap_or_default();
+
+        // Delete all old rows. A new row with the same key then takes the place of the deletion.
+        let space = Space::Sessions;
+        let mut hasher = RowHasher::default();
+        let mut rows = BTreeMap::new();
         for (key, row) in access::all_rows(&old) {
             summary.totals.remove(&mut hasher, space, &key, &row);
             rows.insert(key, None);
@@ -194,6 +203,7 @@ impl Summary {
             let sealed = seal(space, &key, &row, &mut BytesMut::new());
             rows.insert(key, Some(sealed));
         }
+
         let changes = rows.into_iter().map(|(key, value)| RowChange { space, key, value });
         store.commit(&mut changes.chain(summary.rows()))
     }
@@ -230,17 +240,10 @@ impl Base {
     }
 }
 
-/// Reads a state from a view of the engine, and verifies every row if `scrub` is set.
-pub(crate) fn load(
-    view: Arc<dyn StateView>,
-    scrub: bool,
-    cache_bytes: usize,
-) -> Result<(Base, StateMachine)> {
+/// Reads the base and the state machine from a view of the engine.
+pub(crate) fn load(view: Arc<dyn StateView>, cache_bytes: usize) -> Result<(Base, StateMachine)> {
     let Summary { position, metadata, joiners, totals } =
         Summary::read(&*view)?.unwrap_or_default();
-    if scrub {
-        verify(&*view, totals)?;
-    }
 
     let scan = |keys: Range<&[u8]>| {
         view.scan(Space::Sessions, Bound::Included(keys.start), Bound::Excluded(keys.end), false)

@@ -1,24 +1,32 @@
 //! Checkpoints: write the overlay into the engine, one at a time, while apply continues.
 //!
-//! A checkpoint freezes the overlay together with the counters of that moment and waits until this
-//! node's own log is durable up to there. Then a thread writes the sorted rows in one commit, opens the
-//! new base and drops the frozen overlay. It starts when the overlay is large, when its oldest change
-//! is old, or on request.
+//! A checkpoint starts when the overlay is large, when its oldest change is old, or on request:
 //!
-//! * **It commits only once the log is durable up to its position.** Raft applies entries that a
-//!   majority has synced and this node has not yet. A state ahead of its own log could not be started
-//!   again.
+//! 1. [`begin`] freezes the overlay together with the counters of that moment.
+//! 2. A task waits until this node's own log is durable up to there, and the disk has space.
+//! 3. A thread writes the sorted rows in one commit, opens the new base, and drops the frozen
+//!    overlay.
+//!
+//! These rules hold:
+//!
+//! * **A checkpoint commits only once the log is durable up to its position.** Raft applies entries
+//!   that a majority has synced, even if this node has not yet. A state that is ahead of its own
+//!   log could not be opened again.
 //! * At most one checkpoint runs, and reads see the frozen overlay until its rows are in the base.
 //! * After a failed checkpoint the replica halts. The log still has what was not written.
 //! * Therefore a checkpoint does not start to write while the disk may be too full for it. It is
 //!   postponed until there is space, and can be cancelled meanwhile.
+//!
+//! After a burst of writes, the timer returns the memory of the dropped overlays to the operating
+//! system. glibc would keep it, and Axon cannot choose the allocator of its host.
 
+use super::SharedState;
+use super::apply::{CheckpointPhase, Core};
 use super::base::{Base, Position, Summary};
 use super::footprint::Footprint;
 use super::overlay::Overlay;
 use super::row_checksums::seal;
 use super::scan_cache::ScanCache;
-use super::{Core, SharedState};
 use crate::error::StorageError;
 use crate::runtime::{self, Pace, lock};
 use crate::storage::{Reclaim, Result, RowChange, Space};
@@ -32,18 +40,11 @@ use tokio::time::Instant;
 const SPACE_INTERVAL: Duration = Duration::from_millis(250);
 /// Rows with their checksums are allocated from blocks of this size.
 const ARENA_BYTES: usize = 8 << 10;
-/// Memory is returned to the operating system when checkpoints have freed so much, and the overlay is smaller than
-/// [`QUIET_BYTES`] after an interval.
+/// Memory is returned to the operating system once checkpoints have freed this much, and the
+/// replica is quiet.
 const TRIM_BYTES: usize = 8 << 20;
+/// A replica is quiet if its overlay is smaller than this after a checkpoint interval.
 const QUIET_BYTES: usize = 256 << 10;
-
-/// The phase of the running checkpoint.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum CheckpointPhase {
-    /// It waits for the log or for disk space. To cancel it, remove this from the core.
-    Waits,
-    Commits,
-}
 
 /// A frozen overlay to be written, with the counters of its moment.
 pub(crate) struct CheckpointJob {
@@ -66,6 +67,7 @@ impl Checkpointer {
     pub async fn checkpoint_now(&self) -> Result<Position> {
         let inner = &self.inner;
         let target = inner.core().moment.position.clone();
+
         let checkpoint = |core: &mut Core| {
             if let Err(fault) = inner.faults.check() {
                 return Some(Err(fault));
@@ -73,6 +75,7 @@ impl Checkpointer {
             if core.moment.base.position.covers(&target) {
                 return Some(Ok(core.moment.base.position.clone()));
             }
+
             begin(inner, core);
             None
         };
@@ -129,37 +132,42 @@ impl Checkpointer {
         self.inner.postponed.load(Ordering::Relaxed)
     }
 
-    /// Cancels a waiting checkpoint, and prevents new ones: the replica stops. Returns when nothing writes to
-    /// the state any more.
+    /// Cancels a waiting checkpoint and prevents new ones, because the replica stops. Returns when
+    /// nothing writes to the state any more.
     pub async fn close(&self) {
-        let closed = |core: &mut Core| {
-            core.installing = true;
-            core.cancel_checkpoint().then_some(())
-        };
-        self.inner.wait_until(closed).await;
-        self.inner.ticks.send_replace(());
+        self.inner.stop_checkpoints().await;
+        self.inner.checkpoint_changed.send_replace(());
     }
 }
 
-/// Starts a checkpoint if the overlay is large enough, and paces the running one and the writes. Called
-/// after each batch.
-pub(crate) fn schedule(inner: &Arc<SharedState>, core: &mut Core) {
+/// Starts a checkpoint if the overlay is large enough, and paces the running one and the writes.
+/// Called after each batch.
+pub(super) fn schedule(inner: &Arc<SharedState>, core: &mut Core) {
     let budget = inner.config.memory();
-    let due = budget.checkpoint_bytes;
-    if core.moment.active.bytes() >= due {
+    if core.moment.active.bytes() >= budget.checkpoint_bytes {
         begin(inner, core);
     }
-    lock(&inner.throttle).record(core.moment.active.bytes(), &budget);
 
-    // It should end well before the next one is due: until then both overlays take memory.
-    let has_time =
-        core.dirty_since.is_none_or(|since| since.elapsed() < inner.config.checkpoint_interval);
-    inner.pacer.set(match core.moment.active.bytes() {
-        _ if inner.is_urgent.load(Ordering::Relaxed) => Pace::Full,
-        bytes if bytes < due / 5 && has_time => Pace::Slow,
-        bytes if bytes < due / 3 => Pace::Normal,
-        _ => Pace::Full,
-    });
+    lock(&inner.throttle).record(core.moment.active.bytes(), &budget);
+    inner.pacer.set(choose_pace(inner, core, budget.checkpoint_bytes));
+}
+
+/// Returns the pace for the running checkpoint. The next one is due when the active overlay has
+/// `due_bytes`, and this one should end well before: until it does, both overlays take memory.
+fn choose_pace(inner: &SharedState, core: &Core, due_bytes: usize) -> Pace {
+    let interval = inner.config.checkpoint_interval;
+    let has_time = core.dirty_since.is_none_or(|since| since.elapsed() < interval);
+    let bytes = core.moment.active.bytes();
+
+    if inner.is_urgent.load(Ordering::Relaxed) {
+        Pace::Full
+    } else if bytes < due_bytes / 5 && has_time {
+        Pace::Slow
+    } else if bytes < due_bytes / 3 {
+        Pace::Normal
+    } else {
+        Pace::Full
+    }
 }
 
 /// Starts a checkpoint if the overlays are about to outgrow the free disk space. Returns whether
@@ -167,7 +175,7 @@ pub(crate) fn schedule(inner: &Arc<SharedState>, core: &mut Core) {
 ///
 /// The leader admits only what a majority has room for. But this replica may be in the minority, or
 /// apply a long backlog at once.
-pub(crate) fn make_room(inner: &Arc<SharedState>, core: &mut Core) -> bool {
+pub(super) fn make_room(inner: &Arc<SharedState>, core: &mut Core) -> bool {
     let free_bytes = inner.free_bytes.load(Ordering::Relaxed);
     if !Footprint::of_overlays(&core.moment).takes_half_of(free_bytes) {
         return false;
@@ -176,19 +184,25 @@ pub(crate) fn make_room(inner: &Arc<SharedState>, core: &mut Core) -> bool {
     begin(inner, core);
     inner.pacer.set(Pace::Full);
 
-    // Reads and changes of membership must go on, however long that takes.
+    // A postponed checkpoint may wait indefinitely. Apply must not wait for it, or reads and
+    // changes of membership would stall too.
     !inner.postponed.load(Ordering::Relaxed)
 }
 
-/// Starts a checkpoint, unless one is running, there is nothing to write, or checkpoints are held.
-pub(crate) fn begin(inner: &Arc<SharedState>, core: &mut Core) {
-    let held = core.running.is_some() || core.installing;
-    if held || core.dirty_since.is_none() || inner.faults.check().is_err() {
+/// Starts a checkpoint, unless one is running, checkpoints are stopped, or there is nothing to
+/// write.
+fn begin(inner: &Arc<SharedState>, core: &mut Core) {
+    let may_begin = core.checkpoint.is_none() && !core.checkpoints_stopped;
+    let is_dirty = core.dirty_since.is_some();
+    if !may_begin || !is_dirty || inner.faults.check().is_err() {
         return;
     }
+
     let moment = &mut core.moment;
     assert!(moment.frozen.is_none(), "an unwritten overlay is dropped");
     assert!(moment.position.covers(&moment.base.position), "a checkpoint goes back");
+
+    // Freeze the active overlay, with the counters that describe exactly its last change.
     let next = Arc::new(moment.active.successor());
     let overlay = std::mem::replace(&mut moment.active, next);
     moment.frozen = Some(overlay.clone());
@@ -198,38 +212,54 @@ pub(crate) fn begin(inner: &Arc<SharedState>, core: &mut Core) {
         joiners: core.machine.joiners.clone(),
         totals: moment.totals,
     };
-    core.running = Some(CheckpointPhase::Waits);
+
+    core.checkpoint = Some(CheckpointPhase::Waiting);
     core.dirty_since = None;
     core.scan_cache = ScanCache::default();
     inner.pacer.set(Pace::Normal);
     inner.publish(core);
-    runtime::spawn(wait_for_log(CheckpointJob { inner: inner.clone(), overlay, summary }));
+
+    runtime::spawn(queue_when_ready(CheckpointJob { inner: inner.clone(), overlay, summary }));
 }
 
-async fn wait_for_log(job: CheckpointJob) {
+/// Hands `job` to the checkpoint thread once the log is durable up to its position, and the disk
+/// has space for it.
+async fn queue_when_ready(job: CheckpointJob) {
     let index = job.summary.position.index;
     let mut durable = job.inner.durable.clone();
     if durable.wait_for(|durable| *durable >= index).await.is_err() {
         let reason = format!("the log was closed before entry {index} was durable");
         job.inner.faults.latch(&StorageError::mismatch("the state", reason));
-    } else if job.wait_for_space().await {
-        let queue = job.inner.queue.clone();
-        if queue.push(job).is_err() {
-            // Unreachable: the worker lives as long as a handle on its queue, and this is one.
-            tracing::error!("the checkpoint worker has stopped");
-        }
+        return;
+    }
+
+    if !job.wait_for_space().await {
+        return;
+    }
+
+    let queue = job.inner.queue.clone();
+    if queue.push(job).is_err() {
+        // Unreachable: the worker lives as long as a handle on its queue, and this is one.
+        tracing::error!("the checkpoint worker has stopped");
+    }
+}
+
+/// The work of the checkpoint thread.
+pub(super) fn run_all(jobs: Vec<CheckpointJob>) {
+    for job in jobs {
+        job.run();
     }
 }
 
 impl CheckpointJob {
-    /// Reports whether it was not cancelled meanwhile.
+    /// Reports whether this is still the running checkpoint, and was not cancelled.
     fn is_wanted(&self, core: &Core) -> bool {
         let frozen = core.moment.frozen.as_ref();
-        core.running.is_some() && frozen.is_some_and(|frozen| Arc::ptr_eq(frozen, &self.overlay))
+        core.checkpoint.is_some() && frozen.is_some_and(|frozen| Arc::ptr_eq(frozen, &self.overlay))
     }
 
-    /// Returns a bound for what it writes. Takes the time to measure only if the worst case does
-    /// not fit.
+    /// Returns an upper bound for what the checkpoint writes. Takes the time to measure only if the
+    /// worst case does not fit.
     async fn footprint(&self) -> Footprint {
         let base = self.inner.moment().base.clone();
         let worst_case = Footprint::worst_case(&self.overlay, &base);
@@ -248,28 +278,32 @@ impl CheckpointJob {
         let footprint = self.footprint().await;
 
         while !footprint.fits(&*inner.store) {
-            let wanted = self.is_wanted(&inner.core());
-            if inner.postponed.swap(wanted, Ordering::Relaxed) != wanted && wanted {
-                tracing::warn!("checkpoint postponed: not enough disk space");
-                inner.ticks.send_replace(());
-            }
-            if !wanted {
+            let is_wanted = self.is_wanted(&inner.core());
+            let was_postponed = inner.postponed.swap(is_wanted, Ordering::Relaxed);
+            if !is_wanted {
                 return false;
+            }
+
+            if !was_postponed {
+                tracing::warn!("checkpoint postponed: not enough disk space");
+                inner.checkpoint_changed.send_replace(());
             }
             tokio::time::sleep(SPACE_INTERVAL).await;
         }
+
         inner.postponed.store(false, Ordering::Relaxed);
         true
     }
 
-    /// Writes the checkpoint. Blocks on the disk.
-    pub(crate) fn run(self) {
+    /// Writes the checkpoint, unless it was cancelled. Blocks on the disk.
+    fn run(self) {
         let inner = &self.inner;
+
         let mut core = inner.core();
         if !self.is_wanted(&core) {
             return;
         }
-        core.running = Some(CheckpointPhase::Commits);
+        core.checkpoint = Some(CheckpointPhase::Committing);
         lock(&inner.throttle).begin(core.moment.active.bytes());
         drop(core);
 
@@ -279,32 +313,43 @@ impl CheckpointJob {
 
         let mut core = inner.core();
         lock(&inner.throttle).end();
-
-        // Dropped after the lock is released: apply must not wait while the engine closes a view.
-        let mut obsolete = None;
-        match written {
-            Ok(Written { base, has_garbage }) => {
-                // Another checkpoint follows, even if nothing is applied any more.
-                if has_garbage {
-                    core.dirty_since.get_or_insert_with(runtime::now);
-                }
-                obsolete = Some(std::mem::replace(&mut core.moment.base, Arc::new(base)));
-                core.moment.frozen = None;
-                core.freed_bytes += self.overlay.bytes();
-                inner.publish(&mut core);
+        let old_base = match written {
+            Ok(written) => {
+                let old_base = self.switch_base(&mut core, written);
                 lock(&inner.checkpoint_micros).record(micros);
+                Some(old_base)
             }
-            // Keep the frozen overlay: reads stay correct until the replica has halted.
-            Err(error) => inner.faults.latch(&error),
-        }
-        core.running = None;
+            Err(error) => {
+                // The frozen overlay stays, so reads are correct until the replica has halted.
+                inner.faults.latch(&error);
+                None
+            }
+        };
+        core.checkpoint = None;
         drop(core);
-        drop(obsolete);
+
+        // Not under the lock: apply must not wait while the engine closes a view.
+        drop(old_base);
         inner.renew_held_views();
         inner.measure_free_space();
-        inner.ticks.send_replace(());
+        inner.checkpoint_changed.send_replace(());
     }
 
+    /// Publishes the new base in place of the old one and the frozen overlay. Returns the old base.
+    fn switch_base(&self, core: &mut Core, written: Written) -> Arc<Base> {
+        // Another checkpoint must follow, even if nothing is applied any more.
+        if written.has_garbage {
+            core.dirty_since.get_or_insert_with(runtime::now);
+        }
+
+        let old_base = std::mem::replace(&mut core.moment.base, Arc::new(written.base));
+        core.moment.frozen = None;
+        core.freed_bytes += self.overlay.bytes();
+        self.inner.publish(core);
+        old_base
+    }
+
+    /// Commits the frozen overlay to the engine, and opens the result as a new base.
     fn write(&self) -> Result<Written> {
         let Self { inner, overlay, summary } = self;
         let Summary { position, totals, .. } = summary;
@@ -320,13 +365,13 @@ impl CheckpointJob {
         let mut changes = Space::ALL.into_iter().flat_map(|space| self.changes(space));
         inner.store.commit(&mut changes)?;
 
-        // Before the new base is opened, which would keep the old files.
+        // Reclaim space before the new base is opened, which would keep the old files.
         let is_urgent = inner.is_urgent.load(Ordering::Relaxed);
         let has_garbage =
             inner.store.reclaim(Reclaim { live_bytes: totals.table_bytes(), is_urgent })?;
 
         let view = inner.store.view()?;
-        let cache = inner.moment().base.cache.successor(overlay.newest(Space::Kv));
+        let cache = inner.moment().base.cache.successor(overlay.newest_unsorted(Space::Kv));
         let base = Base { view, cache, position: position.clone(), totals: *totals };
         Ok(Written { base, has_garbage })
     }
@@ -353,16 +398,19 @@ struct Written {
     has_garbage: bool,
 }
 
-/// Starts a checkpoint whenever the oldest change in memory is old enough, and returns the memory of a load that has ended.
-pub(crate) async fn run_timer(inner: Weak<SharedState>) {
+/// Starts a checkpoint whenever the oldest change in memory is old enough, and returns memory to
+/// the operating system after a burst of writes.
+pub(super) async fn run_timer(inner: Weak<SharedState>) {
     loop {
         let Some(inner) = inner.upgrade() else { return };
         let mut applied = inner.applied.subscribe();
+
         // A long command holds the lock for seconds, and heartbeats must go on meanwhile.
-        let (due, trims) = runtime::blocking(move || on_timer(&inner)).await;
-        if trims {
+        let TimerAction { due, should_trim } = runtime::blocking(move || on_timer(&inner)).await;
+        if should_trim {
             runtime::blocking(runtime::memory::trim).await;
         }
+
         match due {
             Some(due) => tokio::time::sleep_until(due).await,
             None => drop(applied.changed().await),
@@ -370,20 +418,34 @@ pub(crate) async fn run_timer(inner: Weak<SharedState>) {
     }
 }
 
-/// Returns when the timer is due again, unless everything is written, and whether to return memory.
-fn on_timer(inner: &Arc<SharedState>) -> (Option<Instant>, bool) {
-    let (mut core, interval) = (inner.core(), inner.config.checkpoint_interval);
-    let is_old = |since: &Instant| since.elapsed() >= interval;
-    if let Some(since) = core.dirty_since.filter(|since| !is_old(since)) {
-        return (Some(since + interval), false);
+/// What the timer does next.
+struct TimerAction {
+    /// When it fires again; `None` if everything is written, so that it waits for the next batch.
+    due: Option<Instant>,
+    /// Whether to return free memory to the operating system first.
+    should_trim: bool,
+}
+
+fn on_timer(inner: &Arc<SharedState>) -> TimerAction {
+    let mut core = inner.core();
+    let interval = inner.config.checkpoint_interval;
+
+    if let Some(since) = core.dirty_since
+        && since.elapsed() < interval
+    {
+        return TimerAction { due: Some(since + interval), should_trim: false };
     }
-    let is_quiet = core.running.is_none() && core.moment.active.bytes() < QUIET_BYTES;
-    let trims = is_quiet && core.freed_bytes >= TRIM_BYTES;
-    if trims {
+
+    let is_quiet = core.checkpoint.is_none() && core.moment.active.bytes() < QUIET_BYTES;
+    let should_trim = is_quiet && core.freed_bytes >= TRIM_BYTES;
+    if should_trim {
         core.freed_bytes = 0;
         core.moment.active.shrink();
     }
+
     begin(inner, &mut core);
-    let is_written = core.running.is_none() && core.dirty_since.is_none();
-    ((!is_written).then(|| runtime::now() + interval), trims)
+
+    let is_written = core.checkpoint.is_none() && core.dirty_since.is_none();
+    let due = if is_written { None } else { Some(runtime::now() + interval) };
+    TimerAction { due, should_trim }
 }

@@ -1,11 +1,12 @@
 //! Counts the keys of a range, without reading most of them again.
 //!
 //! etcd's API returns the number of keys with every page of a list, and the engine has no order
-//! statistics. So a count leaves its partial sums in a [cache](super::count_cache). A later count
-//! adds up the blocks in its range, and reads only the rows between them. It brings older blocks
-//! forward from the changes since, unless reading their rows again is less work.
+//! statistics. So a count leaves a partial sum for each block of 512 rows in a
+//! [cache](super::count_cache). A later count adds up the blocks in its range, and reads only the
+//! rows between them. It brings older blocks up to date from the changes since, unless reading
+//! their rows again is less work.
 
-use super::count_cache::{Block, CountCache, Turnover};
+use super::count_cache::{Block, CountCache, CountChange};
 use super::view::View;
 use crate::error::Error;
 use crate::machine::rows::Kind;
@@ -47,7 +48,7 @@ pub struct KeyCounter {
     keys: u64,
     /// How many more changes may be read: no more than the rows that this saves.
     changes_left: u64,
-    /// The position of the cache that it uses.
+    /// Which of the two caches it uses.
     cache: usize,
 }
 
@@ -111,7 +112,8 @@ impl KeyCounter {
         blocks.take_while(|block| self.covers(block))
     }
 
-    /// Counts the keys of these blocks. Updating them by more changes than that saves nothing.
+    /// Counts the keys of those blocks. Reading more changes than that to update them saves
+    /// nothing.
     fn cached_keys(&self, cache: &CountCache) -> u64 {
         self.blocks(cache).map(Block::keys).sum()
     }
@@ -172,9 +174,10 @@ impl KeyCounter {
         }
     }
 
-    /// Extends the blocks by the first changes `after` a revision.
+    /// Reads one step of the changes `after` a revision, and brings the blocks up to date with
+    /// them.
     fn read_changes(&mut self, after: Revision) -> Result<()> {
-        let mut turnover = Vec::new();
+        let mut count_changes = Vec::new();
         let mut changed_keys = 0;
         let mut bytes = 0;
         let mut reached = after;
@@ -193,18 +196,19 @@ impl KeyCounter {
                 let is_present = change.kind == Kind::Put;
                 if was_present != is_present {
                     let difference = if is_present { 1 } else { -1 };
-                    turnover.push(Turnover { revision, key: change.key, difference });
+                    count_changes.push(CountChange { revision, key: change.key, difference });
                 }
             }
 
             reached = revision;
-            if revision == self.at || changed_keys >= STEP_CHANGES || bytes >= STEP_BYTES {
+            let is_step_full = changed_keys >= STEP_CHANGES || bytes >= STEP_BYTES;
+            if revision == self.at || is_step_full {
                 break;
             }
         }
 
         self.changes_left = self.changes_left.saturating_sub(changed_keys);
-        lock(&self.view.moment.counts).both[self.cache].extend(after, reached, &turnover);
+        lock(&self.view.moment.counts).both[self.cache].extend(after, reached, &count_changes);
         Ok(())
     }
 
@@ -220,7 +224,7 @@ impl KeyCounter {
         let mut keys = 0;
         let mut bytes = 0;
         let mut block_end = next_block;
-        let mut walk = self.view.walk(&range, self.at, false)?;
+        let mut walk = self.view.walk_forward(&range, self.at)?;
         for rows in 1.. {
             let Some((key, existed)) = walk.next_existence()? else { break };
             keys += u64::from(existed);

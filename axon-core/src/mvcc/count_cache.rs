@@ -13,8 +13,8 @@ use std::collections::{BTreeMap, VecDeque};
 const CACHE_BYTES_MAX: usize = 8 << 20;
 /// The memory of a block besides its bounds.
 const BLOCK_BYTES: usize = 224;
-/// The sums that a block keeps. Lists page at the revision of their first page, while others count
-/// at newer ones.
+/// The most sums that a block keeps. A list pages at the revision of its first page, while others
+/// count at newer revisions.
 const SUMS_MAX: usize = 8;
 
 /// The number of keys that a block has had since a revision.
@@ -26,7 +26,7 @@ struct Sum {
 
 /// The keys from the block's start up to its end.
 pub(super) struct Block {
-    /// Excluded.
+    /// The first key after the block.
     pub end: Bytes,
     /// Newest first. There is at least one.
     sums: VecDeque<Sum>,
@@ -35,7 +35,7 @@ pub(super) struct Block {
 }
 
 impl Block {
-    /// Returns a block that has so many `keys` at `revision`.
+    /// Returns a block that has this number of `keys` at `revision`.
     pub(super) fn new(end: Bytes, keys: u64, revision: Revision) -> Self {
         Self { end, sums: [Sum { since: revision, keys }].into(), until: revision }
     }
@@ -54,14 +54,16 @@ impl Block {
     }
 
     /// Records a key that is created or removed, in the order of revisions.
-    fn record(&mut self, turnover: &Turnover) {
-        let keys = self.keys().saturating_add_signed(turnover.difference);
-        if self.sums[0].since == turnover.revision {
+    fn record(&mut self, change: &CountChange) {
+        let keys = self.keys().saturating_add_signed(change.difference);
+
+        // One sum for each revision, however many keys of the block it changes.
+        if self.sums[0].since == change.revision {
             self.sums.pop_front();
         }
 
         self.sums.truncate(SUMS_MAX - 1);
-        self.sums.push_front(Sum { since: turnover.revision, keys });
+        self.sums.push_front(Sum { since: change.revision, keys });
     }
 
     fn memory(&self, start: &Bytes) -> usize {
@@ -70,7 +72,7 @@ impl Block {
 }
 
 /// A key that a revision has created or removed.
-pub(super) struct Turnover {
+pub(super) struct CountChange {
     pub revision: Revision,
     pub key: Bytes,
     /// 1 or -1.
@@ -130,9 +132,9 @@ impl CountCache {
         }
     }
 
-    /// Extends the blocks that are known at `from` up to `to`, by the turnover in between.
-    pub(super) fn extend(&mut self, from: Revision, to: Revision, turnover: &[Turnover]) {
-        for change in turnover {
+    /// Brings the blocks that are known at `from` up to `to`, with the `changes` in between.
+    pub(super) fn extend(&mut self, from: Revision, to: Revision, changes: &[CountChange]) {
+        for change in changes {
             let Some(block) = self.around(&change.key) else { continue };
 
             // An older block misses earlier changes, and a newer one may have this change already.

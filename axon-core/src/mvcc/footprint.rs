@@ -1,8 +1,11 @@
 //! Bounds the disk space that a checkpoint needs while it commits.
 //!
 //! A separate value is written once. Any other row goes into a page that may be half empty, and the
-//! engine copies each page that it changes. How many pages that are depends on how scattered the
+//! engine copies each page that it changes. The number of these pages depends on how scattered the
 //! rows are: [`Footprint::worst_case`] assumes the worst, and [`Footprint::measure`] finds out.
+//!
+//! Each replica reports its free space less the worst case for its overlays. The leader admits only
+//! what a majority has room for (`raft/health/admission.rs`).
 
 use super::base::Base;
 use super::overlay::Overlay;
@@ -13,9 +16,9 @@ use std::ops::Bound;
 
 /// Bytes that an engine may copy for a run of adjacent rows: their page, and one above it.
 const RUN_BYTES: u64 = 2 * 4096;
-/// Bytes that it may write for each commit.
+/// Bytes that an engine may write for each commit.
 pub(crate) const COMMIT_BYTES: u64 = 4 << 20;
-/// Bytes that it stores for a row besides the row and its key.
+/// Bytes that an engine stores for a row besides the row and its key.
 const ROW_BYTES: u64 = 16;
 
 /// What a commit writes.

@@ -1,9 +1,9 @@
 //! Views for readers who take their time, such as the clients of a server.
 //!
-//! A view keeps its overlays in memory, also after they are checkpointed. Slow readers that began
-//! at different times would keep an overlay each. So their views are held through a slot, and when
-//! the obsolete overlays reach a limit, the oldest slots get the newest view instead. Their
-//! readers go on in its history, unless their revision is compacted.
+//! A view keeps its overlays in memory, even after they are checkpointed. Slow readers that began
+//! at different times would keep an overlay each. So they hold their views through a slot. When the
+//! obsolete overlays reach a limit, the oldest slots get the newest view instead. Their readers
+//! continue in its history, unless their revision is compacted.
 //!
 //! A view also keeps the pages and files of its base. So all slots get the newest view while disk
 //! space is short.
@@ -46,7 +46,7 @@ impl HeldView {
 }
 
 impl From<View> for HeldView {
-    /// It keeps `view`, unless it is [tracked](HeldViews::track).
+    /// The slot keeps `view` for good, unless it is [tracked](HeldViews::track).
     fn from(view: View) -> Self {
         Self(Arc::new(RwLock::new(view)))
     }
@@ -64,8 +64,10 @@ impl HeldViews {
         }
     }
 
-    /// Returns the oldest views, from the one at which the overlays that `newest` does not have
-    /// reach `bytes_max`. Forgets the views that nobody holds any more.
+    /// Returns the views that must be renewed, and forgets those that nobody holds any more.
+    ///
+    /// Going from newer to older views, it adds up the overlays that only they keep alive. The view
+    /// at which the sum reaches `bytes_max` is over the limit, and so are all older ones.
     pub(super) fn over_limit(&mut self, newest: &Moment, bytes_max: usize) -> Vec<HeldView> {
         self.0.retain(|slot| slot.strong_count() > 0);
 

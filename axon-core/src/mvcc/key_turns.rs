@@ -1,8 +1,10 @@
 //! The [turns](KeyTurn) of transactions, as this replica has applied them.
 //!
-//! A replica holds back the writes that it is asked for while a turn on their keys is running.
-//! Turns are no part of the state: each replica times them by its own clock, and one that has
-//! missed a turn only makes a transaction conflict.
+//! An optimistic transaction that keeps conflicting announces a turn in the log. While the turn is
+//! running, each replica holds back the other writes of those keys that it is asked for.
+//!
+//! Turns are not part of the state, and do not affect what is valid. Each replica times them by its
+//! own clock, and a replica that has missed a turn only makes a transaction conflict.
 
 use crate::machine::commands::AnnouncedTurn;
 use crate::runtime::{self, lock};
@@ -30,7 +32,9 @@ pub struct KeyTurns {
 
 /// In the order of the log. A turn runs once no earlier one shares a key with it.
 #[derive(Default)]
-struct TurnQueue(Vec<QueuedTurn>);
+struct TurnQueue {
+    turns: Vec<QueuedTurn>,
+}
 
 struct QueuedTurn {
     turn: KeyTurn,
@@ -41,32 +45,35 @@ struct QueuedTurn {
 }
 
 impl KeyTurns {
+    /// Queues a turn, in place of an earlier one with the same id and author. A turn without ranges
+    /// only ends the earlier one.
     pub(super) fn record(&self, AnnouncedTurn { turn, author }: AnnouncedTurn) {
         let mut queue = lock(&self.queue);
         queue.expire();
 
         let is_same = |known: &QueuedTurn| known.turn.id == turn.id && known.author == author;
-        if let Some(at) = queue.0.iter().position(is_same) {
+        if let Some(at) = queue.turns.iter().position(is_same) {
             // A repetition neither extends the turn nor loses its place.
-            if queue.0[at].turn.ranges == turn.ranges {
+            if queue.turns[at].turn.ranges == turn.ranges {
                 return;
             }
             queue.remove(at);
             self.ended.notify_waiters();
         }
 
-        let of_author = queue.0.iter().filter(|known| known.author == author).count();
-        if !turn.ranges.is_empty() && queue.0.len() < TURNS_MAX && of_author < USER_TURNS_MAX {
+        let of_author = queue.turns.iter().filter(|known| known.author == author).count();
+        let has_room = queue.turns.len() < TURNS_MAX && of_author < USER_TURNS_MAX;
+        if has_room && !turn.ranges.is_empty() {
             let expires = runtime::now() + WAIT_MAX;
-            queue.0.push(QueuedTurn { turn, author, is_running: false, expires });
-            let last = queue.0.len() - 1;
+            queue.turns.push(QueuedTurn { turn, author, is_running: false, expires });
+            let last = queue.turns.len() - 1;
             queue.begin_if_first(last);
         }
     }
 
     /// Reports whether there are no turns, as nearly always.
     pub(crate) fn is_empty(&self) -> bool {
-        lock(&self.queue).0.is_empty()
+        lock(&self.queue).turns.is_empty()
     }
 
     /// Waits until the turn `id` no longer waits. Cancel safe.
@@ -76,14 +83,15 @@ impl KeyTurns {
 
     /// Waits for the turns on any of `ranges` that are running now. Cancel safe.
     ///
-    /// It does not wait if the caller's `own` turn is running: two holders might wait for each other.
+    /// It does not wait if the caller's `own` turn is running, because two holders might wait for
+    /// each other.
     pub(crate) async fn wait_for_others(&self, ranges: &[KeyRange], own: Option<u64>) {
         let mut running = Vec::new();
-        for queued in lock(&self.queue).0.iter().filter(|queued| queued.is_running) {
+        for queued in lock(&self.queue).turns.iter().filter(|queued| queued.is_running) {
             if Some(queued.turn.id) == own {
                 return;
             }
-            if queued.covers(ranges) {
+            if queued.overlaps(ranges) {
                 running.push((queued.turn.id, queued.expires));
             }
         }
@@ -100,10 +108,10 @@ impl KeyTurns {
             let next_expiry = {
                 let mut queue = lock(&self.queue);
                 queue.expire();
-                if !queue.0.iter().any(&blocks) {
+                if !queue.turns.iter().any(&blocks) {
                     return;
                 }
-                queue.0.iter().map(|queued| queued.expires).min()
+                queue.turns.iter().map(|queued| queued.expires).min()
             };
 
             let next_expiry = next_expiry.expect("a turn blocks");
@@ -115,27 +123,28 @@ impl KeyTurns {
 impl TurnQueue {
     fn expire(&mut self) {
         let now = runtime::now();
-        while let Some(at) = self.0.iter().position(|queued| queued.expires <= now) {
+        while let Some(at) = self.turns.iter().position(|queued| queued.expires <= now) {
             self.remove(at);
         }
     }
 
     /// Removes a turn, and begins those that have waited only for it.
     fn remove(&mut self, at: usize) {
-        let removed = self.0.remove(at);
-        for later in at..self.0.len() {
-            if removed.covers(&self.0[later].turn.ranges) {
+        let removed = self.turns.remove(at);
+        for later in at..self.turns.len() {
+            if removed.overlaps(&self.turns[later].turn.ranges) {
                 self.begin_if_first(later);
             }
         }
     }
 
+    /// Begins the turn at position `at`, if it waits and no earlier turn shares a key with it.
     fn begin_if_first(&mut self, at: usize) {
-        let (earlier, [queued, ..]) = self.0.split_at_mut(at) else { return };
+        let (earlier, [queued, ..]) = self.turns.split_at_mut(at) else { return };
         let now = runtime::now();
 
         let is_waiting = !queued.is_running && queued.expires > now;
-        if is_waiting && !earlier.iter().any(|other| other.covers(&queued.turn.ranges)) {
+        if is_waiting && !earlier.iter().any(|other| other.overlaps(&queued.turn.ranges)) {
             queued.is_running = true;
             queued.expires = now + Duration::from_millis(queued.turn.millis).min(KeyTurn::TIME_MAX);
         }
@@ -143,7 +152,7 @@ impl TurnQueue {
 }
 
 impl QueuedTurn {
-    fn covers(&self, ranges: &[KeyRange]) -> bool {
+    fn overlaps(&self, ranges: &[KeyRange]) -> bool {
         self.turn.ranges.iter().any(|own| ranges.iter().any(|other| own.overlaps(other)))
     }
 }

@@ -1,7 +1,7 @@
 //! Merges the layers of a state, the overlays and the base, into one ordered map.
 //!
-//! Of a key's rows the one of the youngest layer counts; a deletion hides the older ones. Each layer
-//! must be sorted and have each key once. Layers are read lazily.
+//! If several layers have a key, the newest one wins, and a deletion hides the older rows. Each
+//! layer must be sorted and have each key once. Layers are read lazily.
 
 use super::base::Base;
 use super::overlay::{KeyRow, Overlay};
@@ -25,14 +25,18 @@ pub(crate) struct Layers<'a> {
 impl<'a> Layers<'a> {
     /// Reads one row.
     pub(crate) fn get(self, space: Space, key: &Bytes) -> Result<Option<Bytes>> {
-        let changed = self.overlays().find_map(|(overlay, at)| overlay.get(space, key, at));
-        changed.map_or_else(|| self.base.get(space, key), Ok)
+        match self.overlays().find_map(|(overlay, sequence)| overlay.get(space, key, sequence)) {
+            Some(row) => Ok(row),
+            None => self.base.get(space, key),
+        }
     }
 
     /// Reads one row if it is in memory.
     pub(crate) fn cached(self, space: Space, key: &[u8]) -> Option<Result<Option<Bytes>>> {
-        let changed = self.overlays().find_map(|(overlay, at)| overlay.get(space, key, at));
-        changed.map(Ok).or_else(|| self.base.cached(space, key))
+        match self.overlays().find_map(|(overlay, sequence)| overlay.get(space, key, sequence)) {
+            Some(row) => Some(Ok(row)),
+            None => self.base.cached(space, key),
+        }
     }
 
     /// Reads the rows between two bounds, in ascending or descending order of keys.
@@ -47,16 +51,18 @@ impl<'a> Layers<'a> {
         for (overlay, sequence) in self.overlays() {
             layers.push(Box::new(overlay.scan(space, (start, end), sequence, reverse).map(Ok)));
         }
+
         let base = self.base.view.scan(space, start, end, reverse)?;
         layers.push(Box::new(base.map(move |row| {
             let (key, sealed) = row?;
             let row = unseal(space, &key, sealed)?;
             Ok((key, Some(row)))
         })));
+
         Ok(Merge { layers: layers.into_iter().map(Iterator::peekable).collect(), reverse })
     }
 
-    /// Returns the overlays, youngest first, each with the sequence number at which it is read.
+    /// Returns the overlays, newest first, each with the sequence number at which it is read.
     fn overlays(self) -> impl Iterator<Item = (&'a Overlay, u64)> {
         // The frozen overlay does not change any more: all of it is visible.
         let frozen = self.frozen.map(|frozen| (frozen, u64::MAX));
@@ -82,7 +88,7 @@ impl ReadRows for Layers<'_> {
 /// The rows of a layer.
 type Layer<'a> = Box<dyn Iterator<Item = Result<KeyRow>> + Send + 'a>;
 
-/// The merged rows of the layers, which are sorted youngest first. Ends after the first error.
+/// The merged rows of the layers, which are sorted newest first. Ends after the first error.
 pub(crate) struct Merge<'a> {
     layers: Vec<Peekable<Layer<'a>>>,
     reverse: bool,
@@ -91,7 +97,30 @@ pub(crate) struct Merge<'a> {
 impl<'a> Merge<'a> {
     /// Skips the deleted keys.
     pub(crate) fn present(self) -> impl Iterator<Item = Result<Row>> + Send + use<'a> {
-        self.filter_map(|found| found.map(|(key, row)| Some((key, row?))).transpose())
+        self.filter_map(|found| match found {
+            Ok((key, Some(row))) => Some(Ok((key, row))),
+            Ok((_, None)) => None,
+            Err(error) => Some(Err(error)),
+        })
+    }
+
+    /// Returns the layer to take the next item from: one that has failed, or else the one whose
+    /// next key comes first. Of layers with the same key, that is the newest.
+    fn next_layer(&mut self) -> Option<usize> {
+        let earlier = if self.reverse { Ordering::Greater } else { Ordering::Less };
+        let mut first: Option<(usize, &Bytes)> = None;
+
+        for (position, layer) in self.layers.iter_mut().enumerate() {
+            let key = match layer.peek() {
+                Some(Ok((key, _))) => key,
+                Some(Err(_)) => return Some(position),
+                None => continue,
+            };
+            if first.is_none_or(|(_, first_key)| key.cmp(first_key) == earlier) {
+                first = Some((position, key));
+            }
+        }
+        first.map(|(position, _)| position)
     }
 }
 
@@ -99,30 +128,18 @@ impl Iterator for Merge<'_> {
     type Item = Result<KeyRow>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let earlier = if self.reverse { Ordering::Greater } else { Ordering::Less };
-        // The layer whose next key comes first; of equal keys, the youngest layer.
-        let mut first: Option<(usize, &Bytes)> = None;
-        for (place, layer) in self.layers.iter_mut().enumerate() {
-            match layer.peek() {
-                Some(Ok((key, _))) if first.is_none_or(|(_, known)| key.cmp(known) == earlier) => {
-                    first = Some((place, key));
+        let position = self.next_layer()?;
+        let found = self.layers[position].next()?;
+
+        match &found {
+            // Skip the rows that this one hides in older layers.
+            Ok((key, _)) => {
+                for older in &mut self.layers[position + 1..] {
+                    older.next_if(|row| row.as_ref().is_ok_and(|(other, _)| other == key));
                 }
-                Some(Err(_)) => {
-                    let error = layer.next();
-                    self.layers.clear();
-                    return error;
-                }
-                _ => {}
             }
+            Err(_) => self.layers.clear(),
         }
-        let (first, _) = first?;
-        let found = self.layers[first].next();
-        if let Some(Ok((key, _))) = &found {
-            // Drop the rows of the same key in older layers.
-            for older in &mut self.layers[first + 1..] {
-                older.next_if(|row| row.as_ref().is_ok_and(|(other, _)| other == key));
-            }
-        }
-        found
+        Some(found)
     }
 }

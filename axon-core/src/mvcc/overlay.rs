@@ -1,16 +1,20 @@
 //! The overlay: the changes since the last checkpoint, in memory (a memtable).
 //!
-//! A hash map finds the versions of a row. A read at a sequence number takes the newest one that is not younger.
+//! A hash map finds the versions of a row. A read at a sequence number takes the newest version
+//! that is not newer than that.
 //!
-//! * There is one writer, which uses ever larger sequence numbers. Any number of readers see no version younger than
-//!   their own sequence number. They hold the writer's lock for a few rows at a time.
-//! * The writer does not sort: that would cost more than the rest of a write. A read of a range first adds the new keys
-//!   to an ordered index, and a checkpoint sorts all keys at once.
+//! * There is one writer, which uses ever larger sequence numbers. Any number of readers see no
+//!   version newer than their own sequence number. They hold the writer's lock for a few rows at a
+//!   time.
+//! * The writer does not sort. With a skip list, searching it was the largest cost of apply.
+//!   Instead, a scan first adds the new keys to an ordered index, and a checkpoint sorts all keys
+//!   at once.
 //! * Nothing is ever removed: an overlay is dropped as a whole, once a checkpoint has its rows.
-//! * A value is in memory once. A superseded row of `kv` shares the memory of its copy in `changes` or `history`.
+//! * A value is in memory once. A superseded row of `kv` shares the memory of its copy in `changes`
+//!   or `history`.
 //!
-//! It has no rows of `meta`: the metadata and the applied position change with every entry, and become
-//! rows only at a checkpoint.
+//! The overlay has no rows of `meta`: the metadata and the applied position change with every
+//! entry, and become rows only at a checkpoint.
 
 use crate::machine::Change;
 use crate::machine::meter::long_key_cost;
@@ -26,9 +30,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Memory of a key besides its bytes and its versions, roughly.
 const KEY_OVERHEAD: usize = 80;
-/// The same for a version.
+/// Memory of a version besides its row.
 const VERSION_OVERHEAD: usize = size_of::<RowVersion>();
-/// Keys that a scan reads at once. It starts with few, because many scans take only their first row.
+/// Keys that a scan reads under one lock. It starts with few, because many scans take only their
+/// first row.
 const CHUNK_MIN: usize = 2;
 const CHUNK_MAX: usize = 128;
 
@@ -46,7 +51,8 @@ pub(crate) struct Overlay {
 
 #[derive(Default)]
 struct SpaceRows {
-    /// The positions of the first keys of the table, by key. Locked before the table.
+    /// The ordered index: the position in the table of each key, except for the keys that were
+    /// added since the last scan. It is locked before the table.
     order: RwLock<BTreeMap<Bytes, usize>>,
     table: RwLock<Table>,
 }
@@ -67,33 +73,44 @@ struct RowVersion {
 }
 
 impl Table {
-    /// Returns the version at `sequence` of a key with this newest `version`; `None` if all are younger.
+    /// Goes back from the newest `version` of a key to the one at `sequence`; `None` if all are
+    /// newer.
     fn version<'a>(&'a self, mut version: &'a RowVersion, sequence: u64) -> Option<&'a RowVersion> {
         while version.sequence > sequence {
             version = &self.superseded[version.older? as usize];
         }
         Some(version)
     }
+
+    /// Returns the key at `position` with its newest row.
+    fn newest_at(&self, position: usize) -> KeyRow {
+        let (key, newest) = self.keys.get_index(position).expect("no key is ever removed");
+        (key.clone(), newest.row.clone())
+    }
 }
 
 impl SpaceRows {
     /// Adds the keys that exist now to the ordered index.
-    fn sort(&self) {
+    fn update_index(&self) {
         let count = read_lock(&self.table).keys.len();
+
         while read_lock(&self.order).len() < count {
             let mut order = write_lock(&self.order);
             let first = order.len();
+
+            // Copy a few keys at a time, so that the writer does not wait while they are inserted.
             let table = read_lock(&self.table);
-            let new = table.keys[first..].keys().take(CHUNK_MAX).cloned();
-            let new: Vec<Bytes> = new.collect();
+            let new: Vec<Bytes> = table.keys[first..].keys().take(CHUNK_MAX).cloned().collect();
             drop(table);
+
             order.extend(new.into_iter().zip(first..));
         }
     }
 }
 
 impl Overlay {
-    /// Returns an empty overlay with space for as many rows as this one: the writer stalls while a table grows.
+    /// Returns an empty overlay with capacity for slightly more rows than this one has, because the
+    /// writer stalls while a table grows.
     pub(crate) fn successor(&self) -> Self {
         let spaces = self.spaces.each_ref().map(|rows| {
             let Table { keys, superseded } = &*read_lock(&rows.table);
@@ -106,7 +123,7 @@ impl Overlay {
         Self { spaces, ..Self::default() }
     }
 
-    /// Frees the space for further rows.
+    /// Frees the unused capacity.
     pub(crate) fn shrink(&self) {
         for rows in &self.spaces {
             let Table { keys, superseded } = &mut *write_lock(&rows.table);
@@ -115,10 +132,12 @@ impl Overlay {
         }
     }
 
-    /// Adds the new row of `change` as a version, which must be younger than every other.
+    /// Adds the new row of `change` as a version, whose `sequence` must be the highest so far.
     pub(crate) fn insert(&self, change: Change, sequence: u64) {
         let Change { space, key, old, new } = change;
         assert_ne!(space, Space::Meta, "only a checkpoint writes these rows");
+
+        // Only the one writer changes the counters, so it needs no atomic additions.
         let length = |row: &Option<Bytes>| row.as_ref().map_or(0, Bytes::len);
         let mut bytes = self.bytes() + VERSION_OVERHEAD + length(&new);
         if space == Space::Values {
@@ -133,6 +152,8 @@ impl Overlay {
                     .expect("an overlay is checkpointed long before it has 2^32 versions");
                 let mut before =
                     known.insert(RowVersion { sequence, row: new, older: Some(older) });
+
+                // `old` has the same bytes, but shares the memory of the copy in the history.
                 if space == Space::Kv {
                     debug_assert_eq!(before.row, old);
                     bytes -= length(&before.row);
@@ -148,6 +169,7 @@ impl Overlay {
                 unknown.insert(RowVersion { sequence, row: new, older: None });
             }
         }
+
         self.bytes.store(bytes, Ordering::Relaxed);
         self.rows.store(self.rows() + 1, Ordering::Relaxed);
     }
@@ -156,7 +178,9 @@ impl Overlay {
     #[allow(clippy::option_option, reason = "the inner one is a row or its deletion")]
     pub(crate) fn get(&self, space: Space, key: &[u8], sequence: u64) -> Option<Option<Bytes>> {
         let table = read_lock(&self.spaces[space.place()].table);
-        Some(table.version(table.keys.get(key)?, sequence)?.row.clone())
+        let newest = table.keys.get(key)?;
+        let version = table.version(newest, sequence)?;
+        Some(version.row.clone())
     }
 
     /// Reads the rows between two bounds at `sequence`, in ascending or descending order of keys.
@@ -168,22 +192,29 @@ impl Overlay {
         reverse: bool,
     ) -> OverlayScan<'_> {
         let rows = &self.spaces[space.place()];
-        rows.sort();
+        rows.update_index();
+
         let rest = Some((start.map(Bytes::copy_from_slice), end.map(Bytes::copy_from_slice)));
-        OverlayScan { rows, rest, sequence, reverse, chunk: CHUNK_MIN, read: VecDeque::new() }
+        OverlayScan { rows, rest, sequence, reverse, chunk: CHUNK_MIN, buffered: VecDeque::new() }
     }
 
-    /// Returns the newest row of each key in ascending order. Only for a frozen overlay: it would block the writer.
+    /// Returns the newest row of each key, in key order. Only for a frozen overlay, because the
+    /// iterator would block the writer.
     pub(crate) fn newest(&self, space: Space) -> impl Iterator<Item = KeyRow> + '_ {
         let table = read_lock(&self.spaces[space.place()].table);
+
+        // The stable sort is fast on runs that are in order already, as those of `changes` are.
         let mut keys: Vec<_> = table.keys.keys().zip(0..).collect();
-        // This sort merges runs that are in order already, as those of `changes` are.
         keys.sort_by_key(|(key, _)| *key);
         let positions: Vec<usize> = keys.into_iter().map(|(_, position)| position).collect();
-        positions.into_iter().filter_map(move |position| {
-            let (key, newest) = table.keys.get_index(position)?;
-            Some((key.clone(), newest.row.clone()))
-        })
+
+        positions.into_iter().map(move |position| table.newest_at(position))
+    }
+
+    /// Like [`newest`](Self::newest), but in the order in which the keys were first written.
+    pub(crate) fn newest_unsorted(&self, space: Space) -> impl Iterator<Item = KeyRow> + '_ {
+        let table = read_lock(&self.spaces[space.place()].table);
+        (0..table.keys.len()).map(move |position| table.newest_at(position))
     }
 
     /// Returns the memory in use, roughly.
@@ -211,23 +242,31 @@ pub(crate) struct OverlayScan<'a> {
     reverse: bool,
     /// How many keys to read next.
     chunk: usize,
-    read: VecDeque<KeyRow>,
+    /// The rows that were read, but not returned yet.
+    buffered: VecDeque<KeyRow>,
 }
 
 impl OverlayScan<'_> {
-    /// Reads the next keys between two bounds. Returns the last of them, unless the range has ended.
+    /// Buffers the next keys between two bounds. Returns the last of them, or `None` if the range
+    /// has ended.
     fn read_chunk(&mut self, start: Bound<&[u8]>, end: Bound<&[u8]>) -> Option<Bytes> {
         if is_inverted(start, end) {
             return None;
         }
-        let (order, table) = (read_lock(&self.rows.order), read_lock(&self.rows.table));
-        let (mut keys, mut last) = (order.range::<[u8], _>((start, end)), None);
+
+        let order = read_lock(&self.rows.order);
+        let table = read_lock(&self.rows.table);
+        let mut keys = order.range::<[u8], _>((start, end));
+        let mut last = None;
+
         for _ in 0..self.chunk {
-            let (key, position) = if self.reverse { keys.next_back() } else { keys.next() }?;
-            let version = table.version(&table.keys[*position], self.sequence);
-            self.read.extend(version.map(|version| (key.clone(), version.row.clone())));
+            let (key, position) = if self.reverse { keys.next_back()? } else { keys.next()? };
+            if let Some(version) = table.version(&table.keys[*position], self.sequence) {
+                self.buffered.push_back((key.clone(), version.row.clone()));
+            }
             last = Some(key);
         }
+
         self.chunk = CHUNK_MAX.min(self.chunk * 4);
         last.cloned()
     }
@@ -237,16 +276,22 @@ impl Iterator for OverlayScan<'_> {
     type Item = KeyRow;
 
     fn next(&mut self) -> Option<KeyRow> {
-        while self.read.is_empty() {
+        // A chunk may have only keys that are newer than this scan.
+        while self.buffered.is_empty() {
             let (start, end) = self.rest.take()?;
-            let last =
-                self.read_chunk(start.as_ref().map(AsRef::as_ref), end.as_ref().map(AsRef::as_ref));
-            self.rest = last
-                .map(Bound::Excluded)
-                .map(|last| if self.reverse { (start, last) } else { (last, end) });
+
+            if let Some(last) = self.read_chunk(as_slice(&start), as_slice(&end)) {
+                let last = Bound::Excluded(last);
+                self.rest = Some(if self.reverse { (start, last) } else { (last, end) });
+            }
         }
-        self.read.pop_front()
+        self.buffered.pop_front()
     }
+}
+
+/// Borrows the key of a bound.
+pub(super) fn as_slice(bound: &Bound<Bytes>) -> Bound<&[u8]> {
+    bound.as_ref().map(AsRef::as_ref)
 }
 
 #[cfg(test)]
@@ -269,8 +314,11 @@ mod tests {
         let [first, copy, second] = [1, 1, 2].map(|byte| Bytes::from(vec![byte; 1000]));
         put(&overlay, bytes("k"), 1, Some(first.clone()));
         let before = overlay.bytes();
-        let (old, new) = (Some(copy.clone()), Some(second));
+
+        let old = Some(copy.clone());
+        let new = Some(second);
         overlay.insert(Change { space: Space::Kv, key: bytes("k"), old, new }, 2);
+
         assert!(first.is_unique());
         assert_eq!(overlay.get(Space::Kv, b"k", 1).flatten().unwrap().as_ptr(), copy.as_ptr());
         assert_eq!(overlay.bytes(), before + VERSION_OVERHEAD);
@@ -282,6 +330,7 @@ mod tests {
         put(&overlay, bytes("k"), 2, Some(bytes("two")));
         put(&overlay, bytes("k"), 5, None);
         put(&overlay, bytes("kk"), 6, Some(bytes("six")));
+
         let get = |sequence| overlay.get(Space::Kv, &bytes("k"), sequence);
         assert!(get(1).is_none());
         assert_eq!(get(4).unwrap(), Some(bytes("two")));
@@ -299,11 +348,13 @@ mod tests {
         for (sequence, key) in ["a", "b", "b", "c", "c", "d"].into_iter().enumerate() {
             put(&overlay, bytes(key), sequence as u64, Some(bytes(key)));
         }
+
         let check = |start, end, sequence, expected: &str| {
             assert_eq!(keys(overlay.scan(Space::Kv, (start, end), sequence, false)), expected);
             let back: String = expected.chars().rev().collect();
             assert_eq!(keys(overlay.scan(Space::Kv, (start, end), sequence, true)), back);
         };
+
         check(Bound::Unbounded, Bound::Unbounded, 9, "abcd");
         check(Bound::Unbounded, Bound::Unbounded, 3, "abc");
         check(Bound::Excluded(b"b"), Bound::Included(b"d"), 9, "cd");
@@ -321,10 +372,12 @@ mod tests {
         let long = ["", "\0", "a", "a\0", "b"].map(|end| format!("sixteen bytes ..{end}"));
         let mut keys: Vec<Bytes> = keys.into_iter().map(bytes).collect();
         keys.extend(long.into_iter().map(Bytes::from));
+
         let overlay = Overlay::default();
         for key in keys.iter().rev() {
             put(&overlay, key.clone(), 1, None);
         }
+
         let rows = overlay.scan(Space::Kv, (Bound::Unbounded, Bound::Unbounded), 1, false);
         assert_eq!(rows.map(|(key, _)| key).collect::<Vec<_>>(), keys);
         for key in &keys {
@@ -341,12 +394,14 @@ mod tests {
             put(&overlay, bytes(key), sequence, row);
         }
         put(&overlay, bytes("z"), 100, None);
+
         for sequence in 1..=100 {
-            let (all, end) = (Bound::Unbounded, Bound::Unbounded);
-            let rows: Vec<_> = overlay.scan(Space::Kv, (all, end), sequence, false).collect();
-            let mut back: Vec<_> = overlay.scan(Space::Kv, (all, end), sequence, true).collect();
+            let all = (Bound::Unbounded, Bound::Unbounded);
+            let rows: Vec<_> = overlay.scan(Space::Kv, all, sequence, false).collect();
+            let mut back: Vec<_> = overlay.scan(Space::Kv, all, sequence, true).collect();
             back.reverse();
             assert_eq!(rows, back);
+
             let row = |number: u64| Some(Bytes::from(format!("{number}")));
             let newest_a = sequence.min(99) / 10 * 10;
             let newest_hot = sequence.min(99) - u64::from(sequence % 10 == 0 && sequence < 100);

@@ -1,23 +1,25 @@
-//! The revisions of a new cluster that starts with the state of another one.
+//! The revisions of a restored or recovered cluster, which starts with the state of another one.
 //!
-//! The old cluster may have made revisions that the state lacks: those after a backup, or those that only
-//! the lost members had. Clients remember revisions, to compare them and to resume watches. So that no
-//! revision ever stands for two different changes:
+//! The old cluster may have made revisions that the state lacks: those after a backup, or those
+//! that only the lost members had. Clients remember revisions, to compare them and to resume
+//! watches. These rules ensure that no revision ever stands for two different changes:
 //!
-//! * The new cluster's revisions start above all that the old one made, and everything before is compacted:
-//!   a client that requests an older revision gets an error, and starts again.
-//! * A key keeps its mod revision if the old cluster certainly made this change at that revision. Otherwise
-//!   it gets the first new revision.
+//! * The new cluster's revisions start above all that the old one can have made, at a number that
+//!   is derived from the clock. Everything before is compacted, so a client that requests an older
+//!   revision gets an error, and starts again.
+//! * A key keeps its mod revision if the old cluster certainly made this change at that revision.
+//!   Otherwise it gets the first new revision.
 
 use super::base::Summary;
-use super::row_checksums::{RowHasher, seal, unseal};
-use crate::machine::rows::{self, Version};
+use super::row_checksums::{RowHasher, Totals, seal, unseal};
+use crate::error::StorageError;
+use crate::machine::rows::{self, ValueRef};
 use crate::machine::values;
 use crate::machine::wall_clock::WallClock;
 use crate::runtime;
-use crate::storage::{Result, Row, RowChange, Space, StateStore};
+use crate::storage::{Result, Row, RowChange, Space, StateStore, StateView};
 use crate::types::Revision;
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use std::ops::Bound;
 
 /// The gap to the old revisions when the clock is behind them.
@@ -38,65 +40,120 @@ fn first_revision(last: Revision, now_millis: u64) -> Revision {
 }
 
 impl Summary {
-    /// Gives the state in `store`, whose summary this is, new revisions, and removes its history. Changes up
-    /// to `certain` are known to be the old cluster's.
+    /// Gives the state in `store`, whose summary this is, new revisions, and removes its history.
+    /// Changes up to `certain` are known to be the old cluster's.
     ///
     /// If interrupted, the state does not match its summary, and must be created again.
     pub(super) fn renumber(&mut self, store: &dyn StateStore, certain: Revision) -> Result<()> {
         let metadata = &mut self.metadata;
-        let all_certain = metadata.revision <= certain;
+        let has_uncertain_keys = metadata.revision > certain;
         let swept = metadata.swept_revision;
+
         let now_millis = runtime::wall_clock_millis();
         let first = first_revision(metadata.revision, now_millis);
         metadata.revision = first;
         metadata.wall_clock = WallClock::at(now_millis);
         metadata.forget_history();
 
-        // The revisions are no longer those of its source.
+        // The revisions are no longer those of a migration's source.
         metadata.migration = None;
 
         let view = store.view()?;
-        let mut hasher = RowHasher::default();
-        let mut released = Vec::new();
-        let totals = &mut self.totals;
-
-        // Returns the change of a row; `None` if it stays as it is.
-        let mut rewrite = |space, (key, sealed): Row| -> Result<Option<RowChange>> {
-            let row = unseal(space, &key, sealed)?;
-            let mut value = None;
-            if space == Space::Kv {
-                let version = rows::version(&row)?;
-                if version.mod_revision <= certain {
-                    return Ok(None);
-                }
-                let is_certain = version.create_revision <= certain;
-                let create_revision = if is_certain { version.create_revision } else { first };
-                let version = Version { create_revision, mod_revision: first, ..version };
-                let renumbered = rows::encode_version(&version);
-                totals.add(&mut hasher, space, &key, &renumbered);
-                value = Some(seal(space, &key, &renumbered, &mut BytesMut::new()));
-            }
-            if space == Space::Changes {
-                released.extend(values::released_by(&key, &row, swept)?);
-            }
-            totals.remove(&mut hasher, space, &key, &row);
-            Ok(Some(RowChange { space, key, value }))
+        let mut rewriter = Rewriter {
+            certain,
+            first,
+            swept,
+            totals: &mut self.totals,
+            hasher: RowHasher::default(),
+            released: Vec::new(),
         };
 
-        let mut failed = None;
-        let spaces = [Space::Kv, Space::History, Space::Changes];
-        for space in spaces.into_iter().skip(usize::from(all_certain)) {
-            let rows = view.scan(space, Bound::Unbounded, Bound::Unbounded, false)?;
-            let changes = rows.map(|row| rewrite(space, row?)).filter_map(Result::transpose);
-            let mut changes =
-                changes.map_while(|change| change.map_err(|error| failed = Some(error)).ok());
-            store.commit(&mut changes)?;
+        let mut failure = None;
+        if has_uncertain_keys {
+            rewriter.rewrite_space(store, &*view, Space::Kv, &mut failure)?;
         }
-        failed.map_or(Ok(()), Err)?;
+        rewriter.rewrite_space(store, &*view, Space::History, &mut failure)?;
+        rewriter.rewrite_space(store, &*view, Space::Changes, &mut failure)?;
+        if let Some(error) = failure {
+            return Err(error);
+        }
 
-        released.sort_unstable_by_key(|value| value.id);
-        store.commit(&mut released.into_iter().map(|value| {
-            totals.remove_value(value);
+        rewriter.remove_released_values(store)
+    }
+}
+
+/// Renumbers the keys of a state and removes its history, and keeps its totals up to date.
+struct Rewriter<'a> {
+    /// The last revision that is known to be the old cluster's.
+    certain: Revision,
+    /// The first revision of the new cluster.
+    first: Revision,
+    /// The swept revision of the old state.
+    swept: Revision,
+    totals: &'a mut Totals,
+    hasher: RowHasher,
+    /// The values that only the removed history needed.
+    released: Vec<ValueRef>,
+}
+
+impl Rewriter<'_> {
+    /// Rewrites all rows of `space` in one commit.
+    ///
+    /// A commit takes an iterator that cannot fail. So a row that cannot be read ends the commit
+    /// early, and its error is left in `failure`.
+    fn rewrite_space(
+        &mut self,
+        store: &dyn StateStore,
+        view: &dyn StateView,
+        space: Space,
+        failure: &mut Option<StorageError>,
+    ) -> Result<()> {
+        let rows = view.scan(space, Bound::Unbounded, Bound::Unbounded, false)?;
+        let changes = rows.map(|row| self.rewrite(space, row?)).filter_map(Result::transpose);
+
+        let mut until_failure =
+            changes.map_while(|change| change.map_err(|error| *failure = Some(error)).ok());
+        store.commit(&mut until_failure)
+    }
+
+    /// Returns the change of a row; `None` if it stays as it is.
+    fn rewrite(&mut self, space: Space, (key, sealed): Row) -> Result<Option<RowChange>> {
+        let row = unseal(space, &key, sealed)?;
+
+        let mut value = None;
+        if space == Space::Kv {
+            let Some(renumbered) = self.renumber_version(&row)? else { return Ok(None) };
+            self.totals.add(&mut self.hasher, space, &key, &renumbered);
+            value = Some(seal(space, &key, &renumbered, &mut BytesMut::new()));
+        } else if space == Space::Changes {
+            self.released.extend(values::released_by(&key, &row, self.swept)?);
+        }
+
+        self.totals.remove(&mut self.hasher, space, &key, &row);
+        Ok(Some(RowChange { space, key, value }))
+    }
+
+    /// Returns the row of a version with the first new revision in place of its uncertain ones;
+    /// `None` if it has none.
+    fn renumber_version(&self, row: &Bytes) -> Result<Option<Bytes>> {
+        let mut version = rows::version(row)?;
+        if version.mod_revision <= self.certain {
+            return Ok(None);
+        }
+
+        version.mod_revision = self.first;
+        if version.create_revision > self.certain {
+            version.create_revision = self.first;
+        }
+        Ok(Some(rows::encode_version(&version)))
+    }
+
+    fn remove_released_values(mut self, store: &dyn StateStore) -> Result<()> {
+        // A commit takes its rows in key order.
+        self.released.sort_unstable_by_key(|value| value.id);
+
+        store.commit(&mut self.released.into_iter().map(|value| {
+            self.totals.remove_value(value);
             RowChange { space: Space::Values, key: rows::number_key(value.id), value: None }
         }))
     }

@@ -1,9 +1,12 @@
-//! A cache of the base's rows of `kv` and `values`. Unlike an engine, it can answer without the risk of waiting for the disk.
+//! A cache of the base's rows of `kv` and `values`.
 //!
-//! Successive bases share it, and each has a generation. Older ones may still be read.
+//! It lies above the engine for two reasons. redb cannot tell whether a read will block, while a
+//! hit here never waits for the disk. And a hash lookup is cheaper than a descent through a tree.
 //!
-//! * An entry holds for its own generation and all later ones: a checkpoint replaces the entries of the keys that it has
-//!   changed before its base is published.
+//! Successive bases share the cache, and each has a generation. Older bases may still be read.
+//!
+//! * An entry holds for its own generation and all later ones. A checkpoint replaces the entries of
+//!   the keys that it has changed before its base is published.
 //! * Only the newest generation adds entries.
 //! * Rows keep their checksums.
 
@@ -74,7 +77,12 @@ impl RowCache {
     pub(crate) fn get(&self, space: Space, key: &[u8]) -> Option<Option<Bytes>> {
         let shared = read_lock(&self.shared);
         let row = shared.rows.get(&BorrowedKey(space, key))?;
-        (row.generation <= self.generation).then(|| row.sealed.clone())
+
+        // The entry of a later base may differ from the row in this one.
+        if row.generation > self.generation {
+            return None;
+        }
+        Some(row.sealed.clone())
     }
 
     /// Records the sealed row that this base has for `key`.
@@ -83,6 +91,7 @@ impl RowCache {
         if shared.newest_generation != self.generation {
             return;
         }
+
         if sealed.as_ref().is_some_and(|sealed| sealed.len() > ROW_BYTES_MAX) {
             shared.rows.remove(&BorrowedKey(space, key));
         } else {
@@ -95,13 +104,16 @@ impl RowCache {
         write_lock(&self.shared).rows.remove(&BorrowedKey(space, key));
     }
 
-    /// Returns the cache of the next base, which differs from this one in the rows `changed` of `kv`.
-    /// A value never changes, and no row refers to one that is removed.
+    /// Returns the cache of the next base, which differs from this one in the `changed` rows of
+    /// `kv`. Values need no update: a value never changes, and no row refers to a removed one.
     pub(crate) fn successor(&self, changed: impl Iterator<Item = KeyRow>) -> Self {
         let next = Self { generation: self.generation + 1, shared: self.shared.clone() };
+
+        // From here on, readers of this base can no longer add entries that the next one outdates.
         let newest =
             std::mem::replace(&mut write_lock(&self.shared).newest_generation, next.generation);
         assert_eq!(newest, self.generation, "a base has two successors");
+
         for (key, row) in changed {
             runtime::throttle();
             match row.filter(|row| row.len() <= ROW_BYTES_MAX) {
@@ -139,7 +151,8 @@ mod tests {
                         None => cache.insert(Space::Kv, &[key], stored),
                     }
                 } else if let Some((cache, rows)) = bases.last() {
-                    let (row, mut rows) = ((len > 0).then(|| Bytes::from(vec![number; len])), rows.clone());
+                    let row = (len > 0).then(|| Bytes::from(vec![number; len]));
+                    let mut rows = rows.clone();
                     rows[usize::from(key)] = row.as_ref().map(|row| seal(Space::Kv, &[key], row, &mut BytesMut::new()));
                     bases.push((cache.successor([(vec![key].into(), row)].into_iter()), rows));
                 }

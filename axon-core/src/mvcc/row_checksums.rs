@@ -1,9 +1,12 @@
 //! Detects silent corruption: a checksum on each row, and a hash over all rows.
 //!
-//! An engine may return bytes that were never written (redb does not verify its pages when it reads).
-//! So every row is stored with a CRC32C over its space, key and content, which each read checks. This
-//! does not detect a missing or outdated row. Therefore the state also has a hash: the sum of a 128-bit
-//! hash of each row, updated with every change.
+//! An engine may return bytes that were never written: redb does not verify its pages when it
+//! reads. So every row is *sealed* with a CRC32C over its space, key and content, which each read
+//! checks.
+//!
+//! A checksum detects neither a missing or outdated row, nor a bug in apply, nor a bit that flipped
+//! in memory. Therefore the state also has a hash, which scrubs verify and replicas compare. It is
+//! the sum of a hash of each row, so it can be updated with every change ([`Totals`]).
 
 use crate::machine::corrupt;
 use crate::machine::rows::{self, Reader, ValueRef, put_varint};
@@ -21,7 +24,8 @@ fn checksum(space: Space, key: &[u8], row: &[u8]) -> u32 {
     crc32c::crc32c_append(crc, row)
 }
 
-/// Appends its checksum to a row for the engine. `arena` is reused once the rows in it are dropped.
+/// Returns `row` with its checksum appended, for the engine. `arena` is reused once the rows in it
+/// are dropped.
 pub(crate) fn seal(space: Space, key: &[u8], row: &[u8], arena: &mut BytesMut) -> Bytes {
     arena.reserve(row.len() + CHECKSUM_BYTES);
     arena.extend_from_slice(row);
@@ -37,6 +41,7 @@ pub(crate) fn unseal(space: Space, key: &[u8], mut sealed: Bytes) -> Result<Byte
         let key = key.escape_ascii();
         return Err(corrupt("row checksum mismatch", format_args!("{space:?} {key}")));
     }
+
     sealed.truncate(row_bytes);
     Ok(sealed)
 }
@@ -64,7 +69,8 @@ const VALUE_KEY_BYTES: u64 = size_of::<u64>() as u64;
 pub struct Totals {
     /// The sum of the hashes of the rows.
     pub hash: u128,
-    /// The number of rows of each space, in the order of [`Space::ALL`]. Those of `meta` are not counted.
+    /// The number of rows of each space, in the order of [`Space::ALL`]. Those of `meta` are not
+    /// counted.
     pub rows: [u64; Space::ALL.len()],
     /// The bytes of those rows and their keys.
     pub bytes: [u64; Space::ALL.len()],
@@ -83,8 +89,8 @@ impl Totals {
         self.bytes.iter().sum()
     }
 
-    /// Estimates the size of the rows in an engine, without the bytes of separate values: an overhead
-    /// for each, and partly filled pages.
+    /// Estimates the size of the rows in an engine, without the bytes of separate values. It allows
+    /// for an overhead for each row, and for partly filled pages.
     pub(crate) fn table_bytes(&self) -> u64 {
         Space::ALL.into_iter().map(|space| self.table_bytes_of(space)).sum()
     }
@@ -176,25 +182,29 @@ impl Totals {
 
 /// Hashes rows. It reuses a buffer, so that a small row is hashed in one call.
 #[derive(Default)]
-pub(crate) struct RowHasher(Vec<u8>);
+pub(crate) struct RowHasher {
+    buffer: Vec<u8>,
+}
 
-/// A larger row is hashed where it is.
+/// A larger row is hashed in place, without a copy.
 const COPIED_BYTES_MAX: usize = 4 << 10;
 
 impl RowHasher {
     fn hash(&mut self, space: Space, key: &[u8], row: &[u8]) -> u128 {
-        self.0.clear();
-        self.0.push(space as u8);
-        self.0.extend_from_slice(&(key.len() as u32).to_le_bytes());
-        self.0.extend_from_slice(key);
+        self.buffer.clear();
+        self.buffer.push(space as u8);
+        self.buffer.extend_from_slice(&(key.len() as u32).to_le_bytes());
+        self.buffer.extend_from_slice(key);
+
         if row.len() > COPIED_BYTES_MAX {
             let mut hasher = Xxh3Default::new();
-            hasher.update(&self.0);
+            hasher.update(&self.buffer);
             hasher.update(row);
             return hasher.digest128();
         }
-        self.0.extend_from_slice(row);
-        xxh3_128(&self.0)
+
+        self.buffer.extend_from_slice(row);
+        xxh3_128(&self.buffer)
     }
 }
 
@@ -216,6 +226,7 @@ mod tests {
         assert_eq!(unseal(Space::Kv, b"key", sealed.clone()).unwrap(), "row");
         assert!(unseal(Space::Kv, b"kex", sealed.clone()).is_err());
         assert!(unseal(Space::History, b"key", sealed.clone()).is_err());
+
         for bit in 0..sealed.len() * 8 {
             let mut flipped = sealed.to_vec();
             flipped[bit / 8] ^= 1 << (bit % 8);
@@ -226,14 +237,17 @@ mod tests {
 
     #[test]
     fn totals_do_not_depend_on_the_order_of_changes() {
-        let (mut one, mut two, mut hasher) =
-            (Totals::default(), Totals::default(), RowHasher::default());
+        let mut one = Totals::default();
+        let mut two = Totals::default();
+        let mut hasher = RowHasher::default();
+
         one.add(&mut hasher, Space::Kv, b"a", b"1");
         one.add(&mut hasher, Space::Kv, b"b", b"2");
         two.add(&mut hasher, Space::Kv, b"b", b"2");
         two.add(&mut hasher, Space::Kv, b"c", b"3");
         two.add(&mut hasher, Space::Kv, b"a", b"1");
         assert_ne!(one, two);
+
         two.remove(&mut hasher, Space::Kv, b"c", b"3");
         assert_eq!(one, two);
         assert_eq!(one.bytes, [4, 0, 0, 0, 0, 0]);

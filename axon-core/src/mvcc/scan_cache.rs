@@ -11,7 +11,7 @@
 //! * Writes keep it up to date.
 
 use super::merge::{Layers, Merge};
-use super::overlay::KeyRow;
+use super::overlay::{KeyRow, as_slice};
 use crate::machine::ReadRows;
 use crate::machine::meter::{ROW_COST, row_cost};
 use crate::sizes::Sizes;
@@ -146,6 +146,7 @@ enum Source<'a> {
     Cache(Bytes),
 }
 
+/// A scan that alternates between the layers and the cache.
 struct Scan<'a> {
     layers: Layers<'a>,
     cache: &'a ScanCache,
@@ -182,7 +183,7 @@ impl Scan<'_> {
     /// layers.
     fn next_cached(&mut self, after: &Bytes) -> Result<Option<KeyRow>> {
         let spans = &self.cache.by_space.borrow()[self.space.place()];
-        let end: Bound<&[u8]> = self.end.as_ref().map(AsRef::as_ref);
+        let end = as_slice(&self.end);
 
         // If another scan has cleared the cache meanwhile, nothing is left of the span.
         let last = spans.around(after).map_or(after, |(_, last)| last);
@@ -190,7 +191,7 @@ impl Scan<'_> {
         if let Some((key, row)) = spans.rows.range::<Bytes, _>(rest).next() {
             let is_in_range = RangeBounds::<[u8]>::contains(&(Bound::Unbounded, end), &key[..]);
             self.source = Source::Cache(key.clone());
-            return Ok(is_in_range.then(|| (key.clone(), Some(row.clone()))));
+            return Ok(if is_in_range { Some((key.clone(), Some(row.clone()))) } else { None });
         }
 
         let mut merge = self.layers.scan(self.space, Bound::Excluded(last), end, false)?;
@@ -199,6 +200,7 @@ impl Scan<'_> {
         Ok(found)
     }
 
+    /// Adds a live row to the span, if one has begun. Gives up a span that the cache cannot hold.
     fn record_live(&mut self, key: &Bytes, row: &Bytes) {
         let Some(span) = &mut self.span else { return };
         span.last = key.clone();
@@ -210,6 +212,7 @@ impl Scan<'_> {
         }
     }
 
+    /// Begins or extends the span. If `key` is in a cached span, the scan continues in the cache.
     fn record_deleted(&mut self, key: Bytes) {
         if self.cache.by_space.borrow()[self.space.place()].around(&key).is_some() {
             self.source = Source::Cache(key.clone());
@@ -257,7 +260,7 @@ mod tests {
             // The cache is full after a few large rows.
             simulation::set_shrink(SHRINK_MAX);
 
-            let (base, _) = base::load(MemState::new().view().unwrap(), false, 0).unwrap();
+            let (base, _) = base::load(MemState::new().view().unwrap(), 0).unwrap();
             let active = Overlay::default();
             let mut cache = ScanCache::default();
             let mut sequence = 0;

@@ -5,7 +5,7 @@ use super::*;
 use crate::machine::clock::Stamp;
 use crate::machine::commands::{Delete, LoggedCommand, packed};
 use crate::storage::memory::MemState;
-use crate::storage::{Replacement, RowChange, Rows};
+use crate::storage::{Replacement, RowChange, Rows, Space, StateView};
 use std::ops::Bound;
 
 /// An empty store that panics when it commits, or reads a key.
@@ -45,6 +45,7 @@ fn apply(command: Option<Bytes>) -> (State, Result<Vec<Outcome>>) {
     let index = LogIndex(1);
     let durable = Sender::new(index).subscribe();
     let mut state = State::open(Arc::new(Broken), durable, Config::default()).unwrap();
+
     let position = Position { index, log_id: "1".into(), membership: Bytes::new() };
     let applied = state.apply(&[StateEntry { index, stamp: Stamp::default(), command }], position);
     (state, applied)

@@ -1,8 +1,9 @@
 //! Back-pressure: slows writes down so that the running checkpoint ends before the overlay is full.
 //!
-//! Otherwise apply would run at full speed, and then stand still until the checkpoint ends, and reads
-//! with it. Like the delayed writes of `RocksDB`, this spreads the wait over many writes: the room that
-//! is left in the overlay is shared out over the time that the checkpoint is expected to take.
+//! Otherwise apply would run at full speed and then stall until the checkpoint ends, and reads
+//! would stall with it. Like the delayed writes of `RocksDB`, this spreads the wait over many
+//! writes: the room that is left in the overlay is spread over the time that the checkpoint is
+//! expected to take.
 
 use crate::config::MemoryBudget;
 use crate::runtime;
@@ -58,7 +59,8 @@ impl Throttle {
         let previous_batch = std::mem::replace(&mut checkpoint.applied_at, now);
         checkpoint.overlay_bytes = overlay_bytes;
 
-        // Until then the checkpoint pauses for requests, and may end early once it stops doing so.
+        // Below this size the checkpoint still yields to requests. It may end early once it runs
+        // at full speed, so writes are not delayed yet.
         if overlay_bytes < budget.checkpoint_bytes / 3 {
             return;
         }
@@ -66,6 +68,8 @@ impl Throttle {
         // A checkpoint that is overdue is expected to take a quarter longer.
         let elapsed = now - checkpoint.began;
         let remaining = self.last_duration.saturating_sub(elapsed).max(elapsed / 4);
+
+        // The batch has used a share of the room, so it must take the same share of the time.
         let share = added as f64 / room.max(added).max(1) as f64;
 
         let resume_at = checkpoint.resume_at.max(previous_batch) + remaining.mul_f64(share);
@@ -84,8 +88,8 @@ mod tests {
     use super::*;
     use crate::config::Config;
 
-    /// Writes as fast as the throttle permits, during a checkpoint. Returns the longest delay, and the
-    /// share of the overlay that is used at the end.
+    /// Writes as fast as the throttle permits, during a checkpoint. Returns the longest delay, and
+    /// the share of the overlay that is used at the end.
     async fn write_during(throttle: &mut Throttle, checkpoint: Duration) -> (Duration, f64) {
         let budget = Config { memory_bytes: Some(256 << 20), ..Config::default() }.memory();
         let ends = runtime::now() + checkpoint;

@@ -1,7 +1,7 @@
 //! Snapshot transfer: sends the rows of a base as a stream of chunks, and loads them.
 //!
-//! This is also the format of backups. It does not depend on the engine: rows are sent as core sealed
-//! them. A chunk:
+//! This is also the format of backups. It does not depend on the engine: rows are sent with the
+//! checksums that core gave them. A chunk:
 //!
 //! ```text
 //! crc32c u32 | number u32 | kind u8 | bytes u32 | content, compressed (lz4 block)    little endian
@@ -47,7 +47,7 @@ const TRAILER: u8 = 2;
 const FRAME_BYTES: usize = 13;
 /// The space and the two lengths of a row.
 const ROW_HEAD_BYTES: usize = 9;
-/// A chunk also ends once so much history was left out, so that the receiver does not wait long.
+/// A chunk also ends once this much history was left out, so that the receiver does not wait long.
 const SKIPPED_BYTES_MAX: usize = 4 << 20;
 
 fn broken(reason: impl std::fmt::Display) -> StorageError {
@@ -58,8 +58,11 @@ fn broken(reason: impl std::fmt::Display) -> StorageError {
 pub struct SnapshotSource {
     view: Arc<dyn StateView>,
     summary: Summary,
+    /// The checksum of the header chunk, which seeds those of all others.
     seed: u32,
+    /// The number of the next chunk.
     number: u32,
+    /// How many rows were encoded.
     rows: u64,
     /// The last row that was read.
     last: Option<(Space, Bytes)>,
@@ -69,6 +72,7 @@ pub struct SnapshotSource {
     unsent: BytesMut,
     /// `None` if the snapshot has the history.
     omitted: Option<OmittedHistory>,
+    /// Whether the trailer was sent.
     ended: bool,
 }
 
@@ -82,7 +86,8 @@ struct OmittedHistory {
 }
 
 impl OmittedHistory {
-    /// Reports whether a row is left out, and then removes it from `totals`. Rows must come in order.
+    /// Reports whether a row is left out, and then removes it from `totals`. Rows must come in
+    /// order.
     fn omit(&mut self, totals: &mut Totals, space: Space, key: &[u8], row: &Bytes) -> Result<bool> {
         if space == Space::Changes {
             // The totals are sent before the values, so these are removed now.
@@ -122,7 +127,8 @@ impl SnapshotSource {
         })
     }
 
-    /// Leaves the history out, as if it had been compacted. The log of its cluster cannot continue such a state.
+    /// Leaves the history out, as if it had been compacted. The log of its cluster cannot continue
+    /// such a state.
     pub(crate) fn without_history(mut self) -> Self {
         let swept = self.summary.metadata.swept_revision;
         let omitted =
@@ -199,7 +205,7 @@ impl SnapshotSource {
         Ok(Some(self.unsent.split_to(chunk_bytes.min(self.unsent.len()))))
     }
 
-    /// Reads rows until `bytes` are unsent.
+    /// Reads and encodes rows, until at least `bytes` are waiting to be sent.
     fn read_rows(&mut self, bytes: usize) -> Result<()> {
         let mut skipped = 0;
         for row in all_rows(&*self.view, self.last.take()) {
@@ -218,11 +224,7 @@ impl SnapshotSource {
             {
                 skipped += key.len() + row.len();
             } else {
-                self.unsent.put_u8(space as u8);
-                self.unsent.put_u32_le(key.len() as u32);
-                self.unsent.put_u32_le(sealed.len() as u32);
-                self.unsent.extend_from_slice(&key);
-                self.unsent.extend_from_slice(&sealed);
+                put_row(&mut self.unsent, space, &key, &sealed);
                 self.rows += 1;
             }
 
@@ -237,39 +239,56 @@ impl SnapshotSource {
     }
 }
 
+fn put_row(out: &mut BytesMut, space: Space, key: &[u8], sealed: &[u8]) {
+    out.put_u8(space as u8);
+    out.put_u32_le(key.len() as u32);
+    out.put_u32_le(sealed.len() as u32);
+    out.extend_from_slice(key);
+    out.extend_from_slice(sealed);
+}
+
+/// Compresses `content`, and wraps it into a chunk.
 fn frame(seed: u32, number: u32, kind: u8, content: &[u8]) -> Bytes {
     let compressed = lz4_flex::block::compress(content);
     let mut out = BytesMut::with_capacity(FRAME_BYTES + compressed.len());
+
+    // The checksum comes first, but is filled in last.
     out.put_u32_le(0);
     out.put_u32_le(number);
     out.put_u8(kind);
     out.put_u32_le(content.len() as u32);
     out.extend_from_slice(&compressed);
+
     let checksum = crc32c::crc32c_append(seed, &out[4..]);
     out[..4].copy_from_slice(&checksum.to_le_bytes());
     out.freeze()
 }
 
-/// Verifies a frame, and returns its kind and content.
+/// Verifies a chunk, and returns its kind and its decompressed content.
 fn unframe(seed: u32, number: u32, chunk: &[u8]) -> Result<(u8, Bytes)> {
     let mut rest = chunk;
     if rest.len() < FRAME_BYTES {
         return Err(broken(format_args!("chunk {number} is truncated")));
     }
-    if rest.get_u32_le() != crc32c::crc32c_append(seed, rest) {
+
+    let checksum = rest.get_u32_le();
+    if checksum != crc32c::crc32c_append(seed, rest) {
         return Err(broken(format_args!(
             "chunk {number} is corrupt, or belongs to another snapshot"
         )));
     }
+
     let found = rest.get_u32_le();
     if found != number {
         return Err(broken(format_args!("got chunk {found}, expected {number}")));
     }
+
     let kind = rest.get_u8();
     let bytes = rest.get_u32_le() as usize;
     if bytes > CHUNK_BYTES_MAX {
         return Err(broken(format_args!("chunk {number} has an invalid length: {bytes} bytes")));
     }
+
     let content = lz4_flex::block::decompress(rest, bytes).map_err(broken)?;
     if content.len() != bytes {
         return Err(broken(format_args!("chunk {number} does not match its declared size")));
@@ -284,18 +303,26 @@ pub struct SnapshotSink {
     replacement: Box<dyn Replacement>,
     /// Whether a row is stored.
     keeps: fn(Space, &[u8]) -> bool,
+    /// The cluster that the snapshot must belong to, if known.
     cluster_id: Option<ClusterId>,
+    /// The checksum of the header chunk, which seeds those of all others.
     seed: u32,
+    /// The number of the next chunk.
     number: u32,
     /// `None` before the first chunk.
     header: Option<Header>,
+    /// The totals of the rows so far.
     totals: Totals,
     hasher: RowHasher,
+    /// How many rows were received.
     rows: u64,
+    /// The last row that was received.
     last: Option<(Space, Bytes)>,
     /// The start of a row that continues in the next chunk.
     partial: BytesMut,
+    /// The sealed rows of `meta`, by key.
     meta: Vec<(Bytes, Bytes)>,
+    /// Whether the trailer was received.
     ended: bool,
 }
 
@@ -338,30 +365,38 @@ impl SnapshotSink {
     /// Loads the next chunk.
     pub fn take_chunk(&mut self, chunk: &[u8]) -> Result<()> {
         let (kind, content) = unframe(self.seed, self.number, chunk)?;
-        let is_complete = self.partial.is_empty() && content.as_ref() == self.rows.to_le_bytes();
+        let expects_header = self.header.is_none() && !self.ended;
+        let expects_rows = self.header.is_some() && !self.ended;
 
-        match (kind, &self.header, self.ended) {
-            (HEADER, None, false) => {
+        match kind {
+            HEADER if expects_header => {
                 self.header = Some(self.take_header(content)?);
                 self.seed = crc32c::crc32c(chunk);
             }
-            (ROWS, Some(_), false) => self.take_rows(&content)?,
-            (TRAILER, Some(_), false) if is_complete => self.ended = true,
+            ROWS if expects_rows => self.take_rows(&content)?,
+            TRAILER if expects_rows && self.has_all_rows(&content) => self.ended = true,
             _ => {
-                let (number, rows) = (self.number, self.rows);
+                let Self { number, rows, .. } = *self;
                 let reason = format_args!("chunk {number} of kind {kind} after {rows} rows");
                 return Err(broken(reason));
             }
         }
+
         self.number += 1;
         Ok(())
     }
 
+    /// Reports whether exactly as many complete rows were received as the `trailer` counts.
+    fn has_all_rows(&self, trailer: &[u8]) -> bool {
+        self.partial.is_empty() && trailer == self.rows.to_le_bytes()
+    }
+
+    /// Decodes the header, and checks its format and its cluster.
     fn take_header(&self, mut rest: Bytes) -> Result<Header> {
-        let short = |_| broken("the header is truncated");
         if rest.len() < 6 || rest.split_to(4).as_ref() != MAGIC {
             return Err(broken("not a snapshot"));
         }
+
         let format = rest.get_u16_le();
         if format > SNAPSHOT_FORMAT {
             return Err(StorageError::NewerFormat {
@@ -370,14 +405,17 @@ impl SnapshotSink {
                 supported: SNAPSHOT_FORMAT.into(),
             });
         }
-        let has_cluster_id = rest.try_get_u8().map_err(short)? == 1;
-        let id = ClusterId(rest.try_get_u128_le().map_err(short)?);
-        let index = LogIndex(rest.try_get_u64_le().map_err(short)?);
-        let log_id_bytes = rest.try_get_u32_le().map_err(short)? as usize;
+
+        let truncated = |_| broken("the header is truncated");
+        let has_cluster_id = rest.try_get_u8().map_err(truncated)? == 1;
+        let id = ClusterId(rest.try_get_u128_le().map_err(truncated)?);
+        let index = LogIndex(rest.try_get_u64_le().map_err(truncated)?);
+        let log_id_bytes = rest.try_get_u32_le().map_err(truncated)? as usize;
         if log_id_bytes > rest.len() {
             return Err(broken("the header is truncated"));
         }
         let log_id = rest.split_to(log_id_bytes);
+
         let cluster_id = has_cluster_id.then_some(id);
         if let (Some(ours), Some(theirs)) = (self.cluster_id, cluster_id)
             && ours != theirs
@@ -388,6 +426,7 @@ impl SnapshotSink {
         Ok(Header { position: Position { index, log_id, membership: rest }, cluster_id })
     }
 
+    /// Loads the rows that `content` completes, and keeps the start of the next one.
     fn take_rows(&mut self, content: &[u8]) -> Result<()> {
         self.partial.extend_from_slice(content);
 
@@ -415,30 +454,37 @@ impl SnapshotSink {
     }
 
     fn take_row(&mut self, space: Space, key: Bytes, sealed: &Bytes) -> Result<()> {
-        let place = (space, key);
-        if self.last.as_ref().is_some_and(|last| *last >= place) {
+        if let Some((last_space, last_key)) = &self.last
+            && (*last_space, last_key) >= (space, &key)
+        {
             return Err(broken("rows out of order"));
         }
-        let (_, key) = &place;
-        let row = unseal(space, key, sealed.clone())?;
-        self.totals.add(&mut self.hasher, space, key, &row);
+
+        let row = unseal(space, &key, sealed.clone())?;
+        self.totals.add(&mut self.hasher, space, &key, &row);
+
         if space == Space::Meta {
             self.meta.push((key.clone(), sealed.clone()));
         }
-        if (self.keeps)(space, key) {
-            self.replacement.put(space, key, sealed)?;
+        if (self.keeps)(space, &key) {
+            self.replacement.put(space, &key, sealed)?;
         }
+
         self.rows += 1;
-        self.last = Some(place);
+        self.last = Some((space, key));
         Ok(())
     }
 
     /// Checks that the snapshot is complete and consistent.
     pub fn verify(self) -> Result<VerifiedSnapshot> {
-        let header = self.header.filter(|_| self.ended);
-        let header = header.ok_or_else(|| broken("the trailer is missing"))?;
+        let header = match self.header {
+            Some(header) if self.ended => header,
+            _ => return Err(broken("the trailer is missing")),
+        };
+
         let summary = Summary::read(&MetaRows(self.meta))?;
         let summary = summary.ok_or_else(|| broken("the rows of `meta` are missing"))?;
+
         let consistent = summary.position == header.position
             && summary.metadata.cluster_id == header.cluster_id
             && summary.totals == self.totals;

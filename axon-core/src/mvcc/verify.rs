@@ -8,29 +8,34 @@ use bytes::Bytes;
 
 /// The totals of the rows that were read so far.
 #[derive(Default)]
-pub(super) struct Sum {
+pub(super) struct RunningTotals {
     pub(super) found: Totals,
     hasher: RowHasher,
     /// The last row that was read.
     last: Option<(Space, Bytes)>,
 }
 
-impl Sum {
+impl RunningTotals {
     /// Reads about `bytes` more. Returns `true` at the end.
     pub(super) fn read_more(&mut self, view: &dyn StateView, bytes: u64) -> Result<bool> {
         let mut left = bytes;
+
         for row in all_rows(view, self.last.take()) {
             let (space, (key, sealed)) = row?;
             if space == Space::Meta {
                 continue;
             }
             runtime::throttle();
+
+            // A damaged index can mislead a search, while the scan still finds the row.
             if view.get(space, &key)?.as_ref() != Some(&sealed) {
                 let place = format!("{space:?} {}", key.escape_ascii());
                 return Err(corrupt("a row cannot be found by its key", place));
             }
+
             let row = unseal(space, &key, sealed)?;
             self.found.add(&mut self.hasher, space, &key, &row);
+
             left = left.saturating_sub((key.len() + row.len()) as u64);
             if left == 0 {
                 self.last = Some((space, key));
@@ -41,6 +46,7 @@ impl Sum {
     }
 }
 
+/// Fails if the totals that were `found` are not the `expected` ones.
 pub(super) fn compare(found: Totals, expected: Totals) -> Result<()> {
     if found == expected {
         return Ok(());
@@ -51,9 +57,9 @@ pub(super) fn compare(found: Totals, expected: Totals) -> Result<()> {
 
 /// Reads every row of a base, and returns their totals.
 pub fn scrub(view: &dyn StateView) -> Result<Totals> {
-    let mut sum = Sum::default();
-    sum.read_more(view, u64::MAX)?;
-    Ok(sum.found)
+    let mut running = RunningTotals::default();
+    running.read_more(view, u64::MAX)?;
+    Ok(running.found)
 }
 
 /// Reads every row of a base, and fails if their totals are not `expected`.

@@ -242,7 +242,7 @@ pub const BUGS: [Bug; 24] = [
                 with: "if !$BUG { $CODE }",
             },
             Edit {
-                file: "mvcc/view.rs",
+                file: "mvcc/reader.rs",
                 code: "let mut checkpoint_ends =",
                 with: "if $BUG { return; } $CODE",
             },

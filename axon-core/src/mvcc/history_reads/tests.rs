@@ -30,6 +30,7 @@ fn state(changes: &[(&'static str, Option<String>)]) -> State {
     let (_, durable) = watch::channel(LogIndex(u64::MAX));
     let store = Arc::new(MemState::new());
     let mut state = State::open(store, durable, Config::default()).unwrap();
+
     let entries: Vec<_> = (1..)
         .zip(changes)
         .map(|(index, (key, value))| {
@@ -42,6 +43,7 @@ fn state(changes: &[(&'static str, Option<String>)]) -> State {
             StateEntry { index: LogIndex(index), stamp: Stamp::default(), command }
         })
         .collect();
+
     let index = LogIndex(entries.len() as u64);
     let opaque = Bytes::from_static(b"opaque");
     let position = Position { index, log_id: opaque.clone(), membership: opaque };
@@ -59,6 +61,7 @@ fn answers(view: &View, compacted: Revision) -> Vec<String> {
             answers.push(format!("at {at}, {reverse}: {present:?}"));
         }
     }
+
     for key in ["a", "b", "c"] {
         for below in (0..=view.revision().0 + 1).map(Revision) {
             let versions: Vec<_> = view.history(key.as_bytes(), Some(below)).unwrap().collect();
@@ -72,6 +75,7 @@ fn answers(view: &View, compacted: Revision) -> Vec<String> {
 fn sweep(state: &State, compacted: Revision) -> View {
     let view = state.reader().view();
     let mut core = state.inner.core();
+
     for change in view.changes(Revision(1)).unwrap() {
         let (revision, changed) = change.unwrap();
         for KeyChange { kind, previous, key, .. } in changed {
@@ -79,13 +83,13 @@ fn sweep(state: &State, compacted: Revision) -> View {
             for gone in previous.into_iter().chain(tombstone) {
                 if revision <= compacted {
                     let key = rows::encode_history_key(&key, gone);
-                    core.moment.sequence += 1;
                     let change = Change { space: Space::History, key, old: None, new: None };
-                    core.moment.active.insert(change, core.moment.sequence);
+                    core.moment.insert(change);
                 }
             }
         }
     }
+
     let swept = View { moment: Arc::new(core.moment.clone()), faults: view.faults.clone() };
     swept.with_revisions(compacted, view.revision())
 }
@@ -98,6 +102,7 @@ fn compacted_versions_are_hidden_before_and_after_the_sweep() {
             [("a", put("1")), ("b", put("2")), ("a", put("3")), ("a", None), ("c", put("5"))];
         let later = [("a", put("6")), ("b", None), ("a", put("8")), ("c", put("9"))];
         let changes: Vec<_> = changes.into_iter().chain(later).collect();
+
         for compacted in (1..=10).map(Revision) {
             let state = state(&changes);
             let view = state.reader().view();
@@ -125,7 +130,7 @@ fn the_next_change_and_the_existence_of_a_key_follow_from_its_history() {
         for at in (1..=view.revision().0).map(Revision) {
             for key in ["a", "b", "c"] {
                 let history = view.history(key.as_bytes(), None).unwrap();
-                let later = history.map(|change| change.unwrap().0).filter(|it| *it > at);
+                let later = history.map(|change| change.unwrap().0).filter(|other| *other > at);
                 assert_eq!(view.next_change(&key.into(), at).unwrap(), later.min(), "{key}, {at}");
             }
 
@@ -149,6 +154,7 @@ fn the_oldest_version_is_the_one_current_at_the_compacted_revision() {
             let versions = view.history(b"a", below).unwrap();
             versions.map(|version| version.unwrap().0.0).collect::<Vec<_>>()
         };
+
         assert_eq!(shown(1, None), [5, 4, 3, 2]);
         assert_eq!(shown(2, None), [5, 4, 3, 2], "2 was current at 2");
         assert_eq!(shown(3, None), [5, 4, 3]);

@@ -2,7 +2,7 @@
 
 use super::hub::{Hub, NextAction, halted};
 use super::index::WatcherId;
-use super::read;
+use super::read::{self, ScanResult};
 use crate::error::{Error, StorageError};
 use crate::mvcc::HeldView;
 use crate::runtime;
@@ -52,7 +52,8 @@ impl Feed {
         Self::start(hub, interest, next, None)
     }
 
-    /// Returns a feed that starts with the key-values in `view` and continues with the changes after it.
+    /// Returns a feed that starts with the key-values in `view`, and continues with the changes
+    /// after it.
     ///
     /// # Errors
     /// As [`from`](Self::from).
@@ -78,6 +79,7 @@ impl Feed {
         let range = Arc::new(range);
         let progress = ProgressRequester::default();
         let interval = progress_interval.clamp(INTERVAL_MIN, INTERVAL_MAX);
+
         let state = FeedState {
             id: hub.register(&range, next, with_previous)?,
             hub: hub.clone(),
@@ -92,6 +94,7 @@ impl Feed {
             delivered_at: runtime::now(),
             progress: progress.clone(),
         };
+
         let events = stream::try_unfold(state, |mut state| async move {
             let event = state.next().await?;
             Ok::<_, Error>(Some((event, state)))
@@ -132,7 +135,7 @@ struct FeedState {
     /// Events of the last read that were not delivered yet.
     ready: VecDeque<WatchEvent>,
     budget: Option<Arc<dyn WatchBudget>>,
-    /// For `ready`, and for the event that was delivered last.
+    /// The part of the budget that covers `ready`, and the event that was delivered last.
     reservation: Option<Reservation>,
     /// Wakes the feed when a `Progress` may be due.
     timer: Pin<Box<Sleep>>,
@@ -145,8 +148,10 @@ struct FeedState {
 impl FeedState {
     /// Waits for the next event.
     async fn next(&mut self) -> Result<WatchEvent, Error> {
-        self.reservation.take_if(|_| self.ready.is_empty());
-        // Reads are boxed, because most feeds only wait.
+        // The reader is done with the previous event.
+        self.release_budget();
+
+        // Reads are boxed to keep this future small, because most feeds only wait.
         let event = loop {
             if let Some(event) = self.ready.pop_front() {
                 break event;
@@ -154,46 +159,66 @@ impl FeedState {
             if let Some(initial) = self.initial.take() {
                 break Box::pin(self.read_initial(initial)).await?;
             }
+
             match self.next_action().await {
                 NextAction::Event(event) if self.budget.is_some() && event.size() > SMALL_BYTES => {
-                    let (bytes, read) = (event.size(), move || ready(event.clone()));
+                    let bytes = event.size();
+                    let read = move || ready(event.clone());
                     break Box::pin(self.within_budget(bytes, read, WatchEvent::size)).await;
                 }
                 NextAction::Event(event) => break event,
                 NextAction::Closed(cause) => return Err(cause),
-                NextAction::Read(from, upto) => Box::pin(self.read(from, upto)).await?,
+                NextAction::Read { from, upto } => Box::pin(self.read_changes(from, upto)).await?,
                 NextAction::Wait(through) if self.progress.take() => {
                     break WatchEvent::Progress(through);
                 }
-                NextAction::Nothing(through) | NextAction::Wait(through) => {
+                NextAction::Skipped(through) | NextAction::Wait(through) => {
                     if self.is_overdue() {
                         break WatchEvent::Progress(through);
                     }
-                    // There is more to read: let other tasks run first.
+
+                    // There may be more to read: let other tasks run first.
                     tokio::task::yield_now().await;
                 }
             }
         };
+
         // A feed that always has an event must yield to other tasks now and then.
         coop::consume_budget().await;
+        self.record_delivery(&event);
+        Ok(event)
+    }
+
+    /// Returns the reservation to the budget, unless events that it covers are still buffered.
+    fn release_budget(&mut self) {
+        if self.ready.is_empty() {
+            self.reservation = None;
+        }
+    }
+
+    fn record_delivery(&mut self, event: &WatchEvent) {
         self.delivered_at = runtime::now();
-        match &event {
+
+        match event {
             WatchEvent::Batch { changes, .. } => {
                 self.hub.events.fetch_add(changes.len() as u64, Ordering::Relaxed);
             }
-            WatchEvent::Resync { .. } => drop(self.hub.resyncs.fetch_add(1, Ordering::Relaxed)),
+            WatchEvent::Resync { .. } => {
+                self.hub.resyncs.fetch_add(1, Ordering::Relaxed);
+            }
             WatchEvent::Progress(_) => {}
         }
-        Ok(event)
     }
 
     /// Waits until there is something to do: the hub has changes, or progress is due or requested.
     async fn next_action(&mut self) -> NextAction {
         poll_fn(|context| {
-            let (range, waker) = (&self.range, context.waker());
-            let action = self.hub.next_action(self.id, range, self.with_previous, waker);
-            if matches!(action, NextAction::Wait(_)) && !self.progress.poll(context) {
-                ready!(self.poll_quiet(context));
+            let waker = context.waker();
+            let action = self.hub.next_action(self.id, &self.range, self.with_previous, waker);
+
+            let has_nothing = matches!(action, NextAction::Wait(_));
+            if has_nothing && !self.progress.poll(context) {
+                ready!(self.poll_overdue(context));
             }
             Poll::Ready(action)
         })
@@ -201,13 +226,15 @@ impl FeedState {
     }
 
     /// Ready when no event was delivered for the interval.
-    fn poll_quiet(&mut self, context: &mut Context<'_>) -> Poll<()> {
+    fn poll_overdue(&mut self, context: &mut Context<'_>) -> Poll<()> {
         loop {
-            // Reset only when it has elapsed, not at every event.
+            // The timer is reset only when it has elapsed, not at every event. So it may fire
+            // early.
             if self.timer.is_elapsed() {
                 let due = self.delivered_at + self.interval;
                 self.timer.as_mut().reset(due);
             }
+
             ready!(self.timer.as_mut().poll(context));
             if self.is_overdue() {
                 return Poll::Ready(());
@@ -228,14 +255,19 @@ impl FeedState {
     ) -> Result<T, Error> {
         let reads = self.hub.reads.clone();
         let read = move || {
-            let (reads, read) = (reads.clone(), read.clone());
+            let reads = reads.clone();
+            let read = read.clone();
             async move { reads.run(read).await.map_err(|error| halted(&error)) }
         };
+
         self.within_budget(READ_BYTES, read, move |found| found.as_ref().map_or(0, size)).await
     }
 
-    /// Runs `read` when the budget has `bytes`, and keeps a reservation for the `size` of its result. A larger result is
-    /// dropped, and read again when the budget has that much.
+    /// Reserves `bytes` of the budget, runs `read`, and shrinks the reservation to the `size` of
+    /// the result.
+    ///
+    /// A result that is larger than the reservation is dropped, and read again once the budget has
+    /// that much.
     async fn within_budget<T: Send + 'static, F: Future<Output = T> + Send>(
         &mut self,
         mut bytes: usize,
@@ -243,41 +275,53 @@ impl FeedState {
         size: impl Fn(&T) -> usize + Send + 'static,
     ) -> T {
         let Some(budget) = self.budget.clone() else { return read().await };
-        // A feed that is not polled must neither stand in the budget's queue, nor keep more than it has read.
+
+        // This runs in a task of its own. A feed that is not polled must neither block the budget's
+        // queue, nor keep a reservation for more than it has read.
         let reading = runtime::in_task(async move {
             loop {
                 let mut reservation = budget.reserve(bytes).await;
                 let found = read().await;
-                let reserved = std::mem::replace(&mut bytes, size(&found));
-                if bytes <= reserved {
-                    reservation(bytes);
-                    break (found, Some(reservation));
+
+                let needed = size(&found);
+                if needed <= bytes {
+                    reservation(needed);
+                    break (found, reservation);
                 }
+                bytes = needed;
             }
         });
-        let found;
-        (found, self.reservation) = reading.await;
+
+        let (found, reservation) = reading.await;
+        self.reservation = Some(reservation);
         found
     }
 
-    /// Reads the changes of `from` to `upto` from the state.
-    async fn read(&mut self, from: Revision, upto: Revision) -> Result<(), Error> {
-        let (reader, range, with_previous) =
-            (self.hub.reader()?, self.range.clone(), self.with_previous);
+    /// Reads the first changes from `from` up to `upto` from the state, into `ready`.
+    async fn read_changes(&mut self, from: Revision, upto: Revision) -> Result<(), Error> {
+        let reader = self.hub.reader()?;
+        let range = self.range.clone();
+        let with_previous = self.with_previous;
+
         let reading = move || {
             let view = reader.view();
-            let Some(from) = view.resume_watch(&range, from)? else {
-                let to = view.compacted_revision();
-                return Ok((VecDeque::from([WatchEvent::Resync { from, to }]), to));
-            };
-            let found = read::step(&view, &range, from, upto, with_previous)?;
-            Ok((found.events, found.through))
+            if let Some(first) = view.resume_watch(&range, from)? {
+                return read::step(&view, &range, first, upto, with_previous);
+            }
+
+            let to = view.compacted_revision();
+            Ok(ScanResult {
+                events: VecDeque::from([WatchEvent::Resync { from, to }]),
+                through: to,
+            })
         };
-        let size = |(events, _): &(VecDeque<_>, _)| events.iter().map(WatchEvent::size).sum();
-        let through;
-        (self.ready, through) = self.read_state(reading, size).await?;
-        self.reservation.take_if(|_| self.ready.is_empty());
+        let size = |found: &ScanResult| found.events.iter().map(WatchEvent::size).sum();
+        let ScanResult { events, through } = self.read_state(reading, size).await?;
+
+        self.ready = events;
+        self.release_budget();
         self.hub.advance(self.id, through);
+
         if self.ready.is_empty() && self.is_overdue() {
             self.ready.push_back(WatchEvent::Progress(through));
         }
@@ -286,6 +330,7 @@ impl FeedState {
 
     /// Reads the next part of the initial state.
     async fn read_initial(&mut self, mut initial: InitialState) -> Result<WatchEvent, Error> {
+        // Fails if the hub is closed.
         self.hub.reader()?;
 
         // The view is taken only when the budget has room: that may be much later.
@@ -301,14 +346,15 @@ impl FeedState {
         let size = |page: &Result<Vec<KeyValue>, Error>| {
             page.iter().flatten().map(|key_value| key_value.key.len() + key_value.value.len()).sum()
         };
-        let pairs = self.read_state(reading, size).await??;
+        let page = self.read_state(reading, size).await??;
 
-        let Some(last) = pairs.last() else { return Ok(WatchEvent::Progress(revision)) };
+        // An empty page ends the initial state.
+        let Some(last) = page.last() else { return Ok(WatchEvent::Progress(revision)) };
         initial.rest.start = Bound::Excluded(last.key.clone());
         self.initial = Some(initial);
 
         let put = |key_value| WatchChange::Put { key_value, previous: None };
-        let changes = pairs.into_iter().map(put).collect();
+        let changes = page.into_iter().map(put).collect();
         Ok(WatchEvent::Batch { revision, changes, user: None, time: None })
     }
 }

@@ -1,5 +1,5 @@
-//! Finds the watchers of a key: one look-up for watched keys, and one for each length of watched
-//! prefixes.
+//! Finds the watchers of a key, with one lookup among the watched keys, and one for each length of
+//! the watched prefixes.
 //!
 //! Other ranges are rare, and are compared one by one.
 
@@ -73,6 +73,7 @@ impl Index {
                 }
             }
         };
+
         match Shape::of(range) {
             Shape::Key(key) => remove_from(&mut self.keys, &key),
             Shape::Prefix(prefix) => {
@@ -90,36 +91,57 @@ impl Index {
 
     /// Calls `found` with each watcher of `key`.
     pub(super) fn each_watcher(&self, key: &[u8], mut found: impl FnMut(WatcherId)) {
-        let mut all = |watchers: &Watchers| watchers.iter().copied().for_each(&mut found);
         if let Some(watchers) = self.keys.get(key) {
-            all(watchers);
+            watchers.iter().copied().for_each(&mut found);
         }
+
         for (length, of_length) in self.prefixes.range(..=key.len()) {
             if let Some(watchers) = of_length.get(&key[..*length]) {
-                all(watchers);
+                watchers.iter().copied().for_each(&mut found);
             }
         }
-        self.ranges.iter().filter(|(_, range)| range.contains(key)).for_each(|(id, _)| found(*id));
+
+        for (id, range) in &self.ranges {
+            if range.contains(key) {
+                found(*id);
+            }
+        }
     }
 
-    /// Calls `found` once with each watcher of any of `keys`. Searches them for each watched range.
-    pub(super) fn each_watcher_of_any(&self, mut keys: Vec<&[u8]>, found: impl FnMut(WatcherId)) {
+    /// Calls `found` once with each watcher of any of `keys`.
+    ///
+    /// This is for many keys: it goes through the index, and searches the keys for each range.
+    pub(super) fn each_watcher_of_any(
+        &self,
+        mut keys: Vec<&[u8]>,
+        mut found: impl FnMut(WatcherId),
+    ) {
         keys.sort_unstable();
-        let from = |start: &[u8]| &keys[keys.partition_point(|key| *key < start)..];
-        let of_keys = self.keys.iter().filter(|(key, _)| from(key).first() == Some(&&key[..]));
-        let of_prefixes = self.prefixes.values().flatten();
-        let of_prefixes = of_prefixes
-            .filter(|(prefix, _)| from(prefix).first().is_some_and(|key| key.starts_with(prefix)));
-        let of_ranges = self.ranges.iter().filter(|(_, range)| {
+        let keys_from = |start: &[u8]| &keys[keys.partition_point(|key| *key < start)..];
+
+        for (watched, watchers) in &self.keys {
+            if keys_from(watched).first().is_some_and(|key| **key == watched[..]) {
+                watchers.iter().copied().for_each(&mut found);
+            }
+        }
+
+        for (prefix, watchers) in self.prefixes.values().flatten() {
+            if keys_from(prefix).first().is_some_and(|key| key.starts_with(prefix)) {
+                watchers.iter().copied().for_each(&mut found);
+            }
+        }
+
+        for (id, range) in &self.ranges {
             let start = match &range.start {
                 Bound::Included(start) | Bound::Excluded(start) => &start[..],
                 Bound::Unbounded => &[],
             };
-            // The first one may be the excluded start.
-            from(start).iter().take(2).any(|key| range.contains(key))
-        });
-        let watchers = of_keys.chain(of_prefixes).flat_map(|(_, watchers)| watchers);
-        watchers.chain(of_ranges.map(|(id, _)| id)).copied().for_each(found);
+
+            // Try two keys, because the first one may be the excluded start.
+            if keys_from(start).iter().take(2).any(|key| range.contains(key)) {
+                found(*id);
+            }
+        }
     }
 }
 
@@ -156,11 +178,13 @@ mod tests {
             });
             ranges.push(KeyRange { start: Bound::Unbounded, end: Bound::Excluded(other) });
         }
+
         let ranges: Vec<_> = (0..).map(WatcherId).zip(ranges.into_iter().map(Arc::new)).collect();
         let mut index = Index::default();
         for (id, range) in &ranges {
             index.add(*id, range);
         }
+
         let check = |index: &Index, ranges: &[(WatcherId, Arc<KeyRange>)]| {
             for keys in strings.chunks(3) {
                 let mut found = BTreeSet::new();
@@ -170,6 +194,7 @@ mod tests {
                     ranges.iter().filter(|(_, range)| keys.iter().any(|key| range.contains(key)));
                 assert_eq!(found, expected.map(|(id, _)| *id).collect(), "{keys:?}");
             }
+
             for key in &strings {
                 let mut found = BTreeSet::new();
                 index.each_watcher(key, |id| assert!(found.insert(id), "each once"));
@@ -178,11 +203,13 @@ mod tests {
             }
         };
         check(&index, &ranges);
+
         let (gone, left): (Vec<_>, Vec<_>) = ranges.into_iter().partition(|(id, _)| id.0 % 3 > 0);
         for (id, range) in &gone {
             index.remove(*id, range);
         }
         check(&index, &left);
+
         for (id, range) in &left {
             index.remove(*id, range);
         }

@@ -1,6 +1,6 @@
 //! Reads the changes of revisions from a view, in bounded steps. May block on the disk.
 
-use super::recent::Revised;
+use super::recent::DecodedRevision;
 use super::{WatchChange, WatchEvent};
 use crate::machine::rows::{KeyChange, Kind, Value, Version};
 use crate::mvcc::View;
@@ -10,17 +10,17 @@ use crate::types::{KeyRange, KeyValue, Revision};
 use bytes::{Bytes, BytesMut};
 use std::collections::{BTreeMap, VecDeque};
 
-/// Revisions read in a step.
+/// The most revisions that a step reads.
 const SCANNED_MAX: usize = 4096;
-/// Revisions with changes in the range that a step returns.
+/// The most events that a step returns.
 const FOUND_MAX: usize = 256;
-/// Bytes after which a step ends: what a feed buffers while it is not polled.
+/// Bytes of events after which a step ends. A feed buffers this much while it is not polled.
 const FOUND_BYTES_MAX: usize = 64 << 10;
 /// The most keys of a range whose changes are looked up key by key.
 const LOOKUP_KEYS_MAX: u64 = 64;
 /// How many revisions can be scanned in the time of one such lookup.
 const LOOKUP_REVISIONS: u64 = 16;
-/// Revisions in a chunk.
+/// The most revisions in a chunk.
 const CHUNK_REVISIONS_MAX: usize = 256;
 /// Bytes of keys, and of the versions inlined with them, after which a step or a chunk ends.
 const KEYS_BYTES_MAX: usize = 1 << 20;
@@ -33,11 +33,14 @@ pub(super) struct Chunk {
 impl Chunk {
     /// Reads revisions from `from` on: at least one, if it exists.
     pub(super) fn read(view: &View, from: Revision) -> Result<Self> {
-        let (mut revisions, mut bytes) = (Vec::new(), 0);
-        for revision in view.changes(from)? {
-            let (revision, changes) = revision?;
+        let mut revisions = Vec::new();
+        let mut bytes = 0;
+
+        for found in view.changes(from)? {
+            let (revision, changes) = found?;
             bytes += keys_bytes(&changes);
             revisions.push((revision, changes));
+
             if revisions.len() >= CHUNK_REVISIONS_MAX || bytes >= KEYS_BYTES_MAX {
                 break;
             }
@@ -62,39 +65,41 @@ pub(super) fn step(
     with_previous: bool,
 ) -> Result<ScanResult> {
     let last = upto.min(view.revision());
-    let mut found = ScanResult { events: VecDeque::new(), through: last.max(Revision(from.0 - 1)) };
-    let mut bytes = 0;
-    let mut keys = 0;
+    let mut events = VecDeque::new();
+    let mut event_bytes = 0;
+    let mut scanned_bytes = 0;
 
-    for (scanned, revision) in candidates(view, range, from, last)?.enumerate() {
-        let (revision, mut changes) = revision?;
+    for (scanned, found) in candidates(view, range, from, last)?.enumerate() {
+        let (revision, mut changes) = found?;
         if revision > last {
             break;
         }
 
-        let is_full = found.events.len() >= FOUND_MAX || bytes >= FOUND_BYTES_MAX;
-        if is_full || scanned >= SCANNED_MAX || keys >= KEYS_BYTES_MAX {
-            found.through = Revision(revision.0 - 1);
-            break;
+        let has_found_enough = events.len() >= FOUND_MAX || event_bytes >= FOUND_BYTES_MAX;
+        let has_scanned_enough = scanned >= SCANNED_MAX || scanned_bytes >= KEYS_BYTES_MAX;
+        if has_found_enough || has_scanned_enough {
+            return Ok(ScanResult { events, through: Revision(revision.0 - 1) });
         }
 
-        keys += keys_bytes(&changes);
+        scanned_bytes += keys_bytes(&changes);
         changes.retain(|change| range.contains(&change.key));
         if changes.is_empty() {
             continue;
         }
 
-        // A cheap command can delete gigabytes. Its watchers may take as much memory as a costly one.
+        // A cheap command can delete gigabytes. Its event may take only as much memory as the most
+        // costly command does.
         let bytes_max = Sizes::current().cost_max as usize;
         let with_previous = with_previous && revision > view.requested_compaction();
-        if let Some(revised) = decode(view, revision, &changes, with_previous, bytes_max)? {
-            bytes += revised.bytes;
-            found.events.extend(revised.event(range, with_previous));
+        if let Some(decoded) = decode(view, revision, &changes, with_previous, bytes_max)? {
+            event_bytes += decoded.bytes;
+            events.extend(decoded.event(range, with_previous));
         } else {
-            found.events.push_back(WatchEvent::Resync { from: revision, to: revision });
+            events.push_back(WatchEvent::Resync { from: revision, to: revision });
         }
     }
-    Ok(found)
+
+    Ok(ScanResult { events, through: last.max(Revision(from.0 - 1)) })
 }
 
 /// Revisions with all their changes, in order.
@@ -102,8 +107,8 @@ type Revisions<'a> = Box<dyn Iterator<Item = Result<(Revision, Vec<KeyChange>)>>
 
 /// Returns the revisions from `from` on that may have changed `range`.
 ///
-/// Many watchers resume at once after a restart, and most have few keys. The histories of those
-/// keys spare each watcher all revisions up to `last` that do not concern it.
+/// Many watchers resume at once after a restart, and most have few keys. For those, the histories
+/// of the keys are cheaper to follow than a scan of all revisions up to `last`.
 fn candidates<'a>(
     view: &'a View,
     range: &KeyRange,
@@ -111,12 +116,14 @@ fn candidates<'a>(
     last: Revision,
 ) -> Result<Revisions<'a>> {
     let before = Revision(from.0 - 1);
-    let keys_max = (last.0.saturating_sub(before.0) / LOOKUP_REVISIONS).min(LOOKUP_KEYS_MAX);
+    let revisions = last.0.saturating_sub(before.0);
+    let keys_max = (revisions / LOOKUP_REVISIONS).min(LOOKUP_KEYS_MAX);
     if keys_max == 0 || before < view.swept_revision() {
         return Ok(Box::new(view.changes(from)?));
     }
 
-    let mut walk = view.walk(range, before, false)?;
+    // The walk has absent keys too, so it includes those that were created later.
+    let mut walk = view.walk_forward(range, before)?;
     let mut keys = Vec::new();
     while let Some((key, _)) = walk.next_existence()? {
         if keys.len() as u64 == keys_max {
@@ -137,6 +144,7 @@ struct Upcoming<'a> {
 }
 
 impl Upcoming<'_> {
+    /// Adds those of `keys` that change `after` a revision.
     fn add(&mut self, keys: Vec<Bytes>, after: Revision) -> Result<()> {
         for key in keys {
             if let Some(revision) = self.view.next_change(&key, after)? {
@@ -154,18 +162,19 @@ impl Upcoming<'_> {
     }
 }
 
-/// Reads the values that `changes` of `revision` stored and, `with_previous`, those they superseded.
-/// Returns `None`, and reads no separate value, if they exceed `bytes_max`.
+/// Reads the values that the `changes` of `revision` stored and, if `with_previous` is set, those
+/// that they superseded. Returns `None`, and reads no separate value, if they exceed `bytes_max`.
 pub(super) fn decode(
     view: &View,
     revision: Revision,
     changes: &[KeyChange],
     with_previous: bool,
     bytes_max: usize,
-) -> Result<Option<Revised>> {
+) -> Result<Option<DecodedRevision>> {
     // A version exists until the revision that superseded it is swept.
     let with_previous = with_previous && revision > view.swept_revision();
 
+    // Read the versions first: they have the sizes of the values.
     let mut versions = Vec::new();
     let mut needed = 0;
     for change @ KeyChange { kind, key, .. } in changes {
@@ -191,11 +200,11 @@ pub(super) fn decode(
 
     let bytes = decoded.iter().map(WatchChange::size).sum();
     let header = view.header(revision)?.unwrap_or_default();
-    Ok(Some(Revised { revision, changes: decoded, header, bytes }))
+    Ok(Some(DecodedRevision { revision, changes: decoded, header, bytes }))
 }
 
-/// Reads a key-value into memory of its own: a row shares a chunk with many others, and would keep it
-/// alive. A separate value has its own memory already.
+/// Reads a key-value into memory of its own, because a row shares a chunk with many others and
+/// would keep it alive. A separate value has its own memory already.
 fn copy(view: &View, key: &[u8], version: &Version) -> Result<KeyValue> {
     let Value::Inline(value) = &version.value else {
         return view.key_value(Bytes::copy_from_slice(key), version);
@@ -208,6 +217,7 @@ fn copy(view: &View, key: &[u8], version: &Version) -> Result<KeyValue> {
     Ok(version.key_value(key, both.freeze()))
 }
 
+/// Counts the bytes of the keys of `changes`, and of the versions that are inlined with them.
 fn keys_bytes(changes: &[KeyChange]) -> usize {
     let superseded = changes.iter().filter_map(|change| change.superseded.as_ref());
     changes.iter().map(|change| &change.key).chain(superseded).map(Bytes::len).sum()

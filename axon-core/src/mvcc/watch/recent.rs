@@ -1,8 +1,8 @@
-//! The watched changes of the latest revisions, decoded once for all feeds that are polled promptly.
+//! The watched changes of the latest revisions, decoded once for all feeds that keep up.
 //!
-//! A ring, bounded in bytes and in revisions. It holds copies, because a row of the state keeps its
-//! whole chunk of memory alive. Of all matched revisions from `covered_from` on, it has every watched
-//! change.
+//! This is a ring buffer, bounded in bytes and in revisions. It holds copies, because a row of the
+//! state keeps its whole chunk of memory alive. It has every watched change of the matched
+//! revisions from `covered_from` on.
 
 use super::{WatchChange, WatchEvent};
 use crate::machine::rows::Header;
@@ -15,7 +15,7 @@ pub(super) const RECENT_BYTES_MAX: usize = 8 << 20;
 const RECENT_REVISIONS_MAX: usize = 8192;
 
 /// The watched changes of a revision.
-pub(super) struct Revised {
+pub(super) struct DecodedRevision {
     pub(super) revision: Revision,
     pub(super) changes: Vec<WatchChange>,
     pub(super) header: Header,
@@ -23,7 +23,7 @@ pub(super) struct Revised {
     pub(super) bytes: usize,
 }
 
-impl Revised {
+impl DecodedRevision {
     /// Returns the event for a watcher of `range`; `None` when nothing in it changed.
     pub(super) fn event(&self, range: &KeyRange, with_previous: bool) -> Option<WatchEvent> {
         let inside = self.changes.iter().filter(|change| range.contains(change.key()));
@@ -32,16 +32,20 @@ impl Revised {
         } else {
             inside.map(WatchChange::without_previous).collect()
         };
-        let Self { revision, ref header, .. } = *self;
-        let (user, time) = (header.author.clone(), Some(header.time()));
-        (!changes.is_empty()).then_some(WatchEvent::Batch { revision, changes, user, time })
+        if changes.is_empty() {
+            return None;
+        }
+
+        let user = self.header.author.clone();
+        let time = Some(self.header.time());
+        Some(WatchEvent::Batch { revision: self.revision, changes, user, time })
     }
 }
 
-/// The ring.
+/// The ring buffer, oldest revision first.
 #[derive(Default)]
 pub(super) struct Recent {
-    revisions: VecDeque<Revised>,
+    revisions: VecDeque<DecodedRevision>,
     bytes: usize,
     covered_from: Revision,
 }
@@ -53,9 +57,10 @@ impl Recent {
     }
 
     /// Adds the next revision, and drops the oldest ones beyond the limits.
-    pub(super) fn push(&mut self, revised: Revised) {
-        self.bytes += revised.bytes;
-        self.revisions.push_back(revised);
+    pub(super) fn push(&mut self, decoded: DecodedRevision) {
+        self.bytes += decoded.bytes;
+        self.revisions.push_back(decoded);
+
         while self.bytes > RECENT_BYTES_MAX || self.revisions.len() > RECENT_REVISIONS_MAX {
             let Some(oldest) = self.revisions.pop_front() else { return };
             self.bytes -= oldest.bytes;
@@ -70,7 +75,10 @@ impl Recent {
             *self = following;
             return;
         }
-        following.revisions.into_iter().for_each(|revised| self.push(revised));
+
+        for decoded in following.revisions {
+            self.push(decoded);
+        }
     }
 
     /// Reports whether every watched change from `revision` on is in the ring.
@@ -79,8 +87,8 @@ impl Recent {
     }
 
     /// Returns the watched changes from `revision` on.
-    pub(super) fn since(&self, revision: Revision) -> impl Iterator<Item = &Revised> {
-        let first = self.revisions.partition_point(|revised| revised.revision < revision);
+    pub(super) fn since(&self, revision: Revision) -> impl Iterator<Item = &DecodedRevision> {
+        let first = self.revisions.partition_point(|decoded| decoded.revision < revision);
         self.revisions.range(first..)
     }
 }
@@ -90,32 +98,32 @@ mod tests {
     use super::*;
     use bytes::Bytes;
 
-    fn revised(revision: u64, bytes: usize) -> Revised {
+    fn decoded(revision: u64, bytes: usize) -> DecodedRevision {
         let revision = Revision(revision);
         let key = Bytes::from_static(b"k");
         let changes = vec![WatchChange::Delete { key, revision, previous: None }];
-        Revised { revision, changes, header: Header::default(), bytes }
+        DecodedRevision { revision, changes, header: Header::default(), bytes }
     }
 
     fn held(recent: &Recent) -> Vec<u64> {
-        recent.since(Revision(0)).map(|revised| revised.revision.0).collect()
+        recent.since(Revision(0)).map(|decoded| decoded.revision.0).collect()
     }
 
     #[test]
     fn drops_the_oldest_and_reports_what_it_covers() {
         let mut recent = Recent::starting_at(Revision(5));
         for revision in [6, 8, 9] {
-            recent.push(revised(revision, RECENT_BYTES_MAX / 2));
+            recent.push(decoded(revision, RECENT_BYTES_MAX / 2));
         }
         assert_eq!(held(&recent), [8, 9]);
         assert!(!recent.covers(Revision(6)) && recent.covers(Revision(7)));
         assert_eq!(recent.since(Revision(9)).count(), 1);
 
-        recent.push(revised(11, RECENT_BYTES_MAX + 1));
+        recent.push(decoded(11, RECENT_BYTES_MAX + 1));
         assert_eq!(held(&recent), [0; 0], "a revision larger than the limit is dropped");
         assert!(!recent.covers(Revision(11)) && recent.covers(Revision(12)));
         for revision in 12..=12 + RECENT_REVISIONS_MAX as u64 {
-            recent.push(revised(revision, 1));
+            recent.push(decoded(revision, 1));
         }
         assert_eq!(held(&recent).len(), RECENT_REVISIONS_MAX);
         assert!(!recent.covers(Revision(12)));
@@ -124,15 +132,15 @@ mod tests {
     #[test]
     fn append_leaves_no_gap() {
         let mut recent = Recent::starting_at(Revision(1));
-        recent.push(revised(2, 1));
+        recent.push(decoded(2, 1));
         let mut following = Recent::starting_at(Revision(4));
-        following.push(revised(7, 1));
+        following.push(decoded(7, 1));
         recent.append(following, Revision(4));
         assert_eq!(held(&recent), [2, 7]);
 
         let mut following = Recent::starting_at(Revision(8));
-        following.push(revised(8, RECENT_BYTES_MAX));
-        following.push(revised(9, 1));
+        following.push(decoded(8, RECENT_BYTES_MAX));
+        following.push(decoded(9, 1));
         recent.append(following, Revision(8));
         assert_eq!(held(&recent), [9]);
         assert!(!recent.covers(Revision(8)));

@@ -5,26 +5,33 @@ use std::task::Waker;
 
 /// The state that the hub and a feed share.
 pub(super) struct Slot {
-    /// The feed has delivered everything before it. Only the feed advances it.
+    /// The feed has delivered everything before this revision. Only the feed advances it.
     pub(super) next: Revision,
-    /// The first and the last revision that the feed has to read. There is none when `last` is below
-    /// `next`.
-    pub(super) first: Revision,
-    last: Revision,
-    /// The hub matches the feed from this revision on, so that the ring has its changes.
-    pub(super) ring_from: Revision,
+    /// The first revision that the feed has to read, if it [has any](Self::has_unread).
+    pub(super) first_unread: Revision,
+    /// The last revision that the feed has to read. There is none if this is below `next`.
+    last_unread: Revision,
+    /// The hub matches the feed from this revision on, so the recent changes include those of its
+    /// range.
+    pub(super) matched_from: Revision,
     pub(super) waker: Option<Waker>,
 }
 
 impl Slot {
-    /// Creates the slot of a feed that starts at `next`, reads by itself up to `last`, and is matched
-    /// from `ring_from` on.
-    pub(super) const fn new(next: Revision, last: Revision, ring_from: Revision) -> Self {
-        Self { next, first: next, last, ring_from, waker: None }
+    /// Creates the slot of a feed that starts at `next`. The hub has matched the revisions up to
+    /// `unmatched` without this feed, so the feed reads those by itself.
+    pub(super) fn new(next: Revision, unmatched: Revision) -> Self {
+        Self {
+            next,
+            first_unread: next,
+            last_unread: unmatched,
+            matched_from: unmatched.next(),
+            waker: None,
+        }
     }
 
     pub(super) fn has_unread(&self) -> bool {
-        self.last >= self.next
+        self.last_unread >= self.next
     }
 
     /// Records that the feed has to read `first` to `last`; returns its waker, if it waits.
@@ -32,19 +39,21 @@ impl Slot {
         if last < self.next {
             return None;
         }
+
         if !self.has_unread() {
-            self.first = first.max(self.next);
+            self.first_unread = first.max(self.next);
         }
-        self.last = self.last.max(last);
+        self.last_unread = self.last_unread.max(last);
         self.waker.take()
     }
 
     /// Records that the feed has read everything up to `through`.
     pub(super) fn advance(&mut self, through: Revision) {
         self.next = self.next.max(through.next());
-        self.first = self.next;
+        self.first_unread = self.next;
     }
 
+    /// Stores the waker of a feed that waits.
     pub(super) fn park(&mut self, waker: &Waker) {
         match &mut self.waker {
             Some(known) => known.clone_from(waker),

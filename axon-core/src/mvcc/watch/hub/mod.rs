@@ -1,4 +1,13 @@
 //! The hub of a replica: reads what is applied, and wakes the feeds whose keys changed.
+//!
+//! It matches a chunk of revisions at a time, and holds its lock only while it works in memory:
+//!
+//! 1. [`begin`](Hub::begin) finds the first revision to match. The chunk is read without the lock.
+//! 2. [`look_up`](Hub::look_up) finds the feeds that watch its keys. The watched changes are
+//!    decoded without the lock.
+//! 3. [`publish`](Hub::publish) marks the slots of these feeds, and wakes them.
+//!
+//! Feeds may come and go between these steps: see `late` and `epoch` in [`HubState`].
 
 use super::WatchEvent;
 use super::index::{Index, WatcherId};
@@ -25,7 +34,8 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 const READS_MAX: usize = 4;
 /// Slots that are marked under one lock, roughly.
 const MARKS_MAX: usize = 16 << 10;
-/// The keys of a larger revision are not looked up one by one, which would mark a feed for each.
+/// The keys of a revision that has more are not looked up one by one, which would mark a feed once
+/// for each key.
 const LOOKED_UP_MAX: usize = 1_000;
 /// Recent revisions that are searched under one lock.
 const SEARCHED_MAX: usize = 256;
@@ -46,7 +56,7 @@ pub struct HubMetrics {
 }
 
 struct HubState {
-    /// `None` once the hub is closed: a feed that is not polled any more must not keep the state open.
+    /// `None` once the hub is closed: a feed that is no longer polled must not keep the state open.
     reader: Option<StateReader>,
     /// Why the hub is closed.
     closed: Option<Error>,
@@ -55,7 +65,7 @@ struct HubState {
     slots: BTreeMap<WatcherId, Slot>,
     index: Index,
     last_id: u64,
-    /// Watchers that want previous versions.
+    /// The number of watchers that want previous versions.
     with_previous: usize,
     recent: Recent,
     /// All revisions up to here are matched. Does not advance without watchers.
@@ -64,7 +74,8 @@ struct HubState {
     matching: Revision,
     /// Feeds that registered while a chunk was being matched, and must read it by themselves.
     late: Vec<WatcherId>,
-    /// Incremented when the first watcher registers: what was being matched for earlier ones is void.
+    /// Incremented when the first watcher registers. A chunk that was being matched for earlier
+    /// watchers is then discarded.
     epoch: u64,
 }
 
@@ -73,9 +84,9 @@ pub(super) enum NextAction {
     /// Deliver this event.
     Event(WatchEvent),
     /// Read the changes between these revisions from the state, both included.
-    Read(Revision, Revision),
-    /// There is no event up to here; there may be one after it.
-    Nothing(Revision),
+    Read { from: Revision, upto: Revision },
+    /// Ask again: there was no event up to here, but there may be one after it.
+    Skipped(Revision),
     /// Wait to be woken; everything up to here is delivered.
     Wait(Revision),
     /// End with this error.
@@ -126,14 +137,16 @@ impl Hub {
     /// Follows the applied revisions while there are watchers. Ends all feeds when it ends or is
     /// dropped.
     pub async fn run(self: Arc<Self>) {
-        let _closing = Closing(&self);
+        let _close_on_drop = CloseOnDrop(&self);
         let Ok(reader) = self.reader() else { return };
         let mut applied = reader.applied();
+
         loop {
             while self.is_idle() {
                 self.occupied.notified().await;
             }
-            // `applied` changes with whatever is applied after the last of these calls.
+
+            // Catch up with the state.
             loop {
                 let hub = self.clone();
                 match runtime::blocking(move || hub.follow()).await {
@@ -142,6 +155,8 @@ impl Hub {
                     Err(error) => return self.close(&halted(&error)),
                 }
             }
+
+            // This returns at once if a batch was applied since the last `follow` took its view.
             if applied.changed().await.is_err() {
                 return;
             }
@@ -154,18 +169,21 @@ impl Hub {
         shared.closed.get_or_insert_with(|| cause.clone());
         shared.reader = None;
         shared.recent = Recent::default();
-        let wakers = shared.slots.values_mut().filter_map(|slot| slot.waker.take()).collect();
+
+        let wakers = shared.take_wakers();
         drop(shared);
         self.wake(wakers);
     }
 
-    /// While there is a `cause`, rejects new feeds, and ends the others once they have delivered their changes.
+    /// While there is a `cause`, rejects new feeds, and ends the others once they have delivered
+    /// their changes.
     pub fn set_stale(&self, cause: Option<Error>) {
         let mut shared = self.shared();
-        let begins = cause.is_some() && shared.stale.is_none();
+        let becomes_stale = cause.is_some() && shared.stale.is_none();
         shared.stale = cause;
-        if begins {
-            let wakers = shared.slots.values_mut().filter_map(|slot| slot.waker.take()).collect();
+
+        if becomes_stale {
+            let wakers = shared.take_wakers();
             drop(shared);
             self.wake(wakers);
         }
@@ -190,7 +208,6 @@ impl Hub {
         with_previous: bool,
     ) -> Result<WatcherId, Error> {
         let mut shared = self.shared();
-        let shared = &mut *shared;
         let reader = shared.reader()?;
         if let Some(cause) = &shared.stale {
             return Err(cause.clone());
@@ -198,18 +215,22 @@ impl Hub {
         if shared.slots.len() >= WATCHERS_MAX {
             return Err(Error::Overloaded { retry_after: RETRY_AFTER });
         }
+
+        // The hub has followed nothing while it had no watcher. The feed reads by itself what was
+        // applied so far.
         if shared.slots.is_empty() {
-            // The hub followed nothing while it had no watcher. The feed reads what exists by itself.
             shared.restart_at(reader.view().revision());
             self.occupied.notify_one();
         }
+
         shared.last_id += 1;
         let id = WatcherId(shared.last_id);
-        // The chunk that is being matched was looked up without this feed.
-        let (last, ring_from) = (shared.matching, shared.matching.next());
-        shared.slots.insert(id, Slot::new(next, last, ring_from));
+        let slot = Slot::new(next, shared.matching);
+        shared.slots.insert(id, slot);
         shared.index.add(id, range);
         shared.with_previous += usize::from(with_previous);
+
+        // The chunk that is being matched was looked up without this feed.
         if shared.matching > shared.position {
             shared.late.push(id);
         }
@@ -226,7 +247,8 @@ impl Hub {
             shared.recent = Recent::starting_at(shared.position.next());
         }
         drop(shared);
-        // After the lock: to drop a waker may drop its task, and with it another feed.
+
+        // Not under the lock: dropping a waker may drop its task, and with it another feed.
         drop(slot);
     }
 
@@ -243,6 +265,7 @@ impl Hub {
         if let Some(cause) = closed {
             return NextAction::Closed(cause.clone());
         }
+
         let slot = slots.get_mut(&id).expect("a feed has a slot until it is unregistered");
         if !slot.has_unread() {
             if let Some(cause) = stale {
@@ -252,28 +275,34 @@ impl Hub {
             slot.park(waker);
             return NextAction::Wait(Revision(slot.next.0 - 1));
         }
-        let from = slot.first;
+
+        // The feed registered while a chunk was being matched, and reads that once it is published.
+        let from = slot.first_unread;
         if from > *position {
-            // It registered while a chunk was being matched, and reads that once it is published.
             slot.park(waker);
             return NextAction::Wait(Revision(from.0 - 1));
         }
-        if from < slot.ring_from || !recent.covers(from) {
-            return NextAction::Read(from, *position);
+
+        let is_in_memory = from >= slot.matched_from && recent.covers(from);
+        if !is_in_memory {
+            return NextAction::Read { from, upto: *position };
         }
+
+        // Search the recent revisions for an event, a bounded number at a time.
         let mut through = *position;
-        for (searched, revised) in recent.since(from).enumerate() {
+        for (searched, decoded) in recent.since(from).enumerate() {
             if searched == SEARCHED_MAX {
-                through = Revision(revised.revision.0 - 1);
+                through = Revision(decoded.revision.0 - 1);
                 break;
             }
-            if let Some(event) = revised.event(range, with_previous) {
-                slot.advance(revised.revision);
+            if let Some(event) = decoded.event(range, with_previous) {
+                slot.advance(decoded.revision);
                 return NextAction::Event(event);
             }
         }
+
         slot.advance(through);
-        NextAction::Nothing(through)
+        NextAction::Skipped(through)
     }
 
     /// Records that feed `id` has read everything up to `through`.
@@ -288,46 +317,46 @@ impl Hub {
         self.shared().reader()
     }
 
-    /// Matches the next revisions with the feeds. Returns whether there may be more. May block on the
-    /// disk.
+    /// Matches the next chunk of revisions with the feeds. Returns whether there may be more. May
+    /// block on the disk.
     fn follow(&self) -> Result<bool, StorageError> {
         self.looks.fetch_add(1, Ordering::Relaxed);
         let Ok(reader) = self.reader() else { return Ok(false) };
         let view = reader.view();
-        let Some((epoch, from)) = self.begin(&view) else { return Ok(false) };
+
+        let Some(ChunkStart { epoch, from }) = self.begin(&view) else { return Ok(false) };
         let chunk = Chunk::read(&view, from)?;
         let Some(matched) = self.look_up(chunk, epoch) else { return Ok(true) };
+
         let mut recent = Recent::starting_at(from);
         for (revision, changes) in &matched.watched {
-            match read::decode(&view, *revision, changes, matched.with_previous, RECENT_BYTES_MAX)?
-            {
-                Some(revised) => recent.push(revised),
+            let with_previous = matched.with_previous;
+            match read::decode(&view, *revision, changes, with_previous, RECENT_BYTES_MAX)? {
+                Some(decoded) => recent.push(decoded),
+                // It is too large to keep, so the feeds read everything up to here from the state.
                 None => recent = Recent::starting_at(revision.next()),
             }
         }
+
         self.publish(recent, from, &matched);
         Ok(true)
     }
 
-    /// Returns the first revision of `view` to match; `None` when there is nothing to do. Revisions
-    /// that were swept before they were matched are skipped, and all feeds are marked to read them by
-    /// themselves.
-    fn begin(&self, view: &View) -> Option<(u64, Revision)> {
+    /// Returns where the next chunk of `view` starts; `None` if there is nothing to match.
+    fn begin(&self, view: &View) -> Option<ChunkStart> {
         let mut shared = self.shared();
-        let swept = view.swept_revision();
-        let mut wakers = Vec::new();
-        if !shared.slots.is_empty() && shared.position < swept {
-            let missed = shared.position.next();
-            let marked = shared.slots.values_mut().filter_map(|slot| slot.mark(missed, swept));
-            wakers = marked.collect();
-            (shared.position, shared.matching) = (swept, swept);
-            shared.recent = Recent::starting_at(swept.next());
+        if shared.slots.is_empty() {
+            return None;
         }
-        let more = !shared.slots.is_empty() && shared.position < view.revision();
-        let from = more.then(|| (shared.epoch, shared.position.next()));
+
+        let swept = view.swept_revision();
+        let wakers = if shared.position < swept { shared.skip_to(swept) } else { Vec::new() };
+
+        let start = ChunkStart { epoch: shared.epoch, from: shared.position.next() };
         drop(shared);
         self.wake(wakers);
-        from
+
+        if start.from <= view.revision() { Some(start) } else { None }
     }
 
     /// Finds the feeds that watch keys of `chunk`; `None` when all feeds of this epoch are gone.
@@ -336,6 +365,7 @@ impl Hub {
         if shared.epoch != epoch || shared.slots.is_empty() {
             return None;
         }
+
         let mut matched = Matched {
             epoch,
             through: shared.position,
@@ -343,27 +373,13 @@ impl Hub {
             watched: Vec::new(),
             marks: Vec::new(),
         };
-        for (revision, mut changes) in chunk.revisions {
-            let marks = &mut matched.marks;
-            let before = marks.len();
-            if changes.len() > LOOKED_UP_MAX {
-                let keys = changes.iter().map(|change| &*change.key).collect();
-                shared.index.each_watcher_of_any(keys, |id| marks.push((id, revision)));
-            } else {
-                changes.retain(|change| {
-                    let before = marks.len();
-                    shared.index.each_watcher(&change.key, |id| marks.push((id, revision)));
-                    marks.len() > before
-                });
-            }
-            if marks.len() > before {
-                matched.watched.push((revision, changes));
-            }
-            matched.through = revision;
+        for (revision, changes) in chunk.revisions {
+            matched.add(&shared.index, revision, changes);
             if matched.marks.len() >= MARKS_MAX {
                 break;
             }
         }
+
         shared.matching = matched.through;
         Some(matched)
     }
@@ -374,13 +390,20 @@ impl Hub {
         if shared.epoch != matched.epoch {
             return;
         }
+
         let HubState { slots, late, .. } = &mut *shared;
-        let marks = matched.marks.iter();
-        let mut wakers: Vec<Waker> = marks
-            .filter_map(|(id, revision)| slots.get_mut(id)?.mark(*revision, *revision))
-            .collect();
-        let late = late.drain(..).filter_map(|id| slots.get_mut(&id)?.waker.take());
-        wakers.extend(late);
+        let mut wakers = Vec::new();
+        for &(id, revision) in &matched.marks {
+            if let Some(slot) = slots.get_mut(&id) {
+                wakers.extend(slot.mark(revision, revision));
+            }
+        }
+        for id in late.drain(..) {
+            if let Some(slot) = slots.get_mut(&id) {
+                wakers.extend(slot.waker.take());
+            }
+        }
+
         shared.position = matched.through;
         shared.recent.append(recent, from);
         drop(shared);
@@ -409,10 +432,36 @@ impl HubState {
     /// Starts again at `position`, without watchers.
     fn restart_at(&mut self, position: Revision) {
         self.epoch += 1;
-        (self.position, self.matching) = (position, position);
-        self.recent = Recent::starting_at(position.next());
+        self.move_to(position);
         self.late.clear();
     }
+
+    /// Skips the revisions that were swept before they could be matched, and marks all feeds to
+    /// read them by themselves. Returns the wakers of those that wait.
+    fn skip_to(&mut self, swept: Revision) -> Vec<Waker> {
+        let missed = self.position.next();
+        let wakers = self.slots.values_mut().filter_map(|slot| slot.mark(missed, swept)).collect();
+        self.move_to(swept);
+        wakers
+    }
+
+    fn move_to(&mut self, position: Revision) {
+        self.position = position;
+        self.matching = position;
+        self.recent = Recent::starting_at(position.next());
+    }
+
+    /// Takes the wakers of all feeds that wait.
+    fn take_wakers(&mut self) -> Vec<Waker> {
+        self.slots.values_mut().filter_map(|slot| slot.waker.take()).collect()
+    }
+}
+
+/// Where a chunk starts.
+struct ChunkStart {
+    /// The epoch of the feeds for which it is matched.
+    epoch: u64,
+    from: Revision,
 }
 
 /// The watched changes of a chunk.
@@ -420,6 +469,7 @@ struct Matched {
     epoch: u64,
     /// The last revision that was looked up.
     through: Revision,
+    /// Whether any feed wants previous versions.
     with_previous: bool,
     /// The revisions with watched changes, and those changes.
     watched: Vec<(Revision, Vec<KeyChange>)>,
@@ -427,10 +477,35 @@ struct Matched {
     marks: Vec<(WatcherId, Revision)>,
 }
 
-/// Closes the hub when its task ends or is dropped.
-struct Closing<'a>(&'a Hub);
+impl Matched {
+    /// Looks up the `changes` of the next revision in `index`.
+    fn add(&mut self, index: &Index, revision: Revision, mut changes: Vec<KeyChange>) {
+        let marks = &mut self.marks;
+        let marks_before = marks.len();
 
-impl Drop for Closing<'_> {
+        if changes.len() > LOOKED_UP_MAX {
+            let keys = changes.iter().map(|change| &*change.key).collect();
+            index.each_watcher_of_any(keys, |id| marks.push((id, revision)));
+        } else {
+            // Keep only the changes that somebody watches.
+            changes.retain(|change| {
+                let marks_before = marks.len();
+                index.each_watcher(&change.key, |id| marks.push((id, revision)));
+                marks.len() > marks_before
+            });
+        }
+
+        if marks.len() > marks_before {
+            self.watched.push((revision, changes));
+        }
+        self.through = revision;
+    }
+}
+
+/// Closes the hub when its task ends or is dropped.
+struct CloseOnDrop<'a>(&'a Hub);
+
+impl Drop for CloseOnDrop<'_> {
     fn drop(&mut self) {
         self.0.close(&Error::ShutDown);
     }

@@ -1,6 +1,6 @@
 //! Interleavings of feeds with the two halves of the hub's work: look up and publish.
 #![allow(clippy::unwrap_used, reason = "tests")]
-use super::{Hub, Matched, NextAction};
+use super::{ChunkStart, Hub, Matched, NextAction};
 use crate::config::Config;
 use crate::machine::clock::Stamp;
 use crate::machine::commands::packed;
@@ -49,7 +49,7 @@ impl TestHub {
     /// The first half of the hub's work: finds the feeds that watch the next revisions.
     fn look_up(&self) -> Underway {
         let view = self.state.reader().view();
-        let (epoch, from) = self.hub.begin(&view).unwrap();
+        let ChunkStart { epoch, from } = self.hub.begin(&view).unwrap();
         let chunk = Chunk::read(&view, from).unwrap();
         let matched = self.hub.look_up(chunk, epoch).unwrap();
         Underway { view, from, matched }
@@ -133,16 +133,18 @@ fn a_feed_that_registers_while_a_chunk_is_matched_reads_it_by_itself() {
         let hub = fixture.hub.clone();
         let first = TestWatcher::register(&hub, "a", 2);
         assert!(first.waits(&hub));
+
         fixture.put("a");
         fixture.put("b");
         let underway = fixture.look_up();
         let late = TestWatcher::register(&hub, "b", 2);
         let later = TestWatcher::register(&hub, "b", 4);
         assert!(late.waits(&hub) && later.waits(&hub) && first.waits(&hub), "not yet");
+
         fixture.publish(underway);
         assert_eq!((first.wakes(), late.wakes()), (1, 1));
         assert_eq!(first.delivered(&hub), 2);
-        let NextAction::Read(from, upto) = late.next(&hub) else {
+        let NextAction::Read { from, upto } = late.next(&hub) else {
             panic!("it was not looked up for this feed")
         };
         assert_eq!((from, upto), (Revision(2), Revision(3)));
@@ -167,14 +169,19 @@ fn a_chunk_matched_for_former_feeds_is_not_published_to_new_ones() {
         fixture.put("a");
         fixture.put("b");
         let underway = fixture.look_up();
+
         hub.unregister(gone.id, &gone.range, false);
         fixture.put("b");
         let new = TestWatcher::register(&hub, "b", 3);
+
         fixture.publish(underway);
-        let NextAction::Read(from, upto) = new.next(&hub) else { panic!("it must read by itself") };
+        let NextAction::Read { from, upto } = new.next(&hub) else {
+            panic!("it must read by itself")
+        };
         assert_eq!((from, upto), (Revision(3), Revision(4)));
         hub.advance(new.id, upto);
         assert!(new.waits(&hub));
+
         fixture.put("a");
         fixture.put("b");
         assert!(hub.follow().unwrap());

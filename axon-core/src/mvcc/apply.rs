@@ -1,0 +1,251 @@
+//! Applies batches of log entries: runs the state machine, and moves its changes into the overlay.
+//!
+//! Each command reads the changes of all commands before it, because they are moved after every
+//! command. Readers see none of them until the batch is complete and published.
+
+use super::base::{self, Position};
+use super::row_checksums::RowHasher;
+use super::scan_cache::{CommandRows, ScanCache};
+use super::view::{Moment, Note};
+use super::{LeaseChange, StateEntry};
+use crate::config::Config;
+use crate::error::StorageError;
+use crate::machine::commands::{AnnouncedTurn, Comparison, LoggedCommand, Outcome, packed};
+use crate::machine::values::ValueChange;
+use crate::machine::{Batch, Change, HashRequest, StateMachine, decode, leases, rows};
+use crate::runtime;
+use crate::storage::{Result, Space, StateView};
+use crate::types::LogIndex;
+use std::sync::Arc;
+use tokio::time::Instant;
+
+/// A command with this allowance may take longer than a task should run without yielding.
+const LONG_COST: u64 = 4 << 20;
+/// The most notes of hashes that are kept. The leader requests a note soon after its entry.
+const NOTES_MAX: usize = 16;
+
+/// The phase of the running checkpoint.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum CheckpointPhase {
+    /// It waits for the log or for disk space. Clearing [`Core::checkpoint`] cancels it.
+    Waiting,
+    /// It writes to the engine, and can no longer be cancelled.
+    Committing,
+}
+
+/// The state that apply and checkpoints share. Its lock is never held during a write to the disk.
+pub(super) struct Core {
+    pub machine: StateMachine,
+    pub batch: Batch,
+    hasher: RowHasher,
+    /// The spans that commands have scanned since the last checkpoint began.
+    pub scan_cache: ScanCache,
+    /// The current layers and counters. A copy is published after each batch.
+    pub moment: Moment,
+
+    /// The comparison of hashes in this batch.
+    pub comparison: Option<Comparison>,
+    /// The turns that this batch has announced.
+    pub turns: Vec<AnnouncedTurn>,
+    /// The changes of leases in this batch.
+    pub lease_changes: Vec<LeaseChange>,
+
+    /// Since when there is work for the next checkpoint; `None` if there is none.
+    pub dirty_since: Option<Instant>,
+    /// The phase of the running checkpoint, if there is one.
+    pub checkpoint: Option<CheckpointPhase>,
+    /// Whether no checkpoint may begin, because a snapshot is being installed or the replica stops.
+    pub checkpoints_stopped: bool,
+    /// Bytes of the overlays that were written since memory was last returned to the operating
+    /// system.
+    pub freed_bytes: usize,
+}
+
+impl Core {
+    /// Reads the state from a view of the engine.
+    pub(super) fn load(view: Arc<dyn StateView>, config: &Config) -> Result<Self> {
+        let (base, machine) = base::load(view, config.memory().row_cache_bytes)?;
+
+        let moment = Moment {
+            active: Arc::default(),
+            sequence: 0,
+            frozen: None,
+            position: base.position.clone(),
+            metadata: machine.metadata.clone(),
+            totals: base.totals,
+            settings: machine.settings.clone(),
+            quotas: machine.quotas.clone(),
+            base: Arc::new(base),
+            notes: Arc::default(),
+            counts: Arc::default(),
+        };
+
+        Ok(Self {
+            machine,
+            batch: Batch::default(),
+            hasher: RowHasher::default(),
+            scan_cache: ScanCache::default(),
+            moment,
+            comparison: None,
+            turns: Vec::new(),
+            lease_changes: Vec::new(),
+            dirty_since: None,
+            checkpoint: None,
+            checkpoints_stopped: false,
+            freed_bytes: 0,
+        })
+    }
+
+    /// Applies a batch of entries, the last of which is at `position`.
+    pub(super) fn apply(
+        &mut self,
+        entries: &[StateEntry],
+        position: Position,
+    ) -> Result<Vec<Outcome>> {
+        self.check_order(entries, &position)?;
+
+        let mut outcomes = Vec::with_capacity(entries.len());
+        for entry in entries {
+            self.apply_entry(entry, &mut outcomes)?;
+        }
+        self.write_deferred_rows()?;
+
+        self.moment.position = position;
+        self.moment.metadata = self.machine.metadata.clone();
+        self.moment.settings.clone_from(&self.machine.settings);
+        self.moment.quotas = self.machine.quotas.clone();
+        Ok(outcomes)
+    }
+
+    /// Checks that no entry is applied twice or skipped, which would make this replica differ from
+    /// its peers.
+    fn check_order(&self, entries: &[StateEntry], position: &Position) -> Result<()> {
+        let applied = &self.moment.position;
+        let count = entries.len();
+        let last = position.index.0;
+        let first = (last + 1).saturating_sub(count as u64);
+
+        let follows_applied = applied.is_start() || first == applied.index.0 + 1;
+        let is_contiguous = entries.iter().map(|entry| entry.index.0).eq(first..=last);
+        if follows_applied && is_contiguous && !position.is_start() {
+            return Ok(());
+        }
+
+        let at = applied.index;
+        let reason =
+            format!("cannot apply {count} entries up to {last}: the applied index is {at}");
+        Err(StorageError::mismatch("the state", reason))
+    }
+
+    /// Applies the commands of an entry, and appends their outcomes.
+    fn apply_entry(&mut self, entry: &StateEntry, outcomes: &mut Vec<Outcome>) -> Result<()> {
+        let Some(commands) = &entry.command else {
+            outcomes.push(self.apply_command(entry, 0, None)?);
+            return Ok(());
+        };
+
+        let mut notes_hash = false;
+        for (position, encoded) in packed::unpack(commands).enumerate() {
+            let command = decode(entry.index, encoded)?;
+
+            // Other tasks, above all heartbeats, must go on during a long command.
+            let is_long = command.allowance >= LONG_COST;
+            let apply = || self.apply_command(entry, position, Some(command));
+            let outcome = if is_long { runtime::block_in_place(apply) } else { apply() };
+            outcomes.push(outcome?);
+
+            // Take what the command has left in the batch besides its changes.
+            assert!(
+                self.batch.author.is_none(),
+                "the author of a command is kept for the next one"
+            );
+            match self.batch.hash_request.take() {
+                Some(HashRequest::Note) => notes_hash = true,
+                Some(HashRequest::Compare(comparison)) => self.comparison = Some(comparison),
+                None => {}
+            }
+            self.turns.extend(self.batch.turn.take());
+        }
+
+        if notes_hash {
+            self.note_hash(entry.index)?;
+        }
+        Ok(())
+    }
+
+    /// Applies the command at `position` in `entry`; `None` if the entry has no commands.
+    fn apply_command(
+        &mut self,
+        entry: &StateEntry,
+        position: usize,
+        command: Option<LoggedCommand>,
+    ) -> Result<Outcome> {
+        let Self { machine, batch, moment, scan_cache, .. } = self;
+        let rows = CommandRows { layers: moment.layers(), cache: scan_cache };
+
+        batch.position = position;
+        let outcome = machine.apply_decoded(&rows, batch, entry.index, entry.stamp, command);
+
+        self.drain_batch();
+        outcome
+    }
+
+    /// Writes the rows that the state machine defers to the end of a batch. Calling it more often
+    /// is harmless.
+    fn write_deferred_rows(&mut self) -> Result<()> {
+        self.machine.finish(&self.moment.layers(), &mut self.batch)?;
+        self.drain_batch();
+        Ok(())
+    }
+
+    /// Notes the state hash as of the entry at `index`.
+    fn note_hash(&mut self, index: LogIndex) -> Result<()> {
+        // The hash must depend only on the log up to this entry, not on where batches end.
+        self.write_deferred_rows()?;
+
+        let revision = self.machine.metadata.revision;
+        let hash = self.moment.totals.hash;
+        let notes = Arc::make_mut(&mut self.moment.notes);
+        notes.push_back(Note { index, revision, hash });
+        notes.drain(..notes.len().saturating_sub(NOTES_MAX));
+        Ok(())
+    }
+
+    /// Moves the changes of the batch into the overlay, and updates all that is derived from rows.
+    fn drain_batch(&mut self) {
+        let Self { batch, hasher, scan_cache, moment, lease_changes, .. } = self;
+
+        for change in batch.changes.drain(..) {
+            let Change { space, ref key, ref old, ref new } = change;
+            let is_history = matches!(space, Space::History | Space::Changes);
+            let is_rewrite = old.is_some() && new.is_some();
+            assert!(!(is_history && is_rewrite), "history is rewritten");
+
+            if let Some(old) = old {
+                moment.totals.remove(hasher, space, key, old);
+            }
+            if let Some(new) = new {
+                moment.totals.add(hasher, space, key, new);
+            }
+
+            scan_cache.update(space, key, new.as_ref());
+            if space == Space::Sessions
+                && let Some(lease) = leases::lease_of(key)
+            {
+                lease_changes.push((lease, new.clone()));
+            }
+
+            moment.insert(change);
+        }
+
+        for ValueChange { reference, bytes } in batch.values.drain(..) {
+            match bytes {
+                Some(_) => moment.totals.add_value(reference),
+                None => moment.totals.remove_value(reference),
+            }
+
+            let key = rows::number_key(reference.id);
+            moment.insert(Change { space: Space::Values, key, old: None, new: bytes });
+        }
+    }
+}

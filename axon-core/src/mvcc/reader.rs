@@ -1,0 +1,180 @@
+//! The handle through which everything outside of apply reads the state.
+//!
+//! It hands out [`View`]s for rows, and has shortcuts for what is in memory. All of it is as of the
+//! last applied batch.
+
+use super::base::Position;
+use super::held::HeldView;
+use super::key_turns::KeyTurns;
+use super::view::{Note, View};
+use super::{LeaseChange, SharedState, StateMetrics};
+use crate::access::Access;
+use crate::error::StorageError;
+use crate::machine::Metadata;
+use crate::machine::commands::Comparison;
+use crate::machine::quotas::Quotas;
+use crate::machine::settings::StoredSettings;
+use crate::runtime::{FaultLatch, lock, read_lock};
+use crate::types::{LogIndex, NodeId};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use tokio::sync::watch;
+
+/// A handle that reads the state from any thread, concurrently with apply. Cheap to clone.
+#[derive(Clone)]
+pub struct StateReader {
+    pub(crate) inner: Arc<SharedState>,
+}
+
+impl StateReader {
+    /// Returns a view of the state after the last applied batch.
+    pub fn view(&self) -> View {
+        View { moment: self.inner.moment(), faults: self.inner.faults.clone() }
+    }
+
+    /// Like [`view`](Self::view), for a reader who may keep it for long.
+    pub(crate) fn held_view(&self) -> HeldView {
+        read_lock(&self.inner.published).clone()
+    }
+
+    /// Returns a receiver of the last applied index. It changes once a batch, when the batch can be
+    /// read.
+    pub fn applied(&self) -> watch::Receiver<LogIndex> {
+        self.inner.applied.subscribe()
+    }
+
+    /// Waits while writes must slow down, so that the running checkpoint ends before the overlay is
+    /// full. Cancel safe.
+    pub(crate) async fn throttle_writes(&self) {
+        let Some(until) = lock(&self.inner.throttle).delayed_until() else { return };
+        let mut checkpoint_ends = self.inner.checkpoint_changed.subscribe();
+        let _ = tokio::time::timeout_at(until, checkpoint_ends.changed()).await;
+    }
+
+    /// Returns the users, roles and tokens after the last applied batch.
+    pub fn access(&self) -> Arc<Access> {
+        self.inner.access.borrow().clone()
+    }
+
+    /// Returns a receiver of the users, roles and tokens.
+    pub fn access_updates(&self) -> watch::Receiver<Arc<Access>> {
+        self.inner.access.subscribe()
+    }
+
+    /// Returns a receiver of the first fault. With one, the replica must halt.
+    pub fn faults(&self) -> watch::Receiver<Option<StorageError>> {
+        self.inner.faults.0.subscribe()
+    }
+
+    /// Returns the latest note; `None` when there was none since the start.
+    pub fn last_note(&self) -> Option<Note> {
+        self.inner.moment().notes.back().copied()
+    }
+
+    /// Returns the note of entry `index`, if it is still stored.
+    pub fn note_at(&self, index: LogIndex) -> Option<Note> {
+        self.inner.moment().notes.iter().find(|note| note.index == index).copied()
+    }
+
+    /// Returns a receiver of comparisons that found a difference.
+    pub fn compared(&self) -> watch::Receiver<Option<Comparison>> {
+        self.inner.compared.subscribe()
+    }
+
+    /// Returns the turns of transactions.
+    pub(crate) fn turns(&self) -> &KeyTurns {
+        &self.inner.turns
+    }
+
+    /// Reports whether every row of the base was verified when it was opened.
+    pub fn was_scrubbed_at_open(&self) -> bool {
+        self.inner.scrubbed_at_open
+    }
+
+    /// Returns the latch of the first fault, which halts the replica.
+    pub(crate) fn fault_latch(&self) -> &FaultLatch {
+        &self.inner.faults
+    }
+
+    /// Returns the position of the last checkpoint.
+    pub fn checkpoint_position(&self) -> Position {
+        self.inner.moment().base.position.clone()
+    }
+
+    /// Returns the counters after the last applied batch.
+    pub fn metadata(&self) -> Metadata {
+        self.inner.moment().metadata.clone()
+    }
+
+    /// Returns the settings of the cluster after the last applied batch; `None` if it has none yet.
+    pub(crate) fn settings(&self) -> Option<Arc<StoredSettings>> {
+        self.inner.moment().settings.clone()
+    }
+
+    /// Returns the quotas after the last applied batch.
+    pub(crate) fn quotas(&self) -> Quotas {
+        self.inner.moment().quotas.clone()
+    }
+
+    /// Reports whether the cluster follows another store, after the last applied batch.
+    pub(crate) fn is_migrating(&self) -> bool {
+        self.inner.moment().metadata.is_migrating()
+    }
+
+    /// Returns the cluster version after the last applied batch.
+    pub(crate) fn cluster_version(&self) -> u16 {
+        self.inner.moment().metadata.cluster_version
+    }
+
+    /// Reports whether `id` belongs to a joining node that holds `nonce`.
+    pub fn joined_with(&self, id: NodeId, nonce: u128) -> bool {
+        self.inner.core().machine.joiners.holds(id, nonce)
+    }
+
+    /// Reports whether `id` belongs to a joining node.
+    pub fn is_joining(&self, id: NodeId) -> bool {
+        self.inner.core().machine.joiners.is_joining(id)
+    }
+
+    /// Returns the ids of the joining nodes.
+    pub(crate) fn joining(&self) -> Vec<NodeId> {
+        self.inner.core().machine.joiners.ids().collect()
+    }
+
+    /// Starts to collect the changes of leases, and returns a view of the state before them.
+    pub(crate) fn follow_leases(&self) -> View {
+        let mut changes = lock(&self.inner.lease_changes);
+        *changes = Some(Vec::new());
+
+        // Views are published under this lock, so no change falls between the view and the queue.
+        self.view()
+    }
+
+    /// Stops collecting the changes of leases.
+    pub(crate) fn unfollow_leases(&self) {
+        *lock(&self.inner.lease_changes) = None;
+    }
+
+    /// Waits until there may be changes of leases to take. Cancel safe.
+    pub(crate) async fn leases_changed(&self) {
+        self.inner.leases_changed.notified().await;
+    }
+
+    /// Returns the changes of leases since the last call. `None` means that some are lost: call
+    /// [`follow_leases`](Self::follow_leases) again.
+    pub(crate) fn take_lease_changes(&self) -> Option<Vec<LeaseChange>> {
+        lock(&self.inner.lease_changes).as_mut().map(std::mem::take)
+    }
+
+    /// Returns the metrics.
+    pub fn metrics(&self) -> StateMetrics {
+        let moment = self.inner.moment();
+        let frozen_bytes = moment.frozen.as_ref().map_or(0, |frozen| frozen.bytes());
+        StateMetrics {
+            applied_entries: self.inner.applied_entries.load(Ordering::Relaxed),
+            checkpoint_micros: *lock(&self.inner.checkpoint_micros),
+            overlay_bytes: (moment.active.bytes() + frozen_bytes) as u64,
+            disk_bytes: self.inner.store.disk_bytes(),
+        }
+    }
+}
