@@ -1,6 +1,6 @@
 //! The users and roles that a migration brings from another store.
 
-use super::{Access, Applied, Edit, Item, PasswordChange, Permission, ROLES_MAX, USERS_MAX};
+use super::{Access, Applied, Edit, Item, PasswordChange, Permission, check_counts};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -47,8 +47,8 @@ impl Accounts {
             }
         }
 
-        if self.users.len() > USERS_MAX || self.roles.len() > ROLES_MAX {
-            problems.push(format!("there can be at most {USERS_MAX} users and {ROLES_MAX} roles"));
+        if let Err(reason) = check_counts(self.users.len(), self.roles.len()) {
+            problems.push(reason);
         }
         problems
     }
@@ -56,14 +56,17 @@ impl Accounts {
 
 impl Access {
     /// Adds `accounts` in place of the users and roles of the same names, whose sessions end. If
-    /// they have a user, permissions are enforced from then on. Returns the items that may have changed.
+    /// there is a user among them, permissions are enforced from then on. Returns the items that
+    /// may have changed.
     ///
     /// # Errors
     /// As [`apply`](Self::apply).
     pub(crate) fn import(&mut self, accounts: Accounts, at: Applied) -> Result<Vec<Item>, String> {
         let had_users = !self.users.is_empty();
         let mut items = vec![Item::Disabled];
-        self.disabled &= accounts.users.is_empty();
+        if !accounts.users.is_empty() {
+            self.disabled = false;
+        }
 
         for (name, permissions) in accounts.roles {
             self.roles.insert(name.clone(), permissions);
@@ -71,12 +74,8 @@ impl Access {
         }
 
         for (name, Account { password, roles }) in accounts.users {
-            items.extend(self.set_user(
-                name,
-                PasswordChange::Replace(password),
-                Some(roles),
-                at,
-            )?);
+            let password = PasswordChange::Replace(password);
+            items.extend(self.set_user(name, password, Some(roles), at)?);
         }
 
         self.check_changed(had_users)?;

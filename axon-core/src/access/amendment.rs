@@ -1,6 +1,11 @@
 //! Changes of single details of users and roles, as etcd's API makes them.
 //!
-//! Each reads and changes a user or a role in one step, so concurrent amendments never overwrite each other.
+//! Each amendment reads and changes a user or a role in one step, so concurrent ones never
+//! overwrite each other.
+//!
+//! Adding the first user leaves permissions off, because etcd's tools create `root` before its
+//! role. [`Edit::SetUser`] switches them on instead: whoever uses Axon's own API must not end up
+//! with an open cluster.
 
 use super::{Access, Applied, Edit, Item, PasswordChange, Permission, reason};
 use serde::{Deserialize, Serialize};
@@ -9,14 +14,15 @@ use std::collections::BTreeSet;
 /// A change of one detail of users and roles. Fails with one of the texts in [`reason`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Amendment {
-    /// Creates a user without roles. The first user does not enable permissions: [`Enforce`](Self::Enforce) does.
+    /// Creates a user without roles. The first user does not enable permissions:
+    /// [`Enforce`](Self::Enforce) does.
     AddUser {
         /// The user's name.
         name: String,
         /// The hash of the password, if there is one.
         password: Option<String>,
     },
-    /// Removes a user, unless it is the last one and that would end the enforcement of permissions.
+    /// Removes a user, unless that is the last one and permissions are enforced.
     RemoveUser(String),
     /// Replaces the password of an existing user, and ends the user's sessions.
     SetPassword {
@@ -66,9 +72,13 @@ impl Access {
                 Err(reason::USER_EXISTS.into())
             }
             Amendment::AddUser { name, password } => {
-                self.disabled |= self.users.is_empty();
-                let items = self.amend_user(name, PasswordChange::Replace(password), None, at)?;
-                Ok([items, vec![Item::Disabled]].concat())
+                if self.users.is_empty() {
+                    self.disabled = true;
+                }
+                let mut items =
+                    self.amend_user(name, PasswordChange::Replace(password), None, at)?;
+                items.push(Item::Disabled);
+                Ok(items)
             }
             Amendment::RemoveUser(name) if self.is_enforced() && self.users.keys().eq([&name]) => {
                 Err(reason::NO_ADMINISTRATOR.into())
@@ -98,13 +108,7 @@ impl Access {
                 self.amend_user(user, PasswordChange::Keep, Some(roles), at)
             }
             Amendment::ReplacePermissions { role, old, new } => {
-                let before = self.roles.get(&role).ok_or(reason::NO_ROLE)?;
-                if new.is_empty() && !before.iter().any(|permission| old.contains(permission)) {
-                    return Err(reason::PERMISSION_NOT_GRANTED.into());
-                }
-                let kept = before.iter().filter(|permission| !old.contains(permission));
-                let permissions = kept.cloned().chain(new).collect();
-                self.amend_role(role, permissions, at)
+                self.replace_permissions(role, &old, new, at)
             }
             Amendment::Enforce(true) if self.users.is_empty() => {
                 Err(reason::NO_ADMINISTRATOR.into())
@@ -114,6 +118,24 @@ impl Access {
                 Ok(vec![Item::Disabled])
             }
         }
+    }
+
+    fn replace_permissions(
+        &mut self,
+        role: String,
+        old: &[Permission],
+        new: Vec<Permission>,
+        at: Applied,
+    ) -> Result<Vec<Item>, String> {
+        let before = self.roles.get(&role).ok_or(reason::NO_ROLE)?;
+        let removes_any = before.iter().any(|permission| old.contains(permission));
+        if !removes_any && new.is_empty() {
+            return Err(reason::PERMISSION_NOT_GRANTED.into());
+        }
+
+        let kept = before.iter().filter(|permission| !old.contains(permission));
+        let permissions = kept.cloned().chain(new).collect();
+        self.amend_role(role, permissions, at)
     }
 
     fn roles_of(&self, user: &str) -> Result<BTreeSet<String>, String> {
@@ -128,8 +150,10 @@ impl Access {
         roles: Option<BTreeSet<String>>,
         at: Applied,
     ) -> Result<Vec<Item>, String> {
-        Edit::SetUser { name: name.clone(), password: password.clone(), roles: roles.clone() }
-            .check()?;
+        // The edit is only checked. Applying it would switch permissions on.
+        let edit =
+            Edit::SetUser { name: name.clone(), password: password.clone(), roles: roles.clone() };
+        edit.check()?;
         self.set_user(name, password, roles, at)
     }
 

@@ -1,7 +1,8 @@
 //! The author of an edit or a write.
 //!
-//! A server checks a request when it arrives, against what its replica has applied. The author may lose its rights
-//! before the command is in the log. So every replica checks it again, at its place in the log.
+//! A server checks a request when it arrives, against what its replica has applied. The author may
+//! lose its rights before the command is in the log. So every replica checks the author again, at
+//! the command's place in the log.
 
 use super::{Access, Edit, NewToken, Permission, TokenDigest, reason};
 use serde::{Deserialize, Serialize};
@@ -89,7 +90,7 @@ impl Access {
             _ => return Authorization::new(author, needed),
         };
 
-        // The user's permissions say nothing about one that is lost already.
+        // If a needed permission is lost already, the user's permissions would hide that.
         if let Some(lost) = needed.iter().find(|needed| !self.allows(name, needed)) {
             return Authorization::new(author, vec![lost.clone()]);
         }
@@ -141,6 +142,7 @@ impl Access {
         if is_permitted { Ok(()) } else { Err(reason::NOT_AUTHORIZED) }
     }
 
+    /// Checks that the user `name`, who has presented `token`, may make `edit`.
     fn check_user(
         &self,
         name: &str,
@@ -157,10 +159,12 @@ impl Access {
             return Err(reason::NOT_AUTHORIZED);
         }
 
-        // Otherwise the thief of a named token or a certificate would outlast it.
+        // Only a session may create a token for its own user. Otherwise the thief of a named token
+        // or a certificate would keep access after its end.
         let presented = token.and_then(|digest| self.tokens.get(digest));
         let has_session = presented.is_some_and(|token| token.name.is_none());
-        if !has_session && is_own && matches!(edit, Edit::AddToken(_)) {
+        let adds_own_token = is_own && matches!(edit, Edit::AddToken(_));
+        if adds_own_token && !has_session {
             return Err(reason::SELF_RENEWAL);
         }
         Ok(())

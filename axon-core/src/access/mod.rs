@@ -1,20 +1,22 @@
 //! Role-based access control: users, roles and tokens.
 //!
-//! Plain data that is replicated like the store, and the function that decides, [`Access::allows`].
-//! `axon-server` authenticates its clients and enforces the decisions. A process that embeds a replica may do
-//! everything.
+//! This is plain data, replicated like the store, and the function that decides:
+//! [`Access::allows`]. `axon-server` authenticates its clients and enforces the decisions. A
+//! process that embeds a replica may do everything.
 //!
-//! * Without a user there is nothing to check. While permissions are [enforced](Access::is_enforced), one user
-//!   is an administrator with a password.
+//! * Without a user there is nothing to check. While permissions are
+//!   [enforced](Access::is_enforced), at least one user is an administrator with a password.
 //! * Passwords and tokens are stored as hashes, which the caller computes.
 //! * An [`Edit`] is checked against its [`Author`] when it is applied, and a write against its
 //!   [`Authorization`].
-//! * A node rejects a token by its own wall clock. Only cluster time removes one, so a wrong clock harms no other node.
+//! * A node rejects an expired token by its own wall clock. Only cluster time removes a token, so a
+//!   wrong clock harms no other node.
 
 mod accounts;
 mod amendment;
 mod author;
 mod invitations;
+mod permission;
 mod tokens;
 
 pub use accounts::{Account, Accounts};
@@ -24,13 +26,12 @@ pub use author::{Author, Authorization};
 pub use invitations::{
     INVITATION_LIFETIME, INVITATIONS_MAX, InvitationId, InvitationRecord, OpenInvitation,
 };
+pub use permission::Permission;
 pub use tokens::{NewToken, Token, TokenDigest};
 
-use crate::types::{KeyRange, LogIndex};
-use bytes::Bytes;
+use crate::types::LogIndex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
 
 /// The longest name of a user, a role or a token, in bytes.
 pub const NAME_BYTES_MAX: usize = 64;
@@ -38,7 +39,8 @@ pub const NAME_BYTES_MAX: usize = 64;
 pub const USERS_MAX: usize = 10_000;
 /// The most roles.
 pub const ROLES_MAX: usize = 1_000;
-/// The most tokens, including sessions. A further one ends the oldest session of the user who has most.
+/// The most tokens, including sessions. A further one ends the oldest session of the user who has
+/// most.
 pub const TOKENS_MAX: usize = 20_000;
 /// The most roles of a user.
 pub const ROLES_OF_USER_MAX: usize = 32;
@@ -48,13 +50,14 @@ pub const PERMISSIONS_MAX: usize = 4096;
 pub const PERMISSION_BYTES_MAX: usize = 512 << 10;
 /// The most tokens of a user, without sessions and previous ones.
 pub const TOKENS_OF_USER_MAX: usize = 64;
-/// The most sessions of a user; a further one ends the oldest. Each client of etcd has a session of its own.
+/// The most sessions of a user; a further one ends the oldest. Each client of etcd has a session of
+/// its own.
 pub const SESSIONS_OF_USER_MAX: usize = 1_000;
 /// How long the previous token of a name stays valid once there is a new one, in seconds.
 pub const ROTATION_SECONDS: u64 = 3600;
 
-/// Reasons in [`Error::Refused`](crate::Error::Refused) that a caller may want to distinguish. They are stored, and never
-/// change.
+/// Reasons in [`Error::Refused`](crate::Error::Refused) that a caller may want to distinguish. They
+/// are stored, and never change.
 pub mod reason {
     /// The user does not exist.
     pub const NO_USER: &str = "there is no such user";
@@ -82,21 +85,6 @@ pub mod reason {
     pub const NO_ADMINISTRATOR: &str = "no administrator with a password would be left";
 }
 
-/// What a role allows, and what a request needs.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Permission {
-    /// To read the keys of a range: their values, their history and their changes.
-    Read(KeyRange),
-    /// To change the keys of a range.
-    Write(KeyRange),
-    /// To change the members, and all that `Monitor` allows. With `Read` of all keys, to take backups.
-    Operator,
-    /// To manage users, roles and tokens.
-    Admin,
-    /// To see the status, the members, events and metrics.
-    Monitor,
-}
-
 /// A person or a program.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
@@ -104,8 +92,9 @@ pub struct User {
     pub password: Option<String>,
     /// The names of the user's roles.
     pub roles: BTreeSet<String>,
-    /// The log entry that created the user, or last ended a session of it on purpose: by signing out, or with a new
-    /// password. A session that is gone while this stays the same has only aged.
+    /// The log entry that created the user, or last ended one of the user's sessions on purpose: by
+    /// signing out, or with a new password. A session that is gone while this stays the same has
+    /// only aged.
     pub signed_out: LogIndex,
 }
 
@@ -164,8 +153,8 @@ pub enum Edit {
     },
     /// Removes a role, also from its users.
     RemoveRole(String),
-    /// Adds a token, and removes those that have expired. The previous token of the same name stays valid for
-    /// [`ROTATION_SECONDS`].
+    /// Adds a token, and removes those that have expired. The previous token of the same name stays
+    /// valid for [`ROTATION_SECONDS`].
     AddToken(NewToken),
     /// Removes the tokens of a user with this name.
     RemoveToken {
@@ -209,28 +198,16 @@ pub(crate) enum Item {
 }
 
 impl Access {
-    /// Reports whether clients need permissions: there are users, and permissions are not disabled.
+    /// Reports whether clients need permissions: there are users, and enforcement is not disabled.
     #[must_use]
     pub fn is_enforced(&self) -> bool {
         !self.users.is_empty() && !self.disabled
     }
 
-    /// Reports whether `user` may do what needs `needed`.
+    /// Reports whether the roles of `user` together grant the permission `needed`.
     #[must_use]
     pub fn allows(&self, user: &str, needed: &Permission) -> bool {
-        let mut permissions = self.permissions(user);
-        let (Permission::Read(range) | Permission::Write(range)) = needed else {
-            let includes = |permission: &Permission| {
-                (permission, needed) == (&Permission::Operator, &Permission::Monitor)
-            };
-            return permissions.any(|permission| permission == needed || includes(permission));
-        };
-        let granted = permissions.filter_map(|permission| match (permission, needed) {
-            (Permission::Read(range), Permission::Read(_))
-            | (Permission::Write(range), Permission::Write(_)) => Some(range),
-            _ => None,
-        });
-        covers(&granted.collect::<Vec<_>>(), range)
+        needed.is_covered_by(self.permissions(user))
     }
 
     /// Returns the permissions of a user, role by role.
@@ -248,35 +225,19 @@ impl Access {
         let items = match edit {
             Edit::SetUser { name, password, roles } => {
                 self.disabled = false;
-                [self.set_user(name, password, roles, at)?, vec![Item::Disabled]].concat()
-            }
-            Edit::Amend(amendment) => self.amend(amendment, at)?,
-            Edit::RemoveUser(name) => {
-                let mut items = self.remove_tokens(|token| token.user == name);
-                self.users.remove(&name).ok_or(reason::NO_USER)?;
-                items.push(Item::User(name));
+                let mut items = self.set_user(name, password, roles, at)?;
+                items.push(Item::Disabled);
                 items
             }
+            Edit::Amend(amendment) => self.amend(amendment, at)?,
+            Edit::RemoveUser(name) => self.remove_user(name)?,
             Edit::SetRole { name, permissions } => {
                 self.roles.insert(name.clone(), permissions);
                 vec![Item::Role(name)]
             }
-            Edit::RemoveRole(name) => {
-                self.roles.remove(&name).ok_or(reason::NO_ROLE)?;
-                let users = self.users.iter_mut();
-                let changed = users.filter_map(|(user, of)| of.roles.remove(&name).then_some(user));
-                let mut items: Vec<Item> = changed.cloned().map(Item::User).collect();
-                items.push(Item::Role(name));
-                items
-            }
+            Edit::RemoveRole(name) => self.remove_role(name)?,
             Edit::AddToken(token) => self.add_token(token, at)?,
-            Edit::RemoveToken { user, name } => {
-                let is_meant =
-                    |token: &Token| token.user == user && token.name.as_ref() == Some(&name);
-                Some(self.remove_tokens(is_meant))
-                    .filter(|removed| !removed.is_empty())
-                    .ok_or(reason::NO_TOKEN)?
-            }
+            Edit::RemoveToken { user, name } => self.remove_named_tokens(&user, &name)?,
             Edit::Revoke(digest) => self.revoke(digest, at),
             Edit::Invite(id, open) => self.record_invitation(id, Some(open), at)?,
             Edit::CloseInvitation(id) => self.record_invitation(id, None, at)?,
@@ -298,9 +259,7 @@ impl Access {
 
     /// Checks what must hold after any change: the limits, and that somebody can manage the users.
     fn check_changed(&self, had_users: bool) -> Result<(), String> {
-        if self.users.len() > USERS_MAX || self.roles.len() > ROLES_MAX {
-            return Err(format!("there can be at most {USERS_MAX} users and {ROLES_MAX} roles"));
-        }
+        check_counts(self.users.len(), self.roles.len())?;
 
         let can_administer = |(name, user): (&String, &User)| {
             user.password.is_some() && self.allows(name, &Permission::Admin)
@@ -309,13 +268,13 @@ impl Access {
             return Ok(());
         }
 
-        Err(if had_users {
-            reason::NO_ADMINISTRATOR.into()
-        } else {
-            "the first user must have a password and a role with the permission `admin`".into()
-        })
+        if had_users {
+            return Err(reason::NO_ADMINISTRATOR.into());
+        }
+        Err("the first user must have a password and a role with the permission `admin`".into())
     }
 
+    /// Creates or changes a user. A new password ends the user's sessions.
     fn set_user(
         &mut self,
         name: String,
@@ -330,53 +289,39 @@ impl Access {
         if let Some(unknown) = roles.iter().flatten().find(|role| !self.roles.contains_key(*role)) {
             return Err(format!("there is no role {unknown}"));
         }
+
         let new = || User { signed_out: at.index, ..User::default() };
         let user = self.users.entry(name.clone()).or_insert_with(new);
         if let PasswordChange::Replace(password) = password {
-            (user.password, user.signed_out) = (password, at.index);
+            user.password = password;
+            user.signed_out = at.index;
         }
         if let Some(roles) = roles {
             user.roles = roles;
         }
+
         items.push(Item::User(name));
         Ok(items)
     }
-}
 
-impl Permission {
-    /// Reports whether both are of the same kind, and may have a key in common.
-    fn overlaps(&self, other: &Self) -> bool {
-        let ((Self::Read(one), Self::Read(other)) | (Self::Write(one), Self::Write(other))) =
-            (self, other)
-        else {
-            // `Operator` includes `Monitor`.
-            return self == other || (self, other) == (&Self::Operator, &Self::Monitor);
-        };
-
-        let ends_before = |first: &KeyRange, second: &KeyRange| match (&first.end, &second.start) {
-            (Bound::Unbounded, _) | (_, Bound::Unbounded) => false,
-            (Bound::Included(end), Bound::Included(start)) => end < start,
-            (
-                Bound::Included(end) | Bound::Excluded(end),
-                Bound::Included(start) | Bound::Excluded(start),
-            ) => end <= start,
-        };
-        !ends_before(one, other) && !ends_before(other, one)
+    fn remove_user(&mut self, name: String) -> Result<Vec<Item>, String> {
+        let mut items = self.remove_tokens(|token| token.user == name);
+        self.users.remove(&name).ok_or(reason::NO_USER)?;
+        items.push(Item::User(name));
+        Ok(items)
     }
 
-    /// Reports whether it is for more than a single key.
-    pub(crate) fn is_for_range(&self) -> bool {
-        let (Self::Read(range) | Self::Write(range)) = self else { return false };
-        single_key(range).is_none()
-    }
+    fn remove_role(&mut self, role: String) -> Result<Vec<Item>, String> {
+        self.roles.remove(&role).ok_or(reason::NO_ROLE)?;
 
-    fn key_bytes(&self) -> usize {
-        let (Self::Read(range) | Self::Write(range)) = self else { return 0 };
-        let bytes = |bound: &Bound<Bytes>| match bound {
-            Bound::Included(key) | Bound::Excluded(key) => key.len(),
-            Bound::Unbounded => 0,
-        };
-        bytes(&range.start) + bytes(&range.end)
+        let mut items = Vec::new();
+        for (name, user) in &mut self.users {
+            if user.roles.remove(&role) {
+                items.push(Item::User(name.clone()));
+            }
+        }
+        items.push(Item::Role(role));
+        Ok(items)
     }
 }
 
@@ -403,23 +348,29 @@ impl Edit {
                 if permissions.len() > PERMISSIONS_MAX {
                     return Err(format!("a role can have at most {PERMISSIONS_MAX} permissions"));
                 }
-                if permissions.iter().map(Permission::key_bytes).sum::<usize>()
-                    > PERMISSION_BYTES_MAX
-                {
+
+                let key_bytes: usize = permissions.iter().map(Permission::key_bytes).sum();
+                if key_bytes > PERMISSION_BYTES_MAX {
                     let limit = PERMISSION_BYTES_MAX;
                     return Err(format!("the keys of a role's permissions can have {limit} bytes"));
                 }
                 Ok(())
             }
-            Self::AddToken(token) => {
-                token.name.as_ref().map_or(Ok(()), |name| check_name("token", name))
-            }
+            Self::AddToken(NewToken { name: Some(name), .. }) => check_name("token", name),
             Self::Invite(_, OpenInvitation { host: Some(host), .. }) if host.len() > 255 => {
                 Err("a host has at most 255 bytes".into())
             }
             _ => Ok(()),
         }
     }
+}
+
+/// Checks the numbers of users and roles.
+fn check_counts(users: usize, roles: usize) -> Result<(), String> {
+    if users > USERS_MAX || roles > ROLES_MAX {
+        return Err(format!("there can be at most {USERS_MAX} users and {ROLES_MAX} roles"));
+    }
+    Ok(())
 }
 
 fn check_hash(hash: &str) -> Result<(), String> {
@@ -433,67 +384,15 @@ fn check_hash(hash: &str) -> Result<(), String> {
 
 /// Checks the name of a user, a role or a token.
 pub(crate) fn check_name(what: &str, name: &str) -> Result<(), String> {
-    let is_valid = (1..=NAME_BYTES_MAX).contains(&name.len())
-        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.@".contains(&byte));
-    if is_valid {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.@".contains(&byte);
+    if (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_allowed) {
         return Ok(());
     }
+
     Err(format!(
-        "the name of a {what} has 1 to {NAME_BYTES_MAX} characters: letters, digits, '-', '_', '.' and '@'"
+        "the name of a {what} has 1 to {NAME_BYTES_MAX} characters: letters, digits, '-', '_', '.' \
+         and '@'"
     ))
-}
-
-/// Reports whether the ranges of `granted` together contain all of `needed`.
-fn covers(granted: &[&KeyRange], needed: &KeyRange) -> bool {
-    if let Some(key) = single_key(needed) {
-        return granted.iter().any(|range| range.contains(key));
-    }
-
-    let (mut from, end) = positions(needed);
-    let mut granted: Vec<_> = granted.iter().map(|range| positions(range)).collect();
-    granted.sort_unstable();
-    for (start, until) in granted {
-        if is_empty(&from, end.as_ref()) || start > from {
-            break;
-        }
-        match until {
-            None => return true,
-            Some(until) => from = from.max(until),
-        }
-    }
-    is_empty(&from, end.as_ref())
-}
-
-fn single_key(range: &KeyRange) -> Option<&Bytes> {
-    match (&range.start, &range.end) {
-        (Bound::Included(start), Bound::Included(end)) if start == end => Some(start),
-        _ => None,
-    }
-}
-
-fn is_empty(start: &[u8], end: Option<&Vec<u8>>) -> bool {
-    end.is_some_and(|end| start >= end.as_slice())
-}
-
-/// Returns the first key of a range, and the first one after it; `None` if there is none.
-fn positions(range: &KeyRange) -> (Vec<u8>, Option<Vec<u8>>) {
-    // No key lies between a key and the same key with a zero byte.
-    let after = |key: &[u8]| [key, &[0]].concat();
-    let mut start = match &range.start {
-        Bound::Unbounded => Vec::new(),
-        Bound::Included(key) => key.to_vec(),
-        Bound::Excluded(key) => after(key),
-    };
-    if start.is_empty() {
-        // The first key.
-        start.push(0);
-    }
-    let end = match &range.end {
-        Bound::Unbounded => None,
-        Bound::Included(key) => Some(after(key)),
-        Bound::Excluded(key) => Some(key.to_vec()),
-    };
-    (start, end)
 }
 
 #[cfg(test)]

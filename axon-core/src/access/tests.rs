@@ -1,7 +1,11 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+use super::permission::{Interval, covers};
 use super::*;
+use crate::types::KeyRange;
+use bytes::Bytes;
 use proptest::prelude::*;
+use std::ops::Bound;
 
 const ADMIN: &str = "admin";
 
@@ -61,6 +65,7 @@ fn a_user_may_do_what_the_roles_say_and_nothing_else() {
     access.edit(set_role("writer", [write("a/")])).unwrap();
     access.edit(set_user("ada", &["reader"])).unwrap();
     access.edit(set_user("bob", &["reader", "writer"])).unwrap();
+
     for (user, needed, allowed) in [
         ("ada", read("a/"), true),
         ("ada", read("a/b"), true),
@@ -79,6 +84,7 @@ fn a_user_may_do_what_the_roles_say_and_nothing_else() {
     ] {
         assert_eq!(access.allows(user, &needed), allowed, "{user} {needed:?}");
     }
+
     access.edit(Edit::RemoveRole("reader".into())).unwrap();
     assert!(!access.allows("ada", &read("a/")) && access.users["ada"].roles.is_empty());
 }
@@ -91,6 +97,7 @@ fn an_administrator_with_a_password_always_remains() {
     assert!(
         access.clone().edit(set_user("ada", &["operator"])).unwrap_err().contains("first user")
     );
+
     access.edit(set_user("ada", &[ADMIN])).unwrap();
     access.edit(set_user("bob", &["operator"])).unwrap();
     let without_password =
@@ -107,6 +114,7 @@ fn an_administrator_with_a_password_always_remains() {
             "{edit:?}"
         );
     }
+
     access.edit(Edit::RemoveUser("bob".into())).unwrap();
     access.edit(Edit::RemoveUser("ada".into())).unwrap();
     assert!(access.users.is_empty(), "without users there is nothing to check");
@@ -119,16 +127,20 @@ fn a_new_token_leaves_its_predecessor_valid_for_a_while() {
         add(&mut access, token(digest(number), "root", Some("ci"), created)).unwrap();
     }
     assert_eq!(numbers(&access), [2, 3]);
+
     add(&mut access, token(digest(1), "root", Some("ci"), 30)).unwrap();
     assert_eq!(numbers(&access), [1, 3], "in the same second");
     add(&mut access, token(digest(2), "root", Some("ci"), 30)).unwrap();
     assert_eq!(numbers(&access), [1, 2]);
+
     add(&mut access, token(digest(3), "root", Some("ci"), 30)).unwrap();
     let previous = TokenDigest([2; 32]);
     assert!(access.token(&previous, 30 + ROTATION_SECONDS - 1).is_some());
     assert!(access.token(&previous, 30 + ROTATION_SECONDS).is_none());
+
     add(&mut access, token(digest(4), "root", Some("other"), 30 + ROTATION_SECONDS)).unwrap();
     assert_eq!(numbers(&access), [3, 4], "expired tokens are removed");
+
     access.edit(Edit::RemoveToken { user: "root".into(), name: "ci".into() }).unwrap();
     assert_eq!(numbers(&access), [4]);
     let again = Edit::RemoveToken { user: "root".into(), name: "ci".into() };
@@ -148,6 +160,7 @@ fn the_sessions_of_others_keep_nobody_from_signing_in() {
     let session = Token { user: "busy".into(), ..access.tokens[&digest(200)].clone() };
     let sessions = (1..TOKENS_MAX).map(|number| (numbered(number), session.clone()));
     access.tokens.extend(sessions);
+
     add(&mut access, token(digest(201), "root", None, 1)).unwrap();
     assert_eq!(access.tokens.len(), TOKENS_MAX);
     assert!(!access.tokens.contains_key(&numbered(1)));
@@ -198,6 +211,7 @@ fn one_clock_ends_no_token() {
         access.edit(Edit::AddToken(token(digest(2), "root", None, wrong))).unwrap();
         access.edit(Edit::AddToken(token(digest(3), "root", Some("ci"), wrong))).unwrap();
         assert!(access.token(&digest(1), now + ROTATION_SECONDS - 1).is_some());
+
         let later = Applied { millis: DAY * 1_000, ..Applied::default() };
         access.apply(Edit::AddToken(token(digest(4), "root", None, now + DAY)), later).unwrap();
         assert_eq!(numbers(&access), [4], "nor does it keep one");
@@ -212,10 +226,12 @@ fn an_edit_is_checked_against_its_author() {
     add(&mut access, token(digest(2), "ada", None, 0)).unwrap();
     add(&mut access, token(digest(4), "root", Some("ci"), 0)).unwrap();
     add(&mut access, token(digest(5), "ada", Some("ci"), 0)).unwrap();
+
     let user = |name: &str, number| Author::User { name: name.into(), token: Some(digest(number)) };
     let password = |hash: &str| Author::Password { name: "ada".into(), hash: hash.into() };
     let session = |name| Edit::AddToken(token(digest(9), name, None, 0));
     let edits = [set_user("new", &[]), session("root"), Edit::Revoke(digest(2)), session("ada")];
+
     for (author, permitted) in [
         (Author::Trusted, [true; 4]),
         (Author::Anonymous, [false; 4]),
@@ -292,9 +308,10 @@ proptest! {
                 prop_assert!(granted.iter().any(|range| range.contains(&key)), "{key:?}");
             }
         } else {
-            // Some key is not covered. It may be longer than those above: a bound has up to two bytes.
-            let (start, _) = positions(&needed);
-            let ends = granted.iter().filter_map(|range| positions(range).1);
+            // Some key is not covered. It may be longer than those above, since a bound has up to
+            // two bytes.
+            let start = Interval::of(&needed).start;
+            let ends = granted.iter().filter_map(|range| Interval::of(range).end);
             let mut candidates = ends.chain([start]);
             let is_missing = |key: &Vec<u8>| {
                 needed.contains(key) && !granted.iter().any(|range| range.contains(key))

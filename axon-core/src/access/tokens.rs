@@ -50,41 +50,78 @@ impl Access {
         self.tokens.get(digest).filter(|token| now < token.expires)
     }
 
+    /// Adds a token or a session, and removes those that have expired or must make room for it.
     pub(super) fn add_token(&mut self, new: NewToken, at: Applied) -> Result<Vec<Item>, String> {
-        let NewToken { digest, user, name, created, seconds } = new;
-        if !self.users.contains_key(&user) {
+        if !self.users.contains_key(&new.user) {
             return Err(reason::NO_USER.into());
         }
+
         let mut items = self.remove_tokens(|token| token.deadline_millis <= at.millis);
-        // The user's tokens with the same name, or all sessions: oldest first.
-        let same = self.tokens.iter().filter(|(_, it)| it.user == user && it.name == name);
-        let mut same: Vec<_> = same.map(|(digest, it)| (it.deadline_millis, *digest)).collect();
-        same.sort_unstable();
-        let kept = if name.is_some() { 1 } else { SESSIONS_OF_USER_MAX - 1 };
-        for (_, old) in same.drain(..same.len().saturating_sub(kept)) {
-            self.tokens.remove(&old);
-            items.push(Item::Token(old));
-        }
+        items.extend(self.retire_predecessors(&new, at));
+
+        let NewToken { digest, user, name, created, seconds } = new;
         if name.is_some() {
-            for (_, old) in same {
-                self.tokens.entry(old).and_modify(|previous| previous.supersede(created, at));
-                items.push(Item::Token(old));
-            }
-            let is_other = |it: &&Token| it.user == user && it.name.is_some() && it.name != name;
-            if self.tokens.values().filter(is_other).count() >= TOKENS_OF_USER_MAX {
+            let has_other_name =
+                |token: &&Token| token.user == user && token.name.is_some() && token.name != name;
+            if self.tokens.values().filter(has_other_name).count() >= TOKENS_OF_USER_MAX {
                 return Err(format!("a user can have at most {TOKENS_OF_USER_MAX} tokens"));
             }
         }
         if self.tokens.len() >= TOKENS_MAX {
-            let is_full = || format!("there can be at most {TOKENS_MAX} tokens");
-            items.push(self.evict_session().ok_or_else(is_full)?);
+            let Some(evicted) = self.evict_session() else {
+                return Err(format!("there can be at most {TOKENS_MAX} tokens"));
+            };
+            items.push(evicted);
         }
+
         let expires = created.saturating_add(seconds);
         let deadline_millis = at.millis.saturating_add(seconds.saturating_mul(1_000));
         let token = Token { user, name, created, expires, used: None, deadline_millis };
         self.tokens.insert(digest, token);
         items.push(Item::Token(digest));
         Ok(items)
+    }
+
+    /// Makes room for `new` among the user's sessions, or among the user's tokens of that name. Of
+    /// those tokens only the latest stays, and only for a while.
+    fn retire_predecessors(&mut self, new: &NewToken, at: Applied) -> Vec<Item> {
+        let mut predecessors = Vec::new();
+        for (digest, token) in &self.tokens {
+            if token.user == new.user && token.name == new.name {
+                predecessors.push((token.deadline_millis, *digest));
+            }
+        }
+        predecessors.sort_unstable();
+
+        let kept_max = if new.name.is_some() { 1 } else { SESSIONS_OF_USER_MAX - 1 };
+        let (removed, kept) = predecessors.split_at(predecessors.len().saturating_sub(kept_max));
+
+        let mut items = Vec::new();
+        for (_, digest) in removed {
+            self.tokens.remove(digest);
+            items.push(Item::Token(*digest));
+        }
+        if new.name.is_some() {
+            for (_, digest) in kept {
+                self.tokens.entry(*digest).and_modify(|token| token.supersede(new.created, at));
+                items.push(Item::Token(*digest));
+            }
+        }
+        items
+    }
+
+    /// Removes the tokens of `user` that are called `name`. Fails if there is none.
+    pub(super) fn remove_named_tokens(
+        &mut self,
+        user: &str,
+        name: &str,
+    ) -> Result<Vec<Item>, String> {
+        let removed =
+            self.remove_tokens(|token| token.user == user && token.name.as_deref() == Some(name));
+        if removed.is_empty() {
+            return Err(reason::NO_TOKEN.into());
+        }
+        Ok(removed)
     }
 
     /// Removes a token or a session: its user signs out.
@@ -94,32 +131,37 @@ impl Access {
         vec![Item::Token(digest), Item::User(user)]
     }
 
-    /// Ends the oldest session of the user who has most, so that no user can keep others from signing in.
+    /// Ends the oldest session of the user who has most, so that no user can keep others from
+    /// signing in.
     fn evict_session(&mut self) -> Option<Item> {
         let mut by_user: BTreeMap<&str, Vec<_>> = BTreeMap::new();
         for (digest, session) in self.tokens.iter().filter(|(_, token)| token.name.is_none()) {
             by_user.entry(&session.user).or_default().push((session.deadline_millis, *digest));
         }
+
         let sessions = by_user.into_values().max_by_key(Vec::len)?;
         let (_, oldest) = sessions.into_iter().min()?;
         self.tokens.remove(&oldest);
         Some(Item::Token(oldest))
     }
 
-    /// Removes the tokens that `is_meant` selects, and returns them.
-    pub(super) fn remove_tokens(&mut self, is_meant: impl Fn(&Token) -> bool) -> Vec<Item> {
-        let removed = self.tokens.extract_if(.., |_, token| is_meant(token));
+    /// Removes the tokens for which `is_selected` holds, and returns them.
+    pub(super) fn remove_tokens(&mut self, is_selected: impl Fn(&Token) -> bool) -> Vec<Item> {
+        let removed = self.tokens.extract_if(.., |_, token| is_selected(token));
         removed.map(|(digest, _)| Item::Token(digest)).collect()
     }
 }
 
 impl Token {
-    /// Leaves it valid for at most [`ROTATION_SECONDS`]. `now` is the wall clock of the node that replaces it.
+    /// Leaves the token valid for at most [`ROTATION_SECONDS`]. `now` is the wall clock of the node
+    /// that replaces it.
     fn supersede(&mut self, now: u64, at: Applied) {
-        // That clock may be behind, and must not end the token early.
+        // That clock may be behind, and must not end the token early. The token's expiry, less the
+        // time that it has left in cluster time, is a second estimate of the present.
         let left = self.deadline_millis.saturating_sub(at.millis) / 1_000;
         let now = now.max(self.expires.saturating_sub(left));
         self.expires = self.expires.min(now.saturating_add(ROTATION_SECONDS));
+
         let end = at.millis.saturating_add(ROTATION_SECONDS * 1_000);
         self.deadline_millis = self.deadline_millis.min(end);
     }
