@@ -7,7 +7,8 @@ pub use crate::transport::certificate::Certificate;
 pub use crate::transport::secret::Secret;
 pub use crate::types::Limits;
 
-use crate::settings::{Settings, check_ranges, check_sizes};
+use crate::settings::Allowed::{AtLeast, Between};
+use crate::settings::{Settings, check_duration, check_size, invalid};
 use crate::types::ClusterId;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -23,7 +24,8 @@ pub enum Promotion {
     Auto,
     /// When an operator promotes it.
     Manual,
-    /// Never: it is a read replica. It serves reads and watches, forwards writes, and is not missed when it is gone.
+    /// Never: it is a read replica. It serves reads and watches, forwards writes, and is not missed
+    /// when it is gone.
     Never,
 }
 
@@ -31,24 +33,25 @@ pub enum Promotion {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Origin {
-    /// It does not: it resumes the replica in its directory, and fails to start on an empty one.
+    /// The replica resumes from its directory, and fails to start on an empty one.
     #[default]
     Resume,
-    /// The peer addresses of all replicas, including its own. The list is the same for each replica, and safe
-    /// on every start.
+    /// The peer addresses of all replicas, including this one's. The list is the same for each
+    /// replica, and safe on every start.
     ///
-    /// With an empty directory, it joins the cluster of any listed replica that belongs to one. A new cluster
-    /// is created only when all others have answered that they have none, by the replica whose address sorts
-    /// first. It waits for replicas that do not answer. Every voter must be listed.
+    /// With an empty directory, the replica joins the cluster of any listed replica that belongs to
+    /// one. A new cluster is created by the replica whose address sorts first, and only when all
+    /// others have answered that they have none. Every voter must be listed.
     ///
-    /// A replica that finds another cluster at a listed address is not ready and takes no writes, unless its own
-    /// cluster has several voters.
+    /// A replica that finds another cluster at a listed address is not ready and takes no writes,
+    /// unless its own cluster has several voters.
     Members(Vec<String>),
-    /// On an empty directory, it asks these peer addresses to join, until it is accepted.
+    /// With an empty directory, the replica asks these peer addresses to join until it is accepted.
     Join(Vec<String>),
-    /// It creates a cluster if there is nothing to resume: for replicas that no other can reach, and for
-    /// in-memory ones. With a network, a replica fails to start on an empty directory. For
-    /// [`Builder::create_cluster`](crate::Builder::create_cluster), this may set the id of the new cluster.
+    /// The replica creates a cluster if there is nothing to resume. This is for replicas that no
+    /// other can reach, and for those in memory: with a network, a replica fails to start on an
+    /// empty directory. For [`Builder::create_cluster`](crate::Builder::create_cluster), this may
+    /// set the id of the new cluster.
     Init(Option<ClusterId>),
 }
 
@@ -68,13 +71,13 @@ impl Origin {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum History {
-    /// History up to these limits. Beyond either, the oldest revisions are compacted, soon and in small
-    /// steps.
+    /// History up to these limits. Beyond either, the oldest revisions are compacted, soon and in
+    /// small steps.
     Keep {
         /// Bytes of superseded versions and change records. Default 1 GiB.
         bytes: u64,
-        /// How long a superseded version is retained, if the bytes allow: a few percent longer, never
-        /// shorter. Default 24 h.
+        /// How long a superseded version is retained, if the bytes allow: a few percent longer,
+        /// never shorter. Default 24 h.
         age: Duration,
     },
     /// Only the latest version of each key: others are compacted as soon as possible.
@@ -94,8 +97,8 @@ pub enum RuntimeChoice {
     /// A small runtime of its own, so that a host that blocks its runtime does not lose leadership.
     #[default]
     Own,
-    /// The caller's runtime: one task switch less, for a process that only serves the store. Applying a write
-    /// may then block one of its threads on the disk.
+    /// The caller's runtime: one task switch less, for a process that only serves the store.
+    /// Applying a write may then block one of its threads on the disk.
     Callers,
 }
 
@@ -103,10 +106,12 @@ pub enum RuntimeChoice {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MemoryBudget {
-    /// The size of the overlay (the changes since the last checkpoint) that triggers a checkpoint: a quarter. In a larger
-    /// checkpoint, more rows share a page, and a key that changes often is written once.
+    /// The size of the overlay (the changes since the last checkpoint) that triggers a checkpoint:
+    /// a quarter. In a larger checkpoint, more rows share a page, and a key that changes often is
+    /// written once.
     pub checkpoint_bytes: usize,
-    /// The size of the overlay at which writes wait until the previous one is written: five sixteenths.
+    /// The size of the overlay at which writes wait until the previous one is written: five
+    /// sixteenths.
     pub overlay_bytes_max: usize,
     /// The cache of current key-values: a quarter.
     pub row_cache_bytes: usize,
@@ -122,9 +127,9 @@ pub struct Config {
     pub name: String,
     /// Its data directory. Required, unless it is [`in_memory`](Self::in_memory).
     pub data_dir: Option<PathBuf>,
-    /// Whether it stores everything in memory, for tests: acknowledged writes are lost when it stops.
+    /// Whether it keeps everything in memory, for tests: its writes are lost when it stops.
     pub in_memory: bool,
-    /// The address it listens on for peers (`host:port`); `None` for a single replica without a network.
+    /// The address to listen on for peers (`host:port`); `None` for a replica without a network.
     pub listen: Option<String>,
     /// The address for its peers, if it differs from `listen` (port 0, a wildcard, NAT).
     pub advertise: Option<String>,
@@ -132,14 +137,14 @@ pub struct Config {
     pub api_address: String,
     /// How it gets into a cluster.
     pub origin: Origin,
-    /// Whether a joining replica may replace a member with its name that does not answer, even if that member
-    /// had another peer address. Set it only if that member is gone for good. Default `false`: it replaces
-    /// only a member at its own address.
+    /// Whether a joining replica may replace a member with its name that does not answer, even if
+    /// that member had another peer address. Set it only if that member is gone for good. Default
+    /// `false`: it replaces only a member at its own address.
     pub replace: bool,
     /// When it becomes a voter after joining.
     pub promotion: Promotion,
-    /// Whether it hands leadership to another voter that has caught up: for a small or distant machine. It leads only
-    /// while no other voter can. Default `false`.
+    /// Whether it hands leadership to another voter that has caught up: for a small or distant
+    /// machine. It leads only while no other voter can. Default `false`.
     pub prefer_follower: bool,
     /// A member that no other has reached for this long is removed: at least 5 s. The leader's
     /// setting applies. Default `None`: no member is removed automatically.
@@ -153,8 +158,8 @@ pub struct Config {
     pub request_timeout: Duration,
     /// The interval between a leader's heartbeats. Default 125 ms.
     pub heartbeat_interval: Duration,
-    /// The shortest time without a heartbeat after which a follower starts an election. Three round trips to the
-    /// most distant voter are added. Default 750 ms.
+    /// The shortest time without a heartbeat after which a follower starts an election. Three round
+    /// trips to the most distant voter are added. Default 750 ms.
     pub election_timeout_min: Duration,
     /// The longest such time. Five round trips are added. Default 1 s.
     pub election_timeout_max: Duration,
@@ -162,32 +167,34 @@ pub struct Config {
     pub inflight_bytes_max: usize,
     /// Bytes of recent log entries cached in memory, for replication and apply. Default 4 MiB.
     pub log_cache_bytes: usize,
-    /// Bytes of log retained on disk for lagging members. For one that responds, the leader retains more, up to the
-    /// size of the state. Default 1 GiB.
+    /// Bytes of log retained on disk for lagging members. For one that responds, the leader retains
+    /// more, up to the size of the state. Default 1 GiB.
     pub log_retention_bytes: u64,
-    /// Bytes of memory for recent changes and for caches of the state: see [`MemoryBudget`]. Default `None`: a sixteenth of
-    /// [`memory_limit`], between 32 and 256 MiB.
+    /// Bytes of memory for recent changes and for caches of the state: see [`MemoryBudget`].
+    /// Default `None`: a sixteenth of [`memory_limit`], between 32 and 256 MiB.
     pub memory_bytes: Option<usize>,
-    /// The age of a change at which a checkpoint is due, and the longest time that one is slowed down for the sake
-    /// of writes. Default 5 s.
+    /// The age of a change at which a checkpoint is due, and the longest time that a checkpoint is
+    /// slowed down for the sake of writes. Default 5 s.
     pub checkpoint_interval: Duration,
     /// How much history is retained, if it creates a cluster. Afterwards that is among the
     /// cluster's [`Settings`].
     pub history: History,
-    /// Members compare the hashes of their states each time this many revisions were written; 0 disables it.
-    /// The leader's setting applies. Default 10,000: a comparison costs a log entry and a request to each
-    /// member, a fraction of a percent of that many writes.
+    /// Members compare the hashes of their states each time this many revisions were written; 0
+    /// disables it. The leader's setting applies. Default 10,000: a comparison costs a log entry
+    /// and a request to each member, a fraction of a percent of that many writes.
     pub compare_revisions: u64,
-    /// A state's base smaller than this is read and verified before the replica starts; a larger one soon
-    /// after, in the background. A row counts as at least 1 KiB. Default 64 MiB, which takes a fraction of a second.
+    /// A state's base smaller than this is read and verified before the replica starts; a larger
+    /// one soon after, in the background. A row counts as at least 1 KiB. Default 64 MiB, which
+    /// takes a fraction of a second.
     pub scrub_bytes_max: u64,
     /// The pause between two background scrubs of the base. Default 24 h: bit rot takes months.
     pub scrub_interval: Duration,
-    /// The speed of a background scrub, in bytes of rows. Default 8 MiB/s, which hardly affects reads and
-    /// checkpoints; 10 GiB take 22 minutes.
+    /// The speed of a background scrub, in bytes of rows. Default 8 MiB/s, which hardly affects
+    /// reads and checkpoints; 10 GiB take 22 minutes.
     pub scrub_bytes_per_second: u64,
-    /// The secret from which the members of a cluster derive the keys of their connections. Without one, anyone
-    /// who can connect is trusted, and `listen` must be an address that only this machine reaches.
+    /// The secret from which the members of a cluster derive the keys of their connections. Without
+    /// one, anyone who can connect is trusted, and `listen` must be an address that only this
+    /// machine reaches.
     #[cfg(feature = "tcp")]
     pub secret: Option<Secret>,
     /// The interval between gossip rounds. Default 500 ms.
@@ -198,8 +205,8 @@ pub struct Config {
     /// Free bytes on its disk below which it accepts no more data; at most 5 % of the disk. It is
     /// raised to what a delete needs, up to 36 MiB. Default 512 MiB.
     pub disk_low_bytes: u64,
-    /// A leader hands over leadership if the 99th percentile of its log syncs stays above this, and another
-    /// voter's is at most half as long. Default 500 ms.
+    /// A leader hands over leadership if the 99th percentile of its log syncs stays above this, and
+    /// another voter's is at most half as long. Default 500 ms.
     pub sync_p99_max: Duration,
     /// The interval between uploads of the log to the archive, if there is one. Default 5 s.
     pub archive_interval: Duration,
@@ -207,7 +214,8 @@ pub struct Config {
     pub archive_base_interval: Duration,
     /// How far the archive reaches back at least, from its newest entry. Default 7 days.
     pub archive_retention: Duration,
-    /// Bytes of log retained on disk until they are archived, unless disk space is short. Default 4 GiB.
+    /// Bytes of log retained on disk until they are archived, unless disk space is short. Default
+    /// 4 GiB.
     pub archive_backlog_bytes: u64,
     /// What it does in place of creating a cluster, if the archive already has one.
     pub existing_archive: ExistingArchive,
@@ -304,7 +312,8 @@ impl Config {
         None
     }
 
-    /// Reports whether it hands leadership over. A read replica votes only if it did so before it became one.
+    /// Reports whether it hands leadership over. A read replica can be the leader only if it was a
+    /// voter before it got that setting.
     pub(crate) fn prefers_follower(&self) -> bool {
         self.prefer_follower || self.promotion == Promotion::Never
     }
@@ -317,66 +326,79 @@ impl Config {
     /// # Errors
     /// Names the first invalid setting, with the reason.
     pub fn validate(&self) -> Result<(), ConfigError> {
-        let check = |holds: bool, setting: &'static str, reason: &str| {
-            if holds { Ok(()) } else { Err(ConfigError { setting, reason: reason.into() }) }
-        };
         validate_name(&self.name)?;
         self.validate_ranges()?;
         self.initial_settings().validate()?;
-        check(
-            self.heartbeat_interval * 2 < self.election_timeout_min,
-            "heartbeat_interval",
-            "must be less than half of election_timeout_min, or followers depose a healthy leader",
-        )?;
-        check(
-            self.election_timeout_min < self.election_timeout_max,
-            "election_timeout_max",
-            "must be greater than election_timeout_min, or candidates keep splitting the vote",
-        )?;
-        check(self.voters_min > 0, "voters_min", "must be at least 1")?;
-        check(
-            self.promotion != Promotion::Never || !matches!(self.origin, Origin::Init(_)),
-            "promotion",
-            "a read replica cannot create a cluster, whose first member votes",
-        )?;
-        let joins = matches!(&self.origin, Origin::Join(_));
-        check(!joins || self.listen.is_some(), "join", "a joining replica needs `listen`")?;
-        self.validate_members()
+
+        if self.heartbeat_interval * 2 >= self.election_timeout_min {
+            return invalid(
+                "heartbeat_interval",
+                "must be less than half of election_timeout_min, or followers depose a healthy \
+                 leader",
+            );
+        }
+        if self.election_timeout_max <= self.election_timeout_min {
+            return invalid(
+                "election_timeout_max",
+                "must be greater than election_timeout_min, or candidates keep splitting the vote",
+            );
+        }
+        if self.voters_min == 0 {
+            return invalid("voters_min", "must be at least 1");
+        }
+
+        match &self.origin {
+            Origin::Init(_) if self.promotion == Promotion::Never => invalid(
+                "promotion",
+                "a read replica cannot create a cluster, whose first member votes",
+            ),
+            Origin::Join(_) if self.listen.is_none() => {
+                invalid("join", "a joining replica needs `listen`")
+            }
+            Origin::Members(members) => self.validate_members(members),
+            _ => Ok(()),
+        }
     }
 
-    /// Rejects values with which a replica would do little else than housekeeping, or refuse every write.
+    /// Rejects values with which a replica would do little else than housekeeping, or refuse every
+    /// write.
     fn validate_ranges(&self) -> Result<(), ConfigError> {
-        let (millis, seconds) = (Duration::from_millis, Duration::from_secs);
-        let durations = [
-            ("request_timeout", self.request_timeout, millis(50), Some(seconds(3_600))),
-            ("heartbeat_interval", self.heartbeat_interval, millis(10), Some(seconds(60))),
-            ("election_timeout_min", self.election_timeout_min, millis(50), Some(seconds(600))),
-            ("election_timeout_max", self.election_timeout_max, millis(50), Some(seconds(600))),
-            ("remove_after", self.remove_after.unwrap_or(Duration::MAX), seconds(5), None),
-            ("gossip_interval", self.gossip_interval, millis(100), Some(seconds(60))),
-            ("sync_p99_max", self.sync_p99_max, millis(1), None),
-            ("checkpoint_interval", self.checkpoint_interval, millis(10), None),
-            ("scrub_interval", self.scrub_interval, seconds(1), None),
-            ("archive_interval", self.archive_interval, millis(100), Some(seconds(60))),
-            ("archive_base_interval", self.archive_base_interval, seconds(1), None),
-            ("archive_retention", self.archive_retention, seconds(1), None),
-        ];
+        let millis = Duration::from_millis;
+        let seconds = Duration::from_secs;
+        for (setting, duration, allowed) in [
+            ("request_timeout", self.request_timeout, Between(millis(50), seconds(3_600))),
+            ("heartbeat_interval", self.heartbeat_interval, Between(millis(10), seconds(60))),
+            ("election_timeout_min", self.election_timeout_min, Between(millis(50), seconds(600))),
+            ("election_timeout_max", self.election_timeout_max, Between(millis(50), seconds(600))),
+            ("remove_after", self.remove_after.unwrap_or(Duration::MAX), AtLeast(seconds(5))),
+            ("gossip_interval", self.gossip_interval, Between(millis(100), seconds(60))),
+            ("sync_p99_max", self.sync_p99_max, AtLeast(millis(1))),
+            ("checkpoint_interval", self.checkpoint_interval, AtLeast(millis(10))),
+            ("scrub_interval", self.scrub_interval, AtLeast(seconds(1))),
+            ("archive_interval", self.archive_interval, Between(millis(100), seconds(60))),
+            ("archive_base_interval", self.archive_base_interval, AtLeast(seconds(1))),
+            ("archive_retention", self.archive_retention, AtLeast(seconds(1))),
+        ] {
+            check_duration(setting, duration, allowed)?;
+        }
+
         let command = Limits::COMMAND_BYTES_MAX as u64;
-        let sizes = [
-            ("inflight_bytes_max", self.inflight_bytes_max as u64, command, Some(256 << 30)),
-            ("memory_bytes", self.memory_bytes.unwrap_or(usize::MAX) as u64, 8 << 10, None),
-            ("disk_reserve_bytes", self.disk_reserve_bytes, 0, Some(1 << 30)),
-            ("disk_low_bytes", self.disk_low_bytes, 1 << 20, None),
+        for (setting, bytes, allowed) in [
+            ("inflight_bytes_max", self.inflight_bytes_max as u64, Between(command, 256 << 30)),
+            ("memory_bytes", self.memory_bytes.unwrap_or(usize::MAX) as u64, AtLeast(8 << 10)),
+            ("disk_reserve_bytes", self.disk_reserve_bytes, Between(0, 1 << 30)),
+            ("disk_low_bytes", self.disk_low_bytes, AtLeast(1 << 20)),
             // A scrub prevents the reuse of freed pages, so it must end.
-            ("scrub_bytes_per_second", self.scrub_bytes_per_second, 64 << 10, None),
-        ];
-        check_ranges(&durations, |duration| format!("{duration:?}"))?;
-        check_sizes(&sizes)
+            ("scrub_bytes_per_second", self.scrub_bytes_per_second, AtLeast(64 << 10)),
+        ] {
+            check_size(setting, bytes, allowed)?;
+        }
+        Ok(())
     }
 
-    /// Rejects settings with which a replica would start, and never reach or be reached by another one.
+    /// Rejects settings with which a replica cannot start, or could never be reached by another
+    /// one.
     pub(crate) fn validate_start(&self) -> Result<(), ConfigError> {
-        let invalid = |setting, reason: &str| Err(ConfigError { setting, reason: reason.into() });
         match (&self.data_dir, self.in_memory) {
             (None, false) => {
                 let reason = "is required; a replica in a test may set `in_memory` instead, and \
@@ -386,6 +408,7 @@ impl Config {
             (Some(_), true) => return invalid("in_memory", "cannot be combined with `data_dir`"),
             _ => {}
         }
+
         if self.in_memory && self.origin == Origin::Resume {
             return invalid(
                 "data_dir",
@@ -393,10 +416,8 @@ impl Config {
                  with `init`",
             );
         }
-        let dialed = self.advertise.as_ref().or(self.listen.as_ref());
-        let host = dialed.and_then(|address| address.rsplit_once(':')).map_or("", |(host, _)| host);
-        let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
-        if address.is_ok_and(|address| address.is_unspecified()) {
+
+        if self.peer_address().is_some_and(|address| is_wildcard(address)) {
             return invalid(
                 "advertise",
                 "peers cannot connect to a wildcard such as 0.0.0.0: set `advertise` to a \
@@ -406,30 +427,37 @@ impl Config {
         Ok(())
     }
 
-    fn validate_members(&self) -> Result<(), ConfigError> {
-        let Origin::Members(members) = &self.origin else { return Ok(()) };
-        let invalid = |reason: String| Err(ConfigError { setting: "members", reason });
-        let Some(own) = self.advertise.as_ref().or(self.listen.as_ref()) else {
-            return invalid("a replica with `members` needs `listen`".into());
+    fn validate_members(&self, members: &[String]) -> Result<(), ConfigError> {
+        let Some(own) = self.peer_address() else {
+            return invalid("members", "a replica with `members` needs `listen`");
         };
+
         let is_read_replica = self.promotion == Promotion::Never;
         if is_read_replica && members.iter().min() == Some(own) {
-            return invalid(format!(
+            let reason = format!(
                 "the first address, {own}, creates the cluster, which a read replica cannot: list \
                  only the voters"
-            ));
+            );
+            return invalid("members", reason);
         }
         if !is_read_replica && !members.contains(own) {
-            return invalid(format!(
+            let reason = format!(
                 "this replica's own address, {own}, is not listed: add it, or set `advertise` to \
                  a listed address"
-            ));
+            );
+            return invalid("members", reason);
         }
+
         let distinct = members.iter().collect::<BTreeSet<_>>().len();
         if !(1..=Self::MEMBERS_MAX).contains(&distinct) {
-            return invalid(format!("must list 1 to {} replicas", Self::MEMBERS_MAX));
+            return invalid("members", format!("must list 1 to {} replicas", Self::MEMBERS_MAX));
         }
         Ok(())
+    }
+
+    /// Returns the address that its peers dial.
+    fn peer_address(&self) -> Option<&String> {
+        self.advertise.as_ref().or(self.listen.as_ref())
     }
 }
 
@@ -453,14 +481,22 @@ pub enum ExistingArchive {
 /// # Errors
 /// If the name does not match.
 pub fn validate_name(name: &str) -> Result<(), ConfigError> {
-    let valid = name.len() <= 253
-        && name.starts_with(|c: char| c.is_ascii_alphanumeric())
-        && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_'));
-    valid.then_some(()).ok_or_else(|| ConfigError {
-        setting: "name",
-        reason: format!(
-            "must be 1 to 253 letters, digits, '.', '-' and '_', and begin with a letter or digit; \
-             got {name:?}"
-        ),
-    })
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
+    let has_valid_characters =
+        name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.chars().all(is_allowed);
+    if has_valid_characters && name.len() <= 253 {
+        return Ok(());
+    }
+
+    let reason = format!(
+        "must be 1 to 253 letters, digits, '.', '-' and '_', and begin with a letter or digit; got \
+         {name:?}"
+    );
+    invalid("name", reason)
+}
+
+/// Reports whether the host of `address`, which is `host:port`, is `0.0.0.0` or `[::]`.
+fn is_wildcard(address: &str) -> bool {
+    let Some((host, _port)) = address.rsplit_once(':') else { return false };
+    host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified())
 }

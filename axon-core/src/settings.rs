@@ -6,6 +6,7 @@
 //! [`Cluster::change_settings`](crate::Cluster::change_settings). [`Config`](crate::Config) only
 //! seeds those of a new cluster.
 
+use self::Allowed::{AtLeast, Between};
 use crate::error::ConfigError;
 use crate::sizes::KEY_BYTES_MAX;
 use crate::types::Limits;
@@ -68,8 +69,6 @@ impl Settings {
     /// Rejects values with which a cluster would do little else than housekeeping, or refuse every
     /// write.
     pub(crate) fn validate(&self) -> Result<(), ConfigError> {
-        let invalid = |setting, reason: &str| Err(ConfigError { setting, reason: reason.into() });
-
         if self.name.len() > NAME_BYTES_MAX || self.name.contains(char::is_control) {
             return invalid("name", "must have at most 64 bytes, and no control characters");
         }
@@ -77,12 +76,10 @@ impl Settings {
         let key_bytes = self.limits.key_bytes_max as u64;
         let value_bytes = self.limits.value_bytes_max as u64;
         let command_bytes = Limits::COMMAND_BYTES_MAX as u64;
-        check_sizes(&[
-            ("key_bytes_max", key_bytes, 1, Some(KEY_BYTES_MAX as u64)),
-            ("value_bytes_max", value_bytes, 1, Some(command_bytes)),
-            ("history_bytes", self.history_bytes, 1 << 20, None),
-            ("idempotency_bytes", self.idempotency_bytes, 64 << 10, None),
-        ])?;
+        check_size("key_bytes_max", key_bytes, Between(1, KEY_BYTES_MAX as u64))?;
+        check_size("value_bytes_max", value_bytes, Between(1, command_bytes))?;
+        check_size("history_bytes", self.history_bytes, AtLeast(1 << 20))?;
+        check_size("idempotency_bytes", self.idempotency_bytes, AtLeast(64 << 10))?;
         if key_bytes + value_bytes > command_bytes - 1024 {
             let reason = "a key and a value together must fit into a command of 16MiB";
             return invalid("value_bytes_max", reason);
@@ -179,30 +176,56 @@ impl QuotaStatus {
     }
 }
 
-/// Checks sizes in bytes, each with its name, its value, its minimum and its maximum.
-pub(crate) fn check_sizes(
-    sizes: &[(&'static str, u64, u64, Option<u64>)],
-) -> Result<(), ConfigError> {
-    check_ranges(sizes, |bytes| {
-        let unit = (bytes.trailing_zeros() % 64 / 10).min(3) as usize;
-        format!("{}{}", bytes >> (10 * unit), ["", "KiB", "MiB", "GiB"][unit])
-    })
+/// Rejects `setting`.
+pub(crate) fn invalid(setting: &'static str, reason: impl Into<String>) -> Result<(), ConfigError> {
+    Err(ConfigError { setting, reason: reason.into() })
 }
 
-/// Checks settings, each with its name, its value, its minimum and its maximum.
-pub(crate) fn check_ranges<T: Copy + Ord>(
-    settings: &[(&'static str, T, T, Option<T>)],
+/// The values that a setting may have, bounds included.
+#[derive(Clone, Copy)]
+pub(crate) enum Allowed<T> {
+    AtLeast(T),
+    Between(T, T),
+}
+
+pub(crate) fn check_size(
+    setting: &'static str,
+    bytes: u64,
+    allowed: Allowed<u64>,
+) -> Result<(), ConfigError> {
+    check_range(setting, bytes, allowed, format_size)
+}
+
+pub(crate) fn check_duration(
+    setting: &'static str,
+    duration: Duration,
+    allowed: Allowed<Duration>,
+) -> Result<(), ConfigError> {
+    check_range(setting, duration, allowed, |duration| format!("{duration:?}"))
+}
+
+fn check_range<T: Copy + Ord>(
+    setting: &'static str,
+    value: T,
+    allowed: Allowed<T>,
     show: fn(T) -> String,
 ) -> Result<(), ConfigError> {
-    for &(setting, value, min, max) in settings {
-        let reason = match max {
-            None if value < min => format!("must be at least {}", show(min)),
-            Some(max) if value < min || value > max => {
-                format!("must be between {} and {}", show(min), show(max))
-            }
-            _ => continue,
-        };
-        return Err(ConfigError { setting, reason });
+    let reason = match allowed {
+        AtLeast(min) if value < min => format!("must be at least {}", show(min)),
+        Between(min, max) if value < min || value > max => {
+            format!("must be between {} and {}", show(min), show(max))
+        }
+        _ => return Ok(()),
+    };
+    Err(ConfigError { setting, reason })
+}
+
+/// Writes `bytes` in the largest unit that divides it.
+fn format_size(bytes: u64) -> String {
+    for (unit, size) in [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)] {
+        if bytes > 0 && bytes.is_multiple_of(size) {
+            return format!("{}{unit}", bytes / size);
+        }
     }
-    Ok(())
+    bytes.to_string()
 }
