@@ -1,15 +1,21 @@
 //! Migration: a cluster takes over the keys of another store, with their revisions.
 //!
-//! The source numbers its revisions as Axon does, like etcd. The caller reads it, and passes what it
-//! finds to [`Cluster::migrate`](crate::Cluster::migrate) in [`Step`]s. `axon migrate` does that.
+//! The source numbers its revisions as Axon does, like etcd. The caller reads it, and passes what
+//! it finds to [`Cluster::migrate`](crate::Cluster::migrate) in [`Step`]s. `axon migrate` does
+//! that.
 //!
-//! * From [`Step::Begin`] to [`Step::Finish`] or [`Step::Abort`], the cluster takes no other write of
-//!   keys or leases ([`Error::Migrating`](crate::Error::Migrating)), and no lease expires.
+//! * From [`Step::Begin`] to [`Step::Finish`] or [`Step::Abort`], the cluster takes no other write
+//!   of keys or leases ([`Error::Migrating`](crate::Error::Migrating)), and no lease expires.
 //! * The store's revision is the position of the migration. Each step names the revision that it
 //!   expects, so it may be repeated after any failure.
 //! * Up to its [base](Migration::base), the source has only the keys that have survived its
 //!   compaction. They are loaded without a history, and reads see only a part of them until then.
+//! * Those keys arrive in the order of their revisions. Each step skips ahead and leaves everything
+//!   before it compacted. So the state never changes without its revision, and no cache or watcher
+//!   needs to know of migrations.
 //! * Later revisions are replayed one by one. One that does not follow from the state is rejected.
+//! * A finished migration [remembers its source](MigrationState::Finished), so that only that store
+//!   can follow the cluster. To return there, the cluster begins to follow the source again.
 
 use crate::access::Accounts;
 use crate::sizes::COST_MAX;
@@ -49,7 +55,7 @@ pub enum MigrationState {
 /// A step of a migration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Step {
-    /// Makes the cluster follow a source. Only a store that was never written to can skip to a base.
+    /// Makes the cluster follow a source. Only a store that was never written can skip to a base.
     Begin {
         /// The source.
         migration: Migration,
@@ -65,7 +71,8 @@ pub enum Step {
         /// All changes in between, in the order of their revisions.
         changes: Vec<Change>,
     },
-    /// Updates the leases. Any user may use a new one, unless it has keys that the user may not write.
+    /// Updates the leases. Any user may use a new one, unless it has keys that the user may not
+    /// write.
     Leases {
         /// The leases that exist, each with its time to live in milliseconds.
         granted: BTreeMap<LeaseId, u64>,
@@ -125,15 +132,19 @@ impl Change {
         }
     }
 
+    /// Returns the size of the value that it stores; 0 if it removed the key.
+    #[must_use]
+    pub fn value_bytes(&self) -> usize {
+        self.stored().map_or(0, |stored| stored.value.len())
+    }
+
     /// Estimates what it [costs](COST_MAX) to apply, on the high side.
     #[must_use]
     pub fn cost(&self) -> u64 {
         // About six rows have the key, and two have the version that it supersedes.
         let key_bytes = self.key().len();
         let rows = 2_048 + 8 * key_bytes + 18 * key_bytes.saturating_sub(256);
-
-        let value_bytes = self.stored().map_or(0, |stored| stored.value.len());
-        (rows + value_bytes) as u64
+        (rows + self.value_bytes()) as u64
     }
 }
 
@@ -156,12 +167,11 @@ pub struct RevisionSize {
 impl RevisionSize {
     /// Adds one of its changes.
     pub fn add(&mut self, change: &Change) {
-        let value_bytes = change.stored().map_or(0, |stored| stored.value.len());
         self.cost += change.cost();
-        self.bytes += (change.key().len() + value_bytes) as u64;
+        self.bytes += (change.key().len() + change.value_bytes()) as u64;
     }
 
-    /// Reports whether it fits, also behind the revisions that have nearly filled its step.
+    /// Reports whether it fits, even behind other revisions that have nearly filled its step.
     #[must_use]
     pub const fn fits(self) -> bool {
         let bytes_max = Limits::COMMAND_BYTES_MAX as u64;
@@ -187,11 +197,11 @@ impl Batcher {
     /// Adds the next change. Returns the step before it, if that is full.
     pub fn push(&mut self, change: Change) -> Option<Step> {
         let mut full = None;
-        if let Some(last) = self.changes.last().map(Change::revision)
-            && last < change.revision()
-            && self.cost + change.cost() > STEP_COST
-        {
-            full = Some(std::mem::replace(self, Self::new(last)).finish(last));
+        if let Some(last) = self.changes.last().map(Change::revision) {
+            let begins_revision = last < change.revision();
+            if begins_revision && self.cost + change.cost() > STEP_COST {
+                full = Some(std::mem::replace(self, Self::new(last)).finish(last));
+            }
         }
 
         self.cost += change.cost();

@@ -46,7 +46,8 @@ pub async fn restore_foreign(
     let restore = PendingRestore::begin(options)?;
     let replayer = Replayer::open(restore.storage.state.clone(), Config::default()).await?;
 
-    // Also after an error, nothing may write to the files any more when they are removed.
+    // The replayer is finished even after an error: nothing may write to the files any more when
+    // they are removed.
     let mut loader = Loader { replayer, limits: Settings::default().limits };
     let revision = store.revision;
     let result = loader.load(store).await;
@@ -60,8 +61,10 @@ pub async fn restore_foreign(
     Ok(restored)
 }
 
+/// Applies the steps of the migration.
 struct Loader {
     replayer: Replayer,
+    /// The current limits of the new cluster.
     limits: Limits,
 }
 
@@ -110,10 +113,10 @@ impl Loader {
         self.migrate(Step::Apply { after, upto: last.max(after.next()), changes }).await
     }
 
+    /// Raises the limits of the new cluster, if `change` exceeds them.
     async fn raise_limits(&mut self, change: &Change) -> Result<(), Error> {
-        let value_bytes = change.stored().map_or(0, |stored| stored.value.len());
         let key_bytes_max = self.limits.key_bytes_max.max(change.key().len());
-        let value_bytes_max = self.limits.value_bytes_max.max(value_bytes);
+        let value_bytes_max = self.limits.value_bytes_max.max(change.value_bytes());
 
         let needed = Limits { key_bytes_max, value_bytes_max };
         if needed == self.limits {

@@ -117,7 +117,7 @@ impl Check<'_> {
             }
 
             let key_bytes = change.key().len();
-            let value_bytes = change.stored().map_or(0, |stored| stored.value.len());
+            let value_bytes = change.value_bytes();
             bytes += (key_bytes + value_bytes) as u64;
 
             let mut reasons = Vec::new();
