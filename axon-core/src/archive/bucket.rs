@@ -8,10 +8,11 @@ use bytes::Bytes;
 ///
 /// Contract:
 ///
-/// * A path has letters, digits, `-` and `.`, in parts that `/` separates. An object has at most 32 MiB.
+/// * A path has letters, digits, `-` and `.`, in parts that `/` separates.
+/// * An object has at most 32 MiB.
 /// * A put is atomic. When it returns, the object is durable, and every get and list sees it.
 /// * A call that fails or is dropped may still take effect, also later, and more than once.
-/// * Errors are [`ArchiveError::Unavailable`] and [`ArchiveError::Denied`]. Core sets the deadlines.
+/// * Errors are [`ArchiveError::Unavailable`] and [`ArchiveError::Denied`]. Core sets deadlines.
 #[async_trait]
 pub trait Bucket: Send + Sync + 'static {
     /// Returns its location, for the status. It must not contain credentials.

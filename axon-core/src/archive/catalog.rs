@@ -1,12 +1,14 @@
-//! What an archive holds, and what follows from that: the restorable windows, and the work that is due. Pure.
+//! What an archive holds, and what is derived from that: the restorable windows, and the work that
+//! is due. There is no I/O here.
 
-use super::objects::{Base, Head, Point};
+use super::objects::{Base, Head, Point, Verification};
 use crate::status::ArchiveWindow;
 use std::time::Duration;
 
-/// A base is also due when the log after the last one is larger than this and than that base, so a restore stays short.
+/// A base is also due when the log after the last one is larger than both this and that base, so
+/// that a restore stays short.
 const LOG_BYTES_MIN: u64 = 1 << 30;
-/// After so many bases in a row have failed their verification, another one is unlikely to help.
+/// When this many bases in a row have failed their verification, another one is unlikely to help.
 const FAILURES_MAX: usize = 3;
 
 #[derive(Debug, Clone, Default)]
@@ -17,73 +19,96 @@ pub(super) struct Catalog {
 }
 
 impl Catalog {
-    /// Returns the last state that the log after `base` leads to: that before the next gap, or the newest.
+    /// Returns the last state that the log after `base` leads to: the one before the next gap, or
+    /// the newest.
     pub(super) fn end_of(&self, base: &Base) -> Point {
         let gap = self.head.gaps.iter().find(|gap| gap.to.index > base.point.index);
         let end = gap.map_or(self.head.point, |gap| gap.from);
         if end.index < base.point.index { base.point } else { end }
     }
 
-    /// Returns what can be restored, as far as verifications have not found otherwise. Oldest first.
+    /// Returns what can be restored, unless verifications have found otherwise. Oldest first.
     pub(super) fn windows(&self) -> Vec<ArchiveWindow> {
-        let mut windows: Vec<(Point, Point)> = Vec::new();
+        struct Span {
+            from: Point,
+            to: Point,
+        }
+
+        // From the newest base back, each one extends the last span if its log reaches that far.
+        let mut spans: Vec<Span> = Vec::new();
         for base in self.bases.iter().rev().filter(|base| !base.is_damaged()) {
-            let end = base.failure().and_then(|it| it.reached).unwrap_or_else(|| self.end_of(base));
-            match windows.last_mut() {
-                Some((from, _)) if end.index >= from.index => *from = base.point,
-                _ => windows.push((base.point, end)),
+            let damaged_after = base.failure().and_then(|failure| failure.reached);
+            let end = damaged_after.unwrap_or_else(|| self.end_of(base));
+            match spans.last_mut() {
+                Some(span) if end.index >= span.from.index => span.from = base.point,
+                _ => spans.push(Span { from: base.point, to: end }),
             }
         }
-        let window =
-            |(from, to): (Point, Point)| ArchiveWindow { from: from.into(), to: to.into() };
-        windows.into_iter().rev().map(window).collect()
+
+        let window = |span: Span| ArchiveWindow { from: span.from.into(), to: span.to.into() };
+        spans.into_iter().rev().map(window).collect()
     }
 
-    /// Returns the base from which the newest state is restored; `None` if a gap or damage calls for a new one.
+    /// Returns the base from which the newest state is restored; `None` if a gap or damage calls
+    /// for a new one.
     pub(super) fn current_base(&self) -> Option<&Base> {
         let newest = self.bases.last()?.point.index;
         let start = self.head.gaps.last().map_or(newest, |gap| gap.to.index.max(newest));
         self.bases.iter().rfind(|base| base.point.index >= start && base.failure().is_none())
     }
 
+    /// Reports whether a new base should be uploaded. `interval` is the usual time between two.
     pub(super) fn is_base_due(&self, interval: Duration) -> bool {
         let is_old = |base: &Base| self.head.point.since(&base.point) >= interval;
         let Some(base) = self.current_base() else {
             let failures = self.bases.iter().rev().take_while(|base| base.failure().is_some());
             return failures.count() < FAILURES_MAX || self.bases.last().is_some_and(is_old);
         };
+
         let log_bytes = self.head.log_bytes.saturating_sub(base.log_bytes);
         is_old(base) || log_bytes > base.disk_bytes.max(LOG_BYTES_MIN)
     }
 
     /// Returns the newest base whose verification is due, and the state that it must lead to.
     ///
-    /// A base is verified when it is new, and again when the log after it has ended at the next base or at a gap. The newest
-    /// base, and one that has failed, are also verified after each `interval`.
+    /// A base is verified when it is new, and again when the log after it has ended at the next
+    /// base or at a gap. The newest base, and one that has failed, are also verified after each
+    /// `interval`.
     pub(super) fn due_verification(
         &self,
         interval: Duration,
         now_millis: u64,
     ) -> Option<(Base, Point)> {
-        let mut next: Option<Point> = None;
+        let mut next_base: Option<Point> = None;
         for base in self.bases.iter().rev() {
-            let end = self.end_of(base);
-            let end = next.filter(|next| next.index < end.index).unwrap_or(end);
-            let is_due = base.verification.as_ref().is_none_or(|last| match last.reached {
-                Some(reached) if next.is_some() && last.error.is_none() => {
+            let end = match (self.end_of(base), next_base) {
+                (end, Some(next)) if next.index < end.index => next,
+                (end, _) => end,
+            };
+
+            let is_due = match &base.verification {
+                None => true,
+                Some(Verification { reached: Some(reached), error: None, .. })
+                    if next_base.is_some() =>
+                {
                     reached.index < end.index
                 }
-                _ => Duration::from_millis(now_millis.abs_diff(last.wall_millis)) >= interval,
-            });
+                Some(last) => {
+                    Duration::from_millis(now_millis.abs_diff(last.wall_millis)) >= interval
+                }
+            };
             if is_due {
                 return Some((base.clone(), end));
             }
-            next = if base.is_damaged() { next } else { Some(base.point) };
+
+            if !base.is_damaged() {
+                next_base = Some(base.point);
+            }
         }
         None
     }
 
-    /// Returns the newest verified base that is older than `retention`. Nothing before it is needed.
+    /// Returns the newest verified base that is older than `retention`. Nothing older is needed.
     pub(super) fn oldest_needed(&self, retention: Duration) -> Option<&Base> {
         let is_old = |base: &Base| self.head.point.since(&base.point) >= retention;
         self.bases.iter().rfind(|base| is_old(base) && base.success().is_some())

@@ -4,8 +4,9 @@
 //! "AXONBENC" | file id u128 | (bytes u32 | sealed block)*            little endian
 //! ```
 //!
-//! Each block is [sealed](super::seal) with the file id and its number, so blocks cannot be reordered or taken from another
-//! file. The backup inside marks its own end, which detects a truncation.
+//! Each block is [sealed](super::seal) with the file id and its number, so blocks cannot be
+//! reordered or taken from another file. The backup inside marks its own end, which detects a
+//! truncation.
 
 use super::error::ArchiveError;
 use super::seal::{Encryption, Key};
@@ -18,17 +19,19 @@ const BLOCK_BYTES_MAX: usize = 1 << 20;
 /// Unlike an archive, a single backup stays readable when the format is raised.
 const FORMAT_MIN: u32 = 1;
 
+/// The position in a sequence of blocks.
 #[derive(Debug)]
 struct Blocks {
     encryption: Encryption,
-    file: [u8; 16],
+    file_id: [u8; 16],
     count: u64,
 }
 
 impl Blocks {
+    /// Advances to the next block, and returns the name that it is sealed with.
     fn next_name(&mut self) -> String {
         self.count += 1;
-        format!("block {} of {:032x}", self.count, u128::from_le_bytes(self.file))
+        format!("block {} of {:032x}", self.count, u128::from_le_bytes(self.file_id))
     }
 }
 
@@ -41,18 +44,21 @@ impl Encryptor {
     pub fn new(key: Key) -> Self {
         Self(Blocks {
             encryption: key.into(),
-            file: runtime::random_u128().to_le_bytes(),
+            file_id: runtime::random_u128().to_le_bytes(),
             count: 0,
         })
     }
 
     /// Takes the next bytes of the backup, and returns the next bytes of the file.
     pub fn encrypt(&mut self, part: &[u8]) -> Bytes {
-        let (blocks, mut out) = (&mut self.0, Vec::new());
+        let Self(blocks) = self;
+        let mut out = Vec::new();
+
         for block in part.chunks(BLOCK_BYTES_MAX) {
             if blocks.count == 0 {
-                out.extend(ENCRYPTED.iter().chain(&blocks.file));
+                out.extend(ENCRYPTED.iter().chain(&blocks.file_id));
             }
+
             let name = blocks.next_name();
             let sealed = blocks.encryption.seal(&name, block);
             out.put_u32_le(sealed.len() as u32);
@@ -62,8 +68,8 @@ impl Encryptor {
     }
 }
 
-/// Reads an encrypted backup, for [`restore`](crate::backup::restore) and [`inspect`](crate::backup::inspect). It returns
-/// only authenticated bytes.
+/// Reads an encrypted backup, for [`restore`](crate::backup::restore) and
+/// [`inspect`](crate::backup::inspect). It returns only authenticated bytes.
 #[derive(Debug)]
 pub struct Decryptor<R> {
     source: R,
@@ -74,32 +80,34 @@ pub struct Decryptor<R> {
 impl<R: BufRead> Decryptor<R> {
     /// Wraps the file `source`.
     pub fn new(key: Key, source: R) -> Self {
-        let blocks = Blocks { encryption: key.into(), file: [0; 16], count: 0 };
+        let blocks = Blocks { encryption: key.into(), file_id: [0; 16], count: 0 };
         Self { source, blocks, unread: Bytes::new() }
     }
 
-    fn array<const N: usize>(&mut self) -> io::Result<[u8; N]> {
+    fn read_array<const N: usize>(&mut self) -> io::Result<[u8; N]> {
         let mut bytes = [0; N];
-        self.source.read_exact(&mut bytes).map(|()| bytes)
+        self.source.read_exact(&mut bytes)?;
+        Ok(bytes)
     }
 
     fn next_block(&mut self) -> io::Result<Bytes> {
         if self.blocks.count == 0 {
-            if self.array()? != *ENCRYPTED {
+            if self.read_array()? != *ENCRYPTED {
                 return Err(io::Error::other(ArchiveError::NotEncrypted));
             }
-            self.blocks.file = self.array()?;
+            self.blocks.file_id = self.read_array()?;
         }
-        let (name, bytes) = (self.blocks.next_name(), u32::from_le_bytes(self.array()?) as usize);
+
+        let name = self.blocks.next_name();
+        let bytes = u32::from_le_bytes(self.read_array()?) as usize;
         if bytes > 2 * BLOCK_BYTES_MAX {
             return Err(io::Error::other(ArchiveError::damaged(&name, "invalid length")));
         }
+
         let mut sealed = vec![0; bytes];
         self.source.read_exact(&mut sealed)?;
-        self.blocks
-            .encryption
-            .unseal_since(FORMAT_MIN, &name, sealed.into())
-            .map_err(io::Error::other)
+        let content = self.blocks.encryption.unseal_since(FORMAT_MIN, &name, sealed.into());
+        content.map_err(io::Error::other)
     }
 }
 
@@ -108,6 +116,7 @@ impl<R: BufRead> Read for Decryptor<R> {
         if self.unread.is_empty() && !self.source.fill_buf()?.is_empty() {
             self.unread = self.next_block()?;
         }
+
         let bytes = out.len().min(self.unread.len());
         out[..bytes].copy_from_slice(&self.unread.split_to(bytes));
         Ok(bytes)

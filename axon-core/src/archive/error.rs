@@ -64,7 +64,8 @@ pub enum ArchiveError {
     /// The requested moment is in none of these windows.
     #[error("the archive does not cover that moment: it has {}", windows(.0))]
     OutsideWindow(Vec<ArchiveWindow>),
-    /// The time cannot be mapped to a revision, because the clock of the cluster has jumped over it, or is in the future.
+    /// The time cannot be mapped to a revision, because the cluster's clock has jumped over it, or
+    /// is in the future.
     #[error(
         "the cluster's clock jumped or was wrong after revision {0}: restore to a revision instead of a time"
     )]
@@ -80,7 +81,8 @@ pub enum ArchiveError {
     /// The archive has several clusters. Each comes with a description of what it covers.
     #[error("the archive has several clusters: {}", joined(.0.iter().map(|(id, text)| format!("{id} ({text})"))))]
     SeveralClusters(Vec<(ClusterId, String)>),
-    /// Users, roles or tokens changed after the requested moment, and no choice was made. Describes each change.
+    /// Users, roles or tokens changed after the requested moment, and no choice was made. Describes
+    /// each change.
     #[error("access changed after that moment: {}", .0.join(", "))]
     UsersChanged(Vec<String>),
     /// The archive has another log than this replica, at or before this index.
@@ -102,7 +104,7 @@ impl ArchiveError {
         Self::Damaged { path: path.into(), reason: reason.to_string() }
     }
 
-    /// Reports whether the contents of the archive are at fault, so that another attempt would fail, too.
+    /// Reports whether the contents of the archive are at fault, so that a retry would fail, too.
     pub(super) fn is_damage(&self) -> bool {
         !matches!(self, Self::Unavailable(_) | Self::Denied(_) | Self::Local(_))
     }
@@ -123,7 +125,7 @@ pub(super) fn windows(windows: &[ArchiveWindow]) -> String {
     if windows.is_empty() {
         return "no base yet".into();
     }
-    joined(windows.iter().map(|it| format!("{} to {}", it.from, it.to)))
+    joined(windows.iter().map(|window| format!("{} to {}", window.from, window.to)))
 }
 
 impl Display for ArchivePoint {

@@ -1,4 +1,5 @@
-//! Reads and writes the [objects](super::objects) of one cluster: encoded, sealed, and with deadlines.
+//! Reads and writes the [objects](super::objects) of one cluster: encoded, sealed, and with
+//! deadlines.
 
 use super::Archive;
 use super::error::{ArchiveError, Result};
@@ -18,22 +19,45 @@ const UPLOAD_RATE_MIN: u64 = 32 << 10;
 const LIST_DEADLINE: Duration = Duration::from_mins(5);
 
 async fn within<T>(deadline: Duration, request: impl Future<Output = Result<T>>) -> Result<T> {
-    tokio::time::timeout(deadline, request).await.map_err(|_| late(deadline))?
+    tokio::time::timeout(deadline, request).await.map_err(|_| timed_out(deadline))?
 }
 
 fn upload_deadline(object: &[u8]) -> Duration {
     REQUEST_DEADLINE + Duration::from_secs(object.len() as u64 / UPLOAD_RATE_MIN)
 }
 
-fn late(deadline: Duration) -> ArchiveError {
+fn timed_out(deadline: Duration) -> ArchiveError {
     ArchiveError::Unavailable(format!("no response within {deadline:?}"))
 }
 
-/// Separates damage, which the caller can work around, from other errors.
+/// Separates damage, which the caller can work around, from other errors. Damage is the inner
+/// error, so `tolerate(result)?` passes on only the others.
 pub(super) fn tolerate<T>(result: Result<T>) -> Result<Result<T>> {
     match result {
         Err(error) if !error.is_damage() => Err(error),
         result => Ok(result),
+    }
+}
+
+/// What could be read from a folder that may be damaged.
+pub(super) struct Readable<T> {
+    pub(super) found: T,
+    /// The damage behind which there may be more.
+    pub(super) damage: Option<ArchiveError>,
+}
+
+/// A segment, a part or a base in a listing.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Listed {
+    /// The log index at the start of its name.
+    pub(super) index: LogIndex,
+    pub(super) name: String,
+}
+
+impl Listed {
+    /// Returns the part of the name that all versions of a base share.
+    fn stem(&self) -> Option<&str> {
+        self.name.split('.').next()
     }
 }
 
@@ -59,9 +83,12 @@ impl Folder {
 
     /// Reads an object that must exist.
     pub(super) async fn get<T: DeserializeOwned + Send + 'static>(&self, name: &str) -> Result<T> {
-        let (path, encryption) = (self.path(name), self.archive.encryption.clone());
-        let object = self.download(&path).await?;
-        let Some(object) = object else { return Err(ArchiveError::Missing(path)) };
+        let path = self.path(name);
+        let Some(object) = self.download(&path).await? else {
+            return Err(ArchiveError::Missing(path));
+        };
+
+        let encryption = self.archive.encryption.clone();
         runtime::blocking(move || {
             let content = encryption.unseal(&path, object)?;
             codec::decode(&content).map_err(|error| ArchiveError::damaged(&path, error))
@@ -69,7 +96,7 @@ impl Folder {
         .await
     }
 
-    /// Gets an object. The deadline is for silence: several downloads may share a slow link.
+    /// Gets an object. It times out only on silence, since several downloads may share a slow link.
     async fn download(&self, path: &str) -> Result<Option<Bytes>> {
         let bucket = &self.archive.bucket;
         let mut get = bucket.get(path);
@@ -79,15 +106,18 @@ impl Folder {
             match tokio::time::timeout(REQUEST_DEADLINE, &mut get).await {
                 Ok(object) => return object,
                 Err(_) if bucket.received_bytes() > received => {}
-                Err(_) => return Err(late(REQUEST_DEADLINE)),
+                Err(_) => return Err(timed_out(REQUEST_DEADLINE)),
             }
         }
     }
 
     async fn seal(&self, name: &str, value: impl Serialize + Send + 'static) -> Bytes {
-        let (path, encryption) = (self.path(name), self.archive.encryption.clone());
+        let path = self.path(name);
+        let encryption = self.archive.encryption.clone();
         runtime::blocking(move || {
             let content = codec::encode(&value);
+
+            // An object is large, so at most two copies of it are held at once.
             drop(value);
             encryption.seal(&path, &content)
         })
@@ -118,11 +148,13 @@ impl Folder {
         within(REQUEST_DEADLINE, self.archive.bucket.delete(&self.path(name))).await
     }
 
-    /// Returns the indexes and names of the segments, the parts or the bases, in order.
-    pub(super) async fn list(&self, kind: &str) -> Result<Vec<(LogIndex, String)>> {
+    /// Returns the segments, the parts or the bases, in order.
+    pub(super) async fn list(&self, kind: &str) -> Result<Vec<Listed>> {
         let names = within(LIST_DEADLINE, self.archive.bucket.list(&self.path(kind))).await?;
-        let entry = |name: String| Some((index_in(&name)?, format!("{kind}/{name}")));
-        let mut listed: Vec<_> = names.into_iter().filter_map(entry).collect();
+
+        let parse =
+            |name: String| Some(Listed { index: index_in(&name)?, name: format!("{kind}/{name}") });
+        let mut listed: Vec<_> = names.into_iter().filter_map(parse).collect();
         listed.sort_unstable();
         Ok(listed)
     }
@@ -130,12 +162,12 @@ impl Folder {
     /// Returns the first index of each segment, in order.
     pub(super) async fn segments(&self) -> Result<Vec<LogIndex>> {
         let listed = self.list(SEGMENTS).await?;
-        let segments = listed.iter().filter(|(first, name)| *name == Segment::name(*first));
-        Ok(segments.map(|(first, _)| *first).collect())
+        let segments = listed.iter().filter(|object| object.name == Segment::name(object.index));
+        Ok(segments.map(|segment| segment.index).collect())
     }
 
-    /// Creates the folder if it is new, and returns its random id. Checks the key, the permission to write, and that the
-    /// bucket honours conditional writes.
+    /// Creates the folder if it is new, and returns its random id. Checks the key, the permission
+    /// to write, and that the bucket honours conditional writes.
     pub(super) async fn probe(&self) -> Result<u128> {
         let id = match self.get(ORIGIN).await {
             Err(ArchiveError::Missing(_)) => {
@@ -144,37 +176,48 @@ impl Folder {
             }
             found => found?,
         };
+
+        // The object exists now, so this write must be refused.
         if self.put_new(ORIGIN, id).await? {
-            Err(ArchiveError::UnconditionalWrites)
-        } else {
-            Ok(id)
+            return Err(ArchiveError::UnconditionalWrites);
         }
+        Ok(id)
     }
 
-    /// Finds the end of the log. Also returns the damage, if any, behind which there may be more.
-    pub(super) async fn find_head(&self) -> Result<(Head, Option<ArchiveError>)> {
-        let (head, mut damage) = match tolerate(self.get::<Head>(HEAD).await)? {
-            Ok(head) => (head, None),
-            Err(damage) => (Head::default(), Some(damage)),
+    /// Finds the end of the log.
+    pub(super) async fn find_head(&self) -> Result<Readable<Head>> {
+        let mut head = match tolerate(self.get::<Head>(HEAD).await)? {
+            Ok(found) => Readable { found, damage: None },
+            Err(damage) => Readable { found: Head::default(), damage: Some(damage) },
         };
-        // A writer may have stopped between a segment and the head.
-        for first in self.segments().await?.into_iter().rev().take_while(|it| *it > head.index) {
+
+        // A writer may have stopped between a segment and the head. Then the newest segment that
+        // can be read has the end.
+        for first in self.segments().await?.into_iter().rev() {
+            if first <= head.found.index {
+                break;
+            }
             match tolerate(self.get::<Segment>(&Segment::name(first)).await)? {
-                Ok(segment) => return Ok((segment.head, damage)),
-                Err(error) => damage = Some(error),
+                Ok(segment) => {
+                    head.found = segment.head;
+                    break;
+                }
+                Err(damage) => head.damage = Some(damage),
             }
         }
-        Ok((head, damage))
+        Ok(head)
     }
 
-    /// Reads the newest version of each base, in order, unless it is `known`. Also returns why one is unreadable, if any.
-    pub(super) async fn bases(&self, known: &[Base]) -> Result<(Vec<Base>, Option<ArchiveError>)> {
+    /// Returns the newest readable version of each base, in order. Those that are `known` are not
+    /// downloaded again.
+    pub(super) async fn bases(&self, known: &[Base]) -> Result<Readable<Vec<Base>>> {
         let known: BTreeMap<_, _> = known.iter().map(|base| (base.name(), base)).collect();
         let listed = self.list(BASES).await?;
-        let (mut bases, mut damage) = (Vec::new(), None);
-        for versions in listed.chunk_by(|(_, a), (_, b)| a.split('.').next() == b.split('.').next())
-        {
-            for (_, name) in versions.iter().rev() {
+
+        let mut bases = Vec::new();
+        let mut damage = None;
+        for versions in listed.chunk_by(|one, next| one.stem() == next.stem()) {
+            for Listed { name, .. } in versions.iter().rev() {
                 let base = match known.get(name) {
                     Some(base) => Ok(Base::clone(base)),
                     None => tolerate(self.get(name).await)?,
@@ -190,6 +233,6 @@ impl Folder {
                 }
             }
         }
-        Ok((bases, damage))
+        Ok(Readable { found: bases, damage })
     }
 }

@@ -1,31 +1,36 @@
-//! Continuous backup to a directory or an S3 bucket, from which any moment can be restored. Feature `archive`.
+//! Continuous backup to a directory or an S3 bucket, from which any moment can be restored. Feature
+//! `archive`.
 //!
-//! Replicas upload their applied log entries as *segments*, and now and then a snapshot of the state as a *base*. A
-//! restore loads a base and replays the log after it.
+//! Replicas upload their applied log entries as *segments*, and now and then a snapshot of the
+//! state as a *base*. A restore loads a base and replays the log after it. The unit is the applied
+//! entry because the change feed lacks users, leases and sessions, and the log's files have
+//! uncommitted tails.
 //!
-//! * No call on the store waits for the archive. If all replicas are lost, so are the writes of the last
-//!   [`archive_interval`](crate::Config::archive_interval) and of one upload.
-//! * A follower restores each base, replays the log after it, and compares the state hash with the cluster's.
-//!   [`Status::archive`](crate::status::Status::archive) and the findings report the result.
+//! * No call on the store waits for the archive. If all replicas are lost, so are the writes of the
+//!   last [`archive_interval`](crate::Config::archive_interval) and of one upload.
+//! * A follower restores each base, replays the log after it, and compares the state hash with the
+//!   cluster's. [`Status::archive`](crate::status::Status::archive) and the findings report the
+//!   result.
 //! * Retention deletes only what precedes a verified base.
 //! * A restore reaches exactly the requested moment, or fails.
 //!
 //! ```
 //! # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! # let (dir, bucket) = (tempfile::tempdir()?, tempfile::tempdir()?);
-//! # let (url, digits) = (bucket.path().to_str().expect("UTF-8"), "5e1b09c4d7a2f386".repeat(4));
+//! # let url = bucket.path().to_str().expect("UTF-8");
+//! # let digits = "5e1b09c4d7a2f386".repeat(4);
 //! use axon_core::Cluster;
 //! use axon_core::archive::{Archive, Key};
 //!
-//! // `url` is "s3://bucket/path" or a directory, and `digits` is what `openssl rand -hex 32` has printed.
+//! // `url` is "s3://bucket/path" or a directory; `digits` are from `openssl rand -hex 32`.
 //! let archive = Archive::open(url, Key::new(digits)?)?;
 //! let cluster = Cluster::builder().data_dir(dir.path()).init().archive(archive).start().await?;
 //! # Ok(cluster.shutdown().await?) }
 //! ```
 //!
-//! From the bottom up: [`bucket`] and [`object_bucket`] store bytes, [`seal`] encrypts them, [`objects`] and [`folder`]
-//! give them their layout, [`catalog`] decides what is restorable and what is due, [`replay`] and [`restore`] read the
-//! archive, and [`archiver`] writes it.
+//! From the bottom up: [`bucket`] and [`object_bucket`] store bytes, [`seal`] encrypts them,
+//! [`objects`] and [`folder`] give them their layout, [`catalog`] decides what is restorable and
+//! what is due, [`replay`] and [`restore`] read the archive, and [`archiver`] writes it.
 
 pub(crate) mod archiver;
 mod bucket;
@@ -68,10 +73,12 @@ impl fmt::Debug for Archive {
 }
 
 impl Archive {
-    /// Describes the archive at `url`: `s3://BUCKET/PATH`, or the path of a directory. Sends no request.
+    /// Describes the archive at `url`: `s3://BUCKET/PATH`, or the path of a directory. Sends no
+    /// request.
     ///
-    /// Credentials, region and endpoint of S3 come from the `AWS_` variables, the profile in `~/.aws`, or the role of the
-    /// pod, task or instance. If the process has no default provider of cryptography for rustls, `ring` becomes it.
+    /// Credentials, region and endpoint of S3 come from the `AWS_` variables, the profile in
+    /// `~/.aws`, or the role of the pod, task or instance. If the process has no default crypto
+    /// provider for rustls, `ring` is installed.
     ///
     /// # Errors
     /// If the URL or an `AWS_` variable is invalid.

@@ -1,7 +1,7 @@
 //! The built-in buckets: S3 and directories. The only file that uses `object_store`.
 //!
-//! Requests run on a runtime of their own. So signatures and TLS take no time from the threads of a replica, and a network
-//! file system that hangs cannot use up those that may block.
+//! Requests run on a runtime of their own. So signatures and TLS take no time from the threads of a
+//! replica, and a network file system that hangs cannot use up its blocking threads.
 
 use super::bucket::Bucket;
 use super::error::{ArchiveError, Result};
@@ -30,6 +30,8 @@ const SILENCE_MAX: &str = "50s";
 /// The limit for a whole request, which `object_store` would set to 30 s. A part of 4 MiB may share
 /// a slow link with seven others.
 const TRANSFER_MAX: &str = "1h";
+/// The longest description of an error, which may quote a whole response.
+const DESCRIPTION_CHARS_MAX: usize = 600;
 
 type Store = Arc<dyn ObjectStore>;
 
@@ -42,26 +44,43 @@ pub(super) struct ObjectBucket {
 }
 
 impl ObjectBucket {
+    /// Describes the bucket at `url`: `s3://BUCKET/PATH`, or the path of a directory.
     pub(super) fn open(url: &str) -> Result<Self, String> {
-        let (url, store, credentials): (_, Store, _) = match url.split_once("://") {
-            Some(("s3", rest)) => {
-                let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
-                let (s3, prefix) = (s3(bucket)?, Path::parse(prefix).map_err(|it| it.to_string())?);
-                let credentials = s3.credentials().clone();
-                (url.to_owned(), Arc::new(PrefixStore::new(s3, prefix)), Some(credentials))
-            }
-            None if !url.is_empty() && !url.starts_with("s3:") => {
-                let path = resolve(url).map_err(|error| format!("{url}: {error}"))?;
-                let prefix = Path::from_absolute_path(&path).map_err(|it| it.to_string())?;
-                let files = LocalFileSystem::new().with_fsync(true);
-                (path.display().to_string(), Arc::new(PrefixStore::new(files, prefix)), None)
-            }
-            _ => return Err("expected s3://BUCKET/PATH, or the path of a directory".into()),
-        };
-        let runtime = TaskRuntime::start(1).map_err(|it| format!("cannot start a thread: {it}"))?;
+        match url.split_once("://") {
+            Some(("s3", location)) => Self::open_s3(url, location),
+            None if !url.is_empty() && !url.starts_with("s3:") => Self::open_directory(url),
+            _ => Err("expected s3://BUCKET/PATH, or the path of a directory".into()),
+        }
+    }
+
+    fn open_s3(url: &str, location: &str) -> Result<Self, String> {
+        let (bucket, prefix) = location.split_once('/').unwrap_or((location, ""));
+        let client = s3_client(bucket)?;
+        let prefix = Path::parse(prefix).map_err(|error| error.to_string())?;
+
+        let credentials = client.credentials().clone();
+        Self::new(url.to_owned(), Arc::new(PrefixStore::new(client, prefix)), Some(credentials))
+    }
+
+    fn open_directory(url: &str) -> Result<Self, String> {
+        let path = resolve(url).map_err(|error| format!("{url}: {error}"))?;
+        let prefix = Path::from_absolute_path(&path).map_err(|error| error.to_string())?;
+
+        let files = LocalFileSystem::new().with_fsync(true);
+        Self::new(path.display().to_string(), Arc::new(PrefixStore::new(files, prefix)), None)
+    }
+
+    fn new(
+        url: String,
+        store: Store,
+        credentials: Option<AwsCredentialProvider>,
+    ) -> Result<Self, String> {
+        let runtime =
+            TaskRuntime::start(1).map_err(|error| format!("cannot start a thread: {error}"))?;
         Ok(Self { url, store, credentials, runtime, received_bytes: Arc::default() })
     }
 
+    /// Runs `request` on the runtime of the bucket. Dropping the future aborts it.
     async fn send<T, F>(&self, path: &str, request: impl FnOnce(Store, Path) -> F) -> Result<T>
     where
         T: Send + 'static,
@@ -69,8 +88,10 @@ impl ObjectBucket {
     {
         let request = request(self.store.clone(), path.into());
         let credentials = self.credentials.clone();
+
         let mut task = AbortOnDrop(self.runtime.spawn(async move {
-            // They are cached. In a request, their absence would look like a failure of the network.
+            // Inside a request, missing credentials would look like a failure of the network. They
+            // are cached, so this check is cheap.
             if let Some(credentials) = credentials {
                 credentials.get_credential().await.map_err(|error| no_credentials(&error))?;
             }
@@ -161,10 +182,15 @@ fn name(path: &Path) -> String {
 
 /// Returns one line with `error` and its root cause, such as a refused connection.
 fn describe(error: &Error) -> String {
-    let causes = std::iter::successors(Some(error as &dyn std::error::Error), |it| it.source());
-    let (text, cause) = (error.to_string(), causes.last().unwrap_or(error).to_string());
-    let text = if text.contains(&cause) { text } else { format!("{text}: {cause}") };
-    text.chars().filter(|it| !it.is_control()).take(600).collect()
+    let mut root: &dyn std::error::Error = error;
+    while let Some(source) = root.source() {
+        root = source;
+    }
+
+    let text = error.to_string();
+    let cause = root.to_string();
+    let line = if text.contains(&cause) { text } else { format!("{text}: {cause}") };
+    line.chars().filter(|character| !character.is_control()).take(DESCRIPTION_CHARS_MAX).collect()
 }
 
 fn no_credentials(error: &Error) -> ArchiveError {
@@ -178,19 +204,47 @@ fn no_credentials(error: &Error) -> ArchiveError {
 /// Returns an absolute path without `..`. Its last parts need not exist.
 fn resolve(path: &str) -> std::io::Result<std::path::PathBuf> {
     let path = std::path::absolute(path)?;
-    let Some(up) = path.ancestors().find(|it| it.ends_with("..")) else { return Ok(path) };
-    Ok(up.canonicalize()?.join(path.strip_prefix(up).expect("an ancestor is a prefix")))
+    let Some(head) = path.ancestors().find(|ancestor| ancestor.ends_with("..")) else {
+        return Ok(path);
+    };
+
+    let tail = path.strip_prefix(head).expect("an ancestor is a prefix");
+    Ok(head.canonicalize()?.join(tail))
 }
 
-fn s3(bucket: &str) -> Result<AmazonS3, String> {
-    let is_valid = |it: char| it.is_ascii_alphanumeric() || "-._".contains(it);
+fn s3_client(bucket: &str) -> Result<AmazonS3, String> {
+    let is_valid = |character: char| character.is_ascii_alphanumeric() || "-._".contains(character);
     if bucket.is_empty() || !bucket.chars().all(is_valid) {
-        return Err("invalid bucket name: expected s3://BUCKET/PATH, with any other endpoint in AWS_ENDPOINT_URL".into());
+        return Err("invalid bucket name: expected s3://BUCKET/PATH, with any other endpoint in \
+                    AWS_ENDPOINT_URL"
+            .into());
     }
-    // The HTTP client takes no other. An error means that the host has chosen one.
+
+    // The HTTP client uses only the default provider. An error means that the host has chosen one.
     #[allow(deprecated, reason = "the other provider needs cmake")]
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let mut builder = AmazonS3Builder::from_env();
+
+    let mut builder = with_profile(AmazonS3Builder::from_env());
+    for (key, value) in [
+        // As in the AWS tools, the scheme of the endpoint decides.
+        (ClientConfigKey::AllowHttp, "true"),
+        (ClientConfigKey::ReadTimeout, SILENCE_MAX),
+        (ClientConfigKey::Timeout, TRANSFER_MAX),
+    ] {
+        builder = builder.with_config(AmazonS3ConfigKey::Client(key), value);
+    }
+
+    let retry = RetryConfig {
+        max_retries: RETRIES_MAX,
+        retry_timeout: RETRY_WITHIN,
+        ..RetryConfig::default()
+    };
+    builder.with_bucket_name(bucket).with_retry(retry).build().map_err(|error| describe(&error))
+}
+
+/// Fills in the settings that `builder` lacks from the current profile. The three parts of the
+/// credentials are taken together, or not at all.
+fn with_profile(mut builder: AmazonS3Builder) -> AmazonS3Builder {
     let is_set = |key| builder.get_config_value(&key).is_some();
     let has_credentials =
         is_set(AmazonS3ConfigKey::AccessKeyId) || is_set(AmazonS3ConfigKey::WebIdentityTokenFile);
@@ -201,40 +255,37 @@ fn s3(bucket: &str) -> Result<AmazonS3, String> {
         ("region", AmazonS3ConfigKey::Region, is_set(AmazonS3ConfigKey::Region)),
         ("endpoint_url", AmazonS3ConfigKey::Endpoint, is_set(AmazonS3ConfigKey::Endpoint)),
     ];
+
     let profile = profile();
     for (name, key, is_overridden) in settings {
-        if let Some(value) = profile.get(name).filter(|_| !is_overridden) {
+        if !is_overridden && let Some(value) = profile.get(name) {
             builder = builder.with_config(key, value);
         }
     }
-    let retry =
-        RetryConfig { max_retries: RETRIES_MAX, retry_timeout: RETRY_WITHIN, ..<_>::default() };
-    for (key, value) in [
-        // As in the AWS tools, the scheme of the endpoint decides.
-        (ClientConfigKey::AllowHttp, "true"),
-        (ClientConfigKey::ReadTimeout, SILENCE_MAX),
-        (ClientConfigKey::Timeout, TRANSFER_MAX),
-    ] {
-        builder = builder.with_config(AmazonS3ConfigKey::Client(key), value);
-    }
-    builder.with_bucket_name(bucket).with_retry(retry).build().map_err(|error| describe(&error))
+    builder
 }
 
-/// Returns the settings of the current profile in the files of the AWS tools, which `object_store` does not read.
+/// Returns the settings of the current profile in the files of the AWS tools, which `object_store`
+/// does not read.
 fn profile() -> BTreeMap<String, String> {
     let name = env::var("AWS_PROFILE").unwrap_or_else(|_| "default".into());
     let headings = [format!("[{name}]"), format!("[profile {name}]")];
+    let is_heading = |line: &str| headings.iter().any(|heading| heading == line);
+
     let mut settings = BTreeMap::new();
     for (variable, file) in
         [("AWS_CONFIG_FILE", ".aws/config"), ("AWS_SHARED_CREDENTIALS_FILE", ".aws/credentials")]
     {
         let path = env::var_os(variable).or_else(|| Some(env::home_dir()?.join(file).into()));
         let text = path.and_then(|path| std::fs::read_to_string(path).ok()).unwrap_or_default();
-        let lines = text.lines().map(str::trim);
-        let section = lines.skip_while(|line| headings.iter().all(|it| it != line)).skip(1);
-        let pairs =
-            section.take_while(|it| !it.starts_with('[')).filter_map(|it| it.split_once('='));
-        settings.extend(pairs.map(|(key, value)| (key.trim().into(), value.trim().into())));
+
+        let after_heading =
+            text.lines().map(str::trim).skip_while(|line| !is_heading(line)).skip(1);
+        for line in after_heading.take_while(|line| !line.starts_with('[')) {
+            if let Some((key, value)) = line.split_once('=') {
+                settings.insert(key.trim().into(), value.trim().into());
+            }
+        }
     }
     settings
 }

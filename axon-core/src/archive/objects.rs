@@ -7,6 +7,10 @@
 //! | `head` | [`Head`] | how far the chain reaches at least; replaced after each segment |
 //! | `part/INDEX-RANDOM.NUMBER` | chunks of a snapshot | |
 //! | `base/INDEX-RANDOM.VERSION` | [`Base`] | written after its parts; each verification adds a version |
+//!
+//! The head is rewritten after each segment. Otherwise the loss of the last segment would shorten a
+//! restore silently; and a get is cheaper than a listing. A verification is a version of the base's
+//! manifest, so that one listing tells everything, failures included.
 
 use crate::machine::Metadata;
 use crate::mvcc::{Summary, View};
@@ -26,10 +30,12 @@ pub(super) const SEGMENTS: &str = "log";
 pub(super) const PARTS: &str = "part";
 pub(super) const BASES: &str = "base";
 
-/// A segment or a part ends once it has this size.
+/// A segment or a part ends once it has this size. It is small because an object is in memory
+/// several times while it is encoded, sealed and sent.
 pub(super) const OBJECT_BYTES: usize = 4 << 20;
 /// The entries of a block, before compression, unless a single one is larger.
 pub(super) const BLOCK_BYTES: usize = 256 << 10;
+/// The most that a block may decompress to.
 const BLOCK_BYTES_MAX: usize = 32 << 20;
 /// Beyond this, the oldest gaps count as one.
 const GAPS_MAX: usize = 100;
@@ -71,6 +77,7 @@ impl Point {
         Self::new(summary.position.index, &summary.metadata, summary.totals.hash)
     }
 
+    /// Returns the cluster time that has passed since `earlier`.
     pub(super) fn since(&self, earlier: &Self) -> Duration {
         Duration::from_millis(self.cluster_millis.saturating_sub(earlier.cluster_millis))
     }
@@ -87,7 +94,8 @@ impl From<Point> for ArchivePoint {
 pub(super) struct Head {
     /// The last entry.
     pub(super) index: LogIndex,
-    /// The last known state. It is before `index` while a backlog is uploaded.
+    /// The last known state. While a backlog is uploaded it is before `index`, because the states
+    /// in between are gone by then.
     pub(super) point: Point,
     /// The [digest](super::users::digest) of the users at `point`.
     pub(super) users: u64,
@@ -100,11 +108,17 @@ pub(super) struct Head {
 }
 
 impl Head {
+    /// Reports whether nothing was archived yet. The first segment is always a gap.
+    pub(super) fn is_empty(&self) -> bool {
+        self.gaps.is_empty()
+    }
+
     /// Orders heads, the newest last.
     pub(super) fn order(&self) -> (LogIndex, u64) {
         (self.index, self.point.wall_millis)
     }
 
+    /// Moves the end of the log past `record`.
     pub(super) fn append(&mut self, record: &LogRecord) {
         self.index = record.index;
         self.log_bytes += record.payload.len() as u64;
@@ -115,14 +129,17 @@ impl Head {
     pub(super) fn skip(&mut self, to: Point) {
         self.gaps.push(Gap { from: self.point, to });
         if self.gaps.len() > GAPS_MAX {
-            self.gaps[0].to = self.gaps.remove(1).to;
+            let second = self.gaps.remove(1);
+            self.gaps[0].to = second.to;
         }
-        (self.index, self.fingerprint) = (to.index, None);
+
+        self.index = to.index;
+        self.fingerprint = None;
     }
 }
 
-/// A digest of the last command and the entries after it. Terms and indexes do not tell the logs of two copies of a
-/// cluster apart, but the clocks in a command do.
+/// A digest of the last command and the entries after it. Terms and indexes do not tell the logs of
+/// two copies of a cluster apart, but the clocks in a command do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Fingerprint {
     pub(super) first: LogIndex,
@@ -130,10 +147,11 @@ pub(super) struct Fingerprint {
 }
 
 impl Fingerprint {
+    /// Returns the fingerprint of a log once `record` is appended. Each command starts a new one.
     pub(super) fn after(before: Option<Self>, record: &LogRecord) -> Option<Self> {
-        let restart = entry::stamp(record).map(|_| Self { first: record.index, digest: 0 });
-        let Self { first, digest } = restart.or(before)?;
-        Some(Self { first, digest: xxh3_64_with_seed(&record.payload, digest) })
+        let is_command = entry::stamp(record).is_some();
+        let start = if is_command { Self { first: record.index, digest: 0 } } else { before? };
+        Some(Self { digest: xxh3_64_with_seed(&record.payload, start.digest), ..start })
     }
 }
 
@@ -156,6 +174,12 @@ impl Segment {
     pub(super) fn name(first: LogIndex) -> String {
         format!("{SEGMENTS}/{first:020}")
     }
+
+    /// Counts the segments before the one that has the entry `index`. `firsts` has the first index
+    /// of each segment, in order.
+    pub(super) fn count_before(firsts: &[LogIndex], index: LogIndex) -> usize {
+        firsts.partition_point(|first| *first <= index).saturating_sub(1)
+    }
 }
 
 /// Entries with their indexes, compressed (lz4 block).
@@ -164,7 +188,8 @@ pub(super) struct Block(pub(super) Bytes);
 
 impl Block {
     pub(super) fn new(records: &[LogRecord]) -> Self {
-        let entries: Vec<_> = records.iter().map(|it| (it.index, &it.payload)).collect();
+        let entries: Vec<_> =
+            records.iter().map(|record| (record.index, &record.payload)).collect();
         let compressed = lz4_flex::compress_prepend_size(&codec::encode(&entries));
         Self(compressed.into_boxed_slice().into())
     }
@@ -178,7 +203,8 @@ impl Block {
     }
 }
 
-/// The manifest of a snapshot. Unlike a backup, the snapshot has the history, which later commands read and the hash covers.
+/// The manifest of a snapshot. Unlike a backup, the snapshot has the history, which later commands
+/// read and the hash covers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Base {
     pub(super) point: Point,
@@ -218,15 +244,16 @@ impl Base {
 
     /// Returns its last verification, if that has succeeded.
     pub(super) fn success(&self) -> Option<&Verification> {
-        self.verification.as_ref().filter(|it| it.error.is_none())
+        self.verification.as_ref().filter(|verification| verification.error.is_none())
     }
 
     /// Returns its last verification, if that has failed.
     pub(super) fn failure(&self) -> Option<&Verification> {
-        self.verification.as_ref().filter(|it| it.error.is_some())
+        self.verification.as_ref().filter(|verification| verification.error.is_some())
     }
 
+    /// Reports whether the base itself, rather than the log after it, has failed its verification.
     pub(super) fn is_damaged(&self) -> bool {
-        self.failure().is_some_and(|it| it.reached.is_none())
+        self.failure().is_some_and(|failure| failure.reached.is_none())
     }
 }

@@ -1,11 +1,12 @@
 //! Loads a base and replays the log after it. Restores and verifications share this code.
 //!
-//! The state belongs to no running replica: no lease expires, and nothing is compacted, unless the log says so. Its hash is
-//! compared with the cluster's at the end of each segment that has one.
+//! The state belongs to no running replica: no lease expires, and nothing is compacted, unless the
+//! log says so. Its hash is compared with the cluster's at the end of each segment that has one. A
+//! replay to a revision stops inside an entry or a command if the revision is there.
 
 use super::error::{ArchiveError, Result};
 use super::folder::Folder;
-use super::objects::{Base, Point, Segment};
+use super::objects::{Base, Block, Point, Segment};
 use crate::config::Config;
 use crate::error::StorageError;
 use crate::machine::clock::Stamp;
@@ -27,8 +28,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 /// A command whose time is further in the future was stamped by a wrong clock.
 const CLOCK_SKEW_MILLIS_MAX: u64 = 60_000;
-/// A wall clock that gains more on cluster time between two commands has jumped.
+/// A wall clock that gains more than this on cluster time between two commands has jumped.
 const CLOCK_DRIFT_MILLIS_MAX: u64 = 5_000;
+/// The objects that a restore downloads at once.
+const CONCURRENT_DOWNLOADS: usize = 8;
 
 /// The moment that a restore returns to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,26 +49,44 @@ impl FromStr for RestorePoint {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
+        if text == "latest" {
+            return Ok(Self::Latest);
+        }
+        if let Ok(number) = text.parse() {
+            return Ok(Self::Revision(Revision(number)));
+        }
+
         let now = super::objects::time(runtime::wall_clock_millis());
-        let ago = humantime::parse_duration(text.trim_end_matches("ago")).ok();
-        let time = ago.and_then(|ago| now.checked_sub(ago)).or(humantime::parse_rfc3339(text).ok());
-        let revision = text.parse().ok().map(|number| Self::Revision(Revision(number)));
-        (revision.or(time.map(Self::Time)).or((text == "latest").then_some(Self::Latest))).ok_or(
-            "expected latest, a revision, or a time such as 10m (ago) or 2030-01-31T14:05:00Z",
-        )
+        if let Ok(ago) = humantime::parse_duration(text.trim_end_matches("ago"))
+            && let Some(time) = now.checked_sub(ago)
+        {
+            return Ok(Self::Time(time));
+        }
+        if let Ok(time) = humantime::parse_rfc3339(text) {
+            return Ok(Self::Time(time));
+        }
+        Err("expected latest, a revision, or a time such as 10m (ago) or 2030-01-31T14:05:00Z")
     }
 }
 
 impl RestorePoint {
-    /// Returns where `point` is, and where this is, in one unit. The log ends at `last`.
-    pub(super) fn locate(self, point: &Point, last: LogIndex) -> (u64, u64) {
+    /// Returns the goal as a number: a revision, a time, or the `last` index of the log.
+    pub(super) fn goal(self, last: LogIndex) -> u64 {
         match self {
-            Self::Latest => (point.index.0, last.0),
-            Self::Revision(revision) => (point.revision.0, revision.0),
+            Self::Latest => last.0,
+            Self::Revision(revision) => revision.0,
             Self::Time(time) => {
-                let millis = time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-                (point.wall_millis, millis as u64)
+                time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
             }
+        }
+    }
+
+    /// Returns where `point` is, in the unit of the [`goal`](Self::goal).
+    pub(super) fn position_of(self, point: &Point) -> u64 {
+        match self {
+            Self::Latest => point.index.0,
+            Self::Revision(_) => point.revision.0,
+            Self::Time(_) => point.wall_millis,
         }
     }
 }
@@ -84,13 +105,13 @@ pub enum Progress {
 /// A temporary state. Dropping it removes its files, which blocks.
 pub(super) struct Scratch {
     pub(super) state: Arc<dyn StateStore>,
-    _files: Files,
+    _files: TempDir,
 }
 
 /// A directory that is removed when this is dropped.
-pub(super) struct Files(pub(super) Option<PathBuf>);
+pub(super) struct TempDir(pub(super) Option<PathBuf>);
 
-impl Drop for Files {
+impl Drop for TempDir {
     fn drop(&mut self) {
         if let Some(path) = &self.0 {
             // The next use of the directory replaces what is left.
@@ -106,9 +127,12 @@ impl Scratch {
         path: Option<PathBuf>,
     ) -> Result<Self> {
         runtime::blocking(move || {
-            let files = Files(path.clone());
-            let (path, log_id) = (path.unwrap_or_default(), runtime::random_u128());
+            let files = TempDir(path.clone());
+            let path = path.unwrap_or_default();
+            let log_id = runtime::random_u128();
             fs::create_dir_all(&path).map_err(StorageError::wrap("cannot create", &path))?;
+
+            // An engine creates a log as well, which is not needed.
             engine.create(&path, log_id)?;
             let storage = engine.open(&path, log_id)?;
             storage.log.close();
@@ -124,7 +148,8 @@ pub(super) struct Replay<'a> {
     pub(super) state: &'a Arc<dyn StateStore>,
     /// Its memory budget.
     pub(super) config: Config,
-    /// Whether it runs beside a replica. Then it holds one object at a time, and pauses for as long as it works.
+    /// Whether it runs beside a replica. Then it holds one object at a time, and pauses for as long
+    /// as it works.
     pub(super) is_background: bool,
     pub(super) progress: &'a (dyn Fn(Progress) + Sync),
 }
@@ -133,8 +158,8 @@ pub(super) struct Replay<'a> {
 pub(super) struct Reached {
     /// The last state that can be restored.
     pub(super) point: Point,
-    /// The revision at which the hash began to differ. A later hash that is equal clears it: the replica that wrote the
-    /// segment had a corrupt state, but the right entries.
+    /// The revision at which the hash began to differ. A later hash that is equal clears it: the
+    /// replica that wrote the segment had a corrupt state, but the right entries.
     mismatch: Option<Revision>,
 }
 
@@ -143,11 +168,16 @@ impl Reached {
         Self { point: base.point, mismatch: None }
     }
 
+    /// Records a `replayed` state, and compares it with the `expected` one if that is at its entry.
     fn advance(&mut self, replayed: Point, expected: &Point) {
         if replayed.index == expected.index {
-            let differs = (replayed.revision, replayed.hash) != (expected.revision, expected.hash);
-            self.mismatch = differs.then(|| self.mismatch.unwrap_or(expected.revision));
+            if replayed.revision == expected.revision && replayed.hash == expected.hash {
+                self.mismatch = None;
+            } else {
+                self.mismatch.get_or_insert(expected.revision);
+            }
         }
+
         if self.mismatch.is_none() {
             self.point = replayed;
         }
@@ -155,7 +185,7 @@ impl Reached {
 }
 
 impl Replay<'_> {
-    /// Downloads objects in order, some ahead of the caller.
+    /// Downloads objects in order, some ahead of the caller. Each comes with its path.
     fn download<T>(
         &self,
         names: impl Iterator<Item = String> + Send + 'static,
@@ -163,20 +193,22 @@ impl Replay<'_> {
     where
         T: DeserializeOwned + Send + 'static,
     {
-        const CONCURRENT: usize = 8;
         let folder = self.folder.clone();
         let start = move |name: String| {
+            // In a task of its own, a download continues while the caller works.
             let folder = folder.clone();
             let get = async move { Ok((folder.path(&name), folder.get(&name).await?)) };
             let mut task = AbortOnDrop(runtime::spawn(get));
-            async move { (&mut task.0).await.map_err(|it| ArchiveError::Unavailable(it.to_string()))? }
+            async move {
+                (&mut task.0).await.map_err(|error| ArchiveError::Unavailable(error.to_string()))?
+            }
         };
-        stream::iter(names)
-            .map(start)
-            .buffered(if self.is_background { 1 } else { CONCURRENT })
-            .boxed()
+
+        let concurrent = if self.is_background { 1 } else { CONCURRENT_DOWNLOADS };
+        stream::iter(names).map(start).buffered(concurrent).boxed()
     }
 
+    /// Runs `work`. In the background, then pauses for as long as that took.
     async fn paced<T>(&self, work: impl Future<Output = T>) -> T {
         let begun = runtime::now();
         let output = work.await;
@@ -194,16 +226,27 @@ impl Replay<'_> {
             }
             error => error.into(),
         };
-        let (state, id, manifest) = (self.state.clone(), self.folder.cluster_id, base.clone());
-        let mut sink = runtime::blocking(move || SnapshotSink::begin(&*state, Some(id))).await?;
+
+        let state = self.state.clone();
+        let cluster_id = self.folder.cluster_id;
+        let mut sink =
+            runtime::blocking(move || SnapshotSink::begin(&*state, Some(cluster_id))).await?;
+
+        let manifest = base.clone();
         let names = (0..base.parts).map(move |number| manifest.part_name(number));
         let mut parts = self.download::<Vec<Bytes>>(names).enumerate();
         while let Some((number, part)) = parts.next().await {
             (self.progress)(Progress::Base(number as f64 / base.parts as f64));
             let (_, chunks) = part?;
-            let load = move || chunks.iter().try_for_each(|it| sink.take_chunk(it)).map(|()| sink);
-            sink = self.paced(runtime::blocking(load)).await.map_err(damaged)?;
+            let loading = runtime::blocking(move || {
+                for chunk in &chunks {
+                    sink.take_chunk(chunk)?;
+                }
+                Ok(sink)
+            });
+            sink = self.paced(loading).await.map_err(damaged)?;
         }
+
         runtime::blocking(move || sink.verify()?.install()).await.map_err(damaged)
     }
 
@@ -218,47 +261,77 @@ impl Replay<'_> {
         if let RestorePoint::Revision(revision) = at {
             replayer.stop_at(revision);
         }
-        let (mut point, mut previous) = (reached.point, None);
-        let (start, goal) = at.locate(&point, last);
-        let is_stopped =
-            |point: &Point| matches!(at, RestorePoint::Revision(last) if last <= point.revision);
-        let is_done = |point: &Point| point.index >= last || is_stopped(point);
-        let firsts = self.folder.segments().await?;
-        let earlier =
-            firsts.partition_point(|first| *first <= point.index.next()).saturating_sub(1);
-        let mut segments =
-            self.download::<Segment>(firsts.into_iter().skip(earlier).map(Segment::name));
+
+        let mut point = reached.point;
+        let mut last_stamp = None;
+        let start = at.position_of(&point);
+        let goal = at.goal(last);
+        let is_at_revision = |point: &Point| match at {
+            RestorePoint::Revision(wanted) => wanted <= point.revision,
+            _ => false,
+        };
+        let is_done = |point: &Point| point.index >= last || is_at_revision(point);
+
+        let mut segments = self.segments_after(point.index).await?;
         'log: while !is_done(&point) {
             let (path, segment) = segments.try_next().await?.ok_or_else(|| self.missing(&point))?;
             for block in segment.blocks {
-                let records = block.records();
-                let mut records =
-                    records.ok_or_else(|| ArchiveError::damaged(&path, "invalid block"))?;
-                if records.first().is_some_and(|first| first.index > point.index.next()) {
-                    return Err(self.missing(&point));
+                let mut records = self.records_after(&point, &block, &path)?;
+                records.retain(|record| record.index <= last);
+                let stamp_after_goal = match at {
+                    RestorePoint::Time(_) => cut_after(&mut records, goal),
+                    _ => None,
+                };
+                if let Some(record) = records.last() {
+                    last_stamp = entry::stamp(record);
                 }
-                records.retain(|record| record.index > point.index && record.index <= last);
-                let later = matches!(at, RestorePoint::Time(_))
-                    .then(|| cut_after(&mut records, goal))
-                    .flatten();
-                previous = records.last().map_or(previous, entry::stamp);
+
                 replayer = self.paced(replayer.apply(records)).await?;
                 point = Point::of_view(&replayer.view());
-                (self.progress)(Progress::Log(fraction(start, at.locate(&point, last).0, goal)));
-                if later.is_some_and(|later| is_clock_wrong(previous, later)) {
+                (self.progress)(Progress::Log(fraction(start, at.position_of(&point), goal)));
+
+                if stamp_after_goal.is_some_and(|next| is_clock_wrong(last_stamp, next)) {
                     return Err(ArchiveError::WrongClock(point.revision));
                 }
-                // The cluster has no hash for the middle of an entry.
-                if is_stopped(&point) {
+                // This may be the middle of an entry, for which the cluster has no hash.
+                if is_at_revision(&point) {
                     break 'log;
                 }
+
                 reached.advance(point, &segment.head.point);
-                if later.is_some() || is_done(&point) {
+                if stamp_after_goal.is_some() || is_done(&point) {
                     break 'log;
                 }
             }
         }
-        reached.mismatch.map_or(Ok(replayer), |revision| Err(ArchiveError::HashMismatch(revision)))
+
+        match reached.mismatch {
+            Some(revision) => Err(ArchiveError::HashMismatch(revision)),
+            None => Ok(replayer),
+        }
+    }
+
+    /// Downloads the segments from the one that has the entry after `index`.
+    async fn segments_after(
+        &self,
+        index: LogIndex,
+    ) -> Result<BoxStream<'static, Result<(String, Segment)>>> {
+        let firsts = self.folder.segments().await?;
+        let earlier = Segment::count_before(&firsts, index.next());
+        Ok(self.download(firsts.into_iter().skip(earlier).map(Segment::name)))
+    }
+
+    /// Returns the entries of `block` that follow `point`. Fails if entries are missing in between.
+    fn records_after(&self, point: &Point, block: &Block, path: &str) -> Result<Vec<LogRecord>> {
+        let Some(mut records) = block.records() else {
+            return Err(ArchiveError::damaged(path, "invalid block"));
+        };
+        if records.first().is_some_and(|first| first.index > point.index.next()) {
+            return Err(self.missing(point));
+        }
+
+        records.retain(|record| record.index > point.index);
+        Ok(records)
     }
 
     fn missing(&self, after: &Point) -> ArchiveError {
@@ -266,19 +339,25 @@ impl Replay<'_> {
     }
 }
 
-/// Removes the records from the first command after the time `millis` on. Returns the stamp of that command.
+/// Removes the first command that is later than `millis`, and all records after it. Returns the
+/// stamp of that command.
 fn cut_after(records: &mut Vec<LogRecord>, millis: u64) -> Option<Stamp> {
     let time = |record: &LogRecord| entry::stamp(record).map(|stamp| stamp.wall_millis);
     let first = records.iter().position(|record| time(record) > Some(millis))?;
-    entry::stamp(&records.split_off(first)[0])
+
+    let stamp = entry::stamp(&records[first]);
+    records.truncate(first);
+    stamp
 }
 
-/// Judges the wall clock in the stamps of two consecutive entries. Cluster time stops only between leaders, whose first
-/// entries have no stamp.
+/// Judges the wall clock in the stamps of two consecutive entries. Cluster time stops only between
+/// leaders, whose first entries have no stamp.
 fn is_clock_wrong(previous: Option<Stamp>, next: Stamp) -> bool {
     let offset = |stamp: Stamp| stamp.wall_millis.saturating_sub(stamp.cluster_millis);
-    previous.is_some_and(|previous| offset(next) > offset(previous) + CLOCK_DRIFT_MILLIS_MAX)
-        || next.wall_millis > runtime::wall_clock_millis() + CLOCK_SKEW_MILLIS_MAX
+    let has_jumped =
+        previous.is_some_and(|previous| offset(next) > offset(previous) + CLOCK_DRIFT_MILLIS_MAX);
+    let is_in_future = next.wall_millis > runtime::wall_clock_millis() + CLOCK_SKEW_MILLIS_MAX;
+    has_jumped || is_in_future
 }
 
 fn fraction(start: u64, now: u64, end: u64) -> f64 {

@@ -30,16 +30,20 @@ pub struct Selection {
 }
 
 impl Archive {
-    /// Creates a new cluster from a moment of the archive, as [`backup::restore`](crate::backup::restore) does from a
-    /// file. Leases and idempotency keys are those of that moment. Must be called inside a tokio runtime.
+    /// Creates a new cluster from a moment of the archive, as
+    /// [`backup::restore`](crate::backup::restore) does from a file. Leases and idempotency keys
+    /// are those of that moment. Must be called inside a tokio runtime.
     ///
-    /// If users changed after that moment, `users` must choose. Unless it is [`Users::Then`], the newest state is then restored as
-    /// well, which takes as much time and space again.
+    /// If users changed after that moment, `users` must choose between the old and the new ones.
+    /// Unless it is [`Users::Then`], the newest state is then restored as well, which takes as much
+    /// time and space again.
     ///
-    /// Not cancel safe: if it is dropped during its last step, the cluster is created nevertheless.
+    /// Not cancel safe: if the future is dropped during its last step, the cluster is still
+    /// created.
     ///
     /// # Errors
-    /// If the directory is not empty, or exactly that moment cannot be restored. The directory is left unchanged.
+    /// If the directory is not empty, or exactly that moment cannot be restored. The directory is
+    /// left unchanged.
     pub async fn restore(
         &self,
         selection: Selection,
@@ -48,13 +52,19 @@ impl Archive {
         progress: impl Fn(Progress) + Sync,
     ) -> Result<Restored> {
         let source = Source::select(self, selection.cluster_id, &progress).await?;
-        let (path, options) = (options.data_dir.join(SCRATCH), options.clone());
+        let scratch_path = options.data_dir.join(SCRATCH);
+        let options = options.clone();
         let restore = runtime::blocking(move || PendingRestore::begin(&options)).await?;
-        let (_, then) = source.replay(selection.at, &restore.storage.state).await?;
-        let mut latest = None;
-        if selection.at != RestorePoint::Latest && users != Some(Users::Then) {
-            latest = source.later_access(&then, users, path).await?;
-        }
+        let Replayed { access: then, .. } =
+            source.replay(selection.at, &restore.storage.state).await?;
+
+        let may_use_latest = selection.at != RestorePoint::Latest && users != Some(Users::Then);
+        let latest = if may_use_latest {
+            source.later_access(&then, users, scratch_path).await?
+        } else {
+            None
+        };
+
         runtime::blocking(move || {
             if let Some(latest) = latest {
                 Summary::replace_access(&*restore.storage.state, &latest)?;
@@ -84,12 +94,13 @@ impl Archive {
 
         lifetimes.sort_by_key(|(lifetime, _)| *lifetime.end());
         let Some((latest, cluster_id)) = lifetimes.pop() else { return Ok(None) };
+
         let follows_all = lifetimes.iter().all(|(other, _)| other.end() <= latest.start());
         Ok(follows_all.then_some(cluster_id))
     }
 
-    /// Restores a moment of the archive for reading, into a new directory below `parent`, which other users should not be able to
-    /// read. Must be called inside a tokio runtime.
+    /// Restores a moment of the archive for reading, into a new directory below `parent`, which
+    /// other users should not be able to read. Must be called inside a tokio runtime.
     ///
     /// Cancel safe.
     ///
@@ -102,19 +113,22 @@ impl Archive {
         progress: impl Fn(Progress) + Sync,
     ) -> Result<ArchivedStore> {
         let source = Source::select(self, selection.cluster_id, &progress).await?;
-        let scratch = scratch(parent.join(format!("axon-{:032x}", runtime::random_u128()))).await?;
-        let (view, _) = source.replay(selection.at, &scratch.state).await?;
+        let name = format!("axon-{:032x}", runtime::random_u128());
+        let scratch = scratch_on_disk(parent.join(name)).await?;
+
+        let view = source.replay(selection.at, &scratch.state).await?.view;
         let contents = Contents::read(&*scratch.state.view()?)?;
         Ok(ArchivedStore { contents, view, _scratch: scratch })
     }
 }
 
-async fn scratch(path: PathBuf) -> Result<Scratch> {
+async fn scratch_on_disk(path: PathBuf) -> Result<Scratch> {
     let engine = DiskEngine::new(Config::default().memory().page_cache_bytes);
     Scratch::create(Arc::new(engine), Some(path)).await
 }
 
-/// The store as it was at an archived moment. Returned by [`Archive::read`]. Dropping it removes its files.
+/// The store as it was at an archived moment. Returned by [`Archive::read`]. Dropping it removes
+/// its files.
 pub struct ArchivedStore {
     contents: Contents,
     view: View,
@@ -146,6 +160,12 @@ impl ArchivedStore {
     }
 }
 
+/// A restored state.
+struct Replayed {
+    view: View,
+    access: Arc<Access>,
+}
+
 /// The folder that is restored.
 struct Source<'a> {
     folder: Folder,
@@ -158,6 +178,7 @@ struct Source<'a> {
 }
 
 impl<'a> Source<'a> {
+    /// Opens the folder of the cluster `id`, or else the only one.
     async fn select(
         archive: &Archive,
         id: Option<ClusterId>,
@@ -165,6 +186,7 @@ impl<'a> Source<'a> {
     ) -> Result<Self> {
         let mut folders = Folder::all(archive).await?;
         folders.retain(|folder| id.is_none_or(|id| id == folder.cluster_id));
+
         match &folders[..] {
             [only] => Self::open(only.clone(), progress).await,
             [] => {
@@ -174,9 +196,10 @@ impl<'a> Source<'a> {
             several => {
                 let mut clusters = Vec::new();
                 for folder in several {
-                    let source = tolerate(Self::open(folder.clone(), progress).await)?;
-                    let text = source
-                        .map_or_else(|it| it.to_string(), |it| windows(&it.catalog.windows()));
+                    let text = match tolerate(Self::open(folder.clone(), progress).await)? {
+                        Ok(source) => windows(&source.catalog.windows()),
+                        Err(damage) => damage.to_string(),
+                    };
                     clusters.push((folder.cluster_id, text));
                 }
                 Err(ArchiveError::SeveralClusters(clusters))
@@ -186,98 +209,124 @@ impl<'a> Source<'a> {
 
     async fn open(folder: Folder, progress: &'a (dyn Fn(Progress) + Sync)) -> Result<Self> {
         use ArchiveError::{KeyRequired, NotEncrypted, WrongKey};
-        if let Err(error @ (WrongKey | KeyRequired | NotEncrypted)) =
-            tolerate(folder.get::<u128>(ORIGIN).await)?
-        {
+
+        // A restore does not need the origin, but with the wrong key every object would look
+        // damaged.
+        let origin = tolerate(folder.get::<u128>(ORIGIN).await)?;
+        if let Err(error @ (WrongKey | KeyRequired | NotEncrypted)) = origin {
             return Err(error);
         }
-        // In this order, the log reaches every base.
-        let (bases, base_damage) = folder.bases(&[]).await?;
-        let (head, head_damage) = folder.find_head().await?;
-        Ok(Self { folder, catalog: Catalog { head, bases }, head_damage, base_damage, progress })
+
+        // A base is uploaded only once the log has reached it. So a head that is read later reaches
+        // all of these bases.
+        let bases = folder.bases(&[]).await?;
+        let head = folder.find_head().await?;
+
+        Ok(Self {
+            folder,
+            catalog: Catalog { head: head.found, bases: bases.found },
+            head_damage: head.damage,
+            base_damage: bases.damage,
+            progress,
+        })
     }
 
     /// Returns the bases from which the log leads to `at`, newest first.
     fn bases_for(&self, at: RestorePoint) -> Result<Vec<&Base>> {
         let Catalog { head, bases } = &self.catalog;
-        let (newest, goal) = at.locate(&head.point, head.point.index);
-        let needs_the_end = at == RestorePoint::Latest || goal > newest;
-        let leads_there = |base: &&Base| {
-            let [from, to] =
-                [base.point, self.catalog.end_of(base)].map(|it| at.locate(&it, head.index).0);
-            (from <= goal || at == RestorePoint::Latest) && goal <= to
-        };
-        let usable: Vec<_> = bases.iter().rev().filter(leads_there).collect();
-        match (&self.head_damage, self.catalog.windows().last()) {
-            (Some(damage), Some(window)) if needs_the_end => Err(ArchiveError::Incomplete {
-                reached: window.to.revision,
-                cause: damage.clone().into(),
-            }),
-            _ => Ok(usable),
+        let is_latest = at == RestorePoint::Latest;
+        let goal = at.goal(head.point.index);
+
+        let needs_the_end = is_latest || goal > at.position_of(&head.point);
+        if needs_the_end
+            && let Some(damage) = &self.head_damage
+            && let Some(window) = self.catalog.windows().last()
+        {
+            let cause = damage.clone().into();
+            return Err(ArchiveError::Incomplete { reached: window.to.revision, cause });
         }
+
+        let leads_there = |base: &&Base| {
+            let starts_before = is_latest || at.position_of(&base.point) <= goal;
+            starts_before && goal <= at.position_of(&self.catalog.end_of(base))
+        };
+        Ok(bases.iter().rev().filter(leads_there).collect())
     }
 
-    /// Restores `at` into `state`, and makes a checkpoint.
-    async fn replay(
-        &self,
-        at: RestorePoint,
-        state: &Arc<dyn StateStore>,
-    ) -> Result<(View, Arc<Access>)> {
+    /// Restores `at` into `state`, from the newest base that can be loaded, and makes a checkpoint.
+    async fn replay(&self, at: RestorePoint, state: &Arc<dyn StateStore>) -> Result<Replayed> {
         let Self { folder, catalog, progress, .. } = self;
         let replay =
             Replay { folder, state, config: Config::default(), is_background: false, progress };
-        let mut damage = self.base_damage.clone();
+
+        let mut last_damage = self.base_damage.clone();
         for base in self.bases_for(at)? {
-            if let Some(damage) = damage {
+            if let Some(damage) = last_damage {
                 progress(Progress::SkippedBase(damage));
             }
-            damage = tolerate(replay.load(base).await)?.err();
-            if damage.is_some() {
-                continue;
+            match tolerate(replay.load(base).await)? {
+                Ok(()) => return self.replay_log(&replay, base, at).await,
+                Err(damage) => last_damage = Some(damage),
             }
-            let last = if at == RestorePoint::Latest {
-                catalog.head.index
-            } else {
-                catalog.end_of(base).index
-            };
-            let mut reached = Reached::new(base);
-            let replayer = tolerate(replay.run(at, last, &mut reached).await)?.map_err(
-                |cause| match cause {
-                    ArchiveError::WrongClock(_) => cause,
-                    _ => ArchiveError::Incomplete {
-                        reached: reached.point.revision,
-                        cause: cause.into(),
-                    },
-                },
-            )?;
-            let reader = replayer.finish().await?;
-
-            let revision = reader.view().revision();
-            if matches!(at, RestorePoint::Revision(wanted) if wanted != revision) {
-                return Err(ArchiveError::Migrated(revision));
-            }
-            return Ok((reader.view(), reader.access()));
         }
-        Err(damage.unwrap_or_else(|| ArchiveError::OutsideWindow(catalog.windows())))
+        Err(last_damage.unwrap_or_else(|| ArchiveError::OutsideWindow(catalog.windows())))
     }
 
-    /// Returns the newest users, roles and tokens if they differ from `then`, and `choice` wants them.
+    /// Replays the log from the loaded `base` up to `at`.
+    async fn replay_log(
+        &self,
+        replay: &Replay<'_>,
+        base: &Base,
+        at: RestorePoint,
+    ) -> Result<Replayed> {
+        let last = match at {
+            RestorePoint::Latest => self.catalog.head.index,
+            _ => self.catalog.end_of(base).index,
+        };
+
+        let mut reached = Reached::new(base);
+        let replayer = match tolerate(replay.run(at, last, &mut reached).await)? {
+            Ok(replayer) => replayer,
+            Err(error @ ArchiveError::WrongClock(_)) => return Err(error),
+            Err(damage) => {
+                let reached = reached.point.revision;
+                return Err(ArchiveError::Incomplete { reached, cause: damage.into() });
+            }
+        };
+        let reader = replayer.finish().await?;
+
+        // A step of a migration may have skipped over the wanted revision.
+        let revision = reader.view().revision();
+        if matches!(at, RestorePoint::Revision(wanted) if wanted != revision) {
+            return Err(ArchiveError::Migrated(revision));
+        }
+        Ok(Replayed { view: reader.view(), access: reader.access() })
+    }
+
+    /// Returns the newest users, roles and tokens if they may differ from `then`, and `choice`
+    /// wants them. Without a choice, it fails if they differ.
     async fn later_access(
         &self,
         then: &Access,
         choice: Option<Users>,
         path: PathBuf,
     ) -> Result<Option<Arc<Access>>> {
+        // The digest usually saves the second restore. It is current unless there is a backlog.
         let head = &self.catalog.head;
         if head.point.index == head.index && users::digest(then) == head.users {
             return Ok(None);
         }
-        let scratch = scratch(path).await?;
+
+        let scratch = scratch_on_disk(path).await?;
         let latest = tolerate(self.replay(RestorePoint::Latest, &scratch.state).await)?;
-        let changes = match (latest, choice) {
-            (latest, Some(_)) => return Ok(Some(latest?.1)),
-            (Ok((_, latest)), None) => users::changes(then, &latest),
-            (Err(error), None) => vec![format!("the changes cannot be listed ({error})")],
+        let latest = latest.map(|replayed| replayed.access);
+        if choice.is_some() {
+            return latest.map(Some);
+        }
+
+        let changes = match latest {
+            Ok(latest) => users::changes(then, &latest),
+            Err(error) => vec![format!("the changes cannot be listed ({error})")],
         };
         if changes.is_empty() { Ok(None) } else { Err(ArchiveError::UsersChanged(changes)) }
     }

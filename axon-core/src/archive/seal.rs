@@ -1,13 +1,15 @@
 //! The envelope of every object: its path, encryption, and a checksum.
 //!
 //! ```text
-//! "AXAR" | format u8 | key id [8] | salt [32] | length u8, path | content | tag [16] | crc32c u32, little endian
+//! "AXAR" | format u8 | key id [8] | salt [32] | length u8, path
+//!        | content | tag [16] | crc32c u32, little endian
 //! ```
 //!
-//! The content is encrypted with AES-256-GCM, and all before it is authenticated. Each object has a key of its own,
-//! HMAC-SHA256 of the random salt, so the nonce is constant. Plain text has zeros as key id and salt, and no tag.
+//! The content is encrypted with AES-256-GCM, and the header is authenticated with it. Each object
+//! has a key of its own, the HMAC-SHA256 of its random salt, so the nonce can be constant. Plain
+//! text has zeros as key id and salt, and no tag.
 //!
-//! The checksum, the key id and the path tell a damaged object, a wrong key and a swapped object apart.
+//! The checksum detects a damaged object, the key id a wrong key, and the path a swapped object.
 
 use super::error::{ArchiveError, Result};
 use crate::error::{ConfigError, StorageError};
@@ -46,6 +48,7 @@ impl Key {
         *hmac::sign(&self.0, b"key id").as_ref().first_chunk().expect("a digest has 32 bytes")
     }
 
+    /// Derives the key of the object with this `salt`.
     fn cipher(&self, salt: &[u8; 32]) -> (LessSafeKey, Nonce) {
         let key = UnboundKey::new(&AES_256_GCM, hmac::sign(&self.0, salt).as_ref());
         let key = key.expect("a digest has 32 bytes");
@@ -71,21 +74,26 @@ impl From<Key> for Encryption {
 impl Encryption {
     /// Returns the object for `path`.
     pub(super) fn seal(&self, path: &str, content: &[u8]) -> Bytes {
-        let (mut id, mut salt) = (NO_KEY, [0; 32]);
+        let mut id = NO_KEY;
+        let mut salt = [0; 32];
         if let Self::Key(key) = self {
             id = key.id();
             SystemRandom::new().fill(&mut salt).expect("the system has random numbers");
         }
+
         let length = u8::try_from(path.len()).expect("paths are short");
         let header = [&MAGIC[..], &[FORMAT as u8], &id, &salt, &[length], path.as_bytes()].concat();
+
         let mut object = Vec::with_capacity(content.len() + OVERHEAD_BYTES);
         object.put_slice(&header);
         object.put_slice(content);
         if let Self::Key(key) = self {
-            let ((cipher, nonce), content) = (key.cipher(&salt), &mut object[header.len()..]);
+            let (cipher, nonce) = key.cipher(&salt);
+            let content = &mut object[header.len()..];
             let tag = cipher.seal_in_place_separate_tag(nonce, Aad::from(&header), content);
             object.put_slice(tag.expect("objects are far below the limit of GCM").as_ref());
         }
+
         object.put_u32_le(crc32c::crc32c(&object));
         object.into()
     }
@@ -99,9 +107,10 @@ impl Encryption {
     pub(super) fn unseal_since(&self, format_min: u32, path: &str, object: Bytes) -> Result<Bytes> {
         let damaged = |reason| ArchiveError::damaged(path, reason);
         let mut object = Vec::from(object);
-        let checked = object.split_last_chunk_mut();
-        let checked = checked.filter(|(rest, crc)| crc32c::crc32c(rest).to_le_bytes() == **crc);
-        let (checked, _) = checked.ok_or_else(|| damaged("checksum mismatch"))?;
+        let checked = match object.split_last_chunk_mut() {
+            Some((rest, crc)) if crc32c::crc32c(rest).to_le_bytes() == *crc => rest,
+            _ => return Err(damaged("checksum mismatch")),
+        };
 
         let header = Header::parse(checked).ok_or_else(|| damaged("invalid header"))?;
         check_format(path, header.format.into(), format_min)?;
@@ -169,6 +178,7 @@ mod tests {
         assert_eq!(key.unseal("a/b", object.clone()).unwrap(), "secret");
         assert!(!object.windows(6).any(|bytes| bytes == b"secret"));
         assert_ne!(object, key.seal("a/b", b"secret"));
+
         for at in 0..object.len() - 4 {
             let mut flipped = object[..object.len() - 4].to_vec();
             flipped[at] ^= 1;
@@ -177,6 +187,7 @@ mod tests {
                 assert!(key.unseal("a/b", forged.into()).is_err(), "byte {at}");
             }
         }
+
         let plain = Encryption::Plaintext.seal("a/b", b"forged");
         assert_eq!(key.unseal("a/b", plain), Err(ArchiveError::NotEncrypted));
     }

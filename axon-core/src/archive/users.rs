@@ -1,6 +1,7 @@
 //! How users, roles and tokens differ between two moments.
 //!
-//! Signing in and using a token are not changes. Signing out is one, because a restore would revive the session.
+//! Signing in and using a token are not changes. Signing out is one, because a restore would revive
+//! the session.
 
 use crate::access::Access;
 use crate::runtime::codec;
@@ -23,6 +24,7 @@ fn items(access: &Access) -> BTreeMap<String, u64> {
         let hash = items.entry(item).or_default();
         *hash = xxh3_64_with_seed(content, *hash);
     };
+
     add("the enforcement of permissions".into(), &[access.disabled.into()]);
     for (name, user) in &access.users {
         add(format!("user {name}"), &codec::encode(user));
@@ -43,8 +45,11 @@ pub(super) fn digest(access: &Access) -> u64 {
     xxh3_64(&codec::encode(&items(access)))
 }
 
+/// Describes each difference between `then` and `latest`.
 pub(super) fn changes(then: &Access, latest: &Access) -> Vec<String> {
-    let (mut added, mut changes) = (items(latest), Vec::new());
+    // What is left of these after the loop is new.
+    let mut added = items(latest);
+    let mut changes = Vec::new();
     for (item, hash) in items(then) {
         match added.remove(&item) {
             None => changes.push(format!("{item} was removed")),
@@ -52,6 +57,7 @@ pub(super) fn changes(then: &Access, latest: &Access) -> Vec<String> {
             Some(_) => {}
         }
     }
+
     changes.extend(added.into_keys().map(|item| format!("{item} was added")));
     changes
 }

@@ -12,51 +12,71 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// How long a base waits for the log to reach it.
 const LOG_DEADLINE: Duration = Duration::from_mins(10);
-/// A large base must not start again because of one request.
+/// The attempts to upload one part. A large base must not start again because of one request.
 const PART_ATTEMPTS: usize = 5;
 
 /// Runs until the replica stops.
 pub(super) async fn run(archiver: Arc<Archiver>) {
-    let (config, mut ticks) = (&archiver.config, archiver.replica.ticks());
-    let mut listed: Option<Instant> = None;
+    let mut ticks = archiver.replica.ticks();
+    let mut listed_at: Option<Instant> = None;
+
     loop {
         ticks.next().await;
-        if archiver.known().catalog.head.gaps.is_empty() {
+        if archiver.known().catalog.head.is_empty() {
             continue;
         }
-        let is_settled = archiver.known().catalog.current_base().and_then(Base::success).is_some();
-        let interval = if is_settled { archiver.slow_interval() } else { config.archive_interval };
-        let is_due = || {
-            let is_due = archiver.known().catalog.is_base_due(config.archive_base_interval);
-            is_due && archiver.is_maintainer()
-        };
-        if listed.is_some_and(|at| at.elapsed() < interval) && !is_due() {
+
+        let interval = listing_interval(&archiver);
+        let is_listing_fresh = listed_at.is_some_and(|at| at.elapsed() < interval);
+        if is_listing_fresh && !must_upload(&archiver) {
             continue;
         }
-        listed = Some(runtime::now());
-        let mut result = archiver.list_bases().await;
-        if result.is_ok() && is_due() {
-            result = upload(&archiver).await;
-        }
+
+        listed_at = Some(runtime::now());
+        let result = list_and_upload(&archiver).await;
         if archiver.record(Job::Bases, result).is_none() {
             sleep(archiver.slow_interval() / 2).await;
         }
     }
 }
 
+/// Returns the time between two listings. It is short while a base or its verification is awaited.
+fn listing_interval(archiver: &Archiver) -> Duration {
+    let is_verified = archiver.known().catalog.current_base().and_then(Base::success).is_some();
+    if is_verified { archiver.slow_interval() } else { archiver.config.archive_interval }
+}
+
+fn must_upload(archiver: &Archiver) -> bool {
+    let is_due = archiver.known().catalog.is_base_due(archiver.config.archive_base_interval);
+    is_due && archiver.is_maintainer()
+}
+
+async fn list_and_upload(archiver: &Archiver) -> Result<()> {
+    // The listing comes first: another replica may have uploaded the base that seems due.
+    archiver.list_bases().await?;
+    if must_upload(archiver) {
+        upload(archiver).await?;
+    }
+    Ok(())
+}
+
+/// Uploads a snapshot of the state: its parts, and then the manifest that makes it a base.
 async fn upload(archiver: &Archiver) -> Result<()> {
     let Archiver { replica, folder, config, .. } = archiver;
     let source = replica.snapshot(config.request_timeout).await?;
-    let (summary, mut ticks) = (source.summary(), replica.ticks());
+    let summary = source.summary();
     let point = Point::of_checkpoint(summary);
-    // Until then, this state may be that of another copy of the cluster.
+
+    // Until the archived log has reached this state, it may be that of another copy of the cluster.
+    let mut ticks = replica.ticks();
     let log_reaches_it = async {
         while archiver.known().catalog.head.index < point.index {
             ticks.next().await;
         }
     };
-    let late = |_| ArchiveError::Unavailable("the upload of the log is too far behind".into());
-    timeout(LOG_DEADLINE, log_reaches_it).await.map_err(late)?;
+    let timed_out = |_| ArchiveError::Unavailable("the upload of the log is too far behind".into());
+    timeout(LOG_DEADLINE, log_reaches_it).await.map_err(timed_out)?;
+
     let mut base = Base {
         point,
         nonce: runtime::random_u128() as u64,
@@ -65,7 +85,7 @@ async fn upload(archiver: &Archiver) -> Result<()> {
         ..Base::default()
     };
     if let Err(error) = upload_parts(archiver, source, &mut base).await {
-        // What stays is left to retention.
+        // Clean up if possible. Retention deletes the parts that remain.
         for number in 0..base.parts {
             if folder.delete(&base.part_name(number)).await.is_err() {
                 break;
@@ -73,33 +93,44 @@ async fn upload(archiver: &Archiver) -> Result<()> {
         }
         return Err(error);
     }
+
     folder.put_new(&base.name(), base).await?;
     tracing::info!(revision = %point.revision, "archived a base");
     archiver.list_bases().await
 }
 
+/// Uploads the chunks of `source`, and counts the parts in `base`.
 async fn upload_parts(
     archiver: &Archiver,
     mut source: SnapshotSource,
     base: &mut Base,
 ) -> Result<()> {
     loop {
-        let chunks;
-        (chunks, source) = runtime::paced(move || next_part(source)).await?;
+        let (chunks, rest) = runtime::paced(move || next_part(source)).await?;
+        source = rest;
         if chunks.is_empty() {
             return Ok(());
         }
-        let (name, mut attempts) = (base.part_name(base.parts), 1..PART_ATTEMPTS);
+
+        // The part is counted first, since an upload that fails may still take effect.
+        let name = base.part_name(base.parts);
         base.parts += 1;
+
+        let mut failures = 0;
         while let Err(error) = archiver.folder.put_new(&name, chunks.clone()).await {
-            attempts.next().ok_or(error)?;
+            failures += 1;
+            if failures == PART_ATTEMPTS {
+                return Err(error);
+            }
             sleep(archiver.config.archive_interval).await;
         }
     }
 }
 
+/// Reads the chunks of the next part, and hands `source` back. Blocks on the disk.
 fn next_part(mut source: SnapshotSource) -> Result<(Vec<Bytes>, SnapshotSource)> {
-    let (mut chunks, mut bytes) = (Vec::new(), 0);
+    let mut chunks = Vec::new();
+    let mut bytes = 0;
     while bytes < OBJECT_BYTES
         && let Some(chunk) = source.next_chunk()?
     {

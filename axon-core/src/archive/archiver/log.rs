@@ -1,13 +1,15 @@
 //! Uploads the log.
 //!
 //! * Only applied entries are uploaded, so all writers upload the same ones.
-//! * A segment is named after its first entry, and written only if it is absent. So there is one chain without a lock: a
-//!   writer that loses reads the other's segment, and continues after it.
+//! * A segment is named after its first entry, and written only if it is absent. So there is one
+//!   chain without a lock: a writer that loses reads the other's segment, and continues after it.
+//! * One replica is chosen to write, but any other takes over when the head has stalled.
 //! * A replica compares each new head with its own log. If they differ, it stops archiving.
-//! * A replica keeps its log until it has seen it in the archive, within the limits that `raft/replica/purge.rs` sets. When no replica
-//!   has the next entry any more, the chain continues after a gap.
+//! * A replica keeps its log until it has seen it in the archive, within the limits that
+//!   `raft/replica/purge.rs` sets. When no replica has the next entry any more, the chain continues
+//!   after a gap, which is a segment without entries.
 
-use super::{Archiver, Job};
+use super::{Archiver, Job, Role};
 use crate::archive::error::{ArchiveError, Result};
 use crate::archive::folder::tolerate;
 use crate::archive::objects::{
@@ -23,50 +25,64 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// Any replica writes when the head is behind it, and has not changed for so many intervals.
+/// Any replica writes when the head is behind it, and has not changed for this many intervals.
 const TAKEOVER_INTERVALS: u32 = 6;
-/// A gap is made only when the head has not changed for so many: longer than any writer is silent.
+/// A gap is made only when the head has not changed for this many intervals: longer than any writer
+/// is silent.
 const GAP_INTERVALS: u32 = 18;
-/// And long enough for a replica with the entries to restart.
+/// The least such time: long enough for a replica that has the entries to restart.
 const GAP_AFTER_MIN: Duration = Duration::from_secs(90);
 /// How long a round waits for a quorum. Without one, it uploads what is applied.
 const QUORUM_DEADLINE: Duration = Duration::from_millis(500);
 /// The interval between rounds while disk space is scarce.
 const HURRIED_INTERVAL: Duration = Duration::from_millis(500);
-/// The entries of a segment, however well they compress.
+/// The most bytes of entries in a segment, however well they compress.
 const ENTRY_BYTES_MAX: u64 = 64 << 20;
 
 /// Runs until the replica stops, or the archive turns out to be another's.
 pub(super) async fn run(archiver: Arc<Archiver>) {
-    let (replica, interval) = (&archiver.replica, archiver.config.archive_interval);
-    let (mut stopping, mut ticks) = (replica.archiving().stopping(), replica.ticks());
+    let replica = &archiver.replica;
+    let mut stopping = replica.archiving().stopping();
+    let mut ticks = replica.ticks();
     while !(replica.has_joined() || *stopping.borrow()) {
         ticks.next().await;
     }
+
     let mut writer = Writer::new(&archiver);
     while replica.fault().is_none() && replica.state_health().corrupt.get().is_none() {
-        let due = runtime::now() + interval;
+        let due = runtime::now() + archiver.config.archive_interval;
         writer.is_last_round = *stopping.borrow();
         let result = writer.round().await;
+
         let has_diverged = matches!(result, Err(ArchiveError::Diverged(_)));
         let round = archiver.record(Job::Log, result);
         if round.is_none() {
-            (writer.id, writer.target) = (None, None);
+            // After an error, the next round probes the archive again.
+            writer.id = None;
+            writer.target = None;
         }
-        replica.archiving().state().writable = writer.id.filter(|_| round != Some(Round::Unable));
-        match round {
-            Some(Round::More) => {}
-            _ if has_diverged || writer.is_last_round => break,
-            _ => tokio::select! {
-                () = sleep_until(due) => {}
-                () = space_is_needed(replica, &mut ticks), if round == Some(Round::Done) => {
-                    // It counts whole intervals.
-                    writer.unchanged = writer.unchanged.saturating_sub(1);
-                }
-                _ = stopping.wait_for(|stops| *stops) => {}
-            },
+
+        // The peers choose the writers by this.
+        let writable = if round == Some(Round::Unable) { None } else { writer.id };
+        replica.archiving().state().writable = writable;
+
+        if round == Some(Round::More) {
+            continue;
+        }
+        if has_diverged || writer.is_last_round {
+            break;
+        }
+
+        tokio::select! {
+            () = sleep_until(due) => {}
+            () = space_is_needed(replica, &mut ticks), if round == Some(Round::Done) => {
+                // An early round must not count as a whole interval.
+                writer.unchanged = writer.unchanged.saturating_sub(1);
+            }
+            _ = stopping.wait_for(|stops| *stops) => {}
         }
     }
+
     replica.archiving().state().writable = None;
 }
 
@@ -95,6 +111,28 @@ enum Round {
     Unable,
 }
 
+/// What the next segment holds.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Link {
+    Entries,
+    Gap,
+}
+
+/// The state that an upload leads to.
+#[derive(Clone, Copy)]
+struct Target {
+    point: Point,
+    /// The digest of its users.
+    users: u64,
+}
+
+/// What a round has read from the bucket.
+struct Reading {
+    archive_id: u128,
+    /// Whether the stored head is at the end of the chain.
+    is_head_current: bool,
+}
+
 struct Writer<'a> {
     archiver: &'a Archiver,
     /// The id of the archive; `None` until it is probed, and after an error.
@@ -105,165 +143,249 @@ struct Writer<'a> {
     unchanged: u32,
     /// When this replica last wrote the head.
     written: Instant,
-    /// The state and the users that the upload of a backlog leads to.
-    target: Option<(Point, u64)>,
-    /// The replica stops, and there may be no other one left.
+    /// Where the backlog ends, while this replica uploads one.
+    target: Option<Target>,
+    /// Whether the replica is stopping. It then writes in any case: no other one may be left.
     is_last_round: bool,
 }
 
 impl<'a> Writer<'a> {
     fn new(archiver: &'a Archiver) -> Self {
-        let (head, written) = (Head::default(), runtime::now());
-        Self { archiver, id: None, head, unchanged: 0, written, target: None, is_last_round: false }
+        Self {
+            archiver,
+            id: None,
+            head: Head::default(),
+            unchanged: 0,
+            written: runtime::now(),
+            target: None,
+            is_last_round: false,
+        }
     }
 
     /// Reads the head, and uploads at most one segment.
     async fn round(&mut self) -> Result<Round> {
-        let Archiver { replica, config, .. } = self.archiver;
-        let (id, is_stored) = self.read_head().await?;
+        let replica = &self.archiver.replica;
+        let Reading { archive_id, is_head_current } = self.read_head().await?;
         if !replica.has_joined() || !self.compare().await? {
             return Ok(Round::Unable);
         }
-        let is_behind = self.head.index < *replica.reader().applied().borrow();
-        let is_new = self.head.gaps.is_empty();
-        if is_behind && !is_new && !replica.has_entry(self.head.index.next()) {
-            let waited = config.archive_interval * self.unchanged;
-            let is_lost = self.unchanged >= GAP_INTERVALS && waited >= GAP_AFTER_MIN;
-            let is_lost = is_lost && self.archiver.peers_with(id).next().is_none();
-            return if is_lost { self.write(true).await } else { Ok(Round::Unable) };
+
+        let has_new_entries = self.head.index < *replica.reader().applied().borrow();
+        let is_new_archive = self.head.is_empty();
+        let continues_chain = has_new_entries && !is_new_archive;
+        if continues_chain && !replica.has_entry(self.head.index.next()) {
+            if self.is_next_entry_lost(archive_id) {
+                return self.write(Link::Gap).await;
+            }
+            return Ok(Round::Unable);
         }
-        let is_abandoned = self.unchanged >= TAKEOVER_INTERVALS
-            && self.archiver.known().lag >= config.archive_interval * TAKEOVER_INTERVALS;
-        let writes = self.archiver.is_chosen(id, true) || is_abandoned || self.is_last_round;
+
         // The head of an idle cluster is rewritten, so that the window includes the idle time.
-        let is_due =
-            is_behind || !is_stored || self.written.elapsed() >= self.archiver.slow_interval();
-        if (writes && is_due) || self.target.is_some() {
-            self.write(is_new).await
-        } else {
-            Ok(Round::Done)
+        let is_head_old = self.written.elapsed() >= self.archiver.slow_interval();
+        let is_due = has_new_entries || !is_head_current || is_head_old;
+        let starts_upload = is_due && self.should_write(archive_id);
+        if !starts_upload && self.target.is_none() {
+            return Ok(Round::Done);
         }
+
+        // An archive begins with a gap, for the time before it.
+        self.write(if is_new_archive { Link::Gap } else { Link::Entries }).await
     }
 
-    /// Returns the id of the archive, and whether its head is up to date.
-    async fn read_head(&mut self) -> Result<(u128, bool)> {
+    /// Reports whether no replica is going to upload the next entry, which this one has purged.
+    fn is_next_entry_lost(&self, archive_id: u128) -> bool {
+        let waited = self.archiver.config.archive_interval * self.unchanged;
+        let has_waited_enough = self.unchanged >= GAP_INTERVALS && waited >= GAP_AFTER_MIN;
+        has_waited_enough && self.archiver.peers_with(archive_id).next().is_none()
+    }
+
+    /// Reports whether it is up to this replica to write.
+    fn should_write(&self, archive_id: u128) -> bool {
+        let takeover_lag = self.archiver.config.archive_interval * TAKEOVER_INTERVALS;
+        let is_abandoned =
+            self.unchanged >= TAKEOVER_INTERVALS && self.archiver.known().lag >= takeover_lag;
+        self.archiver.is_chosen(archive_id, Role::LogWriter) || is_abandoned || self.is_last_round
+    }
+
+    /// Reads the head from the bucket, and adopts it if it is newer than the known one.
+    async fn read_head(&mut self) -> Result<Reading> {
         let folder = &self.archiver.folder;
         let stored = tolerate(folder.get::<Head>(HEAD).await)?.unwrap_or_default();
         if stored.index < self.head.index {
             self.check_for_rollback().await?;
         }
-        let id = match self.id {
+
+        let archive_id = match self.id {
             Some(id) => id,
             None => *self.id.insert(folder.probe().await?),
         };
-        if self.head.gaps.is_empty() {
-            (self.head, _) = folder.find_head().await?;
+        if self.head.is_empty() {
+            self.head = folder.find_head().await?.found;
         }
+
         self.unchanged = self.unchanged.saturating_add(1);
+        let stored_index = stored.index;
         if stored.order() > self.head.order() {
-            (self.head, self.unchanged, self.target) = (stored.clone(), 0, None);
+            self.adopt(stored);
         }
-        Ok((id, stored.index == self.head.index))
+        Ok(Reading { archive_id, is_head_current: stored_index == self.head.index })
     }
 
-    /// Goes back to the end of the chain, if segments are gone. Usually only the write of the head was late.
+    /// Continues from a head that was found in the bucket.
+    fn adopt(&mut self, head: Head) {
+        self.head = head;
+        self.unchanged = 0;
+        self.target = None;
+    }
+
+    /// Goes back to the end of the chain if segments are gone. Usually only the write of the head
+    /// was late.
     async fn check_for_rollback(&mut self) -> Result<()> {
-        let (found, _) = self.archiver.folder.find_head().await?;
-        if found.gaps.is_empty() {
+        let found = self.archiver.folder.find_head().await?.found;
+        if found.is_empty() {
             return Err(ArchiveError::Vanished);
         }
+
         if found.index < self.head.index {
             tracing::warn!(from = %self.head.index, to = %found.index, "the archive was rolled back");
-            (self.head, self.id, self.unchanged, self.target) = (found, None, 0, None);
+            self.adopt(found);
+            self.id = None;
         }
         Ok(())
     }
 
-    /// Reports whether this replica has applied everything that was committed before the call.
+    /// Tries to apply everything that was committed before the call, and reports whether it has.
     async fn catch_up(&self) -> bool {
         let replica = &self.archiver.replica;
         !self.is_last_round && replica.bootstrap(replica.deadline(QUORUM_DEADLINE)).await.is_ok()
     }
 
-    /// Compares the head with this replica, and publishes it. Returns `false` if the replica is too far behind.
+    /// Compares the head with this replica's log, and publishes it if they agree. Returns `false`
+    /// if the replica is too far behind to tell.
     async fn compare(&self) -> Result<bool> {
-        let (replica, head) = (self.archiver.replica.clone(), &self.head);
-        let diverged = Err(ArchiveError::Diverged(head.index));
+        let replica = &self.archiver.replica;
+        let head = &self.head;
         if self.archiver.known().catalog.head == *head {
             return Ok(true);
         }
+
+        // Only committed entries are archived. So a head that is ahead of a replica which has
+        // caught up is from another log.
         let is_behind = || *replica.reader().applied().borrow() < head.index;
-        let is_current = is_behind() && self.catch_up().await;
+        let has_caught_up = is_behind() && self.catch_up().await;
         if is_behind() {
-            return if is_current { diverged } else { Ok(false) };
+            return if has_caught_up { Err(ArchiveError::Diverged(head.index)) } else { Ok(false) };
         }
-        if let Some(theirs) = head.fingerprint {
-            let range = theirs.first..=head.index;
-            let records =
-                runtime::blocking(move || replica.read_applied(range, usize::MAX)).await?;
-            let is_complete = records.last().is_some_and(|last| last.index == head.index);
-            if is_complete && records.iter().fold(None, Fingerprint::after) != Some(theirs) {
-                return diverged;
-            }
-        }
-        let needed = head.fingerprint.map_or(head.index.next(), |it| it.first);
-        self.archiver.replica.archiving().state().needed = Some(needed);
+        self.check_fingerprint().await?;
+
+        // The log keeps the entries of the fingerprint as well, for the next comparison.
+        let needed = head.fingerprint.map_or(head.index.next(), |fingerprint| fingerprint.first);
+        replica.archiving().state().needed = Some(needed);
         self.archiver.known().catalog.head = head.clone();
         Ok(true)
     }
 
-    /// Returns the current state, and the digest of its users.
-    async fn observe(&self) -> (Point, u64) {
-        let (reader, now) = (self.archiver.replica.reader(), runtime::wall_clock_millis());
-        let is_current = self.catch_up().await;
-        let mut point = Point::of_view(&reader.view());
-        // More commands may follow in this millisecond.
-        let confirmed = if is_current { now.saturating_sub(1) } else { 0 };
-        point.wall_millis = point.wall_millis.max(confirmed);
-        (point, users::digest(&reader.access()))
+    /// Fails if the last entries of the archive differ from this replica's, as far as it has them.
+    async fn check_fingerprint(&self) -> Result<()> {
+        let Some(theirs) = self.head.fingerprint else { return Ok(()) };
+        let last_index = self.head.index;
+
+        let replica = self.archiver.replica.clone();
+        let range = theirs.first..=last_index;
+        let records = runtime::blocking(move || replica.read_applied(range, usize::MAX)).await?;
+
+        let is_complete = records.last().is_some_and(|last| last.index == last_index);
+        if is_complete && records.iter().fold(None, Fingerprint::after) != Some(theirs) {
+            return Err(ArchiveError::Diverged(last_index));
+        }
+        Ok(())
     }
 
-    /// Writes the next segment, which is a gap if it `skips`, and then the head.
-    async fn write(&mut self, skips: bool) -> Result<Round> {
-        let Archiver { replica, folder, .. } = self.archiver;
+    /// Returns the current state of this replica.
+    async fn observe(&self) -> Target {
+        let reader = self.archiver.replica.reader();
+        let now = runtime::wall_clock_millis();
+        let has_caught_up = self.catch_up().await;
+
+        // If the replica has caught up, no other command was committed before `now`. But more may
+        // follow in that very millisecond.
+        let mut point = Point::of_view(&reader.view());
+        if has_caught_up {
+            point.wall_millis = point.wall_millis.max(now.saturating_sub(1));
+        }
+        Target { point, users: users::digest(&reader.access()) }
+    }
+
+    /// Writes the next segment, and then the head.
+    async fn write(&mut self, link: Link) -> Result<Round> {
+        let folder = &self.archiver.folder;
         self.unchanged = 0;
-        let (point, users) = match self.target.take().filter(|_| !skips) {
-            Some(target) => target,
-            None => self.observe().await,
+        let target = match self.target.take() {
+            Some(target) if link == Link::Entries => target,
+            _ => self.observe().await,
         };
-        let mut segment = Segment { head: self.head.clone(), blocks: Vec::new() };
-        if skips {
-            segment.head.skip(point);
-        } else {
-            let replica = replica.clone();
-            segment = runtime::paced(move || fill(segment, &replica, point.index)).await?;
-        }
-        if segment.head.index == point.index {
-            (segment.head.point, segment.head.users) = (point, users);
-        }
-        let (name, head) = (Segment::name(self.head.index.next()), segment.head.clone());
+
+        let segment = self.next_segment(link, target).await?;
+        let head = segment.head.clone();
+        let has_backlog = head.index < target.point.index;
+
         if head.index == self.head.index {
-            if skips || head.index < point.index {
+            // There is no segment to write. That is right only for an idle cluster, whose head
+            // gets a later time.
+            if link == Link::Gap || has_backlog {
                 return Ok(Round::Unable);
             }
-        } else if !folder.put_new(&name, segment).await? {
-            self.head = folder.get::<Segment>(&name).await?.head;
-            return Ok(Round::More);
+        } else {
+            let name = Segment::name(self.head.index.next());
+            if !folder.put_new(&name, segment).await? {
+                // Another writer was faster: continue after its segment.
+                self.head = folder.get::<Segment>(&name).await?.head;
+                return Ok(Round::More);
+            }
         }
-        self.target = (head.index < point.index).then_some((point, users));
+
+        self.target = has_backlog.then_some(target);
         self.head = std::cmp::max_by_key(head, self.head.clone(), Head::order);
         folder.put(HEAD, self.head.clone()).await?;
         self.written = runtime::now();
+
         self.compare().await?;
-        Ok(if self.target.is_some() { Round::More } else { Round::Done })
+        Ok(if has_backlog { Round::More } else { Round::Done })
+    }
+
+    /// Builds the segment after the head. It leads to `target`, or as far towards it as fits.
+    async fn next_segment(&self, link: Link, target: Target) -> Result<Segment> {
+        let mut segment = Segment { head: self.head.clone(), blocks: Vec::new() };
+        match link {
+            Link::Gap => segment.head.skip(target.point),
+            Link::Entries => {
+                let replica = self.archiver.replica.clone();
+                segment =
+                    runtime::paced(move || fill(segment, &replica, target.point.index)).await?;
+            }
+        }
+
+        if segment.head.index == target.point.index {
+            segment.head.point = target.point;
+            segment.head.users = target.users;
+        }
+        Ok(segment)
     }
 }
 
-/// Adds the entries up to `last` to `segment`, as far as they fit and the log has them. Blocks on the disk.
+/// Adds the entries up to `last` to `segment`, as far as they fit and the log has them. Blocks on
+/// the disk.
 fn fill(mut segment: Segment, replica: &Replica, last: LogIndex) -> Result<Segment> {
     let Segment { head, blocks } = &mut segment;
-    let (mut bytes, log_bytes_max) = (0, head.log_bytes + ENTRY_BYTES_MAX);
-    while head.index < last && bytes < OBJECT_BYTES && head.log_bytes < log_bytes_max {
+    let log_bytes_max = head.log_bytes + ENTRY_BYTES_MAX;
+    let mut bytes = 0;
+
+    while head.index < last {
+        let is_full = bytes >= OBJECT_BYTES || head.log_bytes >= log_bytes_max;
+        if is_full {
+            break;
+        }
+
         let records = replica.read_applied(head.index.next()..=last, BLOCK_BYTES)?;
         if records.is_empty() {
             break;
@@ -271,6 +393,7 @@ fn fill(mut segment: Segment, replica: &Replica, last: LogIndex) -> Result<Segme
         for record in &records {
             head.append(record);
         }
+
         let block = Block::new(&records);
         bytes += block.0.len();
         blocks.push(block);

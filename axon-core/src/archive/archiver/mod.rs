@@ -1,8 +1,13 @@
 //! The tasks of a replica that write its archive.
 //!
-//! Every replica with an archive reads it, so that it knows what the bucket really has. The leader uploads the [`log`]. One
-//! follower, the *maintainer*, uploads [`bases`], and does the [`verification`] and the [`retention`]. These roles only avoid
-//! duplicate work: it is safe if several replicas have one at once.
+//! Every replica with an archive reads its head, and compares that with its own log. So the lag is
+//! measured in the bucket, the log is kept until it is there, and a copy of the cluster notices
+//! that it is one.
+//!
+//! Pings say who can write which archive. Among those replicas, the leader uploads the [`log`]. One
+//! follower, the *maintainer*, uploads [`bases`], and does the [`verification`] and the
+//! [`retention`]. These roles only avoid duplicate work: it is safe if several replicas have one at
+//! once.
 
 mod bases;
 mod log;
@@ -30,14 +35,20 @@ pub(crate) fn start(
     config: Arc<Config>,
     engine: impl FnOnce(&Config) -> Arc<dyn StorageEngine>,
 ) {
-    // All of the log, until the archive was read.
+    // Keep the whole log until the archive has been read.
     replica.archiving().state().needed = Some(LogIndex(0));
-    let folder = Folder { archive, cluster_id: replica.peers().myself().cluster_id };
-    let (known, listing) = Default::default();
-    let archiver = Arc::new(Archiver { replica: replica.clone(), folder, config, known, listing });
+
+    let archiver = Arc::new(Archiver {
+        replica: replica.clone(),
+        folder: Folder { archive, cluster_id: replica.peers().myself().cluster_id },
+        config,
+        known: Mutex::default(),
+        listing: tokio::sync::Mutex::default(),
+    });
     replica.spawn(report::run(archiver.clone()));
     replica.spawn(log::run(archiver.clone()));
     replica.spawn(bases::run(archiver.clone()));
+
     let engine = engine(&verification::config(&archiver.config));
     replica.spawn(verification::run(archiver, engine));
 }
@@ -59,9 +70,26 @@ struct Known {
     catalog: Catalog,
     /// Why a base is missing from the catalog.
     base_damage: Option<ArchiveError>,
+    /// The age of the oldest entry that is applied here and not in the archive.
     lag: Duration,
-    /// For each [`Job`] that fails: since when, and why.
-    errors: [Option<(Instant, ArchiveError)>; 3],
+    /// The current failure of each [`Job`].
+    failures: [Option<Failure>; 3],
+}
+
+struct Failure {
+    /// When the job began to fail.
+    since: Instant,
+    /// Its latest error.
+    error: ArchiveError,
+}
+
+/// A share of the work on the archive.
+#[derive(Clone, Copy)]
+enum Role {
+    /// Uploads the log. The leader is preferred.
+    LogWriter,
+    /// Uploads bases, verifies and deletes. A follower is preferred.
+    Maintainer,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -86,42 +114,59 @@ impl Archiver {
         let members = self.replica.members().into_iter().map(|(member, ..)| member);
         members.filter(move |member| {
             let report = self.replica.peers().report(*member);
-            report.is_some_and(|it| it.is_alive() && it.pong.archive == Some(id))
+            report.is_some_and(|report| report.is_alive() && report.pong.archive == Some(id))
         })
     }
 
-    /// Reports whether this replica is the first choice among those that can write the archive `id`: for the `leader`'s role,
-    /// or for a follower's.
-    fn is_chosen(&self, id: u128, leader: bool) -> bool {
-        let leader_id = self.replica.leader().map(|(id, _)| id);
-        let rank = |member| ((Some(member) == leader_id) == leader, member);
+    /// Reports whether this replica is the first choice for `role`, among those that can write the
+    /// archive `id`. Of equally suited replicas, that is the one with the highest node id.
+    fn is_chosen(&self, id: u128, role: Role) -> bool {
+        let leader = self.replica.leader().map(|(leader, _)| leader);
+        let rank = |member| {
+            let is_preferred = match role {
+                Role::LogWriter => Some(member) == leader,
+                Role::Maintainer => Some(member) != leader,
+            };
+            (is_preferred, member)
+        };
         self.peers_with(id).all(|peer| rank(peer) <= rank(self.replica.id()))
     }
 
     fn is_maintainer(&self) -> bool {
-        let id = self.replica.archiving().state().writable;
-        id.is_some_and(|id| self.is_chosen(id, false)) && self.replica.is_current()
+        let Some(id) = self.replica.archiving().state().writable else { return false };
+        self.is_chosen(id, Role::Maintainer) && self.replica.is_current()
     }
 
+    /// Brings the bases in the catalog up to date.
     async fn list_bases(&self) -> Result<()> {
         let _listing = self.listing.lock().await;
         let before = self.known().catalog.bases.clone();
         let listed = self.folder.bases(&before).await?;
-        let known = &mut *self.known();
-        (known.catalog.bases, known.base_damage) = listed;
+
+        let mut known = self.known();
+        known.catalog.bases = listed.found;
+        known.base_damage = listed.damage;
         Ok(())
     }
 
-    /// Records the result of a job for the status.
+    /// Records the result of a job for the status. Only the first of a series of errors is logged.
     fn record<T>(&self, job: Job, result: Result<T>) -> Option<T> {
-        let failure = &mut self.known().errors[job as usize];
-        let since = failure.take().map(|(since, _)| since);
-        if let Err(error) = &result {
-            if since.is_none() {
-                tracing::warn!(?job, %error, "archiving failed");
+        let mut known = self.known();
+        let failure = &mut known.failures[job as usize];
+
+        match result {
+            Ok(value) => {
+                *failure = None;
+                Some(value)
             }
-            *failure = Some((since.unwrap_or_else(runtime::now), error.clone()));
+            Err(error) => {
+                if failure.is_none() {
+                    tracing::warn!(?job, %error, "archiving failed");
+                }
+                let since = failure.as_ref().map_or_else(runtime::now, |failure| failure.since);
+                *failure = Some(Failure { since, error });
+                None
+            }
         }
-        result.ok()
     }
 }

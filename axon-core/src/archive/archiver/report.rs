@@ -1,7 +1,7 @@
 //! Derives the status and the problems of the archive. It sends no request, so it continues while
 //! the bucket hangs.
 
-use super::{Archiver, Job, Known};
+use super::{Archiver, Failure, Job, Known};
 use crate::archive::error::ArchiveError;
 use crate::archive::objects::{Base, time};
 use crate::archive::seal::Encryption;
@@ -18,83 +18,111 @@ use tokio::time::Instant;
 const TOLERATED_MIN: Duration = Duration::from_secs(10);
 /// A verification is not overdue earlier.
 const OVERDUE_MIN: Duration = Duration::from_hours(1);
-/// Later entries count as applied at the time of the last sample.
+/// The most samples in a [`Backlog`]. Later entries count as applied at the time of the last one.
 const SAMPLES_MAX: usize = 4096;
 
 /// Runs until the replica stops.
 pub(super) async fn run(archiver: Arc<Archiver>) {
-    let (replica, archive) = (&archiver.replica, &archiver.folder.archive);
-    let (mut ticks, mut backlog) = (replica.ticks(), Backlog::default());
-    // The successful verifications, and when they last changed. Their own times are those of other clocks.
-    let mut verified = (0, runtime::now());
-    loop {
-        {
-            let (applied, known) = (*replica.reader().applied().borrow(), &mut *archiver.known());
-            known.lag = backlog.age(applied, known.catalog.head.index);
-            let successes = known.catalog.bases.iter().filter_map(Base::success);
-            let successes = successes.fold(0, |all, it| all ^ it.wall_millis);
-            if successes != verified.0 {
-                verified = (successes, runtime::now());
-            }
-            let status = ArchiveStatus {
-                url: archive.bucket.url(),
-                encrypted: matches!(archive.encryption, Encryption::Key(_)),
-                windows: known.catalog.windows(),
-                lag: known.lag,
-                verified: known.catalog.verified_millis().map(time),
-            };
-            let tolerated = archiver.slow_interval().max(TOLERATED_MIN);
-            let interval = archiver.config.archive_base_interval.max(OVERDUE_MIN);
-            let problems = ArchiveProblems {
-                error: error(known, tolerated),
-                lag: lag(known.lag, tolerated),
-                gap: gap(known, interval),
-                unverified: unverified(known, interval, verified.1.elapsed()),
-            };
+    let mut ticks = archiver.replica.ticks();
+    let mut backlog = Backlog::default();
+    let mut successes = Successes { digest: 0, changed_at: runtime::now() };
 
-            let state = &mut *replica.archiving().state();
-            state.status = Some(status);
-            state.problems = problems;
-        }
+    loop {
+        publish(&archiver, &mut backlog, &mut successes);
         ticks.next().await;
+    }
+}
+
+/// Hands the current status and problems to the replica.
+fn publish(archiver: &Archiver, backlog: &mut Backlog, successes: &mut Successes) {
+    let Archiver { replica, folder, config, .. } = archiver;
+    let applied = *replica.reader().applied().borrow();
+    let mut known = archiver.known();
+    known.lag = backlog.age(applied, known.catalog.head.index);
+    successes.update(&known.catalog.bases);
+
+    let status = ArchiveStatus {
+        url: folder.archive.bucket.url(),
+        encrypted: matches!(folder.archive.encryption, Encryption::Key(_)),
+        windows: known.catalog.windows(),
+        lag: known.lag,
+        verified: known.catalog.verified_millis().map(time),
+    };
+
+    let tolerated = archiver.slow_interval().max(TOLERATED_MIN);
+    let interval = config.archive_base_interval.max(OVERDUE_MIN);
+    let problems = ArchiveProblems {
+        error: error(&known, tolerated),
+        lag: lag(known.lag, tolerated),
+        gap: gap(&known, interval),
+        unverified: unverified(&known, interval, successes.changed_at.elapsed()),
+    };
+
+    let mut state = replica.archiving().state();
+    state.status = Some(status);
+    state.problems = problems;
+}
+
+/// Notices when the successful verifications change. The times in them cannot tell how recent they
+/// are, because they come from the clocks of other replicas.
+struct Successes {
+    digest: u64,
+    changed_at: Instant,
+}
+
+impl Successes {
+    fn update(&mut self, bases: &[Base]) {
+        let successes = bases.iter().filter_map(Base::success);
+        let digest = successes.fold(0, |digest, success| digest ^ success.wall_millis);
+        if digest != self.digest {
+            self.digest = digest;
+            self.changed_at = runtime::now();
+        }
     }
 }
 
 /// When the entries that are not archived yet were applied.
 #[derive(Default)]
-struct Backlog(VecDeque<(LogIndex, Instant)>);
+struct Backlog {
+    /// Applied indexes, each with the time at which it was first seen. Oldest first.
+    samples: VecDeque<(LogIndex, Instant)>,
+}
 
 impl Backlog {
-    /// Returns the age of the oldest one.
+    /// Takes a sample, and returns the age of the oldest entry that is not archived.
     fn age(&mut self, applied: LogIndex, archived: LogIndex) -> Duration {
-        let (is_full, samples) = (self.0.len() == SAMPLES_MAX, &mut self.0);
-        match samples.back_mut() {
+        let is_full = self.samples.len() == SAMPLES_MAX;
+        match self.samples.back_mut() {
             Some((last, _)) if *last == applied || is_full => *last = applied,
-            _ => samples.push_back((applied, runtime::now())),
+            _ => self.samples.push_back((applied, runtime::now())),
         }
-        samples.drain(..samples.partition_point(|(index, _)| *index <= archived));
-        samples.front().map_or(Duration::ZERO, |(_, at)| at.elapsed())
+
+        let done = self.samples.partition_point(|(index, _)| *index <= archived);
+        self.samples.drain(..done);
+        self.samples.front().map_or(Duration::ZERO, |(_, at)| at.elapsed())
     }
 }
 
-fn age(millis: u64) -> Duration {
-    Duration::from_millis(runtime::wall_clock_millis().saturating_sub(millis))
-}
-
+/// Describes the first job that fails. An error that may pass is `tolerated` for a while.
 fn error(known: &Known, tolerated: Duration) -> Option<String> {
     let jobs = [
         (Job::Log, "archive the log"),
         (Job::Bases, "archive a base"),
         (Job::Verification, "verify or prune the archive"),
     ];
-    jobs.into_iter().find_map(|(job, what)| {
-        let (since, error) = known.errors[job as usize].as_ref()?;
-        // An archive that has never worked is probably set up wrongly.
-        let has_worked = !known.catalog.head.gaps.is_empty();
+
+    // An archive that has never worked is probably set up wrongly.
+    let has_worked = !known.catalog.head.is_empty();
+
+    for (job, what) in jobs {
+        let Some(Failure { since, error }) = &known.failures[job as usize] else { continue };
         let may_pass =
             has_worked && matches!(error, ArchiveError::Unavailable(_) | ArchiveError::Local(_));
-        (!may_pass || since.elapsed() >= tolerated).then(|| format!("cannot {what}: {error}"))
-    })
+        if !may_pass || since.elapsed() >= tolerated {
+            return Some(format!("cannot {what}: {error}"));
+        }
+    }
+    None
 }
 
 fn lag(lag: Duration, tolerated: Duration) -> Option<String> {
@@ -102,21 +130,33 @@ fn lag(lag: Duration, tolerated: Duration) -> Option<String> {
     (lag >= tolerated).then(|| format!("the archive is more than {seconds} s behind"))
 }
 
-/// A gap cannot be repaired. It is reported until there is a base after it, and for at least `interval`.
+/// Describes the last gap. A gap cannot be repaired, so it is reported until there is a base after
+/// it, and for at least `interval`.
 fn gap(known: &Known, interval: Duration) -> Option<String> {
+    // The first gap is the time before the archive.
     let gap = known.catalog.head.gaps.get(1..)?.last()?;
-    let is_open = known.catalog.bases.last().is_some_and(|base| base.point.index < gap.to.index);
-    let [from, to] = [gap.from, gap.to].map(ArchivePoint::from);
-    (is_open || age(gap.to.wall_millis) < interval).then(|| {
-        format!("nothing between {from} and {to} can be restored: the log was purged before it was archived")
-    })
+
+    let lacks_base = known.catalog.bases.last().is_some_and(|base| base.point.index < gap.to.index);
+    let age =
+        Duration::from_millis(runtime::wall_clock_millis().saturating_sub(gap.to.wall_millis));
+    if !lacks_base && age >= interval {
+        return None;
+    }
+
+    let from = ArchivePoint::from(gap.from);
+    let to = ArchivePoint::from(gap.to);
+    Some(format!(
+        "nothing between {from} and {to} can be restored: the log was purged before it was archived"
+    ))
 }
 
+/// Describes damage, or that this replica has `waited` too long for a successful verification.
 fn unverified(known: &Known, interval: Duration, waited: Duration) -> Option<String> {
     let failure = known.catalog.bases.iter().rev().find_map(|base| base.failure()?.error.clone());
     if let Some(damage) = failure.or(known.base_damage.as_ref().map(ToString::to_string)) {
         return Some(format!("a part of the archive cannot be restored: {damage}"));
     }
-    (waited > interval.saturating_mul(2))
-        .then(|| "the verification of the archive is overdue".into())
+
+    let is_overdue = waited > interval.saturating_mul(2);
+    is_overdue.then(|| "the verification of the archive is overdue".into())
 }

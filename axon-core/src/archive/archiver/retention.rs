@@ -1,36 +1,47 @@
 //! Deletes what precedes a verified base that is older than the retention.
 //!
-//! * Age is cluster time before the newest archived entry. So neither a wrong clock nor a stopped cluster empties an archive.
-//! * Manifests go first, oldest first. So wherever it is interrupted, every base that is listed can be restored.
+//! * Age is cluster time before the newest archived entry. So neither a wrong clock nor a stopped
+//!   cluster empties an archive.
+//! * Manifests go first, oldest first. So wherever the deletion is interrupted, every base that is
+//!   still listed can be restored.
 
 use super::Archiver;
 use crate::archive::error::Result;
 use crate::archive::objects::{BASES, PARTS, Segment};
 use crate::types::LogIndex;
 
-/// Deletes what has expired since it `deleted_before` that index.
+/// Deletes what has expired. `deleted_before` is the index up to which earlier calls have deleted.
 pub(super) async fn run(archiver: &Archiver, deleted_before: &mut LogIndex) -> Result<()> {
-    let Archiver { folder, config, .. } = archiver;
-    let due = || {
-        let catalog = &archiver.known().catalog;
-        let kept = catalog.oldest_needed(config.archive_retention)?.point.index;
-        (kept > *deleted_before || catalog.bases[0].point.index < kept).then_some(kept)
-    };
-    if due().is_some() {
+    if due(archiver, *deleted_before).is_some() {
+        // Decide by a fresh listing.
         archiver.list_bases().await?;
     }
-    let Some(kept) = due() else { return Ok(()) };
+    let Some(kept) = due(archiver, *deleted_before) else { return Ok(()) };
+
+    let folder = &archiver.folder;
     for kind in [BASES, PARTS] {
-        for (_, name) in folder.list(kind).await?.iter().take_while(|(index, _)| *index < kept) {
-            folder.delete(name).await?;
+        let listed = folder.list(kind).await?;
+        for expired in listed.iter().take_while(|object| object.index < kept) {
+            folder.delete(&expired.name).await?;
         }
         archiver.list_bases().await?;
     }
+
     let segments = folder.segments().await?;
-    let expired = segments.partition_point(|first| *first <= kept.next()).saturating_sub(1);
+    let expired = Segment::count_before(&segments, kept.next());
     for first in &segments[..expired] {
         folder.delete(&Segment::name(*first)).await?;
     }
+
     *deleted_before = kept;
     Ok(())
+}
+
+/// Returns the index of the oldest base to keep, if there may be something to delete before it.
+fn due(archiver: &Archiver, deleted_before: LogIndex) -> Option<LogIndex> {
+    let catalog = &archiver.known().catalog;
+    let kept = catalog.oldest_needed(archiver.config.archive_retention)?.point.index;
+
+    let has_older_base = catalog.bases[0].point.index < kept;
+    if kept > deleted_before || has_older_base { Some(kept) } else { None }
 }

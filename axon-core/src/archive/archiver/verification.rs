@@ -1,13 +1,14 @@
-//! Proves that the archive can be restored: by restoring it into a temporary state in the data directory.
+//! Proves that the archive can be restored, by restoring it into a temporary state in the data
+//! directory.
 //!
-//! Damage is recorded in the archive, where every replica sees it. An error of the bucket or of this replica proves nothing,
-//! and is retried.
+//! Damage is recorded in the archive, where every replica sees it. An error of the bucket or of
+//! this replica proves nothing, and is retried.
 
 use super::{Archiver, Job, retention};
 use crate::archive::error::{ArchiveError, Result};
 use crate::archive::folder::tolerate;
 use crate::archive::objects::{Base, Point, Verification};
-use crate::archive::replay::{Files, Reached, Replay, RestorePoint, Scratch};
+use crate::archive::replay::{Reached, Replay, RestorePoint, Scratch, TempDir};
 use crate::config::Config;
 use crate::error::StorageError;
 use crate::runtime;
@@ -18,7 +19,10 @@ use crate::types::LogIndex;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+/// The memory budget of the temporary state.
 const MEMORY_BYTES: usize = 16 << 20;
+/// How often the pause after a failure doubles.
+const DOUBLINGS_MAX: u32 = 6;
 
 /// Returns the settings of the temporary state.
 pub(super) fn config(replica: &Config) -> Config {
@@ -28,33 +32,47 @@ pub(super) fn config(replica: &Config) -> Config {
 
 /// Runs until the replica stops.
 pub(super) async fn run(archiver: Arc<Archiver>, engine: Arc<dyn StorageEngine>) {
-    let leftover = Files(config(&archiver.config).data_dir);
+    // Remove the temporary state that a crash may have left.
+    let leftover = TempDir(config(&archiver.config).data_dir);
     runtime::blocking(move || drop(leftover)).await;
-    let (mut ticks, mut deleted_before, mut failures) = (archiver.replica.ticks(), LogIndex(0), 0);
+
+    let mut ticks = archiver.replica.ticks();
+    let mut deleted_before = LogIndex(0);
+    let mut doublings = 0;
     loop {
         ticks.next().await;
-        let mut result = Ok(());
-        if archiver.is_maintainer() {
-            result = verify_next(&archiver, &engine).await;
-            result = result.and(retention::run(&archiver, &mut deleted_before).await);
-        }
-        failures = archiver.record(Job::Verification, result).map_or(6.min(failures + 1), |()| 0);
-        if failures > 0 {
-            // Each attempt may download a whole base.
-            tokio::time::sleep(archiver.config.archive_interval * (1 << failures)).await;
+
+        // Retention runs even if the verification fails.
+        let result = if archiver.is_maintainer() {
+            let verified = verify_next(&archiver, &engine).await;
+            let pruned = retention::run(&archiver, &mut deleted_before).await;
+            verified.and(pruned)
+        } else {
+            Ok(())
+        };
+
+        if archiver.record(Job::Verification, result).is_some() {
+            doublings = 0;
+        } else {
+            // Back off, since each attempt may download a whole base.
+            doublings = DOUBLINGS_MAX.min(doublings + 1);
+            tokio::time::sleep(archiver.config.archive_interval * (1 << doublings)).await;
         }
     }
 }
 
+/// Verifies the base that is due, if any, and records the result in a new version of its manifest.
 async fn verify_next(archiver: &Archiver, engine: &Arc<dyn StorageEngine>) -> Result<()> {
     let interval = archiver.config.archive_base_interval;
     let due = || archiver.known().catalog.due_verification(interval, runtime::wall_clock_millis());
     if due().is_some() {
-        // Another replica may have done it.
+        // Another replica may have verified the base since the last listing.
         archiver.list_bases().await?;
     }
     let Some((mut base, end)) = due() else { return Ok(()) };
-    let (folder, config) = (&archiver.folder, config(&archiver.config));
+
+    let folder = &archiver.folder;
+    let config = config(&archiver.config);
     let path = config.data_dir.clone();
     let scratch = Scratch::create(engine.clone(), path.clone()).await?;
     let replay =
@@ -65,44 +83,57 @@ async fn verify_next(archiver: &Archiver, engine: &Arc<dyn StorageEngine>) -> Re
         result = verify(&replay, &base, &end) => result,
     };
     runtime::blocking(move || drop(scratch)).await;
-    let (reached, error) = result?;
-    match &error {
+
+    let Outcome { reached, damage } = result?;
+    match &damage {
         None => {
             tracing::info!(from = %base.point.revision, to = %end.revision, "verified the archive");
         }
         Some(error) => tracing::error!(%error, "the archive cannot be restored"),
     }
-    let (wall_millis, error) = (runtime::wall_clock_millis(), error.map(|it| it.to_string()));
-    base.verification = Some(Verification { wall_millis, reached, error });
+
+    base.verification = Some(Verification {
+        wall_millis: runtime::wall_clock_millis(),
+        reached,
+        error: damage.map(|damage| damage.to_string()),
+    });
     base.version += 1;
-    // The version may exist, if it is damaged or another replica was faster.
+
+    // The write is unconditional: the version may exist, if it is damaged or another replica was
+    // faster.
     folder.put(&base.name(), base).await?;
     archiver.list_bases().await
 }
 
-/// Returns the last state that was restored on the way from `base` to `end`, and the damage after it.
-async fn verify(
-    replay: &Replay<'_>,
-    base: &Base,
-    end: &Point,
-) -> Result<(Option<Point>, Option<ArchiveError>)> {
+/// What a test restore has found.
+struct Outcome {
+    /// The last state that was restored; `None` if the base itself is damaged.
+    reached: Option<Point>,
+    damage: Option<ArchiveError>,
+}
+
+/// Loads `base`, and replays the log from there to `end`.
+async fn verify(replay: &Replay<'_>, base: &Base, end: &Point) -> Result<Outcome> {
     if let Err(damage) = tolerate(replay.load(base).await)? {
-        return Ok((None, Some(damage)));
+        return Ok(Outcome { reached: None, damage: Some(damage) });
     }
+
     let mut reached = Reached::new(base);
     let damage = match tolerate(replay.run(RestorePoint::Latest, end.index, &mut reached).await)? {
         Ok(replayer) => {
             let hash = replayer.finish().await?.view().totals().hash;
-            (hash != end.hash).then_some(ArchiveError::HashMismatch(end.revision))
+            if hash == end.hash { None } else { Some(ArchiveError::HashMismatch(end.revision)) }
         }
         Err(damage) => Some(damage),
     };
-    Ok((Some(reached.point), damage))
+    Ok(Outcome { reached: Some(reached.point), damage })
 }
 
 /// Returns an error if the disk cannot spare `bytes`, or as soon as the replica needs the space.
 async fn out_of_space(archiver: &Archiver, path: PathBuf, bytes: u64) -> ArchiveError {
-    let (replica, mut ticks) = (&archiver.replica, archiver.replica.ticks());
+    let replica = &archiver.replica;
+    let mut ticks = replica.ticks();
+
     let fits = replica.disk_status().is_none_or(|disk| disk.free > 2 * bytes);
     while fits && replica.admission().policy().own.level == SpaceLevel::Ample {
         ticks.next().await;
