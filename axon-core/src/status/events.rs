@@ -1,8 +1,9 @@
 //! The latest events of this replica, for people, kept in memory.
 //!
-//! An event is recorded where it happens: an election, a leadership transfer with its reason, a full disk.
+//! An event is recorded where it happens: an election, a leadership transfer with its reason, a
+//! full disk.
 //!
-//! * Numbers start at 1 with each start of the replica and grow by one; `boot` identifies the start.
+//! * Numbers start at 1 with each start of the replica, which `boot` identifies, and grow by one.
 //! * Recording never waits for a reader and never fails.
 //! * No decision depends on events.
 
@@ -65,7 +66,8 @@ pub enum EventKind {
     StateDiffers,
     /// This replica's state is wrong: it halts and rejoins as a new node, or it has rejoined.
     Quarantined,
-    /// Two processes run with the same identity, from copies of one data directory: one of them halts.
+    /// Two processes run with the same identity, from copies of one data directory: one of them
+    /// halts.
     DuplicateIdentity,
 }
 
@@ -125,6 +127,7 @@ pub struct Events {
 
 #[derive(Debug, Default)]
 struct Ring {
+    /// The number of the latest event.
     last: u64,
     events: VecDeque<Event>,
 }
@@ -136,7 +139,7 @@ impl Default for Events {
 }
 
 impl Events {
-    /// Identifies this start of the replica: its time on the wall clock, in milliseconds since 1970.
+    /// Identifies this start of the replica by its time, in milliseconds since 1970.
     #[must_use]
     pub const fn boot(&self) -> u64 {
         self.boot
@@ -146,6 +149,7 @@ impl Events {
     pub fn record(&self, kind: EventKind, text: impl Into<String>) {
         let text = text.into();
         tracing::info!(event = kind.as_str(), "{text}");
+
         let mut ring = lock(&self.ring);
         ring.last += 1;
         let event = Event { seq: ring.last, time_millis: runtime::wall_clock_millis(), kind, text };
@@ -155,8 +159,8 @@ impl Events {
         ring.events.push_back(event);
     }
 
-    /// Returns the retained events after number `after`, oldest first. If the first one's number is greater
-    /// than `after + 1`, the events in between are gone.
+    /// Returns the retained events after number `after`, oldest first. If the first one's number is
+    /// greater than `after + 1`, the events in between are gone.
     #[must_use]
     pub fn after(&self, after: u64) -> Vec<Event> {
         let ring = lock(&self.ring);
@@ -174,6 +178,7 @@ mod tests {
         for number in 0..EVENTS_MAX + 3 {
             events.record(EventKind::DiskLow, format!("{number}"));
         }
+
         let kept = events.after(0);
         assert_eq!((kept.len(), kept[0].seq), (EVENTS_MAX, 4));
         let newest = events.after(EVENTS_MAX as u64 + 2);

@@ -11,6 +11,8 @@ pub(super) trait Field: Sized {
     type Json: Serialize + for<'de> Deserialize<'de>;
 
     fn to_json(&self) -> Self::Json;
+
+    /// Returns `None` if `json` is invalid.
     fn from_json(json: Self::Json) -> Option<Self>;
 }
 
@@ -30,7 +32,10 @@ impl<T: Field> Field for Option<T> {
     }
 
     fn from_json(json: Self::Json) -> Option<Self> {
-        json.map_or(Some(None), |json| T::from_json(json).map(Some))
+        match json {
+            None => Some(None),
+            Some(json) => T::from_json(json).map(Some),
+        }
     }
 }
 

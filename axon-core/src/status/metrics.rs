@@ -1,4 +1,5 @@
-//! The metrics of a replica as data, for any monitoring system. `axon-server` writes them to `/metrics`.
+//! The metrics of a replica as data, for any monitoring system. `axon-server` writes them to
+//! `/metrics`.
 
 use super::{ArchiveStatus, Calls, Finding, Health, Histogram, PeerStatus, Status, Transfers};
 use crate::settings::QuotaStatus;
@@ -8,7 +9,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 macro_rules! counters {
     ($($field:ident: $name:literal, $help:literal;)*) => {
-        /// What the parts of a replica count. To count something else, add a line below and increment its field.
+        /// What the parts of a replica count. To count something else, add a line below and
+        /// increment its field.
         #[derive(Default)]
         pub(crate) struct Counters {
             $(pub(crate) $field: AtomicU64,)*
@@ -39,7 +41,7 @@ counters! {
     linearizable_reads: "axon_linearizable_reads_total", "Linearizable reads.";
 }
 
-/// Counters and gauges of a replica, for monitoring. Counters start at zero when the replica starts.
+/// Counters and gauges of a replica, for monitoring. Counters start at zero with the replica.
 #[derive(Debug, Clone, Default, PartialEq)]
 #[non_exhaustive]
 pub struct Metrics {
@@ -112,8 +114,8 @@ pub enum MeasuredValue {
     Histogram {
         /// The values.
         values: Box<Histogram>,
-        /// How many of their units are one unit of the metric: 1,000,000 for microseconds in a metric in
-        /// seconds.
+        /// How many of their units are one unit of the metric: 1,000,000 for microseconds in a
+        /// metric in seconds.
         per_unit: f64,
     },
 }
@@ -128,8 +130,9 @@ macro_rules! measure {
 }
 
 impl Metrics {
-    /// Returns all metrics with their names, labels and descriptions, in the conventions of Prometheus: seconds,
-    /// bytes, and counters that end in `_total`. Measurements with one name are next to each other.
+    /// Returns all metrics with their names, labels and descriptions, in the conventions of
+    /// Prometheus: seconds, bytes, and counters that end in `_total`. Measurements with one name
+    /// are next to each other.
     ///
     /// They include the figures of the replica's [`Status`], and counters that have no field here.
     ///
@@ -157,11 +160,14 @@ impl Metrics {
         if let Some(status) = &self.status {
             list.replica(status);
             list.peers(&status.peers);
-            status.archive.iter().for_each(|archive| list.archive(archive));
+            if let Some(archive) = &status.archive {
+                list.archive(archive);
+            }
         }
         if let Some(health) = &self.health {
             list.health(health, &self.alerts);
         }
+
         list.log_and_state(self);
         list.quotas(&self.quotas);
         list.0.extend(self.counters.iter().cloned());
@@ -190,11 +196,26 @@ numbers! {
     u64 => |value| value as f64;
     usize => |value| value as f64;
     f64 => |value| value;
-    Option<SystemTime> => |value| value.and_then(|it| it.duration_since(UNIX_EPOCH).ok()).unwrap_or_default().as_secs_f64();
+    Option<SystemTime> => |value| value.map_or(0.0, unix_seconds);
     Revision => |value| value.0 as f64;
     crate::types::LogIndex => |value| value.0 as f64;
 }
 
+fn unix_seconds(time: SystemTime) -> f64 {
+    time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64()
+}
+
+/// The value of a histogram of microseconds, for a metric in seconds.
+fn seconds(micros: &Histogram) -> MeasuredValue {
+    MeasuredValue::Histogram { values: Box::new(*micros), per_unit: MICROS_PER_SECOND }
+}
+
+/// The value of a histogram of counts.
+fn counts(values: &Histogram) -> MeasuredValue {
+    MeasuredValue::Histogram { values: Box::new(*values), per_unit: 1.0 }
+}
+
+/// Collects measurements.
 struct List(Vec<Measurement>);
 
 impl List {
@@ -216,14 +237,8 @@ impl List {
         self.add(name, help, Vec::new(), MeasuredValue::Counter(value.number()));
     }
 
-    fn histogram(
-        &mut self,
-        name: &'static str,
-        help: &'static str,
-        (values, per_unit): (Histogram, f64),
-    ) {
-        let values = Box::new(values);
-        self.add(name, help, Vec::new(), MeasuredValue::Histogram { values, per_unit });
+    fn histogram(&mut self, name: &'static str, help: &'static str, value: MeasuredValue) {
+        self.add(name, help, Vec::new(), value);
     }
 
     fn replica(&mut self, status: &Status) {
@@ -235,6 +250,7 @@ impl List {
         ];
         let help = "The identity of this replica.";
         self.add("axon_info", help, labels, MeasuredValue::Gauge(1.0));
+
         let leader = status.leader.as_ref().map_or(0, |leader| leader.id.0);
         measure! { self:
             gauge "axon_raft_is_leader", status.raft_state.is_leader(), "1 if this replica is the leader.";
@@ -250,6 +266,7 @@ impl List {
             gauge "axon_compacted_revision", status.compacted_revision, "History is compacted up to here.";
             gauge "axon_state_corruption_suspected", status.integrity.corruption.is_some(), "1 if the state is suspected corrupt; the replica serves nothing.";
         }
+
         if let Some(age) = status.integrity.scrubbed_age {
             let name = "axon_scrubbed_age_seconds";
             self.gauge(name, "Time since the last complete scrub.", age.as_secs_f64());
@@ -258,6 +275,7 @@ impl List {
             self.gauge("axon_disk_free_bytes", "Free bytes on the disk.", disk.free);
             self.gauge("axon_disk_low", "1 if there is too little space for writes.", disk.low);
         }
+
         measure! { self:
             gauge "axon_raft_purged_index", status.purged_index, "The log is purged up to here.";
             gauge "axon_quorum_alive", status.quorum.alive, "Voters that this replica can reach.";
@@ -265,6 +283,7 @@ impl List {
             gauge "axon_quorum_lost", status.quorum.lost, "1 if too few voters are reachable.";
             gauge "axon_raft_joint", status.joint, "1 while a voter is replaced (joint consensus).";
         }
+
         if let Some(age) = status.quorum_ack_age {
             let name = "axon_raft_quorum_ack_age_seconds";
             let help = "Time since a quorum last acknowledged this leader.";
@@ -273,12 +292,15 @@ impl List {
     }
 
     fn archive(&mut self, archive: &ArchiveStatus) {
-        let window = archive.windows.last();
+        let newest = archive.windows.last();
+        let start = newest.map(|window| window.from.time);
+        let end = newest.map(|window| window.to.time);
+
         measure! { self:
             gauge "axon_archive_lag_seconds", archive.lag.as_secs_f64(), "Age of the oldest entry that this replica has not seen in the archive.";
             gauge "axon_archive_windows", archive.windows.len(), "Restorable windows: 1 unless there are gaps or damage.";
-            gauge "axon_archive_window_start_timestamp_seconds", window.map(|it| it.from.time), "Start of the newest restorable window; 0 if there is none.";
-            gauge "axon_archive_window_end_timestamp_seconds", window.map(|it| it.to.time), "End of the newest restorable window; 0 if there is none.";
+            gauge "axon_archive_window_start_timestamp_seconds", start, "Start of the newest restorable window; 0 if there is none.";
+            gauge "axon_archive_window_end_timestamp_seconds", end, "End of the newest restorable window; 0 if there is none.";
             gauge "axon_archive_verified_timestamp_seconds", archive.verified, "When a test restore last succeeded; 0 if none has.";
         }
     }
@@ -311,23 +333,28 @@ impl List {
 
     fn peers(&mut self, peers: &[PeerStatus]) {
         let label = |peer: &PeerStatus| vec![("peer", peer.id.to_string())];
+
+        // One loop for each metric keeps the measurements with one name together.
         for peer in peers {
             let help = "1 if this replica can reach the member.";
             let alive = MeasuredValue::Gauge(peer.alive.number());
             self.add("axon_peer_alive", help, label(peer), alive);
         }
+
         for peer in peers {
             let Some(round_trip) = peer.round_trip else { continue };
             let help = "Round trip to the member: the upper quartile of recent pings.";
-            let seconds = MeasuredValue::Gauge(round_trip.as_secs_f64());
-            self.add("axon_peer_round_trip_seconds", help, label(peer), seconds);
+            let round_trip = MeasuredValue::Gauge(round_trip.as_secs_f64());
+            self.add("axon_peer_round_trip_seconds", help, label(peer), round_trip);
         }
+
         for peer in peers {
             let Some(lag) = peer.lag else { continue };
             let help = "Log entries that the member has not acknowledged.";
             let lag = MeasuredValue::Gauge(lag.number());
             self.add("axon_replication_lag_entries", help, label(peer), lag);
         }
+
         for peer in peers {
             let Some(millis) = peer.clock_offset_millis else { continue };
             let help = "How far the member's wall clock is ahead of this replica's.";
@@ -342,14 +369,14 @@ impl List {
             counter "axon_log_appended_entries_total", log.appended_entries, "Log entries appended.";
             counter "axon_log_appended_bytes_total", log.appended_bytes, "Log bytes appended.";
             counter "axon_log_syncs_total", log.syncs, "Syncs of the log.";
-            histogram "axon_log_sync_duration_seconds", (log.sync_durations, MICROS_PER_SECOND), "Time of each sync of the log.";
-            histogram "axon_log_group_entries", (log.group_entries, 1.0), "Log entries per sync.";
+            histogram "axon_log_sync_duration_seconds", seconds(&log.sync_durations), "Time of each sync of the log.";
+            histogram "axon_log_group_entries", counts(&log.group_entries), "Log entries per sync.";
             gauge "axon_log_sync_p99_seconds", log.sync_p99_micros as f64 / MICROS_PER_SECOND, "99th percentile of recent syncs.";
             gauge "axon_log_disk_bytes", log.disk_bytes, "Size of the log on disk.";
             gauge "axon_proposals_pending", metrics.pending_proposals, "Proposed writes without a result yet.";
             counter "axon_applied_entries_total", metrics.applied_entries, "Log entries applied.";
             counter "axon_checkpoints_total", metrics.checkpoint_micros.count(), "Checkpoints written.";
-            histogram "axon_checkpoint_duration_seconds", (metrics.checkpoint_micros, MICROS_PER_SECOND), "Time to write each checkpoint.";
+            histogram "axon_checkpoint_duration_seconds", seconds(&metrics.checkpoint_micros), "Time to write each checkpoint.";
             gauge "axon_overlay_bytes", metrics.overlay_bytes, "Changes since the checkpoint.";
             gauge "axon_state_disk_bytes", metrics.state_disk_bytes, "Size of the state on disk.";
             gauge "axon_state_row_bytes", metrics.state_row_bytes, "Size of the rows of the state, keys included.";
@@ -359,10 +386,10 @@ impl List {
             gauge "axon_swept_revision", metrics.swept_revision, "Compacted rows up to this revision are deleted.";
             counter "axon_snapshots_sent_total", sent.micros.count(), "Snapshots sent.";
             counter "axon_snapshots_sent_bytes_total", sent.bytes, "Bytes of snapshots sent.";
-            histogram "axon_snapshots_sent_duration_seconds", (sent.micros, MICROS_PER_SECOND), "Time of each snapshot sent.";
+            histogram "axon_snapshots_sent_duration_seconds", seconds(&sent.micros), "Time of each snapshot sent.";
             counter "axon_snapshots_installed_total", installed.micros.count(), "Snapshots installed.";
             counter "axon_snapshots_installed_bytes_total", installed.bytes, "Bytes of snapshots installed.";
-            histogram "axon_snapshots_installed_duration_seconds", (installed.micros, MICROS_PER_SECOND), "Time of each snapshot installed.";
+            histogram "axon_snapshots_installed_duration_seconds", seconds(&installed.micros), "Time of each snapshot installed.";
             gauge "axon_watchers", metrics.watchers, "Watchers.";
             counter "axon_watch_events_total", metrics.watch_events, "Changes of keys sent to watchers.";
             counter "axon_watch_resyncs_total", metrics.watch_resyncs, "Times that a watcher missed changes that were compacted or too large.";

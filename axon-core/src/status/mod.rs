@@ -202,7 +202,8 @@ pub struct ArchiveStatus {
     pub encrypted: bool,
     /// What can be restored, oldest first: one window, unless there are gaps or damage.
     pub windows: Vec<ArchiveWindow>,
-    /// How long ago this replica applied the oldest entry that it has not seen in the archive; zero if there is none.
+    /// How long ago this replica applied the oldest entry that it has not seen in the archive; zero
+    /// if there is none.
     #[serde(rename = "lag_ms", with = "json")]
     #[cfg_attr(feature = "client", schema(value_type = f64))]
     pub lag: Duration,
@@ -252,8 +253,8 @@ pub struct DiskStatus {
 #[cfg_attr(feature = "client", derive(utoipa::ToSchema))]
 #[non_exhaustive]
 pub struct Integrity {
-    /// The last entry at which it noted the hash of its state for a comparison; `None` if it has not since it
-    /// started.
+    /// The last entry at which it noted the hash of its state for a comparison; `None` if it has
+    /// not since it started.
     pub noted_index: Option<LogIndex>,
     /// The entry of the last checkpoint that was verified by a background scrub.
     pub scrubbed_index: Option<LogIndex>,
@@ -265,8 +266,8 @@ pub struct Integrity {
     pub corruption: Option<String>,
 }
 
-/// The reachable voters and the number needed. During a membership change, of the configuration that is worse
-/// off.
+/// The reachable voters and the number needed. During a membership change, of the configuration
+/// that is worse off.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "client", derive(utoipa::ToSchema))]
 #[non_exhaustive]
@@ -298,7 +299,8 @@ pub struct PeerStatus {
     #[serde(rename = "last_contact_ms", with = "json")]
     #[cfg_attr(feature = "client", schema(value_type = Option<f64>))]
     pub last_contact: Option<Duration>,
-    /// How far its wall clock was ahead of this replica's then, in milliseconds; negative if it was behind.
+    /// How far its wall clock was ahead of this replica's then, in milliseconds; negative if it was
+    /// behind.
     #[serde(rename = "clock_offset_ms")]
     pub clock_offset_millis: Option<i64>,
     /// The round trip to it: the upper quartile of the latest pings. `None` until it is measured.
@@ -347,10 +349,11 @@ pub struct SeenNode {
     pub peer_address: String,
     /// The version of Axon that it runs; `None` if it was never heard from.
     pub version: Option<String>,
-    /// Its role in the protocol, as returned by [`RaftState::as_str`]; `None` if it was never heard from.
+    /// Its role in the protocol, as returned by [`RaftState::as_str`]; `None` if it was never heard
+    /// from.
     pub raft_state: Option<String>,
-    /// The last applied entry that it reported, which may be slightly out of date; `None` if it was never
-    /// heard from.
+    /// The last applied entry that it reported, which may be slightly out of date; `None` if it was
+    /// never heard from.
     pub applied_index: Option<LogIndex>,
     /// Whether this replica or others heard from it recently.
     pub alive: bool,

@@ -1,9 +1,14 @@
 //! The health of a cluster: whether it takes writes, how many failures it tolerates, and what needs
 //! attention.
 //!
-//! Each member describes itself in a [`MemberReport`], which its peers receive with every ping.
-//! [`ClusterView::health`] is a pure function of these reports, and the only place that judges
-//! them.
+//! Each member describes itself in a [`MemberReport`], which its peers receive with every ping:
+//! whom it reaches, its disk, its leader, and what it has found itself. [`ClusterView::health`] is
+//! a pure function of these reports, and the only place that judges them. Applied to an
+//! [edited view](ClusterView::after), it says what a removal, a promotion or a stop would do. The
+//! checks of membership changes, the metrics, `axon doctor` and the dashboard only use its result.
+//!
+//! Healthy means progress, not heartbeats: a member that answers, but has a full or stalled disk or
+//! does not keep up, does not count as working.
 //!
 //! * `view.rs` derives which members are online, and which of them can commit a write.
 //! * `verdict.rs` has the findings that follow from several reports.

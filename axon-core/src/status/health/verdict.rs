@@ -293,8 +293,10 @@ fn is_split(view: &ClusterView) -> bool {
 
 fn no_quorum(facts: &Facts<'_>) -> Option<String> {
     let VoterCount { total, online, needed, .. } = facts.voters;
-    (facts.outage == Some(HealthState::NoQuorum) && total > 0)
-        .then(|| format!("no quorum: {online} of {total} voters are reachable, {needed} needed"))
+    if facts.outage != Some(HealthState::NoQuorum) || total == 0 {
+        return None;
+    }
+    Some(format!("no quorum: {online} of {total} voters are reachable, {needed} needed"))
 }
 
 fn not_joined(facts: &Facts<'_>) -> Option<String> {
@@ -320,7 +322,10 @@ fn read_only(facts: &Facts<'_>) -> Option<String> {
 
 fn no_fault_tolerance(facts: &Facts<'_>) -> Option<String> {
     let VoterCount { total, working, needed, .. } = facts.voters;
-    if facts.failures_tolerated > 0 || total < 2 || working < needed {
+
+    // `single_voter` and the outages cover these cases.
+    let has_own_finding = total < 2 || working < needed;
+    if facts.failures_tolerated > 0 || has_own_finding {
         return None;
     }
 
@@ -364,7 +369,7 @@ fn partial_partition(facts: &Facts<'_>) -> Option<String> {
 }
 
 fn member_not_ready(facts: &Facts<'_>, member: &MemberView) -> Option<String> {
-    // Otherwise another finding has the cause.
+    // In these cases another finding names the cause.
     if facts.outage.is_some() || !facts.view.is_working(member.id) {
         return None;
     }
@@ -374,20 +379,21 @@ fn member_not_ready(facts: &Facts<'_>, member: &MemberView) -> Option<String> {
 }
 
 fn disk_full(_: &Facts<'_>, member: &MemberView) -> Option<String> {
-    (member.report.as_ref()?.disk == DiskState::Full)
-        .then(|| format!("{} has too little disk space for writes", member.name))
+    let is_full = member.report.as_ref()?.disk == DiskState::Full;
+    is_full.then(|| format!("{} has too little disk space for writes", member.name))
 }
 
 fn disk_stalled(_: &Facts<'_>, member: &MemberView) -> Option<String> {
-    (member.report.as_ref()?.disk == DiskState::Stalled)
-        .then(|| format!("disk I/O is stalled on {}", member.name))
+    let is_stalled = member.report.as_ref()?.disk == DiskState::Stalled;
+    is_stalled.then(|| format!("disk I/O is stalled on {}", member.name))
 }
 
 fn secret_missing(facts: &Facts<'_>) -> Option<String> {
     let all_are_invited = facts.view.reports().all(|(_, report)| report.is_invited);
-    (facts.leader.is_some() && all_are_invited).then(|| {
-        "no running member has the cluster's secret, so certificates are not renewed".into()
-    })
+    if facts.leader.is_none() || !all_are_invited {
+        return None;
+    }
+    Some("no running member has the cluster's secret, so certificates are not renewed".into())
 }
 
 fn mixed_versions(facts: &Facts<'_>) -> Option<String> {

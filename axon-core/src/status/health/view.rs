@@ -117,9 +117,11 @@ impl ClusterView {
         );
 
         let majority = |view: &Self| {
-            let working = view.count_voters().working.min(view.largest_following());
-            let online = view.majority();
-            if takes_working_voter { Majority { available: working, ..online } } else { online }
+            let mut majority = view.majority();
+            if takes_working_voter {
+                majority.available = view.count_voters().working.min(view.largest_following());
+            }
+            majority
         };
         MajorityChange { before: majority(self), after: majority(&self.after(change)) }
     }
@@ -199,8 +201,8 @@ impl ClusterView {
         self.configs.iter().any(|voters| voters.contains(&id))
     }
 
-    /// Reports whether another member reaches `id`. Its own report is enough while no voter has
-    /// failed to.
+    /// Reports whether another member reaches `id`. The member's own report is enough, unless a
+    /// voter has failed to reach it.
     #[must_use]
     pub fn is_online(&self, id: NodeId) -> bool {
         let is_reached = self.reports().any(|(_, report)| report.reachable.contains(&id));
@@ -266,10 +268,13 @@ impl ClusterView {
             working: voters.iter().filter(|id| self.is_working(**id)).count(),
             needed: voters.len() / 2 + 1,
         };
-        let margins = |count: &VoterCount| {
-            (count.online >= count.needed, count.working.cast_signed() - count.needed.cast_signed())
-        };
 
+        // A lost quorum is worst. Otherwise the number of working voters to spare decides.
+        let margins = |count: &VoterCount| {
+            let has_quorum = count.online >= count.needed;
+            let spare = count.working.cast_signed() - count.needed.cast_signed();
+            (has_quorum, spare)
+        };
         let weakest = self.configs.iter().map(count).min_by_key(margins);
         weakest.unwrap_or_else(|| count(&BTreeSet::new()))
     }
