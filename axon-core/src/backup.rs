@@ -1,21 +1,25 @@
-//! Backups: the whole store at one revision as a stream of bytes, and a new cluster created from one.
+//! Backups: the whole store at one revision as a stream of bytes, and a new cluster made from one.
 //!
-//! The format wraps the chunks of [`transfer`](crate::mvcc::transfer), which contain the checksums, the
-//! counts and the hash over all rows:
+//! The format wraps the chunks of [`transfer`](crate::mvcc::transfer), which contain the checksums,
+//! the counts and the hash over all rows:
 //!
 //! ```text
 //! "AXONBKUP" | format u16 | (bytes u32 | chunk)* | 0 u32            little endian
 //! ```
 //!
-//! The final zero distinguishes a complete file from a truncated one. After it, a file that `etcdctl` has saved
-//! has zeros up to a multiple of 512 bytes, and a SHA-256, which etcd's tools expect. A backup contains everything except the
-//! log and the history: the keys and values, leases, users, sessions, idempotency keys, the revision and the cluster time.
+//! The final zero distinguishes a complete file from a truncated one. After it, a file that
+//! `etcdctl` has saved has zeros up to a multiple of 512 bytes, and a SHA-256, which etcd's tools
+//! expect.
 //!
-//! * A backup is of one revision, and contains every write that was acknowledged before it began.
+//! * A backup contains everything except the log and the history: the keys and values, leases,
+//!   users, sessions, idempotency keys, the revision and the cluster time.
+//! * It is of one revision, and contains every write that was acknowledged before it began.
 //! * It needs a view of the last checkpoint and memory for one chunk, and blocks nobody.
 //! * [`restore`] leaves the directory unchanged unless the whole backup was verified.
-//! * A restored store is a new cluster with one member. The replicas of the old cluster are rejected by its
-//!   id, and neither its node ids nor its revisions are reused.
+//! * A restored store is a new cluster with one member. The replicas of the old cluster are
+//!   rejected by its id, and neither its node ids nor its revisions are reused.
+//! * Restore on one node, and let the others join. Restores on several nodes are not merged into
+//!   one cluster: all but one would have to discard a state, and may have taken writes.
 
 mod foreign;
 
@@ -60,7 +64,8 @@ const CACHE_BYTES: usize = 16 << 20;
 
 /// A backup in progress. Created by [`Cluster::backup`](crate::Cluster::backup).
 ///
-/// It holds a view of a checkpoint: until it is dropped, disk space freed by later changes is not reused.
+/// It holds a view of a checkpoint: until it is dropped, disk space freed by later changes is not
+/// reused.
 pub struct Backup {
     cluster_id: ClusterId,
     /// What precedes the next chunk: the head of the file, until the first part.
@@ -107,8 +112,8 @@ impl Backup {
         self.cluster_id
     }
 
-    /// Returns the next part, of about 64 KiB at most unless one key-value is larger; `None` after the last. The
-    /// concatenated parts are the backup.
+    /// Returns the next part, of about 64 KiB at most unless one key-value is larger; `None` after
+    /// the last. The concatenated parts are the backup.
     ///
     /// Not cancel safe: if it is dropped, the backup has ended and is incomplete.
     ///
@@ -121,6 +126,7 @@ impl Backup {
             (source, chunk)
         });
         let (source, chunk) = self.runtime.run(reading).await;
+
         let mut part = std::mem::take(&mut self.head);
         match chunk? {
             Some(chunk) => {
@@ -143,7 +149,8 @@ pub struct RestoreOptions {
     pub name: String,
     /// The new cluster's id; `None`: a random one.
     pub cluster_id: Option<ClusterId>,
-    /// Whether to drop all tokens and sessions. Otherwise those that were revoked after the backup are valid again.
+    /// Whether to drop all tokens and sessions. Otherwise those that were revoked after the backup
+    /// are valid again.
     pub drop_tokens: bool,
 }
 
@@ -182,9 +189,12 @@ impl Contents {
 /// The backup is truncated, damaged or not a backup.
 pub fn inspect(mut source: impl Read) -> Result<Contents, Error> {
     check_head(&mut source)?;
+
+    // Only the rows that `Contents` needs are kept in memory.
     let state = MemState::new();
     let sink = SnapshotSink::begin(&state, None)?.keeping(|space, key| {
-        space == Space::Meta || (space == Space::Sessions && key.starts_with(&[access::PREFIX]))
+        let is_access = space == Space::Sessions && key.starts_with(&[access::PREFIX]);
+        space == Space::Meta || is_access
     });
     load(sink, || next_chunk(&mut source))?;
     Ok(Contents::read(&*state.view()?)?)
@@ -212,8 +222,8 @@ pub struct Restored {
 /// Blocks on the disk. If interrupted, call it again.
 ///
 /// # Errors
-/// The directory is not empty, the name is invalid, or the backup is truncated, damaged or not a backup. The
-/// directory is left unchanged.
+/// The directory is not empty, the name is invalid, or the backup is truncated, damaged or not a
+/// backup. The directory is left unchanged.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -222,7 +232,9 @@ pub struct Restored {
 ///
 /// let cluster = Cluster::open(one.path()).await?;
 /// cluster.store().put("greeting", "hello").await?;
-/// let (mut parts, mut file) = (cluster.backup().await?, Vec::new());
+///
+/// let mut parts = cluster.backup().await?;
+/// let mut file = Vec::new();
 /// while let Some(part) = parts.next().await? {
 ///     file.extend_from_slice(&part);
 /// }
@@ -251,6 +263,7 @@ fn unusable(reason: impl std::fmt::Display) -> Error {
     Error::mismatch("the backup", format!("{reason}: use another copy"))
 }
 
+/// Blames corruption on the backup, and passes other errors on.
 fn backup_error(error: StorageError) -> Error {
     match error {
         StorageError::Corrupt { reason, .. } => unusable(reason),
@@ -265,64 +278,84 @@ fn read_error(error: &io::Error) -> Error {
     StorageError::io("cannot read", "the backup", error).into()
 }
 
+/// Reads the magic bytes and the format, and checks that this Axon can read what follows.
 fn check_head(source: &mut impl Read) -> Result<(), Error> {
     let mut head = [0; MAGIC.len() + 2];
     source.read_exact(&mut head).map_err(|error| read_error(&error))?;
     let [magic @ .., low, high] = head;
+
+    match &magic {
+        MAGIC => {}
+        EARLIER_BUILD => {
+            let reason = "an earlier build of Axon wrote this backup in a format that is not \
+                          supported; nothing was restored: use that build";
+            return Err(Error::mismatch("the backup", reason));
+        }
+        ENCRYPTED => {
+            let reason = "the file is encrypted: pass its key (--archive-key-file)";
+            return Err(Error::mismatch("the backup", reason));
+        }
+        _ => return Err(unusable("this is not a backup")),
+    }
+
     match u16::from_le_bytes([low, high]) {
-        _ if magic == *EARLIER_BUILD => Err(Error::mismatch(
-            "the backup",
-            "an earlier build of Axon wrote this backup in a format that is not supported; nothing was \
-             restored: use that build",
-        )),
-        _ if magic == *ENCRYPTED => Err(Error::mismatch(
-            "the backup",
-            "the file is encrypted: pass its key (--archive-key-file)",
-        )),
-        _ if magic != *MAGIC => Err(unusable("this is not a backup")),
         FORMAT => Ok(()),
         0 => Err(unusable("header is corrupt")),
-        found => Err(StorageError::NewerFormat {
+        found => Err(Error::from(StorageError::NewerFormat {
             path: "the backup".into(),
             found: found.into(),
             supported: FORMAT.into(),
-        }
-        .into()),
+        })),
     }
 }
 
 /// Reads the next chunk; `None` at the end, which must be the end of `source`.
 fn next_chunk(source: &mut impl Read) -> Result<Option<Vec<u8>>, Error> {
-    let mut bytes = [0; 4];
-    source.read_exact(&mut bytes).map_err(|error| read_error(&error))?;
-    let bytes = u32::from_le_bytes(bytes) as usize;
-    if bytes == 0 {
-        let mut rest = Vec::new();
-        let limit = (PADDING_ALIGNMENT + DIGEST_BYTES) as u64;
-        source.take(limit).read_to_end(&mut rest).map_err(|error| read_error(&error))?;
-        let padding = rest.len().checked_sub(DIGEST_BYTES).map(|bytes| &rest[..bytes]);
-        let is_padded = padding.is_some_and(|padding| {
-            padding.len() < PADDING_ALIGNMENT && padding.iter().all(|byte| *byte == 0)
-        });
-        let is_end = rest.is_empty() || is_padded;
-        return if is_end {
-            Ok(None)
-        } else {
-            Err(unusable("trailing bytes after the last chunk"))
-        };
+    let mut length = [0; 4];
+    source.read_exact(&mut length).map_err(|error| read_error(&error))?;
+    let length = u32::from_le_bytes(length) as usize;
+
+    if length == 0 {
+        check_end(source)?;
+        return Ok(None);
     }
-    if bytes > CHUNK_FRAME_BYTES_MAX {
-        return Err(unusable(format_args!("invalid chunk length: {bytes} bytes")));
+    if length > CHUNK_FRAME_BYTES_MAX {
+        return Err(unusable(format_args!("invalid chunk length: {length} bytes")));
     }
-    let mut chunk = Vec::new();
-    // Grows with the bytes that arrive, so that a damaged length allocates nothing.
-    let found =
-        source.take(bytes as u64).read_to_end(&mut chunk).map_err(|error| read_error(&error))?;
-    if found < bytes { Err(unusable("backup is truncated")) } else { Ok(Some(chunk)) }
+
+    let chunk = read_up_to(source, length)?;
+    if chunk.len() < length {
+        return Err(unusable("backup is truncated"));
+    }
+    Ok(Some(chunk))
 }
 
-/// A restore in progress: an empty replica, whose state the caller loads. If it is dropped, it removes everything that it
-/// created. Its calls block on the disk.
+/// Checks that `source` ends here, or has only the padding and the digest for `etcdctl` left.
+fn check_end(source: &mut impl Read) -> Result<(), Error> {
+    let rest = read_up_to(source, PADDING_ALIGNMENT + DIGEST_BYTES)?;
+    if rest.is_empty() {
+        return Ok(());
+    }
+
+    if let Some((padding, _digest)) = rest.split_last_chunk::<DIGEST_BYTES>()
+        && padding.len() < PADDING_ALIGNMENT
+        && padding.iter().all(|byte| *byte == 0)
+    {
+        return Ok(());
+    }
+    Err(unusable("trailing bytes after the last chunk"))
+}
+
+/// Reads `limit` bytes, or fewer at the end of `source`. The buffer grows with the bytes that
+/// arrive, so a damaged length allocates nothing.
+fn read_up_to(source: &mut impl Read, limit: usize) -> Result<Vec<u8>, Error> {
+    let mut bytes = Vec::new();
+    source.take(limit as u64).read_to_end(&mut bytes).map_err(|error| read_error(&error))?;
+    Ok(bytes)
+}
+
+/// A restore in progress: an empty replica, whose state the caller loads. If it is dropped, it
+/// removes everything that it created. Its calls block on the disk.
 pub(crate) struct PendingRestore {
     pub(crate) storage: Storage,
     options: RestoreOptions,
@@ -334,18 +367,24 @@ pub(crate) struct PendingRestore {
 
 impl PendingRestore {
     pub(crate) fn begin(options: &RestoreOptions) -> Result<Self, Error> {
-        let (path, engine) = (&options.data_dir, DiskEngine::new(CACHE_BYTES));
+        let path = &options.data_dir;
+        let engine = DiskEngine::new(CACHE_BYTES);
+
         config::validate_name(&options.name)?;
         DataDir::check_build(path)?;
         if DataDir::holds_replica(path) {
-            let reason = "the directory already contains a replica; nothing was changed: choose an empty \
-                 directory";
+            let reason = "the directory already contains a replica; nothing was changed: choose an \
+                          empty directory";
             return Err(Error::mismatch(path, reason));
         }
         DataDir::check_vacant(path, &engine)?;
-        let existed = (path.exists(), path.join("lock").exists());
+
+        // Locking creates the directory and the lock file.
+        let had_directory = path.exists();
+        let had_lock_file = path.join("lock").exists();
         let directory = DataDir::lock(path)?;
-        let cleanup = Cleanup { path: path.clone(), existed, done: false };
+        let cleanup = Cleanup { path: path.clone(), had_directory, had_lock_file, done: false };
+
         let log_id = runtime::random_u128();
         directory.begin_creation()?;
         engine.create(path, log_id)?;
@@ -358,6 +397,7 @@ impl PendingRestore {
         let RestoreOptions { data_dir, name, cluster_id, drop_tokens } = self.options;
         let state = &*self.storage.state;
         let contents = Contents::read(&*state.view()?)?;
+
         let cluster_id = cluster_id.unwrap_or_else(|| ClusterId(runtime::random_u128()));
         if contents.cluster_id == Some(cluster_id) {
             return Err(Error::mismatch(
@@ -368,6 +408,7 @@ impl PendingRestore {
                 ),
             ));
         }
+
         let mut access = Summary::access(&*state.view()?)?;
         if drop_tokens {
             access.tokens.clear();
@@ -375,16 +416,17 @@ impl PendingRestore {
         }
         let now = runtime::wall_clock_millis() / 1_000;
         let tokens = access.tokens.into_values().filter(|token| now < token.expires).collect();
-        let member = Member { name, cluster_version: CLUSTER_VERSION, ..Member::default() };
-        let used = (NodeId(0), contents.revision);
-        let NewCluster { node_id, revision, .. } = start_new_cluster(
-            &self.directory,
-            self.storage,
+
+        let first = FirstReplica {
             cluster_id,
-            member,
-            used,
-            self.log_id,
-        )?;
+            member: Member { name, cluster_version: CLUSTER_VERSION, ..Member::default() },
+            log_id: self.log_id,
+            highest_id: NodeId(0),
+            certain_revision: contents.revision,
+        };
+        let NewCluster { node_id, revision, .. } =
+            start_new_cluster(&self.directory, self.storage, first)?;
+
         self.cleanup.done = true;
         Ok(Restored { cluster_id, node_id, revision, contents, tokens })
     }
@@ -393,8 +435,9 @@ impl PendingRestore {
 /// Removes the files of a restore that is not done.
 struct Cleanup {
     path: PathBuf,
-    /// Whether the directory, and a lock file in it, existed before.
-    existed: (bool, bool),
+    /// Whether the directory existed before the restore.
+    had_directory: bool,
+    had_lock_file: bool,
     done: bool,
 }
 
@@ -403,15 +446,16 @@ impl Drop for Cleanup {
         if self.done {
             return;
         }
-        let (directory, lock) = self.existed;
+
         for name in FILES.into_iter().chain(["making", "identity.new"]) {
             let path = self.path.join(name);
             let _ = if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
         }
-        if !lock {
+
+        if !self.had_lock_file {
             let _ = fs::remove_file(self.path.join("lock"));
         }
-        if !directory {
+        if !self.had_directory {
             let _ = fs::remove_dir(&self.path);
         }
     }
@@ -428,26 +472,37 @@ pub(crate) fn load<B: AsRef<[u8]>>(
     Ok(sink.verify().map_err(backup_error)?.install()?)
 }
 
-/// Turns `storage`, in `directory`, into the first replica of a new cluster. The identity is written last.
-/// `ids_used` is the highest node id known from elsewhere; `certain` is the revision up to which the state
-/// certainly is the old cluster's.
+/// Describes the only replica of a cluster that is made from the state of another one.
+pub(crate) struct FirstReplica {
+    pub(crate) cluster_id: ClusterId,
+    pub(crate) member: Member,
+    pub(crate) log_id: u128,
+    /// The highest node id of the old cluster that is known from elsewhere than its state.
+    pub(crate) highest_id: NodeId,
+    /// The revision up to which the old cluster had certainly committed the state.
+    pub(crate) certain_revision: Revision,
+}
+
+/// Turns `storage`, in `directory`, into the first replica of a new cluster.
 pub(crate) fn start_new_cluster(
     directory: &DataDir,
     storage: Storage,
-    cluster_id: ClusterId,
-    member: Member,
-    (ids_used, certain): (NodeId, Revision),
-    log_id: u128,
+    first: FirstReplica,
 ) -> Result<NewCluster, Error> {
+    let FirstReplica { cluster_id, member, log_id, highest_id, certain_revision } = first;
     let name = member.name.clone();
-    let begun = offline::start_new_cluster(&storage, cluster_id, member, ids_used, certain)?;
+    let cluster =
+        offline::start_new_cluster(&storage, cluster_id, member, highest_id, certain_revision)?;
+
+    // Close the log and the state, so that they can be opened again.
     storage.log.close();
-    // Close both, so that they can be opened again.
     drop(storage);
+
+    // The identity is written last: it marks the replica as complete.
     let origin = identity::IdentityOrigin::Init;
-    let identity = Identity { cluster_id, node_id: begun.node_id, name, log_id, origin };
+    let identity = Identity { cluster_id, node_id: cluster.node_id, name, log_id, origin };
     directory.write_identity(&identity)?;
-    Ok(begun)
+    Ok(cluster)
 }
 
 #[cfg(test)]

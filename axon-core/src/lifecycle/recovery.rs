@@ -1,11 +1,12 @@
-//! Recovery of a cluster that has lost its majority permanently: inspects the surviving replicas, and creates a
-//! new cluster from the best one.
+//! Recovery of a cluster that has lost its majority permanently: inspects the surviving replicas,
+//! and creates a new cluster from the best one.
 //!
-//! It works on the directories of replicas that do not run, and holds their locks while the [`Survey`]
-//! exists. The inspection changes nothing: it opens log and state through a [`ScratchDisk`]. The new replica
-//! is built next to the old one, from the old checkpoint and *every* entry of the old log, committed or not.
-//! So no acknowledged write is lost, and a write that was never acknowledged may be applied, as after any
-//! election. Then the files are swapped:
+//! A [`Survey`] works on the directories of replicas that do not run, and holds their locks while
+//! it exists. The inspection changes nothing: it opens log and state through a [`ScratchDisk`].
+//!
+//! The new replica is built next to the old one, from the old checkpoint and *every* entry of the
+//! old log, committed or not. So no acknowledged write is lost, and a write that was never
+//! acknowledged may be applied, as after any election. Then the files are swapped:
 //!
 //! ```text
 //! recovering/           the new replica while it is built; its identity is written last
@@ -13,15 +14,16 @@
 //! before-recovery-N/    the old replica's files; never deleted
 //! ```
 //!
-//! * Before `recovery` exists, the old replica is unchanged. While it exists, no replica starts here. Once it
-//!   is removed, the new replica is complete.
+//! * Before `recovery` exists, the old replica is unchanged. While it exists, no replica starts
+//!   here. Once it is removed, the new replica is complete.
 //! * Each step is one rename or one small write, and is derived from the files that exist. After an
 //!   interruption at any point, another call finishes the swap.
 //! * The new cluster has a new id, so that it rejects the old members. Node ids are not reused.
 //!
-//! It cannot know about entries that only the lost members had, nor whether one of them still runs.
+//! A recovery cannot know about entries that only the lost members had, nor whether one of those
+//! members still runs.
 
-use crate::backup::{load, start_new_cluster};
+use crate::backup::{FirstReplica, load, start_new_cluster};
 use crate::error::{Error, StorageError};
 use crate::machine::commands::CLUSTER_VERSION;
 use crate::mvcc::Summary;
@@ -62,12 +64,22 @@ pub struct Replica {
     pub unfinished: bool,
 }
 
+impl Replica {
+    fn node_id(&self) -> Option<NodeId> {
+        let (_, node_id, _) = self.identity.as_ref().ok()?;
+        Some(*node_id)
+    }
+}
+
 /// The surviving replicas of a cluster. Locks their directories while it exists.
 pub struct Survey {
     replicas: Vec<Replica>,
+    /// The directories, in the order of `replicas`.
     locks: Vec<DataDir>,
-    swap: Option<(usize, FileSwap)>,
+    /// The swap of an interrupted recovery. Its directory is that of the best replica.
+    unfinished_swap: Option<FileSwap>,
     cluster_id: ClusterId,
+    /// The position of the replica to recover from.
     best: Option<usize>,
 }
 
@@ -93,14 +105,37 @@ pub struct Recovered {
     pub keys: u64,
 }
 
-/// Inspects the directories of a cluster's surviving replicas. Reads and verifies all of their data, and
-/// changes nothing.
+/// Inspects the directories of a cluster's surviving replicas. Reads and verifies all of their
+/// data, and changes nothing.
 ///
 /// # Errors
-/// If a directory is missing, in use, written by a newer Axon, or of another cluster than the others. A damaged
-/// replica is part of the survey.
+/// If a directory is missing, in use, written by a newer Axon, or of another cluster than the
+/// others. A damaged replica is not an error, but part of the survey.
 pub fn survey(directories: &[PathBuf]) -> Result<Survey, Error> {
-    let mut paths: Vec<PathBuf> = Vec::new();
+    let paths = distinct_paths(directories)?;
+    let locks = paths.iter().map(|path| DataDir::lock(path)).collect::<Result<Vec<_>, _>>()?;
+    let swaps = locks.iter().map(DataDir::swap).collect::<Result<Vec<_>, _>>()?;
+    let replicas: Vec<Replica> =
+        locks.iter().zip(&swaps).map(|(lock, swap)| inspect(lock, swap.as_ref())).collect();
+
+    // A replica in a newer format must not be passed over as damaged: it is intact, and probably
+    // ahead of the others.
+    for replica in &replicas {
+        if let Err(error @ StorageError::NewerFormat { .. }) = &replica.status {
+            return Err(error.clone().into());
+        }
+    }
+    let cluster_id = common_cluster_id(&replicas)?;
+
+    // An interrupted recovery has already made the choice.
+    let best = swaps.iter().position(Option::is_some).or_else(|| most_up_to_date(&replicas));
+    let unfinished_swap = swaps.into_iter().flatten().next();
+    Ok(Survey { replicas, locks, unfinished_swap, cluster_id, best })
+}
+
+/// Returns the canonical paths of `directories`, each once. Fails if one contains no replica.
+fn distinct_paths(directories: &[PathBuf]) -> Result<Vec<PathBuf>, Error> {
+    let mut paths = Vec::new();
     for directory in directories {
         let path = fs::canonicalize(directory).map_err(failed("cannot open", directory))?;
         if !DataDir::holds_replica_or_recovery(&path) {
@@ -113,25 +148,21 @@ pub fn survey(directories: &[PathBuf]) -> Result<Survey, Error> {
             paths.push(path);
         }
     }
-    let locks = paths.iter().map(|path| DataDir::lock(path)).collect::<Result<Vec<_>, _>>()?;
-    let swaps = locks.iter().map(DataDir::swap).collect::<Result<Vec<_>, _>>()?;
-    let replicas: Vec<Replica> =
-        locks.iter().zip(&swaps).map(|(lock, swap)| inspect(lock, swap.as_ref())).collect();
-    for replica in &replicas {
-        // It is intact, and probably ahead of the others.
-        if let Err(error @ StorageError::NewerFormat { .. }) = &replica.status {
-            return Err(error.clone().into());
-        }
-    }
-    let swap = swaps.into_iter().enumerate().find_map(|(at, found)| Some((at, found?)));
-    let mut ids = replicas.iter().filter_map(|replica| {
+    Ok(paths)
+}
+
+/// Returns the cluster of all replicas whose identity can be read.
+fn common_cluster_id(replicas: &[Replica]) -> Result<ClusterId, Error> {
+    let mut clusters = replicas.iter().filter_map(|replica| {
         let (cluster_id, ..) = replica.identity.as_ref().ok()?;
         Some((*cluster_id, &replica.data_dir))
     });
-    let Some((cluster_id, first)) = ids.next() else {
+    let Some((cluster_id, first)) = clusters.next() else {
+        // No identity can be read. The error of the first one stands for all.
         return Err(replicas[0].identity.clone().err().map_or(Error::ShutDown, Error::from));
     };
-    if let Some((other, path)) = ids.find(|(other, _)| *other != cluster_id) {
+
+    if let Some((other, path)) = clusters.find(|(other, _)| *other != cluster_id) {
         let first = first.display();
         return Err(Error::mismatch(
             path,
@@ -141,23 +172,26 @@ pub fn survey(directories: &[PathBuf]) -> Result<Survey, Error> {
             ),
         ));
     }
-    let best = match &swap {
-        Some((at, _)) => Some(*at),
-        None => best(&replicas),
-    };
-    Ok(Survey { replicas, locks, swap, cluster_id, best })
+    Ok(cluster_id)
 }
 
-/// Returns the position of the replica that an election would choose. Among equals, the first.
-fn best(replicas: &[Replica]) -> Option<usize> {
-    let last = |replica: &Replica| {
-        let status = replica.status.as_ref().ok().filter(|_| replica.identity.is_ok())?;
-        Some((status.term, status.last_index))
-    };
-    let places = (0..replicas.len()).filter(|at| last(&replicas[*at]).is_some());
-    places.rev().max_by_key(|at| last(&replicas[*at]))
+/// Returns the position of the replica that an election would choose (Raft thesis, section 3.6.1).
+/// Among equals, that is the first.
+fn most_up_to_date(replicas: &[Replica]) -> Option<usize> {
+    let mut best = None;
+    let mut best_log_end = None;
+    for (position, replica) in replicas.iter().enumerate() {
+        let (Ok(_), Ok(status)) = (&replica.identity, &replica.status) else { continue };
+        let log_end = Some((status.term, status.last_index));
+        if log_end > best_log_end {
+            best = Some(position);
+            best_log_end = log_end;
+        }
+    }
+    best
 }
 
+/// Reads the replica in `directory`. During a `swap`, only the record of the swap is reliable.
 fn inspect(directory: &DataDir, swap: Option<&FileSwap>) -> Replica {
     let data_dir = directory.path().to_owned();
     if let Some(FileSwap { lost, node_id, name, .. }) = swap {
@@ -165,6 +199,7 @@ fn inspect(directory: &DataDir, swap: Option<&FileSwap>) -> Replica {
         let identity = Ok((*lost, *node_id, name.clone()));
         return Replica { data_dir, identity, status, unfinished: true };
     }
+
     let identity = existing_identity(directory);
     let status = identity.clone().and_then(|identity| {
         check_not_quarantined(directory, &identity)?;
@@ -179,7 +214,8 @@ fn existing_identity(directory: &DataDir) -> Result<Identity, StorageError> {
     directory.identity()?.ok_or_else(missing)
 }
 
-/// Rejects a state that differs from a majority's. If no majority agreed, any of the states may be used.
+/// Rejects a state that differs from a majority's. If no majority agreed, any of the states may be
+/// used.
 fn check_not_quarantined(directory: &DataDir, identity: &Identity) -> Result<(), StorageError> {
     match directory.quarantine()? {
         Some(Quarantine { node_id, resolution: Resolution::Rejoin { .. }, reason, .. })
@@ -210,13 +246,14 @@ impl Survey {
         self.cluster_id
     }
 
-    /// Returns the replica to recover from: the one that an election would choose. `None` if all are damaged.
+    /// Returns the replica to recover from: the one that an election would choose. `None` if all
+    /// are damaged.
     #[must_use]
     pub fn best(&self) -> Option<&Replica> {
-        self.best.map(|at| &self.replicas[at])
+        self.best.map(|position| &self.replicas[position])
     }
 
-    /// Returns the members in the latest membership of the best replica, each with whether it votes.
+    /// Returns the members that the best replica knows last, each with whether it votes.
     #[must_use]
     pub fn members(&self) -> &[(NodeId, Member, bool)] {
         self.best_status().map_or(&[], |status| &status.members)
@@ -224,7 +261,7 @@ impl Survey {
 
     /// Returns the members without a usable directory in the survey.
     pub fn missing(&self) -> impl Iterator<Item = &(NodeId, Member, bool)> {
-        self.members().iter().filter(|(id, ..)| !self.usable(*id))
+        self.members().iter().filter(|(id, ..)| !self.is_usable(*id))
     }
 
     /// Reports whether the usable replicas are a majority: then the cluster is not lost.
@@ -232,8 +269,8 @@ impl Survey {
     pub fn has_majority(&self) -> bool {
         let Some(status) = self.best_status() else { return false };
         status.configs.iter().all(|voters| {
-            let there = voters.iter().filter(|id| self.usable(**id)).count();
-            there > voters.len() / 2
+            let usable = voters.iter().filter(|id| self.is_usable(**id)).count();
+            usable > voters.len() / 2
         })
     }
 
@@ -241,24 +278,22 @@ impl Survey {
         self.best()?.status.as_ref().ok()
     }
 
-    fn usable(&self, id: NodeId) -> bool {
-        self.replicas.iter().any(|replica| {
-            let named = replica.identity.as_ref().is_ok_and(|(_, named, _)| *named == id);
-            named && replica.status.is_ok()
-        })
+    fn is_usable(&self, id: NodeId) -> bool {
+        self.replicas.iter().any(|replica| replica.node_id() == Some(id) && replica.status.is_ok())
     }
 
-    /// Creates a new cluster from the best replica, or finishes an interrupted recovery. `consent` is the id
-    /// of the lost cluster, as entered by a person.
+    /// Creates a new cluster from the best replica, or finishes an interrupted recovery. `consent`
+    /// is the id of the lost cluster, as entered by a person.
     ///
-    /// Blocks the thread on the disk. Other directories are not changed: their replicas belong to the lost
-    /// cluster, and can join the new one with empty directories.
+    /// Blocks the thread on the disk. Other directories are not changed: their replicas belong to
+    /// the lost cluster, and can join the new one with empty directories.
     ///
-    /// Not cancel safe: if the future is dropped, the recovery may be unfinished. Run it again to finish it.
+    /// Not cancel safe: if the future is dropped, the recovery may be unfinished. Run it again to
+    /// finish it.
     ///
     /// # Errors
-    /// Fails without changes if `consent` is another id, if a majority is available (unless `force`), or if
-    /// no replica is usable. After any other error, call it again.
+    /// Fails without changes if `consent` is another id, if a majority is available (unless
+    /// `force`), or if no replica is usable. After any other error, call it again.
     pub async fn recover(self, consent: ClusterId, force: bool) -> Result<Recovered, Error> {
         let conflict = |reason: String| Err(Error::Conflict { reason });
         if consent != self.cluster_id {
@@ -267,11 +302,12 @@ impl Survey {
                 self.cluster_id
             ));
         }
-        let Some(at) = self.best else {
+        let Some(best) = self.best else {
             return conflict("no directory contains a usable replica".into());
         };
-        let directory = &self.locks[at];
-        if let Some((_, swap)) = &self.swap {
+
+        let directory = &self.locks[best];
+        if let Some(swap) = &self.unfinished_swap {
             return finish_swap(directory, swap.clone());
         }
         if self.has_majority() && !force {
@@ -280,108 +316,139 @@ impl Survey {
                     .into(),
             );
         }
-        let ids =
-            self.replicas.iter().filter_map(|replica| Some(replica.identity.as_ref().ok()?.1));
-        let used = ids.max().unwrap_or_default();
+
+        let highest_id =
+            self.replicas.iter().filter_map(Replica::node_id).max().unwrap_or_default();
         let runtime = TaskRuntime::start(1).map_err(|error| {
             let cause = format!("cannot start a thread: {error}");
             Error::Halted { cause }
         })?;
-        let swap = match runtime.run(build(directory, self.members(), used)).await {
+        let swap = match runtime.run(build(directory, self.members(), highest_id)).await {
             Ok(swap) => swap,
             Err(error) => {
                 let _ = fs::remove_dir_all(directory.path().join(RECOVERING));
                 return Err(error);
             }
         };
+
         directory.write_swap(&swap)?;
         finish_swap(directory, swap)
     }
 }
 
-/// Builds the new replica next to the old one, which is not changed.
+/// Builds the new replica next to the old one, which is not changed. `highest_id` is the highest
+/// node id among the surveyed replicas.
 async fn build(
     directory: &DataDir,
     members: &[(NodeId, Member, bool)],
-    used: NodeId,
+    highest_id: NodeId,
 ) -> Result<FileSwap, Error> {
     let path = directory.path();
     let old = existing_identity(directory)?;
-    let from = open_read_only(path, &old)?;
-    let place = path.join(RECOVERING);
-    if place.exists() {
-        fs::remove_dir_all(&place).map_err(failed("cannot remove", &place))?;
+    let old_storage = open_read_only(path, &old)?;
+
+    // Whatever an interrupted attempt has built is discarded.
+    let new_path = path.join(RECOVERING);
+    if new_path.exists() {
+        fs::remove_dir_all(&new_path).map_err(failed("cannot remove", &new_path))?;
     }
-    let new_directory = DataDir::lock(&place)?;
+    let new_directory = DataDir::lock(&new_path)?;
     new_directory.begin_creation()?;
-    let (engine, log_id) = (DiskEngine::new(CACHE_BYTES), runtime::random_u128());
-    engine.create(&place, log_id)?;
-    let storage = engine.open(&place, log_id)?;
-    if Summary::read(&*from.state.view()?)?.is_some() {
-        let mut source = SnapshotSource::open(&*from.state)?;
+    let engine = DiskEngine::new(CACHE_BYTES);
+    let log_id = runtime::random_u128();
+    engine.create(&new_path, log_id)?;
+    let storage = engine.open(&new_path, log_id)?;
+
+    // Copy the old checkpoint, if there is one, and apply the old log to the copy.
+    if Summary::read(&*old_storage.state.view()?)?.is_some() {
+        let mut source = SnapshotSource::open(&*old_storage.state)?;
         load(SnapshotSink::begin(&*storage.state, None)?, || Ok(source.next_chunk()?))?;
     }
-    let certain = offline::replay(&*from.log, storage.state.clone()).await?;
-    let known = members.iter().find(|(id, ..)| *id == old.node_id);
-    let known = known.map_or_else(Member::default, |(_, member, _)| member.clone());
-    let member = Member { name: old.name.clone(), cluster_version: CLUSTER_VERSION, ..known };
+    let certain_revision = offline::replay(&*old_storage.log, storage.state.clone()).await?;
+
+    // The survivor keeps its addresses.
+    let old_entry = members.iter().find(|(id, ..)| *id == old.node_id);
+    let old_member = old_entry.map_or_else(Member::default, |(_, member, _)| member.clone());
+    let member = Member { name: old.name.clone(), cluster_version: CLUSTER_VERSION, ..old_member };
+
     let cluster_id = ClusterId(runtime::random_u128());
-    let used = (used, certain);
-    let begun = start_new_cluster(&new_directory, storage, cluster_id, member, used, log_id)?;
-    let NewCluster { node_id, revision, keys } = begun;
-    let free = |name: &String| !path.join(name).exists();
+    let first = FirstReplica { cluster_id, member, log_id, highest_id, certain_revision };
+    let NewCluster { node_id, revision, keys } = start_new_cluster(&new_directory, storage, first)?;
+
+    Ok(FileSwap {
+        lost: old.cluster_id,
+        cluster_id,
+        node_id,
+        name: old.name,
+        revision,
+        keys,
+        keep: name_for_old_files(path),
+        old_files_moved: false,
+    })
+}
+
+/// Returns the first name `before-recovery-N` that is unused in the directory `path`.
+fn name_for_old_files(path: &Path) -> String {
     let mut names = (1_u64..).map(|number| format!("before-recovery-{number}"));
-    let keep = names.find(free).expect("an unbounded range has an unused number");
-    let (lost, name) = (old.cluster_id, old.name);
-    Ok(FileSwap { lost, cluster_id, node_id, name, revision, keys, keep, old_files_moved: false })
+    names.find(|name| !path.join(name).exists()).expect("an unbounded range has an unused number")
 }
 
 fn finish_swap(directory: &DataDir, mut swap: FileSwap) -> Result<Recovered, Error> {
     while swap_step(directory, &mut swap)? {}
+
     let FileSwap { cluster_id, node_id, name, revision, keys, keep, .. } = swap;
     let data_dir = directory.path().to_owned();
     let kept = data_dir.join(keep);
     Ok(Recovered { data_dir, kept, cluster_id, node_id, name, revision, keys })
 }
 
-/// Executes the next step of a file swap; `false` if it was the last.
+/// Executes the next step of a file swap, and reports whether more steps follow.
 fn swap_step(directory: &DataDir, swap: &mut FileSwap) -> Result<bool, StorageError> {
     let path = directory.path();
-    let (keep, new) = (path.join(&swap.keep), path.join(RECOVERING));
+    let old_files = path.join(&swap.keep);
+    let new_files = path.join(RECOVERING);
+
     if !swap.old_files_moved {
-        if !keep.exists() {
-            fs::create_dir(&keep).map_err(failed("cannot create", &keep))?;
-            return sync_dir(path).map(|()| true);
+        if !old_files.exists() {
+            fs::create_dir(&old_files).map_err(failed("cannot create", &old_files))?;
+            sync_dir(path)?;
+            return Ok(true);
         }
         for name in OWN_FILES.into_iter().chain(FILES) {
-            if move_file(name, path, &keep)? {
+            if move_file(name, path, &old_files)? {
                 return Ok(true);
             }
         }
+
+        // The new files get the same names, so only this record can tell them from the old ones.
         swap.old_files_moved = true;
         directory.write_swap(swap)?;
         return Ok(true);
     }
+
     for name in FILES.into_iter().chain(["identity"]) {
-        if move_file(name, &new, path)? {
+        if move_file(name, &new_files, path)? {
             return Ok(true);
         }
     }
-    if new.exists() {
-        fs::remove_dir_all(&new).map_err(failed("cannot remove", &new))?;
-        return sync_dir(path).map(|()| true);
+    if new_files.exists() {
+        fs::remove_dir_all(&new_files).map_err(failed("cannot remove", &new_files))?;
+        sync_dir(path)?;
+        return Ok(true);
     }
+
     directory.end_swap()?;
     Ok(false)
 }
 
-/// Moves a file or a directory, if it exists. Durable when it returns.
+/// Moves a file or a directory durably, and reports whether it existed.
 fn move_file(name: &str, from: &Path, to: &Path) -> Result<bool, StorageError> {
-    let (old, new) = (from.join(name), to.join(name));
+    let old = from.join(name);
     if !old.exists() {
         return Ok(false);
     }
-    fs::rename(&old, &new).map_err(failed("cannot move", &old))?;
+
+    fs::rename(&old, to.join(name)).map_err(failed("cannot move", &old))?;
     sync_dir(to)?;
     sync_dir(from)?;
     Ok(true)
@@ -415,7 +482,8 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_swap_interrupted_anywhere_prevents_a_start_and_can_be_finished() {
         let dir = tempfile::tempdir().unwrap();
-        let (mut steps, mut ended) = (0, false);
+        let mut steps = 0;
+        let mut ended = false;
         while !ended {
             let path = dir.path().join(steps.to_string());
             let lost = replica(&path).await;
@@ -427,6 +495,7 @@ mod tests {
                 ended = !swap_step(directory, &mut swap).unwrap();
             }
             drop(survey);
+
             if !ended {
                 let refused = Cluster::open(&path).await.err().unwrap().to_string();
                 assert!(refused.contains("axon-server recover"), "after {steps} steps: {refused}");
@@ -437,6 +506,7 @@ mod tests {
                 assert_eq!((recovered.node_id, recovered.keys), (NodeId(2), 1));
                 assert_eq!(recovered.cluster_id, swap.cluster_id);
             }
+
             let cluster = Cluster::open(&path).await.unwrap();
             assert_eq!(cluster.store().get("k").await.unwrap().unwrap().value, "v");
             assert_eq!(cluster.status().unwrap().cluster_id, swap.cluster_id);
@@ -455,11 +525,13 @@ mod tests {
         let survey = surveyed(dir.path());
         build(&survey.locks[0], survey.members(), NodeId(0)).await.unwrap();
         drop(survey);
+
         let cluster = Cluster::open(dir.path()).await.unwrap();
         assert_eq!(cluster.status().unwrap().cluster_id, lost);
         cluster.store().put("later", "v").await.unwrap();
         cluster.shutdown().await.unwrap();
         drop(cluster);
+
         let recovered = surveyed(dir.path()).recover(lost, true).await.unwrap();
         assert_eq!(recovered.keys, 2, "built again");
         let cluster = Cluster::open(dir.path()).await.unwrap();
