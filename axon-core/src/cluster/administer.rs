@@ -1,5 +1,5 @@
-//! Administration of a cluster: membership changes, leadership transfer, checkpoints and backups. Requests
-//! that only the leader can decide are forwarded to it.
+//! Administration of a cluster: membership changes, leadership transfer, checkpoints and backups.
+//! Requests that only the leader can decide are forwarded to it.
 
 use super::{Cluster, RETRY_INTERVAL};
 use crate::backup::Backup;
@@ -8,7 +8,7 @@ use crate::raft::peers::message::{Reply, Request};
 use crate::raft::replica::Replica;
 use crate::runtime;
 use crate::status::UpgradeStatus;
-use crate::tasks::membership;
+use crate::tasks::announce;
 use crate::types::{LogIndex, NodeId};
 use std::time::Duration;
 
@@ -30,10 +30,12 @@ impl Cluster {
     /// # use axon_core::Cluster;
     /// # use std::{sync::Arc, time::Duration};
     /// # let network = MemNetwork::new();
-    /// # let one = Cluster::builder().in_memory().name("one").init().transport(Arc::new(network.transport("one")));
-    /// # let one = one.start().await?;
-    /// # let two = Cluster::builder().in_memory().name("two").join(["one"]).transport(Arc::new(network.transport("two")));
-    /// # let two = two.settings(|config| config.promotion = Promotion::Manual).start().await?;
+    /// # let node = |name: &str| {
+    /// #     Cluster::builder().in_memory().name(name).transport(Arc::new(network.transport(name)))
+    /// # };
+    /// # let one = node("one").init().start().await?;
+    /// # let two = node("two").settings(|config| config.promotion = Promotion::Manual);
+    /// # let two = two.join(["one"]).start().await?;
     /// # two.wait_ready(Duration::from_secs(30)).await?;
     /// use axon_core::status::Membership;
     ///
@@ -64,10 +66,12 @@ impl Cluster {
     /// # use axon_core::Cluster;
     /// # use std::{sync::Arc, time::Duration};
     /// # let network = MemNetwork::new();
-    /// # let one = Cluster::builder().in_memory().name("one").init().transport(Arc::new(network.transport("one")));
-    /// # let one = one.start().await?;
-    /// # let two = Cluster::builder().in_memory().name("two").join(["one"]).transport(Arc::new(network.transport("two")));
-    /// # let two = two.settings(|config| config.promotion = Promotion::Manual).start().await?;
+    /// # let node = |name: &str| {
+    /// #     Cluster::builder().in_memory().name(name).transport(Arc::new(network.transport(name)))
+    /// # };
+    /// # let one = node("one").init().start().await?;
+    /// # let two = node("two").settings(|config| config.promotion = Promotion::Manual);
+    /// # let two = two.join(["one"]).start().await?;
     /// # two.wait_ready(Duration::from_secs(30)).await?;
     /// let id = two.status()?.node_id;
     /// one.remove(id).await?;
@@ -85,14 +89,19 @@ impl Cluster {
     /// Cancel safe.
     ///
     /// # Errors
-    /// [`Error::UnknownMember`]; [`Error::Conflict`] if two members have the name, because one replaces the other.
+    /// [`Error::UnknownMember`]; [`Error::Conflict`] if two members have the name, because one
+    /// replaces the other.
     pub async fn member_id(&self, name: &str) -> Result<NodeId, Error> {
-        let (replica, name) = (self.inner.replica()?, name.to_owned());
+        let replica = self.inner.replica()?;
+        let name = name.to_owned();
+
         let finding = async move {
-            // Here the name may still belong to a member that was replaced.
+            // On a lagging replica, the name may still belong to a member that was replaced.
             catch_up(&replica).await;
+
             let named = replica.members().into_iter().filter(|(_, member, _)| member.name == name);
-            match named.map(|(id, ..)| id).collect::<Vec<_>>()[..] {
+            let ids: Vec<NodeId> = named.map(|(id, ..)| id).collect();
+            match ids[..] {
                 [] => Err(Error::UnknownMember { member: name }),
                 [id] => Ok(id),
                 [one, other, ..] => Err(Error::Conflict {
@@ -103,14 +112,14 @@ impl Cluster {
         self.inner.run(finding).await
     }
 
-    /// Removes this replica from its cluster, and shuts it down: for a host that does not come back. Its data
-    /// directory cannot be used again.
+    /// Removes this replica from its cluster, and shuts it down: for a host that does not come
+    /// back. Its data directory cannot be used again.
     ///
     /// Not cancel safe: if the future is dropped, the replica may still be removed.
     ///
     /// # Errors
-    /// As [`remove`](Self::remove), also if it is the only voter; it keeps running then. And as
-    /// [`shutdown`](Self::shutdown).
+    /// As [`remove`](Self::remove), for example if it is the only voter; the replica then keeps
+    /// running. And as [`shutdown`](Self::shutdown).
     pub async fn leave(&self) -> Result<(), Error> {
         let removing = async { self.remove(self.inner.replica()?.id()).await };
         match removing.await {
@@ -121,7 +130,8 @@ impl Cluster {
 
     /// Hands leadership to another voter if this replica is the leader and one can take over.
     ///
-    /// [`shutdown`](Self::shutdown) does so, too. Call this first if the service has work to finish before.
+    /// [`shutdown`](Self::shutdown) does so, too. Call this first if the service has work to finish
+    /// before it shuts down.
     ///
     /// Cancel safe: leadership moves even if the future is dropped.
     pub async fn step_down(&self) {
@@ -144,10 +154,12 @@ impl Cluster {
     /// # use axon_core::Cluster;
     /// # use std::{sync::Arc, time::Duration};
     /// # let network = MemNetwork::new();
-    /// # let one = Cluster::builder().in_memory().name("one").init().transport(Arc::new(network.transport("one")));
-    /// # let one = one.start().await?;
-    /// # let two = Cluster::builder().in_memory().name("two").join(["one"]).transport(Arc::new(network.transport("two")));
-    /// # let two = two.settings(|config| config.promotion = Promotion::Manual).start().await?;
+    /// # let node = |name: &str| {
+    /// #     Cluster::builder().in_memory().name(name).transport(Arc::new(network.transport(name)))
+    /// # };
+    /// # let one = node("one").init().start().await?;
+    /// # let two = node("two").settings(|config| config.promotion = Promotion::Manual);
+    /// # let two = two.join(["one"]).start().await?;
     /// # two.wait_ready(Duration::from_secs(30)).await?;
     /// # one.promote(two.status()?.node_id).await?;
     /// // To the reachable voter with the shortest lag.
@@ -186,13 +198,14 @@ impl Cluster {
         if !replica.checkpointer().has_disk_space() {
             return Err(Error::DiskFull);
         }
+
         let position =
             self.inner.run(async move { replica.checkpointer().checkpoint_now().await }).await?;
         Ok(position.index)
     }
 
-    /// Starts a backup of the whole store at one revision, which contains every write acknowledged before the
-    /// call. Writes continue meanwhile.
+    /// Starts a backup of the whole store at one revision, which contains every write acknowledged
+    /// before the call. Writes continue meanwhile.
     ///
     /// Cancel safe.
     ///
@@ -229,10 +242,11 @@ impl Cluster {
         Ok(self.inner.replica()?.upgrade_status())
     }
 
-    /// Raises the cluster version to the newest one that the members support, and returns it. Until then, each member can go back
-    /// to its previous release of Axon; afterwards, none can.
+    /// Raises the cluster version to the newest one that the members support, and returns it. Until
+    /// then, each member can go back to its previous release of Axon; afterwards, none can.
     ///
-    /// Not cancel safe: if it is dropped, the version may be raised nevertheless. It can be repeated.
+    /// Not cancel safe: if the future is dropped, the version may still be raised. The call can be
+    /// repeated.
     ///
     /// # Errors
     /// [`Error::Conflict`] if a member is unreachable or runs an older release; those of a write.
@@ -241,12 +255,12 @@ impl Cluster {
         Ok(self.upgrade_status()?.current)
     }
 
-    /// Fails if no member or joining node has the id. A lagging replica catches up before it reports that.
+    /// Fails if no member or joining node has the id. A lagging replica catches up before it fails.
     async fn check_member(&self, id: NodeId) -> Result<(), Error> {
         let replica = self.inner.replica()?;
         let checking = async move {
-            let known = || replica.member(id).is_some() || replica.reader().is_joining(id);
-            if known() || (catch_up(&replica).await && known()) {
+            let is_known = || replica.member(id).is_some() || replica.reader().is_joining(id);
+            if is_known() || (catch_up(&replica).await && is_known()) {
                 return Ok(());
             }
             Err(Error::UnknownMember { member: id.to_string() })
@@ -254,51 +268,59 @@ impl Cluster {
         self.inner.run(checking).await
     }
 
-    /// Asks the leader until it answers or the time is up.
+    /// Sends `request` to the leader, in a task of the replica.
     async fn ask_leader(&self, request: Request) -> Result<Reply, Error> {
         let replica = self.inner.replica()?;
         let timeout = self.inner.config.request_timeout * 2;
-        let asking = async move {
-            let begun = runtime::now();
-            loop {
-                let reply = membership::ask_leader(&replica, &request, &[]).await;
-                let late = begun.elapsed() >= timeout;
-                match reply {
-                    Reply::WouldLoseQuorum { reason, alive, needed, voters } => {
-                        return Err(Error::WouldLoseQuorum { reason, alive, needed, voters });
-                    }
-                    Reply::Refused { reason } => return Err(Error::Conflict { reason }),
-                    Reply::Unavailable(reason) if late => return Err(Error::Conflict { reason }),
-                    Reply::Unavailable(_) | Reply::NotLeader(_) => {
-                        if late || replica.peers().quorum().lost {
-                            return Err(replica.unavailable(begun, ErrorOutcome::NotApplied));
-                        }
-                        tokio::time::sleep(RETRY_INTERVAL).await;
-                    }
-                    Reply::Done => {
-                        // The next caller must see the change on this replica, too. A removed replica does
-                        // not catch up.
-                        if !matches!(request, Request::Remove(id) if id == replica.id()) {
-                            catch_up(&replica).await;
-                        }
-                        return Ok(Reply::Done);
-                    }
-                    reply => return Ok(reply),
-                }
-            }
-        };
-        self.inner.run(asking).await
+        self.inner.run(async move { ask_until_decided(&replica, &request, timeout).await }).await
     }
 }
 
-/// Waits until this replica has applied everything that was done before the call, but not for long. Returns
-/// whether it has.
+/// Repeats `request` until a leader decides it, the quorum is lost, or `timeout` has passed.
+async fn ask_until_decided(
+    replica: &Replica,
+    request: &Request,
+    timeout: Duration,
+) -> Result<Reply, Error> {
+    let begun = runtime::now();
+    loop {
+        let reply = announce::ask_leader(replica, request, &[]).await;
+        let timed_out = begun.elapsed() >= timeout;
+
+        match reply {
+            Reply::WouldLoseQuorum { reason, alive, needed, voters } => {
+                return Err(Error::WouldLoseQuorum { reason, alive, needed, voters });
+            }
+            Reply::Refused { reason } => return Err(Error::Conflict { reason }),
+            Reply::Unavailable(reason) if timed_out => return Err(Error::Conflict { reason }),
+            Reply::Unavailable(_) | Reply::NotLeader(_) => {
+                if timed_out || replica.peers().quorum().lost {
+                    return Err(replica.unavailable(begun, ErrorOutcome::NotApplied));
+                }
+                tokio::time::sleep(RETRY_INTERVAL).await;
+            }
+            Reply::Done => {
+                // The next caller must see the change on this replica, too. But a removed replica
+                // receives no more entries.
+                let removes_itself = matches!(request, Request::Remove(id) if *id == replica.id());
+                if !removes_itself {
+                    catch_up(replica).await;
+                }
+                return Ok(Reply::Done);
+            }
+            reply => return Ok(reply),
+        }
+    }
+}
+
+/// Waits briefly until this replica has applied everything that was committed before the call.
+/// Reports whether it has.
 async fn catch_up(replica: &Replica) -> bool {
     let deadline = replica.deadline(CATCH_UP_DEADLINE);
-    let applied = async {
-        let index = replica.linearize(deadline).await.ok()?;
+    let applying = async {
+        let Ok(index) = replica.linearize(deadline).await else { return false };
         replica.wait_until_applied(index).await;
-        Some(())
+        true
     };
-    tokio::time::timeout(deadline, applied).await.ok().flatten().is_some()
+    tokio::time::timeout(deadline, applying).await.unwrap_or(false)
 }

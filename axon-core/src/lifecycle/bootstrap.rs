@@ -1,20 +1,21 @@
-//! Decides which of the listed replicas creates the cluster if none of them has one ([`Origin::Members`]).
+//! Decides which of the listed replicas creates the cluster if none of them has one
+//! ([`Origin::Members`]).
 //!
-//! A replica with an empty directory asks every other listed replica to join. It joins the cluster of any
-//! that belongs to one. If none does, the replica whose address sorts first creates the cluster, after all
-//! others have answered twice that they have none.
+//! A replica with an empty directory sends a join request to every other listed replica, and joins
+//! the cluster of any that has one. If none has, the replica whose address sorts first (the
+//! *creator*) creates the cluster, after all others have answered twice that they have none.
 //!
-//! * No cluster is created while a listed replica belongs to one. Each answer carries the nonce of the
-//!   replica's directory, which ends when it joins or loses its disk. So two equal answers mean that it had
-//!   no cluster from the first to the second, and between the two rounds this was true of all replicas at
-//!   once.
-//! * A replica that has told the creator that it has no cluster does not accept an id that it requested
-//!   before: the member that granted it may be gone.
-//! * It waits for replicas that do not answer, without a time limit.
-//! * Different lists create nothing: an answer names the creator by its own list, and only that replica may
-//!   count it.
+//! * No cluster is created while a listed replica belongs to one. Each answer carries the nonce of
+//!   the replica's directory, which lasts until the replica joins or loses its disk. So two equal
+//!   answers mean that the replica had no cluster from the first to the second, and between the two
+//!   rounds this was true of all replicas at once.
+//! * A replica that has told the creator that it has no cluster does not accept an id that it
+//!   requested before: the member that granted the id may be gone.
+//! * There is no time limit on the wait for replicas that do not answer.
+//! * Different lists create nothing. An answer names the creator according to the sender's own
+//!   list, and only that replica may count the answer.
 //!
-//! It cannot know about members that are not listed; see `raft/peers/claims.rs`.
+//! Members that are not listed cannot be detected here; see `raft/peers/claims.rs`.
 
 use crate::config::{Config, Origin};
 use crate::error::RefusalCode;
@@ -37,7 +38,8 @@ const HELLO_DEADLINE: Duration = Duration::from_secs(1);
 const CHANNELS_MAX: usize = 32;
 /// The most concurrent requests of one dialer.
 const REQUESTS_IN_FLIGHT_MAX: usize = 4;
-/// The replica has decided to join or to create a cluster: it no longer answers that it has none.
+/// The count of denials once the replica has decided to join or create a cluster. From then on it
+/// no longer answers that it has none.
 const DECIDED: u64 = u64::MAX;
 
 /// A replica without a cluster, which answers the join requests of others.
@@ -48,7 +50,7 @@ pub(crate) struct JoiningNode {
     creator: Option<String>,
     /// How often it has told the creator that it has no cluster, or [`DECIDED`].
     denials: AtomicU64,
-    /// It rejoins its cluster under a new id after a quarantine.
+    /// Whether it rejoins its cluster under a new id, after a quarantine.
     pub(crate) rejoins: bool,
 }
 
@@ -71,23 +73,30 @@ impl JoiningNode {
         self.denials.load(Ordering::SeqCst)
     }
 
-    /// Reports whether it may accept the id that it requested when `denials` was read. If so, it no longer
-    /// answers that it has no cluster.
+    /// Reports whether this replica may accept the id that it requested when `denials` was read. If
+    /// so, it no longer answers that it has no cluster.
     pub(crate) fn may_accept_id(&self, denials: u64) -> bool {
         let decided =
             self.denials.compare_exchange(denials, DECIDED, Ordering::SeqCst, Ordering::SeqCst);
         decided.is_ok()
     }
 
-    /// Reports whether it may create a cluster. If so, it no longer answers that it has none.
+    /// Reports whether this replica may create a cluster. If so, it no longer answers that it has
+    /// none.
     pub(crate) fn may_create_cluster(&self) -> bool {
         self.denials.swap(DECIDED, Ordering::SeqCst) != DECIDED
     }
 
+    /// Answers the join request of the replica at the address `dialer`.
     fn reply_to(&self, dialer: &str) -> Reply {
-        let counts = self.creator.as_deref().is_none_or(|creator| creator == dialer);
-        let more = |denials| (denials != DECIDED).then(|| denials + u64::from(counts));
-        match self.denials.fetch_update(Ordering::SeqCst, Ordering::SeqCst, more) {
+        // Without a list of its own, this replica cannot tell who the creator is.
+        let may_be_creator = self.creator.as_deref().is_none_or(|creator| creator == dialer);
+        let count_denial = |denials| match denials {
+            DECIDED => None,
+            _ => Some(denials + u64::from(may_be_creator)),
+        };
+
+        match self.denials.fetch_update(Ordering::SeqCst, Ordering::SeqCst, count_denial) {
             Ok(_) => Reply::NoCluster { nonce: self.nonce, creator: self.creator.clone() },
             Err(_) => Reply::Unavailable("about to join or create a cluster".into()),
         }
@@ -106,7 +115,8 @@ impl Handler for JoiningNode {
     }
 }
 
-/// Answers join requests while this replica asks to join itself. Connections of members are rejected.
+/// Answers join requests while this replica asks to join itself. Connections of members are
+/// rejected.
 pub(crate) async fn serve(
     joining_node: &Arc<JoiningNode>,
     transport: &Arc<dyn Transport>,
@@ -122,11 +132,13 @@ pub(crate) async fn serve(
                 }
                 Ok(joining_node.hello())
             });
+
             if let Ok((peer, channel)) = handshake.await {
                 let _ = rpc::serve(peer, channel, joining_node, REQUESTS_IN_FLIGHT_MAX).await;
             }
         });
     }
+
     std::future::pending().await
 }
 
@@ -141,17 +153,25 @@ pub(crate) enum RoundResult {
     Wait(String),
 }
 
+/// A replica's answer that it has no cluster.
+#[derive(PartialEq, Eq)]
+struct Denial {
+    nonce: u128,
+    /// The replica that creates the cluster, according to the sender's list.
+    creator: Option<String>,
+}
+
 /// The answers of the other listed replicas, round by round.
 pub(crate) struct BootstrapPoll {
     own_address: String,
     /// The listed replicas; empty if there is no list.
     listed: BTreeSet<String>,
-    /// The replicas without a cluster, by address: their nonce, and the creator by their list.
-    without: BTreeMap<String, (u128, Option<String>)>,
-    /// The same of the previous round.
-    before: BTreeMap<String, (u128, Option<String>)>,
-    /// A replica belongs to a cluster, or is about to.
-    found: bool,
+    /// The denials of the current round, by address.
+    denials: BTreeMap<String, Denial>,
+    /// The denials of the last complete round.
+    last_round: BTreeMap<String, Denial>,
+    /// Whether the current round has found a replica that belongs to a cluster, or is about to.
+    found_cluster: bool,
 }
 
 impl BootstrapPoll {
@@ -160,32 +180,42 @@ impl BootstrapPoll {
             Origin::Members(members) => members.iter().cloned().collect(),
             _ => BTreeSet::new(),
         };
-        let (without, before) = (BTreeMap::new(), BTreeMap::new());
-        Self { own_address: own_address.to_owned(), listed, without, before, found: false }
+        Self {
+            own_address: own_address.to_owned(),
+            listed,
+            denials: BTreeMap::new(),
+            last_round: BTreeMap::new(),
+            found_cluster: false,
+        }
     }
 
     /// Records the reply of the replica at `address` to a join request.
     pub(crate) fn record(&mut self, address: &str, reply: &Reply) {
         match reply {
             Reply::NoCluster { nonce, creator } if self.listed.contains(address) => {
-                self.without.insert(address.to_owned(), (*nonce, creator.clone()));
+                let denial = Denial { nonce: *nonce, creator: creator.clone() };
+                self.denials.insert(address.to_owned(), denial);
             }
             Reply::NoCluster { .. } => {}
-            _ => self.found = true,
+            _ => self.found_cluster = true,
         }
     }
 
     /// Ends a round. `reason` says why no replica accepted this one.
     pub(crate) fn end_round(&mut self, reason: String) -> RoundResult {
-        let without = std::mem::take(&mut self.without);
-        let before = std::mem::replace(&mut self.before, without);
-        let (found, without) = (std::mem::take(&mut self.found), &self.before);
-        let Some(creator) = self.listed.first().filter(|_| !found) else {
-            return RoundResult::Wait(reason);
+        let is_confirmed = self.denials == self.last_round;
+        let found_cluster = std::mem::take(&mut self.found_cluster);
+        self.last_round = std::mem::take(&mut self.denials);
+        let denials = &self.last_round;
+
+        let creator = match self.listed.first() {
+            Some(creator) if !found_cluster => creator,
+            _ => return RoundResult::Wait(reason),
         };
-        let others = self.listed.iter().filter(|one| **one != self.own_address);
+
+        let others = self.listed.iter().filter(|address| **address != self.own_address);
         let missing: Vec<&str> =
-            others.filter(|one| !without.contains_key(*one)).map(String::as_str).collect();
+            others.filter(|address| !denials.contains_key(*address)).map(String::as_str).collect();
         if !missing.is_empty() {
             return RoundResult::Wait(format!(
                 "no cluster was found, and bootstrap needs an answer from all listed members; \
@@ -193,21 +223,22 @@ impl BootstrapPoll {
                 missing.join(", ")
             ));
         }
-        let differs = |(_, named): &&(u128, Option<String>)| {
-            named.as_ref().is_some_and(|named| named != creator)
-        };
-        if without.values().any(|answer| differs(&answer)) {
+
+        let mut named_creators = denials.values().filter_map(|denial| denial.creator.as_ref());
+        if named_creators.any(|named| named != creator) {
             return RoundResult::Wait(
                 "the member lists differ: use the same list for all replicas".into(),
             );
         }
-        let nonces: BTreeSet<u128> = without.values().map(|(nonce, _)| *nonce).collect();
-        if nonces.len() < without.len() {
+
+        let nonces: BTreeSet<u128> = denials.values().map(|denial| denial.nonce).collect();
+        if nonces.len() < denials.len() {
             return RoundResult::Wait(
                 "two of the listed addresses belong to the same replica".into(),
             );
         }
-        if *creator == self.own_address && *without == before {
+
+        if *creator == self.own_address && is_confirmed {
             return RoundResult::Create;
         }
         RoundResult::RetrySoon(format!("no listed member has a cluster yet; {creator} creates it"))
@@ -245,11 +276,13 @@ mod tests {
             round(&mut poll, &[("b", none(1)), ("c", none(2))]),
             RoundResult::RetrySoon(_)
         ));
+
         // The disk of `b` was replaced: it may have been a member in between.
         assert!(matches!(
             round(&mut poll, &[("b", none(3)), ("c", none(2))]),
             RoundResult::RetrySoon(_)
         ));
+
         let member = Reply::Elsewhere { leader: None, members: Vec::new() };
         let found = round(&mut poll, &[("b", none(3)), ("c", member)]);
         assert_eq!(found, RoundResult::Wait("why".into()));
@@ -272,6 +305,7 @@ mod tests {
             assert!(matches!(differs, RoundResult::Wait(reason) if reason.contains("lists")));
             assert_eq!(round(&mut joins, &answers()), RoundResult::Wait("why".into()));
         }
+
         let mut one_twice = BootstrapPoll::new(&config(&["a", "b", "c"]), "a");
         for _ in 0..3 {
             let same = round(&mut one_twice, &[("b", none(1)), ("c", none(1))]);
@@ -285,6 +319,7 @@ mod tests {
         let asked = joining_node.denials();
         assert!(matches!(joining_node.reply_to("a"), Reply::NoCluster { nonce: 7, .. }));
         assert!(!joining_node.may_accept_id(asked));
+
         let asked = joining_node.denials();
         assert!(
             matches!(joining_node.reply_to("c"), Reply::NoCluster { .. }),
@@ -292,6 +327,7 @@ mod tests {
         );
         assert!(joining_node.may_accept_id(asked));
         assert!(matches!(joining_node.reply_to("a"), Reply::Unavailable(_)));
+
         let rejoining = JoiningNode::new(&config(&["a", "b"]), 7, true);
         assert!(matches!(rejoining.reply_to("a"), Reply::Unavailable(_)));
         assert!(rejoining.may_accept_id(rejoining.denials()));

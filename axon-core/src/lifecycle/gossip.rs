@@ -1,8 +1,10 @@
-//! Connects [`discovery`](crate::discovery) with the replica: what it publishes, and how its messages travel.
+//! Connects [`discovery`](crate::discovery) with the replica: what it publishes, and how its
+//! messages travel.
 //!
-//! Discovery does not know Raft, and Raft does not know gossip. Messages use the peers' control clients, with
-//! a limited number in flight, and a member's new address is passed on to its peers' clients. Without the
-//! feature `discovery`, `no_gossip.rs` replaces this file.
+//! Discovery does not know Raft, and Raft does not know gossip. Gossip decides nothing except where
+//! to dial: a member's new address is passed on to the clients of the peers. Messages use those
+//! clients, with a limited number in flight. Without the feature `discovery`, `no_gossip.rs`
+//! replaces this file.
 
 use crate::config::Config;
 use crate::discovery::{
@@ -32,7 +34,7 @@ impl GossipHandle {
         self.0.nodes().into_iter().map(from_gossip).collect()
     }
 
-    /// Publishes nothing any more.
+    /// Stops publishing the state of this replica.
     pub(crate) fn retire(&self) {
         self.0.retire();
     }
@@ -55,11 +57,13 @@ pub(crate) fn start(
         cluster_version: member.cluster_version,
         interval: config.gossip_interval,
     });
-    // Without a network there is nobody to gossip with. It is also off under simulation: see the
-    // documentation of `discovery`.
+
+    // Without a network there is nobody to gossip with. Gossip is also off under simulation: see
+    // the documentation of `discovery`.
     if config.listen.is_none() || simulation::active() {
         return GossipHandle(discovery);
     }
+
     let inbox = discovery.inbox();
     replica.join_requests().set_gossip_listener(Box::new(move |from, message| {
         // Checked here as well, so that the queue is bounded in bytes.
@@ -67,6 +71,7 @@ pub(crate) fn start(
             let _ = inbox.try_send(Gossip { from, message });
         }
     }));
+
     let host = ReplicaHost {
         replica: replica.clone(),
         from: member.peer_address.clone(),
@@ -77,9 +82,12 @@ pub(crate) fn start(
     GossipHandle(discovery)
 }
 
+/// The replica, as discovery sees it.
 struct ReplicaHost {
     replica: Arc<Replica>,
+    /// The peer address of this replica.
     from: String,
+    /// Addresses to gossip with besides those of the members.
     join: Vec<String>,
     in_flight: Arc<Semaphore>,
 }
@@ -114,9 +122,10 @@ impl Host for ReplicaHost {
             let NodeInfo { id, generation, peer_address, .. } = info;
             self.replica.peers().update_address(*id, *generation, peer_address);
         }
-        let living = nodes.iter().filter(|info| info.alive);
-        let living = living.map(|info| (info.id, info.peer_address.clone()));
-        self.replica.join_requests().set_alive_members(living.collect());
+
+        let alive = nodes.iter().filter(|info| info.alive);
+        let alive = alive.map(|info| (info.id, info.peer_address.clone()));
+        self.replica.join_requests().set_alive_members(alive.collect());
     }
 }
 

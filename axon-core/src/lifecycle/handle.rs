@@ -1,7 +1,7 @@
-//! What every [`Cluster`](crate::Cluster) and [`Store`](crate::Store) of a replica holds. When the last of them is
-//! dropped, the replica stops.
+//! The shared state behind every [`Cluster`](crate::Cluster) and [`Store`](crate::Store) of a
+//! replica. When the last of them is dropped, the replica stops.
 
-use super::life::{Life, Phase, RunningReplica, StopMode};
+use super::life::{Lifecycle, Phase, RunningReplica, StopMode};
 use super::plugins::Plugins;
 use super::resources::{self, Resources};
 use crate::config::{Config, Origin, RuntimeChoice};
@@ -62,8 +62,8 @@ impl Drop for Handle {
 impl Handle {
     /// Starts a replica with `config`, and with `plugins` in place of built-in components.
     ///
-    /// Boxed, since the body of an `async fn` is compiled in each crate that awaits it, and this one contains
-    /// the whole Raft engine.
+    /// The future is boxed because the body of an `async fn` is compiled in each crate that awaits
+    /// it, and this one contains the whole Raft engine.
     #[inline(never)]
     pub(crate) fn launch(
         mut config: Config,
@@ -73,14 +73,17 @@ impl Handle {
             config.validate()?;
             config.validate_start()?;
             if matches!(config.origin, Origin::Members(_)) {
-                // Peers know it by the address in the list, not by the one that this resolves to.
+                // Peers know the replica by its listed address, not by what that resolves to.
                 config.advertise = config.advertise.or_else(|| config.listen.clone());
             }
+
             let runtime = task_runtime(config.runtime)?;
-            let resources = Resources::new(&config, plugins.transport.is_none());
+            let listens = plugins.transport.is_none();
+            let resources = Resources::new(&config, listens);
             let (phase, _) = watch::channel(Phase::Joining("starting".into()));
             let (stop, stop_receiver) = watch::channel(None);
-            let inner = Self {
+
+            let handle = Self {
                 config: Arc::new(config),
                 session: Session::default(),
                 limiter: Limiter::new(),
@@ -97,22 +100,28 @@ impl Handle {
                 resources: resources.id(),
                 runtime,
             };
-            let config = inner.config.clone();
-            let life =
-                Life { config, phase, stop: stop_receiver, resources, host: inner.host.clone() };
-            let (started, result) = oneshot::channel();
-            // It lives on after the last handle, until it has stopped.
-            let runtime = inner.runtime.clone();
-            inner.runtime.spawn(async move {
-                life.run(plugins, started).await;
+            let lifecycle = Lifecycle {
+                config: handle.config.clone(),
+                phase,
+                stop: stop_receiver,
+                resources,
+                host: handle.host.clone(),
+            };
+
+            // The task keeps the runtime alive until the replica has stopped, even without handles.
+            let (started_sender, started) = oneshot::channel();
+            let runtime = handle.runtime.clone();
+            handle.runtime.spawn(async move {
+                lifecycle.run(plugins, started_sender).await;
                 drop(runtime);
             });
-            let crashed = "startup was interrupted: see the log";
-            let started = result.await;
-            let transport =
-                started.unwrap_or_else(|_| Err(Error::Halted { cause: crashed.into() }))?;
-            inner.transport.get_or_init(|| transport);
-            Ok(Arc::new(inner))
+
+            let Ok(outcome) = started.await else {
+                return Err(Error::Halted { cause: "startup was interrupted: see the log".into() });
+            };
+            let transport = outcome?;
+            handle.transport.get_or_init(|| transport);
+            Ok(Arc::new(handle))
         })
     }
 
@@ -136,22 +145,26 @@ impl Handle {
     /// Returns the running replica, or why there is none or its state is suspected corrupt.
     pub(crate) fn replica(&self) -> Result<Arc<Replica>, Error> {
         let replica = self.running()?.replica.clone();
-        replica.state_health().corrupt_error().map_or(Ok(replica), Err)
+        match replica.state_health().corrupt_error() {
+            Some(error) => Err(error),
+            None => Ok(replica),
+        }
     }
 
-    /// Returns the running replica, and how long the call waited for it: at most `timeout`, while the
-    /// replica joins.
+    /// Returns the running replica, and how long the call waited for it. While the replica joins,
+    /// it waits for at most `timeout`.
     pub(crate) async fn replica_within(
         &self,
         timeout: Duration,
     ) -> Result<(Arc<Replica>, Duration), Error> {
-        let joins = |phase: &Phase| matches!(phase, Phase::Joining(_));
-        if !joins(&self.phase.borrow()) {
+        let is_joining = |phase: &Phase| matches!(phase, Phase::Joining(_));
+        if !is_joining(&self.phase.borrow()) {
             return Ok((self.replica()?, Duration::ZERO));
         }
+
         let begun = runtime::now();
         let mut phase = self.phase.subscribe();
-        let joined = phase.wait_for(|phase| !joins(phase));
+        let joined = phase.wait_for(|phase| !is_joining(phase));
         // Even after a timeout, the phase determines the result.
         let _ = tokio::time::timeout(timeout, joined).await;
         Ok((self.replica()?, begun.elapsed()))
@@ -174,9 +187,9 @@ impl Handle {
     pub(crate) fn request_stop(&self, mode: StopMode) {
         resources::release_soon(self.resources);
         self.stop.send_if_modified(|stop| {
-            let first = stop.is_none();
+            let is_first = stop.is_none();
             stop.get_or_insert(mode);
-            first
+            is_first
         });
     }
 
@@ -199,6 +212,7 @@ pub(crate) fn task_runtime(choice: RuntimeChoice) -> Result<TaskRuntime, Error> 
         let cause = |error| Error::Halted { cause: format!("cannot start threads: {error}") };
         return TaskRuntime::start(RUNTIME_THREADS).map_err(cause);
     }
+
     TaskRuntime::current().ok_or_else(|| {
         let reason =
             "no tokio runtime on this thread: start the replica inside a runtime, or choose \

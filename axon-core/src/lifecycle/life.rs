@@ -1,15 +1,16 @@
 //! The lifecycle of a replica: one task that opens it, lets it join, runs it and stops it.
 //!
-//! * Callers of `start` and `shutdown` only wait for it. If they are dropped, it continues to its end.
+//! * Callers of `start` and `shutdown` only wait for the task. If they are dropped, it continues.
 //! * It records the first reason why the replica ended: a fault, its removal, or a stop.
 //! * A replica that has halted keeps its directory locked until it is stopped.
 //! * When it reports [`Phase::Stopped`], the data directory and the address are free.
 
 use super::gossip::{self, GossipHandle};
+use super::join::{Joined, Joiner};
 use super::plugins::{Creation, Plugins};
 use super::resources::Resources;
-use super::startup::{self, Joined, Joiner, OpenedReplica};
-use crate::config::{Config, Origin, Promotion};
+use super::startup::{self, OpenedReplica};
+use crate::config::{Config, Origin};
 use crate::error::{ConfigError, Error};
 use crate::machine::commands::CLUSTER_VERSION;
 use crate::mvcc::watch::Hub;
@@ -21,11 +22,11 @@ use crate::raft::{self, Parts};
 use crate::runtime;
 use crate::settings::Settings;
 use crate::storage::StorageEngine;
-use crate::storage::identity::DataDir;
-use crate::tasks::membership::{self, Departure};
+use crate::storage::identity::{DataDir, Identity};
+use crate::tasks::announce::{self, Departure};
 use crate::tasks::{
-    compaction, dead_members, disk_space, findings, integrity, leadership, other_clusters,
-    settings, stale_watches,
+    compaction, dead_members, disk_space, findings, integrity, leadership, membership,
+    other_clusters, settings, stale_watches,
 };
 use crate::transport::Transport;
 use crate::types::Member;
@@ -34,8 +35,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 
-/// How long a start waits for another replica of this process to release its directory or address. After
-/// that, it fails because they are in use.
+/// How long a start waits for another replica of this process to release its directory or address.
+/// After that, it fails because they are in use.
 const RELEASE_DEADLINE: Duration = Duration::from_secs(30);
 
 /// Why users need a secret.
@@ -45,12 +46,12 @@ pub(crate) const WITHOUT_SECRET: &str = "without one, any program on this machin
 /// The phase of a replica's lifecycle.
 #[derive(Clone)]
 pub(crate) enum Phase {
-    /// It starts or asks to join; the reason why it does not run yet.
+    /// The replica starts or asks to join. Has the reason why it does not run yet.
     Joining(String),
     Running(Arc<RunningReplica>),
-    /// It serves no more requests, for this reason.
+    /// The replica serves no more requests, for this reason.
     Halted(Error),
-    /// Its task has ended.
+    /// The replica's task has ended.
     Stopped {
         cause: Error,
         /// Whether the last checkpoint was written.
@@ -73,8 +74,8 @@ pub(crate) enum StopMode {
     Immediate,
 }
 
-/// The task's part of a replica.
-pub(crate) struct Life {
+/// The state of the task that runs a replica.
+pub(crate) struct Lifecycle {
     pub(crate) config: Arc<Config>,
     pub(crate) phase: watch::Sender<Phase>,
     pub(crate) stop: watch::Receiver<Option<StopMode>>,
@@ -98,26 +99,40 @@ struct StartedReplica {
     ended: BoxFuture<'static, Error>,
 }
 
-impl Drop for Life {
-    /// Reports the end also if the runtime has ended the task.
+/// The caller of `start`, which waits until the replica runs, asks to join, or has failed.
+struct Starter(Option<oneshot::Sender<Result<Arc<dyn Transport>, Error>>>);
+
+impl Starter {
+    fn is_waiting(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// Lets `start` return `result`, unless it has returned already.
+    fn notify(&mut self, result: Result<Arc<dyn Transport>, Error>) {
+        if let Some(sender) = self.0.take() {
+            let _ = sender.send(result);
+        }
+    }
+}
+
+impl Drop for Lifecycle {
+    /// Reports [`Phase::Stopped`] if the task has not, because it was aborted or failed to start.
     fn drop(&mut self) {
         self.phase.send_if_modified(|phase| {
-            let aborted = !matches!(phase, Phase::Stopped { .. });
-            if aborted {
-                let cause = match phase {
-                    Phase::Halted(cause) => cause.clone(),
-                    _ => Error::ShutDown,
-                };
-                *phase = Phase::Stopped { cause, result: Ok(()) };
-            }
-            aborted
+            let cause = match phase {
+                Phase::Stopped { .. } => return false,
+                Phase::Halted(cause) => cause.clone(),
+                Phase::Joining(_) | Phase::Running(_) => Error::ShutDown,
+            };
+            *phase = Phase::Stopped { cause, result: Ok(()) };
+            true
         });
     }
 }
 
-impl Life {
-    /// Runs the replica until it is asked to stop. Sends its transport to `started` when it runs or asks to join,
-    /// or why it cannot start.
+impl Lifecycle {
+    /// Runs the replica until it is asked to stop. As soon as it runs or asks to join, `started`
+    /// receives its transport; or else the reason why it cannot start.
     pub(crate) async fn run(
         mut self,
         plugins: Plugins,
@@ -126,8 +141,9 @@ impl Life {
         let released = tokio::time::timeout(RELEASE_DEADLINE, self.resources.released());
         tokio::select! {
             _ = released => {}
-            _ = requested(&mut self.stop) => return,
+            _ = stop_requested(&mut self.stop) => return,
         }
+
         let Opening { storage, transport, member, replica } = match self.open(plugins.clone()).await
         {
             Ok(opening) => opening,
@@ -136,66 +152,68 @@ impl Life {
                 return;
             }
         };
-        let mut started = Some(started);
-        let mut report = |result| started.take().map(|started| started.send(result)).is_some();
+
+        // A join has no time limit, so `start` returns before it.
+        let mut caller = Starter(Some(started));
         let opened = if let Some(opened) = replica {
             Ok(opened)
         } else {
-            report(Ok(transport.clone()));
+            caller.notify(Ok(transport.clone()));
             self.join(&plugins, &storage, &transport, &member).await
         };
         let replica = match opened {
             Ok(opened) => self.start_replica(opened, transport.clone(), member, plugins).await,
             Err(error) => Err(error),
         };
-        let (cause, result) = match replica {
+
+        let stopped = match replica {
             Ok(StartedReplica { running, directory, ended }) => {
                 let _ = self.phase.send_replace(Phase::Running(running.clone()));
-                report(Ok(transport.clone()));
-                let end = self.serve(&running, ended).await;
-                // Nothing writes to it any more.
+                caller.notify(Ok(transport.clone()));
+                let stopped = self.serve(&running, ended).await;
+
+                // Nothing writes to the directory any more, so its lock can go.
                 drop(directory);
-                end
+                stopped
             }
             Err(error) => {
                 transport.close().await;
-                if report(Err(error.clone())) {
+                if caller.is_waiting() {
+                    caller.notify(Err(error));
                     return;
                 }
+
+                // `start` has already returned a handle, which learns of the error from the phase.
                 let _ = self.phase.send_replace(Phase::Halted(error.clone()));
-                requested(&mut self.stop).await;
-                (error, Ok(()))
+                stop_requested(&mut self.stop).await;
+                Phase::Stopped { cause: error, result: Ok(()) }
             }
         };
-        let _ = self.phase.send_replace(Phase::Stopped { cause, result });
+        let _ = self.phase.send_replace(stopped);
     }
 
-    /// Waits until the replica ends or is asked to stop, and stops it. Returns the cause, and whether the last
-    /// checkpoint was written.
-    async fn serve(
-        &mut self,
-        running: &RunningReplica,
-        ended: BoxFuture<'static, Error>,
-    ) -> (Error, Result<(), Error>) {
-        let mut cause = Error::ShutDown;
+    /// Waits until the replica is asked to stop, and stops it. If it ends by itself before that, it
+    /// is reported as halted meanwhile. Returns its [`Phase::Stopped`].
+    async fn serve(&mut self, running: &RunningReplica, ended: BoxFuture<'static, Error>) -> Phase {
         let halted = tokio::select! {
-            _ = requested(&mut self.stop) => None,
-            halted = ended => Some(halted),
+            _ = stop_requested(&mut self.stop) => None,
+            cause = ended => Some(cause),
         };
-        if let Some(halted) = halted {
-            running.hub.close(&halted);
+        if let Some(cause) = &halted {
+            running.hub.close(cause);
             running.gossip.retire();
-            let _ = self.phase.send_replace(Phase::Halted(halted.clone()));
-            cause = halted;
+            let _ = self.phase.send_replace(Phase::Halted(cause.clone()));
         }
-        let orderly = requested(&mut self.stop).await == StopMode::Orderly;
+
+        let orderly = stop_requested(&mut self.stop).await == StopMode::Orderly;
         if orderly {
             running.replica.step_down("shutting down").await;
             running.replica.finish_commands().await;
             running.replica.archiving().finish().await;
         }
+
         let result = running.replica.stop(orderly).await;
-        (cause, result)
+        Phase::Stopped { cause: halted.unwrap_or(Error::ShutDown), result }
     }
 
     /// Opens the storage and the transport. Changes nothing if it fails.
@@ -204,6 +222,7 @@ impl Life {
         let storage = startup::storage_engine(&config, plugins.storage.clone());
         startup::check_before_changes(&config, &*storage)?;
 
+        // The archive may have a cluster whose disks were lost.
         let is_empty = config.data_dir.as_deref().is_some_and(|path| !DataDir::holds_replica(path));
         if is_empty && matches!(config.origin, Origin::Init(_)) {
             let creation = plugins.creation(&config).await;
@@ -213,16 +232,20 @@ impl Life {
             }
         }
 
-        let alone = plugins.transport.is_none() && config.listen.is_none();
+        let has_network = plugins.transport.is_some() || config.listen.is_some();
         let transport = startup::transport(&config, plugins.transport).await?;
-        // Without a network there is no address to publish.
-        let local_address = || if alone { String::new() } else { transport.local_address() };
+        let peer_address = match &config.advertise {
+            Some(address) => address.clone(),
+            None if has_network => transport.local_address(),
+            None => String::new(),
+        };
         let member = Member {
             name: config.name.clone(),
             address: config.api_address.clone(),
-            peer_address: config.advertise.clone().unwrap_or_else(local_address),
+            peer_address,
             cluster_version: CLUSTER_VERSION,
         };
+
         let engine = storage.clone();
         let opened = runtime::blocking(move || startup::open_or_create(&config, &*engine)).await;
         match opened {
@@ -247,9 +270,9 @@ impl Life {
 
         let on_wait = |reason| drop(self.phase.send_replace(Phase::Joining(reason)));
         let stopped = async {
-            requested(&mut self.stop).await;
+            stop_requested(&mut self.stop).await;
         };
-        let archived = match startup::join(&joiner, on_wait, stopped).await? {
+        let archived = match joiner.join(on_wait, stopped).await? {
             Joined::Member(opened) => return Ok(opened),
             Joined::MustRestore(archived) => archived,
         };
@@ -257,7 +280,7 @@ impl Life {
         self.phase.send_replace(Phase::Joining("restoring the cluster from its archive".into()));
         tokio::select! {
             restored = Box::pin(plugins.restore(&config, archived)) => restored?,
-            _ = requested(&mut self.stop) => return Err(Error::ShutDown),
+            _ = stop_requested(&mut self.stop) => return Err(Error::ShutDown),
         }
 
         let engine = engine.clone();
@@ -281,6 +304,7 @@ impl Life {
             name: identity.name.clone(),
             peer_address: member.peer_address.clone(),
         };
+
         let parts = Parts {
             myself,
             own_entry: member.clone(),
@@ -294,27 +318,15 @@ impl Life {
             host: self.host.clone(),
         };
         let (replica, changes) = raft::start(parts).await?;
+
         #[cfg(feature = "archive")]
         if let Some(archive) = plugins.archive {
             let engine = |config: &Config| startup::storage_engine(config, plugins.storage);
             crate::archive::archiver::start(&replica, archive, config.clone(), engine);
         }
-        let initializes = identity.created_cluster() && replica.is_pristine();
-        let heeds_claims = identity.heeds_claims(&config);
-        let directory = directory.map(Arc::new);
-        if let Origin::Members(listed) = &config.origin {
-            let is_alone = initializes || replica.voter_count() == 1;
-            other_clusters::start(&replica, listed, directory.clone(), is_alone).await;
-        }
 
-        // A replica that has lost its disk may have made a second cluster beside its old one.
-        let is_new = initializes || (!identity.created_cluster() && replica.members().len() == 1);
-        if heeds_claims && is_new && directory.is_some() && config.listen.is_some() {
-            wait_for_claims(&replica).await?;
-        }
-        if initializes {
-            replica.initialize(member.clone()).await?;
-        }
+        let directory = directory.map(Arc::new);
+        self.enter_cluster(&replica, &identity, &member, directory.as_ref()).await?;
 
         replica.spawn(membership::serve(replica.clone(), changes, member.clone()));
         replica.spawn(compaction::run(replica.clone()));
@@ -324,19 +336,54 @@ impl Life {
         replica.spawn(leadership::run(replica.clone(), config.clone()));
         replica.spawn(dead_members::run(replica.clone(), config.clone()));
         replica.spawn(findings::run(replica.clone(), config.clone()));
-        let promote = config.promotion == Promotion::Auto;
-        let known = config.origin.addresses().iter().filter(|one| **one != member.peer_address);
-        let addresses: Vec<String> = known.cloned().chain(addresses).collect();
+
+        let configured = config.origin.addresses().iter();
+        let others = configured.filter(|address| **address != member.peer_address);
+        let addresses: Vec<String> = others.cloned().chain(addresses).collect();
         let gossip = gossip::start(&replica, &config, &member, addresses.clone());
-        let (nonce, announced) = (identity.nonce(), member.clone());
-        let announced = membership::announce(replica.clone(), nonce, announced, promote, addresses);
+
         let hub = Hub::new(replica.reader().clone());
         replica.spawn(hub.clone().run());
         replica.spawn(stale_watches::run(replica.clone(), hub.clone()));
+
+        // These run while `serve` waits for the end of the replica.
+        let departure =
+            announce::run(replica.clone(), identity.nonce(), member, config.promotion, addresses);
         let ended =
-            Box::pin(ended(replica.clone(), config, directory.clone(), heeds_claims, announced));
+            Box::pin(ended(replica.clone(), config, directory.clone(), identity, departure));
+
         let running = Arc::new(RunningReplica { replica, hub, gossip });
         Ok(StartedReplica { running, directory, ended })
+    }
+
+    /// Looks out for other clusters that this replica should belong to. Then, if the replica has
+    /// created a cluster and never run, makes it the first member.
+    async fn enter_cluster(
+        &self,
+        replica: &Arc<Replica>,
+        identity: &Identity,
+        member: &Member,
+        directory: Option<&Arc<DataDir>>,
+    ) -> Result<(), Error> {
+        let config = &self.config;
+        let initializes = identity.created_cluster() && replica.is_pristine();
+
+        if let Origin::Members(listed) = &config.origin {
+            let is_alone = initializes || replica.voter_count() == 1;
+            other_clusters::start(replica, listed, directory.cloned(), is_alone).await;
+        }
+
+        // A replica that has lost its disk may have made a second cluster beside its old one.
+        let is_new = initializes || (!identity.created_cluster() && replica.members().len() == 1);
+        let can_be_claimed = directory.is_some() && config.listen.is_some();
+        if is_new && can_be_claimed && identity.yields_to_claims(config) {
+            wait_for_claims(replica).await?;
+        }
+
+        if initializes {
+            replica.initialize(member.clone()).await?;
+        }
+        Ok(())
     }
 }
 
@@ -345,7 +392,7 @@ async fn ended(
     replica: Arc<Replica>,
     config: Arc<Config>,
     directory: Option<Arc<DataDir>>,
-    heeds_claims: bool,
+    identity: Identity,
     departure: impl Future<Output = Departure>,
 ) -> Error {
     tokio::select! {
@@ -361,7 +408,7 @@ async fn ended(
             replica.stop_core().await;
             cause
         }
-        cause = replica.claimed_elsewhere(), if heeds_claims => {
+        cause = replica.claimed_elsewhere(), if identity.yields_to_claims(&config) => {
             // No other node may join this cluster any more.
             replica.stop_core().await;
             cause
@@ -379,7 +426,7 @@ async fn wait_for_claims(replica: &Arc<Replica>) -> Result<(), Error> {
 }
 
 /// Waits until the replica is asked to stop.
-async fn requested(stop: &mut watch::Receiver<Option<StopMode>>) -> StopMode {
+async fn stop_requested(stop: &mut watch::Receiver<Option<StopMode>>) -> StopMode {
     match stop.wait_for(Option::is_some).await.as_deref() {
         Ok(Some(mode)) => *mode,
         // The last handle is gone.
@@ -390,7 +437,7 @@ async fn requested(stop: &mut watch::Receiver<Option<StopMode>>) -> StopMode {
 /// Waits until a replica without a secret learns of users, and returns why it must not run.
 async fn users_without_secret(replica: &Replica) -> Error {
     let mut updates = replica.reader().access_updates();
-    // The replica has the sender.
+    // This cannot fail: the replica owns the sender.
     let _ = updates.wait_for(|access| !access.users.is_empty()).await;
     let reason = format!("is required, because the cluster has users: {WITHOUT_SECRET}");
     ConfigError { setting: "secret", reason }.into()

@@ -1,5 +1,5 @@
-//! Replaces `gossip.rs` without the feature `discovery`: members find each other only by the addresses in the
-//! membership.
+//! Replaces `gossip.rs` without the feature `discovery`. Members then find each other only by the
+//! addresses in the membership.
 
 use crate::config::Config;
 use crate::raft::replica::Replica;

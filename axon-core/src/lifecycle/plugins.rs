@@ -1,5 +1,9 @@
-//! The plug-ins of a replica, and whether a new cluster starts empty. After the loss of all disks,
-//! the replicas cannot tell that there was a cluster, but its archive can.
+//! The plug-ins of a replica, and whether a new cluster starts empty.
+//!
+//! After the loss of all disks, the replicas cannot tell that there was a cluster, but its archive
+//! can. So a new cluster waits until the archive can be read, and by default is not created beside
+//! an archived one. A member of an existing cluster never waits for the archive: the bucket must
+//! not decide whether the store is available.
 
 use crate::config::Config;
 use crate::error::Error;
@@ -47,7 +51,7 @@ impl Plugins {
 
         let Some(archive) = &self.archive else { return Ok(Creation::Empty) };
 
-        // A replica in memory never has a past.
+        // A replica in memory cannot have lost a disk.
         if config.data_dir.is_none() || config.existing_archive == ExistingArchive::Ignore {
             return Ok(Creation::Empty);
         }

@@ -1,7 +1,7 @@
 //! The data directories and addresses of the replicas in this process.
 //!
-//! A replica whose last handle is dropped, or whose `shutdown` is cancelled, stops in the background. The next
-//! start with its directory or address waits for that.
+//! A replica whose last handle is dropped, or whose `shutdown` is cancelled, stops in the
+//! background. The next start with its directory or address waits until it has stopped.
 
 use crate::config::Config;
 use crate::runtime::simulation;
@@ -12,6 +12,7 @@ use tokio::sync::watch;
 static IN_USE: LazyLock<watch::Sender<Vec<InUse>>> = LazyLock::new(watch::Sender::default);
 static LAST_ID: AtomicU64 = AtomicU64::new(0);
 
+/// The entry of one [`Resources`] in [`IN_USE`].
 struct InUse {
     id: u64,
     names: Vec<String>,
@@ -25,19 +26,28 @@ pub(crate) struct Resources {
 }
 
 impl Resources {
-    /// Returns the data directory, for a short operation that a start has to wait for.
+    /// Registers the data directory for a short operation, which a start has to wait for.
     pub(crate) fn released_soon(config: &Config) -> Self {
         let resources = Self::new(config, false);
         release_soon(resources.id);
         resources
     }
 
-    /// `listens` is whether the replica listens on its address itself.
+    /// Registers the data directory, and the address if the replica `listens` on it itself.
     pub(crate) fn new(config: &Config, listens: bool) -> Self {
-        let directory = config.data_dir.iter().map(|path| path.display().to_string());
+        let mut names = Vec::new();
+        if let Some(path) = &config.data_dir {
+            names.push(path.display().to_string());
+        }
+
         // Port 0 is an ephemeral port, which never conflicts.
-        let address = config.listen.iter().filter(|to| listens && !to.ends_with(":0")).cloned();
-        let names: Vec<String> = directory.chain(address).collect();
+        if listens
+            && let Some(address) = &config.listen
+            && !address.ends_with(":0")
+        {
+            names.push(address.clone());
+        }
+
         let id = LAST_ID.fetch_add(1, Ordering::Relaxed);
         let in_use = InUse { id, names: names.clone(), is_stopping: false };
         IN_USE.send_modify(|all| all.push(in_use));
@@ -48,31 +58,33 @@ impl Resources {
         self.id
     }
 
-    /// Waits while another replica that stops has one of them.
+    /// Waits while an earlier replica that is stopping still holds one of these resources.
     pub(crate) async fn released(&self) {
         // Other simulations run in this process, and must not wake this one.
         if simulation::active() {
             return;
         }
-        let taken = |other: &InUse| {
-            other.id < self.id
-                && other.is_stopping
-                && other.names.iter().any(|name| self.names.contains(name))
+
+        let must_wait_for = |other: &InUse| {
+            let overlaps = other.names.iter().any(|name| self.names.contains(name));
+            overlaps && other.id < self.id && other.is_stopping
         };
         // The sender is a static: it is never closed.
-        let _ = IN_USE.subscribe().wait_for(|all| !all.iter().any(taken)).await;
+        let _ = IN_USE.subscribe().wait_for(|all| !all.iter().any(must_wait_for)).await;
     }
 }
 
 impl Drop for Resources {
     fn drop(&mut self) {
-        IN_USE.send_modify(|all| all.retain(|one| one.id != self.id));
+        IN_USE.send_modify(|all| all.retain(|entry| entry.id != self.id));
     }
 }
 
 /// Announces that the replica with these resources stops.
 pub(crate) fn release_soon(id: u64) {
     IN_USE.send_modify(|all| {
-        all.iter_mut().filter(|one| one.id == id).for_each(|one| one.is_stopping = true);
+        if let Some(entry) = all.iter_mut().find(|entry| entry.id == id) {
+            entry.is_stopping = true;
+        }
     });
 }

@@ -1,24 +1,24 @@
 //! Keeps the history within its limits of age and size.
 //!
 //! Every replica runs this task, but only the leader's does anything. It proposes two commands:
-//! [`Compact`] raises the compacted revision, then [`Sweep`] deletes the rows in steps of a few hundred
-//! revisions.
+//! [`Compact`] raises the compacted revision, then [`Sweep`] deletes the rows in steps of a few
+//! hundred revisions.
 //!
-//! * The task has no state that matters: the compacted and the swept revision are in the store, so that
+//! * The task has no state that matters. The compacted and the swept revision are in the store, so
 //!   the next leader continues where this one stopped.
 //! * It waits for each step before it proposes the next, so that writes are applied in between. If
 //!   the history still grows beyond its limit, it proposes ever more steps at once, which the
 //!   writes then wait behind.
-//! * Nothing is compacted before its age. Age is cluster time: the stamps of the log and, since the
-//!   last of them, the leader's monotonic clock. Wall clocks are not used.
-//! * Once the history exceeds its bytes, the oldest revisions are compacted until it is a tenth below
-//!   the limit. Their number is estimated from the average size. Since the oldest may be larger than
-//!   that, at most [`REVISIONS_PER_COMPACT`] for each step are compacted before it checks again.
-//! * While the disks of a majority are tight, the history gives way in rounds, oldest first. After
-//!   each round, the replicas get the time to return the space and to report it.
+//! * The age limit never compacts a revision early. Age is cluster time: the stamps of the log and,
+//!   since the last of them, the leader's monotonic clock. Wall clocks are not used.
+//! * Once the history exceeds its size limit, the oldest revisions are compacted until it is a
+//!   tenth below. Their number is estimated from the average size. Since the oldest may be larger
+//!   than that, at most [`REVISIONS_PER_COMPACT`] per step are compacted before the next check.
+//! * While the disks of a majority are tight, the history is shortened in rounds, oldest first.
+//!   After each round, the replicas get the time to return the space and to report it.
 //!
-//! Its commands are safe to apply twice, so that they need no request id. After an error, such as an
-//! election, it tries again later.
+//! The commands are idempotent, so they need no request id. After an error, such as an election,
+//! the task tries again later.
 
 use crate::error::Error;
 use crate::machine::clock::ClusterTime;
@@ -37,23 +37,25 @@ use tokio::time::Instant;
 
 /// The maximum of the exponential backoff after an error.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
-/// Revisions swept in one step. A put behind a step in the log waits for all of it: some hundreds take
-/// apply a millisecond or two, and a hundred steps a second delete more than a disk can write.
+/// Revisions swept in one step. A put that follows a step in the log waits for all of it. A few
+/// hundred revisions take a millisecond or two to apply, and a hundred steps a second delete more
+/// than a disk can write.
 const STEP_REVISIONS: u64 = 250;
 /// Revisions that one command compacts when the history is too large.
 const REVISIONS_PER_COMPACT: u64 = 1_000;
-/// With more revisions than this to sweep, or a sixteenth over its bytes, steps are larger.
+/// Steps are larger with more revisions than this to sweep, or when the history is a sixteenth over
+/// its size limit.
 const BACKLOG_MAX: u64 = 50_000;
 /// The most steps at once. They remove more than all the writes that can be in flight add.
 const WIDTH_MAX: u64 = 32;
 
-/// The least history that gives way in a round: a value file.
+/// The least history that one round gives up for a tight disk: a value file.
 const YIELD_BYTES_MIN: u64 = 32 << 20;
 /// The pause after such a round.
 const YIELD_PAUSE: Duration = Duration::from_secs(1);
 /// The shortest time between two events about that.
 const REPORT_INTERVAL: Duration = Duration::from_mins(10);
-/// The history that never gives way, so that watches and paged reads keep working.
+/// The history that is never given up, so that watches and paged reads keep working.
 const KEPT_BYTES: u64 = 1 << 20;
 
 /// Keeps the history within the cluster's settings while this replica is the leader. Runs until the
@@ -96,7 +98,7 @@ pub(crate) async fn run(replica: Arc<Replica>) {
     }
 }
 
-/// Returns what is left of a history of `bytes` after it has given way once.
+/// Returns the size to which one round shortens a history of `bytes` for a tight disk.
 fn after_yield(bytes: u64) -> u64 {
     let yielded = YIELD_BYTES_MIN.max(bytes / 4);
     bytes.saturating_sub(yielded).max(KEPT_BYTES)
@@ -126,9 +128,9 @@ async fn round(
 
 /// What the task remembers of its last steps.
 struct Progress {
-    /// Set while the history, once over its bytes, is not yet a tenth below them.
+    /// Set while the history, once over its size limit, is not yet a tenth below it.
     is_draining: bool,
-    /// How many steps it proposes at once.
+    /// The number of steps to propose at once.
     width: u64,
     /// The size of the history before the last sweep.
     bytes_before: u64,
@@ -159,34 +161,45 @@ impl HistoryExtent {
         }
     }
 
-    /// Returns the next commands; none when the history is within its limits.
+    /// Returns the next commands; none when the history is within its limits. The revisions up to
+    /// `due` are too old, and `budget` is the size limit.
     fn next(self, due: Revision, budget: u64, progress: &mut Progress) -> Vec<Command> {
-        let Self { compacted, swept, bytes, .. } = self;
-
-        let backlog = compacted.0 - swept.0;
-        if backlog > 0 {
-            let is_behind = backlog > BACKLOG_MAX || bytes > budget.saturating_add(budget / 16);
-            let has_grown = bytes >= std::mem::replace(&mut progress.bytes_before, bytes);
-            if !is_behind {
-                progress.width = 1;
-            } else if has_grown {
-                progress.width = WIDTH_MAX.min(2 * progress.width);
-            }
-
-            let limit = if is_behind { SWEEP_REVISIONS_MAX } else { STEP_REVISIONS };
-            return vec![Command::Sweep(Sweep { limit }); progress.width.min(backlog) as usize];
+        if self.compacted > self.swept {
+            return self.sweeps(budget, progress);
         }
 
         let target = budget - budget / 10;
-        progress.is_draining = bytes > if progress.is_draining { target } else { budget };
+        let threshold = if progress.is_draining { target } else { budget };
+        progress.is_draining = self.bytes > threshold;
 
         let mut upto = due;
         if progress.is_draining {
-            upto = upto.max(self.oldest(bytes - target, progress.width * REVISIONS_PER_COMPACT));
+            let excess = self.bytes - target;
+            upto = upto.max(self.oldest(excess, progress.width * REVISIONS_PER_COMPACT));
         }
 
-        let compact = Command::Compact(Compact { upto, is_requested: false });
-        if upto > compacted { vec![compact] } else { Vec::new() }
+        if upto <= self.compacted {
+            return Vec::new();
+        }
+        vec![Command::Compact(Compact { upto, is_requested: false })]
+    }
+
+    /// Returns the next steps that delete the rows of compacted revisions.
+    fn sweeps(self, budget: u64, progress: &mut Progress) -> Vec<Command> {
+        let backlog = self.compacted.0 - self.swept.0;
+        let is_behind = backlog > BACKLOG_MAX || self.bytes > budget.saturating_add(budget / 16);
+        let has_grown = self.bytes >= progress.bytes_before;
+        progress.bytes_before = self.bytes;
+
+        // Double the steps until they delete more than the writes add.
+        if !is_behind {
+            progress.width = 1;
+        } else if has_grown {
+            progress.width = WIDTH_MAX.min(2 * progress.width);
+        }
+
+        let limit = if is_behind { SWEEP_REVISIONS_MAX } else { STEP_REVISIONS };
+        vec![Command::Sweep(Sweep { limit }); progress.width.min(backlog) as usize]
     }
 
     /// Returns the last of the oldest revisions that hold about `bytes`, or of the first
@@ -205,9 +218,12 @@ mod tests {
     const BUDGET: u64 = 1_000_000;
 
     fn extent(revision: u64, compacted: u64, swept: u64, bytes: u64) -> HistoryExtent {
-        let (revision, compacted, swept) =
-            (Revision(revision), Revision(compacted), Revision(swept));
-        HistoryExtent { revision, compacted, swept, bytes }
+        HistoryExtent {
+            revision: Revision(revision),
+            compacted: Revision(compacted),
+            swept: Revision(swept),
+            bytes,
+        }
     }
 
     fn compact(upto: u64) -> Command {

@@ -1,7 +1,8 @@
 //! Removes members that no other member has reached for [`Config::remove_after`].
 //!
-//! Every replica counts, so that a new leader continues where the last one stopped. Only the time in which it runs and
-//! has a leader counts: after a partition or a suspension, every other member would look dead.
+//! Every replica measures the time, so that a new leader continues where the last one stopped. Only
+//! the time in which the replica runs and has a leader counts: after a partition or a suspension,
+//! every other member would look dead.
 
 use crate::config::Config;
 use crate::raft::peers::message::{Reply, Request};
@@ -19,6 +20,7 @@ pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
     let Some(limit) = config.remove_after else { return };
     let mut unreachable: BTreeMap<NodeId, Duration> = BTreeMap::new();
     let mut ticks = replica.ticks();
+
     loop {
         ticks.after(INTERVAL).await;
 
@@ -35,11 +37,12 @@ pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
 
             let time = unreachable.entry(id).and_modify(|time| *time += INTERVAL).or_default();
             let is_spare = !is_voter || replica.voter_count() > config.voters_min;
-            if *time >= limit
-                && is_spare
-                && replica.is_leader()
-                && matches!(replica.submit_change(Request::Remove(id)).await, Reply::Done)
-            {
+            let is_due = *time >= limit && is_spare;
+            if !is_due || !replica.is_leader() {
+                continue;
+            }
+
+            if let Reply::Done = replica.submit_change(Request::Remove(id)).await {
                 let name = member.name;
                 let seconds = time.as_secs();
                 tracing::warn!("removed {name} (id {id}): it was unreachable for {seconds} s");

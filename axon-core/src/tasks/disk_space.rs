@@ -167,7 +167,8 @@ impl OwnDisk {
     }
 }
 
-/// Checks the disk of `reserve`, if there is one, and the disks of the other voters, until the replica stops.
+/// Checks the disk of `reserve`, if there is one, and the disks of the other voters, until the
+/// replica stops.
 pub(crate) async fn watch(replica: Arc<Replica>, reserve: Option<Reserve>, config: Arc<Config>) {
     let checkpointer = replica.checkpointer().clone();
     let disk =

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 /// The interval between checks.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// See the module documentation.
+/// How long a finding must last before it is reported.
 const REPORTED_AFTER: Duration = Duration::from_millis(1_500);
 /// Number of elections, or of restarts of one member, within [`REPEATED_WITHIN`] that is a finding.
 const REPEATED_COUNT: usize = 3;
@@ -28,8 +28,11 @@ const REPEATED_WITHIN: Duration = Duration::from_mins(1);
 const UNUSED_BYTES_MAX: u64 = 128 << 20;
 /// The free space that is ample on a disk of any size, beside that for a copy of the state.
 const AMPLE_BYTES: u64 = 1 << 30;
+/// The offset from the median of the members' clocks that is a finding.
 const CLOCK_SKEW_MILLIS: u64 = 2_000;
+/// The round trip from the leader at which a voter counts as distant.
 const DISTANT: Duration = Duration::from_millis(50);
+/// How long before its expiry a certificate becomes a finding.
 const EXPIRES_SOON: Duration = Duration::from_hours(14 * 24);
 
 /// What the checks look at.
@@ -40,7 +43,8 @@ struct Facts<'a> {
     stall: Duration,
 }
 
-/// Returns the text of a finding, if there is one. That about a member follows the member's name.
+/// A function that returns the text of a finding, if there is one. The text of a finding about a
+/// member is appended to the member's name.
 enum Check {
     Cluster(fn(&Facts<'_>) -> Option<String>),
     Myself(fn(&Facts<'_>) -> Option<String>),
@@ -177,10 +181,7 @@ const RULES: &[(FindingKind, Check)] = &[
             meaning: "The cluster follows etcd. It takes no other writes, and no lease expires.",
             remedy: "`axon migrate status` shows the lag, and `axon migrate switch` ends it",
         },
-        Check::Cluster(|facts| {
-            let text = "the cluster follows etcd, and rejects the writes of clients";
-            facts.replica.reader().is_migrating().then(|| text.into())
-        }),
+        Check::Cluster(migrating),
     ),
     (
         FindingKind {
@@ -282,12 +283,13 @@ pub(crate) fn kinds() -> impl Iterator<Item = FindingKind> {
 pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
     let mut stall = Duration::ZERO;
     let mut stalled_at = runtime::now();
-    let mut own = Ages::default();
-    let mut all = Ages::default();
+    let mut own = Ongoing::default();
+    let mut all = Ongoing::default();
     let mut logged = Vec::new();
 
     let mut ticks = replica.ticks();
     loop {
+        // A late tick means that this process did not run. The longest recent delay is kept.
         let late = ticks.after(INTERVAL).await;
         if late >= stall || stalled_at.elapsed() > REPEATED_WITHIN {
             stall = late;
@@ -307,42 +309,51 @@ pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
     }
 }
 
-/// The findings of the last check, each with the time at which it began.
+/// The findings of the last check.
 #[derive(Default)]
-struct Ages(Vec<(Finding, Instant)>);
+struct Ongoing(Vec<TimedFinding>);
 
-impl Ages {
+struct TimedFinding {
+    finding: Finding,
+    /// When it was first found, without interruption since.
+    since: Instant,
+}
+
+impl Ongoing {
     fn update(&mut self, current: Vec<Finding>) {
         let before = std::mem::take(&mut self.0);
         for finding in current {
-            let known = before.iter().find(|(known, _)| known.is_same(&finding));
-            self.0.push((finding, known.map_or_else(runtime::now, |(_, since)| *since)));
+            let known = before.iter().find(|known| known.finding.is_same(&finding));
+            let since = known.map_or_else(runtime::now, |known| known.since);
+            self.0.push(TimedFinding { finding, since });
         }
     }
 
+    /// Returns the findings that have lasted long enough to be reported.
     fn lasting(&self) -> Vec<Finding> {
-        let lasting = self.0.iter().filter(|(_, since)| since.elapsed() >= REPORTED_AFTER);
-        lasting.map(|(finding, _)| finding.clone()).collect()
+        let lasting = self.0.iter().filter(|timed| timed.since.elapsed() >= REPORTED_AFTER);
+        lasting.map(|timed| timed.finding.clone()).collect()
     }
 
     /// Returns the findings that have lasted long enough for an alert.
     fn alerts(&self) -> Vec<Finding> {
-        let is_due = |(finding, since): &&(Finding, Instant)| {
+        let due = self.0.iter().filter(|TimedFinding { finding, since }| {
             finding.severity > Info && since.elapsed().as_secs() >= finding.alert_after_seconds
-        };
-        self.0.iter().filter(is_due).map(|(finding, _)| finding.clone()).collect()
+        });
+        due.map(|timed| timed.finding.clone()).collect()
     }
 }
 
+/// Logs the warnings and critical findings that have begun or ended.
 fn log_changes(before: &[Finding], after: &[Finding]) {
-    let is_new = |finding: &Finding, list: &[Finding]| {
+    let is_missing_from = |finding: &Finding, list: &[Finding]| {
         finding.severity > Info && !list.iter().any(|known| known.is_same(finding))
     };
 
-    for finding in after.iter().filter(|finding| is_new(finding, before)) {
+    for finding in after.iter().filter(|finding| is_missing_from(finding, before)) {
         tracing::warn!(finding = finding.kind, "{}; {}", finding.text, finding.remedy);
     }
-    for finding in before.iter().filter(|finding| is_new(finding, after)) {
+    for finding in before.iter().filter(|finding| is_missing_from(finding, after)) {
         tracing::info!(finding = finding.kind, "resolved: {}", finding.text);
     }
 }
@@ -393,7 +404,8 @@ fn rolled_back(facts: &Facts<'_>, id: NodeId) -> Option<String> {
 fn member_behind(facts: &Facts<'_>, id: NodeId) -> Option<String> {
     let replica = facts.replica;
 
-    // Where large packets are lost, its connection breaks again and again. The finding must last.
+    // On a link that loses large packets, the connection breaks again and again. The finding must
+    // last through that, so any recent answer counts.
     let has_answered = replica.peers().report(id)?.received.elapsed() < BEHIND_AFTER;
     if !has_answered || !replica.followers_behind().contains(&id) {
         return None;
@@ -418,8 +430,9 @@ fn repeated_elections(facts: &Facts<'_>) -> Option<String> {
     let syncs = facts.reports().map(|report| report.pong.sync_p99_micros);
     let sync = Duration::from_micros(syncs.max().unwrap_or(0));
     let round_trip = peers.timing().round_trip();
-    let long = facts.config.election_timeout_min / 3;
 
+    // Blame the first delay that is a sizeable part of an election timeout.
+    let long = facts.config.election_timeout_min / 3;
     let cause = if facts.stall >= long {
         format!("{} did not run for {} ms", peers.myself().name, facts.stall.as_millis())
     } else if sync >= long {
@@ -509,6 +522,11 @@ fn quota_nearly_full(facts: &Facts<'_>) -> Option<String> {
         more => format!(", and {more} more are nearly full"),
     };
     Some(format!("the quota of {name} is {percent} % full{others}"))
+}
+
+fn migrating(facts: &Facts<'_>) -> Option<String> {
+    let is_migrating = facts.replica.reader().is_migrating();
+    is_migrating.then(|| "the cluster follows etcd, and rejects the writes of clients".into())
 }
 
 fn clock_skew(facts: &Facts<'_>) -> Option<String> {

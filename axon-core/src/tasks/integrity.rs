@@ -1,38 +1,41 @@
 //! Verifies the state of a replica against the other members' states and against its own hash.
 //!
-//! **Comparison.** At regular intervals of revisions, the leader appends an entry at which every member notes
-//! the hash of its state. Then it asks each member for that hash. If all answers are equal, it is done.
-//! Otherwise, a second entry distributes all answers, and each replica draws the same conclusion from them
-//! ([`evaluate`]):
+//! A hash over all rows finds what the checksum of a row cannot: a missing row, a bug in apply, or
+//! a bit that has flipped in memory.
 //!
-//! * A majority of the voters has the same hash: members with another hash, or with a state known to be
-//!   damaged, are quarantined. A leader transfers leadership first.
-//! * The hashes contradict each other, and none can have a majority: it is unknown which state is correct,
-//!   and all halt.
+//! **Comparison.** Every [`Config::compare_revisions`] revisions, the leader appends an entry at
+//! which every member notes the hash of its state. Then it asks each member for that hash. If all
+//! answers are equal, it is done. Otherwise a second entry distributes all answers, and each
+//! replica draws the same conclusion from them ([`evaluate`]):
+//!
+//! * A majority of the voters has the same hash: members with another hash, or with a state known
+//!   to be damaged, are quarantined. A leader transfers leadership first.
+//! * The hashes contradict each other, and none can have a majority: the correct state is unknown.
+//!   All halt, and an operator decides (`axon-server recover`).
 //! * Too few members answered to decide: nobody halts, and the leader asks again soon.
 //!
-//! **Scrub.** In the background, a replica reads every row of the base at a limited speed, and compares it
-//! with the hash that was committed with it (`mvcc/scrub.rs`). A replica with a damaged base stops serving
-//! requests, and asks for a comparison, in which it has no hash. If no majority is found within
-//! [`MAJORITY_DEADLINE`], it halts with its fault.
+//! **Scrub.** Each replica also checks its base against its own hash (`scrub.rs`). A replica with a
+//! damaged base stops serving requests, and asks for a comparison, in which it has no hash. If no
+//! majority is found within [`MAJORITY_DEADLINE`], it halts with its fault.
 //!
-//! **Quarantine.** The replica records in its directory that its files must not be used, and halts. At its
-//! next start it joins as a new node (`storage/identity/quarantine.rs`).
+//! **Quarantine.** The replica records in its directory that its files must not be used, and halts.
+//! At its next start it joins as a new node (`storage/identity/quarantine.rs`).
 //!
 //! * A replica gives up its files only if a majority of voters has a different hash, or if it was
 //!   rolled back (`raft/peers/rollbacks.rs`).
 //! * Nothing here is part of the state: noting a hash changes no row.
 //! * Writes pay only for the entries of the comparisons.
 //!
-//! A wrong row may be served until the next comparison if a write depends on it, and otherwise until the
-//! scrub reaches it, which takes at most the interval plus the duration of a scrub.
+//! A wrong row may be served until the next comparison if a write depends on it, and otherwise
+//! until the scrub reaches it, which takes at most the interval plus the duration of a scrub.
 
+use super::scrub;
 use crate::config::Config;
 use crate::error::{Error, StorageError};
 use crate::machine::commands::{
     Command, CompareHashes, Comparison, HashReport, LoggedCommand, NoteHash, Noted,
 };
-use crate::mvcc::{Note, Scrub};
+use crate::mvcc::Note;
 use crate::raft::peers::message::{Reply, Request};
 use crate::raft::replica::Replica;
 use crate::runtime;
@@ -46,9 +49,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// The timeout for a member's hash, the timeout of one request for it, and the pause between two requests.
+/// How long the leader keeps asking a member for its hash.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(3);
+/// The timeout of one such request.
 const ASK_DEADLINE: Duration = Duration::from_secs(1);
+/// The pause between two such requests.
 const ASK_INTERVAL: Duration = Duration::from_millis(100);
 /// The pause before the next comparison after an undecided one.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
@@ -58,16 +63,9 @@ const STEP_DEADLINE: Duration = Duration::from_secs(5);
 const MAJORITY_DEADLINE: Duration = Duration::from_secs(15);
 /// How long a leader continues when all halt, so that the others learn why: several heartbeats.
 const HALT_DELAY: Duration = Duration::from_millis(500);
-/// Bytes that a scrub reads in one step.
-const SCRUB_STEP_BYTES: u64 = 256 << 10;
-/// The delay after a start before the first scrub of a base that was too large to be scrubbed when it was
-/// opened.
-const FIRST_SCRUB_AFTER: Duration = Duration::from_secs(30);
-/// The pause before a cancelled scrub is tried again.
-const SCRUB_RETRY_AFTER: Duration = Duration::from_mins(1);
 
-/// Starts the comparisons and scrubs, which run until the replica stops. `former` is the quarantine that the
-/// replica has just left.
+/// Starts the comparisons and scrubs, which run until the replica stops. `former` is the quarantine
+/// that the replica has just left.
 pub(crate) fn start(
     replica: &Arc<Replica>,
     config: &Arc<Config>,
@@ -75,7 +73,8 @@ pub(crate) fn start(
     directory: Option<&Arc<DataDir>>,
 ) {
     replica.spawn(compare(replica.clone(), config.compare_revisions));
-    replica.spawn(scrub(replica.clone(), config.clone()));
+    replica.spawn(scrub_until_damaged(replica.clone(), config.clone()));
+
     if let (Some(former), Some(directory)) = (former, directory) {
         let name = &replica.peers().myself().name;
         replica.events().record(EventKind::Quarantined, former.rejoined_text(name, replica.id()));
@@ -83,12 +82,14 @@ pub(crate) fn start(
     }
 }
 
-/// Ends the quarantine in `directory` once this replica is a member: its own log then knows the others.
+/// Ends the quarantine in `directory` once this replica is a member. From then on its own log has
+/// the addresses of the others.
 async fn end_quarantine(replica: Arc<Replica>, directory: Arc<DataDir>) {
-    let (id, mut ticks) = (replica.id(), replica.ticks());
-    while replica.member(id).is_none() {
+    let mut ticks = replica.ticks();
+    while replica.member(replica.id()).is_none() {
         ticks.next().await;
     }
+
     if let Err(error) = runtime::blocking(move || directory.end_quarantine()).await {
         tracing::warn!("cannot record the end of the quarantine: {error}");
     }
@@ -103,69 +104,86 @@ enum ComparisonResult {
     Open,
     /// A majority of voters has the same hash, and these members do not.
     Differ(Vec<NodeId>),
-    /// Voters have different hashes, and none can have a majority, whatever the missing answers are.
+    /// Voters have different hashes, and none can get a majority, whatever the missing answers are.
     Contradiction,
 }
 
-/// Evaluates the members' answers. The result depends only on them, so all replicas reach the same one.
+/// Evaluates the members' answers. The result depends only on them, so all replicas reach the same
+/// one.
 fn evaluate(reports: &[HashReport]) -> ComparisonResult {
     let voters = reports.iter().filter(|report| report.votes);
     let needed = voters.clone().count() / 2 + 1;
     let silent = voters.clone().filter(|report| report.noted == Noted::Nothing).count();
-    let mut holders: BTreeMap<u128, usize> = BTreeMap::new();
+
+    let mut votes_by_hash: BTreeMap<u128, usize> = BTreeMap::new();
     for report in voters {
         if let Noted::Hash(hash) = report.noted {
-            *holders.entry(hash).or_default() += 1;
+            *votes_by_hash.entry(hash).or_default() += 1;
         }
     }
-    let most = holders.iter().max_by_key(|(_, count)| **count).map(|(hash, count)| (*hash, *count));
-    let (value, count) = most.unwrap_or_default();
-    if count >= needed {
-        let right = [Noted::Nothing, Noted::Hash(value)];
-        let differ = reports.iter().filter(|report| !right.contains(&report.noted));
-        let differ: Vec<NodeId> = differ.map(|report| report.id).collect();
-        return if differ.is_empty() {
-            ComparisonResult::Equal
-        } else {
-            ComparisonResult::Differ(differ)
-        };
+
+    if let Some((&majority_hash, _)) = votes_by_hash.iter().find(|(_, count)| **count >= needed) {
+        let harmless = [Noted::Nothing, Noted::Hash(majority_hash)];
+        let differing = reports.iter().filter(|report| !harmless.contains(&report.noted));
+        let differing: Vec<NodeId> = differing.map(|report| report.id).collect();
+        if differing.is_empty() {
+            return ComparisonResult::Equal;
+        }
+        return ComparisonResult::Differ(differing);
     }
-    let damaged = reports.iter().any(|report| report.noted == Noted::Damaged);
-    match holders.len() {
-        2.. if count + silent < needed => ComparisonResult::Contradiction,
-        2.. => ComparisonResult::Open,
-        _ if damaged => ComparisonResult::Open,
-        _ => ComparisonResult::Equal,
+
+    // No hash has a majority yet, but the silent voters may complete one.
+    let most_votes = votes_by_hash.values().copied().max().unwrap_or(0);
+    let can_reach_majority = most_votes + silent >= needed;
+    let hashes_differ = votes_by_hash.len() > 1;
+    let is_any_damaged = reports.iter().any(|report| report.noted == Noted::Damaged);
+
+    if hashes_differ && !can_reach_majority {
+        ComparisonResult::Contradiction
+    } else if hashes_differ || is_any_damaged {
+        ComparisonResult::Open
+    } else {
+        ComparisonResult::Equal
     }
 }
 
-/// Compares the members' states each `revisions` while this replica is the leader, until the replica stops.
-async fn compare(replica: Arc<Replica>, revisions: u64) {
+/// While this replica is the leader, compares the members' states every `interval` revisions; never
+/// if that is 0. Runs until the replica stops.
+async fn compare(replica: Arc<Replica>, interval: u64) {
     let mut compared = LogIndex(0);
-    let mut again = None;
+    let mut retry_at = None;
     let mut ticks = replica.ticks();
+
     loop {
         ticks.next().await;
-        // During a membership change two majorities count, but it is soon over.
-        if !replica.is_leader() || replica.configs().len() > 1 || replica.members().len() < 2 {
+        if !replica.is_leader() {
             continue;
         }
-        let note = replica.reader().last_note();
-        let due = || {
-            let since = note.map_or(Revision::INITIAL, |note| note.revision).0;
-            let written = replica.reader().view().revision().0.saturating_sub(since);
-            (revisions > 0 && written >= revisions)
-                || again.is_some_and(|again| runtime::now() >= again)
-        };
-        // The new leader does not repeat a comparison that its predecessor finished.
+        // A joint configuration has two majorities, but it is soon over.
+        if replica.configs().len() > 1 || replica.members().len() < 2 {
+            continue;
+        }
+
+        // A new leader does not repeat a comparison that its predecessor finished.
+        let last_note = replica.reader().last_note();
         let decided = replica.reader().compared().borrow().as_ref().map(|decided| decided.index);
         compared = compared.max(decided.unwrap_or_default());
-        // A damaged replica proposes such an entry, too.
-        if let Some(note) = note.filter(|note| note.index > compared) {
+
+        // Hashes were noted and not compared yet, at the request of a leader or a damaged replica.
+        if let Some(note) = last_note.filter(|note| note.index > compared) {
             compared = note.index;
-            let open = round(&replica, note, again.is_none()).await;
-            again = open.then(|| runtime::now() + RETRY_AFTER);
-        } else if due()
+            retry_at = match compare_noted(&replica, note, retry_at.is_some()).await {
+                Round::Finished => None,
+                Round::Repeat => Some(runtime::now() + RETRY_AFTER),
+            };
+            continue;
+        }
+
+        let noted_revision = last_note.map_or(Revision::INITIAL, |note| note.revision);
+        let written = replica.reader().view().revision().0.saturating_sub(noted_revision.0);
+        let is_due = interval > 0 && written >= interval;
+        let is_retry_due = retry_at.is_some_and(|at| runtime::now() >= at);
+        if (is_due || is_retry_due)
             && let Err(error) = propose(&replica, NoteHash).await
         {
             tracing::debug!("cannot compare state hashes now: {error}");
@@ -178,39 +196,51 @@ async fn propose(replica: &Replica, command: impl Into<Command>) -> Result<(), E
     replica.propose(&LoggedCommand::repeatable(command), STEP_DEADLINE).await.map(drop)
 }
 
-/// Collects the hashes of all members, and distributes them if they differ. Returns whether the comparison
-/// must be repeated, which is recorded only the `first` time.
-async fn round(replica: &Replica, note: Note, first: bool) -> bool {
-    let members = replica.members();
-    let asked = members.iter().map(|(id, member, votes)| async {
-        HashReport {
-            id: *id,
-            votes: *votes,
-            noted: noted_by(replica, *id, member, note.index).await,
-        }
-    });
-    let comparison = Comparison { index: note.index, reports: join_all(asked).await };
-    replica.counters().state_comparisons.fetch_add(1, Ordering::Relaxed);
-    let finding = evaluate(&comparison.reports);
-    if finding == ComparisonResult::Equal {
-        return false;
-    }
-    replica.counters().state_differences.fetch_add(1, Ordering::Relaxed);
-    if finding == ComparisonResult::Open {
-        let index = note.index;
-        let text = format!("state hashes differ as of entry {index}, and there is no majority yet");
-        if first {
-            replica.events().record(EventKind::StateDiffers, text);
-        }
-        return true;
-    }
-    propose(replica, CompareHashes(comparison)).await.is_err()
+/// How a round of a comparison has ended.
+enum Round {
+    Finished,
+    /// There is no majority yet, or the result could not be distributed.
+    Repeat,
 }
 
+/// Collects the hashes that the members have noted, and distributes them if they differ. A retry
+/// does not record again that there is no majority.
+async fn compare_noted(replica: &Replica, note: Note, is_retry: bool) -> Round {
+    let index = note.index;
+    let members = replica.members();
+    let reports = members.iter().map(|(id, member, votes)| async {
+        HashReport { id: *id, votes: *votes, noted: noted_by(replica, *id, member, index).await }
+    });
+    let comparison = Comparison { index, reports: join_all(reports).await };
+    replica.counters().state_comparisons.fetch_add(1, Ordering::Relaxed);
+
+    let result = evaluate(&comparison.reports);
+    if result == ComparisonResult::Equal {
+        return Round::Finished;
+    }
+    replica.counters().state_differences.fetch_add(1, Ordering::Relaxed);
+
+    if result == ComparisonResult::Open {
+        if !is_retry {
+            let text =
+                format!("state hashes differ as of entry {index}, and there is no majority yet");
+            replica.events().record(EventKind::StateDiffers, text);
+        }
+        return Round::Repeat;
+    }
+
+    match propose(replica, CompareHashes(comparison)).await {
+        Ok(()) => Round::Finished,
+        Err(_) => Round::Repeat,
+    }
+}
+
+/// Returns what the member `id` has noted at `index`. Waits a while for it to apply that entry.
 async fn noted_by(replica: &Replica, id: NodeId, member: &Member, index: LogIndex) -> Noted {
     if id == replica.id() {
         return replica.state_hash_at(index).await;
     }
+
     let deadline = runtime::now() + ANSWER_DEADLINE;
     let address = replica.peers().address_of(id, member);
     while replica.peers().is_alive(id) && runtime::now() < deadline {
@@ -259,16 +289,17 @@ fn rejoin_through_others(replica: &Replica, excluded: &[NodeId]) -> Resolution {
     Resolution::Rejoin { addresses, cleared: false }
 }
 
-/// Returns when a comparison requires this replica to halt. Records the differences that every comparison
-/// found.
+/// Returns when a comparison requires this replica to halt. Until then, records the differences
+/// that each comparison finds.
 async fn lost_comparison(replica: &Replica) -> HaltOrder {
     let mut compared = replica.reader().compared();
     // Comparisons in the log at the start were recorded before, but still apply.
     let recorded_up_to = replica.last_log_index();
+
     loop {
         let comparison = compared.borrow_and_update().clone();
-        if let Some(halt_order) =
-            comparison.and_then(|comparison| check_comparison(replica, &comparison, recorded_up_to))
+        if let Some(comparison) = comparison
+            && let Some(halt_order) = check_comparison(replica, &comparison, recorded_up_to)
         {
             return halt_order;
         }
@@ -278,6 +309,7 @@ async fn lost_comparison(replica: &Replica) -> HaltOrder {
     }
 }
 
+/// Records the result of `comparison`, and returns whether it requires this replica to halt.
 fn check_comparison(
     replica: &Replica,
     comparison: &Comparison,
@@ -295,12 +327,9 @@ fn check_comparison(
     };
 
     let members = replica.members();
-    let named = |id: NodeId| {
-        let known = members.iter().find(|(known, ..)| *known == id);
-        known.map_or_else(
-            || format!("id {id}"),
-            |(_, member, _)| format!("{} (id {id})", member.name),
-        )
+    let describe = |id: NodeId| match members.iter().find(|(known, ..)| *known == id) {
+        Some((_, member, _)) => format!("{} (id {id})", member.name),
+        None => format!("id {id}"),
     };
 
     match evaluate(reports) {
@@ -309,9 +338,13 @@ fn check_comparison(
             for id in &differ {
                 let what =
                     format!("has a state hash that differs from the majority as of entry {index}");
-                record(format!("{} {what}, so it halts and rejoins as a new node", named(*id)));
+                record(format!("{} {what}, so it halts and rejoins as a new node", describe(*id)));
             }
-            differ.contains(&myself).then(|| HaltOrder {
+            if !differ.contains(&myself) {
+                return None;
+            }
+
+            Some(HaltOrder {
                 reason: format!(
                     "quarantined: the state hash of id {myself} differs from the majority as of \
                      entry {index}. Restart the node to rejoin as a new member"
@@ -323,7 +356,11 @@ fn check_comparison(
             record(format!(
                 "state hashes differ as of entry {index}, and no majority agrees: all voters halt"
             ));
-            took_part.then(|| HaltOrder {
+            if !took_part {
+                return None;
+            }
+
+            Some(HaltOrder {
                 reason: format!(
                     "state hashes differ as of entry {index}, and no majority agrees: the correct \
                      state is unknown, so all voters halt"
@@ -343,15 +380,21 @@ pub(crate) async fn quarantine(
     let HaltOrder { reason, resolution } = halt_order;
     replica.state_health().mark_corrupt(&reason);
     replica.events().record(EventKind::Quarantined, format!("this replica halts: {reason}"));
-    let (cluster_id, node_id) = (replica.peers().myself().cluster_id, replica.id());
+
     let rejoins = matches!(resolution, Resolution::Rejoin { .. });
-    let quarantine = Quarantine { cluster_id, node_id, reason: reason.clone(), resolution };
+    let quarantine = Quarantine {
+        cluster_id: replica.peers().myself().cluster_id,
+        node_id: replica.id(),
+        reason: reason.clone(),
+        resolution,
+    };
     if let Some(directory) = directory {
         let written = runtime::blocking(move || directory.write_quarantine(&quarantine)).await;
         if let Err(error) = written {
             tracing::error!("cannot write the quarantine file: {error}");
         }
     }
+
     if rejoins {
         replica.step_down("leader is quarantined").await;
     } else {
@@ -362,51 +405,9 @@ pub(crate) async fn quarantine(
 }
 
 /// Scrubs the base repeatedly, until the replica stops or the base is damaged.
-async fn scrub(replica: Arc<Replica>, config: Arc<Config>) {
-    let at_open = replica.reader().was_scrubbed_at_open();
-    let mut pause = if at_open { config.scrub_interval } else { FIRST_SCRUB_AFTER };
-    loop {
-        tokio::time::sleep(pause).await;
-        match scrub_once(&replica, config.scrub_bytes_per_second).await {
-            Ok(true) => pause = config.scrub_interval,
-            Ok(false) => pause = SCRUB_RETRY_AFTER.min(config.scrub_interval),
-            Err(error) => return handle_damage(&replica, &error).await,
-        }
-    }
-}
-
-/// Scrubs the base once. Returns `false` if it was cancelled because the pages that it holds are needed.
-async fn scrub_once(replica: &Replica, bytes_per_second: u64) -> Result<bool, StorageError> {
-    let Some(mut scrub) = Scrub::begin(replica.reader()) else { return Ok(true) };
-    let begun = runtime::now();
-    loop {
-        if replica.admission().policy().own.is_low() || replica.checkpointer().is_postponed() {
-            return Ok(false);
-        }
-        let before = scrub.read().1;
-        let stepped = runtime::paced(move || {
-            let all = scrub.step(SCRUB_STEP_BYTES)?;
-            Ok((scrub, all))
-        });
-        let all;
-        (scrub, all) = stepped.await?;
-        let (rows, bytes) = scrub.read();
-        replica.counters().scrubbed_bytes.fetch_add(bytes - before, Ordering::Relaxed);
-        if all {
-            let index = scrub.position().index;
-            replica.counters().scrubs.fetch_add(1, Ordering::Relaxed);
-            replica.state_health().scrubbed(index);
-            let seconds = begun.elapsed().as_secs();
-            let text = format!(
-                "scrub verified the state as of entry {index}: {rows} rows, {} MiB, in {seconds} s",
-                bytes >> 20
-            );
-            replica.events().record(EventKind::Scrubbed, text);
-            return Ok(true);
-        }
-        let due = Duration::from_secs_f64(bytes as f64 / bytes_per_second as f64);
-        tokio::time::sleep_until(begun + due).await;
-    }
+async fn scrub_until_damaged(replica: Arc<Replica>, config: Arc<Config>) {
+    let damage = scrub::find_damage(&replica, &config).await;
+    handle_damage(&replica, &damage).await;
 }
 
 /// Handles damage of this replica's state: it stops serving requests, and asks for a comparison.
@@ -417,8 +418,11 @@ async fn handle_damage(replica: &Replica, error: &StorageError) {
     replica
         .events()
         .record(EventKind::StateDiffers, format!("this replica's state is corrupt: {error}"));
+
     if replica.members().len() > 1 {
         replica.step_down("state hash differs from the majority").await;
+
+        // If a majority agrees meanwhile, `must_halt` returns and this replica is quarantined.
         let deadline = runtime::now() + MAJORITY_DEADLINE;
         while runtime::now() < deadline {
             if let Err(error) = propose(replica, NoteHash).await {
@@ -427,6 +431,7 @@ async fn handle_damage(replica: &Replica, error: &StorageError) {
             tokio::time::sleep(RETRY_AFTER).await;
         }
     }
+
     replica.reader().fault_latch().latch(error);
 }
 

@@ -1,4 +1,4 @@
-//! Tells a condition that lasts from one that passes.
+//! Debounces a condition: tells one that lasts from one that passes.
 
 use crate::runtime;
 use std::time::Duration;

@@ -21,8 +21,8 @@ use tokio::time::Instant;
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// How long syncs must be slow before the replica reacts.
 const SLOW_AFTER: Duration = Duration::from_secs(5);
-/// How long a write or sync of the log may take before the disk counts as stalled; or `sync_p99_max`, if it is
-/// longer.
+/// How long a write or sync of the log may take before the disk counts as stalled; or
+/// `sync_p99_max`, if that is longer.
 const STALLED_AFTER: Duration = Duration::from_secs(2);
 /// For how many ticks no committed entry may be applied before the disk counts as stalled: ten
 /// seconds, which is longer than the costliest command takes.
@@ -66,8 +66,18 @@ struct Fitness {
     apply: ApplyProgress,
     unreachable: Lasting,
     worse_connected: Lasting,
+    /// The earliest time for the next transfer because this leader cannot serve.
     retry_at: Instant,
+    /// The earliest time for the next transfer because of slow syncs.
     slow_retry_at: Instant,
+}
+
+/// How well this replica's disk works.
+struct DiskCondition {
+    is_stalled: bool,
+    is_slow: bool,
+    /// The 99th percentile of the log's syncs.
+    p99: Duration,
 }
 
 struct Transfer {
@@ -78,24 +88,7 @@ struct Transfer {
 impl Fitness {
     /// Returns the transfer that is due, if this replica is the leader. Called at each tick.
     async fn check(&mut self, replica: &Replica, config: &Config) -> Option<Transfer> {
-        let log = replica.log_metrics();
-        let pending = Duration::from_micros(log.pending_micros);
-        let stall = if pending > STALLED_AFTER.max(config.sync_p99_max) {
-            Some(format!("a log write has been pending for {} ms", pending.as_millis()))
-        } else {
-            self.apply.is_stalled(replica).then(|| "no entry can be applied to the state".into())
-        };
-        let is_stalled = stall.is_some();
-        record_stall(replica, stall);
-
-        let p99 = Duration::from_micros(log.sync_p99_micros);
-        let is_slow = self.slow.has_lasted(p99 > config.sync_p99_max, SLOW_AFTER);
-        let was_slow = std::mem::replace(&mut self.was_slow, is_slow);
-        if is_slow && !was_slow && !is_stalled {
-            let limit = config.sync_p99_max.as_millis();
-            let text = format!("slow disk: fsync p99 {} ms, limit {limit} ms", p99.as_millis());
-            replica.events().record(EventKind::DiskSlow, text);
-        }
+        let DiskCondition { is_stalled, is_slow, p99 } = self.check_disk(replica, config);
 
         let Some(voters) = Voters::of_leader(replica) else {
             self.unreachable = Lasting::default();
@@ -126,10 +119,38 @@ impl Fitness {
 
         if config.prefers_follower() {
             let target = voters.preferred(config.sync_p99_max)?;
-            let reason = "it prefers to be a follower".into();
-            return replica.has_caught_up(target).await.then_some(Transfer { target, reason });
+            if replica.has_caught_up(target).await {
+                return Some(Transfer { target, reason: "it prefers to be a follower".into() });
+            }
         }
         None
+    }
+
+    /// Judges the speed of this replica's disk, and records when that changes.
+    fn check_disk(&mut self, replica: &Replica, config: &Config) -> DiskCondition {
+        let log = replica.log_metrics();
+        let pending = Duration::from_micros(log.pending_micros);
+        let stall = if pending > STALLED_AFTER.max(config.sync_p99_max) {
+            Some(format!("a log write has been pending for {} ms", pending.as_millis()))
+        } else if self.apply.is_stalled(replica) {
+            Some("no entry can be applied to the state".into())
+        } else {
+            None
+        };
+        let is_stalled = stall.is_some();
+        record_stall(replica, stall);
+
+        let p99 = Duration::from_micros(log.sync_p99_micros);
+        let is_slow = self.slow.has_lasted(p99 > config.sync_p99_max, SLOW_AFTER);
+        let has_become_slow = is_slow && !self.was_slow;
+        self.was_slow = is_slow;
+        if has_become_slow && !is_stalled {
+            let limit = config.sync_p99_max.as_millis();
+            let text = format!("slow disk: fsync p99 {} ms, limit {limit} ms", p99.as_millis());
+            replica.events().record(EventKind::DiskSlow, text);
+        }
+
+        DiskCondition { is_stalled, is_slow, p99 }
     }
 
     /// Returns why this leader fails some or all of its clients.
@@ -159,7 +180,8 @@ impl Fitness {
     }
 }
 
-/// Records whether the disk is stalled and why, with an event when that starts and ends.
+/// Records whether the disk is stalled, which makes the replica unready, with an event when a stall
+/// starts and ends.
 fn record_stall(replica: &Replica, cause: Option<String>) {
     let was_stalled = replica.admission().set_stalled(cause.is_some());
     match cause {
@@ -175,7 +197,7 @@ fn record_stall(replica: &Replica, cause: Option<String>) {
 #[derive(Default)]
 struct ApplyProgress {
     applied: LogIndex,
-    /// Ticks do not pass while the process is paused.
+    /// Counted in ticks, which do not pass while the process is paused.
     ticks_without_progress: u32,
 }
 
@@ -211,7 +233,10 @@ impl<'a> Voters<'a> {
         // A leader that nobody can connect to learns of its successor only from the reports.
         let view = replica.view();
         let has_successor = view.leader().is_some_and(|leader| leader != replica.id());
-        (!has_successor).then_some(Self { replica, view })
+        if has_successor {
+            return None;
+        }
+        Some(Self { replica, view })
     }
 
     /// Counts the voters that are connected to `id`, itself included.
@@ -235,10 +260,8 @@ impl<'a> Voters<'a> {
         others.filter(|id| {
             let is_other_voter = *id != self.replica.id() && self.view.is_voter(*id);
             let can_write = self.view.is_working(*id) && self.sync_p99(*id) < STALLED_AFTER;
-            is_other_voter
-                && self.replica.peers().is_alive(*id)
-                && can_write
-                && self.has_majority(*id)
+            let is_connected = self.replica.peers().is_alive(*id) && self.has_majority(*id);
+            is_other_voter && can_write && is_connected
         })
     }
 
@@ -255,7 +278,7 @@ impl<'a> Voters<'a> {
         })
     }
 
-    /// Returns a voter that wants to lead, and would not hand leadership back because of its syncs.
+    /// Returns a voter that wants to lead, and whose syncs are fast enough that it would stay.
     fn preferred(&self, sync_p99_max: Duration) -> Option<NodeId> {
         let is_willing = |id| wants_to_lead(self.replica, id) && self.sync_p99(id) <= sync_p99_max;
         let willing = self.equally_connected().filter(|id| is_willing(*id));

@@ -1,5 +1,7 @@
-//! The background work of a running replica. Each task is started with the replica and ends with it.
+//! The background work of a running replica. Each task is started with the replica and ends with
+//! it.
 
+pub(crate) mod announce;
 pub(crate) mod compaction;
 pub(crate) mod dead_members;
 pub(crate) mod disk_space;
@@ -9,5 +11,6 @@ mod lasting;
 pub(crate) mod leadership;
 pub(crate) mod membership;
 pub(crate) mod other_clusters;
+mod scrub;
 pub(crate) mod settings;
 pub(crate) mod stale_watches;

@@ -1,8 +1,10 @@
 //! Finds other clusters at the addresses of [`Origin::Members`](crate::config::Origin::Members).
 //!
-//! They are the result of creating or restoring a cluster on each of the listed nodes, and clients take them for one.
-//! A finding lasts, also across restarts, until the address answers for no other cluster or is no longer listed:
-//! silence does not show that the mistake was corrected.
+//! Such clusters result from creating or restoring a cluster on each of the listed nodes, and
+//! clients take them for one. So a single voter that finds another cluster takes no writes.
+//!
+//! A finding lasts, even across restarts, until the address answers for no other cluster or is no
+//! longer listed: silence does not show that the mistake was corrected.
 
 use crate::error::StorageError;
 use crate::raft::replica::Replica;
@@ -16,8 +18,8 @@ use std::time::Duration;
 /// The pause between two checks.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Compares the `listed` addresses with reality until the replica stops. With `is_alone` the first check is complete
-/// when this returns: the only voter would take writes at once.
+/// Checks the `listed` addresses until the replica stops. If the replica `is_alone`, the first
+/// check is complete when this returns, since the only voter would take writes at once.
 pub(crate) async fn start(
     replica: &Arc<Replica>,
     listed: &[String],
@@ -28,11 +30,13 @@ pub(crate) async fn start(
     let stored = directory.as_ref().and_then(|directory| directory.other_clusters().ok());
     let mut found = stored.unwrap_or_default();
     found.retain(|address| listed.contains(address));
+
     let mut search = Search { replica: replica.clone(), listed: listed.into(), directory, found };
     search.publish();
     if is_alone {
         search.check().await;
     }
+
     let mut ticks = replica.ticks();
     replica.spawn(async move {
         loop {
@@ -53,12 +57,18 @@ struct Search {
 impl Search {
     async fn check(&mut self) {
         let answers = join_all(self.listed.iter().map(|address| self.is_other(address))).await;
-        let others = self.listed.iter().zip(answers);
-        let others = others.filter(|(address, is)| is.unwrap_or(self.found.contains(*address)));
-        let found: BTreeSet<String> = others.map(|(address, _)| address.clone()).collect();
+
+        let mut found = BTreeSet::new();
+        for (address, answer) in self.listed.iter().zip(answers) {
+            // Without an answer, the last result stands.
+            if answer.unwrap_or(self.found.contains(address)) {
+                found.insert(address.clone());
+            }
+        }
         if found == self.found {
             return;
         }
+
         self.found = found;
         self.publish();
         if let Err(error) = self.store().await {
@@ -68,35 +78,40 @@ impl Search {
 
     /// Reports whether the replica at `address` is in another cluster; `None` if none answers.
     async fn is_other(&self, address: &str) -> Option<bool> {
-        let (peers, members) = (self.replica.peers(), self.replica.members());
+        let peers = self.replica.peers();
         let myself = peers.myself();
+
+        let members = self.replica.members();
         let is_member = members
             .iter()
             .any(|(id, member, _)| peers.is_alive(*id) && peers.address_of(*id, member) == address);
         if is_member || address == myself.peer_address {
             return Some(false);
         }
-        let peer = peers.hello_at(address).await.ok()?;
+
         // Clusters that were given the same id begin with the same node id, too.
+        let peer = peers.hello_at(address).await.ok()?;
         let is_twin = peer.node_id == Some(myself.id);
         Some(is_twin || peer.cluster_id.is_some_and(|cluster| cluster != myself.cluster_id))
     }
 
+    /// Tells the replica what was found.
     fn publish(&self) {
+        if self.found.is_empty() {
+            self.replica.set_other_clusters(None);
+            return;
+        }
+
         let addresses: Vec<_> = self.found.iter().map(String::as_str).collect();
-        let addresses = addresses.join(", ");
-        self.replica.set_other_clusters((!self.found.is_empty()).then(|| {
-            format!(
-                "the listed members belong to different clusters: another one was found at \
-                 {addresses}"
-            )
-        }));
+        self.replica.set_other_clusters(Some(format!(
+            "the listed members belong to different clusters: another one was found at {}",
+            addresses.join(", ")
+        )));
     }
 
     async fn store(&self) -> Result<(), StorageError> {
-        let (Some(directory), found) = (self.directory.clone(), self.found.clone()) else {
-            return Ok(());
-        };
+        let Some(directory) = self.directory.clone() else { return Ok(()) };
+        let found = self.found.clone();
         runtime::blocking(move || directory.write_other_clusters(&found)).await
     }
 }

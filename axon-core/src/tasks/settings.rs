@@ -5,9 +5,9 @@ use crate::raft::replica::Replica;
 use crate::settings::{Change, Settings};
 use std::sync::Arc;
 
-/// Says once which of this replica's own settings the cluster overrides. Then, whenever this
-/// replica is the leader, counts the usage of new quotas, and notes an archive that was turned on.
-/// Runs until the replica stops.
+/// Logs once which of this replica's own settings the cluster overrides. Then, whenever this
+/// replica is the leader, counts the usage of new quotas, and sets `archive_expected` once all
+/// members have an archive. Runs until the replica stops.
 pub(crate) async fn run(replica: Arc<Replica>) {
     let mut ticks = replica.ticks();
     let stored = loop {
@@ -18,11 +18,12 @@ pub(crate) async fn run(replica: Arc<Replica>) {
     };
     log_overridden(replica.initial_settings(), &stored.current);
 
-    // Once it was expected, only an operator can have changed that.
+    // If the archive was expected and no longer is, an operator has decided so, and that stands.
     let mut was_expected = false;
     loop {
         was_expected |= replica.expects_archive();
-        if !was_expected && replica.is_leader() && all_archive(&replica) {
+        let may_set = !was_expected && replica.is_leader();
+        if may_set && all_can_archive(&replica) {
             let changes = vec![Change::ArchiveExpected(true)];
             if let Err(error) = replica.write_step(ChangeSettings { changes }).await {
                 tracing::debug!("expecting the archive postponed: {error}");
@@ -40,7 +41,7 @@ pub(crate) async fn run(replica: Arc<Replica>) {
 }
 
 /// Reports whether each member can write an archive.
-fn all_archive(replica: &Replica) -> bool {
+fn all_can_archive(replica: &Replica) -> bool {
     let can_write = |id| replica.report(id).is_some_and(|report| report.pong.archive.is_some());
     replica.has_archive() && replica.members().into_iter().all(|(id, ..)| can_write(id))
 }

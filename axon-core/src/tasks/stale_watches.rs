@@ -1,5 +1,6 @@
-//! Ends the watches of a replica that cannot serve. If it no longer learns of changes, they would
-//! look like those of a quiet store. An election is shorter than the time that this takes.
+//! Ends the watches of a replica that no longer learns of changes. Its watchers could not tell it
+//! from a quiet store otherwise. The task waits longer than an election takes, so watches survive
+//! a change of leader.
 
 use crate::error::{Error, ErrorOutcome};
 use crate::mvcc::watch::Hub;
@@ -14,7 +15,7 @@ const ELECTION_TIMEOUTS: u32 = 3;
 
 /// Runs until the replica stops.
 pub(crate) async fn run(replica: Arc<Replica>, hub: Arc<Hub>) {
-    // Counted in checks: a process that was suspended has not missed its leader.
+    // Counted in checks, not by the clock: a process that was suspended has not missed its leader.
     let mut lasted = Duration::ZERO;
     let applied = replica.reader().applied();
     let mut ticks = replica.ticks();
@@ -24,7 +25,7 @@ pub(crate) async fn run(replica: Arc<Replica>, hub: Arc<Hub>) {
         ticks.after(TICK).await;
         let has_applied = *applied.borrow() > before;
 
-        let cause = cause(&replica, has_applied);
+        let cause = why_stale(&replica, has_applied);
         lasted = if cause.is_some() { lasted + TICK } else { Duration::ZERO };
 
         let limit = ELECTION_TIMEOUTS * replica.peers().timing().election_timeout().end;
@@ -33,7 +34,7 @@ pub(crate) async fn run(replica: Arc<Replica>, hub: Arc<Hub>) {
 }
 
 /// Returns why the replica's watchers should go elsewhere. One that is catching up may keep them.
-fn cause(replica: &Replica, has_applied: bool) -> Option<Error> {
+fn why_stale(replica: &Replica, has_applied: bool) -> Option<Error> {
     let not_ready =
         |reason: &str| Error::NotReady { reason: format!("{reason}: use another replica") };
 

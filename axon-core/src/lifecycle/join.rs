@@ -1,0 +1,313 @@
+//! Joins a cluster with an empty data directory.
+//!
+//! The node sends rounds of join requests until a leader assigns it an id, or until `bootstrap.rs`
+//! chooses it to create the cluster.
+//!
+//! * The node stores a nonce before its first request. The same nonce gets the same id, so a
+//!   request can be repeated, even after a crash.
+//! * It stores its identity before it takes part in the cluster. Then it announces itself and
+//!   becomes a learner (`tasks/announce.rs`).
+
+use super::bootstrap::{self, BootstrapPoll, JoiningNode, RoundResult};
+use super::plugins::{Creation, Plugins};
+use super::startup::{self, OpenedReplica};
+use crate::config::Config;
+use crate::error::{Error, StorageError};
+use crate::raft::peers;
+use crate::raft::peers::message::{JoinRequest, Reply, Request};
+use crate::runtime;
+use crate::storage::StorageEngine;
+use crate::storage::identity::quarantine::Quarantine;
+use crate::storage::identity::{DataDir, Identity, IdentityOrigin};
+use crate::transport::Transport;
+use crate::types::{ClusterId, Member, NodeId};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The minimum and maximum backoff between two rounds of join requests.
+const JOIN_PAUSE_MIN: Duration = Duration::from_millis(100);
+const JOIN_PAUSE_MAX: Duration = Duration::from_secs(2);
+/// The most addresses from members that a joining node remembers.
+const LEARNED_ADDRESSES_MAX: usize = 32;
+/// The most addresses tried in one round.
+const REQUESTS_PER_ROUND_MAX: usize = 64;
+/// The timeout of one join request.
+const JOIN_REQUEST_DEADLINE: Duration = Duration::from_secs(10);
+
+/// What a replica with an empty directory needs to join a cluster.
+pub(super) struct Joiner<'a> {
+    pub(super) config: &'a Config,
+    pub(super) plugins: &'a Plugins,
+    pub(super) engine: &'a Arc<dyn StorageEngine>,
+    pub(super) transport: &'a Arc<dyn Transport>,
+    pub(super) member: &'a Member,
+}
+
+/// How a replica has found its cluster.
+pub(super) enum Joined<T> {
+    Member(T),
+    /// No listed replica has a cluster, so this one must restore the archived one with this id.
+    MustRestore(ClusterId),
+}
+
+/// A leader's acceptance of a join request.
+struct Accepted {
+    cluster_id: ClusterId,
+    node_id: NodeId,
+}
+
+impl Joiner<'_> {
+    /// Asks to join until a leader accepts this node, or `stopped` is ready. `on_wait` gets the
+    /// reason after each unsuccessful round.
+    pub(super) async fn join(
+        &self,
+        on_wait: impl FnMut(String),
+        stopped: impl Future<Output = ()>,
+    ) -> Result<Joined<OpenedReplica>, Error> {
+        let (directory, nonce) = self.lock_directory().await?;
+
+        // A quarantined replica has recorded the addresses of its cluster.
+        let quarantine = directory.as_ref().map(DataDir::quarantine).transpose()?.flatten();
+        let recorded = quarantine.as_ref().map_or(&[][..], Quarantine::addresses);
+        let configured = self.config.origin.addresses();
+        if configured.is_empty() && recorded.is_empty() {
+            return Err(Error::NotReady {
+                reason: "no member address to join: set `join` or `members`".into(),
+            });
+        }
+        let mut targets = JoinTargets::new(configured.iter().chain(recorded), self.member);
+
+        // Other empty replicas ask this one meanwhile, and need its answer to create a cluster.
+        let rejoins = quarantine.is_some();
+        let joining_node = Arc::new(JoiningNode::new(self.config, nonce, rejoins));
+        let joining = self.obtain_identity(nonce, &joining_node, &mut targets, on_wait);
+        let identity = tokio::select! {
+            outcome = joining => match outcome {
+                Joined::Member(identity) => identity,
+                Joined::MustRestore(archived) => return Ok(Joined::MustRestore(archived)),
+            },
+            () = stopped => return Err(Error::ShutDown),
+            never = bootstrap::serve(&joining_node, self.transport) => match never {},
+        };
+
+        if let Some(former) = &quarantine
+            && former.cluster_id != identity.cluster_id
+        {
+            let reason = format!(
+                "the directory belongs to cluster {}, but cluster {} accepted the join request",
+                former.cluster_id, identity.cluster_id
+            );
+            return Err(Error::mismatch(self.config.data_dir.clone().unwrap_or_default(), reason));
+        }
+
+        let engine = self.engine.clone();
+        let creating = runtime::blocking(move || {
+            startup::create_replica(directory.as_ref(), &identity, &*engine)?;
+            startup::open(directory, identity, &*engine)
+        });
+        let opened = creating.await?;
+        let addresses = targets.learned.into_iter().chain(opened.addresses).collect();
+        Ok(Joined::Member(OpenedReplica { addresses, ..opened }))
+    }
+
+    /// Locks the data directory, if there is one, and returns it with the nonce to join with.
+    async fn lock_directory(&self) -> Result<(Option<DataDir>, u128), StorageError> {
+        let data_dir = self.config.data_dir.clone();
+        let fresh = runtime::random_u128();
+        let locking = runtime::blocking(move || -> Result<_, StorageError> {
+            let Some(path) = data_dir else { return Ok((None, fresh)) };
+            let directory = DataDir::lock(&path)?;
+            let nonce = directory.nonce(fresh)?;
+            Ok((Some(directory), nonce))
+        });
+        let (directory, stored) = locking.await?;
+
+        // The id of an invited node was allocated for the nonce in its certificate.
+        let certified = self.config.certificate().map(|certificate| certificate.subject.nonce);
+        Ok((directory, certified.unwrap_or(stored)))
+    }
+
+    /// Sends rounds of join requests until this replica has an identity: in an existing cluster, or
+    /// in a new one that it creates.
+    async fn obtain_identity(
+        &self,
+        nonce: u128,
+        joining_node: &JoiningNode,
+        targets: &mut JoinTargets,
+        mut on_wait: impl FnMut(String),
+    ) -> Joined<Identity> {
+        // A replica that rejoins after a quarantine replaces its own old member.
+        let replaces = self.config.replace || joining_node.rejoins;
+        let join = JoinRequest { nonce, member: self.member.clone() };
+        let request = if replaces { Request::Replace(join) } else { Request::Join(join) };
+
+        let mut poll = BootstrapPoll::new(self.config, &self.member.peer_address);
+        let mut pause = JOIN_PAUSE_MIN;
+        loop {
+            let round = match self.ask_each(targets, &request, joining_node, &mut poll).await {
+                Ok(accepted) => match self.accept(&accepted, nonce) {
+                    Ok(identity) => return Joined::Member(identity),
+                    Err(reason) => RoundResult::Wait(reason),
+                },
+                Err(reason) => poll.end_round(reason),
+            };
+
+            let reason = match round {
+                RoundResult::Create => match self.create_cluster(joining_node).await {
+                    Ok(created) => return created,
+                    Err(reason) => reason,
+                },
+                RoundResult::RetrySoon(reason) => {
+                    pause = JOIN_PAUSE_MIN;
+                    reason
+                }
+                RoundResult::Wait(reason) => reason,
+            };
+            tracing::info!("not a member yet: {reason}");
+            on_wait(format!("joining: {reason}"));
+
+            tokio::time::sleep(pause + runtime::jitter(pause)).await;
+            pause = (pause * 2).min(JOIN_PAUSE_MAX);
+        }
+    }
+
+    /// Returns the identity that a leader has assigned, or why this node cannot use it.
+    fn accept(&self, accepted: &Accepted, nonce: u128) -> Result<Identity, String> {
+        let Accepted { cluster_id, node_id } = *accepted;
+        if self.config.certificate().is_some_and(|own| !own.is_for(cluster_id, node_id)) {
+            return Err(format!("the assigned id {node_id} does not match the certificate"));
+        }
+
+        tracing::info!("joining cluster {cluster_id} with id {node_id}");
+        Ok(Identity {
+            cluster_id,
+            node_id,
+            name: self.member.name.clone(),
+            log_id: runtime::random_u128(),
+            origin: IdentityOrigin::Join(nonce),
+        })
+    }
+
+    /// Creates the cluster that no listed replica has, or returns why not.
+    async fn create_cluster(&self, joining_node: &JoiningNode) -> Result<Joined<Identity>, String> {
+        const NOT_FOUND: &str = "the cluster to rejoin was not found";
+        if joining_node.rejoins {
+            return Err(NOT_FOUND.into());
+        }
+
+        // Until the archive allows a cluster, the others must still hear that this node has none.
+        let creation = self.plugins.creation(self.config).await;
+        let creation = creation.inspect_err(|reason| tracing::error!("{reason}"))?;
+        if !joining_node.may_create_cluster() {
+            return Err(NOT_FOUND.into());
+        }
+
+        if let Creation::Restore(archived) = creation {
+            return Ok(Joined::MustRestore(archived));
+        }
+        let identity = startup::first_identity(self.config, None);
+        tracing::info!("creating cluster {}: no listed member has one", identity.cluster_id);
+        Ok(Joined::Member(identity))
+    }
+
+    /// Runs one round: sends the request to each address once, and to the leader next if an answer
+    /// names it. Fails with the most informative reason why nobody accepted.
+    async fn ask_each(
+        &self,
+        targets: &mut JoinTargets,
+        request: &Request,
+        joining_node: &JoiningNode,
+        poll: &mut BootstrapPoll,
+    ) -> Result<Accepted, String> {
+        let mut reason = String::from("no member address is known");
+        // A rejection says more than any later answer, so it is kept apart.
+        let mut rejection = None;
+        let mut tried: Vec<String> = Vec::new();
+        let mut leader: Option<String> = None;
+
+        while tried.len() < REQUESTS_PER_ROUND_MAX {
+            let untried_leader = leader.take().filter(|leader| !tried.contains(leader));
+            let Some(address) = untried_leader.or_else(|| targets.next(&tried)) else { break };
+
+            let denials = joining_node.denials();
+            let hello = joining_node.hello();
+            let asking =
+                peers::ask_address(self.transport, &address, hello, request, JOIN_REQUEST_DEADLINE);
+            let reply = asking.await;
+            if let Ok(reply) = &reply {
+                poll.record(&address, reply);
+            }
+
+            match reply {
+                Ok(Reply::Joined { cluster_id, id }) => {
+                    if joining_node.may_accept_id(denials) {
+                        return Ok(Accepted { cluster_id, node_id: id });
+                    }
+                    reason = format!("retrying the join request to {address}");
+                }
+                Ok(Reply::NoCluster { .. }) => {
+                    if tried.is_empty() {
+                        reason = format!("{address} has no cluster yet");
+                    }
+                }
+                Ok(Reply::Elsewhere { leader: named, members }) => {
+                    reason = match &named {
+                        Some(leader) => format!("{address} redirects to the leader at {leader}"),
+                        None => format!("{address} knows no leader"),
+                    };
+                    targets.learn(members);
+                    leader = named;
+                }
+                Ok(Reply::Refused { reason: text, .. }) => {
+                    rejection = Some(format!("{address}: {text}"));
+                }
+                Ok(Reply::Removed) => {
+                    rejection = Some(format!(
+                        "{address}: this node's certificate was used or revoked: delete the file \
+                         `credentials`, if there is one, and invite the node again"
+                    ));
+                }
+                Ok(Reply::Unavailable(text)) => reason = format!("{address}: {text}"),
+                Ok(other) => reason = format!("{address}: unexpected reply: {other:?}"),
+                Err(error) => reason = error.to_string(),
+            }
+            tried.push(address);
+        }
+        Err(rejection.unwrap_or(reason))
+    }
+}
+
+/// The addresses that a joining node asks: the configured ones, and those learned from members.
+struct JoinTargets {
+    configured: Vec<String>,
+    /// The latest first. Retained between rounds, in case the members that sent them are gone.
+    learned: VecDeque<String>,
+    own_address: String,
+}
+
+impl JoinTargets {
+    fn new<'a>(addresses: impl Iterator<Item = &'a String>, member: &Member) -> Self {
+        let own_address = member.peer_address.clone();
+        let configured = addresses.filter(|address| **address != own_address);
+        Self { configured: configured.cloned().collect(), learned: VecDeque::new(), own_address }
+    }
+
+    /// Puts `addresses`, in their order, before those that were learned earlier.
+    fn learn(&mut self, addresses: Vec<String>) {
+        for address in addresses.into_iter().rev() {
+            if address == self.own_address || self.configured.contains(&address) {
+                continue;
+            }
+            self.learned.retain(|known| *known != address);
+            self.learned.push_front(address);
+            self.learned.truncate(LEARNED_ADDRESSES_MAX);
+        }
+    }
+
+    /// Returns the first address that is not among the `tried` ones.
+    fn next(&self, tried: &[String]) -> Option<String> {
+        let mut all = self.configured.iter().chain(&self.learned);
+        all.find(|address| !tried.contains(address)).cloned()
+    }
+}
