@@ -10,12 +10,14 @@ use crate::store::Store;
 use std::sync::Arc;
 
 impl Cluster {
-    /// Returns the users, roles and tokens as this replica has applied them, which may be a moment ago.
+    /// Returns the users, roles and tokens as this replica has applied them, which may be a moment
+    /// ago.
     ///
     /// For the current ones, take a linearizable [`snapshot`](crate::Store::snapshot) first.
     ///
     /// # Errors
-    /// [`Error::NotReady`] while the replica is joining: an empty state does not mean that there are no users.
+    /// [`Error::NotReady`] while the replica is joining: an empty state does not mean that there
+    /// are no users.
     pub fn access(&self) -> Result<Arc<Access>, Error> {
         match self.inner.running() {
             Ok(running) if running.replica.has_joined() => Ok(running.replica.reader().access()),
@@ -28,15 +30,15 @@ impl Cluster {
         }
     }
 
-    /// Reports whether [`access`](Self::access) is at most 2 s old: the replica follows a leader that closely, or its
-    /// cluster cannot have users. Cheap enough for each request.
+    /// Reports whether [`access`](Self::access) is at most 2 s old: the replica follows a leader
+    /// that closely, or its cluster cannot have users. Cheap enough for each request.
     #[must_use]
     pub fn is_access_current(&self) -> bool {
         self.inner.config.admits_any_peer()
             || self.inner.running().is_ok_and(|running| running.replica.is_current())
     }
 
-    /// Waits until the users, roles and tokens are others than `known`, and returns them. Cancel safe.
+    /// Waits until the users, roles and tokens differ from `known`, and returns them. Cancel safe.
     ///
     /// # Errors
     /// The cause if the replica has stopped, and [`Error::NotReady`] while it is joining.
@@ -45,7 +47,8 @@ impl Cluster {
         known: &Arc<Access>,
     ) -> impl Future<Output = Result<Arc<Access>, Error>> + use<> {
         let updates = self.inner.running().map(|running| running.replica.reader().access_updates());
-        // Whoever waits for long does not keep an old version in memory.
+
+        // A weak reference, so that a long wait does not keep an old version in memory.
         let known = Arc::downgrade(known);
         async move {
             let mut updates = updates?;
@@ -72,8 +75,8 @@ impl Cluster {
     /// Not cancel safe: if the future is dropped, the edit may still be applied.
     ///
     /// # Errors
-    /// [`Error::Refused`] with the reason, for example if no administrator would be left, or if a user is added
-    /// to a cluster that listens without a secret.
+    /// [`Error::Refused`] with the reason, for example if no administrator would be left, or if a
+    /// user is added to a cluster that listens without a secret.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -92,8 +95,8 @@ impl Cluster {
         self.edit_access_as(Author::Trusted, edit).await
     }
 
-    /// Changes the users, roles and tokens like [`edit_access`](Self::edit_access), if `author` may do so at the moment
-    /// when the edit is applied.
+    /// Changes the users, roles and tokens like [`edit_access`](Self::edit_access), if `author` may
+    /// do so at the moment when the edit is applied.
     ///
     /// Not cancel safe: if the future is dropped, the edit may still be applied.
     ///
@@ -102,10 +105,8 @@ impl Cluster {
     pub async fn edit_access_as(&self, author: Author, edit: Edit) -> Result<(), Error> {
         let adds_user =
             matches!(edit, Edit::SetUser { .. } | Edit::Amend(Amendment::AddUser { .. }));
-        if adds_user && self.inner.config.admits_any_peer() {
-            return Err(Error::Refused {
-                reason: format!("users require a cluster secret: {WITHOUT_SECRET}"),
-            });
+        if adds_user {
+            self.check_users_allowed()?;
         }
 
         let tenant = Tenant::of(author.name().map(Arc::from), None);
@@ -114,8 +115,17 @@ impl Cluster {
         if let Outcome::Refused(reason) = self.inner.runtime.run(editing).await? {
             return Err(Error::Refused { reason });
         }
-        // It is applied: the outcome does not depend on whether this replica reaches the leader now.
-        let _ = self.store().snapshot().await;
+
+        self.wait_until_visible().await;
+        Ok(())
+    }
+
+    /// Fails if this cluster must not have users, because any process can join it.
+    pub(super) fn check_users_allowed(&self) -> Result<(), Error> {
+        if self.inner.config.admits_any_peer() {
+            let reason = format!("users require a cluster secret: {WITHOUT_SECRET}");
+            return Err(Error::Refused { reason });
+        }
         Ok(())
     }
 }

@@ -1,7 +1,8 @@
 //! The builder of a replica: settings by name, and plug-ins.
 //!
-//! It wraps [`Config`]: common settings have a method, and [`Builder::settings`] changes all others.
-//! Plug-ins, which cannot be compared or printed, are stored here: a transport, a storage engine and an archive.
+//! It wraps [`Config`]: common settings have a method, and [`Builder::settings`] changes all
+//! others. Plug-ins (a transport, a storage engine and an archive) cannot be compared or printed,
+//! so they are stored beside it.
 
 use super::Cluster;
 use crate::config::{Config, Origin};
@@ -36,17 +37,21 @@ impl Cluster {
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
-    /// # let (one, two) = (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
+    /// # let one = tempfile::tempdir().expect("a directory");
+    /// # let two = tempfile::tempdir().expect("a directory");
     /// # let free = || std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
-    /// # let ports = [free(), free()].map(|port| port.local_addr().expect("an address").to_string());
-    /// # let [a, b] = &ports;
+    /// # let ports = [free(), free()].map(|port| port.local_addr().expect("an address"));
+    /// # let [a, b] = &ports.map(|address| address.to_string());
     /// use axon_core::Cluster;
     /// use std::time::Duration;
     ///
     /// // Each in its own service; `a` and `b` are addresses such as "10.0.0.1:7000".
-    /// let first = Cluster::builder().name("orders-1").data_dir(one.path()).listen(a).members([a, b]);
-    /// let second = Cluster::builder().name("orders-2").data_dir(two.path()).listen(b).members([a, b]);
-    /// let (first, second) = (first.start().await?, second.start().await?);
+    /// let first = Cluster::builder().name("orders-1").data_dir(one.path()).listen(a);
+    /// let first = first.members([a, b]).start().await?;
+    ///
+    /// let second = Cluster::builder().name("orders-2").data_dir(two.path()).listen(b);
+    /// let second = second.members([a, b]).start().await?;
+    ///
     /// first.wait_ready(Duration::from_secs(30)).await?;
     /// second.wait_ready(Duration::from_secs(30)).await?;
     ///
@@ -90,14 +95,14 @@ impl Builder {
         self
     }
 
-    /// Sets its name: any [host name](crate::config::validate_name), default `node1`. The name belongs to the data directory and
-    /// cannot be changed later.
+    /// Sets the replica's name: any [host name](crate::config::validate_name), by default `node1`.
+    /// The name belongs to the data directory and cannot be changed later.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.config.name = name.into();
         self
     }
 
-    /// Sets its data directory. Required, unless the replica is [in memory](Self::in_memory).
+    /// Sets the data directory. Required, unless the replica is [in memory](Self::in_memory).
     pub fn data_dir(mut self, path: impl Into<PathBuf>) -> Self {
         self.config.data_dir = Some(path.into());
         self
@@ -109,8 +114,8 @@ impl Builder {
         self
     }
 
-    /// Sets the address it listens on for peers, `host:port`. Without it, and without a transport, it is a
-    /// single replica without a network. Needs the feature `tcp`, or a transport.
+    /// Sets the address to listen on for peers, `host:port`. Needs the feature `tcp`, or a
+    /// transport. A replica with neither an address nor a transport is alone, without a network.
     pub fn listen(mut self, address: impl Into<String>) -> Self {
         self.config.listen = Some(address.into());
         self
@@ -122,31 +127,33 @@ impl Builder {
         self
     }
 
-    /// Lists the peer addresses of all replicas of the cluster, including this one's. Use the same list for
-    /// every replica and every start, including the first start after its disk was lost.
+    /// Lists the peer addresses of all replicas of the cluster, including this one's. Use the same
+    /// list for every replica and every start, including the first start after a disk was lost.
     ///
-    /// A replica with data resumes. With an empty directory, it joins the cluster of any listed replica that
-    /// belongs to one. A new cluster is created only when all others have answered that they have none, by
-    /// the replica whose address sorts first. While one does not answer, it waits, and [`Cluster::readiness`]
-    /// names it.
+    /// A replica with data resumes. With an empty directory, it joins the cluster of any listed
+    /// replica that belongs to one. A new cluster is created by the replica whose address sorts
+    /// first, and only when all others have answered that they have none. Until then the replicas
+    /// wait, and [`Cluster::readiness`] names those that have not answered.
     ///
-    /// This prevents a second cluster as long as every replica with data is in the lists of those without.
-    /// Add a new replica to the lists before you start it. A list of one creates a cluster on any empty disk.
+    /// This prevents a second cluster as long as every replica with data is in the lists of those
+    /// without. Add a new replica to the lists before you start it. A list of one creates a cluster
+    /// on any empty disk.
     pub fn members<A: Into<String>>(self, members: impl IntoIterator<Item = A>) -> Self {
         self.origin("members", Origin::Members(members.into_iter().map(Into::into).collect()))
     }
 
-    /// With an empty data directory, asks these peer addresses to join until a member accepts; resumes
-    /// otherwise. It never creates a cluster.
+    /// With an empty data directory, sends join requests to these peer addresses until a member
+    /// accepts; resumes otherwise. It never creates a cluster.
     pub fn join<A: Into<String>>(self, members: impl IntoIterator<Item = A>) -> Self {
         self.origin("join", Origin::Join(members.into_iter().map(Into::into).collect()))
     }
 
-    /// Creates a cluster if there is nothing to resume: for a replica without a network, and for tests in
-    /// memory.
+    /// Creates a cluster if there is nothing to resume: for a replica without a network, and for
+    /// tests in memory.
     ///
-    /// A replica that others can reach fails to start with it on an empty data directory: its disk may have
-    /// been lost, while the others still have the cluster. Use [`members`](Self::members) there.
+    /// A replica that others can reach fails to start this way on an empty data directory: its disk
+    /// may have been lost, while the others still have the cluster. Use [`members`](Self::members)
+    /// for such a replica.
     pub fn init(self) -> Self {
         self.origin("init", Origin::Init(None))
     }
@@ -157,6 +164,7 @@ impl Builder {
         self
     }
 
+    /// Fails if more than one of `members`, `join` and `init` was called.
     fn check_origin(&self) -> Result<(), ConfigError> {
         let mut methods = self.origins.iter();
         let (Some(setting), Some(other)) = (methods.next(), methods.next()) else { return Ok(()) };
@@ -164,8 +172,9 @@ impl Builder {
         Err(ConfigError { setting, reason })
     }
 
-    /// Sets the secret of the cluster. Replicas prove it to each other, and encrypt their connections with keys that
-    /// follow from it; one with another secret is rejected. Required if other machines can connect.
+    /// Sets the secret of the cluster. Replicas prove it to each other, and encrypt their
+    /// connections with keys derived from it; a replica with another secret is rejected. Required
+    /// if other machines can connect.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -186,15 +195,16 @@ impl Builder {
         self
     }
 
-    /// Uses `transport` in place of TCP. The replica listens on the transport's address;
-    /// [`listen`](Self::listen) is not needed. It must connect members only: see [`transport`](crate::transport).
+    /// Uses `transport` in place of TCP. The replica listens on the transport's address, so
+    /// [`listen`](Self::listen) is not needed. The transport must connect members only: see
+    /// [`transport`](crate::transport).
     pub fn transport(mut self, transport: Arc<dyn Transport>) -> Self {
         self.plugins.transport = Some(transport);
         self
     }
 
-    /// Uses `engine` in place of Axon's log and redb. It needs a [`data_dir`](Self::data_dir), which always
-    /// stores the replica's identity.
+    /// Uses `engine` in place of Axon's log and redb. It needs a [`data_dir`](Self::data_dir),
+    /// which always stores the replica's identity.
     pub fn storage(mut self, engine: Arc<dyn StorageEngine>) -> Self {
         self.plugins.storage = Some(engine);
         self
@@ -212,9 +222,9 @@ impl Builder {
 
     /// Creates a new cluster in the data directory, without starting the replica.
     ///
-    /// Call it once in the life of a cluster, by hand or from a tool. Code that runs at each start must not, since it
-    /// would create another cluster on an empty disk. Replicas that list their [`members`](Self::members) do not need
-    /// it.
+    /// Call it once in the life of a cluster, by hand or from a tool. Code that runs at each start
+    /// must not, since it would create another cluster on an empty disk. Replicas that list their
+    /// [`members`](Self::members) do not need it.
     ///
     /// Not cancel safe: if it is dropped, the cluster is created nevertheless.
     ///
@@ -238,6 +248,7 @@ impl Builder {
         self.check_origin()?;
         let Self { config, plugins, .. } = self;
         config.validate()?;
+
         let engine = startup::storage_engine(&config, plugins.storage);
         let runtime = task_runtime(config.runtime)?;
         let resources = Resources::released_soon(&config);
@@ -250,11 +261,11 @@ impl Builder {
         creating.await.unwrap_or(Err(Error::ShutDown))
     }
 
-    /// Starts the replica. A joining replica is returned before it is a member: calls wait until it is, and
-    /// return [`Error::NotReady`] after their timeout (see [`Cluster::wait_ready`]).
+    /// Starts the replica. A joining replica is returned before it is a member: calls wait until it
+    /// is, and return [`Error::NotReady`] after their timeout (see [`Cluster::wait_ready`]).
     ///
-    /// Cancel safe: if it is dropped, the replica stops, and the same call starts it again. The data directory
-    /// may already contain its new cluster.
+    /// Cancel safe: if the future is dropped, the replica stops, and the same call starts it again.
+    /// The data directory may already contain its new cluster.
     ///
     /// # Errors
     /// If a setting, an address or the data directory cannot be used. Nothing is changed then.
@@ -264,8 +275,9 @@ impl Builder {
     /// # let dir = tempfile::tempdir().expect("a directory");
     /// use axon_core::{Cluster, Error};
     ///
+    /// // An empty directory needs `init`, `join` or `members`.
     /// let refused = Cluster::builder().data_dir(dir.path()).start().await.err();
-    /// assert!(matches!(refused, Some(Error::Storage(_))), "neither `init` nor `join` on an empty one");
+    /// assert!(matches!(refused, Some(Error::Storage(_))));
     ///
     /// let cluster = Cluster::builder().data_dir(dir.path()).init().start().await?;
     /// cluster.shutdown().await
@@ -274,6 +286,7 @@ impl Builder {
     pub async fn start(self) -> Result<Cluster, Error> {
         self.check_origin()?;
         let Self { mut config, plugins, .. } = self;
+
         if let Some(transport) = &plugins.transport {
             config.listen.get_or_insert_with(|| transport.local_address());
         }
@@ -282,6 +295,7 @@ impl Builder {
                 "is required with a custom storage engine: the replica's identity is stored there";
             return Err(ConfigError { setting: "data_dir", reason: reason.into() }.into());
         }
+
         Handle::launch(config, plugins).await.map(Cluster::new)
     }
 }

@@ -12,9 +12,9 @@ use crate::types::Member;
 impl Cluster {
     /// Replaces the secret of this replica, without interrupting it.
     ///
-    /// To replace the secret of a cluster, give all members one that has two lines ([`Secret::new`]), first with the
-    /// new secret as the second line, then as the first, then alone. Connections that were made with the old one then
-    /// end.
+    /// To replace the secret of a cluster, update all members three times ([`Secret::new`] takes
+    /// two lines): with the new secret as the second line, then as the first, and then alone.
+    /// Connections that were made with the old secret end at the last step.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -31,11 +31,12 @@ impl Cluster {
         }
     }
 
-    /// Allocates a node id, and signs `public_key` for it with the cluster's `secret`. `host` is signed along: see
-    /// [`Certificate::host`].
+    /// Allocates a node id, and signs `public_key` for it with the cluster's `secret`. The
+    /// signature also covers `host`: see [`Certificate::host`].
     ///
-    /// A new node joins with its key and this certificate ([`Secret::certified`]), once, and never learns the secret.
-    /// [`remove`](Self::remove) revokes the key, also before the node has joined.
+    /// A new node joins with its key and this certificate ([`Secret::certified`]), once, and never
+    /// learns the secret. [`remove`](Self::remove) revokes the key, even before the node has
+    /// joined.
     ///
     /// Cancel safe: at most an id stays unused.
     ///
@@ -47,12 +48,17 @@ impl Cluster {
         public_key: &[u8],
         host: &str,
     ) -> Result<Certificate, Error> {
-        let (replica, timeout) = (self.inner.replica()?, self.inner.config.request_timeout);
-        let (public_key, host) = (public_key.to_vec(), host.to_owned());
+        let replica = self.inner.replica()?;
+        let timeout = self.request_timeout();
+        let public_key = public_key.to_vec();
+        let host = host.to_owned();
+
         let allocating = async move {
-            let (cluster_id, nonce) = (replica.peers().myself().cluster_id, runtime::random_u128());
+            let cluster_id = replica.peers().myself().cluster_id;
+            let nonce = runtime::random_u128();
             let command =
                 LoggedCommand::repeatable(AllocateNode { nonce, member: Member::default() });
+
             let begun = runtime::now();
             loop {
                 match replica.propose(&command, timeout).await? {
@@ -67,28 +73,37 @@ impl Cluster {
                 }
             }
         };
-        sign(secret, self.inner.run(allocating).await?)
+        let subject = self.inner.run(allocating).await?;
+        sign(secret, subject)
     }
 
-    /// Signs a member's certificate again. While the secret is replaced, its holder
-    /// needs the new one after each step. Cancel safe.
+    /// Signs a member's certificate again. While the secret is being replaced, the holder needs a
+    /// renewed certificate after each step.
+    ///
+    /// Cancel safe.
     ///
     /// # Errors
-    /// [`Error::Conflict`] if the certificate is not valid; [`Error::UnknownMember`] if its holder is not a member.
+    /// [`Error::Conflict`] if the certificate is not valid; [`Error::UnknownMember`] if its holder
+    /// is not a member.
     pub async fn renew_certificate(
         &self,
         secret: &Secret,
         old: &Certificate,
     ) -> Result<Certificate, Error> {
-        let (replica, timeout) = (self.inner.replica()?, self.inner.config.request_timeout);
-        let (id, authorities) = (old.node_id(), secret.authorities());
+        let replica = self.inner.replica()?;
+        let timeout = self.request_timeout();
+        let id = old.node_id();
+
+        let authorities = secret.authorities();
         let signer = signer(old).filter(|signer| authorities.contains(signer));
         if signer.is_none() || !old.is_for(replica.peers().myself().cluster_id, id) {
             return Err(conflict(
                 "the certificate was not issued by this cluster, or the cluster secret was rotated",
             ));
         }
-        let (keeps_signer, subject) = (signer == Some(authorities[0]), old.subject.clone());
+
+        let keeps_signer = signer == Some(authorities[0]);
+        let subject = old.subject.clone();
         let checking = async move {
             replica.linearize(timeout).await?;
             let unknown = || Error::UnknownMember { member: id.to_string() };
@@ -96,13 +111,16 @@ impl Cluster {
             if keeps_signer {
                 return Ok(());
             }
-            // The old secret may have leaked, and a certificate that was forged with it must not outlive it.
+
+            // The old secret may have leaked, and a certificate that was forged with it must not
+            // outlive it. So the member has to prove that the key is its own.
             let channel = replica.peers().dial(id, &member.peer_address, Lane::Control).await;
             match channel.ok().and_then(|channel| channel.certificate) {
                 Some(shown) if shown.subject == subject => Ok(()),
                 _ => Err(conflict("the member at the registered address did not present this key")),
             }
         };
+
         self.inner.run(checking).await?;
         sign(secret, old.subject.clone())
     }

@@ -12,10 +12,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(800);
 
 impl Cluster {
-    /// Sets the function that responds to [`ask_host`](Self::ask_host) of other members, in place of an earlier one.
-    /// `axon-server` sets its own.
+    /// Sets the function that responds to [`ask_host`](Self::ask_host) of other members, in place
+    /// of an earlier one. `axon-server` sets its own.
     ///
-    /// It runs in the replica's runtime, so it must not block. The replica keeps it, so it must not own a [`Cluster`].
+    /// The function runs in the replica's runtime, so it must not block. The replica keeps it, so
+    /// it must not own a [`Cluster`].
     ///
     /// # Errors
     /// An error of `respond` reaches the other host as the reason of [`Error::NotReady`].
@@ -33,17 +34,20 @@ impl Cluster {
         self.inner.host.set_certificate_expiry(since_epoch);
     }
 
-    /// Sends `request` to the process that hosts the member `id`, and returns its response. Uses the connection between
-    /// the replicas, so both ends are authenticated. Needs no quorum. Meant for small messages, such as a status.
+    /// Sends `request` to the process that hosts the member `id`, and returns its response. Uses
+    /// the connection between the replicas, so both ends are authenticated. Needs no quorum. Meant
+    /// for small messages, such as a status.
     ///
     /// Cancel safe.
     ///
     /// # Errors
-    /// [`Error::UnknownMember`]; [`Error::NotReady`] with the reason if there is no response within about a second.
+    /// [`Error::UnknownMember`]; [`Error::NotReady`] with the reason if there is no response within
+    /// about a second.
     pub async fn ask_host(&self, id: NodeId, request: Bytes) -> Result<Bytes, Error> {
         let replica = self.inner.running()?.replica.clone();
         let unknown = || Error::UnknownMember { member: id.to_string() };
         let (member, _) = replica.member(id).ok_or_else(unknown)?;
+
         let reply = if id == replica.id() {
             Ok(self.inner.host.reply(&request))
         } else {
@@ -51,6 +55,7 @@ impl Cluster {
             let asking = replica.peers().ask(id, &member.peer_address, &request, RESPONSE_TIMEOUT);
             self.inner.runtime.run(asking).await
         };
+
         let reason = match reply {
             Ok(Reply::Host(response)) => return Ok(response),
             Ok(Reply::Unavailable(reason) | Reply::Unsupported(reason)) => reason,

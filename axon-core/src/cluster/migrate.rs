@@ -3,14 +3,14 @@
 use super::Cluster;
 use crate::access::Authorization;
 use crate::error::Error;
-use crate::lifecycle::life::WITHOUT_SECRET;
 use crate::machine::commands::Migrate;
 use crate::migration::Step;
 
 impl Cluster {
     /// Applies a step of a [migration](crate::migration), if `authorization` holds at that moment.
     ///
-    /// Not cancel safe: if the future is dropped, the step may still be applied. It may be repeated.
+    /// Not cancel safe: if the future is dropped, the step may still be applied. The call can be
+    /// repeated.
     ///
     /// # Errors
     /// [`Error::Refused`] if the step does not follow from the state of the store; and as
@@ -39,10 +39,8 @@ impl Cluster {
     pub async fn migrate(&self, authorization: Authorization, step: Step) -> Result<(), Error> {
         let adds_users =
             matches!(&step, Step::Finish { accounts, .. } if !accounts.users.is_empty());
-        if adds_users && self.inner.config.admits_any_peer() {
-            return Err(Error::Refused {
-                reason: format!("users require a cluster secret: {WITHOUT_SECRET}"),
-            });
+        if adds_users {
+            self.check_users_allowed()?;
         }
 
         let command = Migrate { step }.into();

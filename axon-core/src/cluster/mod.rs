@@ -1,8 +1,8 @@
 //! The API of a replica: start, observe, administer, stop.
 //!
-//! [`Cluster`] is a handle on a replica, which lives in a task of its own (`lifecycle/life.rs`). A joining replica is
-//! returned before it is a member. [`Builder`] configures a replica and its plug-ins, `observe` reports its
-//! status, and `administer` changes the cluster.
+//! [`Cluster`] is a handle on a replica, which lives in a task of its own (`lifecycle/life.rs`). A
+//! joining replica is returned before it is a member. [`Builder`] configures a replica and its
+//! plug-ins, `observe` reports its status, and `administer` changes the cluster.
 
 mod access;
 mod administer;
@@ -35,12 +35,12 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A replica of a cluster, running in this process. Cheap to clone.
 ///
-/// When the last clone and the last [`Store`] are dropped, the replica stops as after a crash: nothing
-/// acknowledged is lost. Prefer [`shutdown`](Self::shutdown).
+/// When the last clone and the last [`Store`] are dropped, the replica stops as after a crash:
+/// nothing acknowledged is lost. Prefer [`shutdown`](Self::shutdown).
 ///
-/// Its calls need no runtime: they also work on a plain thread ([`block_on`](crate::block_on)), and when the
-/// caller's clock is paused. A future that is dropped leaves nothing half done: what it has begun ends in the
-/// replica's own tasks.
+/// Its calls need no runtime: they also work on a plain thread ([`block_on`](crate::block_on)), and
+/// when the caller's clock is paused. A future that is dropped leaves nothing half done: what it
+/// has begun ends in the replica's own tasks.
 #[derive(Clone)]
 pub struct Cluster {
     inner: Arc<Handle>,
@@ -81,8 +81,8 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Checks that no earlier build of Axon wrote the data directory `path`. Every start does so; call this before you
-    /// store files of your own there.
+    /// Checks that no earlier build of Axon wrote the data directory `path`. Every start does so;
+    /// call this before you store files of your own there.
     ///
     /// # Errors
     /// [`Error::Storage`] if an earlier build wrote it. The directory is never changed.
@@ -100,13 +100,19 @@ impl Cluster {
         Store::new(self.local.clone(), self.inner.config.request_timeout)
     }
 
+    /// Waits until this replica has applied a change that the leader has just acknowledged.
+    async fn wait_until_visible(&self) {
+        // The change has succeeded, even if this replica cannot reach the leader now.
+        let _ = self.store().snapshot().await;
+    }
+
     #[cfg(feature = "testing")]
     pub(crate) fn backend(&self) -> Arc<dyn crate::store::Backend> {
         self.local.clone()
     }
 
-    /// Waits until the replica has stopped, and returns why: halted by a fault ([`Error::Halted`]), removed
-    /// ([`Error::Removed`]) or shut down ([`Error::ShutDown`]).
+    /// Waits until the replica has stopped, and returns why: halted by a fault ([`Error::Halted`]),
+    /// removed ([`Error::Removed`]) or shut down ([`Error::ShutDown`]).
     ///
     /// Cancel safe.
     ///
@@ -129,7 +135,8 @@ impl Cluster {
 
     /// Hands leadership over, finishes the requests in flight, writes a checkpoint and stops.
     ///
-    /// Cancel safe: the replica stops even if the future is dropped, and another call waits for that.
+    /// Cancel safe: the replica stops even if the future is dropped, and another call waits until
+    /// it has.
     ///
     /// # Errors
     /// If the last checkpoint could not be written. Nothing acknowledged is lost then.
@@ -153,24 +160,25 @@ impl Cluster {
         }
     }
 
-    /// Like [`shutdown`](Self::shutdown), but returns after `limit` at the latest: for a process that is
-    /// killed soon after a signal to stop.
+    /// Like [`shutdown`](Self::shutdown), but returns after `limit` at the latest: for a process
+    /// that is killed soon after a signal to stop.
     ///
     /// Cancel safe: the replica stops even if the future is dropped.
     ///
     /// # Errors
-    /// As [`shutdown`](Self::shutdown), and [`Error::Timeout`]. The replica then continues to stop in the
-    /// background. Nothing acknowledged is lost if the process ends before it has.
+    /// As [`shutdown`](Self::shutdown), and [`Error::Timeout`]. The replica then continues to stop
+    /// in the background. Nothing acknowledged is lost if the process ends before it has.
     pub async fn shutdown_within(&self, limit: Duration) -> Result<(), Error> {
-        let late = Error::Timeout { waited: limit, outcome: ErrorOutcome::Unknown };
+        let timed_out = Error::Timeout { waited: limit, outcome: ErrorOutcome::Unknown };
         let stopping = async { tokio::time::timeout(limit, self.shutdown()).await };
-        self.inner.runtime.run(stopping).await.unwrap_or(Err(late))
+        self.inner.runtime.run(stopping).await.unwrap_or(Err(timed_out))
     }
 }
 
 #[cfg(feature = "testing")]
 impl Cluster {
-    /// Lets the replica's clocks of cluster time and of leases jump ahead. The cluster follows if it is the leader.
+    /// Advances the replica's clocks of cluster time and of leases. The cluster follows if this
+    /// replica is the leader.
     pub(crate) fn skip_time(&self, time: Duration) {
         if let Ok(running) = self.inner.running() {
             running.replica.cluster_clock().skip(time);
@@ -181,14 +189,8 @@ impl Cluster {
     #[doc(hidden)]
     pub fn evict(&self, key: &[u8]) {
         if let Ok(running) = self.inner.running() {
-            running
-                .replica
-                .reader()
-                .view()
-                .moment
-                .base
-                .cache
-                .remove(crate::storage::Space::Kv, key);
+            let view = running.replica.reader().view();
+            view.moment.base.cache.remove(crate::storage::Space::Kv, key);
         }
     }
 

@@ -49,6 +49,7 @@ impl Cluster {
             metrics.health = Some(running.replica.view().health());
             metrics.alerts = running.replica.alerts();
             running.replica.add_metrics(&mut metrics);
+
             let watches = running.hub.metrics();
             metrics.watchers = watches.watchers;
             metrics.watch_events = watches.events;
@@ -77,8 +78,8 @@ impl Cluster {
         Ok(ids)
     }
 
-    /// Returns the nodes known by gossip, with or without a leader. Sorted by id; nodes that asked to join
-    /// here and have no id yet come last.
+    /// Returns the nodes known by gossip, with or without a leader, sorted by id. Nodes that have
+    /// sent a join request to this replica and have no id yet come last.
     ///
     /// # Errors
     /// As [`status`](Self::status).
@@ -87,8 +88,8 @@ impl Cluster {
         Ok(seen_nodes(&running.replica, running.gossip.nodes()))
     }
 
-    /// Returns the events of this replica after event number `after` of this start, oldest first. The latest
-    /// 1,024 are retained. The second value identifies the start.
+    /// Returns the events of this start of the replica after event number `after`, oldest first.
+    /// The latest 1,024 are retained. The second value identifies the start.
     ///
     /// # Errors
     /// As [`status`](Self::status).
@@ -120,6 +121,7 @@ impl Cluster {
                 Err(error) if !error.is_retryable() => return Err(error),
                 Err(error) => error,
             };
+
             if runtime::now() >= deadline {
                 return Err(reason);
             }
@@ -129,11 +131,14 @@ impl Cluster {
 
     /// Returns `Ok` if the replica can serve linearizable reads now, and the reason otherwise.
     ///
-    /// It is ready once it has applied what its leader has committed, and votes, unless it shall stay a learner
-    /// ([`Config::promotion`](crate::Config::promotion)). It is no longer ready when that takes
-    /// longer than 2 s, when it has not heard from the leader for an election timeout or cannot
-    /// reach it, while its disk does not answer, or while it is the only voter and a
-    /// [listed](crate::Builder::members) address is in another cluster.
+    /// The replica is ready once it has applied what its leader has committed, and votes (unless
+    /// [`Config::promotion`](crate::Config::promotion) keeps it a learner). It is not ready:
+    ///
+    /// * while it is more than 2 s behind the leader,
+    /// * when it has not heard from the leader for an election timeout, or cannot reach it,
+    /// * while its disk I/O is stalled,
+    /// * while it is the only voter and a [listed](crate::Builder::members) address is in another
+    ///   cluster.
     ///
     /// # Errors
     /// The reason.
@@ -163,8 +168,8 @@ impl Cluster {
     /// Returns the health of the cluster: whether it takes writes, how many failures it tolerates,
     /// and what needs attention.
     ///
-    /// It follows from what the members have reported within the last second, so it needs no quorum
-    /// and never waits. A replica that is cut off cannot know that the others have a quorum.
+    /// It is derived from what the members have reported within the last second, so it needs no
+    /// quorum and never waits. A replica that is cut off cannot know that the others have a quorum.
     ///
     /// # Errors
     /// As [`status`](Self::status).
@@ -184,7 +189,7 @@ impl Cluster {
         Ok(self.view()?.health())
     }
 
-    /// Returns the reports from which [`health`](Self::health) follows, to ask what it would be
+    /// Returns the reports from which [`health`](Self::health) is derived, to ask what it would be
     /// after a change.
     ///
     /// # Errors

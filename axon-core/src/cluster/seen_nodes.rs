@@ -1,5 +1,5 @@
-//! The list of known nodes, from gossip, the membership and join requests. A member without any gossip is listed
-//! as not alive, unless it answers here.
+//! The list of known nodes, from gossip, the membership and join requests. A member without any
+//! gossip is listed as not alive, unless it answers the pings of this replica.
 
 use crate::raft::peers::join_requests::RecentJoinRequest;
 use crate::raft::replica::Replica;
@@ -13,33 +13,36 @@ const JOINING_WITHIN: Duration = Duration::from_secs(5);
 
 /// Returns the nodes known by gossip and the members, by id, followed by the joining nodes.
 pub(super) fn seen_nodes(replica: &Replica, from_gossip: Vec<SeenNode>) -> Vec<SeenNode> {
-    let nodes = from_gossip.into_iter().filter_map(|node| Some((node.id?, node)));
-    let mut nodes: BTreeMap<NodeId, SeenNode> = nodes.collect();
+    let identified = from_gossip.into_iter().filter_map(|node| Some((node.id?, node)));
+    let mut nodes: BTreeMap<NodeId, SeenNode> = identified.collect();
     for (id, member, _) in replica.members() {
         nodes.entry(id).or_insert_with(|| from_member(Some(id), &member));
     }
+
     let myself = nodes.entry(replica.id()).or_insert_with(|| SeenNode {
         id: Some(replica.id()),
         name: replica.peers().myself().name.clone(),
         ..SeenNode::default()
     });
     myself.raft_state = Some(replica.raft_state().as_str().into());
+
+    // A node's answer to a ping may be more recent than its gossip.
     for (id, node) in &mut nodes {
         let Some(report) = replica.report(*id) else { continue };
-        // It may answer here before gossip reports it as alive.
-        node.alive |= report.is_alive();
         let ago = report.received.elapsed();
+        node.alive |= report.is_alive();
         node.last_heard = Some(node.last_heard.map_or(ago, |heard| heard.min(ago)));
         node.applied_index = node.applied_index.max(Some(LogIndex(report.pong.applied_index)));
         node.version.get_or_insert_with(|| report.pong.health.version.clone());
     }
-    let known = |request: &RecentJoinRequest| {
-        let is = |node: &SeenNode| node.peer_address == request.member.peer_address && node.alive;
-        nodes.values().any(is)
+
+    let has_joined = |request: &RecentJoinRequest| {
+        nodes.values().any(|node| node.alive && node.peer_address == request.member.peer_address)
     };
     let requests = replica.join_requests().recent();
     let joining: Vec<SeenNode> =
-        requests.iter().filter(|request| !known(request)).map(join_request).collect();
+        requests.iter().filter(|request| !has_joined(request)).map(from_join_request).collect();
+
     nodes.into_values().chain(joining).collect()
 }
 
@@ -54,8 +57,11 @@ fn from_member(id: Option<NodeId>, member: &Member) -> SeenNode {
     }
 }
 
-fn join_request(request: &RecentJoinRequest) -> SeenNode {
+fn from_join_request(request: &RecentJoinRequest) -> SeenNode {
     let ago = request.at.elapsed();
-    let (alive, last_heard) = (ago < JOINING_WITHIN, Some(ago));
-    SeenNode { alive, last_heard, ..from_member(None, &request.member) }
+    SeenNode {
+        alive: ago < JOINING_WITHIN,
+        last_heard: Some(ago),
+        ..from_member(None, &request.member)
+    }
 }

@@ -1,5 +1,5 @@
-//! What a server needs from its replica besides a [`Store`](crate::Store): snapshots whose reads block, and writes in
-//! the sessions of its clients.
+//! What a server needs from its replica besides a [`Store`](crate::Store): snapshots whose reads
+//! block, and writes in the sessions of its clients.
 
 use super::Cluster;
 use crate::access::{Author, Authorization};
@@ -36,8 +36,11 @@ impl Cluster {
     /// # Errors
     /// As [`Store::snapshot_at`](crate::Store::snapshot_at).
     pub async fn snapshot_at(&self, revision: Revision) -> Result<LocalSnapshot, Error> {
-        let (consistency, timeout) = (ReadConsistency::default(), self.request_timeout());
-        let reading = Reading { consistency, at: Some(revision), timeout };
+        let reading = Reading {
+            consistency: ReadConsistency::default(),
+            at: Some(revision),
+            timeout: self.request_timeout(),
+        };
         self.inner.runtime.run(self.local.snapshot(reading)).await
     }
 
@@ -55,8 +58,8 @@ impl Cluster {
         self.inner.runtime.run(self.local.read_key(snapshot, key, self.deadline())).await
     }
 
-    /// Runs `read`, which reads a few rows of a [`LocalSnapshot`], on a thread that may block. It does not wait for
-    /// [scans](Self::scan).
+    /// Runs `read`, which reads a few rows of a [`LocalSnapshot`], on a thread that may block. It
+    /// does not wait for [scans](Self::scan).
     ///
     /// Cancel safe: a read that has begun ends by itself.
     ///
@@ -74,8 +77,8 @@ impl Cluster {
         self.inner.runtime.poll(|| Deadline::after(self.request_timeout()))
     }
 
-    /// Runs `read`, a long read of a [`LocalSnapshot`], on a thread that may block. A few such reads run at a time, and
-    /// the others wait their turn.
+    /// Runs `read`, a long read of a [`LocalSnapshot`], on a thread that may block. A few such
+    /// reads run at a time, and the others wait their turn.
     ///
     /// Cancel safe: a read that has begun ends by itself.
     ///

@@ -18,7 +18,7 @@ impl Cluster {
         let replica = self.inner.replica()?;
         match replica.reader().settings() {
             Some(stored) => Ok(stored.current.clone()),
-            // It has created the cluster, and is about to record these.
+            // This replica has created the cluster, and is about to record these.
             None if replica.has_joined() => Ok(replica.initial_settings().clone()),
             None => Err(Error::NotReady { reason: "still catching up with the cluster".into() }),
         }
@@ -79,9 +79,7 @@ impl Cluster {
         let changing = self.local.execute(authorization, command, self.request_timeout());
         self.inner.runtime.run(changing).await?;
 
-        // It is applied: the outcome does not depend on whether this replica reaches the leader
-        // now.
-        let _ = self.store().snapshot().await;
+        self.wait_until_visible().await;
         Ok(())
     }
 }

@@ -1,8 +1,8 @@
 //! Tests that reach into replicas, in memory and simulated time. Most are about membership changes
 //! that a leader leaves half done, and how the next leader completes them.
 //!
-//! A change is stopped exactly between its two steps: its first half is appended to the log, and its leader
-//! is killed, or left alone, before it checks again.
+//! A change is stopped exactly between its two steps: its first half is appended to the log, and
+//! its leader is killed, or left alone, before it checks again.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use super::*;
@@ -28,7 +28,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const DEADLINE: Duration = Duration::from_mins(1);
 const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Replicas by number, on one network. The reachable one with the lowest number starts elections first.
+/// Replicas by number, on one network. The reachable one with the lowest number starts elections
+/// first.
 #[derive(Default)]
 struct TestCluster {
     network: MemNetwork,
@@ -51,6 +52,7 @@ impl TestCluster {
             election_timeout_max: shortest + Duration::from_millis(50),
             ..Config::default()
         };
+
         let transport = Arc::new(self.network.transport(&format!("n{number}")));
         let starting = Cluster::builder().config(config).transport(transport).start();
         let cluster = simulation::on_node(number, starting).await.unwrap();
@@ -161,9 +163,11 @@ fn the_next_leader_finishes_a_replacement_and_keeps_learners() {
         assert_eq!(cluster.members(3), [1, 3, 4, 5, 6, 7], "id 2 is gone, the reader is not");
         let configs = cluster.replica(3).configs_in_log().await;
         assert!(configs.iter().flatten().all(|voters| voters.len() <= 5), "{configs:?}");
+
         let recorded = |cluster: &TestCluster| cluster.events(3, &["promoted", "removed"]);
         cluster.until("it is recorded", |cluster| !recorded(cluster).is_empty()).await;
         assert_eq!(recorded(&cluster), ["node2 (id 7) was promoted to voter, in place of id 2"]);
+
         let store = cluster.replicas[&6].store();
         simulation::on_node(6, store.put("k", "v")).await.unwrap();
     });
@@ -202,6 +206,7 @@ fn a_member_that_moves_during_its_removal_does_not_undo_it() {
         let members = replica.members();
         let (id, mut moved, _) = members.into_iter().find(|(id, ..)| id.0 == 3).unwrap();
         moved.address = "elsewhere:9000".into();
+
         replica.enter_joint_config(set(&[1, 2, 3])).await;
         let announcement = Announcement { id, nonce: 0, member: moved };
         let reply = replica.submit_change(Request::Announce(announcement)).await;
@@ -218,6 +223,7 @@ fn a_leader_that_is_removed_hands_over_before_the_second_half() {
         cluster.replica(1).enter_joint_config(set(&[2, 3, 4])).await;
         cluster.until_voters(2, &[2, 3, 4]).await;
         assert_eq!(cluster.members(2), [2, 3, 4]);
+
         let handed = cluster.events(1, &["leadership_handed_over"]);
         assert_eq!(handed.len(), 1, "{handed:?}");
         assert!(handed[0].ends_with("leader is leaving the cluster"), "{handed:?}");
@@ -249,26 +255,28 @@ fn a_removed_member_can_only_learn_that_it_is_removed() {
     simulated(async |mut cluster| {
         cluster.start_voters(4).await;
         let removed = cluster.replica(4);
-        let (myself, transport) = (
-            removed.peers().myself().clone(),
-            cluster.replicas[&4].inner.transport.get().unwrap().clone(),
-        );
+        let myself = removed.peers().myself().clone();
+        let transport = cluster.replicas[&4].inner.transport.get().unwrap().clone();
         let (member, _) = removed.member(NodeId(4)).unwrap();
         let hello = myself.hello(Lane::Snapshot);
         let (_, mut open) = rpc::dial(&*transport, "n2", &hello, None, DEADLINE).await.unwrap();
         simulation::on_node(1, cluster.replicas[&1].remove(NodeId(4))).await.unwrap();
         cluster.until("2 knows it", |cluster| cluster.replica(2).is_removed(NodeId(4))).await;
+
         open.sink.send("a part of a snapshot".into()).await.unwrap();
         let reply = open.stream.next().await.unwrap().unwrap();
         assert!(String::from_utf8_lossy(&reply).contains("was removed"), "{reply:?}");
+
         let answer = cluster.replica(2).ask(None, "n4", &Request::Ping).await;
         assert!(answer.is_none(), "its answers do not count: {answer:?}");
+
         let announcement = Announcement { id: NodeId(4), nonce: 0, member };
         for request in [Request::Ping, Request::ReadIndex, Request::Announce(announcement)] {
             let hello = myself.hello(Lane::Control);
             let reply = ask_address(&transport, "n1", hello, &request, DEADLINE).await.unwrap();
             assert!(matches!(reply, Reply::Removed), "{reply:?}");
         }
+
         for lane in [Lane::Replication, Lane::Snapshot] {
             let dialled = rpc::dial(&*transport, "n2", &myself.hello(lane), None, DEADLINE).await;
             let expected = RefusalCode::Removed;
@@ -281,7 +289,8 @@ fn a_removed_member_can_only_learn_that_it_is_removed() {
 /// Returns one request of each kind, from the node `id`. None of them changes the membership.
 fn all_requests(id: NodeId, replica: &Replica) -> Vec<Request> {
     let member = replica.member(id).map(|(member, _)| member).unwrap_or_default();
-    let (vote, nobody) = (Vote::new(0, id.0), NodeId(99));
+    let vote = Vote::new(0, id.0);
+    let nobody = NodeId(99);
     let join = JoinRequest { nonce: 7, member: Member::default() };
     let cluster_id = replica.peers().myself().cluster_id;
     vec![
@@ -339,6 +348,7 @@ fn every_peer_message_is_served_to_exactly_those_who_may_send_it() {
         cluster.start_voters(4).await;
         simulation::on_node(1, cluster.replicas[&1].remove(NodeId(4))).await.unwrap();
         let leader = cluster.replica(1);
+
         for (sender, claimed, certified) in [
             ("member", Some(2), None),
             ("certified member", Some(2), Some(2)),
@@ -348,9 +358,11 @@ fn every_peer_message_is_served_to_exactly_those_who_may_send_it() {
             ("certified, removed", Some(4), Some(4)),
             ("certified, removed, emptied", None, Some(4)),
         ] {
-            let (node_id, certified) = (claimed.map(NodeId), certified.map(NodeId));
+            let node_id = claimed.map(NodeId);
+            let certified = certified.map(NodeId);
             let peer = Hello { node_id, certified, ..leader.peers().myself().hello(Lane::Control) };
             let id = node_id.unwrap_or(NodeId(2));
+
             let vote = Vote::new_committed(0, id.0);
             let heartbeat = AppendEntriesRequest {
                 vote,
@@ -364,6 +376,7 @@ fn every_peer_message_is_served_to_exactly_those_who_may_send_it() {
                     ("a heartbeat".into(), message::encode_heartbeat(&heartbeat, true), MEMBERS),
                     ("commands".into(), message::encode_forward([].iter(), &Vec::new()), MEMBERS),
                 ]);
+
             for (name, frame, allowed) in messages {
                 let reply = rpc::decode(&simulation::on_node(1, leader.handle(&peer, frame)).await);
                 let served = !matches!(reply, Ok(Reply::Removed | Reply::Unsupported(_)));
