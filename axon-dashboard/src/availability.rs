@@ -11,7 +11,7 @@ use std::ops::Range;
 
 /// A shorter gap is an election, or the time between two polls. Times are in milliseconds.
 pub(crate) const GAP_MIN: u64 = 3_000;
-/// The periods that are kept.
+/// The number of periods that are kept.
 const PERIODS_MAX: usize = 16;
 
 /// The latest periods, oldest first, in milliseconds since 1970.
@@ -30,6 +30,7 @@ impl Availability {
         all.extend(other.0.into_iter().take(PERIODS_MAX));
         all.sort_by_key(|period| period.start);
 
+        // Periods that overlap, or that only a short gap separates, become one.
         for period in all {
             match self.0.last_mut() {
                 Some(last) if period.start.saturating_sub(last.end) < GAP_MIN => {
@@ -38,23 +39,25 @@ impl Availability {
                 _ => self.0.push(period),
             }
         }
-        self.0.drain(..self.0.len().saturating_sub(PERIODS_MAX));
+
+        let excess = self.0.len().saturating_sub(PERIODS_MAX);
+        self.0.drain(..excess);
     }
 
     /// Returns the times between the periods, oldest first.
     pub(crate) fn gaps(&self) -> impl Iterator<Item = Range<u64>> {
-        self.0.windows(2).map(|two| two[0].end..two[1].start)
+        self.0.windows(2).map(|pair| pair[0].end..pair[1].start)
     }
 
-    /// Returns the part of `time` from the first to the last moment at which no writes are known;
-    /// `None` if there were writes throughout.
+    /// Returns `time` without the periods that contain its start and its end: the span from the
+    /// first to the last moment at which no writes are known. `None` if nothing remains.
     pub(crate) fn uncovered(&self, time: Range<u64>) -> Option<Range<u64>> {
-        let around = |moment: u64| {
+        let period_at = |moment: u64| {
             self.0.iter().find(|period| (period.start..=period.end).contains(&moment))
         };
 
-        let start = around(time.start).map_or(time.start, |period| period.end);
-        let end = around(time.end).map_or(time.end, |period| period.start);
+        let start = period_at(time.start).map_or(time.start, |period| period.end);
+        let end = period_at(time.end).map_or(time.end, |period| period.start);
         (start < end).then_some(start..end)
     }
 }

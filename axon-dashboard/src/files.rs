@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-/// Returns `None` when the file or directory does not exist.
+/// Turns the error that a file or directory does not exist into `None`.
 pub fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -16,13 +16,14 @@ pub fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 
 /// Writes `bytes` to `path`, durably and atomically. Only the owner may read the file.
 pub fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let aside = path.with_added_extension("tmp");
+    let temporary = path.with_added_extension("tmp");
     let mut file =
-        OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&aside)?;
+        OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
     file.write_all(bytes)?;
-    // Before the rename: otherwise the name may survive a crash and the bytes not.
+
+    // Sync before the rename. Otherwise a crash may leave the name without the contents.
     file.sync_all()?;
-    fs::rename(&aside, path)?;
+    fs::rename(&temporary, path)?;
     sync_directory(path.parent().unwrap_or(Path::new(".")))
 }
 
@@ -32,20 +33,22 @@ pub fn sync_directory(directory: &Path) -> io::Result<()> {
 }
 
 /// Creates a directory that only its owner can enter, and its parents.
-pub fn private_directory(path: &Path) -> io::Result<()> {
+pub fn create_private_directory(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
-/// Renames the files of a log with these numbers to the next number.
-pub fn shift(path: &Path, numbers: Range<u32>) -> io::Result<()> {
+/// Renames each file of the log at `path` with one of these `numbers` to the next higher number.
+/// Missing files are skipped.
+pub fn shift_rotated(path: &Path, numbers: Range<u32>) -> io::Result<()> {
     for number in numbers.rev() {
-        if_exists(fs::rename(old(path, number), old(path, number + 1)))?;
+        if_exists(fs::rename(rotated_path(path, number), rotated_path(path, number + 1)))?;
     }
     Ok(())
 }
 
-/// Returns the path of an older file of the log at `path`; 0 is the log itself.
-pub fn old(path: &Path, number: u32) -> PathBuf {
+/// Returns the path of a rotated file of the log at `path`. Higher numbers are older, and 0 is the
+/// current file.
+pub fn rotated_path(path: &Path, number: u32) -> PathBuf {
     match number {
         0 => path.to_path_buf(),
         number => path.with_added_extension(number.to_string()),

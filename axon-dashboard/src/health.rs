@@ -1,11 +1,11 @@
 //! The cluster and its nodes as the dashboard shows them, from the reports of the members that
 //! respond. Pure.
 //!
-//! The verdict is that of `axon-core`, on the view of the member that knows the cluster best. The
-//! nodes are the members, whoever started them, and the processes of the launcher.
+//! The verdict comes from `axon-core`, applied to the view of the most up-to-date member. The nodes
+//! are the processes of the launcher and all other members, whoever started them.
 //!
-//! * Of its own processes the launcher knows better than the members: one that has ended is stopped
-//!   in the view at once.
+//! * The launcher notices that one of its processes has ended before the members do. Such a member
+//!   counts as stopped in the view at once.
 //! * When no member responds, the last view counts, with all members stopped.
 //! * Unknown values are `None`. The lag is what the leader reports, and unknown without a leader.
 
@@ -17,12 +17,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 impl Node {
-    /// Returns whether it has `membership`.
+    /// Returns whether the node has `membership`.
     pub fn is(&self, membership: Membership) -> bool {
         self.membership.as_deref() == Some(membership.as_str())
     }
 
-    /// Returns why its process does not take part in the cluster, if the launcher knows a reason.
+    /// Returns why the node does not take part in the cluster, if the launcher knows a reason.
     fn absence(&self) -> Option<String> {
         let exit = self.exit.as_ref().map(|exit| exit.text.clone());
         Some(match self.state {
@@ -48,18 +48,20 @@ pub(crate) struct Assessment {
 }
 
 impl<'a> Reports<'a> {
-    /// Returns the report of the member that knows the cluster best.
+    /// Returns the report of the most up-to-date member.
     pub(crate) fn most_recent(&self) -> Option<&'a Replica> {
         // The log of a node that has just joined has no members yet.
         let members = self.0.values().copied().filter(|replica| !replica.members.is_empty());
         members.max_by_key(|replica| replica.status.recency())
     }
 
-    /// Returns the cluster and its nodes: the launcher's `processes`, then the other members of the
-    /// `last` report that was the most recent one. Each `since` stays as it is.
+    /// Returns the cluster and its nodes: first the launcher's `processes`, then the other members.
+    ///
+    /// `last` is the [`most_recent`](Self::most_recent) report, or an earlier one if no member
+    /// responds now. The caller sets the id of the cluster and the `since` fields.
     pub(crate) fn assess(&self, last: &Replica, processes: Vec<Node>) -> Assessment {
-        let is_known = self.most_recent().is_some();
-        let view = current_view(&last.view, is_known, &processes);
+        let any_responds = self.most_recent().is_some();
+        let view = self.current_view(&last.view, &processes);
         let health = view.health();
 
         let mut nodes = processes;
@@ -71,13 +73,32 @@ impl<'a> Reports<'a> {
 
         for node in &mut nodes {
             self.add_own_report(node, &health);
-            if is_known {
+            if any_responds {
                 self.add_membership(node, &view, &health);
             }
         }
 
         let cluster = self.cluster(&view, health);
-        Assessment { cluster, nodes, view: is_known.then_some(view) }
+        Assessment { cluster, nodes, view: any_responds.then_some(view) }
+    }
+
+    /// Returns the `last` view, in which the members that are known to be down are stopped. If no
+    /// member responds, all of them are.
+    fn current_view(&self, last: &ClusterView, processes: &[Node]) -> ClusterView {
+        let none_responds = self.most_recent().is_none();
+        let mut view =
+            if last.members.is_empty() { view_of_processes(processes) } else { last.clone() };
+
+        for at in 0..view.members.len() {
+            let MemberView { id, name, .. } = &view.members[at];
+            let absence = processes.iter().find(|node| node.id == *name).and_then(Node::absence);
+
+            if absence.is_some() || none_responds {
+                view = view.after(Change::Stop(*id));
+                view.members[at].error = absence;
+            }
+        }
+        view
     }
 
     /// Returns a member that the launcher does not run, as the others see it.
@@ -113,11 +134,15 @@ impl<'a> Reports<'a> {
 
     /// Adds what the node reports about itself.
     fn add_own_report(&self, node: &mut Node, health: &Health) {
+        // A managed node is ready only if both the launcher's probe and its report say so. For any
+        // other node, the report overrides what the other members see.
         let Some(own) = self.0.get(node.id.as_str()) else {
-            node.ready &= !node.managed;
+            if node.managed {
+                node.ready = false;
+            }
             return;
         };
-        node.ready = own.ready && (node.ready || !node.managed);
+        node.ready = if node.managed { node.ready && own.ready } else { own.ready };
 
         // Without a leader no node can serve: that is the cluster's problem, not the node's.
         if node.state == State::Running && !own.ready && health.leader.is_some() {
@@ -147,7 +172,7 @@ impl<'a> Reports<'a> {
         node.disk_low = status.disk.map(|disk| disk.low);
     }
 
-    /// Adds the node's place in the membership, and how far the leader has brought it.
+    /// Adds the node's place in the membership, and its replication progress.
     fn add_membership(&self, node: &mut Node, view: &ClusterView, health: &Health) {
         // A node that has lost its data has a new id, while its former self is still a member.
         let own_id = self.0.get(node.id.as_str()).map(|own| own.status.node_id);
@@ -164,7 +189,8 @@ impl<'a> Reports<'a> {
         node.membership = Some(membership.as_str().into());
         node.node_id = Some(member.id.0);
 
-        // An operation that waits for it must not go on while the verdict still does without it.
+        // An operation that waits for the node must not continue while the verdict still counts the
+        // node as offline or behind.
         node.ready &= view.is_online(member.id) && !member.is_behind;
 
         let mut statuses = self.0.values().map(|replica| &replica.status);
@@ -180,7 +206,7 @@ impl<'a> Reports<'a> {
         }
     }
 
-    /// Returns the archive as the member that has seen most of it knows it.
+    /// Returns the archive, as reported by the member with the most recent view of it.
     fn archive(&self) -> Option<Archive> {
         let views = self.0.values().filter_map(|replica| replica.status.archive.as_ref());
         let best = views
@@ -225,23 +251,6 @@ impl<'a> Reports<'a> {
             archive: self.archive(),
         }
     }
-}
-
-/// Returns the `last` view with what has happened since. `is_known`: some member still responds.
-fn current_view(last: &ClusterView, is_known: bool, processes: &[Node]) -> ClusterView {
-    let mut view =
-        if last.members.is_empty() { view_of_processes(processes) } else { last.clone() };
-
-    for at in 0..view.members.len() {
-        let MemberView { id, name, .. } = &view.members[at];
-        let absence = processes.iter().find(|node| node.id == *name).and_then(Node::absence);
-
-        if absence.is_some() || !is_known {
-            view = view.after(Change::Stop(*id));
-            view.members[at].error = absence;
-        }
-    }
-    view
 }
 
 /// Returns a view in which the launcher's nodes are the voters, for a launcher that has not heard

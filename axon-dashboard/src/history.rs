@@ -1,8 +1,7 @@
-//! The files in which a monitor keeps its incidents, its metrics and the availability that it
-//! knows.
+//! The files that keep the incidents, metrics and availability of a monitor across restarts.
 
 use crate::availability::Availability;
-use crate::files::{private_directory, replace_file};
+use crate::files::{create_private_directory, replace_file};
 use crate::incidents::Incidents;
 use crate::metrics::history::{self, MetricsHistory, Saved};
 use parking_lot::Mutex;
@@ -17,8 +16,10 @@ const INCIDENTS_FILE: &str = "incidents.json";
 const METRICS_FILE: &str = "metrics.json";
 const AVAILABILITY_FILE: &str = "availability.json";
 
+/// How often the metrics are saved.
 const METRICS_INTERVAL: Duration = Duration::from_mins(5);
-/// After a crash of all nodes, the outage seems to have begun up to this much earlier.
+/// How often the availability is saved. After a crash of all nodes, the outage seems to have begun
+/// up to this much earlier.
 const AVAILABILITY_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The files of a monitor, and how up to date they are.
@@ -38,13 +39,20 @@ pub(crate) struct Due {
     availability: Vec<u8>,
 }
 
+/// What an earlier run has saved.
+pub(crate) struct Loaded {
+    pub(crate) history: History,
+    pub(crate) incidents: Incidents,
+    pub(crate) metrics: MetricsHistory,
+}
+
 impl History {
     /// Reads the files in `directory`. One that is missing or damaged counts as empty. Blocks.
-    pub(crate) fn load(directory: Option<PathBuf>, now: u64) -> (Self, Incidents, MetricsHistory) {
-        // Only here: a later write must not bring back a data directory that was deleted. If this
-        // fails, each write says so.
+    pub(crate) fn load(directory: Option<PathBuf>, now: u64) -> Loaded {
+        // The directory is created only here: a later write must not bring back a data directory
+        // that was deleted. If creating it fails, the writes report that.
         if let Some(directory) = &directory {
-            private_directory(directory).ok();
+            create_private_directory(directory).ok();
         }
 
         let path = |name| directory.as_ref().map(|directory| directory.join(name));
@@ -59,7 +67,7 @@ impl History {
             availability_saved: Instant::now(),
             is_closed: false,
         };
-        (history, incidents, metrics)
+        Loaded { history, incidents, metrics }
     }
 
     /// Returns what the caller must [`write`](Self::write) now, if anything.
@@ -70,9 +78,11 @@ impl History {
     ) -> Option<Due> {
         let has_changed = self.incidents_revision != incidents.revision();
         let is_due = has_changed || self.availability_saved.elapsed() >= AVAILABILITY_INTERVAL;
-        if !is_due || self.is_closed || self.directory.is_none() {
+        let is_writable = !self.is_closed && self.directory.is_some();
+        if !is_due || !is_writable {
             return None;
         }
+
         self.incidents_revision = incidents.revision();
         self.availability_saved = Instant::now();
 
@@ -88,8 +98,8 @@ impl History {
         })
     }
 
-    /// Returns the last contents of the files. A planned stop is no outage, so the availability is
-    /// forgotten.
+    /// Returns the final contents of the files. A planned stop is not an outage, so the
+    /// availability is cleared.
     pub(crate) fn close(&mut self, incidents: &Incidents, metrics: &Mutex<MetricsHistory>) -> Due {
         self.is_closed = true;
         Due {
@@ -119,7 +129,7 @@ fn write_files(directory: &Path, due: &Due) -> io::Result<()> {
         history::save(&directory.join(METRICS_FILE), metrics)?;
     }
 
-    // It is written too often for a sync, and its loss only hides an outage that is over.
+    // This file is written too often to sync it, and losing it only hides an outage that is over.
     std::fs::write(directory.join(AVAILABILITY_FILE), &due.availability)
 }
 

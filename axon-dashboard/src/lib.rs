@@ -1,8 +1,10 @@
-//! Axon's dashboard: the health, metrics, events, incidents and alerts of a cluster, and the pages that show them.
+//! Axon's dashboard: the health, metrics, events, incidents and alerts of a cluster, and the pages
+//! that show them.
 //!
-//! Each node, and the launcher, runs a [`Monitor`]. It asks every member for a [`Report`](report::Report) once a second,
-//! and derives all that the dashboard shows from those that respond. So it needs neither a leader nor a quorum, and never
-//! changes the cluster. `axon-server` has the routes in front of it.
+//! Each node, and the launcher, runs a [`Monitor`]. Once a second, the monitor asks every member
+//! for a [`Report`](report::Report). It derives metrics and events from the members that respond,
+//! and incidents from the health verdict of `axon-core`. A monitor never uses Raft and never
+//! changes the cluster, so it works without a leader or a quorum. `axon-server` has its routes.
 //!
 //! Each module uses only those above it:
 //!

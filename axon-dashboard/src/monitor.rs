@@ -1,17 +1,22 @@
 //! The monitor: polls the members, and keeps the state that the dashboard shows.
 //!
-//! * The cost does not depend on the number of readers, except that it polls more often while there are any.
-//! * Nothing waits for the disk. Without a directory, or while it cannot be written, the history is in memory only.
+//! [`Monitor::run`] has three loops. One polls the members, one refreshes the stream between polls
+//! while it has readers, and one sends the alerts that the other two find due.
+//!
+//! * The cost does not depend on the number of readers, except that the monitor polls more often
+//!   while there are any.
+//! * Nothing waits for the disk. Without a directory, or while it cannot be written, the history is
+//!   in memory only.
 
 use crate::events::EventLog;
-use crate::events::reported::{collect, is_recorded};
+use crate::events::reported::{MemberEvents, collect, is_recorded};
 use crate::health::{Assessment, Reports, fractional_millis};
-use crate::history::History;
+use crate::history::{History, Loaded};
 use crate::incidents::{Incidents, conditions};
 use crate::metrics::history::MetricsHistory;
 use crate::metrics::work::{Sample, Samples, work};
 use crate::plan::ClusterState;
-use crate::report::{self, Query, Replica, ReplicaEvent, Report};
+use crate::report::{self, Query, Replica, Report};
 use crate::ring::{EVENTS_MAX, Ring};
 use crate::wire::{
     AlertSettings, Cluster, Event, Incident, MetricsPage, Node, NodeTick, Operation, Severity,
@@ -30,7 +35,7 @@ use std::time::{Duration, SystemTime};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
 
-/// Readers of the stream.
+/// The maximum number of readers of the stream.
 const READERS_MAX: u32 = 64;
 
 /// Milliseconds between polls while the stream has readers, and while it has none.
@@ -40,7 +45,7 @@ const POLL_EVERY_UNWATCHED: u64 = 1_000;
 /// The time between updates of the stream while it has readers.
 const UPDATE_EVERY: Duration = Duration::from_millis(100);
 
-/// How long a cluster may take to start. Until it has had a leader, or this is over, nothing is an incident.
+/// How long a cluster may take to elect its first leader. Until then, nothing is an incident.
 const START_TIME: Duration = Duration::from_secs(30);
 
 /// The pause before alerts that have failed are sent again.
@@ -49,7 +54,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(10);
 /// How long the readers may take to receive the last message, and the files to be written.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The ticks in a snapshot, in milliseconds.
+/// How far the ticks in a snapshot reach back, in milliseconds.
 const SNAPSHOT_TICKS: u64 = 15 * 60_000;
 
 /// How a [`Monitor`] reaches the cluster.
@@ -57,8 +62,9 @@ pub trait Source: Send + Sync {
     /// Returns the name of the member that the monitor runs on; `None` in the launcher.
     fn name(&self) -> Option<&str>;
 
-    /// Requests the report of the member `name`, which [`Monitor::report`] returns there. `None` if there is none within
-    /// about a second.
+    /// Requests the report of the member `name`, which [`Monitor::report`] returns there.
+    ///
+    /// Returns `None` if no report arrives within about a second.
     fn ask<'a>(&'a self, name: &'a str, query: Query) -> BoxFuture<'a, Option<Report>>;
 
     /// Returns the id of the cluster, if that is known without a report.
@@ -96,8 +102,10 @@ pub struct Monitor {
     memory: Mutex<Memory>,
     incidents: Mutex<Incidents>,
     metrics: Mutex<MetricsHistory>,
-    /// The incidents whose alerts are due, and a signal that there are some.
-    alerts: (Mutex<Vec<Incident>>, Notify),
+    /// The incidents whose alerts are due.
+    due_alerts: Mutex<Vec<Incident>>,
+    /// Signals that `due_alerts` is not empty.
+    alerts_ready: Notify,
     /// Locked while its files are written.
     history: Arc<tokio::sync::Mutex<History>>,
 }
@@ -106,17 +114,72 @@ pub struct Monitor {
 #[derive(Default)]
 struct Memory {
     samples: Samples,
-    /// The last report that was the most recent one.
-    last: Replica,
-    /// The revisions of the incidents that were last exchanged with each member: this monitor's, and the member's.
-    exchanged: BTreeMap<String, (u64, u64)>,
-    /// The health, and the state of each node, with when they began.
-    health: Option<(HealthState, u64)>,
-    states: BTreeMap<String, (State, u64)>,
+    /// The report of the most up-to-date member. It is kept while no member responds.
+    most_recent: Replica,
+    /// The last exchange with each member, by its name.
+    exchanged: BTreeMap<String, Exchanged>,
+    health: Option<Lasting<HealthState>>,
+    /// The state of each node, by its name.
+    states: BTreeMap<String, Lasting<State>>,
     /// Whether there was a quorum at the last update; `None` before there was a leader.
     had_quorum: Option<bool>,
-    /// The nodes in the last tick.
-    ticked: Vec<NodeTick>,
+    /// The metrics of the nodes in the last tick.
+    last_ticks: Vec<NodeTick>,
+}
+
+/// The revisions of the shared state at an exchange. Neither side sends that state again until its
+/// revision changes.
+#[derive(Clone, Copy)]
+struct Exchanged {
+    ours: u64,
+    theirs: u64,
+}
+
+/// A value, and the time since which it has not changed.
+#[derive(Clone, Copy)]
+struct Lasting<T> {
+    value: T,
+    since: u64,
+}
+
+impl<T: PartialEq + Copy> Lasting<T> {
+    /// Returns `before` if it has the same `value`, and otherwise a value that begins now.
+    fn after(before: Option<Self>, value: T) -> Self {
+        match before {
+            Some(before) if before.value == value => before,
+            _ => Self { value, since: now() },
+        }
+    }
+}
+
+impl Memory {
+    /// Sets the `since` fields, by comparing `assessment` with the previous one.
+    fn track_changes(&mut self, Assessment { cluster, nodes, .. }: &mut Assessment) {
+        let health = Lasting::after(self.health, cluster.health);
+        cluster.since = health.since;
+        self.health = Some(health);
+
+        // For its own nodes, the launcher has already set the time.
+        let mut states = BTreeMap::new();
+        for node in nodes {
+            if !node.managed {
+                node.since = Lasting::after(self.states.get(&node.id).copied(), node.state).since;
+            }
+            states.insert(node.id.clone(), Lasting { value: node.state, since: node.since });
+        }
+        self.states = states;
+    }
+
+    /// Adds the round trip and the CPU usage to the nodes that respond.
+    fn add_measurements(&self, nodes: &mut [Node]) {
+        for node in nodes {
+            let Some(sample) = self.samples.get(&node.id) else { continue };
+            let tick = self.last_ticks.iter().find(|tick| tick.id == node.id);
+
+            node.probe_rtt_ms = Some(fractional_millis(sample.round_trip));
+            node.cpu = tick.and_then(|tick| tick.cpu);
+        }
+    }
 }
 
 impl fmt::Debug for Monitor {
@@ -130,7 +193,9 @@ fn now() -> u64 {
 }
 
 impl Monitor {
-    /// Opens the event log in `directory`, which is created. If that fails, the log is in memory only. May block.
+    /// Opens the event log in `directory`, which is created if needed. May block.
+    ///
+    /// If that fails, the log is in memory only.
     pub fn open_events(directory: Option<&Path>) -> Arc<EventLog> {
         let Some(directory) = directory else { return Arc::default() };
         Arc::new(EventLog::open(directory).unwrap_or_else(|error| {
@@ -139,13 +204,15 @@ impl Monitor {
         }))
     }
 
-    /// Creates a monitor that continues the history in `directory`; [`run`](Self::run) keeps it up to date. May block.
+    /// Creates a monitor that continues the history in `directory`. May block.
+    ///
+    /// [`run`](Self::run) keeps the monitor up to date.
     pub fn new(
         source: impl Source + 'static,
         events: Arc<EventLog>,
         directory: Option<PathBuf>,
     ) -> Self {
-        let (history, incidents, metrics) = History::load(directory, now());
+        let Loaded { history, incidents, metrics } = History::load(directory, now());
         Self {
             ring: Ring::default(),
             events,
@@ -157,7 +224,8 @@ impl Monitor {
             history: Arc::new(history.into()),
             incidents: Mutex::new(incidents),
             metrics: Mutex::new(metrics),
-            alerts: Default::default(),
+            due_alerts: Mutex::default(),
+            alerts_ready: Notify::new(),
         }
     }
 
@@ -170,7 +238,8 @@ impl Monitor {
         self.readers.available_permits() < READERS_MAX as usize
     }
 
-    /// Shows readers what is known between polls, and while one waits for a member: the launcher's processes and operations.
+    /// Updates the stream while it has readers. The launcher's processes and operations also change
+    /// between polls, and while a poll waits for a member.
     async fn publish(&self) -> Infallible {
         loop {
             self.watched.notified().await;
@@ -181,66 +250,96 @@ impl Monitor {
         }
     }
 
+    /// Polls the members, and adds a tick to the metrics once a second.
     async fn poll(&self) -> Infallible {
-        let (mut last, mut ticked) = (Samples::new(), 0);
+        let mut ticked_samples = Samples::new();
+        let mut ticked_second = 0;
+
         loop {
             let second = now() / 1_000;
             self.refresh().await;
-            if std::mem::replace(&mut ticked, second) != second {
-                last = self.tick(&last);
+            if second != ticked_second {
+                ticked_second = second;
+                ticked_samples = self.tick(&ticked_samples);
             }
             self.update();
-            let every = if self.is_watched() { POLL_EVERY } else { POLL_EVERY_UNWATCHED };
-            // At multiples of the interval, so that each second has a tick.
-            sleep(Duration::from_millis(every + 1 - now() % every)).await;
+
+            // Wake up just after a multiple of the interval, so that each second has a tick.
+            let interval = if self.is_watched() { POLL_EVERY } else { POLL_EVERY_UNWATCHED };
+            sleep(Duration::from_millis(interval + 1 - now() % interval)).await;
         }
     }
 
     /// Asks all members for their reports, concurrently. Cancel safe.
     pub async fn refresh(&self) {
-        let mut names: BTreeSet<String> =
-            self.source.processes().into_iter().map(|it| it.id).collect();
-        names.extend(self.source.name().map(str::to_owned));
-        {
-            let mut memory = self.memory.lock();
-            names.extend(memory.last.members.iter().map(|(_, member)| member.name.clone()));
-            memory.samples.retain(|name, _| names.contains(name));
-            memory.exchanged.retain(|name, _| names.contains(name));
-        }
+        let names = self.names_to_poll();
         let lists = join_all(names.into_iter().map(|name| self.exchange(name))).await;
-        // Under the lock, so that concurrent refreshes record an event once.
+
+        // The lock ensures that concurrent refreshes record an event only once.
         let _memory = self.memory.lock();
         collect(&self.events, lists.into_iter().flatten().collect());
     }
 
-    /// Exchanges with the member `name`, and returns its name, its boot and its new events.
-    async fn exchange(&self, name: String) -> Option<(String, u64, Vec<ReplicaEvent>)> {
-        let (ours, theirs) = self.memory.lock().exchanged.get(&name).copied().unzip();
-        let (revision, shared) = {
+    /// Returns the names of the launcher's nodes, this node and all members. Forgets the samples
+    /// and exchanges of any other node.
+    fn names_to_poll(&self) -> BTreeSet<String> {
+        let processes = self.source.processes();
+        let mut names: BTreeSet<String> = processes.into_iter().map(|node| node.id).collect();
+        names.extend(self.source.name().map(str::to_owned));
+
+        let mut memory = self.memory.lock();
+        names.extend(memory.most_recent.members.iter().map(|(_, member)| member.name.clone()));
+
+        memory.samples.retain(|name, _| names.contains(name));
+        memory.exchanged.retain(|name, _| names.contains(name));
+        names
+    }
+
+    /// Asks the member `name` for its report, and stores it. Returns the member's new events, or
+    /// `None` if it does not respond.
+    async fn exchange(&self, name: String) -> Option<MemberEvents> {
+        let previous = self.memory.lock().exchanged.get(&name).copied();
+        let (our_revision, shared) = {
             let incidents = self.incidents.lock();
-            let revision = incidents.revision();
-            (revision, (ours != Some(revision)).then(|| incidents.shared().clone()))
+            let is_sent = previous.is_some_and(|previous| previous.ours == incidents.revision());
+            let shared = if is_sent { None } else { Some(incidents.shared().clone()) };
+            (incidents.revision(), shared)
         };
-        let (position, begun) = (self.events.position(&name), Instant::now());
-        let report = self.source.ask(&name, Query { position, revision: theirs, shared }).await;
+        let query = Query {
+            position: self.events.position(&name),
+            revision: previous.map(|previous| previous.theirs),
+            shared,
+        };
+
+        let asked = Instant::now();
+        let report = self.source.ask(&name, query).await;
+
         let mut memory = self.memory.lock();
         let Some(report) = report else {
             memory.samples.remove(&name);
             return None;
         };
-        {
-            let mut incidents = self.incidents.lock();
-            report.shared.into_iter().for_each(|shared| incidents.merge(shared));
-            incidents.availability.merge(report.availability);
+
+        let mut incidents = self.incidents.lock();
+        if let Some(shared) = report.shared {
+            incidents.merge(shared);
         }
-        memory.exchanged.insert(name.clone(), (revision, report.revision));
+        incidents.availability.merge(report.availability);
+        drop(incidents);
+
+        let exchanged = Exchanged { ours: our_revision, theirs: report.revision };
+        memory.exchanged.insert(name.clone(), exchanged);
+
         let boot = report.replica.boot;
-        let (at, round_trip, replica) = (Instant::now(), begun.elapsed(), report.replica.into());
-        memory.samples.insert(name.clone(), Sample { at, round_trip, replica });
-        Some((name, boot, report.events))
+        let replica = Arc::new(report.replica);
+        let sample = Sample { at: Instant::now(), round_trip: asked.elapsed(), replica };
+        memory.samples.insert(name.clone(), sample);
+
+        Some(MemberEvents { name, boot, events: report.events })
     }
 
-    /// Responds to the `query` of a monitor with the report of `cluster`, whose server has counted `counters`.
+    /// Responds to the `query` of a monitor with the report of the replica `cluster`. `counters`
+    /// are the request counters of its server.
     ///
     /// # Errors
     /// If the replica is joining, or has stopped.
@@ -252,10 +351,14 @@ impl Monitor {
     ) -> Result<Report, axon_core::Error> {
         let (replica, events) = report::read(cluster, counters, query.position)?;
         let mut incidents = self.incidents.lock();
-        // A monitor whose incidents have changed may have opened one that this one knows more about.
+
+        // A sender whose state has changed gets ours even if it has this revision: it may have
+        // opened an incident that this monitor knows more about.
         let is_known = query.shared.is_none() && query.revision == Some(incidents.revision());
-        query.shared.into_iter().for_each(|shared| incidents.merge(shared));
-        let shared = (!is_known).then(|| incidents.shared().clone());
+        if let Some(shared) = query.shared {
+            incidents.merge(shared);
+        }
+        let shared = if is_known { None } else { Some(incidents.shared().clone()) };
 
         let availability = incidents.availability.clone();
         Ok(Report { replica, events, revision: incidents.revision(), shared, availability })
@@ -267,14 +370,15 @@ impl Monitor {
         (cluster, nodes)
     }
 
-    /// Returns what decides on actions. See [`ClusterState::of`] for the arguments.
+    /// Returns the state on which actions are decided. See [`ClusterState::of`] for the arguments.
     pub fn cluster_state(&self, formed: bool, blank: impl Fn(&str) -> bool) -> ClusterState {
         let Assessment { nodes, view, .. } = self.assess(&mut self.memory.lock());
         ClusterState::of(&nodes, view, formed, blank)
     }
 
+    /// Returns the cluster and its nodes by the latest samples, and notes in `memory` what changed.
     fn assess(&self, memory: &mut Memory) -> Assessment {
-        // The launcher knows at once when a process ends.
+        // The launcher knows at once when a process ends, so its last sample no longer counts.
         let processes = self.source.processes();
         for node in &processes {
             if !matches!(node.state, State::Running | State::Decommissioning) {
@@ -284,45 +388,46 @@ impl Monitor {
 
         let samples = memory.samples.iter();
         let reports = Reports(samples.map(|(name, sample)| (&**name, &*sample.replica)).collect());
-        if let Some(recent) = reports.most_recent() {
-            memory.last.clone_from(recent);
+        if let Some(report) = reports.most_recent() {
+            memory.most_recent.clone_from(report);
         }
-        let Assessment { mut cluster, mut nodes, view } = reports.assess(&memory.last, processes);
 
-        let reported_id = || {
-            let is_known = !memory.last.members.is_empty();
-            is_known.then(|| memory.last.status.cluster_id.to_string())
-        };
-        cluster.id = self.source.cluster_id().or_else(reported_id).unwrap_or_default();
-        cluster.since = since(memory.health, cluster.health);
-        memory.health = Some((cluster.health, cluster.since));
+        let mut assessment = reports.assess(&memory.most_recent, processes);
+        assessment.cluster.id = self.cluster_id(&memory.most_recent);
+        memory.track_changes(&mut assessment);
+        memory.add_measurements(&mut assessment.nodes);
+        assessment
+    }
 
-        for node in &mut nodes {
-            if !node.managed {
-                node.since = since(memory.states.get(&node.id).copied(), node.state);
-            }
-            let Some(sample) = memory.samples.get(&node.id) else { continue };
-            node.probe_rtt_ms = Some(fractional_millis(sample.round_trip));
-            node.cpu =
-                memory.ticked.iter().find(|tick| tick.id == node.id).and_then(|tick| tick.cpu);
+    /// Returns the id of the cluster, which is empty while it is unknown.
+    fn cluster_id(&self, most_recent: &Replica) -> String {
+        match self.source.cluster_id() {
+            Some(id) => id,
+            None if most_recent.members.is_empty() => String::new(),
+            None => most_recent.status.cluster_id.to_string(),
         }
-        memory.states =
-            nodes.iter().map(|node| (node.id.clone(), (node.state, node.since))).collect();
-        Assessment { cluster, nodes, view }
     }
 
     /// Adds the work since the `last` samples to the metrics, and returns the current ones.
     fn tick(&self, last: &Samples) -> Samples {
         let mut memory = self.memory.lock();
         let nodes = self.assess(&mut memory).nodes;
+
         let mut work = work(now(), last, &memory.samples);
         for tick in &mut work.tick.nodes {
             let Some(node) = nodes.iter().find(|node| node.id == tick.id) else { continue };
-            (tick.lag, tick.disk, tick.rss) = (node.lag, node.disk, node.rss);
-            (tick.sync_p99_ms, tick.probe_rtt_ms) = (node.sync_p99_ms, node.probe_rtt_ms);
+            tick.lag = node.lag;
+            tick.disk = node.disk;
+            tick.rss = node.rss;
+            tick.sync_p99_ms = node.sync_p99_ms;
+            tick.probe_rtt_ms = node.probe_rtt_ms;
         }
-        memory.ticked.clone_from(&work.tick.nodes);
-        self.incidents.lock().count_failures(work.tick.errors.unwrap_or_default().round() as u64);
+        memory.last_ticks.clone_from(&work.tick.nodes);
+
+        // A tick covers a second, so the rate of errors is also their number.
+        let failed_requests = work.tick.errors.unwrap_or_default().round() as u64;
+        self.incidents.lock().count_failures(failed_requests);
+
         let tick = self.metrics.lock().add(work);
         self.ring.tick(&tick);
         memory.samples.clone()
@@ -330,10 +435,12 @@ impl Monitor {
 
     /// Updates the state, and sends the changes to the readers.
     pub fn update(&self) {
-        // Locked to the end: an older state must not be sent after a newer one.
+        // The lock is held to the end: an older state must not be sent after a newer one.
         let mut memory = self.memory.lock();
         let Assessment { cluster, nodes, .. } = self.assess(&mut memory);
         let mut incidents = self.incidents.lock();
+
+        // Nothing is an incident while the cluster is starting, or is being stopped on purpose.
         if !self.source.is_stopping() {
             self.record_quorum(&mut memory, &cluster);
             let has_started = memory.had_quorum.is_some() || self.started.elapsed() > START_TIME;
@@ -342,37 +449,65 @@ impl Monitor {
             }
         }
 
-        let id = |sample: &Sample| sample.replica.status.node_id.0;
-        let own = self.source.name().and_then(|name| memory.samples.get(name)).map_or(u64::MAX, id);
-        let rank = memory.samples.values().filter(|sample| id(sample) < own).count();
-        let due = incidents.due_alerts(now(), rank);
+        let due = incidents.due_alerts(now(), self.alert_rank(&memory.samples));
         if !due.is_empty() {
-            self.alerts.1.notify_one();
+            self.alerts_ready.notify_one();
         }
-        *self.alerts.0.lock() = due;
+        *self.due_alerts.lock() = due;
 
-        let last = self.ring.last_event();
+        self.send_changes(cluster, nodes, &incidents);
+        self.save_history(&incidents);
+    }
+
+    /// Returns how many monitors get their turn to send an alert before this one: those on the
+    /// responding nodes with a lower id. The launcher comes last.
+    fn alert_rank(&self, samples: &Samples) -> usize {
+        let node_id = |sample: &Sample| sample.replica.status.node_id.0;
+        let own_sample = self.source.name().and_then(|name| samples.get(name));
+        let own_id = own_sample.map_or(u64::MAX, node_id);
+        samples.values().filter(|sample| node_id(sample) < own_id).count()
+    }
+
+    /// Passes the current state to the ring, which sends what has changed.
+    fn send_changes(&self, cluster: Cluster, nodes: Vec<Node>, incidents: &Incidents) {
+        let last_event = self.ring.last_event();
         self.ring.update(Instant::now(), cluster, nodes);
         self.ring.operations(Instant::now(), self.source.operations());
-        // At first, only as many as a snapshot has.
-        for event in self.events.latest(last, if last == 0 { EVENTS_MAX } else { usize::MAX }) {
+
+        // Of the events of earlier runs, only as many are sent as a snapshot has.
+        let limit = if last_event == 0 { EVENTS_MAX } else { usize::MAX };
+        for event in self.events.latest(last_event, limit) {
             self.ring.event(event);
         }
-        self.ring.incidents(&incidents.shared().incidents);
 
+        self.ring.incidents(&incidents.shared().incidents);
+    }
+
+    /// Writes the files that are out of date in the background, unless a write is in progress.
+    fn save_history(&self, incidents: &Incidents) {
         if let Ok(mut history) = self.history.clone().try_lock_owned()
-            && let Some(due) = history.due(&incidents, &self.metrics)
+            && let Some(due) = history.due(incidents, &self.metrics)
         {
             tokio::task::spawn_blocking(move || history.write(&due));
         }
     }
 
-    /// Records that the quorum is lost or back, which no node reports if all are down. A cluster that is starting has not
-    /// lost its quorum.
+    /// Tracks whether there is a quorum. In the launcher, also records an event when the quorum is
+    /// lost or back, because no node reports that if all of them are down.
     fn record_quorum(&self, memory: &mut Memory, cluster: &Cluster) {
-        let (has_quorum, before) = (cluster.health != HealthState::NoQuorum, memory.had_quorum);
-        memory.had_quorum = (before.is_some() || cluster.leader.is_some()).then_some(has_quorum);
-        let (severity, kind) = match before.filter(|_| self.source.name().is_none()) {
+        // A cluster that has not had a leader yet is starting, and has not lost its quorum.
+        let before = memory.had_quorum;
+        let has_quorum = cluster.health != HealthState::NoQuorum;
+        if before.is_some() || cluster.leader.is_some() {
+            memory.had_quorum = Some(has_quorum);
+        }
+
+        let is_launcher = self.source.name().is_none();
+        if !is_launcher {
+            return;
+        }
+
+        let (severity, kind) = match before {
             Some(true) if !has_quorum => (Severity::Error, EventKind::QuorumLost),
             Some(false) if has_quorum => (Severity::Info, EventKind::QuorumBack),
             _ => return,
@@ -383,38 +518,52 @@ impl Monitor {
         }
     }
 
+    /// Sends the alerts that are due. One that fails stays due, so a later update queues it again.
     async fn send_alerts(&self) -> Infallible {
-        let mut was_failing = false;
+        // A series of failures is recorded as a single event.
+        let mut is_failing = false;
+
         loop {
-            self.alerts.1.notified().await;
-            let (due, mut has_failed) = (std::mem::take(&mut *self.alerts.0.lock()), false);
+            self.alerts_ready.notified().await;
+            let due = std::mem::take(&mut *self.due_alerts.lock());
+
+            let mut must_retry = false;
             for incident in due {
-                if self.send(&incident).await == Some(false) {
-                    let text = "the webhook did not accept an alert; retrying";
-                    tracing::warn!(incident = incident.id, "{text}");
-                    if !std::mem::replace(&mut was_failing, true) {
-                        self.events.record(Event::new(Severity::Error, "incident", text));
-                    }
-                    has_failed = true;
-                } else {
+                // Without a webhook, an alert counts as sent.
+                if self.send(&incident).await != Some(false) {
                     self.incidents.lock().mark_alerted(&incident);
-                    was_failing = false;
+                    is_failing = false;
+                    continue;
                 }
+
+                let text = "the webhook did not accept an alert; retrying";
+                tracing::warn!(incident = incident.id, "{text}");
+                if !is_failing {
+                    self.events.record(Event::new(Severity::Error, "incident", text));
+                }
+                is_failing = true;
+                must_retry = true;
             }
-            if has_failed {
+
+            if must_retry {
                 sleep(RETRY_AFTER).await;
             }
-            // What was found due meanwhile may have been sent.
-            self.alerts.0.lock().clear();
+
+            // Updates in the meantime may have queued alerts that have now been sent.
+            self.due_alerts.lock().clear();
         }
     }
 
-    /// Returns whether the webhook has accepted the alert about `incident`; `None` if there is no webhook.
+    /// Returns whether the webhook has accepted the alert about `incident`; `None` if there is no
+    /// webhook.
     async fn send(&self, incident: &Incident) -> Option<bool> {
-        Some(self.settings().webhook?.send(&self.state().0.id, incident).await)
+        let webhook = self.settings().webhook?;
+        let (cluster, _) = self.state();
+        Some(webhook.send(&cluster.id, incident).await)
     }
 
-    /// Sends a test alert, and returns whether the webhook has accepted it; `None` if there is no webhook. Cancel safe.
+    /// Sends a test alert, and returns whether the webhook has accepted it; `None` if there is no
+    /// webhook. Cancel safe.
     pub async fn test_alert(&self) -> Option<bool> {
         let causes = vec!["This is a test alert".to_owned()];
         self.send(&Incident { causes, ..Incident::new("test", now()) }).await
@@ -428,10 +577,14 @@ impl Monitor {
     /// Replaces the settings. The other monitors learn them as soon as they reach this one.
     ///
     /// # Errors
-    /// What is wrong with them.
+    /// A message for the user, if the webhook is invalid.
     pub fn set_settings(&self, settings: AlertSettings, actor: &str) -> Result<(), String> {
-        settings.webhook.as_ref().map(|webhook| webhook.request(String::new())).transpose()?;
+        // Building a request validates the webhook.
+        if let Some(webhook) = &settings.webhook {
+            webhook.request(String::new())?;
+        }
         self.incidents.lock().set_settings(now(), settings);
+
         let event = Event::new(Severity::Info, "incident", "changed the alert settings");
         self.events.record(event.actor(actor));
         self.update();
@@ -446,6 +599,7 @@ impl Monitor {
     /// Records that `actor` has acknowledged an incident; `None` when there is no such incident.
     pub fn acknowledge(&self, id: u64, actor: &str) -> Option<Incident> {
         let incident = self.incidents.lock().acknowledge(id, actor)?;
+
         let text = format!("acknowledged an incident: {}", incident.causes.join("; "));
         let event = Event::new(Severity::Info, "incident", text).actor(actor);
         self.events.record(Event { node: incident.node.clone(), ..event });
@@ -460,7 +614,9 @@ impl Monitor {
 
     /// Admits a reader of the stream, until the permit is dropped; `None` if there are too many.
     pub fn admit_reader(&self) -> Option<OwnedSemaphorePermit> {
-        self.readers.clone().try_acquire_owned().ok().inspect(|_| self.watched.notify_one())
+        let permit = self.readers.clone().try_acquire_owned().ok()?;
+        self.watched.notify_one();
+        Some(permit)
     }
 
     /// Returns the first message of a stream; `None` before the first update.
@@ -470,21 +626,26 @@ impl Monitor {
         Some(Snapshot { ticks, served_by: self.source.name().map(str::to_owned), ..snapshot })
     }
 
-    /// Sends the last message of the stream, and writes the history to disk. Returns within a second. Cancel safe.
+    /// Sends the last message of the stream, and writes the history to disk.
+    ///
+    /// Returns within a second. Cancel safe.
     pub async fn close(&self) {
         self.update();
         self.ring.close("the server is stopping", Duration::from_secs(1));
+
         let saving = async {
             let mut history = self.history.clone().lock_owned().await;
             let due = history.close(&self.incidents.lock(), &self.metrics);
             let events = self.events.clone();
-            tokio::task::spawn_blocking(move || (history.write(&due), events.flush())).await
+            tokio::task::spawn_blocking(move || {
+                history.write(&due);
+                events.flush();
+            })
+            .await
         };
-        timeout(CLOSE_TIMEOUT, join(self.readers.acquire_many(READERS_MAX), saving)).await.ok();
-    }
-}
 
-/// Returns when `current` began, which was `before` with its beginning.
-fn since<T: PartialEq + Copy>(before: Option<(T, u64)>, current: T) -> u64 {
-    before.filter(|(was, _)| *was == current).map_or_else(now, |(_, since)| since)
+        // A reader returns its permit when its stream ends.
+        let readers_gone = self.readers.acquire_many(READERS_MAX);
+        timeout(CLOSE_TIMEOUT, join(readers_gone, saving)).await.ok();
+    }
 }

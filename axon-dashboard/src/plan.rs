@@ -1,8 +1,10 @@
-//! Decides whether an action is allowed, by its effect on the quorum. Pure: a dry run and the action use the same
-//! function.
+//! Decides whether an action is allowed, by its effect on the quorum. Pure: a dry run and the
+//! action use the same function.
 //!
-//! * Starting, stopping, restarting and killing are always allowed, with a warning when the quorum is lost.
-//! * A rolling restart, a replacement, a decommission and a promotion are rejected when too few voters would be online.
+//! * Starting, stopping, restarting and killing are allowed even if they lose the quorum, with a
+//!   warning.
+//! * A rolling restart, a replacement, a decommission and a promotion are rejected when too few
+//!   voters would be online.
 //! * When no node responds, the voters are unknown, and so is the effect.
 //!
 //! The effect comes from the view of `axon-core`, as in the leader's own guard. The cluster decides
@@ -47,26 +49,32 @@ pub enum Action {
 }
 
 impl Action {
-    const fn words(self) -> (&'static str, &'static str) {
-        match self {
-            Self::Start => ("start", "starting"),
-            Self::Stop => ("stop", "stopping"),
-            Self::Restart => ("restart", "restarting"),
-            Self::Kill => ("kill", "killing"),
-            Self::Promote => ("promote", "promoting"),
-            Self::Transfer => ("transfer", "transferring leadership to"),
-            Self::Replace => ("replace", "replacing"),
-            Self::Decommission => ("decommission", "decommissioning"),
-        }
-    }
-
+    /// Returns the name of the action in the API.
     pub const fn as_str(self) -> &'static str {
-        self.words().0
+        match self {
+            Self::Start => "start",
+            Self::Stop => "stop",
+            Self::Restart => "restart",
+            Self::Kill => "kill",
+            Self::Promote => "promote",
+            Self::Transfer => "transfer",
+            Self::Replace => "replace",
+            Self::Decommission => "decommission",
+        }
     }
 
     /// Returns the verb for messages such as "restarting node2 leaves 1 of 3 voters".
     pub const fn doing(self) -> &'static str {
-        self.words().1
+        match self {
+            Self::Start => "starting",
+            Self::Stop => "stopping",
+            Self::Restart => "restarting",
+            Self::Kill => "killing",
+            Self::Promote => "promoting",
+            Self::Transfer => "transferring leadership to",
+            Self::Replace => "replacing",
+            Self::Decommission => "decommissioning",
+        }
     }
 }
 
@@ -86,6 +94,7 @@ pub struct NodeState {
     /// Whether it is ready to serve requests.
     pub ready: bool,
     pub is_leader: bool,
+    /// Whether the launcher should keep it running.
     pub wanted: bool,
     /// Whether it is being decommissioned.
     pub leaving: bool,
@@ -107,6 +116,28 @@ pub struct ClusterState {
 /// What an action would do, and its error if it is rejected.
 pub type Decision = (DryRun, Result<(), Rejection>);
 
+impl Effect {
+    fn has_quorum_before(&self) -> bool {
+        self.online_before >= self.needed_before
+    }
+
+    fn has_quorum_after(&self) -> bool {
+        self.online_after >= self.needed_after
+    }
+
+    /// Returns whether one more failure after the action would lose the quorum.
+    fn leaves_no_margin(&self) -> bool {
+        self.online_after == self.needed_after
+    }
+
+    /// Returns whether the action takes away a voter, or makes the quorum larger.
+    fn reduces_redundancy(&self) -> bool {
+        self.online_after < self.online_before
+            || self.needed_after > self.needed_before
+            || self.voters_after < self.voters_before
+    }
+}
+
 impl DryRun {
     /// Whether leadership is transferred first.
     pub fn moves_leadership(&self) -> bool {
@@ -116,14 +147,16 @@ impl DryRun {
     /// Whether the action itself takes away the quorum.
     pub fn loses_quorum(&self) -> bool {
         self.effect.as_ref().is_some_and(|effect| {
-            effect.online_after < effect.needed_after && effect.online_after < effect.online_before
+            !effect.has_quorum_after() && effect.online_after < effect.online_before
         })
     }
 }
 
 impl ClusterState {
-    /// Takes what matters from `nodes`. `formed`: the cluster exists. `blank` reports whether the
-    /// launcher has no data of a node.
+    /// Extracts what matters for the quorum from `nodes`.
+    ///
+    /// `formed` says whether the cluster exists. `blank` returns whether the launcher has no data
+    /// of the node with a given name.
     pub fn of(
         nodes: &[Node],
         view: Option<ClusterView>,
@@ -166,12 +199,14 @@ const UNKNOWN: &str = "no node responds, so the voters are unknown";
 pub fn decide(cluster: &ClusterState, action: Action, name: &str) -> Option<Decision> {
     let node = cluster.node(name)?;
     let effect = cluster.view.as_ref().map(|view| effect(view, action, node));
+
     let checked = check(cluster, action, node, effect.as_ref());
     let warnings = warnings(cluster, action, node, effect.as_ref());
-    let moves = effect.as_ref().is_some_and(|effect| effect.moves_leadership);
-    Some(decision(checked, warnings, effect, steps(action, node, moves)))
+    let steps = steps(action, node, effect.as_ref());
+    Some(decision(checked, warnings, effect, steps))
 }
 
+/// Puts a decision together. A rejected action has no warnings.
 fn decision(
     checked: Result<(), Rejection>,
     warnings: Vec<String>,
@@ -201,6 +236,7 @@ fn effect_of(view: &ClusterView, change: Option<Change>) -> Effect {
     }
 }
 
+/// Returns the effect of `action` on the quorum and on leadership.
 fn effect(view: &ClusterView, action: Action, node: &NodeState) -> Effect {
     let change = node.id.and_then(|id| match action {
         Action::Start => Some(Change::Start(id)),
@@ -214,7 +250,8 @@ fn effect(view: &ClusterView, action: Action, node: &NodeState) -> Effect {
     effect.moves_leadership = match action {
         // Without a majority, no other node can take over.
         Action::Stop | Action::Restart | Action::Replace | Action::Decommission => {
-            node.is_leader && effect.online_after >= effect.needed_after && effect.online_after > 0
+            let has_successor = effect.has_quorum_after() && effect.online_after > 0;
+            node.is_leader && has_successor
         }
         Action::Transfer => !node.is_leader,
         Action::Start | Action::Kill | Action::Promote => false,
@@ -231,112 +268,162 @@ fn check(
 ) -> Result<(), Rejection> {
     let name = &node.name;
     let reject = |reason: String| Err(Rejection::Unsafe { reason, effect: effect.cloned() });
+
     if action == Action::Decommission {
-        let own = cluster.nodes.iter().filter(|other| other.managed || !node.managed).count();
         if !cluster.formed {
             return reject("the cluster does not exist yet; nothing can be deleted".to_owned());
         }
-        if own == 1 {
+        if is_last(cluster, node) {
             return reject(format!(
                 "{name} is the last node; deleting it would delete the cluster and all its data"
             ));
         }
-        // It never joined.
+        // The node never joined, or its decommission was already allowed.
         if node.blank || node.leaving {
             return Ok(());
         }
     }
+
     if node.leaving && action != Action::Kill {
         return reject(format!("{name} is being deleted"));
     }
     if matches!(action, Action::Start | Action::Stop | Action::Restart | Action::Kill) {
         return Ok(());
     }
+
     let doing = format!("{} {name}", action.doing());
     let Some(effect) = effect else {
         return Err(Rejection::Unavailable(format!("{UNKNOWN}: {doing} is not safe")));
     };
-    let Effect { voters_before, online_before, needed_before, .. } = *effect;
-    let loses = effect.online_after < effect.needed_after;
-    let counts = node.membership == Membership::Voter || action == Action::Promote;
-    reject(match (action, node.membership) {
+    if let Some(reason) = why_inapplicable(action, node) {
+        return reject(reason);
+    }
+
+    let affects_voters = match action {
+        Action::Promote => true,
+        Action::Transfer => false,
+        _ => node.membership == Membership::Voter,
+    };
+    if affects_voters && !effect.has_quorum_after() {
+        return reject(quorum_summary(&doing, effect));
+    }
+
+    // The cluster itself decides on all remaining actions, which needs a quorum.
+    if !effect.has_quorum_before() {
+        let Effect { voters_before, online_before, needed_before, .. } = effect;
+        return reject(format!(
+            "the cluster has no quorum: {online_before} of {voters_before} voters online, \
+             {needed_before} are needed"
+        ));
+    }
+    Ok(())
+}
+
+/// Returns whether `node` is the only node, or the only one that the launcher runs.
+fn is_last(cluster: &ClusterState, node: &NodeState) -> bool {
+    if node.managed {
+        cluster.nodes.iter().filter(|other| other.managed).count() == 1
+    } else {
+        cluster.nodes.len() == 1
+    }
+}
+
+/// Returns why `node` cannot be promoted or become the leader, if that is the `action`.
+fn why_inapplicable(action: Action, node: &NodeState) -> Option<String> {
+    let name = &node.name;
+    let reason = match (action, node.membership) {
         (Action::Promote, Membership::Voter) => format!("{name} is already a voter"),
-        (Action::Promote, Membership::None) => {
-            format!("{name} has not joined as a learner yet")
-        }
+        (Action::Promote, Membership::None) => format!("{name} has not joined as a learner yet"),
         (Action::Transfer, Membership::Learner | Membership::None) => {
             format!("{name} is not a voter, so it cannot be the leader; promote it first")
         }
         (Action::Transfer, _) if !node.online => {
             format!("{name} is not responding, so it cannot be the leader")
         }
-        _ if loses && counts && action != Action::Transfer => quorum_summary(&doing, effect),
-        // The cluster decides on these, which needs a majority.
-        _ if online_before < needed_before => format!(
-            "the cluster has no quorum: {online_before} of {voters_before} voters online, {needed_before} are needed"
-        ),
-        _ => return Ok(()),
-    })
+        _ => return None,
+    };
+    Some(reason)
 }
 
-/// `stopping node2 leaves 1 of 3 voters, 2 are needed`.
+/// Returns a text such as `stopping node2 leaves 1 of 3 voters, 2 are needed`.
 fn quorum_summary(doing: &str, effect: &Effect) -> String {
     let Effect { voters_after, online_after, needed_after, .. } = effect;
     let are = if *needed_after == 1 { "is" } else { "are" };
     format!("{doing} leaves {online_after} of {voters_after} voters, {needed_after} {are} needed")
 }
 
+/// Returns what an operator should know before confirming an action.
 fn warnings(
     cluster: &ClusterState,
     action: Action,
     node: &NodeState,
     effect: Option<&Effect>,
 ) -> Vec<String> {
-    let name = &node.name;
     let Some(effect) = effect else {
         let unknown = format!("{UNKNOWN}: the effect on the quorum cannot be determined");
         return if node.blank { Vec::new() } else { vec![unknown] };
     };
-    let loses = effect.online_after < effect.needed_after;
-    let already = if effect.online_before < effect.needed_before { " already" } else { "" };
-    let shrinks = effect.online_after < effect.online_before
-        || effect.needed_after > effect.needed_before
-        || effect.voters_after < effect.voters_before;
-    let is_tight = shrinks && effect.online_after == effect.needed_after;
-    let returns = matches!(action, Action::Restart | Action::Replace);
-    let for_now = if returns { " while it is down" } else { "" };
-    let quorum_summary = quorum_summary(&format!("{} {name}", action.doing()), effect);
-    let (kills, transfers) = (action == Action::Kill, action == Action::Transfer);
-    let stops = matches!(action, Action::Kill | Action::Stop) || returns && node.online;
-    let stops = stops && node.membership == Membership::Voter;
 
-    let mut warnings = Vec::new();
-    let mut warn = |applies: bool, text: String| warnings.extend(applies.then_some(text));
-    let lost =
-        format!("the quorum is lost{already}{for_now}, so writes and linearizable reads fail");
-    warn(stops && loses, format!("{quorum_summary}: {lost}"));
-    warn(action == Action::Start && loses, quorum_summary);
-    warn(is_tight, format!("another failure{for_now} stops writes"));
-    let deletes = action == Action::Replace;
-    warn(
-        deletes,
-        format!("the data directory of {name} is deleted; the node is rebuilt from the leader"),
-    );
-    let wait = "writes wait until a new leader is elected";
-    warn(kills && node.is_leader, format!("{name} is the leader: {wait}"));
-    warn(transfers && node.is_leader, format!("{name} is already the leader"));
-    let unresponsive = action == Action::Promote && !node.online;
-    warn(unresponsive, format!("{name} is not responding: it counts as a voter but cannot vote"));
-    warn(kills && node.wanted, format!("the launcher restarts {name} automatically"));
-    let leaderless = transfers && cluster.leader().is_none();
-    warn(leaderless, "there is no leader; one must be elected first".to_owned());
+    let mut warnings = quorum_warnings(action, node, effect);
+    let name = &node.name;
+    match action {
+        Action::Replace => warnings.push(format!(
+            "the data directory of {name} is deleted; the node is rebuilt from the leader"
+        )),
+        Action::Kill => {
+            if node.is_leader {
+                let wait = "writes wait until a new leader is elected";
+                warnings.push(format!("{name} is the leader: {wait}"));
+            }
+            if node.wanted {
+                warnings.push(format!("the launcher restarts {name} automatically"));
+            }
+        }
+        Action::Transfer if node.is_leader => {
+            warnings.push(format!("{name} is already the leader"));
+        }
+        Action::Transfer if cluster.leader().is_none() => {
+            warnings.push("there is no leader; one must be elected first".to_owned());
+        }
+        Action::Promote if !node.online => {
+            warnings
+                .push(format!("{name} is not responding: it counts as a voter but cannot vote"));
+        }
+        _ => {}
+    }
     warnings
 }
 
-fn steps(action: Action, node: &NodeState, moves: bool) -> Vec<String> {
+/// Returns the warnings that the quorum is lost after an action, or is one failure from it.
+fn quorum_warnings(action: Action, node: &NodeState, effect: &Effect) -> Vec<String> {
+    let is_temporary = matches!(action, Action::Restart | Action::Replace);
+    let meanwhile = if is_temporary { " while it is down" } else { "" };
+    let takes_down = matches!(action, Action::Kill | Action::Stop) || (is_temporary && node.online);
+
+    let mut warnings = Vec::new();
+    if !effect.has_quorum_after() {
+        let summary = quorum_summary(&format!("{} {}", action.doing(), node.name), effect);
+        if takes_down && node.membership == Membership::Voter {
+            let already = if effect.has_quorum_before() { "" } else { " already" };
+            warnings.push(format!(
+                "{summary}: the quorum is lost{already}{meanwhile}, so writes and linearizable \
+                 reads fail"
+            ));
+        } else if action == Action::Start {
+            warnings.push(summary);
+        }
+    }
+
+    if effect.reduces_redundancy() && effect.leaves_no_margin() {
+        warnings.push(format!("another failure{meanwhile} stops writes"));
+    }
+    warnings
+}
+
+/// Returns the names of the steps in which the launcher runs an action.
+fn steps(action: Action, node: &NodeState, effect: Option<&Effect>) -> Vec<String> {
     let name = &node.name;
-    let first = moves.then(|| format!("transfer leadership away from {name}"));
-    let rest = match action {
+    let mut steps = match action {
         Action::Start => vec![format!("start {name}"), format!("wait until {name} is ready")],
         Action::Stop => vec![format!("stop {name}")],
         Action::Restart => vec![
@@ -365,7 +452,11 @@ fn steps(action: Action, node: &NodeState, moves: bool) -> Vec<String> {
             format!("delete the directory of {name}"),
         ],
     };
-    first.into_iter().chain(rest).collect()
+
+    if effect.is_some_and(|effect| effect.moves_leadership) {
+        steps.insert(0, format!("transfer leadership away from {name}"));
+    }
+    steps
 }
 
 /// Returns the nodes that a rolling restart restarts: the leader last.
@@ -379,44 +470,59 @@ pub fn rolling_order(cluster: &ClusterState) -> Vec<&NodeState> {
 /// Decides on a rolling restart.
 pub fn decide_rolling(cluster: &ClusterState) -> Decision {
     let nodes = rolling_order(cluster);
-    let effect = cluster.view.as_ref().map(|view| {
-        // One at a time is down, so the effect is that of the one which is missed most.
-        let each = nodes.iter().map(|node| effect_of(view, node.id.map(Change::Stop)));
-        let worst = each.min_by_key(|effect| effect.online_after);
+    let effect = cluster.view.as_ref().map(|view| rolling_effect(view, &nodes));
+    let checked = check_rolling(&nodes, effect.as_ref());
 
-        let moves_leadership = nodes.iter().any(|node| node.is_leader);
-        Effect { moves_leadership, ..worst.unwrap_or_else(|| effect_of(view, None)) }
-    });
-    let absent: Vec<&str> =
-        nodes.iter().filter(|node| !node.ready).map(|node| node.name.as_str()).collect();
-    let reject = |reason: String| Err(Rejection::Unsafe { reason, effect: effect.clone() });
-    let checked = match &effect {
-        _ if nodes.is_empty() => {
-            reject("no node is set to run, so there is nothing to restart".to_owned())
-        }
-        None => Err(Rejection::Unavailable(format!("{UNKNOWN}: a rolling restart is not safe"))),
-        Some(effect) if effect.online_after < effect.needed_after => {
-            reject(quorum_summary("restarting one at a time", effect))
-        }
-        Some(_) if !absent.is_empty() => reject(format!(
-            "{} is not ready, so a restart would take down a second node; recover or stop that node first",
-            absent.join(", ")
-        )),
-        Some(_) => Ok(()),
+    let mut warnings = Vec::new();
+    if effect.as_ref().is_some_and(Effect::leaves_no_margin) {
+        warnings.push("another failure while one is down stops writes".to_owned());
+    }
+
+    let mut steps = Vec::new();
+    for NodeState { name, is_leader, .. } in nodes {
+        steps.push(if *is_leader {
+            format!("transfer leadership away from {name}, then restart it")
+        } else {
+            format!("restart {name}")
+        });
+    }
+    decision(checked, warnings, effect, steps)
+}
+
+/// Returns the effect of restarting `nodes`. Only one is down at a time, so this is the effect of
+/// the worst single stop.
+fn rolling_effect(view: &ClusterView, nodes: &[&NodeState]) -> Effect {
+    let stops = nodes.iter().map(|node| effect_of(view, node.id.map(Change::Stop)));
+    let worst = stops.min_by_key(|effect| effect.online_after);
+
+    let moves_leadership = nodes.iter().any(|node| node.is_leader);
+    Effect { moves_leadership, ..worst.unwrap_or_else(|| effect_of(view, None)) }
+}
+
+/// Rejects a rolling restart of `nodes` that is unsafe, or has nothing to restart.
+fn check_rolling(nodes: &[&NodeState], effect: Option<&Effect>) -> Result<(), Rejection> {
+    let reject = |reason: String| Err(Rejection::Unsafe { reason, effect: effect.cloned() });
+    if nodes.is_empty() {
+        return reject("no node is set to run, so there is nothing to restart".to_owned());
+    }
+
+    let Some(effect) = effect else {
+        return Err(Rejection::Unavailable(format!("{UNKNOWN}: a rolling restart is not safe")));
     };
-    let is_tight = effect.as_ref().is_some_and(|e| e.online_after == e.needed_after);
-    let warning = is_tight.then(|| "another failure while one is down stops writes".to_owned());
-    let steps = nodes
-        .iter()
-        .map(|node| {
-            if node.is_leader {
-                format!("transfer leadership away from {}, then restart it", node.name)
-            } else {
-                format!("restart {}", node.name)
-            }
-        })
-        .collect();
-    decision(checked, warning.into_iter().collect(), effect, steps)
+    if !effect.has_quorum_after() {
+        return reject(quorum_summary("restarting one at a time", effect));
+    }
+
+    let unready: Vec<&str> =
+        nodes.iter().filter(|node| !node.ready).map(|node| node.name.as_str()).collect();
+    if !unready.is_empty() {
+        return reject(format!(
+            "{} is not ready, so a restart would take down a second node; recover or stop that \
+             node first",
+            unready.join(", ")
+        ));
+    }
+    Ok(())
 }
 
 #[cfg(test)]

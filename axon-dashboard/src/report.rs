@@ -1,4 +1,7 @@
 //! What monitors exchange: a [`Query`], and the [`Report`] of the member that responds.
+//!
+//! Between nodes, both travel over the connections of the replicas (`Cluster::ask_host`) rather
+//! than over HTTP: peers are already authenticated, and an embedded replica has no known URL.
 
 use crate::availability::Availability;
 use crate::wire::{AlertSettings, Incident};
@@ -10,14 +13,18 @@ use procfs_core::process::Stat;
 use rustix::param::{clock_ticks_per_second, page_size};
 use serde::{Deserialize, Serialize};
 
-/// A request for a report. It says what the sender has already.
+/// A position in the event list of a member: its [`Replica::boot`], and the sequence number of an
+/// event since that boot.
+pub(crate) type EventPosition = (u64, u64);
+
+/// A request for a report. It says what the sender already has.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Query {
-    /// The last event of the member that the sender has: its [`Replica::boot`] and its number.
-    pub(crate) position: Option<(u64, u64)>,
+    /// The last event of the member that the sender has.
+    pub(crate) position: Option<EventPosition>,
     /// The member's [`Report::revision`] that the sender has merged.
     pub(crate) revision: Option<u64>,
-    /// The sender's, if they have changed since the last exchange.
+    /// The sender's shared state, if it has changed since the last exchange.
     pub(crate) shared: Option<Shared>,
 }
 
@@ -29,17 +36,20 @@ pub struct Report {
     pub(crate) events: Vec<ReplicaEvent>,
     /// Changes whenever the member's [`Shared`] does.
     pub(crate) revision: u64,
-    /// The member's, unless the sender has them.
+    /// The member's shared state, unless the sender already has it.
     pub(crate) shared: Option<Shared>,
     pub(crate) availability: Availability,
 }
 
-/// What all monitors of a cluster have in common. They merge it, rather than write it to the Raft log, because it must
-/// change while there is no quorum.
+/// The state that all monitors of a cluster share.
+///
+/// Monitors merge it with each exchange. It is not replicated through Raft, because it must change
+/// while there is no quorum, and does not belong in backups.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Shared {
     pub(crate) settings: AlertSettings,
-    /// When the settings were changed, but later than the change before. The latest win.
+    /// When the settings were changed; the latest settings win a merge. It increases with each
+    /// change, even if the clock of the monitor is behind.
     pub(crate) settings_time: u64,
     /// Oldest first.
     pub(crate) incidents: Vec<Incident>,
@@ -52,7 +62,7 @@ pub(crate) struct Replica {
     pub(crate) view: ClusterView,
     pub(crate) members: Vec<(NodeId, Member)>,
     pub(crate) ready: bool,
-    /// When it started. The numbers of its events and its counters begin then.
+    /// When the replica started. Its event numbers and its counters restart with each boot.
     pub(crate) boot: u64,
     /// The size of its log and its state on disk.
     pub(crate) disk: u64,
@@ -76,11 +86,17 @@ pub(crate) struct ReplicaEvent {
 pub(crate) fn read(
     cluster: &Cluster,
     counters: Counters,
-    position: Option<(u64, u64)>,
+    position: Option<EventPosition>,
 ) -> Result<(Replica, Vec<ReplicaEvent>), Error> {
+    // A position from an earlier boot means nothing in the current list.
     let (_, boot) = cluster.events(u64::MAX)?;
-    let after = position.filter(|(known, _)| *known == boot).map_or(0, |(_, seq)| seq);
-    let events = cluster.events(after)?.0.into_iter().map(|event| ReplicaEvent {
+    let after = match position {
+        Some((known_boot, seq)) if known_boot == boot => seq,
+        _ => 0,
+    };
+
+    let (events, _) = cluster.events(after)?;
+    let events = events.into_iter().map(|event| ReplicaEvent {
         seq: event.seq,
         time: event.time_millis,
         kind: event.kind.as_str().into(),
@@ -88,7 +104,7 @@ pub(crate) fn read(
     });
 
     let stat = Stat::from_file("/proc/self/stat").ok();
-    let millis = |ticks: u64| ticks * 1_000 / clock_ticks_per_second().max(1);
+    let ticks_to_millis = |ticks: u64| ticks * 1_000 / clock_ticks_per_second().max(1);
 
     let replica = Replica {
         status: cluster.status()?,
@@ -98,7 +114,7 @@ pub(crate) fn read(
         boot,
         disk: counters.log_bytes + cluster.metrics().state_disk_bytes,
         pid: std::process::id(),
-        cpu_ms: stat.as_ref().map(|stat| millis(stat.utime + stat.stime)),
+        cpu_ms: stat.as_ref().map(|stat| ticks_to_millis(stat.utime + stat.stime)),
         rss: stat.map(|stat| stat.rss * page_size() as u64),
         counters,
     };

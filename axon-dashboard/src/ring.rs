@@ -1,13 +1,14 @@
 //! The messages of the stream: the latest of them in a ring, and the state that they add up to.
 //!
-//! Every message changes the state under the same lock that gives it its number. So a snapshot is exactly the
-//! sum of the messages up to its number, and a reader that continues behind it misses nothing.
+//! A message changes the state and gets its sequence number under one lock. So a snapshot is
+//! exactly the sum of the messages up to its number, and a reader that continues from there misses
+//! nothing.
 //!
-//! * Readers hold no resources here. Each asks for the messages after a number, and gets a snapshot if they were
-//!   dropped.
-//! * There are at most [`MESSAGES_MAX`] messages and [`BYTES_MAX`] bytes.
-//! * Figures of a node, or of the cluster, are sent at most twice a second; a change of state, role or leader
-//!   immediately.
+//! * Readers hold no resources here. Each asks for the messages after a number, and needs a
+//!   snapshot if those were dropped.
+//! * The ring has at most [`MESSAGES_MAX`] messages and [`BYTES_MAX`] bytes.
+//! * The figures of a node or the cluster are sent at most twice a second. A change of state, role
+//!   or leader is sent immediately.
 
 use crate::wire::{Cluster, Event, Incident, Node, Operation, Snapshot, Tick, millis};
 use parking_lot::{Mutex, MutexGuard};
@@ -58,20 +59,32 @@ pub struct Ring {
     /// Identifies this run of the monitor.
     pub epoch: u64,
     inner: Mutex<Inner>,
+    /// The number of the last message, for readers that wait.
     last: watch::Sender<u64>,
 }
 
 #[derive(Debug, Default)]
 struct Inner {
+    /// The number of the last message.
     seq: u64,
+    /// The size of `messages`.
     bytes: usize,
     messages: VecDeque<Arc<Message>>,
     closed: bool,
-    cluster: Option<(Cluster, Instant)>,
-    nodes: Vec<(Node, Instant)>,
-    operations: BTreeMap<u64, (Operation, Instant)>,
+
+    // The state that the messages add up to.
+    cluster: Option<Sent<Cluster>>,
+    nodes: Vec<Sent<Node>>,
+    operations: BTreeMap<u64, Sent<Operation>>,
     events: VecDeque<Event>,
     incidents: BTreeMap<u64, Incident>,
+}
+
+/// A value as the readers know it, and when it was sent.
+#[derive(Debug)]
+struct Sent<T> {
+    value: T,
+    at: Instant,
 }
 
 impl Default for Ring {
@@ -85,8 +98,8 @@ impl Ring {
     /// Updates the cluster and its nodes, and sends what has changed.
     pub(crate) fn update(&self, now: Instant, cluster: Cluster, nodes: Vec<Node>) {
         self.change(|inner| {
-            inner.show_cluster(now, cluster);
-            inner.show_nodes(now, nodes);
+            inner.send_cluster(now, cluster);
+            inner.send_nodes(now, nodes);
         });
     }
 
@@ -101,6 +114,7 @@ impl Ring {
             if inner.events.back().is_some_and(|last| last.id >= event.id) {
                 return;
             }
+
             inner.push("event", &event);
             inner.events.push_back(event);
             if inner.events.len() > EVENTS_MAX {
@@ -118,7 +132,7 @@ impl Ring {
     pub(crate) fn operations(&self, now: Instant, operations: Vec<Operation>) {
         self.change(|inner| {
             for operation in operations.into_iter().take(OPERATIONS_MAX).rev() {
-                inner.show_operation(now, operation);
+                inner.send_operation(now, operation);
             }
         });
     }
@@ -132,6 +146,7 @@ impl Ring {
                     inner.incidents.insert(incident.id, incident);
                 }
             }
+
             while inner.incidents.len() > INCIDENTS_MAX {
                 inner.incidents.pop_first();
             }
@@ -152,39 +167,38 @@ impl Ring {
         self.lock().closed
     }
 
-    /// Returns the state, with the number of the last message in it, but without ticks; `None` before the first update.
+    /// Returns the state, with the number of the last message in it, but without ticks; `None`
+    /// before the first update.
     pub(crate) fn snapshot(&self) -> Option<Snapshot> {
         let inner = self.lock();
-        let (cluster, _) = inner.cluster.as_ref()?;
+        let cluster = inner.cluster.as_ref()?;
+        let open_incidents = inner.incidents.values().rev().filter(|incident| incident.is_open());
+
         Some(Snapshot {
             epoch: self.epoch,
             seq: inner.seq,
             now: millis(SystemTime::now()),
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            cluster: cluster.clone(),
-            nodes: inner.nodes.iter().map(|(node, _)| node.clone()).collect(),
-            operations: inner.operations.values().rev().map(|(shown, _)| shown.clone()).collect(),
+            cluster: cluster.value.clone(),
+            nodes: inner.nodes.iter().map(|sent| sent.value.clone()).collect(),
+            operations: inner.operations.values().rev().map(|sent| sent.value.clone()).collect(),
             events: inner.events.iter().cloned().collect(),
-            incidents: inner
-                .incidents
-                .values()
-                .rev()
-                .filter(|one| one.is_open())
-                .cloned()
-                .collect(),
+            incidents: open_incidents.cloned().collect(),
             ticks: Vec::new(),
             served_by: None,
         })
     }
 
-    /// Returns the messages after number `seq`, if there are any yet; `None` when the number was dropped, or never
-    /// assigned.
+    /// Returns the next messages after number `seq`, of which there may be none yet.
+    ///
+    /// Returns `None` if the next message was dropped, or `seq` was never assigned.
     pub fn following(&self, seq: u64) -> Option<Vec<Arc<Message>>> {
         let inner = self.lock();
         let first = inner.messages.front().map_or(inner.seq + 1, |message| message.seq);
         if seq > inner.seq || seq + 1 < first {
             return None;
         }
+
         let known = (seq + 1 - first) as usize;
         Some(inner.messages.iter().skip(known).take(READ_MAX).cloned().collect())
     }
@@ -192,16 +206,20 @@ impl Ring {
     /// Waits for a message after number `seq`.
     pub async fn until_after(&self, seq: u64) {
         let mut last = self.last.subscribe();
-        // Fails only when the ring is dropped, which the caller holds.
+        // This cannot fail: the sender lives as long as `self`.
         last.wait_for(|last| *last > seq).await.ok();
     }
 
+    /// Runs `change` and wakes the readers if it has added a message. Does nothing once the ring is
+    /// closed.
     fn change(&self, change: impl FnOnce(&mut Inner)) {
         let mut inner = self.lock();
-        if !inner.closed {
-            change(&mut inner);
-            self.last.send_if_modified(|last| std::mem::replace(last, inner.seq) != inner.seq);
+        if inner.closed {
+            return;
         }
+
+        change(&mut inner);
+        self.last.send_if_modified(|last| std::mem::replace(last, inner.seq) != inner.seq);
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -210,62 +228,72 @@ impl Ring {
 }
 
 impl Inner {
+    /// Adds a message, and drops the oldest ones beyond the limits.
     fn push(&mut self, event: &'static str, data: &impl Serialize) {
         self.seq += 1;
         let data = serde_json::to_string(data).expect("API types serialize to JSON");
         self.bytes += data.len();
         self.messages.push_back(Arc::new(Message { seq: self.seq, event, data }));
+
         while self.messages.len() > MESSAGES_MAX || self.bytes > BYTES_MAX {
             let Some(oldest) = self.messages.pop_front() else { return };
             self.bytes -= oldest.data.len();
         }
     }
 
-    fn show_cluster(&mut self, now: Instant, cluster: Cluster) {
-        if let Some((shown, at)) = &self.cluster {
-            let figures_only =
-                Cluster { term: shown.term, committed: shown.committed, ..cluster.clone() }
-                    == *shown;
-            if *shown == cluster || figures_only && now < *at + FIGURES_EVERY {
+    fn send_cluster(&mut self, now: Instant, cluster: Cluster) {
+        if let Some(Sent { value: known, at }) = &self.cluster {
+            let with_known_figures =
+                Cluster { term: known.term, committed: known.committed, ..cluster.clone() };
+            let is_throttled = with_known_figures == *known && now < *at + FIGURES_EVERY;
+            if *known == cluster || is_throttled {
                 return;
             }
         }
+
         self.push("cluster", &cluster);
-        self.cluster = Some((cluster, now));
+        self.cluster = Some(Sent { value: cluster, at: now });
     }
 
-    fn show_nodes(&mut self, now: Instant, nodes: Vec<Node>) {
-        let gone = |(shown, _): &(Node, _)| nodes.iter().all(|node| node.id != shown.id);
-        for gone in self.nodes.extract_if(.., |shown| gone(shown)).collect::<Vec<_>>() {
-            self.push("node", &json!({ "id": gone.0.id, "gone": true }));
+    /// Sends which nodes are gone, all fields of new nodes, and the changed fields of the others.
+    fn send_nodes(&mut self, now: Instant, nodes: Vec<Node>) {
+        let is_gone = |sent: &mut Sent<Node>| nodes.iter().all(|node| node.id != sent.value.id);
+        let gone: Vec<_> = self.nodes.extract_if(.., is_gone).collect();
+        for sent in gone {
+            self.push("node", &json!({ "id": sent.value.id, "gone": true }));
         }
+
         for (place, node) in nodes.into_iter().enumerate() {
-            let Some(at) = self.nodes.iter().position(|(shown, _)| shown.id == node.id) else {
+            let Some(index) = self.nodes.iter().position(|sent| sent.value.id == node.id) else {
                 self.push("node", &node);
-                self.nodes.insert(place.min(self.nodes.len()), (node, now));
+                self.nodes.insert(place.min(self.nodes.len()), Sent { value: node, at: now });
                 continue;
             };
-            let (shown, sent) = &self.nodes[at];
-            let figures_only = without_figures(shown) == without_figures(&node);
-            if *shown == node || figures_only && now < *sent + FIGURES_EVERY {
+
+            let Sent { value: known, at } = &self.nodes[index];
+            let only_figures_differ = without_figures(known) == without_figures(&node);
+            let is_throttled = only_figures_differ && now < *at + FIGURES_EVERY;
+            if *known == node || is_throttled {
                 continue;
             }
-            let patch = patch(shown, &node);
+
+            let patch = patch(known, &node);
             self.push("node", &patch);
-            self.nodes[at] = (node, now);
+            self.nodes[index] = Sent { value: node, at: now };
         }
     }
 
-    fn show_operation(&mut self, now: Instant, operation: Operation) {
-        if let Some((shown, sent)) = self.operations.get(&operation.id) {
-            // The next update has the latest progress.
-            let waits = shown.state == operation.state && now < *sent + OPERATION_EVERY;
-            if *shown == operation || waits {
+    fn send_operation(&mut self, now: Instant, operation: Operation) {
+        if let Some(Sent { value: known, at }) = self.operations.get(&operation.id) {
+            // Skipping progress loses nothing: a later update has the latest.
+            let is_throttled = known.state == operation.state && now < *at + OPERATION_EVERY;
+            if *known == operation || is_throttled {
                 return;
             }
         }
+
         self.push("operation", &operation);
-        self.operations.insert(operation.id, (operation, now));
+        self.operations.insert(operation.id, Sent { value: operation, at: now });
         if self.operations.len() > OPERATIONS_MAX {
             self.operations.pop_first();
         }

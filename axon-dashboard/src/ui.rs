@@ -1,10 +1,11 @@
 //! The files of the dashboard: built in, or from a directory.
 //!
-//! * A path that is not a file is a page of the dashboard and gets `index.html`, except below `/_app`: there it is a
-//!   missing file, such as one that an old page requests from a new build.
-//! * `/_app/immutable` has names made of content hashes and is cached forever; other files are revalidated.
-//! * Each response with a page has a new nonce in its scripts and its content security policy, so that injected scripts
-//!   do not run.
+//! * A path that is not a file is a page of the dashboard, and gets `index.html`. Below `/_app` it
+//!   is a missing file instead, such as one that an old page requests from a new build.
+//! * The names in `/_app/immutable` are content hashes, so those files are cached forever. Other
+//!   files are revalidated.
+//! * Each response with a page has a new nonce in its scripts and its content security policy, so
+//!   that injected scripts do not run.
 //! * The pages work below any path: `index.html` is told its base when it is served.
 //! * A path never leaves the directory: only plain names are looked up.
 
@@ -40,6 +41,7 @@ pub enum Ui {
     Directory(PathBuf),
 }
 
+/// The contents of a file.
 struct Asset {
     bytes: Cow<'static, [u8]>,
     etag: String,
@@ -52,56 +54,107 @@ impl Ui {
         let root = directory
             .canonicalize()
             .map_err(|error| format!("--ui-dir {}: {error}", directory.display()))?;
+
         if !root.join("index.html").is_file() {
             return Err(format!("--ui-dir {} has no index.html", root.display()));
         }
         Ok(Self::Directory(root))
     }
 
-    fn find(&self, name: &str) -> Option<Asset> {
-        let plain = |part: &str| {
-            !part.is_empty() && !part.starts_with('.') && !part.contains(['\\', '\0', ':'])
-        };
-        if !name.split('/').all(plain) {
-            return None;
-        }
-        match self {
-            Self::BuiltIn => {
-                let file = Built::get(name)?;
-                let hash = file.metadata.sha256_hash();
-                let hash =
-                    u128::from_be_bytes(*hash.first_chunk().expect("a SHA-256 hash has 32 bytes"));
-                Some(Asset { bytes: file.data, etag: format!("\"{hash:032x}\"") })
-            }
-            Self::Directory(root) => {
-                // A link may lead out of the directory.
-                let path = root.join(name).canonicalize().ok().filter(|p| p.starts_with(root))?;
-                let found = path.metadata().ok().filter(std::fs::Metadata::is_file)?;
-                let age = found.modified().ok()?.duration_since(UNIX_EPOCH).ok()?;
-                let etag = format!("\"{:x}-{:x}\"", age.as_nanos(), found.len());
-                Some(Asset { bytes: std::fs::read(path).ok()?.into(), etag })
-            }
-        }
-    }
-}
-
-impl Ui {
-    /// Serves the file or page `name` of the dashboard at the path `base`, which has no trailing slash. `None` if there is no
-    /// such file.
+    /// Serves the file or page `name`. Returns `None` if there is no such file.
+    ///
+    /// `base` is the path of the dashboard, without a trailing slash.
     pub fn serve(&self, base: &str, name: &str, headers: &HeaderMap) -> Option<Response> {
+        // HTML is never served as a plain file, because it needs its base and a nonce.
         if extension(name) != "html"
-            && let Some(response) = asset(self, name, headers)
+            && let Some(response) = self.serve_file(name, headers)
         {
             return Some(response);
         }
         if name == "_app" || name.starts_with("_app/") {
             return None;
         }
-        let index = self.find("index.html");
-        Some(index.map_or_else(
-            || NOT_BUILT.into_response(),
-            |it| page(&String::from_utf8_lossy(&it.bytes), base),
-        ))
+
+        match self.find("index.html") {
+            Some(index) => Some(page(&String::from_utf8_lossy(&index.bytes), base)),
+            None => Some(NOT_BUILT.into_response()),
+        }
+    }
+
+    /// Serves the file `name`, precompressed if the client accepts that.
+    fn serve_file(&self, name: &str, headers: &HeaderMap) -> Option<Response> {
+        let uncompressed = self.find(name)?;
+        let (encoding, asset) = match self.find_compressed(name, headers) {
+            Some((encoding, compressed)) => (Some(encoding), compressed),
+            None => (None, uncompressed),
+        };
+
+        let cache_control = if name.starts_with("_app/immutable/") {
+            "public, max-age=31536000, immutable"
+        } else {
+            "no-cache"
+        };
+        let caching = [
+            (header::CACHE_CONTROL, cache_control),
+            (header::VARY, "accept-encoding"),
+            (header::ETAG, asset.etag.as_str()),
+        ];
+        if is_cached(headers, &asset.etag) {
+            return Some((StatusCode::NOT_MODIFIED, caching).into_response());
+        }
+
+        let content_type = [(header::CONTENT_TYPE, content_type(name))];
+        let encoding = encoding.map(|encoding| [(header::CONTENT_ENCODING, encoding)]);
+        Some((caching, content_type, encoding, asset.bytes.into_owned()).into_response())
+    }
+
+    /// Returns the best precompressed variant of `name` that the client accepts, with its encoding.
+    fn find_compressed(&self, name: &str, headers: &HeaderMap) -> Option<(&'static str, Asset)> {
+        for (encoding, suffix) in [("br", "br"), ("gzip", "gz")] {
+            if accepts_encoding(headers, encoding)
+                && let Some(asset) = self.find(&format!("{name}.{suffix}"))
+            {
+                return Some((encoding, asset));
+            }
+        }
+        None
+    }
+
+    fn find(&self, name: &str) -> Option<Asset> {
+        let is_plain = |part: &str| {
+            !part.is_empty() && !part.starts_with('.') && !part.contains(['\\', '\0', ':'])
+        };
+        if !name.split('/').all(is_plain) {
+            return None;
+        }
+
+        match self {
+            Self::BuiltIn => Asset::built_in(name),
+            Self::Directory(root) => Asset::read(root, name),
+        }
+    }
+}
+
+impl Asset {
+    fn built_in(name: &str) -> Option<Self> {
+        let file = Built::get(name)?;
+        let hash = file.metadata.sha256_hash();
+        let hash = u128::from_be_bytes(*hash.first_chunk().expect("a SHA-256 hash has 32 bytes"));
+        Some(Self { bytes: file.data, etag: format!("\"{hash:032x}\"") })
+    }
+
+    /// Reads the file `name` in the canonical directory `root`.
+    fn read(root: &Path, name: &str) -> Option<Self> {
+        // A symlink may lead out of the directory.
+        let path = root.join(name).canonicalize().ok()?;
+        if !path.starts_with(root) {
+            return None;
+        }
+
+        let metadata = path.metadata().ok().filter(std::fs::Metadata::is_file)?;
+        let modified = metadata.modified().ok()?.duration_since(UNIX_EPOCH).ok()?;
+        let etag = format!("\"{:x}-{:x}\"", modified.as_nanos(), metadata.len());
+        Some(Self { bytes: std::fs::read(path).ok()?.into(), etag })
     }
 }
 
@@ -109,57 +162,34 @@ fn extension(name: &str) -> &str {
     Path::new(name).extension().and_then(|ext| ext.to_str()).unwrap_or("")
 }
 
-fn asset(ui: &Ui, name: &str, headers: &HeaderMap) -> Option<Response> {
-    let plain = ui.find(name)?;
-    let accepts = |encoding: &str| {
-        headers
-            .get_all(header::ACCEPT_ENCODING)
-            .iter()
-            .filter_map(|value| value.to_str().ok())
-            .flat_map(|value| value.split(','))
-            .any(|offer| {
-                let mut parts = offer.split(';').map(str::trim);
-                parts.next() == Some(encoding) && parts.next() != Some("q=0")
-            })
-    };
-    let packed = [("br", "br"), ("gzip", "gz")]
-        .into_iter()
-        .filter(|(encoding, _)| accepts(encoding))
-        .find_map(|(encoding, suffix)| Some((encoding, ui.find(&format!("{name}.{suffix}"))?)));
-    let (encoding, found) = match packed {
-        Some((encoding, found)) => (Some(encoding), found),
-        None => (None, plain),
-    };
-    let keep = if name.starts_with("_app/immutable/") {
-        "public, max-age=31536000, immutable"
-    } else {
-        "no-cache"
-    };
-    let same = headers
-        .get(header::IF_NONE_MATCH)
-        .and_then(|value| value.to_str().ok())
-        .is_some_and(|tags| tags.split(',').any(|tag| tag.trim() == found.etag));
-    let cache = [
-        (header::CACHE_CONTROL, keep),
-        (header::VARY, "accept-encoding"),
-        (header::ETAG, found.etag.as_str()),
-    ];
-    if same {
-        return Some((StatusCode::NOT_MODIFIED, cache).into_response());
-    }
-    let kind = [(header::CONTENT_TYPE, content_type(name))];
-    let encoding = encoding.map(|encoding| [(header::CONTENT_ENCODING, encoding)]);
-    Some((cache, kind, encoding, found.bytes.into_owned()).into_response())
+/// Returns whether `Accept-Encoding` lists `encoding`, and does not refuse it with `q=0`.
+fn accepts_encoding(headers: &HeaderMap, encoding: &str) -> bool {
+    let values = headers.get_all(header::ACCEPT_ENCODING).iter();
+    let mut offers =
+        values.filter_map(|value| value.to_str().ok()).flat_map(|list| list.split(','));
+
+    offers.any(|offer| {
+        let mut parts = offer.split(';').map(str::trim);
+        parts.next() == Some(encoding) && parts.next() != Some("q=0")
+    })
+}
+
+/// Returns whether the client already has the version `etag` of a file.
+fn is_cached(headers: &HeaderMap, etag: &str) -> bool {
+    let tags = headers.get(header::IF_NONE_MATCH).and_then(|value| value.to_str().ok());
+    tags.is_some_and(|tags| tags.split(',').any(|tag| tag.trim() == etag))
 }
 
 /// Serves a page below `base`, with a nonce for its own scripts.
 fn page(text: &str, base: &str) -> Response {
     let nonce = format!("{:032x}", rand::random::<u128>());
+
     // SvelteKit writes the paths of files from the root, and reads its base from this field.
     let text = text
         .replace("\"/", &format!("\"{base}/"))
         .replace("base: \"\"", &format!("base: \"{base}\""))
         .replace("<script", &format!("<script nonce=\"{nonce}\""));
+
     let policy = format!(
         "default-src 'self'; script-src 'self' 'nonce-{nonce}'; style-src 'self' 'unsafe-inline'; \
          img-src 'self' data:; object-src 'none'; base-uri 'none'; form-action 'self'; \
@@ -227,6 +257,7 @@ mod tests {
             std::fs::create_dir_all(root.join(name).parent().unwrap()).unwrap();
             std::fs::write(root.join(name), text).unwrap();
         }
+
         std::fs::write(directory.path().join("outside.txt"), "beyond").unwrap();
         std::os::unix::fs::symlink(directory.path().join("outside.txt"), root.join("link.txt"))
             .unwrap();
@@ -270,6 +301,7 @@ mod tests {
             assert!(header(&response, "cache-control").contains("immutable"));
             assert_eq!(header(&response, "content-type"), "text/javascript; charset=utf-8");
         }
+
         let (response, _) = ask(&ui, "/theme.js", &[]).await;
         assert_eq!(header(&response, "cache-control"), "no-cache");
         let etag = header(&response, "etag").to_owned();

@@ -1,9 +1,11 @@
 //! The formats of alerts, and their delivery.
 //!
-//! Whoever sets the webhook chooses an address that the node connects to. So they learn only whether it has accepted the
-//! message: the reason of a failure would tell them which ports are open. It is logged at the level `debug`.
+//! Whoever sets the webhook chooses an address that the node connects to. So that they cannot scan
+//! ports this way, they only learn whether the webhook has accepted a message. The reason for a
+//! failure is logged at the level `debug`.
 
 use crate::wire::{Incident, Severity, Webhook, WebhookFormat};
+use axum::BoxError;
 use axum::http::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, HOST, TRANSFER_ENCODING};
 use axum::http::{HeaderName, HeaderValue, Request, Uri};
 use hyper_rustls::HttpsConnectorBuilder;
@@ -11,7 +13,6 @@ use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
 use rustls::{ClientConfig, RootCertStore};
 use serde_json::{Value, json};
-use std::error::Error;
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -21,116 +22,159 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const URL_BYTES_MAX: usize = 2_048;
 const NAME_BYTES_MAX: usize = 64;
 
-/// For how long Alertmanager keeps an alert firing that is not resolved, in milliseconds. By default it would expect the
-/// alert again every few minutes.
+/// How long Alertmanager keeps an unresolved alert firing, in milliseconds. By default, it would
+/// expect the alert to be repeated every few minutes.
 const FIRING_MAX: u64 = 30 * 24 * 3_600_000;
 
+/// The same for a test alert, which is never resolved.
+const TEST_FIRING_MAX: u64 = 60_000;
+
 impl Webhook {
-    /// Returns a request to it.
+    /// Returns a request to the webhook with this `body`.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// A message for the user, if the webhook's URL, headers or cluster name are invalid.
     pub(crate) fn request(&self, body: String) -> Result<Request<String>, String> {
         if self.url.len() > URL_BYTES_MAX {
             return Err(format!("the webhook's URL is longer than {URL_BYTES_MAX} bytes"));
         }
-        if self
-            .cluster_name
-            .as_ref()
-            .is_some_and(|name| !(1..=NAME_BYTES_MAX).contains(&name.len()))
+        if let Some(name) = &self.cluster_name
+            && !(1..=NAME_BYTES_MAX).contains(&name.len())
         {
             return Err(format!("the cluster's name must have 1 to {NAME_BYTES_MAX} bytes"));
         }
-        let uri = self
-            .url
-            .parse::<Uri>()
-            .ok()
-            .filter(|uri| matches!(uri.scheme_str(), Some("http" | "https")));
-        let uri = uri.ok_or("the webhook must be a URL that begins with https:// or http://")?;
-        if uri.authority().is_some_and(|host| host.as_str().contains('@')) {
-            return Err(
-                "the webhook's URL must not contain a password: set the header Authorization"
-                    .into(),
-            );
-        }
-        let mut request = Request::post(uri).header(CONTENT_TYPE, "application/json");
+
+        let mut request = Request::post(self.uri()?).header(CONTENT_TYPE, "application/json");
         for (name, value) in &self.headers {
-            let is_free = |name: &HeaderName| {
-                ![CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, HOST, TRANSFER_ENCODING].contains(name)
+            let Some((name, value)) = parse_header(name, value) else {
+                return Err(format!("the header {name:?} is invalid, or cannot be set"));
             };
-            let header = name.parse().ok().filter(is_free).zip(value.parse::<HeaderValue>().ok());
-            let (name, value) = header
-                .ok_or_else(|| format!("the header {name:?} is invalid, or cannot be set"))?;
             request = request.header(name, value);
         }
         request.body(body).map_err(|error| error.to_string())
     }
 
-    /// Sends the alert about an incident of the cluster `cluster_id`, and returns whether it was accepted. A failure always
-    /// takes the same time.
+    fn uri(&self) -> Result<Uri, &'static str> {
+        let uri = match self.url.parse::<Uri>() {
+            Ok(uri) if matches!(uri.scheme_str(), Some("http" | "https")) => uri,
+            _ => return Err("the webhook must be a URL that begins with https:// or http://"),
+        };
+
+        if uri.authority().is_some_and(|authority| authority.as_str().contains('@')) {
+            return Err(
+                "the webhook's URL must not contain a password: set the header Authorization",
+            );
+        }
+        Ok(uri)
+    }
+
+    /// Sends the alert about an incident of the cluster `cluster_id`, and returns whether the
+    /// webhook has accepted it.
     pub(crate) async fn send(&self, cluster_id: &str, incident: &Incident) -> bool {
         let deadline = Instant::now() + RESPONSE_TIMEOUT;
-        let posted = timeout_at(deadline, self.post(self.message(cluster_id, incident))).await;
-        let Err(error) = posted.unwrap_or_else(|elapsed| Err(elapsed.into())) else { return true };
+        let message = self.message(cluster_id, incident);
+        let error = match timeout_at(deadline, self.post(message)).await {
+            Ok(Ok(())) => return true,
+            Ok(Err(error)) => error,
+            Err(elapsed) => elapsed.into(),
+        };
         tracing::debug!(?error, "the webhook failed");
+
+        // Every failure takes the same time, so that its duration does not reveal the reason.
         sleep_until(deadline).await;
         false
     }
 
-    async fn post(&self, message: Value) -> Result<(), Box<dyn Error + Send + Sync>> {
-        let mut roots = RootCertStore::empty();
-        let found = tokio::task::spawn_blocking(rustls_native_certs::load_native_certs).await?;
-        roots.add_parsable_certificates(found.certs);
-        #[allow(deprecated, reason = "the provider with post-quantum algorithms needs cmake")]
-        let tls =
-            ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
-                .with_safe_default_protocol_versions()?
-                .with_root_certificates(roots)
-                .with_no_client_auth();
+    async fn post(&self, message: Value) -> Result<(), BoxError> {
+        let tls = tls_config().await?;
         let connector =
             HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1();
         let client = Client::builder(TokioExecutor::new()).build(connector.build());
-        match client.request(self.request(message.to_string())?).await?.status() {
-            status if status.is_success() => Ok(()),
-            status => Err(format!("it returned {status}").into()),
+
+        let request = self.request(message.to_string())?;
+        let status = client.request(request).await?.status();
+        if !status.is_success() {
+            return Err(format!("it returned {status}").into());
         }
+        Ok(())
     }
 
+    /// Returns the body of the alert about `incident`, in the webhook's format.
     fn message(&self, cluster_id: &str, incident: &Incident) -> Value {
         let short_id = &cluster_id[..cluster_id.floor_char_boundary(8)];
         let cluster = self.cluster_name.as_deref().unwrap_or(short_id);
-        let Incident { kind, node, started, ended, next_step, .. } = incident;
-        let causes = incident.causes.join("; ");
-        let text = match (ended, next_step) {
-            (Some(ended), _) => {
-                format!("Resolved after {} s: {causes}", ended.saturating_sub(*started) / 1_000)
-            }
-            (None, Some(next)) => format!("{causes}. Next: {next}"),
-            (None, None) => causes.clone(),
-        };
-        let text = format!("Axon cluster {cluster}: {text}");
+        let text = format!("Axon cluster {cluster}: {}", describe(incident));
+
         match self.format {
-            WebhookFormat::Json => {
-                json!({ "text": text, "cluster": cluster, "cluster_id": cluster_id, "incident": incident })
-            }
-            // A cause may quote a log, and Slack reads `<!channel>` as a mention.
+            WebhookFormat::Json => json!({
+                "text": text,
+                "cluster": cluster,
+                "cluster_id": cluster_id,
+                "incident": incident,
+            }),
             WebhookFormat::Slack => {
-                json!({ "text": text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;") })
+                // A cause may quote a log, and Slack reads `<!channel>` as a mention.
+                let escaped = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+                json!({ "text": escaped })
             }
-            // The labels identify an alert, so they must not change while it fires.
-            WebhookFormat::Alertmanager => json!([{
-                "labels": {
-                    "alertname": format!("axon_{kind}"),
-                    "cluster": cluster,
-                    "node": node.as_deref().unwrap_or_default(),
-                    "severity": if incident.severity == Severity::Error { "critical" } else { "warning" },
-                },
-                "annotations": { "summary": causes, "description": text },
-                "startsAt": rfc3339(*started),
-                "endsAt": rfc3339(ended.unwrap_or(started.saturating_add(if kind == "test" { 60_000 } else { FIRING_MAX }))),
-            }]),
+            WebhookFormat::Alertmanager => alertmanager_message(cluster, &text, incident),
         }
     }
+}
+
+/// Parses a header of the user. Returns `None` if it is invalid, or one that the client must set.
+fn parse_header(name: &str, value: &str) -> Option<(HeaderName, HeaderValue)> {
+    let name: HeaderName = name.parse().ok()?;
+    if [CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, HOST, TRANSFER_ENCODING].contains(&name) {
+        return None;
+    }
+    Some((name, value.parse().ok()?))
+}
+
+/// Returns a TLS configuration that trusts the system's root certificates.
+async fn tls_config() -> Result<ClientConfig, BoxError> {
+    let mut roots = RootCertStore::empty();
+    let native = tokio::task::spawn_blocking(rustls_native_certs::load_native_certs).await?;
+    roots.add_parsable_certificates(native.certs);
+
+    #[allow(deprecated, reason = "the provider with post-quantum algorithms needs cmake")]
+    let provider = rustls::crypto::ring::default_provider();
+    let builder = ClientConfig::builder_with_provider(provider.into());
+    let builder = builder.with_safe_default_protocol_versions()?;
+    Ok(builder.with_root_certificates(roots).with_no_client_auth())
+}
+
+/// Returns the causes of `incident`, with its duration or the next step.
+fn describe(incident: &Incident) -> String {
+    let causes = incident.causes.join("; ");
+    match (incident.ended, &incident.next_step) {
+        (Some(ended), _) => {
+            let seconds = ended.saturating_sub(incident.started) / 1_000;
+            format!("Resolved after {seconds} s: {causes}")
+        }
+        (None, Some(next_step)) => format!("{causes}. Next: {next_step}"),
+        (None, None) => causes,
+    }
+}
+
+fn alertmanager_message(cluster: &str, text: &str, incident: &Incident) -> Value {
+    let Incident { kind, node, started, ended, causes, .. } = incident;
+    let severity = if incident.severity == Severity::Error { "critical" } else { "warning" };
+    let firing_max = if kind == "test" { TEST_FIRING_MAX } else { FIRING_MAX };
+    let ends = ended.unwrap_or(started.saturating_add(firing_max));
+
+    // The labels identify an alert, so they must not change while it fires.
+    json!([{
+        "labels": {
+            "alertname": format!("axon_{kind}"),
+            "cluster": cluster,
+            "node": node.as_deref().unwrap_or_default(),
+            "severity": severity,
+        },
+        "annotations": { "summary": causes.join("; "), "description": text },
+        "startsAt": rfc3339(*started),
+        "endsAt": rfc3339(ends),
+    }])
 }
 
 fn rfc3339(millis: u64) -> String {
@@ -163,14 +207,17 @@ mod tests {
             let webhook = webhook(&json!({"url": "", "format": format, "cluster_name": name}));
             webhook.message("0123456789abcdef", &incident(ended))
         };
+
         let plain = message("json", None, None);
         assert_eq!(plain["text"], "Axon cluster 01234567: node2: <!channel>. Next: Read its log");
         assert_eq!(
             (&plain["cluster_id"], &plain["incident"]["id"]),
             (&json!("0123456789abcdef"), &json!(7))
         );
+
         let text = "Axon cluster prod: Resolved after 28 s: node2: &lt;!channel&gt;";
         assert_eq!(message("slack", Some("prod"), Some(29_000)), json!({ "text": text }));
+
         let [firing, resolved] =
             [None, Some(29_000)].map(|ended| message("alertmanager", Some("prod"), ended));
         let labels = json!({"alertname": "axon_no_quorum", "cluster": "prod", "node": "", "severity": "critical"});

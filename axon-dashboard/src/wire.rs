@@ -1,7 +1,7 @@
 //! The JSON types of `/api/v1`, the contract with the dashboard and with scripts.
 //!
-//! Times are milliseconds since 1970 on the monitor's wall clock. Unknown values are `null`, never 0. The
-//! pages' types are generated from these: see `wire/tests.rs`.
+//! Times are milliseconds since 1970 on the monitor's wall clock. Unknown values are `null`,
+//! never 0. The pages' types are generated from these: see `wire/tests.rs`.
 
 use axon_core::status::{Finding, HealthState};
 use serde::{Deserialize, Serialize};
@@ -290,8 +290,8 @@ pub struct Effect {
     pub moves_leadership: bool,
 }
 
-/// The metrics of one second: the stream's `tick` event. In `GET /api/v1/metrics`, the averages of an interval, and for
-/// each node the highest values.
+/// The metrics of one second: the stream's `tick` event. In `GET /api/v1/metrics`, the averages of
+/// an interval, and for each node the highest values.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(ts_rs::TS))]
 pub struct Tick {
@@ -305,8 +305,8 @@ pub struct Tick {
     pub errors: Option<f64>,
     /// Log entries committed per second.
     pub commits: Option<f64>,
-    /// The median write latency, in milliseconds. Percentiles are those of the latest 1,000 requests or more, if there
-    /// were as many in the last minute.
+    /// The median write latency, in milliseconds. Percentiles are those of the latest 1,000
+    /// requests or more, if there were as many in the last minute.
     pub write_p50_ms: Option<f64>,
     /// The 99th percentile of the write latency.
     pub write_p99_ms: Option<f64>,

@@ -1,46 +1,56 @@
 //! The event log: what happened to the cluster and who requested it.
 //!
-//! The newest events are in memory, all of them in a few files (`store.rs`) that a thread of its own writes.
+//! The newest events are kept in memory. A background thread writes all events to a few files
+//! (`store.rs`).
 //!
 //! * Recording waits neither for the disk nor for a reader.
-//! * Ids grow by one, also over restarts.
-//! * An event of a node is stored with its position in the node's own list, so that the monitor continues
-//!   there after a restart ([`EventLog::position`]).
+//! * Ids increase by one, also across restarts.
+//! * An event that a node reported is stored with its position in the node's own list, so that the
+//!   monitor resumes there after a restart ([`EventLog::position`]).
 //!
-//! Nothing depends on the content of the log.
+//! The log is only for operators: no decision about the cluster depends on it.
 
 pub(crate) mod reported;
 mod store;
 
+use crate::report::EventPosition;
 use crate::wire::{Event, Severity, millis};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::path::Path;
 use std::time::SystemTime;
-use store::{EventStore, FILES_MAX, Record, Source};
+use store::{EventStore, FILES_MAX, Origin, Record};
 
-/// Events in memory.
+/// The number of events that are kept in memory.
 const IN_MEMORY_MAX: usize = 1_000;
 
 /// The longest text that is stored, in bytes.
 const TEXT_BYTES_MAX: usize = 4 << 10;
 
 impl Event {
-    /// An event of the launcher, now. It gets its number when it is recorded.
+    /// Creates an event of the launcher at the current time. It gets its id when it is recorded.
     pub fn new(severity: Severity, kind: impl Into<String>, text: impl Into<String>) -> Self {
-        let (kind, text, actor) = (kind.into(), text.into(), "launcher".to_owned());
-        let (t, node, term, exit) = (millis(SystemTime::now()), None, None, None);
-        Self { id: 0, t, severity, kind, node, term, text, actor, exit }
+        Self {
+            id: 0,
+            t: millis(SystemTime::now()),
+            severity,
+            kind: kind.into(),
+            node: None,
+            term: None,
+            text: text.into(),
+            actor: "launcher".to_owned(),
+            exit: None,
+        }
     }
 
-    /// Sets the node that it concerns.
+    /// Sets the node that the event concerns.
     #[must_use]
     pub fn node(self, name: &(impl ToString + ?Sized)) -> Self {
         Self { node: Some(name.to_string()), ..self }
     }
 
-    /// Sets who requested or reported it.
+    /// Sets who requested or reported the event.
     #[must_use]
     pub fn actor(self, actor: impl Into<String>) -> Self {
         Self { actor: actor.into(), ..self }
@@ -56,23 +66,24 @@ pub struct Filter {
     pub severity: Option<Severity>,
     /// About this node, or reported by it.
     pub node: Option<String>,
-    /// With this text in lower case, ignoring case.
+    /// Containing this text, ignoring case. Must be given in lower case.
     pub text: Option<String>,
     /// Not before this moment.
     pub since: Option<u64>,
     /// Not after this moment.
     pub until: Option<u64>,
-    /// With a smaller number.
+    /// With a smaller id.
     pub before: Option<u64>,
 }
 
 impl Filter {
-    /// Returns whether it selects `event`.
+    /// Returns whether the filter selects `event`.
     pub fn accepts(&self, event: &Event) -> bool {
-        let about = |node: &String| event.node.as_ref() == Some(node) || event.actor == *node;
+        let is_about = |node: &String| event.node.as_ref() == Some(node) || event.actor == *node;
+
         (self.kinds.is_empty() || self.kinds.contains(&event.kind))
             && self.severity.is_none_or(|least| event.severity >= least)
-            && self.node.as_ref().is_none_or(about)
+            && self.node.as_ref().is_none_or(is_about)
             && self.text.as_ref().is_none_or(|text| event.text.to_lowercase().contains(text))
             && self.since.is_none_or(|since| event.t >= since)
             && self.until.is_none_or(|until| event.t <= until)
@@ -87,26 +98,35 @@ pub struct EventLog {
     store: Option<EventStore>,
 }
 
+/// The part of the log that is in memory.
 #[derive(Debug, Default)]
 struct Recent {
-    last: u64,
-    newest: VecDeque<Event>,
-    /// Whether there are older events on disk.
-    older: bool,
-    positions: BTreeMap<String, (u64, u64)>,
+    last_id: u64,
+    /// The newest events, oldest first.
+    events: VecDeque<Event>,
+    /// Whether older events were evicted, and are only on disk.
+    has_evicted: bool,
+    /// How far the list of each node was read, by its name.
+    positions: BTreeMap<String, EventPosition>,
 }
 
 impl Recent {
     fn push(&mut self, record: Record) {
-        self.last = self.last.max(record.event.id);
-        if let Some(Source { node, boot, seq }) = record.source {
-            self.positions.insert(node, (boot, seq));
+        self.last_id = self.last_id.max(record.event.id);
+        if let Some(origin) = record.source {
+            self.advance(origin);
         }
-        self.newest.push_back(record.event);
-        if self.newest.len() > IN_MEMORY_MAX {
-            self.newest.pop_front();
-            self.older = true;
+
+        self.events.push_back(record.event);
+        if self.events.len() > IN_MEMORY_MAX {
+            self.events.pop_front();
+            self.has_evicted = true;
         }
+    }
+
+    /// Notes that a node's list was read up to `origin`.
+    fn advance(&mut self, origin: Origin) {
+        self.positions.insert(origin.node, (origin.boot, origin.seq));
     }
 }
 
@@ -114,87 +134,106 @@ impl EventLog {
     /// Opens the log in `directory`, with the events of earlier runs.
     pub fn open(directory: &Path) -> io::Result<Self> {
         let store = EventStore::open(directory)?;
+
+        // The oldest file has the highest number.
         let mut recent = Recent::default();
         for number in (0..FILES_MAX).rev() {
-            store.read(number)?.into_iter().for_each(|record| recent.push(record));
+            for record in store.read(number)? {
+                recent.push(record);
+            }
         }
         Ok(Self { recent: Mutex::new(recent), store: Some(store) })
     }
 
-    /// Records an event. Never waits for the disk or a reader, and never fails: an event that cannot be written
-    /// stays in memory, with a warning in the log.
+    /// Records an event.
+    ///
+    /// Never waits for the disk or a reader, and never fails: an event that cannot be written stays
+    /// in memory, and a warning is logged.
     pub fn record(&self, event: Event) {
         self.append(event, None);
     }
 
-    /// Records an event of a node's own list.
-    fn record_reported(&self, event: Event, source: Source) {
-        self.append(event, Some(source));
+    /// Records an event from a node's own list.
+    fn record_reported(&self, event: Event, origin: Origin) {
+        self.append(event, Some(origin));
     }
 
-    fn append(&self, mut event: Event, source: Option<Source>) {
+    fn append(&self, mut event: Event, origin: Option<Origin>) {
         event.text.truncate(event.text.floor_char_boundary(TEXT_BYTES_MAX));
-        let mut recent = self.lock();
-        event.id = recent.last + 1;
-        let record = Record { event, source };
-        self.store.iter().for_each(|store| store.write(&record));
+
+        // The event is queued under the lock, so that the files are in the order of the ids.
+        let mut recent = self.recent.lock();
+        event.id = recent.last_id + 1;
+        let record = Record { event, source: origin };
+        if let Some(store) = &self.store {
+            store.write(&record);
+        }
         recent.push(record);
     }
 
-    /// Returns up to `limit` events that `filter` selects, newest first. May read files, and block.
+    /// Returns up to `limit` events that `filter` selects, newest first. May block on the disk.
     pub fn find(&self, filter: &Filter, limit: usize) -> io::Result<Vec<Event>> {
-        let (mut found, mut before, files) = {
-            let recent = self.lock();
-            let newest = recent.newest.iter().rev().filter(|event| filter.accepts(event));
-            let oldest = recent.newest.front().map_or(u64::MAX, |event| event.id);
-            let files = if recent.older { FILES_MAX } else { 0 };
-            (newest.take(limit).cloned().collect::<Vec<_>>(), oldest, files)
+        let recent = self.recent.lock();
+        let selected = recent.events.iter().rev().filter(|event| filter.accepts(event));
+        let mut found: Vec<Event> = selected.take(limit).cloned().collect();
+        let mut oldest_seen = recent.events.front().map_or(u64::MAX, |event| event.id);
+        let has_evicted = recent.has_evicted;
+        drop(recent);
+
+        let store = match &self.store {
+            Some(store) if has_evicted => store,
+            _ => return Ok(found),
         };
-        for number in 0..files {
-            let Some(store) = self.store.as_ref().filter(|_| found.len() < limit) else { break };
+        for number in 0..FILES_MAX {
+            if found.len() >= limit {
+                break;
+            }
             for Record { event, .. } in store.read(number)?.into_iter().rev() {
-                // A file that is rotated meanwhile is read twice; the ids tell.
-                if event.id < before {
-                    before = event.id;
-                    found.extend(Some(event).filter(|event| filter.accepts(event)));
+                // The files also have the events in memory, and a file that is rotated meanwhile is
+                // read twice.
+                if event.id >= oldest_seen {
+                    continue;
+                }
+                oldest_seen = event.id;
+                if filter.accepts(&event) {
+                    found.push(event);
                 }
             }
         }
+
         found.truncate(limit);
         Ok(found)
     }
 
     /// Returns up to `limit` of the newest events in memory with an id above `after`, oldest first.
     pub fn latest(&self, after: u64, limit: usize) -> Vec<Event> {
-        let recent = self.lock();
-        let newest = recent.newest.iter().rev().take_while(|event| event.id > after).take(limit);
+        let recent = self.recent.lock();
+        let newest = recent.events.iter().rev().take_while(|event| event.id > after).take(limit);
         let mut latest: Vec<Event> = newest.cloned().collect();
         latest.reverse();
         latest
     }
 
-    /// Returns how far a node's own list was read: the node's boot id, and the last sequence number.
-    pub(crate) fn position(&self, node: &str) -> Option<(u64, u64)> {
-        self.lock().positions.get(node).copied()
+    /// Returns how far the list of `node` was read.
+    pub(crate) fn position(&self, node: &str) -> Option<EventPosition> {
+        self.recent.lock().positions.get(node).copied()
     }
 
-    /// Moves the position behind an event that is not recorded.
-    fn skip(&self, Source { node, boot, seq }: Source) {
-        self.lock().positions.insert(node, (boot, seq));
+    /// Moves a node's position past an event without recording the event.
+    fn skip(&self, origin: Origin) {
+        self.recent.lock().advance(origin);
     }
 
     /// Returns whether an event in memory matches.
     fn any(&self, matches: impl FnMut(&Event) -> bool) -> bool {
-        self.lock().newest.iter().rev().any(matches)
+        self.recent.lock().events.iter().rev().any(matches)
     }
 
     /// Waits until all events are on disk, for 2 s at most.
     pub fn flush(&self) {
-        self.store.iter().for_each(EventStore::flush);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Recent> {
-        self.recent.lock()
+        if let Some(store) = &self.store {
+            store.flush();
+        }
     }
 }
 

@@ -1,11 +1,12 @@
 //! Copies the events of the members into the event log, without duplicates.
 //!
-//! * An election is recorded once per term. A quorum, or a member, that is lost or back is recorded once within
-//!   [`SAME_WITHIN`], by the first node that reports it.
-//! * Each member's list is read from the last position, also after a restart of the monitor. A restarted member has a new
-//!   list, which is read from the start.
+//! * An election is recorded once per term.
+//! * When the quorum or a member is lost or back, only the first report within [`SAME_WITHIN`] is
+//!   recorded.
+//! * Each member's list is read from the last position, also after a restart of the monitor. A
+//!   restarted member has a new list, which is read from the start.
 
-use super::{EventLog, Source};
+use super::{EventLog, Origin};
 use crate::report::ReplicaEvent;
 use crate::wire::{Event, Severity};
 use axon_core::status::EventKind;
@@ -24,6 +25,9 @@ const ABOUT_MEMBERS: [EventKind; 7] = [
     EventKind::MemberMoved,
     EventKind::StateDiffers,
 ];
+
+/// Events about the quorum, which concern no single node.
+const ABOUT_QUORUM: [EventKind; 2] = [EventKind::QuorumLost, EventKind::QuorumBack];
 
 const ERRORS: [EventKind; 4] = [
     EventKind::QuorumLost,
@@ -45,38 +49,53 @@ fn is_one_of(kind: &str, kinds: &[EventKind]) -> bool {
     kinds.iter().any(|known| known.as_str() == kind)
 }
 
-/// Records the events in `lists`, in the order of their times. A list has the name and the boot of its member.
-pub(crate) fn collect(log: &EventLog, lists: Vec<(String, u64, Vec<ReplicaEvent>)>) {
-    let mut reports = Vec::new();
-    for (node, boot, events) in lists {
-        // A concurrent exchange may have brought some of them.
-        let position = log.position(&node).filter(|(known, _)| *known == boot);
-        let new = events.into_iter().filter(|event| Some((boot, event.seq)) > position);
-        reports
-            .extend(new.map(|event| (Source { node: node.clone(), boot, seq: event.seq }, event)));
+/// The events in one report of a member.
+pub(crate) struct MemberEvents {
+    pub(crate) name: String,
+    pub(crate) boot: u64,
+    pub(crate) events: Vec<ReplicaEvent>,
+}
+
+/// Records the new events in `lists`, in the order of their times.
+pub(crate) fn collect(log: &EventLog, lists: Vec<MemberEvents>) {
+    let mut unread = Vec::new();
+    for MemberEvents { name, boot, events } in lists {
+        // A concurrent exchange may already have brought some of the events.
+        let position = log.position(&name);
+        for event in events {
+            let is_read =
+                position.is_some_and(|(known_boot, seq)| known_boot == boot && event.seq <= seq);
+            if !is_read {
+                unread.push((Origin { node: name.clone(), boot, seq: event.seq }, event));
+            }
+        }
     }
-    reports.sort_by_key(|(source, event)| (event.time, source.seq));
-    for (source, event) in reports {
-        record(log, source, &event);
+
+    unread.sort_by_key(|(origin, event)| (event.time, origin.seq));
+    for (origin, event) in unread {
+        record(log, origin, &event);
     }
 }
 
-fn record(log: &EventLog, source: Source, reported: &ReplicaEvent) {
-    let event = event(&source.node, reported);
-    // A node that has just started may report a leader before it knows the leader's name. The leader reports
-    // the same election with its name.
+/// Records an event of a member, unless it is a duplicate.
+fn record(log: &EventLog, origin: Origin, reported: &ReplicaEvent) {
+    let event = convert(&origin.node, reported);
+
+    // A node that has just started may report a leader before it knows the leader's name. The
+    // leader reports the same election with its name.
     let is_nameless =
         event.kind == EventKind::LeaderElected.as_str() && reported.text.starts_with("id ");
+
     if is_nameless || is_recorded(&event, log) {
-        log.skip(source);
+        log.skip(origin);
     } else {
-        log.record_reported(event, source);
+        log.record_reported(event, origin);
     }
 }
 
-/// Converts an event that `node` reported.
-fn event(node: &str, reported: &ReplicaEvent) -> Event {
-    let kind = reported.kind.as_str();
+/// Converts an event that `reporter` reported into an event of the log.
+fn convert(reporter: &str, original: &ReplicaEvent) -> Event {
+    let kind = original.kind.as_str();
     let severity = if is_one_of(kind, &ERRORS) {
         Severity::Error
     } else if is_one_of(kind, &WARNINGS) {
@@ -84,39 +103,53 @@ fn event(node: &str, reported: &ReplicaEvent) -> Event {
     } else {
         Severity::Info
     };
-    // Events about a member begin with its name and id.
-    let member = reported.text.split_once(" (id ").map(|(name, _)| name);
-    let about = member.filter(|name| !name.contains(' ')).unwrap_or(node);
-    let of_quorum = is_one_of(kind, &[EventKind::QuorumLost, EventKind::QuorumBack]);
-    Event {
-        t: reported.time,
-        node: (!of_quorum).then(|| about.to_owned()),
-        term: term(&reported.text),
-        ..Event::new(severity, kind, reported.text.replace("this replica", node)).actor(node)
-    }
+
+    let node = if is_one_of(kind, &ABOUT_QUORUM) {
+        None
+    } else {
+        Some(named_member(&original.text).unwrap_or(reporter).to_owned())
+    };
+
+    let text = original.text.replace("this replica", reporter);
+    let event = Event::new(severity, kind, text).actor(reporter);
+    Event { t: original.time, node, term: term(&original.text), ..event }
+}
+
+/// Returns the member that `text` is about, if it begins like `node2 (id 2)`.
+fn named_member(text: &str) -> Option<&str> {
+    let (name, _) = text.split_once(" (id ")?;
+    if name.contains(' ') { None } else { Some(name) }
 }
 
 /// Returns the number after the word "term".
 fn term(text: &str) -> Option<u64> {
-    let (_, behind) = text.rsplit_once("term ")?;
-    behind.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
+    let (_, rest) = text.rsplit_once("term ")?;
+    let digits = rest.split(|c: char| !c.is_ascii_digit()).next()?;
+    digits.parse().ok()
 }
 
-/// Returns whether another node has reported the same event.
+/// Returns whether `log` already has another report of the event `new`.
 pub(crate) fn is_recorded(new: &Event, log: &EventLog) -> bool {
-    let is_recent = |event: &Event| u128::from(event.t.abs_diff(new.t)) <= SAME_WITHIN.as_millis();
-    let by_another = |event: &Event| event.node == new.node && event.actor != new.actor;
-    let (elected, of_quorum, of_member) = (
-        new.kind == EventKind::LeaderElected.as_str(),
-        is_one_of(&new.kind, &[EventKind::QuorumLost, EventKind::QuorumBack]),
-        is_one_of(&new.kind, &ABOUT_MEMBERS),
-    );
-    log.any(|event| {
-        event.kind == new.kind
-            && (elected && event.term.is_some() && event.term == new.term
-                || of_quorum && is_recent(event)
-                || of_member && is_recent(event) && by_another(event))
-    })
+    log.any(|known| is_duplicate(new, known))
+}
+
+fn is_duplicate(new: &Event, known: &Event) -> bool {
+    if known.kind != new.kind {
+        return false;
+    }
+    let is_recent = u128::from(known.t.abs_diff(new.t)) <= SAME_WITHIN.as_millis();
+
+    if new.kind == EventKind::LeaderElected.as_str() {
+        known.term.is_some() && known.term == new.term
+    } else if is_one_of(&new.kind, &ABOUT_QUORUM) {
+        is_recent
+    } else if is_one_of(&new.kind, &ABOUT_MEMBERS) {
+        // A second report by the same node is a new event.
+        let is_by_another = known.actor != new.actor;
+        is_recent && is_by_another && known.node == new.node
+    } else {
+        false
+    }
 }
 
 #[cfg(test)]
@@ -128,7 +161,7 @@ mod tests {
         let log = EventLog::default();
         for (seq, (node, kind, text, time)) in (1..).zip(reports) {
             let event = reported(seq, *time, kind, text);
-            record(&log, Source { node: (*node).to_owned(), boot: 1, seq }, &event);
+            record(&log, Origin { node: (*node).to_owned(), boot: 1, seq }, &event);
         }
         log.latest(0, 99).into_iter().map(|event| (event.actor, event.text)).collect()
     }
@@ -216,11 +249,12 @@ mod tests {
     #[test]
     fn an_event_concerns_the_node_and_term_in_its_text() {
         let event = |kind, text| {
-            let event = event("node1", &reported(1, 0, kind, text));
+            let event = convert("node1", &reported(1, 0, kind, text));
             (event.node, event.term, event.severity)
         };
         let node = |name: &str| Some(name.to_owned());
-        let (info, warning, error) = (Severity::Info, Severity::Warning, Severity::Error);
+        let [info, warning, error] = [Severity::Info, Severity::Warning, Severity::Error];
+
         let elected = event("leader_elected", "node2 (id 2) became leader in term 14");
         assert_eq!(elected, (node("node2"), Some(14), info));
         let lost =
@@ -241,7 +275,7 @@ mod tests {
             [(7, 1..=2, 2), (7, 1..=3, 3), (7, 3..=3, 3), (6, 1..=1, 4)]
         {
             let events = numbers.map(|seq| reported(seq, 1, "purged", "x")).collect();
-            collect(&log, vec![("node1".into(), boot, events)]);
+            collect(&log, vec![MemberEvents { name: "node1".into(), boot, events }]);
             assert_eq!(log.latest(0, 99).len(), recorded);
         }
     }

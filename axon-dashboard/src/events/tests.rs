@@ -25,7 +25,7 @@ fn events_survive_a_restart_and_ids_continue() {
         ..Event::new(Severity::Error, "crashed", "node1: halted")
     };
     log.record(crash.node("node1").actor("alice"));
-    let source = Source { node: "node2".into(), boot: 11, seq: 5 };
+    let source = Origin { node: "node2".into(), boot: 11, seq: 5 };
     log.record_reported(Event { t: 99, ..Event::new(Severity::Info, "joined", "x") }, source);
     let before = log.find(&Filter::default(), 10).unwrap();
     log.flush();
@@ -51,12 +51,14 @@ fn an_incomplete_last_line_is_skipped_and_affects_no_other() {
     drop(log);
     let whole = fs::read(&file).unwrap();
     let first = whole.iter().position(|byte| *byte == b'\n').unwrap() + 1;
+
     for cut in first..whole.len() {
         fs::write(&file, &whole[..cut]).unwrap();
         let log = EventLog::open(directory.path()).unwrap();
         note(&log, "started", "three");
         log.flush();
         drop(log);
+
         let log = EventLog::open(directory.path()).unwrap();
         let texts = log.latest(0, 9).into_iter().map(|event| event.text).collect::<Vec<_>>();
         let complete = cut + 1 == whole.len();
@@ -78,6 +80,7 @@ fn files_are_bounded_and_hold_older_events_than_memory() {
         }
     }
     log.flush();
+
     assert_eq!(log.latest(0, usize::MAX).len(), IN_MEMORY_MAX);
     let all = ids(&log, &Filter::default());
     assert!(all.is_sorted_by(|one, other| one > other), "newest first, none twice");
@@ -97,6 +100,7 @@ fn files_are_bounded_and_hold_older_events_than_memory() {
     assert!(sizes.iter().all(|size| *size < store::FILE_BYTES_MAX * 2), "{sizes:?}");
     let all = ids(&log, &Filter::default());
     assert!(*all.last().unwrap() > 1, "the oldest are gone");
+
     let last = all[0];
     drop(log);
     let log = EventLog::open(directory.path()).unwrap();
@@ -110,13 +114,14 @@ fn a_filter_selects_events() {
     let directory = tempfile::tempdir().unwrap();
     let log = EventLog::open(directory.path()).unwrap();
     let record = |severity, kind: &'static str, node: &str, text: &str, t| {
-        let source = Source { node: "node1".into(), boot: 1, seq: t };
+        let source = Origin { node: "node1".into(), boot: 1, seq: t };
         let event = Event::new(severity, kind, text).node(node).actor("node1");
         log.record_reported(Event { t, ..event }, source);
     };
     record(Severity::Info, "joined", "node2", "Node2 joined", 10);
     record(Severity::Warning, "node_unreachable", "node3", "node3 does not ANSWER", 20);
     record(Severity::Error, "quorum_lost", "node1", "1 of 3", 30);
+
     let filter = Filter::default;
     for (filter, wanted) in [
         (filter(), vec![3, 2, 1]),

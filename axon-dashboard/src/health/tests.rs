@@ -13,7 +13,8 @@ pub(crate) struct TestNodes {
     pub(crate) processes: Vec<Node>,
 }
 
-/// A cluster of `voters` and `learners`. The first `up` of them respond; the first is the leader if `leads`.
+/// A cluster of `voters` and `learners`. The first `up` of them respond; the first is the leader
+/// if `leads`.
 pub(crate) fn nodes(voters: u64, learners: u64, up: u64, leads: bool) -> TestNodes {
     let ids = || (1..=voters + learners).map(NodeId);
 

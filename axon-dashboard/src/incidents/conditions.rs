@@ -15,8 +15,8 @@ pub(crate) struct Condition {
     pub(super) severity: Severity,
     pub(super) causes: Vec<String>,
     pub(super) next_step: String,
-    /// How long it must hold before it is an incident.
-    pub(super) lasts: u64,
+    /// How long the condition must hold before it opens an incident.
+    pub(super) pending_for: u64,
 }
 
 /// Returns what needs attention, as the monitor on the node `observer` sees it.
@@ -29,6 +29,7 @@ pub(crate) fn conditions(observer: Option<&str>, cluster: &Cluster) -> Vec<Condi
             status::Severity::Critical => Severity::Error,
         };
 
+        // The finding of an outage is named after the health state, such as `no_quorum`.
         let is_outage = finding.kind == cluster.health.as_str();
         let causes = if is_outage {
             outage_causes(observer, cluster, finding)
@@ -36,10 +37,10 @@ pub(crate) fn conditions(observer: Option<&str>, cluster: &Cluster) -> Vec<Condi
             vec![finding.text.clone()]
         };
 
-        // The outage names the members that are missing. An incident that has begun before
-        // continues.
+        // Without a quorum, the outage names the missing members, so they open no incidents of
+        // their own. The condition still holds, so that an earlier incident continues.
         let is_explained = cluster.health == HealthState::NoQuorum && is_missing_member(finding);
-        let lasts = if is_explained { u64::MAX } else { finding.alert_after_seconds };
+        let pending_seconds = if is_explained { u64::MAX } else { finding.alert_after_seconds };
 
         conditions.push(Condition {
             kind: finding.kind.clone(),
@@ -48,7 +49,7 @@ pub(crate) fn conditions(observer: Option<&str>, cluster: &Cluster) -> Vec<Condi
             severity,
             causes,
             next_step: finding.remedy.clone(),
-            lasts: lasts.saturating_mul(SECOND),
+            pending_for: pending_seconds.saturating_mul(SECOND),
         });
     }
     conditions

@@ -1,12 +1,14 @@
 //! Incidents: periods in which the cluster or a node needed attention. Pure.
 //!
-//! A [condition](conditions) that holds for long enough opens an incident, which ends when the condition has been absent
-//! for [`QUIET`].
+//! A [condition](conditions) that holds for long enough opens an incident. The incident ends when
+//! the condition has been absent for [`QUIET`].
 //!
-//! * Each monitor decides by itself what is ongoing, and [merges](Incidents::merge) the lists of the others. So it learns
-//!   what happened while it was down, who has acknowledged an incident, and which alerts were sent.
-//! * Each monitor would send each alert, but waits [`TURN`] for every monitor before it that it can reach. So one sends it,
-//!   the next one if that fails, and one on each side of a partition.
+//! * Each monitor decides by itself what is ongoing, and [merges](Incidents::merge) the lists of
+//!   the others. That is how it learns what happened while it was down, who has acknowledged an
+//!   incident, and which alerts were sent.
+//! * Every monitor is prepared to send every alert, but first waits one [`TURN`] for each reachable
+//!   monitor with a lower node id. So normally one monitor sends an alert, the next one takes over
+//!   if that fails, and each side of a partition sends its own.
 //! * An outage is compared with the [`Availability`] that all monitors have seen. It is refuted if
 //!   the others took writes meanwhile, and added afterwards if no monitor ran.
 //! * The latest [`INCIDENTS_MAX`] are kept.
@@ -27,7 +29,8 @@ const INCIDENTS_MAX: usize = 100;
 const CAUSES_MAX: usize = 10;
 const CAUSE_BYTES_MAX: usize = 300;
 
-/// An incident ends when its condition has been absent for this long. If it returns, the incident continues.
+/// An incident ends when its condition has been absent for this long. If the condition returns
+/// earlier, the incident continues.
 const QUIET: u64 = 5 * SECOND;
 /// How far apart two monitors may see the same incident.
 const SKEW: u64 = 2 * SECOND;
@@ -35,7 +38,8 @@ const SKEW: u64 = 2 * SECOND;
 const TURN: u64 = 15 * SECOND;
 /// An alert about an incident that ended longer ago is not sent any more.
 const STALE: u64 = 3_600 * SECOND;
-/// A shorter time without any observation may be that of a busy machine.
+/// The shortest gap in the observations that counts as an outage. A busy machine may cause shorter
+/// ones.
 const UNOBSERVED_MIN: u64 = 10 * SECOND;
 
 impl Incident {
@@ -57,41 +61,50 @@ impl Incident {
         }
     }
 
-    /// Returns whether it still needs attention: it has not ended, or nobody has acknowledged it.
+    /// Returns whether the incident still needs attention: it is ongoing or unacknowledged.
     pub(crate) fn is_open(&self) -> bool {
         self.ended.is_none() || self.acknowledged_by.is_none()
     }
 
-    /// Returns the alert that describes it now.
+    /// Returns the alert that describes the incident now.
     pub(crate) fn alert(&self) -> Alert {
         if self.ended.is_some() { Alert::Resolved } else { Alert::Firing }
     }
 
-    fn is_same(&self, other: &Self) -> bool {
-        let reaches = |one: &Self, other: &Self| {
-            one.ended.is_none_or(|ended| ended.saturating_add(SKEW) >= other.started)
-        };
-        self.kind == other.kind
-            && self.node == other.node
-            && reaches(self, other)
-            && reaches(other, self)
+    /// Returns whether the current alert has yet to be sent, and is still worth sending.
+    fn needs_alert(&self, now: u64) -> bool {
+        let is_stale = self.ended.is_some_and(|ended| now.saturating_sub(ended) >= STALE);
+        self.alerted < Some(self.alert()) && !is_stale
     }
 
-    /// Ends it at `held`, when its condition last held.
-    fn end(&mut self, held: u64, availability: &Availability) {
-        let ended = held.max(self.started);
+    /// Returns whether `other` is another monitor's record of this incident.
+    fn is_same(&self, other: &Self) -> bool {
+        let lasts_until = |incident: &Self, time: u64| {
+            incident.ended.is_none_or(|ended| ended.saturating_add(SKEW) >= time)
+        };
+        let overlaps = lasts_until(self, other.started) && lasts_until(other, self.started);
+        self.kind == other.kind && self.node == other.node && overlaps
+    }
+
+    /// Ends the incident at `last_held`, the last time at which its condition held.
+    ///
+    /// An outage is narrowed to the time in which no monitor saw the cluster take writes, or
+    /// refuted if hardly any such time remains.
+    fn end(&mut self, last_held: u64, availability: &Availability) {
+        let ended = last_held.max(self.started);
         self.ended = Some(ended);
         self.next_step = None;
         if !self.outage {
             return;
         }
 
-        // The others may have needed an election to go on without this node.
         let uncovered = availability.uncovered(self.started..ended).unwrap_or_default();
         let outage_time = uncovered.end - uncovered.start;
         let covered_time = ended - self.started - outage_time;
 
-        if outage_time <= GAP_MIN + SKEW && covered_time >= GAP_MIN {
+        // The others may have needed an election to go on without this node.
+        let was_only_cut_off = outage_time <= GAP_MIN + SKEW && covered_time >= GAP_MIN;
+        if was_only_cut_off {
             self.refuted = true;
             self.causes = vec!["this node was cut off, while the others took writes".into()];
         } else if !uncovered.is_empty() {
@@ -100,10 +113,13 @@ impl Incident {
         }
     }
 
+    /// Updates the incident with a `condition` that still holds.
     fn extend(&mut self, condition: &Condition) {
         self.severity = self.severity.max(condition.severity);
         self.next_step = Some(condition.next_step.clone());
-        // Those of other kinds have figures that change all the time.
+
+        // Only an outage collects causes. The texts of other findings contain figures that change
+        // all the time.
         let limit = if self.outage { CAUSES_MAX } else { 1 };
         for cause in &condition.causes {
             let cause = cause[..cause.floor_char_boundary(CAUSE_BYTES_MAX)].to_owned();
@@ -115,9 +131,14 @@ impl Incident {
 
     /// Adds what another monitor knows. Repeating it changes nothing.
     fn merge(&mut self, other: Self) {
-        self.alerted = self.alerted.max(other.alerted.min(Some(self.alert())));
+        // While the incident is ongoing here, this monitor has yet to announce its end, even if the
+        // other one has announced its own.
+        let sent_by_other = other.alerted.min(Some(self.alert()));
+        self.alerted = self.alerted.max(sent_by_other);
+
         self.started = self.started.min(other.started);
         self.ended = self.ended.map(|ended| ended.max(other.ended.unwrap_or_default()));
+
         self.severity = self.severity.max(other.severity);
         self.failed_requests = self.failed_requests.max(other.failed_requests);
         self.acknowledged_by = self.acknowledged_by.take().or(other.acknowledged_by);
@@ -138,10 +159,10 @@ pub(crate) struct Incidents {
     pub(crate) availability: Availability,
     /// When this monitor started, until the time before that was checked for an outage.
     unchecked_start: Option<u64>,
-    /// When the condition of each ongoing incident last held.
-    held: BTreeMap<u64, u64>,
-    /// Since when each alert is due.
-    due: BTreeMap<(u64, Alert), u64>,
+    /// When the condition of each ongoing incident last held, by the id of the incident.
+    last_held: BTreeMap<u64, u64>,
+    /// Since when each alert has been due, by the id of its incident.
+    due_since: BTreeMap<(u64, Alert), u64>,
 }
 
 /// A condition that holds.
@@ -157,12 +178,13 @@ impl Incidents {
     pub(crate) fn new(shared: Shared, availability: Availability, now: u64) -> Self {
         Self {
             shared,
+            // Other monitors may remember a revision of an earlier run, which must not recur.
             revision: now * 1_000,
             holding: BTreeMap::new(),
             availability,
             unchecked_start: Some(now),
-            held: BTreeMap::new(),
-            due: BTreeMap::new(),
+            last_held: BTreeMap::new(),
+            due_since: BTreeMap::new(),
         }
     }
 
@@ -174,13 +196,19 @@ impl Incidents {
         self.revision
     }
 
+    /// Runs `change`, drops the oldest incidents, and increases the revision if the shared state
+    /// has changed.
     fn change<T>(&mut self, change: impl FnOnce(&mut Self) -> T) -> T {
         let before = self.shared.clone();
         let result = change(self);
-        let list = &mut self.shared.incidents;
-        list.sort_by_key(|incident| incident.id);
-        list.drain(..list.len().saturating_sub(INCIDENTS_MAX));
-        self.revision += u64::from(self.shared != before);
+
+        let incidents = &mut self.shared.incidents;
+        incidents.sort_by_key(|incident| incident.id);
+        incidents.drain(..incidents.len().saturating_sub(INCIDENTS_MAX));
+
+        if self.shared != before {
+            self.revision += 1;
+        }
         result
     }
 
@@ -189,11 +217,13 @@ impl Incidents {
         self.holding.retain(|(kind, node), _| {
             conditions.iter().any(|condition| condition.kind == *kind && condition.node == *node)
         });
+
         if conditions.iter().all(|condition| !condition.is_outage) {
             self.availability.record(now);
         }
         self.add_unobserved_outage(now);
 
+        // Usually there is nothing to do. Returning here avoids the copy that `change` makes.
         let is_over = |incident: &Incident| incident.ended.is_some() && !incident.refuted;
         if conditions.is_empty() && self.shared.incidents.iter().all(is_over) {
             return;
@@ -207,6 +237,8 @@ impl Incidents {
         });
     }
 
+    /// Notes that `condition` holds `now`. Continues its incident, or opens one if the condition
+    /// has held for long enough.
     fn hold(&mut self, now: u64, condition: &Condition) {
         let Condition { kind, node, is_outage, .. } = condition.clone();
         let first = Holding { since: now, is_outage, failed_requests: 0 };
@@ -217,7 +249,7 @@ impl Incidents {
         };
         let at = match self.shared.incidents.iter().position(is_ongoing) {
             Some(at) => at,
-            None if now.saturating_sub(holding.since) < condition.lasts => return,
+            None if now.saturating_sub(holding.since) < condition.pending_for => return,
             None => self.push(Incident {
                 node,
                 outage: is_outage,
@@ -227,32 +259,38 @@ impl Incidents {
         };
 
         self.shared.incidents[at].extend(condition);
-        self.held.insert(self.shared.incidents[at].id, now);
+        self.last_held.insert(self.shared.incidents[at].id, now);
     }
 
+    /// Ends the incidents whose conditions have been absent for [`QUIET`].
     fn end_quiet_incidents(&mut self, now: u64) {
         let incidents = &mut self.shared.incidents;
         for incident in incidents.iter_mut().filter(|incident| incident.ended.is_none()) {
             // After a restart it is unknown when the condition last held.
-            let held = *self.held.entry(incident.id).or_insert(now);
-            if now.abs_diff(held) >= QUIET {
-                incident.end(held, &self.availability);
-                self.held.remove(&incident.id);
+            let last_held = *self.last_held.entry(incident.id).or_insert(now);
+            if now.abs_diff(last_held) >= QUIET {
+                incident.end(last_held, &self.availability);
+                self.last_held.remove(&incident.id);
             }
         }
 
+        // A refuted outage whose alert is firing stays until its resolution has been sent.
         incidents.retain(|incident| !incident.refuted || incident.alerted == Some(Alert::Firing));
     }
 
-    /// Adds an outage if nobody saw the cluster take writes around this monitor's start. While it
-    /// runs, it sees outages itself, and a gap is a jump of the clock.
+    /// Adds an outage if nobody saw the cluster take writes around this monitor's start.
+    ///
+    /// Later gaps are ignored: a running monitor sees outages itself, so they are clock jumps.
     fn add_unobserved_outage(&mut self, now: u64) {
         let Some(start) = self.unchecked_start else { return };
 
-        // By then the other monitors have said what they saw.
-        let is_settled = |gap: &Range<u64>| gap.end + QUIET <= now;
-        let around = self.availability.gaps().find(|gap| gap.start <= start && start <= gap.end);
-        let Some(gap) = around.filter(is_settled) else { return };
+        let contains_start = |gap: &Range<u64>| gap.start <= start && start <= gap.end;
+        let Some(gap) = self.availability.gaps().find(contains_start) else { return };
+
+        // Give the other monitors time to report what they saw.
+        if now < gap.end + QUIET {
+            return;
+        }
         self.unchecked_start = None;
 
         let overlaps = |incident: &Incident| {
@@ -275,14 +313,20 @@ impl Incidents {
 
     /// Adds `incident` with an id of this monitor, and returns its position.
     fn push(&mut self, incident: Incident) -> usize {
-        let list = &mut self.shared.incidents;
-        let mut ids = incident.started..=u64::MAX;
-        let id = ids.find(|id| list.iter().all(|it| it.id != *id)).unwrap_or_default();
-        list.push(Incident { id, ..incident });
-        list.len() - 1
+        let incidents = &mut self.shared.incidents;
+
+        // The id is the start time, or the next unused number after it.
+        let is_unused = |id: &u64| incidents.iter().all(|known| known.id != *id);
+        let id = (incident.started..=u64::MAX).find(is_unused).unwrap_or_default();
+
+        incidents.push(Incident { id, ..incident });
+        incidents.len() - 1
     }
 
-    /// Counts requests that have just failed, if there is an outage. The others learn the number with its end.
+    /// Counts requests that have just failed, if there is an outage.
+    ///
+    /// The revision stays, so the other monitors learn the number with the next change, such as the
+    /// end of the outage.
     pub(crate) fn count_failures(&mut self, failed: u64) {
         for holding in self.holding.values_mut().filter(|holding| holding.is_outage) {
             holding.failed_requests += failed;
@@ -298,29 +342,36 @@ impl Incidents {
     pub(crate) fn merge(&mut self, other: Shared) {
         self.change(|this| {
             if other.settings_time > this.shared.settings_time {
-                (this.shared.settings, this.shared.settings_time) =
-                    (other.settings, other.settings_time);
+                this.shared.settings = other.settings;
+                this.shared.settings_time = other.settings_time;
             }
-            let theirs = other.incidents.into_iter().take(INCIDENTS_MAX);
-            for theirs in theirs.filter(|incident| !incident.refuted) {
-                let same = this.shared.incidents.iter_mut().filter(|ours| ours.is_same(&theirs));
-                match same.min_by_key(|ours| ours.started.abs_diff(theirs.started)) {
-                    Some(ours) => {
-                        // It was ongoing when this monitor stopped.
-                        if ours.ended.is_none()
-                            && !this.held.contains_key(&ours.id)
-                            && theirs.ended.is_some()
-                        {
-                            (ours.ended, ours.next_step) = (theirs.ended, None);
-                        }
-                        ours.merge(theirs);
-                    }
-                    None if theirs.ended.is_some() => drop(this.push(theirs)),
-                    // If it is ongoing here as well, this monitor sees that by itself.
-                    None => {}
+
+            for theirs in other.incidents.into_iter().take(INCIDENTS_MAX) {
+                if !theirs.refuted {
+                    this.merge_incident(theirs);
                 }
             }
         });
+    }
+
+    /// Merges an incident of another monitor into the closest match in this monitor's list.
+    fn merge_incident(&mut self, theirs: Incident) {
+        let matches = self.shared.incidents.iter_mut().filter(|ours| ours.is_same(&theirs));
+        let Some(ours) = matches.min_by_key(|ours| ours.started.abs_diff(theirs.started)) else {
+            // An ongoing incident is not copied: if it is ongoing here too, this monitor opens it.
+            if theirs.ended.is_some() {
+                self.push(theirs);
+            }
+            return;
+        };
+
+        // If the incident was ongoing when this monitor stopped, only the others saw it end.
+        let is_from_earlier_run = ours.ended.is_none() && !self.last_held.contains_key(&ours.id);
+        if is_from_earlier_run && theirs.ended.is_some() {
+            ours.ended = theirs.ended;
+            ours.next_step = None;
+        }
+        ours.merge(theirs);
     }
 
     pub(crate) fn set_settings(&mut self, now: u64, settings: AlertSettings) {
@@ -339,7 +390,9 @@ impl Incidents {
 
     /// Records that the alert about `incident`, as it was, has been sent.
     pub(crate) fn mark_alerted(&mut self, incident: &Incident) {
-        self.edit(incident.id, |it| it.alerted = it.alerted.max(Some(incident.alert())));
+        self.edit(incident.id, |current| {
+            current.alerted = current.alerted.max(Some(incident.alert()));
+        });
     }
 
     fn edit(&mut self, id: u64, edit: impl FnOnce(&mut Incident)) -> Option<Incident> {
@@ -350,17 +403,23 @@ impl Incidents {
         })
     }
 
-    /// Returns the incidents whose alerts this monitor should send `now`. `rank` monitors come before it.
+    /// Returns the incidents whose alerts this monitor should send `now`.
+    ///
+    /// `rank` is the number of monitors whose turn comes before that of this one.
     pub(crate) fn due_alerts(&mut self, now: u64, rank: usize) -> Vec<Incident> {
-        let is_due = |it: &&Incident| {
-            it.alerted < Some(it.alert())
-                && it.ended.is_none_or(|ended| now.saturating_sub(ended) < STALE)
-        };
-        let mut due: Vec<Incident> = self.shared.incidents.iter().filter(is_due).cloned().collect();
-        self.due.retain(|key, _| due.iter().any(|it| (it.id, it.alert()) == *key));
-        // Without a webhook nobody waits: one that is set later gets only what happens from then on.
-        let turn = if self.shared.settings.webhook.is_some() { rank as u64 * TURN } else { 0 };
-        due.retain(|it| now.abs_diff(*self.due.entry((it.id, it.alert())).or_insert(now)) >= turn);
+        let unsent = self.shared.incidents.iter().filter(|incident| incident.needs_alert(now));
+        let mut due: Vec<Incident> = unsent.cloned().collect();
+
+        let alert_key = |incident: &Incident| (incident.id, incident.alert());
+        self.due_since.retain(|key, _| due.iter().any(|incident| alert_key(incident) == *key));
+
+        // Without a webhook, alerts are due at once and count as sent. So a webhook that is set
+        // later only receives what happens from then on.
+        let delay = if self.shared.settings.webhook.is_some() { rank as u64 * TURN } else { 0 };
+        due.retain(|incident| {
+            let since = *self.due_since.entry(alert_key(incident)).or_insert(now);
+            now.abs_diff(since) >= delay
+        });
         due
     }
 }

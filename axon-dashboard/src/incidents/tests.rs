@@ -23,8 +23,11 @@ fn up(up: u64) -> TestNodes {
 
 /// Returns the kind of each incident, with its start and its end in seconds.
 fn periods(monitor: &Incidents) -> Vec<(&str, u64, Option<u64>)> {
-    let list = monitor.shared.incidents.iter();
-    list.map(|it| (&*it.kind, it.started / SECOND, it.ended.map(|ended| ended / SECOND))).collect()
+    let mut periods = Vec::new();
+    for Incident { kind, started, ended, .. } in &monitor.shared.incidents {
+        periods.push((kind.as_str(), started / SECOND, ended.map(|ended| ended / SECOND)));
+    }
+    periods
 }
 
 fn webhook(url: &str) -> AlertSettings {
@@ -66,6 +69,7 @@ fn a_lost_quorum_is_one_outage_with_its_causes() {
     monitor.count_failures(4);
     let advice = monitor.shared.incidents[0].next_step.clone().unwrap();
     assert!(advice.starts_with("start the voters that are down"), "{advice}");
+
     show(&mut monitor, 20..30, &up(3));
     assert_eq!(periods(&monitor), [("no_quorum", 2, Some(19))]);
     let outage = monitor.shared.incidents[0].clone();
@@ -75,6 +79,7 @@ fn a_lost_quorum_is_one_outage_with_its_causes() {
     );
     let lost = "no quorum: 1 of 3 voters are reachable, 2 needed, as seen from node1";
     assert_eq!(outage.causes, ["node2 is unreachable", "node3 is unreachable", lost]);
+
     assert!(outage.is_open(), "until it is acknowledged");
     assert!(!monitor.acknowledge(outage.id, "ada").unwrap().is_open());
     assert_eq!(monitor.acknowledge(outage.id, "bob").unwrap().acknowledged_by.unwrap(), "ada");
@@ -143,6 +148,7 @@ fn monitors_agree_on_an_incident_whether_they_saw_all_of_it_a_part_or_nothing() 
     part.acknowledge(0, "ada").unwrap();
     exchange(&mut all, &mut nothing);
     assert_eq!(periods(&nothing), [], "it is not ongoing there");
+
     show(&mut all, 40..50, &up(3));
     let mut part = Incidents::new(part.shared, part.availability, 900 * SECOND);
     exchange(&mut all, &mut part);
@@ -151,6 +157,7 @@ fn monitors_agree_on_an_incident_whether_they_saw_all_of_it_a_part_or_nothing() 
         assert_eq!(periods(monitor), [("member_unreachable", 0, Some(39))]);
         assert!(!monitor.shared.incidents[0].is_open());
     }
+
     let revisions = (all.revision, nothing.revision);
     exchange(&mut all, &mut nothing);
     assert_eq!((all.revision, nothing.revision), revisions, "the exchange has come to an end");
@@ -174,6 +181,7 @@ fn one_monitor_sends_each_alert_and_the_next_one_if_that_fails() {
     ] {
         let mut monitors = [(); 2].map(|()| monitor());
         monitors[0].set_settings(1, webhook("http://hook"));
+
         let mut sent = Vec::new();
         for second in 0..100 {
             let [one, other] = &mut monitors;
@@ -181,7 +189,11 @@ fn one_monitor_sends_each_alert_and_the_next_one_if_that_fails() {
             for (rank, monitor) in monitors.iter_mut().enumerate() {
                 show(monitor, second..second + 1, &up(if second < 40 { 2 } else { 3 }));
                 let due = monitor.due_alerts(second * SECOND, rank);
-                for incident in due.iter().filter(|_| first_can_send || rank > 0) {
+                if rank == 0 && !first_can_send {
+                    continue;
+                }
+
+                for incident in &due {
                     monitor.mark_alerted(incident);
                     sent.push((rank, second, incident.alert()));
                 }

@@ -1,11 +1,13 @@
 //! The metrics of the last 24 hours.
 //!
-//! Seconds are merged into intervals: [`TIERS`] are coarser the further they reach back.
+//! Seconds are merged into intervals. The further one of the [`TIERS`] reaches back, the longer its
+//! intervals are.
 //!
-//! * A percentile is that of at least [`REQUESTS_MIN`] requests, if there were as many in the last minute: the
-//!   99th percentile of a few requests is the slowest of them.
-//! * The file has a bounded size. It is replaced every few minutes and when the monitor stops; what a killed
-//!   process had not written yet is missing. It is never synced, so that the nodes' logs do not wait for it.
+//! * A percentile covers at least [`REQUESTS_MIN`] requests, if there were that many in the last
+//!   minute. The 99th percentile of only a few requests would simply be the slowest one.
+//! * The file has a bounded size. It is replaced every few minutes and when the monitor stops, so a
+//!   killed process loses its last minutes. It is never synced, so that the nodes' logs do not wait
+//!   for it.
 
 use super::work::{Work, to_thousandths};
 use crate::wire::{MetricsPage, NodeTick, Tick};
@@ -21,27 +23,55 @@ const REQUESTS_MIN: u64 = 1_000;
 /// The seconds that the percentile of a second may cover.
 const SECONDS_MAX: usize = 60;
 
-/// The length of an interval in milliseconds, and their number: for 15 minutes, an hour and 24 hours.
-const TIERS: [(u64, usize); 3] = [(1_000, 900), (10_000, 360), (60_000, 1_440)];
+/// The resolution and the capacity of a tier.
+#[derive(Debug, Clone, Copy)]
+struct Resolution {
+    interval_ms: u64,
+    ticks_max: usize,
+}
 
-/// How far a range may reach beyond a tier, in milliseconds: it was chosen a moment before its request.
+/// The tiers for 15 minutes, an hour and 24 hours.
+const TIERS: [Resolution; 3] = [
+    Resolution { interval_ms: 1_000, ticks_max: 900 },
+    Resolution { interval_ms: 10_000, ticks_max: 360 },
+    Resolution { interval_ms: 60_000, ticks_max: 1_440 },
+];
+
+/// How far a range may reach beyond a tier, in milliseconds. A client computes its range a moment
+/// before its request arrives.
 const SLACK: u64 = 10_000;
 
 /// The metrics of the last 24 hours.
 #[derive(Debug)]
 pub(crate) struct MetricsHistory {
     /// The latencies of the last seconds, newest first.
-    latest: VecDeque<(Latencies, Latencies)>,
+    latest: VecDeque<Second>,
+    /// The finest tier first.
     tiers: [Tier; TIERS.len()],
+}
+
+/// The latencies of one second.
+#[derive(Debug)]
+struct Second {
+    reads: Latencies,
+    writes: Latencies,
 }
 
 #[derive(Debug)]
 struct Tier {
     interval_ms: u64,
     ticks_max: usize,
+    /// The complete intervals, oldest first.
     ticks: VecDeque<Tick>,
-    /// The parts of the interval that is not over yet.
+    /// The parts of the current interval, which is incomplete.
     parts: Vec<Work>,
+}
+
+impl Tier {
+    /// Returns the number of the interval that `work` belongs to.
+    fn interval_of(&self, work: &Work) -> u64 {
+        work.tick.t / self.interval_ms
+    }
 }
 
 /// The content of the file: the ticks of each tier.
@@ -49,11 +79,11 @@ pub(crate) type Saved = [Vec<Tick>; TIERS.len()];
 
 /// Replaces the file. May block.
 pub(crate) fn save(path: &Path, saved: &Saved) -> io::Result<()> {
-    let aside = path.with_added_extension("tmp");
-    let mut file = BufWriter::new(File::create(&aside)?);
+    let temporary = path.with_added_extension("tmp");
+    let mut file = BufWriter::new(File::create(&temporary)?);
     serde_json::to_writer(&mut file, saved)?;
     file.flush()?;
-    fs::rename(aside, path)
+    fs::rename(temporary, path)
 }
 
 impl MetricsHistory {
@@ -61,62 +91,73 @@ impl MetricsHistory {
     pub(crate) fn load(path: Option<&Path>) -> Self {
         let file = path.and_then(|path| File::open(path).ok()).map(BufReader::new);
         let saved: Option<Saved> = file.and_then(|file| serde_json::from_reader(file).ok());
+
         let mut saved = saved.into_iter().flatten();
-        let tiers = TIERS.map(|(interval_ms, ticks_max)| {
+        let tiers = TIERS.map(|Resolution { interval_ms, ticks_max }| {
             let ticks = saved.next().unwrap_or_default().into();
             Tier { interval_ms, ticks_max, ticks, parts: Vec::new() }
         });
         Self { latest: VecDeque::new(), tiers }
     }
 
-    /// Adds a second; returns its tick with the percentiles.
+    /// Adds the work of a second, and returns its tick with the percentiles filled in.
     pub(crate) fn add(&mut self, mut work: Work) -> Tick {
-        self.latest.push_front((work.reads.clone(), work.writes.clone()));
+        self.latest.push_front(Second { reads: work.reads.clone(), writes: work.writes.clone() });
         self.latest.truncate(SECONDS_MAX);
-        let reads = latest(self.latest.iter().map(|(reads, _)| reads));
-        let writes = latest(self.latest.iter().map(|(_, writes)| writes));
+
+        let reads = sum_latest(self.latest.iter().map(|second| &second.reads));
+        let writes = sum_latest(self.latest.iter().map(|second| &second.writes));
         set_percentiles(&mut work.tick, &reads, &writes);
+
         let tick = work.tick.clone();
-        add(&mut self.tiers, work);
+        add_to_tiers(&mut self.tiers, work);
         tick
     }
 
-    /// Returns the intervals from `since` to `until`, as short as they are stored at `now`.
+    /// Returns the intervals from `since` to `until`, from the finest tier that reaches back so far
+    /// at `now`.
     pub(crate) fn page(&self, now: u64, since: u64, until: u64) -> MetricsPage {
-        let reaches = |tier: &Tier| {
-            now.saturating_sub(since) <= tier.interval_ms * tier.ticks_max as u64 + SLACK
-        };
-        let at = self.tiers.iter().position(reaches).unwrap_or(TIERS.len() - 1);
-        let interval_ms = self.tiers[at].interval_ms;
+        let age = now.saturating_sub(since);
+        let reaches_back = |tier: &Tier| age <= tier.interval_ms * tier.ticks_max as u64 + SLACK;
+        let index = self.tiers.iter().position(reaches_back).unwrap_or(TIERS.len() - 1);
+
+        // The time of a tick is the end of its interval, so the last one may lie after `until`.
+        let interval_ms = self.tiers[index].interval_ms;
         let within = since..=until.saturating_add(interval_ms);
-        let ticks = self.ticks(at).filter(|tick| within.contains(&tick.t));
+        let ticks = self.ticks(index).filter(|tick| within.contains(&tick.t));
         MetricsPage { interval_ms, ticks: ticks.collect() }
     }
 
-    /// Returns the intervals of a tier, with those that are not over yet.
-    fn ticks(&self, at: usize) -> impl Iterator<Item = Tick> {
-        self.tiers[at].ticks.iter().cloned().chain(self.not_over(at))
+    /// Returns all intervals of the tier `index`, including the incomplete ones.
+    fn ticks(&self, index: usize) -> impl Iterator<Item = Tick> {
+        self.tiers[index].ticks.iter().cloned().chain(self.incomplete_ticks(index))
     }
 
-    /// The latest seconds have not reached the coarser levels yet: they are taken from the finer ones.
-    fn not_over(&self, at: usize) -> Vec<Tick> {
-        let (finer, tier) = (&self.tiers[..at], &self.tiers[at]);
-        let latest = finer.iter().rev().filter(|finer| !finer.parts.is_empty());
-        let latest = latest.map(|finer| merge(&finer.parts));
-        let parts: Vec<Work> = tier.parts.iter().cloned().chain(latest).collect();
-        let interval = |work: &Work| work.tick.t / tier.interval_ms;
-        let intervals = parts.chunk_by(|a, b| interval(a) == interval(b));
+    /// Returns the intervals of the tier `index` that it has not completed yet.
+    fn incomplete_ticks(&self, index: usize) -> Vec<Tick> {
+        let tier = &self.tiers[index];
+        let mut parts = tier.parts.clone();
+
+        // The latest seconds have not reached this tier yet. They are still in the finer tiers, the
+        // newest in the finest.
+        for finer in self.tiers[..index].iter().rev() {
+            if !finer.parts.is_empty() {
+                parts.push(merge(&finer.parts));
+            }
+        }
+
+        let intervals = parts.chunk_by(|a, b| tier.interval_of(a) == tier.interval_of(b));
         intervals.map(|parts| merge(parts).tick).collect()
     }
 
     /// Returns the content of the file.
     pub(crate) fn saved(&self) -> Saved {
-        std::array::from_fn(|at| self.ticks(at).collect())
+        std::array::from_fn(|index| self.ticks(index).collect())
     }
 }
 
-/// Adds up the latest seconds, as many as [`REQUESTS_MIN`] requests need.
-fn latest<'a>(seconds: impl Iterator<Item = &'a Latencies>) -> Latencies {
+/// Adds up `seconds` until the sum has [`REQUESTS_MIN`] requests.
+fn sum_latest<'a>(seconds: impl Iterator<Item = &'a Latencies>) -> Latencies {
     let mut sum = Latencies::default();
     for second in seconds {
         sum.add(second);
@@ -128,79 +169,92 @@ fn latest<'a>(seconds: impl Iterator<Item = &'a Latencies>) -> Latencies {
 }
 
 fn set_percentiles(tick: &mut Tick, reads: &Latencies, writes: &Latencies) {
-    let of = |latencies: &Latencies, share| latencies.quantile(share).map(to_thousandths);
-    tick.write_p50_ms = of(writes, 0.5);
-    tick.write_p99_ms = of(writes, 0.99);
-    tick.read_p99_ms = of(reads, 0.99);
+    let quantile = |latencies: &Latencies, share| latencies.quantile(share).map(to_thousandths);
+    tick.write_p50_ms = quantile(writes, 0.5);
+    tick.write_p99_ms = quantile(writes, 0.99);
+    tick.read_p99_ms = quantile(reads, 0.99);
 }
 
-/// Adds work to the finest level; each complete interval is a part of the next level.
-fn add(tiers: &mut [Tier], work: Work) {
+/// Adds `work` to the first of `tiers`. An interval that this completes becomes a part of the next
+/// tier.
+fn add_to_tiers(tiers: &mut [Tier], work: Work) {
     let Some((tier, coarser)) = tiers.split_first_mut() else { return };
-    let interval = |work: &Work| work.tick.t / tier.interval_ms;
-    if tier.parts.first().is_some_and(|first| interval(first) != interval(&work)) {
-        let merged = merge(&std::mem::take(&mut tier.parts));
-        tier.ticks.push_back(merged.tick.clone());
-        // One more is not over yet.
+
+    let current = tier.parts.first().map(|part| tier.interval_of(part));
+    if current.is_some_and(|current| current != tier.interval_of(&work)) {
+        let complete = merge(&std::mem::take(&mut tier.parts));
+        tier.ticks.push_back(complete.tick.clone());
+
+        // The incomplete interval counts towards the capacity, too.
         while tier.ticks.len() >= tier.ticks_max {
             tier.ticks.pop_front();
         }
-        add(coarser, merged);
+        add_to_tiers(coarser, complete);
     }
+
     tier.parts.push(work);
 }
 
-/// Merges consecutive parts: the averages of rates, and the highest values of each node.
+/// Merges consecutive parts: the averages of the rates, and the highest values of each node.
 fn merge(parts: &[Work]) -> Work {
     let mut merged = Work::default();
     for Work { tick, reads, writes } in parts {
         merged.reads.add(reads);
         merged.writes.add(writes);
         for node in &tick.nodes {
-            match merged.tick.nodes.iter_mut().find(|most| most.id == node.id) {
-                Some(most) => *most = highest(most, node),
+            match merged.tick.nodes.iter_mut().find(|known| known.id == node.id) {
+                Some(known) => *known = highest(known, node),
                 None => merged.tick.nodes.push(node.clone()),
             }
         }
     }
-    let mean = |rate: fn(&Tick) -> Option<f64>| {
-        let known: Vec<f64> = parts.iter().filter_map(|part| rate(&part.tick)).collect();
-        (!known.is_empty()).then(|| to_thousandths(known.iter().sum::<f64>() / known.len() as f64))
-    };
-    let last = parts.last().map(|part| &part.tick);
+
     let tick = &mut merged.tick;
-    tick.t = last.map_or(0, |last| last.t);
-    tick.reads = mean(|tick| tick.reads);
-    tick.writes = mean(|tick| tick.writes);
-    tick.errors = mean(|tick| tick.errors);
-    tick.commits = mean(|tick| tick.commits);
+    tick.reads = mean(parts, |tick| tick.reads);
+    tick.writes = mean(parts, |tick| tick.writes);
+    tick.errors = mean(parts, |tick| tick.errors);
+    tick.commits = mean(parts, |tick| tick.commits);
     set_percentiles(tick, &merged.reads, &merged.writes);
-    // With few requests, the last part already has the percentiles of more than this interval.
-    if let Some(last) = last {
-        if merged.writes.count() < REQUESTS_MIN {
-            (tick.write_p50_ms, tick.write_p99_ms) = (last.write_p50_ms, last.write_p99_ms);
-        }
-        if merged.reads.count() < REQUESTS_MIN {
-            tick.read_p99_ms = last.read_p99_ms;
-        }
+
+    let Some(Work { tick: last, .. }) = parts.last() else { return merged };
+    tick.t = last.t;
+
+    // With few requests, the percentiles of the last part already cover more than this interval.
+    if merged.writes.count() < REQUESTS_MIN {
+        tick.write_p50_ms = last.write_p50_ms;
+        tick.write_p99_ms = last.write_p99_ms;
+    }
+    if merged.reads.count() < REQUESTS_MIN {
+        tick.read_p99_ms = last.read_p99_ms;
     }
     merged
 }
 
+/// Returns the average `rate` of the parts in which it is known.
+fn mean(parts: &[Work], rate: fn(&Tick) -> Option<f64>) -> Option<f64> {
+    let known: Vec<f64> = parts.iter().filter_map(|part| rate(&part.tick)).collect();
+    if known.is_empty() {
+        return None;
+    }
+    Some(to_thousandths(known.iter().sum::<f64>() / known.len() as f64))
+}
+
+/// Returns the higher one of each value.
 fn highest(a: &NodeTick, b: &NodeTick) -> NodeTick {
-    let most = |a: Option<f64>, b: Option<f64>| match (a, b) {
+    let max = |a: Option<f64>, b: Option<f64>| match (a, b) {
         (Some(a), Some(b)) => Some(a.max(b)),
         (a, b) => a.or(b),
     };
+
     NodeTick {
         id: a.id.clone(),
         lag: a.lag.max(b.lag),
-        cpu: most(a.cpu, b.cpu),
+        cpu: max(a.cpu, b.cpu),
         rss: a.rss.max(b.rss),
         log_bytes: a.log_bytes.max(b.log_bytes),
         disk: a.disk.max(b.disk),
-        sync_p99_ms: most(a.sync_p99_ms, b.sync_p99_ms),
-        probe_rtt_ms: most(a.probe_rtt_ms, b.probe_rtt_ms),
+        sync_p99_ms: max(a.sync_p99_ms, b.sync_p99_ms),
+        probe_rtt_ms: max(a.probe_rtt_ms, b.probe_rtt_ms),
     }
 }
 
@@ -249,6 +303,7 @@ mod tests {
         for t in 0..24 * 3_600 {
             history.add(second(t * 1_000, 1_000 + t % 2 * 10, false));
         }
+
         let now = 24 * 3_600_000;
         for (interval, minutes) in [(10_000, 20), (10_000, 60), (60_000, 6 * 60), (60_000, 24 * 60)]
         {
@@ -259,6 +314,7 @@ mod tests {
             assert_eq!((first.writes, first.t), (Some(1_005.0), since + interval - 1_000));
             assert_eq!(first.nodes[0].lag, Some(first.t / 1_000), "the highest");
         }
+
         assert_eq!(history.page(now, now - 900_000, now).ticks.len(), 900);
         assert_eq!(
             history.page(now, 3_600_000, 3_900_000).ticks.len(),

@@ -1,7 +1,7 @@
 //! What the nodes did in the last second, from their counters. Pure.
 //!
-//! A rate is the difference of two samples over the time between them. A gap is `None`, never 0: the first sample of a
-//! node, or a node that does not respond.
+//! A rate is the difference of two samples, divided by the time between them. An unknown rate is
+//! `None`, never 0: a node may not respond, or have only one sample so far.
 
 use crate::report::Replica;
 use crate::wire::{NodeTick, Tick};
@@ -26,7 +26,7 @@ pub(crate) type Samples = BTreeMap<String, Sample>;
 /// What the nodes did between two samples.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Work {
-    /// The rates and resources; its percentiles are left out.
+    /// The rates and resources. The history fills in the percentiles.
     pub(crate) tick: Tick,
     pub(crate) reads: Latencies,
     pub(crate) writes: Latencies,
@@ -35,38 +35,73 @@ pub(crate) struct Work {
 /// Returns what the nodes did since the `last` samples; `t` is the time of the new ones.
 pub(crate) fn work(t: u64, last: &Samples, samples: &Samples) -> Work {
     let mut work = Work { tick: Tick { t, ..Tick::default() }, ..Work::default() };
-    let tick = &mut work.tick;
-    for (name, Sample { at, replica, .. }) in samples {
-        let log_bytes = Some(replica.counters.log_bytes);
-        let node =
-            tick.nodes.push_mut(NodeTick { id: name.clone(), log_bytes, ..NodeTick::default() });
-        let Some(last) = last.get(name).filter(|last| last.at < *at) else { continue };
-        let (before, seconds) = (&last.replica, (*at - last.at).as_secs_f64());
-        let used = replica.cpu_ms.zip(before.cpu_ms).filter(|_| replica.boot == before.boot);
-        node.cpu =
-            used.map(|(now, then)| to_thousandths(now.saturating_sub(then) as f64 / 1e3 / seconds));
-        let reads = replica.counters.reads.since(&before.counters.reads);
-        let writes = replica.counters.writes.since(&before.counters.writes);
-        let errors = replica.counters.errors.since(&before.counters.errors);
-        for (sum, requests) in
-            [(&mut tick.reads, &reads), (&mut tick.writes, &writes), (&mut tick.errors, &errors)]
+
+    for (name, sample) in samples {
+        let mut node = NodeTick {
+            id: name.clone(),
+            log_bytes: Some(sample.replica.counters.log_bytes),
+            ..NodeTick::default()
+        };
+
+        if let Some(earlier) = last.get(name)
+            && earlier.at < sample.at
         {
-            *sum =
-                Some(to_thousandths(sum.unwrap_or_default() + requests.count() as f64 / seconds));
+            let seconds = (sample.at - earlier.at).as_secs_f64();
+            node.cpu = cpu_usage(&earlier.replica, &sample.replica, seconds);
+            work.add_requests(&earlier.replica, &sample.replica, seconds);
+            work.add_commits(&earlier.replica, &sample.replica, seconds);
         }
-        work.reads.add(&reads);
-        work.writes.add(&writes);
-        // That of the node that commits most; one that has restarted only learns what was committed before.
-        let commits = replica.status.committed_index.0.checked_sub(before.status.committed_index.0);
-        if let Some(commits) = commits.filter(|_| replica.ready && before.ready) {
-            let rate = to_thousandths(commits as f64 / seconds);
-            tick.commits = Some(rate.max(tick.commits.unwrap_or_default()));
-        }
+        work.tick.nodes.push(node);
     }
     work
 }
 
-/// Rounds: the stream carries 15 minutes of ticks.
+impl Work {
+    /// Adds the requests that a node has served between two samples that are `seconds` apart.
+    fn add_requests(&mut self, before: &Replica, after: &Replica, seconds: f64) {
+        let reads = after.counters.reads.since(&before.counters.reads);
+        let writes = after.counters.writes.since(&before.counters.writes);
+        let errors = after.counters.errors.since(&before.counters.errors);
+
+        let add_rate = |total: &mut Option<f64>, requests: &Latencies| {
+            let rate = requests.count() as f64 / seconds;
+            *total = Some(to_thousandths(total.unwrap_or_default() + rate));
+        };
+        add_rate(&mut self.tick.reads, &reads);
+        add_rate(&mut self.tick.writes, &writes);
+        add_rate(&mut self.tick.errors, &errors);
+
+        self.reads.add(&reads);
+        self.writes.add(&writes);
+    }
+
+    /// Raises the commit rate to that of a node. All nodes commit the same entries, so the highest
+    /// rate counts, not the sum.
+    fn add_commits(&mut self, before: &Replica, after: &Replica, seconds: f64) {
+        // A node that has restarted only learns what was committed earlier.
+        if !before.ready || !after.ready {
+            return;
+        }
+
+        let first = before.status.committed_index.0;
+        let Some(commits) = after.status.committed_index.0.checked_sub(first) else { return };
+
+        let rate = to_thousandths(commits as f64 / seconds);
+        self.tick.commits = Some(rate.max(self.tick.commits.unwrap_or_default()));
+    }
+}
+
+/// Returns the fraction of a core that a node has used between two samples; `None` if it has
+/// restarted in between.
+fn cpu_usage(before: &Replica, after: &Replica, seconds: f64) -> Option<f64> {
+    if after.boot != before.boot {
+        return None;
+    }
+    let used_ms = after.cpu_ms?.saturating_sub(before.cpu_ms?);
+    Some(to_thousandths(used_ms as f64 / 1e3 / seconds))
+}
+
+/// Rounds to three decimals. That keeps the JSON short: a snapshot has 15 minutes of ticks.
 pub(crate) fn to_thousandths(number: f64) -> f64 {
     (number * 1e3).round() / 1e3
 }
@@ -76,8 +111,9 @@ mod tests {
     use super::*;
     use axon_core::wire::counters::{Counters, UNBOUNDED};
 
-    /// The nodes with these reads, writes and errors, all of which took 1 to 2.5 ms. They have used as many milliseconds of
-    /// CPU time as they have written, and committed a tenth as many entries.
+    /// The nodes with these reads, writes and errors, all of which took 1 to 2.5 ms. They have used
+    /// as many milliseconds of CPU time as they have written, and committed a tenth as many
+    /// entries.
     fn samples(at: Instant, boot: u64, nodes: &[[u64; 3]]) -> Samples {
         let sample = |counts: &[u64; 3]| {
             let [reads, writes, errors] = counts
@@ -102,6 +138,7 @@ mod tests {
         let first = samples(begun, 1, &[[10, 100, 0], [0, 100, 0]]);
         let tick = work(0, &Samples::new(), &first).tick;
         assert_eq!((rates(&tick), tick.nodes[0].log_bytes), ([None; 4], Some(8)));
+
         let second = samples(begun + Duration::from_secs(2), 1, &[[16, 300, 1], [2, 200, 0]]);
         let Work { tick, reads, writes } = work(1, &first, &second);
         assert_eq!(rates(&tick), [4.0, 150.0, 0.5, 10.0].map(Some));

@@ -36,6 +36,7 @@ fn cluster(letters: &str) -> ClusterState {
         leaving: false,
         blank: letter == 'b',
     };
+
     let nodes: Vec<NodeState> = letters.chars().enumerate().map(node).collect();
     let is_known = nodes.iter().any(|node| node.online);
     ClusterState { view: is_known.then(|| view(&nodes, letters)), formed: true, nodes }
@@ -71,7 +72,8 @@ fn after(decision: &DryRun) -> (usize, usize, usize) {
     (effect.voters_after, effect.online_after, effect.needed_after)
 }
 
-/// The cluster, the action on a node, and voters, online and needed after it; then the reason of a rejection.
+/// The cluster, the action on a node, and voters, online and needed after it; then the reason of a
+/// rejection.
 const TABLE: &str = "
     # Always allowed, whatever it costs.
     Lvv stop node2 3/2/2
@@ -127,9 +129,12 @@ fn each_action_is_allowed_or_rejected_by_its_arithmetic() {
     for row in rows {
         let mut words = row.splitn(5, ' ');
         let mut word = || words.next().unwrap_or_default();
-        let (letters, action, name) = (word(), word(), word());
-        let (counts, reason) = (word(), word());
-        let action = serde_json::from_value(action.into()).unwrap();
+        let letters = word();
+        let action = serde_json::from_value(word().into()).unwrap();
+        let name = word();
+        let counts = word();
+        let reason = word();
+
         let decision = decided(letters, action, name);
         let (voters, online, needed) = after(&decision);
         assert_eq!(format!("{voters}/{online}/{needed}"), counts, "{row}");
@@ -183,6 +188,7 @@ fn a_costly_action_has_warnings() {
         "stopping node2 leaves 1 of 3 voters, 2 are needed: the quorum is lost, so writes and linearizable reads fail"
     );
     assert!(warns("vxx", Action::Stop, "node1").contains("the quorum is lost already"));
+
     assert_eq!(warns("Lvv", Action::Stop, "node2"), "another failure stops writes");
     assert_eq!(
         warns("Lvv", Action::Restart, "node2"),
@@ -195,6 +201,7 @@ fn a_costly_action_has_warnings() {
     assert!(
         warns("Lvv", Action::Replace, "node2").contains("the data directory of node2 is deleted")
     );
+
     assert_eq!(warns("Lvvvv", Action::Stop, "node2"), "");
     assert!(
         warns("Lvv", Action::Kill, "node1").contains("writes wait until a new leader is elected")
@@ -234,6 +241,7 @@ fn a_rolling_restart_ends_with_the_leader_and_needs_all_nodes() {
         ]
     );
     assert_eq!(after(&decision), (3, 2, 2));
+
     for (letters, reason) in [
         ("Lvx", "restarting one at a time leaves 1 of 3 voters, 2 are needed"),
         ("L", "restarting one at a time leaves 0 of 1 voters, 1 is needed"),
@@ -242,6 +250,7 @@ fn a_rolling_restart_ends_with_the_leader_and_needs_all_nodes() {
         let reason_given = rolling(letters).reason.unwrap();
         assert!(reason_given.starts_with(reason), "{letters}: {reason_given}");
     }
+
     // A node that was stopped on request stays stopped.
     let mut cluster_state = cluster("Lvvvx");
     cluster_state.nodes[4].wanted = false;
@@ -256,7 +265,8 @@ fn the_cluster_state_has_the_members_that_the_launcher_does_not_run() {
 
     let Assessment { nodes, view, .. } = test.assess();
     let cluster = ClusterState::of(&nodes, view, true, |_| true);
-    let nodes = cluster.nodes.iter().map(|it| (it.membership, it.online, it.is_leader, it.blank));
+    let nodes =
+        cluster.nodes.iter().map(|node| (node.membership, node.online, node.is_leader, node.blank));
     assert_eq!(
         nodes.collect::<Vec<_>>(),
         [
@@ -266,6 +276,7 @@ fn the_cluster_state_has_the_members_that_the_launcher_does_not_run() {
             (Membership::Learner, true, false, false),
         ]
     );
+
     let removal = |name| decide(&cluster, Action::Decommission, name).unwrap().0;
     assert_eq!(removal("node4").steps, ["remove node4 from the cluster"]);
     assert!(removal("node4").allowed && !removal("node3").allowed);

@@ -15,18 +15,7 @@ fn node(name: &str) -> Node {
 }
 
 fn event(id: u64) -> Event {
-    let (severity, kind, actor) = (Severity::Info, "started".to_owned(), "launcher".to_owned());
-    Event {
-        id,
-        t: 1,
-        severity,
-        kind,
-        node: None,
-        term: None,
-        text: String::new(),
-        actor,
-        exit: None,
-    }
+    Event { id, t: 1, ..Event::new(Severity::Info, "started", "") }
 }
 
 fn messages(ring: &Ring, after: u64) -> Vec<(u64, &'static str, Value)> {
@@ -70,10 +59,12 @@ fn figures_are_delayed_and_changes_of_state_are_not() {
     };
     let with_lag = |lag| Node { lag: Some(lag), ..node("node1") };
     let committed = |index| Cluster { committed: Some(index), ..cluster() };
+
     assert!(show(0, with_lag(1), committed(1)).is_empty());
     assert!(show(100, with_lag(2), committed(2)).is_empty());
     assert_eq!(show(500, with_lag(2), committed(1)), ["node"]);
     assert_eq!(show(600, with_lag(3), committed(3)), ["node", "cluster"]);
+
     let crashed = Node { state: crate::wire::State::Crashed, ..with_lag(3) };
     let lost = Cluster { health: HealthState::NoLeader, ..committed(3) };
     assert_eq!(show(610, crashed, lost), ["node", "cluster", "cluster", "node"]);
@@ -96,6 +87,7 @@ fn a_running_operation_is_sent_four_times_a_second_and_its_end_immediately() {
         error: None,
         can_cancel: false,
     };
+
     ring.update(at(0), cluster(), vec![]);
     ring.operations(at(0), vec![operation(1, None)]);
     ring.operations(at(100), vec![operation(1, Some(1))]);
@@ -107,12 +99,15 @@ fn a_running_operation_is_sent_four_times_a_second_and_its_end_immediately() {
             .collect::<Vec<_>>()
     };
     assert_eq!(sent(), [Value::Null]);
+
     ring.operations(at(250), vec![operation(1, Some(2))]);
     assert_eq!(sent(), [Value::Null, json!(2)]);
+
     ring.operations(at(260), vec![operation(1, Some(3))]);
     ring.operations(at(261), vec![operation(1, Some(9))]);
     ring.operations(at(600), vec![operation(1, Some(9))]);
     assert_eq!(sent(), [Value::Null, json!(2), json!(9)], "and nothing after its end");
+
     ring.operations(at(700), vec![operation(2, None), operation(1, Some(9))]);
     let ids: Vec<u64> = ring.snapshot().unwrap().operations.iter().map(|o| o.id).collect();
     assert_eq!(ids, [2, 1]);
@@ -128,6 +123,7 @@ fn dropped_and_foreign_numbers_are_unknown() {
     let last = MESSAGES_MAX as u64 + 1;
     assert!(ring.following(0).is_none(), "dropped");
     assert!(ring.following(last + 1).is_none(), "of another run");
+
     let mut seen = Vec::new();
     while let Some(next) = messages(&ring, seen.last().copied().unwrap_or(1)).first() {
         let after = next.0 - 1;

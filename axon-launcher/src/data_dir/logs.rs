@@ -11,7 +11,7 @@
 pub mod follow;
 pub mod line;
 
-use axon_dashboard::files::{if_exists, old, shift};
+use axon_dashboard::files::{if_exists, rotated_path, shift_rotated};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::OpenOptionsExt;
@@ -36,8 +36,8 @@ fn rotate(path: &Path, bytes_max: u64) -> io::Result<bool> {
     if path.metadata().map_or(0, |found| found.len()) <= bytes_max {
         return Ok(false);
     }
-    shift(path, 1..OLD_FILES_MAX)?;
-    fs::copy(path, old(path, 1))?;
+    shift_rotated(path, 1..OLD_FILES_MAX)?;
+    fs::copy(path, rotated_path(path, 1))?;
     // The writers append, so they continue at the new end.
     OpenOptions::new().write(true).open(path)?.set_len(0)?;
     Ok(true)
@@ -99,9 +99,12 @@ mod tests {
         assert!(!rotate(&path, 4).unwrap());
         assert_eq!(fs::read_to_string(&path).unwrap(), "new");
         for (number, round) in [(1, 5), (2, 4), (3, 3)] {
-            assert_eq!(fs::read_to_string(old(&path, number)).unwrap(), format!("round {round}\n"));
+            assert_eq!(
+                fs::read_to_string(rotated_path(&path, number)).unwrap(),
+                format!("round {round}\n")
+            );
         }
-        assert!(!old(&path, 4).exists());
+        assert!(!rotated_path(&path, 4).exists());
     }
 
     #[test]

@@ -29,7 +29,7 @@ pub mod manifest_store;
 
 use crate::error::{FileError, at};
 use axon_core::{Cluster, ClusterId};
-use axon_dashboard::files::{if_exists, private_directory, replace_file, sync_directory};
+use axon_dashboard::files::{create_private_directory, if_exists, replace_file, sync_directory};
 use manifest::{Manifest, NodeName};
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File, OpenOptions, Permissions, TryLockError};
@@ -76,7 +76,7 @@ impl DataDir {
     pub fn open(root: &Path) -> Result<Self, FileError> {
         check_format(root)?;
 
-        private_directory(root).map_err(at(root))?;
+        create_private_directory(root).map_err(at(root))?;
         let root = root.canonicalize().map_err(at(root))?;
         let path = root.join("launcher.lock");
         let lock = OpenOptions::new()
@@ -98,7 +98,7 @@ impl DataDir {
         held.set_holder(&format!("process {}", std::process::id())).map_err(at(&path))?;
         for directory in ["nodes", "logs", "trash"] {
             let path = held.root.join(directory);
-            private_directory(&path).map_err(at(&path))?;
+            create_private_directory(&path).map_err(at(&path))?;
             check_directory(&path)?;
             // It may have been restored from a copy.
             fs::set_permissions(&path, Permissions::from_mode(0o700)).map_err(at(&path))?;
@@ -186,7 +186,7 @@ impl DataDir {
         let aside = self.root.join("nodes").join(format!(".new-{name}"));
         // After a crash, it holds a marker at most.
         if_exists(fs::remove_dir_all(&aside)).map_err(at(&aside))?;
-        private_directory(&aside).map_err(at(&aside))?;
+        create_private_directory(&aside).map_err(at(&aside))?;
         Self::write_marker(&aside, name, cluster)?;
         fs::rename(&aside, &path).map_err(at(&path))?;
         let nodes = self.root.join("nodes");
@@ -209,7 +209,7 @@ impl DataDir {
         }
         Self::check_marker(&path, name, id)?;
         let keep = self.root.join(keep);
-        private_directory(&keep).map_err(at(&keep))?;
+        create_private_directory(&keep).map_err(at(&keep))?;
         check_directory(&keep)?;
         fs::rename(&path, keep.join(name.as_str())).map_err(at(&path))?;
         for directory in [&self.root.join("nodes"), &keep, &self.root] {

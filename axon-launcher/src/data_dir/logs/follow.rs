@@ -10,7 +10,7 @@
 //! All functions read files, and may block.
 
 use super::line::{Line, LineFilter};
-use super::{OLD_FILES_MAX, old, part, plain};
+use super::{OLD_FILES_MAX, part, plain, rotated_path};
 use axon_dashboard::wire::millis;
 use parking_lot::RwLock;
 use std::fmt;
@@ -100,7 +100,7 @@ impl Log {
 
         let rest = END_BYTES - bytes.len() as u64;
         let (start, mut all) = match start {
-            0 => part(&old(&self.path, 1), |length| length.saturating_sub(rest), rest)?,
+            0 => part(&rotated_path(&self.path, 1), |length| length.saturating_sub(rest), rest)?,
             start => (start, Vec::new()),
         };
         drop(generation);
@@ -160,7 +160,7 @@ impl Log {
     }
 
     fn file(&self, wanted: u64, now: u64) -> PathBuf {
-        old(&self.path, (now - wanted) as u32)
+        rotated_path(&self.path, (now - wanted) as u32)
     }
 
     /// Moves a position that is too far behind; returns how many lines that drops.

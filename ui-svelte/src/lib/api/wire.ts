@@ -376,8 +376,8 @@ export type Effect = {
 };
 
 /**
- * The metrics of one second: the stream's `tick` event. In `GET /api/v1/metrics`, the averages of an interval, and for
- * each node the highest values.
+ * The metrics of one second: the stream's `tick` event. In `GET /api/v1/metrics`, the averages of
+ * an interval, and for each node the highest values.
  */
 export type Tick = {
 	/**
@@ -401,8 +401,8 @@ export type Tick = {
 	 */
 	commits: number | null;
 	/**
-	 * The median write latency, in milliseconds. Percentiles are those of the latest 1,000 requests or more, if there
-	 * were as many in the last minute.
+	 * The median write latency, in milliseconds. Percentiles are those of the latest 1,000
+	 * requests or more, if there were as many in the last minute.
 	 */
 	write_p50_ms: number | null;
 	/**
