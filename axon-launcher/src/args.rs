@@ -6,7 +6,8 @@ use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-/// The environment variable with the launcher's token. There is no flag: command lines are world-readable.
+/// The environment variable with the launcher's token. There is no flag for it, because command
+/// lines are world-readable.
 pub const TOKEN_VARIABLE: &str = "AXON_LAUNCHER_TOKEN";
 
 const AFTER_HELP: &str = "\
@@ -42,8 +43,8 @@ Exit codes: 0 clean shutdown, 1 startup failure, 2 usage error, 130 killed by a 
 
 /// Starts and supervises an Axon cluster on this machine, and serves its dashboard.
 ///
-/// The first start creates a cluster in the data directory; later starts resume it. Crashed nodes are restarted.
-/// Ctrl-C shuts all nodes down gracefully; a second Ctrl-C kills them.
+/// The first start creates a cluster in the data directory; later starts resume it. Crashed nodes
+/// are restarted. Ctrl-C shuts all nodes down gracefully; a second Ctrl-C kills them.
 #[derive(Debug, Clone, Parser)]
 #[command(
     version,
@@ -61,7 +62,8 @@ pub struct Args {
     )]
     pub data_dir: PathBuf,
 
-    /// Listen address of the dashboard and the control API. A non-loopback address requires a token.
+    /// Listen address of the dashboard and the control API. A non-loopback address requires a
+    /// token.
     #[arg(
         long,
         env = "AXON_LAUNCHER_LISTEN",
@@ -81,8 +83,8 @@ pub struct Args {
     )]
     pub public_hosts: Vec<String>,
 
-    /// File with the access token for the dashboard, the control API and the nodes: 16 to 1024 printable ASCII
-    /// characters, mode 0600. Alternatively, set `AXON_LAUNCHER_TOKEN`.
+    /// File with the access token for the dashboard, the control API and the nodes: 16 to 1024
+    /// printable ASCII characters, mode 0600. Alternatively, set `AXON_LAUNCHER_TOKEN`.
     #[arg(long, env = "AXON_LAUNCHER_TOKEN_FILE", value_name = "FILE")]
     pub token_file: Option<PathBuf>,
 
@@ -90,12 +92,14 @@ pub struct Args {
     #[arg(long, env = "AXON_LAUNCHER_INSECURE")]
     pub insecure: bool,
 
-    /// API port of the first node (first start only). Nodes are 10 ports apart; the peer port is the API port + 1.
+    /// API port of the first node (first start only). Nodes are 10 ports apart; the peer port is
+    /// the API port + 1.
     #[arg(long, env = "AXON_LAUNCHER_BASE_PORT", value_name = "PORT", default_value_t = 9000,
           value_parser = clap::value_parser!(u16).range(1..=65_000))]
     pub base_port: u16,
 
-    /// Number of nodes (first start only). Later, add and delete nodes in the dashboard or with the control API.
+    /// Number of nodes (first start only). Later, add and delete nodes in the dashboard or with the
+    /// control API.
     #[arg(long, env = "AXON_LAUNCHER_NODES", value_name = "N", default_value_t = 3,
           value_parser = clap::value_parser!(u8).range(1..=NODES_MAX as i64))]
     pub nodes: u8,
@@ -122,9 +126,10 @@ pub struct Args {
 pub enum Command {
     /// Recovers from a permanent loss of quorum by creating a new cluster from a surviving node.
     ///
-    /// Without --yes this is a dry run: it lists the survivors and the writes that may be lost. The most up-to-date
-    /// survivor becomes the first member. The other nodes' directories are moved to before-recovery-N, and those
-    /// nodes rejoin at the next start. An interrupted recovery can be run again.
+    /// Without --yes this is a dry run: it lists the survivors and the writes that may be lost. The
+    /// most up-to-date survivor becomes the first member. The other nodes' directories are moved to
+    /// before-recovery-N, and those nodes rejoin at the next start. An interrupted recovery can be
+    /// run again.
     Recover {
         /// Confirms the recovery with the id of the lost cluster.
         #[arg(long, value_name = "CLUSTER_ID")]
@@ -132,26 +137,33 @@ pub enum Command {
     },
 }
 
-/// Finds the axon-server program: at `asked`, or else next to this program or in `PATH`.
-pub fn find_server(asked: Option<&Path>) -> Result<PathBuf, String> {
-    let is_program = |path: &PathBuf| {
-        let found = path.metadata();
-        found.is_ok_and(|found| found.is_file() && found.permissions().mode() & 0o111 != 0)
-    };
-    let found = if let Some(asked) = asked {
-        let missing = || format!("--server-bin: {} is not an executable file", asked.display());
-        Some(asked.to_path_buf()).filter(is_program).ok_or_else(missing)?
-    } else {
-        let beside = std::env::current_exe().ok().and_then(|own| Some(own.parent()?.to_path_buf()));
-        let path = std::env::var_os("PATH").unwrap_or_default();
-        let mut directories = beside.into_iter().chain(std::env::split_paths(&path));
-        let found = directories.find_map(|d| Some(d.join("axon-server")).filter(is_program));
-        found.ok_or(
+/// Returns the absolute path of the axon-server program: `configured`, or else the one next to this
+/// program or in `PATH`.
+pub fn find_server(configured: Option<&Path>) -> Result<PathBuf, String> {
+    let found = match configured {
+        Some(path) if is_executable(path) => path.to_path_buf(),
+        Some(path) => {
+            return Err(format!("--server-bin: {} is not an executable file", path.display()));
+        }
+        None => search_server().ok_or(
             "axon-server was not found next to axon-launcher or in PATH; set --server-bin PATH",
-        )?
+        )?,
     };
-    // Absolute, whatever the working directory of the launcher.
     std::path::absolute(found).map_err(|error| error.to_string())
+}
+
+fn search_server() -> Option<PathBuf> {
+    let launcher = std::env::current_exe().ok();
+    let own_directory = launcher.as_deref().and_then(Path::parent).map(Path::to_path_buf);
+    let path = std::env::var_os("PATH").unwrap_or_default();
+
+    let directories = own_directory.into_iter().chain(std::env::split_paths(&path));
+    directories.map(|directory| directory.join("axon-server")).find(|file| is_executable(file))
+}
+
+fn is_executable(path: &Path) -> bool {
+    let Ok(metadata) = path.metadata() else { return false };
+    metadata.is_file() && metadata.permissions().mode() & 0o111 != 0
 }
 
 #[cfg(test)]

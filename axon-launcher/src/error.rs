@@ -114,15 +114,18 @@ impl From<ControlError> for Problem {
     fn from(error: ControlError) -> Self {
         let text = error.to_string();
         let new = |code| Self::new(code, text);
+
         match error {
             ControlError::UnknownNode(_) | ControlError::UnknownOperation(_) => new(Code::NotFound),
             ControlError::Rejected(_) => new(Code::Conflict),
             ControlError::Unsafe { effect, .. } => {
+                // Each field of the effect becomes a detail.
                 let effect = serde_json::to_value(effect).unwrap_or_default();
-                let fields = effect.as_object().into_iter().flatten();
-                fields.fold(new(Code::Conflict), |problem, (name, value)| {
-                    problem.detail(name, value.clone())
-                })
+                let mut problem = new(Code::Conflict);
+                for (name, value) in effect.as_object().into_iter().flatten() {
+                    problem = problem.detail(name, value.clone());
+                }
+                problem
             }
             ControlError::Busy { id, .. } => new(Code::Conflict).detail("operation", id),
             ControlError::Cancelled => new(Code::Conflict).outcome_unknown(),

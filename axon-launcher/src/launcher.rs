@@ -1,8 +1,6 @@
 //! The parts of a launcher, put together.
 
-use crate::actions::Actions;
-use crate::actions::rolling_restart;
-use crate::actions::steps;
+use crate::actions::{Actions, decommission, rolling_restart};
 use crate::auth::guard::{Access, Guard};
 use crate::data_dir::DataDir;
 use crate::error::StartError;
@@ -24,6 +22,9 @@ use std::time::Duration;
 /// Interval between checks whether the secret was replaced.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
+/// Interval between attempts to finish interrupted work.
+const RECONCILE_EVERY: Duration = Duration::from_secs(1);
+
 /// A launcher: its nodes, and the actions on them.
 #[derive(Debug)]
 pub struct Launcher {
@@ -38,10 +39,11 @@ pub struct Launcher {
 }
 
 impl Launcher {
-    /// Loads or creates the manifest and adopts nodes that run; starts nothing. Must be called within a runtime.
+    /// Loads or creates the manifest, and adopts the nodes that are running. Starts no node. Must
+    /// be called within a runtime.
     ///
-    /// The data directory is locked. `server` is the `axon-server` program, absolute. A new cluster gets `nodes`
-    /// nodes, from `base_port` on.
+    /// `server` is the absolute path of `axon-server`. A new cluster gets `nodes` nodes, with ports
+    /// from `base_port` on.
     pub fn open(
         data: DataDir,
         server: PathBuf,
@@ -51,17 +53,21 @@ impl Launcher {
         public_hosts: Vec<String>,
     ) -> Result<Self, StartError> {
         let manifest = first_start::load_or_create(&data, base_port, nodes)?;
+
+        // The file is watched before it is read, so that no change is missed.
         let watched = WatchedFile::new(data.secret());
         let Shared { secret, own } = secret::share(&data, &manifest, access.token())?;
         let client = NodeClient::new(own.clone());
         client.trust(&secret);
         let tls =
             Tls::new(&certificates(secret, &public_hosts), None, TlsVersion::V1_3)?.without_http2();
+
         let directory = data.dashboard();
         let events = Monitor::open_events(Some(&directory));
         let has_token = access.token().is_some();
         let supervisor = Supervisor::new(data, manifest, events.clone(), server, client, has_token);
         let guard = Arc::new(Guard::new(access, &own, supervisor.clone()));
+
         let operations = Operations::default();
         let source = Processes { supervisor: supervisor.clone(), operations: operations.clone() };
         let monitor = Arc::new(Monitor::new(source, events, Some(directory)));
@@ -74,18 +80,47 @@ impl Launcher {
         let supervisor = &self.actions.supervisor;
         tokio::spawn(self.guard.users.clone().track());
         rolling_restart::end_interrupted(supervisor).await?;
+
         let monitor = self.actions.monitor.clone();
         tokio::spawn(async move { monitor.run().await });
-        let (secret, client) = (self.secret.clone(), supervisor.client.clone());
-        tokio::spawn(reload_secret(secret, client, self.tls.clone(), self.public_hosts.clone()));
+        tokio::spawn(reload_secret(
+            self.secret.clone(),
+            supervisor.client.clone(),
+            self.tls.clone(),
+            self.public_hosts.clone(),
+        ));
+
         if supervisor.manifest.get().formed {
             supervisor.start_desired().await;
         } else {
-            let exists = first_start::init(supervisor).await?;
-            tokio::spawn(first_start::start_nodes(supervisor.clone(), exists));
+            let formation = first_start::init(supervisor).await?;
+            tokio::spawn(first_start::start_nodes(supervisor.clone(), formation));
         }
-        tokio::spawn(steps::resume(supervisor.clone()));
+
+        tokio::spawn(reconcile(supervisor.clone()));
         Ok(())
+    }
+}
+
+/// Saves the ids of new nodes and continues interrupted decommissions, until the launcher stops.
+async fn reconcile(supervisor: Supervisor) {
+    let mut ticks = tokio::time::interval(RECONCILE_EVERY);
+    loop {
+        ticks.tick().await;
+        if supervisor.nodes.check_open().is_err() {
+            return;
+        }
+
+        if let Err(error) = supervisor.save_ids().await {
+            tracing::warn!(%error, "cannot save the node ids");
+        }
+
+        let nodes = supervisor.manifest.get().nodes;
+        for node in nodes.into_iter().filter(|node| node.decommission.is_some()) {
+            if let Err(error) = decommission::resume(&supervisor, &node.name).await {
+                tracing::warn!(node = %node.name, %error, "decommissioning is incomplete; retrying");
+            }
+        }
     }
 }
 
@@ -106,6 +141,7 @@ async fn reload_secret(
         if !file.has_changed() {
             continue;
         }
+
         let renewed = access::secret(file.path()).and_then(|secret| {
             client.trust(&secret);
             tls.set(&certificates(secret, &public_hosts), None)

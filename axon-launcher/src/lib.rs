@@ -1,9 +1,10 @@
-//! Runs an Axon cluster on one machine: starts its nodes, keeps them running, adds and removes nodes, and serves
-//! the dashboard.
+//! Runs an Axon cluster on one machine: starts its nodes, keeps them running, adds and removes
+//! nodes, and serves the dashboard.
 //!
-//! It is made for development, demonstrations and single-machine use. Each node is an `axon-server` process with
-//! its own directory and ports. The launcher holds no data and takes no part in consensus. If it is killed, the
-//! cluster continues, and the next launcher adopts the nodes.
+//! The launcher is made for development, demonstrations and single-machine use. Each node is an
+//! `axon-server` process with its own directory and ports. The launcher holds no data and takes no
+//! part in consensus. If it is killed, the cluster continues, and the next launcher adopts the
+//! nodes.
 //!
 //! The modules, lowest layer first. Each uses only those before it.
 //!
@@ -40,7 +41,7 @@ pub use supervisor::client::{Answer, Client, NodeClient};
 pub use supervisor::process::Process;
 pub use supervisor::secret::AccessToken;
 
-use actions::recover;
+use actions::{Actions, recover};
 use args::{TOKEN_VARIABLE, find_server};
 use auth::guard::Access;
 use axon_dashboard::ui::Ui;
@@ -68,38 +69,60 @@ pub async fn run(args: Args) -> Result<ExitCode, StartError> {
         let server = find_server(args.server_bin.as_deref())?;
         return recover::run(&args.data_dir, &server, yes.as_deref());
     }
+
     let begun = Instant::now();
     let mut signals = Signals::new().map_err(|error| format!("cannot handle signals: {error}"))?;
     let access = Access::choose(&args, std::env::var_os(TOKEN_VARIABLE))?;
     let server = find_server(args.server_bin.as_deref())?;
     let ui = Ui::choose(args.ui_dir.as_deref())?;
-    // Before the port: the error of a second launcher must name the holder of the directory.
+
+    // The directory is locked before the port is bound, so that a second launcher fails with an
+    // error that names the first one.
     let data = DataDir::open(&args.data_dir)?;
     recover::check_finished(&data)?;
     let listener = listen(args.listen).await?;
     let address = listener.local_addr()?;
+
     let holder = format!("process {}, dashboard http://{address}", std::process::id());
     if let Err(error) = data.set_holder(&holder) {
         tracing::warn!(%error, "cannot write the lock file");
     }
+
     let launcher =
         Launcher::open(data, server, args.base_port, args.nodes, &access, args.public_hosts)?;
     let serving =
         tokio::spawn(serve::serve(listener, api::router(&launcher, ui), launcher.tls.clone()));
 
+    let reason = run_until_signal(&launcher, &mut signals, address, begun).await?;
+    let code = shut_down(&launcher, &mut signals, reason).await;
+    serving.abort();
+    Ok(code)
+}
+
+/// Starts the cluster and prints its progress, until a signal arrives. Returns the reason to stop.
+async fn run_until_signal(
+    launcher: &Launcher,
+    signals: &mut Signals,
+    address: SocketAddr,
+    begun: Instant,
+) -> Result<&'static str, StartError> {
+    tokio::select! {
+        started = launcher.start() => started?,
+        reason = signals.next() => return Ok(reason),
+    }
+
     let supervisor = &launcher.actions.supervisor;
-    let reason = tokio::select! {
-        started = launcher.start() => {
-            started?;
-            print_nodes(&supervisor.manifest.get(), address);
-            tokio::select! {
-                reason = signals.next() => reason,
-                never = print_when_ready(supervisor, begun) => match never {},
-            }
-        }
-        reason = signals.next() => reason,
-    };
+    print_nodes(&supervisor.manifest.get(), address);
+    tokio::select! {
+        reason = signals.next() => Ok(reason),
+        never = print_when_ready(supervisor, begun) => match never {},
+    }
+}
+
+/// Stops all nodes, or kills them after a second signal. Returns the launcher's exit code.
+async fn shut_down(launcher: &Launcher, signals: &mut Signals, reason: &str) -> ExitCode {
     print(&format!("{reason}: stopping all nodes; a second signal kills them"));
+    let Actions { supervisor, monitor, .. } = &launcher.actions;
     let (text, code) = tokio::select! {
         () = supervisor.shutdown() => ("stopped", ExitCode::SUCCESS),
         _ = signals.next() => {
@@ -107,11 +130,11 @@ pub async fn run(args: Args) -> Result<ExitCode, StartError> {
             ("killed", ExitCode::from(KILLED))
         }
     };
-    // The dashboard shows the nodes until they have stopped.
-    launcher.actions.monitor.close().await;
+
+    // The monitor is closed last, so that the dashboard shows the nodes until they have stopped.
+    monitor.close().await;
     print(text);
-    serving.abort();
-    Ok(code)
+    code
 }
 
 async fn listen(address: SocketAddr) -> Result<TcpListener, String> {
@@ -135,7 +158,10 @@ fn print_nodes(manifest: &Manifest, address: SocketAddr) {
     }
 
     let cli = std::env::current_exe().map(|launcher| launcher.with_file_name("axon"));
-    if let (Some(cli), Some(node)) = (cli.ok().filter(|cli| cli.exists()), manifest.nodes.first()) {
+    if let Ok(cli) = cli
+        && cli.exists()
+        && let Some(node) = manifest.nodes.first()
+    {
         print(&format!("  {:<14} {} -e 127.0.0.1:{} status", "try", cli.display(), node.api_port));
     }
 
@@ -144,9 +170,11 @@ fn print_nodes(manifest: &Manifest, address: SocketAddr) {
     }
 }
 
+/// Prints when the cluster has a leader and when it has all voters, and then never returns.
 async fn print_when_ready(supervisor: &Supervisor, begun: Instant) -> std::convert::Infallible {
     let leader = supervisor.until_leader().await;
     print(&format!("ready in {:.1} s, leader {leader}", begun.elapsed().as_secs_f64()));
+
     let voters = supervisor.until_complete().await;
     print(&format!("complete in {:.1} s, {voters} voters", begun.elapsed().as_secs_f64()));
     std::future::pending().await
@@ -157,6 +185,7 @@ fn print(line: &str) {
     writeln!(std::io::stdout(), "{line}").ok();
 }
 
+/// The signals that stop the launcher.
 struct Signals {
     interrupt: Signal,
     terminate: Signal,
@@ -172,6 +201,7 @@ impl Signals {
         })
     }
 
+    /// Waits for a signal, and returns its description.
     async fn next(&mut self) -> &'static str {
         tokio::select! {
             _ = self.interrupt.recv() => "interrupted",

@@ -12,6 +12,7 @@ fn main() -> ExitCode {
         logging::print(&format!("axon-launcher: {error}"));
         return ExitCode::from(2);
     }
+
     axon_server::net::raise_open_files_limit();
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
@@ -19,6 +20,7 @@ fn main() -> ExitCode {
         Ok(runtime) => runtime.block_on(axon_launcher::run(args)),
         Err(error) => Err(format!("cannot start the runtime: {error}").into()),
     };
+
     logging::flush();
     outcome.unwrap_or_else(|error| {
         logging::print(&format!("axon-launcher: {error}"));

@@ -1,16 +1,17 @@
 //! Operations: long-running actions, with their steps and progress.
 //!
-//! This module knows nothing about nodes: the task that executes an operation holds its [`Run`], advances it from step
-//! to step, and ends it.
+//! This module only does the bookkeeping. The task that executes an operation holds its [`Run`],
+//! advances it from step to step, and ends it.
 //!
-//! * There is one operation per node at a time, and one on the whole cluster excludes all others. Stopping
-//!   and killing are always admitted, concurrently with what runs.
-//! * An operation is cancelled only between steps, or in a step that only waits: nothing is left half done.
+//! * There is one operation per node at a time, and one on the whole cluster excludes all others.
+//!   Stopping and killing are exceptions: they are admitted beside whatever is running.
+//! * An operation is cancelled only between steps, or in a step that only waits. So nothing is left
+//!   half done.
 //! * Dropping a [`Run`] ends its operation.
 //! * All running operations are stored, and the latest [`ENDED_MAX`] that ended.
 //!
-//! Operations do not survive the launcher, and their numbers start again with it. Work that must be finished is
-//! in the manifest.
+//! Operations do not survive a restart of the launcher, and their ids start again at 1. Work that
+//! must be finished is recorded in the manifest.
 
 use crate::error::ControlError;
 use axon_dashboard::wire::{Operation, Progress, Step, millis};
@@ -33,32 +34,31 @@ struct Entry {
     operation: Operation,
     began: Instant,
     step_began: Instant,
-    /// Whether its step only waits.
+    /// Whether the current step only waits.
     waits: bool,
-    /// True when it is cancelled; also signals each new step and the end.
+    /// Whether the operation is cancelled. Receivers are also woken by each new step and the end.
     cancel: watch::Sender<bool>,
 }
 
-/// Returns whether an operation is always admitted.
-fn is_urgent(kind: &str) -> bool {
+/// Returns whether operations of `kind` are admitted even while another one is running.
+pub fn is_urgent(kind: &str) -> bool {
     matches!(kind, "stop" | "kill")
 }
 
 impl Operations {
     /// Returns the running operations, and the latest that ended, newest first.
     pub fn list(&self) -> Vec<Operation> {
-        self.entries().values().rev().map(Entry::now).collect()
+        self.entries().values().rev().map(Entry::snapshot).collect()
     }
 
     pub fn find(&self, id: u64) -> Option<Operation> {
-        self.entries().get(&id).map(Entry::now)
+        self.entries().get(&id).map(Entry::snapshot)
     }
 
-    /// Starts an operation with the names of its `steps`, unless another one on the same `node`, or on the whole
-    /// cluster, is in progress.
+    /// Begins an operation with these `steps` on `node`, or on the whole cluster if that is `None`.
     ///
-    /// Stopping and killing do not wait for another operation. They cancel it where that is safe. There is at most one
-    /// of each per node.
+    /// Stopping and killing do not wait for another operation, but cancel it where that is safe.
+    /// There is at most one stop and one kill per node.
     ///
     /// # Errors
     /// [`ControlError::Busy`] with the operation that is in progress.
@@ -70,19 +70,8 @@ impl Operations {
         steps: Vec<String>,
     ) -> Result<Run, ControlError> {
         let mut entries = self.entries();
-        for entry in entries.values().filter(|entry| entry.is_running()) {
-            let Operation { id, kind: running, node: on, .. } = &entry.operation;
-            let meets = on.is_none() || node.is_none() || *on == node;
-            let same = running == kind && *on == node;
-            if meets && (same || !is_urgent(kind)) {
-                let (kind, node) = (running.clone(), on.clone());
-                return Err(ControlError::Busy { id: *id, kind, node });
-            }
-            if meets && !is_urgent(running) {
-                // A step that cannot be cancelled ends first.
-                entry.cancel.send_replace(true);
-            }
-        }
+        admit(&entries, kind, node.as_deref())?;
+
         let id = entries.last_key_value().map_or(1, |(last, _)| last + 1);
         let step = |name| Step { name, state: Progress::Pending, ms: 0, note: None };
         let operation = Operation {
@@ -97,19 +86,18 @@ impl Operations {
             error: None,
             can_cancel: true,
         };
+
         let began = Instant::now();
         let (cancel, cancelled) = watch::channel(false);
         entries.insert(id, Entry { operation, began, step_began: began, waits: false, cancel });
-        let ended = entries.values().filter(|entry| !entry.is_running());
-        let ended: Vec<u64> = ended.map(|entry| entry.operation.id).collect();
-        for old in &ended[..ended.len().saturating_sub(ENDED_MAX)] {
-            entries.remove(old);
-        }
+        remove_oldest_ended(&mut entries);
         Ok(Run { operations: self.clone(), id, cancelled })
     }
 
     /// Cancels an operation.
-    /// Fails if there is no such operation, it has ended, or its step cannot be cancelled.
+    ///
+    /// # Errors
+    /// If there is no such operation, it has ended, or its step cannot be cancelled.
     pub fn cancel(&self, id: u64) -> Result<Operation, ControlError> {
         let entries = self.entries();
         let entry = entries.get(&id).ok_or(ControlError::UnknownOperation(id))?;
@@ -119,33 +107,32 @@ impl Operations {
             )));
         }
         entry.cancel.send_replace(true);
-        Ok(entry.now())
+        Ok(entry.snapshot())
     }
 
-    /// Waits until an operation has ended, no longer than `deadline`, and returns it.
-    pub async fn until_ended(&self, id: u64, deadline: Duration) -> Option<Operation> {
-        self.until(id, deadline, |entry| !entry.is_running()).await
+    /// Waits until an operation has ended, for `timeout` at most, and returns it.
+    pub async fn until_ended(&self, id: u64, timeout: Duration) -> Option<Operation> {
+        self.until(id, timeout, |entry| !entry.is_running()).await
     }
 
-    /// Waits until an operation only waits, or has ended, no longer than `deadline`, and returns it.
-    pub async fn until_waits(&self, id: u64, deadline: Duration) -> Option<Operation> {
-        self.until(id, deadline, |entry| entry.waits || !entry.is_running()).await
+    /// Waits until an operation has ended or is in a step that only waits, for `timeout` at most,
+    /// and returns it.
+    pub async fn until_waits(&self, id: u64, timeout: Duration) -> Option<Operation> {
+        self.until(id, timeout, |entry| entry.waits || !entry.is_running()).await
     }
 
     async fn until(
         &self,
         id: u64,
-        deadline: Duration,
+        timeout: Duration,
         wanted: impl Fn(&Entry) -> bool,
     ) -> Option<Operation> {
         let mut changes = self.entries().get(&id)?.cancel.subscribe();
-        let waiting = async {
-            // The sender goes away with the entry.
-            while self.entries().get(&id).is_some_and(|entry| !wanted(entry))
-                && changes.changed().await.is_ok()
-            {}
-        };
-        tokio::time::timeout(deadline, waiting).await.ok();
+        let is_pending = || self.entries().get(&id).is_some_and(|entry| !wanted(entry));
+
+        // `changed` fails when the entry is removed, which drops the sender.
+        let waiting = async { while is_pending() && changes.changed().await.is_ok() {} };
+        tokio::time::timeout(timeout, waiting).await.ok();
         self.find(id)
     }
 
@@ -154,13 +141,52 @@ impl Operations {
     }
 }
 
+/// Checks that an operation of `kind` may begin on `node`. If it is urgent, cancels the ordinary
+/// operations in its way.
+fn admit(
+    entries: &BTreeMap<u64, Entry>,
+    kind: &str,
+    node: Option<&str>,
+) -> Result<(), ControlError> {
+    for entry in entries.values().filter(|entry| entry.is_running()) {
+        let running = &entry.operation;
+        let is_same_target = running.node.as_deref() == node;
+        let overlaps = is_same_target || running.node.is_none() || node.is_none();
+        if !overlaps {
+            continue;
+        }
+
+        let is_duplicate = is_same_target && running.kind == kind;
+        if is_duplicate || !is_urgent(kind) {
+            let Operation { id, kind, node, .. } = running;
+            return Err(ControlError::Busy { id: *id, kind: kind.clone(), node: node.clone() });
+        }
+
+        // If the current step cannot be cancelled, the operation finishes that step first.
+        if !is_urgent(&running.kind) {
+            entry.cancel.send_replace(true);
+        }
+    }
+    Ok(())
+}
+
+/// Removes the oldest operations that have ended, until [`ENDED_MAX`] of them remain.
+fn remove_oldest_ended(entries: &mut BTreeMap<u64, Entry>) {
+    let ended = entries.values().filter(|entry| !entry.is_running());
+    let ended: Vec<u64> = ended.map(|entry| entry.operation.id).collect();
+
+    for id in &ended[..ended.len().saturating_sub(ENDED_MAX)] {
+        entries.remove(id);
+    }
+}
+
 impl Entry {
     fn is_running(&self) -> bool {
         self.operation.state == Progress::Running
     }
 
-    /// Returns the operation, with the time of its running step.
-    fn now(&self) -> Operation {
+    /// Returns the operation, with the time that its running step has taken so far.
+    fn snapshot(&self) -> Operation {
         let mut operation = self.operation.clone();
         if let Some(step) = running_step(&mut operation) {
             step.ms = self.step_began.elapsed().as_millis() as u64;
@@ -168,9 +194,9 @@ impl Entry {
         operation
     }
 
-    /// Ends the running step.
+    /// Ends the running step, and records how long it took.
     fn end_step(&mut self, state: Progress) {
-        self.operation = self.now();
+        self.operation = self.snapshot();
         self.step_began = Instant::now();
         if let Some(step) = running_step(&mut self.operation) {
             step.state = state;
@@ -203,7 +229,6 @@ pub struct Run {
 
 impl Run {
     /// Begins the next step, unless the operation was cancelled.
-    /// Fails if it was cancelled; the step does not begin.
     pub fn next(&self, cancel: Cancel) -> Result<(), ControlError> {
         if *self.cancelled.borrow() {
             return Err(ControlError::Cancelled);
@@ -218,6 +243,7 @@ impl Run {
             entry.end_step(Progress::Done);
             entry.waits = cancel == Cancel::Now;
             entry.operation.can_cancel = cancel != Cancel::No;
+
             let steps = &mut entry.operation.steps;
             if let Some(step) = steps.iter_mut().find(|step| step.state == Progress::Pending) {
                 step.state = Progress::Running;
@@ -229,7 +255,7 @@ impl Run {
     pub fn note(&self, text: &str) {
         self.change(|entry| {
             if let Some(step) = running_step(&mut entry.operation) {
-                step.note = Some(text.to_owned()).filter(|text| !text.is_empty());
+                step.note = if text.is_empty() { None } else { Some(text.to_owned()) };
             }
         });
     }
@@ -244,20 +270,24 @@ impl Run {
         }
     }
 
-    /// Ends it, unless it has ended: done, cancelled, or failed with `error`.
+    /// Ends the operation as done, cancelled, or failed with `error`. Only the first call counts.
     pub fn end(&self, state: Progress, error: Option<String>) {
         self.change(|entry| {
             if !entry.is_running() {
                 return;
             }
+
             entry.end_step(state);
             let operation = &mut entry.operation;
-            for step in operation.steps.iter_mut().filter(|s| s.state == Progress::Pending) {
+            for step in operation.steps.iter_mut().filter(|step| step.state == Progress::Pending) {
                 step.state = Progress::Cancelled;
             }
-            (operation.state, operation.error) = (state, error);
+
+            operation.state = state;
+            operation.error = error;
             operation.can_cancel = false;
-            // By the monotonic clock, so that it never ends before it began.
+
+            // This uses the monotonic clock, so that an operation never ends before it began.
             let took = entry.began.elapsed().as_millis() as u64;
             operation.ended = Some(operation.started + took);
         });

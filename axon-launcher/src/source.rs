@@ -16,7 +16,7 @@ use std::time::Duration;
 /// How long a node may take to report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What the launcher knows.
+/// The launcher's nodes and operations, as a source for the monitor.
 pub struct Processes {
     pub supervisor: Supervisor,
     pub operations: Operations,
@@ -30,13 +30,20 @@ impl Source for Processes {
     fn ask<'a>(&'a self, name: &'a str, query: Query) -> BoxFuture<'a, Option<Report>> {
         Box::pin(async move {
             let Supervisor { nodes, client, .. } = &self.supervisor;
+
             // A member that the launcher does not run is asked through one that it does.
-            let node = nodes.find(name).ok().or_else(|| nodes.best());
-            let port = node.filter(|node| node.view().status().is_some())?.location.api_port;
-            let (path, query) =
-                (format!("/api/v1/reports/{name}"), serde_json::to_vec(&query).ok()?);
-            let response = client.send(Method::POST, port, &path, query, REPORT_TIMEOUT).await;
-            serde_json::from_slice(&response.ok()?.body).ok()
+            let node = nodes.find(name).ok().or_else(|| nodes.best())?;
+            let has_status = node.view().status().is_some();
+            if !has_status {
+                return None;
+            }
+
+            let port = node.location.api_port;
+            let path = format!("/api/v1/reports/{name}");
+            let body = serde_json::to_vec(&query).ok()?;
+            let response =
+                client.send(Method::POST, port, &path, body, REPORT_TIMEOUT).await.ok()?;
+            serde_json::from_slice(&response.body).ok()
         })
     }
 
@@ -45,7 +52,8 @@ impl Source for Processes {
     }
 
     fn processes(&self) -> Vec<Node> {
-        let (manifest, views) = (self.supervisor.manifest.get(), self.supervisor.nodes.views());
+        let manifest = self.supervisor.manifest.get();
+        let views = self.supervisor.nodes.views();
         let node = |spec: &NodeSpec| Some(node(spec, views.get(spec.name.as_str())?));
         manifest.nodes.iter().filter_map(node).collect()
     }
@@ -59,6 +67,7 @@ impl Source for Processes {
     }
 }
 
+/// Returns a node as the monitor shows it, before its report is added.
 fn node(spec: &NodeSpec, view: &View) -> Node {
     let state = match view.phase {
         Phase::Removed => State::Removed,
@@ -70,6 +79,8 @@ fn node(spec: &NodeSpec, view: &View) -> Node {
         Phase::Stopping { .. } => State::Stopping,
         Phase::Crashed { .. } => State::Crashed,
     };
+    let unexpected_exit = view.last_exit.as_ref().filter(|last| !last.requested);
+
     Node {
         id: spec.name.to_string(),
         managed: true,
@@ -80,7 +91,7 @@ fn node(spec: &NodeSpec, view: &View) -> Node {
         since: view.since,
         desired_running: spec.desired == Desired::Running,
         error: view.error.clone(),
-        exit: view.last_exit.as_ref().filter(|last| !last.wanted).map(|last| last.exit.clone()),
+        exit: unexpected_exit.map(|last| last.exit.clone()),
         failures: view.phase.failures(),
         next_start: view.next_start,
         pid: view.pid,
@@ -118,7 +129,9 @@ mod tests {
             view.phase = phase;
             assert_eq!(node(spec, &view).state, wanted);
         }
-        (view.phase, spec.decommission) = (Phase::Stopped, Some(Decommission::Removing));
+
+        view.phase = Phase::Stopped;
+        spec.decommission = Some(Decommission::Removing);
         assert_eq!(node(spec, &view).state, State::Decommissioning);
     }
 
@@ -127,7 +140,8 @@ mod tests {
         let spec = &Manifest::new(9000, 1).unwrap().nodes[0];
         for wanted in [true, false] {
             let exit = Exit { code: Some(3), text: "ended".to_owned(), at: 0, lines: Vec::new() };
-            let view = View { last_exit: Some(LastExit { exit, wanted }), ..View::default() };
+            let view =
+                View { last_exit: Some(LastExit { exit, requested: wanted }), ..View::default() };
             assert_eq!(node(spec, &view).exit.is_none(), wanted);
         }
     }

@@ -12,11 +12,12 @@
 //! 8 delete its entry in the manifest                 knows nothing of it
 //! ```
 //!
-//! Data is deleted only after the cluster has confirmed the removal. If the cluster rejects it, because it would lose
-//! its quorum, the mark is cleared and the node stays. If there is no response, the removal may have happened: the mark
-//! stays, and the launcher repeats the request.
+//! Data is deleted only after the cluster has confirmed the removal. If the cluster rejects the
+//! removal, because it would lose its quorum, the mark is cleared and the node stays. If there is
+//! no response, the removal may have happened: the mark stays, and the launcher repeats the
+//! request.
 
-use crate::data_dir::manifest::{Decommission, Desired, NodeName};
+use crate::data_dir::manifest::{Decommission, Desired, NodeName, NodeSpec};
 use crate::error::ControlError;
 use crate::supervisor::Supervisor;
 use crate::supervisor::node::NodeHandle;
@@ -33,27 +34,37 @@ const REMOVE_TIMEOUT: Duration = Duration::from_secs(20);
 
 const RETRY_EVERY: Duration = Duration::from_millis(300);
 
-/// Step 1. The caller holds the node's order lock.
+/// Step 1. The caller holds the node's request lock.
 pub async fn mark_removing(supervisor: &Supervisor, name: &NodeName) -> Result<(), ControlError> {
-    // Again: another decommission may have ended since the decision.
+    // Check again: another decommission may have ended since the decision.
     let manifest = supervisor.manifest.get();
     if !manifest.formed || manifest.nodes.len() == 1 {
         let reason = format!("{name} is the last node, or the cluster does not exist yet");
         return Err(ControlError::Rejected(reason));
     }
-    let mark = Some(Decommission::Removing);
-    supervisor
-        .manifest
-        .update_node(name, |node| node.decommission = node.decommission.or(mark))
-        .await
+
+    // An earlier attempt may already have got further.
+    let mark = |spec: &mut NodeSpec| {
+        spec.decommission.get_or_insert(Decommission::Removing);
+    };
+    supervisor.manifest.update_node(name, mark).await
 }
 
-/// Steps 2 to 8; calls `removed` after step 5. The caller holds the node's order lock, and no other node is being
-/// taken down.
+/// Continues the interrupted decommission of the node `name`, unless an operation is in the way.
+pub async fn resume(supervisor: &Supervisor, name: &NodeName) -> Result<(), ControlError> {
+    let node = supervisor.nodes.find(name.as_str())?;
+    let Ok(_taking_down) = supervisor.taking_down.try_lock() else { return Ok(()) };
+    let Ok(_request) = node.request_lock.try_lock() else { return Ok(()) };
+    decommission(supervisor, &node, || {}).await
+}
+
+/// Steps 2 to 8. Calls `on_removed` after step 5.
+///
+/// The caller holds the node's request lock and [`Supervisor::taking_down`].
 pub async fn decommission(
     supervisor: &Supervisor,
     node: &NodeHandle,
-    removed: impl FnOnce() + Send,
+    on_removed: impl FnOnce() + Send,
 ) -> Result<(), ControlError> {
     let name = node.name();
     let manifest = supervisor.manifest.get();
@@ -70,10 +81,11 @@ pub async fn decommission(
             node.until_stopped().await?;
         }
     }
-    removed();
+    on_removed();
+
     delete_directory(supervisor, name).await?;
-    supervisor.manifest.update(|manifest| manifest.nodes.retain(|node| node.name != *name)).await?;
-    supervisor.nodes.remove(name.as_str());
+    supervisor.forget(name).await?;
+
     tracing::info!(node = %name, "deleted");
     let text = format!("{name} was removed from the cluster, and its data was deleted");
     supervisor.events.record(Event::new(Severity::Info, "decommissioned", text).node(name));
@@ -85,8 +97,10 @@ pub async fn delete_directory(
     supervisor: &Supervisor,
     name: &NodeName,
 ) -> Result<(), ControlError> {
-    let (data, name) = (supervisor.data.clone(), name.clone());
+    let data = supervisor.data.clone();
+    let name = name.clone();
     let cluster = supervisor.manifest.get().cluster_id;
+
     tokio::task::spawn_blocking(move || {
         data.retire(&name, cluster)?;
         data.empty_trash(&name)
@@ -97,63 +111,80 @@ pub async fn delete_directory(
 
 /// Steps 2 to 4.
 async fn remove_and_stop(supervisor: &Supervisor, node: &NodeHandle) -> Result<(), ControlError> {
-    let name = node.name();
     // A node without data never joined.
-    if node.view().pid.is_none() && !supervisor.data.holds_replica(name) {
+    if node.view().pid.is_none() && !supervisor.data.holds_replica(node.name()) {
         return Ok(());
     }
+
     if let Err(error) = remove(supervisor, node).await {
-        // While the launcher stops its nodes, they do not respond: that is no decision.
-        let decided = matches!(error, ControlError::Rejected(_) | ControlError::Unavailable(_));
-        if decided && supervisor.nodes.check_open().is_ok() {
-            supervisor.manifest.update_node(name, |node| node.decommission = None).await?;
-            // When a restart of the launcher interrupted the decommission, the node is not started yet.
-            let manifest = supervisor.manifest.get();
-            if manifest.node(name).is_some_and(|node| node.desired == Desired::Running) {
-                node.start().await;
-            }
+        // While the launcher stops its nodes, none of them responds. That is no reason to give up:
+        // the next launcher continues.
+        let is_not_removed =
+            matches!(error, ControlError::Rejected(_) | ControlError::Unavailable(_));
+        if is_not_removed && supervisor.nodes.check_open().is_ok() {
+            abandon(supervisor, node).await?;
         }
         return Err(error);
     }
+
     node.stop().await;
     node.until_stopped().await?;
-    // It was removed once, so the mark stays, whatever the response.
+
+    // The node was removed once, so the mark stays, whatever the response.
     remove(supervisor, node).await.map_err(|error| {
         ControlError::OutcomeUnknown(format!("{error}. The launcher keeps retrying"))
     })
 }
 
-/// Removes every member that is this node: by its known ids, and by its name.
+/// Clears the mark of a node that stays a member, and makes sure that it runs if it should.
+async fn abandon(supervisor: &Supervisor, node: &NodeHandle) -> Result<(), ControlError> {
+    supervisor.manifest.update_node(node.name(), |spec| spec.decommission = None).await?;
+
+    // If a restart of the launcher interrupted the decommission, the node may not be started yet.
+    let manifest = supervisor.manifest.get();
+    if manifest.node(node.name()).is_some_and(|spec| spec.desired == Desired::Running) {
+        node.start().await;
+    }
+    Ok(())
+}
+
+/// Removes `node` from the membership, retrying for up to [`REMOVE_TIMEOUT`].
 async fn remove(supervisor: &Supervisor, node: &NodeHandle) -> Result<(), ControlError> {
-    let name = node.name();
     let deadline = Instant::now() + REMOVE_TIMEOUT;
-    let mut sent = false;
-    loop {
+
+    // Once an attempt may have succeeded, a later rejection no longer proves that nothing changed.
+    let mut may_be_removed = false;
+    let reason = loop {
         let reason = match try_remove(supervisor, node).await {
             Ok(()) => return Ok(()),
-            Err(rejected @ ControlError::Rejected(_)) if !sent => return Err(rejected),
+            Err(rejected @ ControlError::Rejected(_)) if !may_be_removed => return Err(rejected),
             Err(reason) => reason,
         };
-        sent |= matches!(reason, ControlError::OutcomeUnknown(_));
-        if Instant::now() < deadline {
-            tokio::time::sleep(RETRY_EVERY).await;
-        } else if sent {
-            return Err(ControlError::OutcomeUnknown(format!(
-                "the outcome of removing {name} is unknown: {reason}. The launcher keeps retrying"
-            )));
-        } else {
-            return Err(ControlError::Unavailable(format!(
-                "{name} cannot be removed now: {reason}. Nothing was changed"
-            )));
+        may_be_removed |= matches!(reason, ControlError::OutcomeUnknown(_));
+
+        if Instant::now() >= deadline {
+            break reason;
         }
+        tokio::time::sleep(RETRY_EVERY).await;
+    };
+
+    let name = node.name();
+    if may_be_removed {
+        Err(ControlError::OutcomeUnknown(format!(
+            "the outcome of removing {name} is unknown: {reason}. The launcher keeps retrying"
+        )))
+    } else {
+        Err(ControlError::Unavailable(format!(
+            "{name} cannot be removed now: {reason}. Nothing was changed"
+        )))
     }
 }
 
-/// Requests the removal from one node after the other, until one decides.
+/// Requests the removal from each other node in turn, the leader first, until one decides.
 async fn try_remove(supervisor: &Supervisor, node: &NodeHandle) -> Result<(), ControlError> {
     let reason = "no other node of the cluster is online and ready".to_owned();
     let mut outcome = Err(ControlError::Unavailable(reason));
-    // The leader first, and never the node itself.
+
     for other in supervisor.nodes.ready().iter().filter(|other| other.name() != node.name()) {
         outcome = remove_through(supervisor, node, other.location.api_port).await;
         if matches!(outcome, Ok(()) | Err(ControlError::Rejected(_))) {
@@ -163,18 +194,22 @@ async fn try_remove(supervisor: &Supervisor, node: &NodeHandle) -> Result<(), Co
     outcome
 }
 
+/// Asks the node at `port` to remove every member that has the name or a known id of `node`.
 async fn remove_through(
     supervisor: &Supervisor,
     node: &NodeHandle,
     port: u16,
 ) -> Result<(), ControlError> {
-    let found = supervisor.client.get::<Members>(port, "/v1/members").await;
-    let found = found.map_err(ControlError::Unavailable)?;
-    let named = found.members.iter().filter(|member| member.name == node.name().as_str());
-    // The list may lag; the known ids do not depend on it.
-    let saved = supervisor.manifest.get().node(node.name()).and_then(|node| node.node_id);
-    let known = saved.into_iter().chain(node.view().node_id);
-    for id in known.chain(named.map(|member| member.id)).collect::<BTreeSet<NodeId>>() {
+    let listed = supervisor.client.get::<Members>(port, "/v1/members").await;
+    let listed = listed.map_err(ControlError::Unavailable)?;
+    let named = listed.members.iter().filter(|member| member.name == node.name().as_str());
+    let mut ids: BTreeSet<NodeId> = named.map(|member| member.id).collect();
+
+    // The list may lag, so the ids that the launcher knows are removed in any case.
+    ids.extend(supervisor.manifest.get().node(node.name()).and_then(|spec| spec.node_id));
+    ids.extend(node.view().node_id);
+
+    for id in ids {
         let path = format!("/v1/members/{id}");
         supervisor.client.change(Method::DELETE, port, &path, String::new()).await?;
     }

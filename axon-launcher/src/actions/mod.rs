@@ -1,8 +1,12 @@
-//! Operator actions: checked against the quorum ([`plan`](axon_dashboard::plan)), run as operations ([`steps`], [`rolling_restart`],
-//! [`decommission`]), and recorded as events. [`recover`] works offline, on a stopped cluster.
+//! The actions that operators request.
 //!
-//! * A dry run and the action use the same decision, and the action repeats it right before it takes a node down.
-//! * Every request is an event with its actor, whether it was started or rejected.
+//! An action is checked against the quorum ([`plan`](axon_dashboard::plan)), runs as an operation
+//! ([`steps`], [`rolling_restart`], [`decommission`]), and is recorded as an event. [`recover`]
+//! works offline, on a stopped cluster.
+//!
+//! * A dry run and the action use the same decision, and the action repeats that decision right
+//!   before it takes a node down.
+//! * Every request is recorded with its actor, whether it was started or rejected.
 //! * An operation continues when the client disconnects: it must not be left half done.
 
 pub mod decommission;
@@ -12,12 +16,14 @@ pub mod steps;
 
 use crate::data_dir::manifest::{Manifest, NODES_MAX, NodeName, NodeSpec};
 use crate::error::ControlError;
-use crate::operations::{Operations, Run};
+use crate::operations::{Operations, Run, is_urgent};
 use crate::supervisor::node::NodeHandle;
 use crate::supervisor::{Supervisor, slot_is_free};
 use axon_dashboard::Monitor;
+use axon_dashboard::events::EventLog;
 use axon_dashboard::plan::{Action, decide_rolling, rolling_order};
 use axon_dashboard::wire::{DryRun, Event, Operation, Progress, Severity};
+use serde::Deserialize;
 use std::sync::Arc;
 use std::time::Duration;
 use steps::{cluster_state, decide_now};
@@ -29,27 +35,51 @@ const QUEUE_TIMEOUT: Duration = Duration::from_mins(1);
 /// Longer than any operation that does more than wait.
 const WORK_TIMEOUT: Duration = Duration::from_mins(2);
 
+/// What a request does if another operation is running on its node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum IfBusy {
+    Fail,
+    /// Waits until that operation ends, or cancels it once it only waits.
+    Wait,
+}
+
+/// The membership that a new node should reach.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum NewMembership {
+    /// The node joins as a learner, and the cluster promotes it.
+    #[default]
+    Voter,
+    /// The node stays a learner until it is promoted on request.
+    Learner,
+}
+
 /// An operation that was started.
 #[derive(Debug)]
 pub struct Started {
-    /// The operation, as it was then.
+    /// The operation, as it was at its start.
     pub operation: Operation,
     /// Its task; `None` when another request started it.
-    end: Option<JoinHandle<Result<(), ControlError>>>,
+    task: Option<JoinHandle<Result<(), ControlError>>>,
     operations: Operations,
 }
 
 impl Started {
-    /// Waits until the operation is done, or only waits, such as for a started node to be ready.
+    /// Waits until the operation has ended, or has reached a step that only waits, such as for a
+    /// started node to be ready.
     pub async fn done(self) -> Result<(), ControlError> {
         let operation = self.operations.until_waits(self.operation.id, WORK_TIMEOUT).await;
-        match (operation, self.end) {
-            (Some(Operation { state: Progress::Running, .. }), _) => Ok(()),
-            (_, Some(end)) => end.await?,
-            (Some(Operation { error: Some(error), .. }), None) => {
-                Err(ControlError::Internal(error))
-            }
-            (_, None) => Ok(()),
+        if operation.as_ref().is_some_and(|operation| operation.state == Progress::Running) {
+            return Ok(());
+        }
+
+        // Only the task has the typed error. The operation has just its text.
+        if let Some(task) = self.task {
+            return task.await?;
+        }
+        match operation.and_then(|operation| operation.error) {
+            Some(error) => Err(ControlError::Internal(error)),
+            None => Ok(()),
         }
     }
 }
@@ -65,111 +95,132 @@ pub struct Actions {
 impl Actions {
     /// Returns what an action would do now.
     pub async fn dry_run(&self, action: Action, name: &NodeName) -> Result<DryRun, ControlError> {
-        Ok(decide_now(self, action, name).await?.0)
+        let (dry_run, _) = decide_now(self, action, name).await?;
+        Ok(dry_run)
     }
 
     /// Returns what a rolling restart would do now.
     pub async fn dry_rolling_restart(&self) -> DryRun {
-        decide_rolling(&cluster_state(self).await).0
+        let (dry_run, _) = decide_rolling(&cluster_state(self).await);
+        dry_run
     }
 
-    /// Starts an action on a node. With `queue`, it waits for the node's running operation instead of failing. Fails if
-    /// there is no such node, another operation is in progress, or the action is unsafe.
+    /// Starts an action on a node.
+    ///
+    /// # Errors
+    /// If there is no such node, another operation is in progress, or the action is unsafe.
     pub async fn act(
         &self,
         action: Action,
         name: &NodeName,
         actor: &str,
-        queue: bool,
+        if_busy: IfBusy,
     ) -> Result<Started, ControlError> {
         let nodes = &self.supervisor.nodes;
-        if !matches!(action, Action::Stop | Action::Kill) {
+        if !is_urgent(action.as_str()) {
             nodes.check_open()?;
-            if queue {
+            if if_busy == IfBusy::Wait {
                 self.until_idle(name).await;
             }
         }
-        // The operation before may have removed it.
+
+        // The node is looked up after the wait, because the earlier operation may have removed it.
         let node = nodes.find(name.as_str())?;
         let (decision, checked) = decide_now(self, action, name).await?;
-        let verb =
-            if action == Action::Transfer { "transfer leadership to" } else { action.as_str() };
-        let what = format!("{verb} {name}");
+
+        let what = match action {
+            Action::Transfer => format!("transfer leadership to {name}"),
+            _ => format!("{} {name}", action.as_str()),
+        };
         let request = Request::new(action.as_str(), what, Some(name), actor);
-        self.check(&request, checked.map_err(Into::into))?;
+        checked.map_err(|rejection| self.reject(&request, rejection.into()))?;
+
         let actions = self.clone();
         self.start(request, decision.steps.clone(), |run| async move {
             steps::execute(&actions, action, &node, &decision, &run).await
         })
     }
 
-    /// Starts a rolling restart. Fails if another operation is in progress, or the restart is unsafe.
+    /// Starts a rolling restart.
+    ///
+    /// # Errors
+    /// If another operation is in progress, or the restart is unsafe.
     pub async fn rolling_restart(&self, actor: &str) -> Result<Started, ControlError> {
         self.supervisor.nodes.check_open()?;
         let cluster = cluster_state(self).await;
         let (decision, checked) = decide_rolling(&cluster);
+
         let what = "restart all nodes, one at a time".to_owned();
         let request = Request::new("rolling_restart", what, None, actor);
-        self.check(&request, checked.map_err(Into::into))?;
+        checked.map_err(|rejection| self.reject(&request, rejection.into()))?;
+
         let order: Vec<String> =
             rolling_order(&cluster).iter().map(|node| node.name.clone()).collect();
-        let (actions, actor) = (self.clone(), actor.to_owned());
+        let actions = self.clone();
+        let actor = actor.to_owned();
         self.start(request, decision.steps, |run| async move {
             rolling_restart::run(&actions, &order, &actor, &run).await
         })
     }
 
-    /// Starts to add a node. It joins as a learner, and the cluster promotes it unless it is to stay a `learner`. Fails
-    /// if the name is taken, there are too many nodes, or another operation is in progress.
+    /// Starts to add a node.
+    ///
+    /// # Errors
+    /// If the name is taken, there are too many nodes, or another operation is in progress.
     pub async fn add(
         &self,
         name: &NodeName,
-        learner: bool,
+        membership: NewMembership,
         actor: &str,
     ) -> Result<Started, ControlError> {
         self.supervisor.nodes.check_open()?;
         let request = Request::new("add", format!("add {name}"), Some(name), actor);
-        let node = self.check(&request, self.create_node(name, learner).await)?;
+        let created = self.create_node(name, membership).await;
+        let node = created.map_err(|error| self.reject(&request, error))?;
+
         let mut steps = vec![
             format!("start {name}"),
             format!("wait until {name} has joined as a learner"),
             format!("wait until {name} has caught up"),
         ];
-        if !learner {
+        if membership == NewMembership::Voter {
             steps.push(format!("wait until {name} is a voter"));
         }
+
         let actions = self.clone();
         let started = self.start(request, steps, |run| async move {
-            steps::add(&actions, &node, learner, &run).await
+            steps::add(&actions, &node, membership, &run).await
         });
+
+        // If a rolling restart is in the way, the node was never started, and is simply forgotten.
         if started.is_err() {
-            // A rolling restart is in progress. The node was not started.
-            let keeps = |node: &NodeSpec| node.name != *name;
-            self.supervisor.manifest.update(|manifest| manifest.nodes.retain(keeps)).await?;
-            self.supervisor.nodes.remove(name.as_str());
+            self.supervisor.forget(name).await?;
         }
         started
     }
 
-    /// Adds a node to the manifest.
+    /// Adds a node to the manifest and supervises it, without starting it.
     async fn create_node(
         &self,
         name: &NodeName,
-        learner: bool,
+        membership: NewMembership,
     ) -> Result<NodeHandle, ControlError> {
         let Supervisor { data, manifest, .. } = &self.supervisor;
-        let exists = data.found_nodes()?.contains(&name.to_string());
-        // Whoever started it: a decommission removes members by their name.
+        let has_directory = data.found_nodes()?.contains(&name.to_string());
+
+        // Members that the launcher does not run count, too. A decommission removes members by
+        // name, so deleting the new node would remove its namesake.
         let is_member = cluster_state(self).await.node(name.as_str()).is_some();
+
         let create = |manifest: &mut Manifest| {
             let rejected = |reason: String| Err(ControlError::Rejected(reason));
             if is_member || manifest.node(name).is_some() {
                 return rejected(format!("node {name} already exists"));
             }
-            if exists {
+            if has_directory {
                 return rejected(format!(
-                    "the directory nodes/{name} already exists but belongs to no node of this cluster; move the \
-                     directory away first"
+                    "the directory nodes/{name} already exists but belongs to no node of this \
+                     cluster; move the directory away first"
                 ));
             }
             if manifest.nodes.len() >= NODES_MAX {
@@ -178,13 +229,18 @@ impl Actions {
             let Some(port) = manifest.free_slot(slot_is_free) else {
                 return rejected("no free ports for another node".to_owned());
             };
-            let node = NodeSpec { learner, ..NodeSpec::new(name.clone(), port) };
-            manifest.nodes.push(node.clone());
-            Ok(node)
+
+            let learner = membership == NewMembership::Learner;
+            let spec = NodeSpec { learner, ..NodeSpec::new(name.clone(), port) };
+            manifest.nodes.push(spec.clone());
+            Ok(spec)
         };
-        Ok(self.supervisor.supervise(&manifest.edit(create).await?))
+
+        let spec = manifest.edit(create).await?;
+        Ok(self.supervisor.supervise(&spec))
     }
 
+    /// Begins an operation with these `steps`, and runs `work` in a task of its own.
     fn start<F, Fut>(
         &self,
         request: Request,
@@ -197,68 +253,71 @@ impl Actions {
     {
         let Request { kind, node, actor, what } = request.clone();
         let operations = self.operations.clone();
+
         let run = match operations.begin(kind, node, actor, steps) {
             Ok(run) => Arc::new(run),
-            // The node is being stopped already: wait for the same end.
+            // The node is already being stopped or killed, so this request shares that operation.
             Err(ControlError::Busy { id, kind: running, .. })
-                if running == kind && matches!(kind, "stop" | "kill") =>
+                if running == kind && is_urgent(kind) =>
             {
                 let operation = operations.find(id).ok_or(ControlError::UnknownOperation(id))?;
-                return Ok(Started { operation, end: None, operations });
+                return Ok(Started { operation, task: None, operations });
             }
-            Err(error) => return self.check(&request, Err(error)),
+            Err(error) => return Err(self.reject(&request, error)),
         };
-        let id = run.id;
+
         let events = self.supervisor.events.clone();
-        let text = format!("asked to {what} (operation {id})");
+        let text = format!("asked to {what} (operation {})", run.id);
         events.record(request.event(Severity::Info, kind, text));
-        let operation = operations.find(id).expect("the operation has just begun");
+
+        let operation = operations.find(run.id).expect("the operation has just begun");
         let work = work(Arc::clone(&run));
-        let end = tokio::spawn(async move {
-            let done = work.await;
-            let record = |severity, result: &str| {
-                let text = format!("operation {id} ({what}) {result}");
-                events.record(request.event(severity, "operation", text));
-            };
-            match &done {
-                Ok(()) => run.end(Progress::Done, None),
-                Err(ControlError::Cancelled) => {
-                    run.end(Progress::Cancelled, None);
-                    record(Severity::Warning, "was cancelled");
-                }
-                Err(error) => {
-                    run.end(Progress::Failed, Some(error.to_string()));
-                    record(Severity::Error, &format!("failed: {error}"));
-                }
-            }
-            done
+        let task = tokio::spawn(async move {
+            let outcome = work.await;
+            finish(&run, &request, &outcome, &events);
+            outcome
         });
-        Ok(Started { operation, end: Some(end), operations })
+        Ok(Started { operation, task: Some(task), operations })
     }
 
-    /// Waits for the running operation on a node; cancels it where it only waits.
+    /// Waits for the running operation on a node, and cancels it once it only waits.
     async fn until_idle(&self, name: &NodeName) {
         let running = self.operations.list().into_iter().find(|operation| {
             operation.node.as_deref() == Some(name.as_str()) && operation.state == Progress::Running
         });
         let Some(running) = running else { return };
+
+        // Cancelling fails if the operation has ended in the meantime.
         self.operations.until_waits(running.id, QUEUE_TIMEOUT).await;
-        // This fails if it has ended in the meantime.
         self.operations.cancel(running.id).ok();
         self.operations.until_ended(running.id, QUEUE_TIMEOUT).await;
     }
 
-    /// Records the rejection of a request.
-    fn check<T>(
-        &self,
-        request: &Request,
-        result: Result<T, ControlError>,
-    ) -> Result<T, ControlError> {
-        result.inspect_err(|error| {
-            let text = format!("asked to {}: rejected, {error}", request.what);
-            let event = request.event(Severity::Warning, request.kind, text);
-            self.supervisor.events.record(event);
-        })
+    /// Records that `request` is rejected with `error`, and returns the error.
+    fn reject(&self, request: &Request, error: ControlError) -> ControlError {
+        let text = format!("asked to {}: rejected, {error}", request.what);
+        self.supervisor.events.record(request.event(Severity::Warning, request.kind, text));
+        error
+    }
+}
+
+/// Ends the operation of `request` with its `outcome`. Records an event unless it has succeeded.
+fn finish(run: &Run, request: &Request, outcome: &Result<(), ControlError>, events: &EventLog) {
+    let record = |severity, result: &str| {
+        let text = format!("operation {} ({}) {result}", run.id, request.what);
+        events.record(request.event(severity, "operation", text));
+    };
+
+    match outcome {
+        Ok(()) => run.end(Progress::Done, None),
+        Err(ControlError::Cancelled) => {
+            run.end(Progress::Cancelled, None);
+            record(Severity::Warning, "was cancelled");
+        }
+        Err(error) => {
+            run.end(Progress::Failed, Some(error.to_string()));
+            record(Severity::Error, &format!("failed: {error}"));
+        }
     }
 }
 

@@ -1,18 +1,20 @@
-//! `axon-launcher recover`: creates a new cluster from the survivor of one that lost its majority permanently.
+//! `axon-launcher recover`: creates a new cluster from a survivor of one that has lost its majority
+//! permanently.
 //!
-//! `axon-server recover` changes the replica. This module changes the launcher's files. Each step is durable before the
-//! next one, and is idempotent:
+//! `axon-server recover` changes the replica, and this module changes the launcher's files. Each
+//! step is idempotent, and is durable before the next one begins:
 //!
 //! ```text
-//! 1 recovery.json             the lost cluster and the survivor; from here on the launcher refuses to start
-//! 2 axon-server recover       creates a new cluster from the survivor, unless that is done
-//! 3 before-recovery-N/NAME    the directories of the other nodes, moved there unchanged
-//! 4 the survivor's marker     names the new cluster
-//! 5 cluster.json              the new cluster with the same nodes; those without a directory will join
+//! 1 recovery.json           names the lost cluster and the survivor; the launcher refuses to start
+//! 2 axon-server recover     creates a new cluster from the survivor, unless that is done
+//! 3 before-recovery-N/NAME  the directories of the other nodes, moved there unchanged
+//! 4 the survivor's marker   names the new cluster
+//! 5 cluster.json            the new cluster with the same nodes; those without data will join
 //! 6 recovery.json is deleted
 //! ```
 //!
-//! The launcher's lock is held throughout, and the server rejects a directory whose node still runs.
+//! The launcher's lock is held throughout, and the server rejects a directory whose node is still
+//! running.
 
 use crate::data_dir::DataDir;
 use crate::data_dir::manifest::{Desired, Manifest, NodeName};
@@ -21,7 +23,6 @@ use axon_core::{ClusterId, NodeId};
 use axon_dashboard::files::{if_exists, replace_file, sync_directory};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use std::ffi::OsString;
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -38,32 +39,47 @@ struct Plan {
     keep: String,
 }
 
+/// The cluster that a recovery has created.
+#[derive(Debug, Clone, Copy)]
+struct NewCluster {
+    id: ClusterId,
+    /// The survivor's id in it.
+    survivor_id: NodeId,
+}
+
 /// Checks that no recovery was interrupted.
 pub fn check_finished(data: &DataDir) -> Result<(), StartError> {
     let Some(plan) = read_plan(data)? else { return Ok(()) };
-    let (root, lost) = (data.root().display(), plan.lost);
+
+    let root = data.root().display();
+    let lost = plan.lost;
     Err(format!(
-        "a recovery was interrupted in {root}; finish it with: axon-launcher recover --data-dir {root} --yes {lost}"
+        "a recovery was interrupted in {root}; finish it with: axon-launcher recover --data-dir \
+         {root} --yes {lost}"
     )
     .into())
 }
 
-/// Shows what is left of the cluster in `root`. With the id of the lost cluster as `confirmation`, creates a new
-/// cluster from it. Starts nothing.
+/// Shows what is left of the cluster in `root`. With the id of the lost cluster as `confirmation`,
+/// creates a new cluster from it instead. Starts no node.
 pub fn run(root: &Path, server: &Path, confirmation: Option<&str>) -> Result<ExitCode, StartError> {
     if !root.join("cluster.json").is_file() {
         let root = root.display();
         return Err(format!("there is no cluster in {root}: choose another --data-dir").into());
     }
+
     let data = DataDir::open(root)?;
     let manifest = Manifest::load(&data.manifest())?.ok_or("cluster.json is missing")?;
     let plan = read_plan(&data)?;
+
     let Some(confirmation) = confirmation else {
         show(&data, server, &survivors(&data, &manifest, plan.as_ref())?)?;
         return Ok(ExitCode::SUCCESS);
     };
     let confirmation =
         confirmation.parse::<ClusterId>().map_err(|error| format!("--yes: {error}"))?;
+
+    // An interrupted recovery continues with its saved plan.
     let plan = match plan {
         Some(plan) => plan,
         None => create_plan(&data, server, &manifest, confirmation)?,
@@ -71,12 +87,17 @@ pub fn run(root: &Path, server: &Path, confirmation: Option<&str>) -> Result<Exi
     if plan.lost != confirmation {
         return Err(format!("the lost cluster is {}, not {confirmation}", plan.lost).into());
     }
-    let (cluster, id) = create_cluster(&data, server, &plan)?;
-    update_files(&data, manifest, &plan, cluster, id)?;
+
+    let cluster = create_cluster(&data, server, &plan)?;
+    update_files(&data, manifest, &plan, cluster)?;
+
     print(&format!(
-        "Done: {} is the first member of the new cluster {cluster}, with the id {id}. The directories of the \
-         other nodes are in {}.\nStart axon-launcher as usual: the other nodes join with empty directories.\n",
+        "Done: {} is the first member of the new cluster {}, with the id {}. The directories of the \
+         other nodes are in {}.\n\
+         Start axon-launcher as usual: the other nodes join with empty directories.\n",
         plan.survivor,
+        cluster.id,
+        cluster.survivor_id,
         data.root().join(&plan.keep).display()
     ))?;
     Ok(ExitCode::SUCCESS)
@@ -91,6 +112,7 @@ fn survivors(
     if let Some(plan) = plan {
         return Ok(vec![data.replica(&plan.survivor)]);
     }
+
     let nodes = manifest.nodes.iter().filter(|node| data.holds_replica(&node.name));
     let survivors: Vec<PathBuf> = nodes.map(|node| data.replica(&node.name)).collect();
     if survivors.is_empty() {
@@ -99,24 +121,30 @@ fn survivors(
     Ok(survivors)
 }
 
+/// Prints the server's findings about `directories`, and how to recover if that is needed.
 fn show(data: &DataDir, server: &Path, directories: &[PathBuf]) -> Result<(), StartError> {
+    // The server's text ends with its own command for the next step, which does not apply here.
     let text = run_server(server, directories, &[])?;
-    // The next step is another one than without a launcher.
-    let (text, _) = text.split_once("\nNothing was changed.").unwrap_or((&text, ""));
-    let document = survey(server, directories, &[])?;
-    let id = text_field(&document, "cluster_id")?;
-    print(text)?;
-    if document["majority"] == true && document["unfinished"] != true {
+    let (findings, _) = text.split_once("\nNothing was changed.").unwrap_or((&text, ""));
+
+    let report = run_server_json(server, directories, &[])?;
+    let id = text_field(&report, "cluster_id")?;
+    print(findings)?;
+
+    let is_intact = report["majority"] == true && report["unfinished"] != true;
+    if is_intact {
         return Ok(());
     }
+
     let root = data.root().display();
     print(&format!(
-        "\nNothing was changed. To create a new cluster from it:\n\n  axon-launcher recover --data-dir {root} --yes {id}\n"
+        "\nNothing was changed. To create a new cluster from it:\n\n  \
+         axon-launcher recover --data-dir {root} --yes {id}\n"
     ))?;
     Ok(())
 }
 
-/// Selects the survivor and saves the plan.
+/// Step 1: selects the survivor and saves the plan.
 fn create_plan(
     data: &DataDir,
     server: &Path,
@@ -130,72 +158,80 @@ fn create_plan(
         )
         .into());
     }
-    let document = survey(server, &survivors(data, manifest, None)?, &[])?;
-    if document["majority"] == true {
+
+    let report = run_server_json(server, &survivors(data, manifest, None)?, &[])?;
+    if report["majority"] == true {
         return Err(
             "a majority of the cluster is intact: start axon-launcher; no data is lost".into()
         );
     }
+
     let best =
-        text_field(&document, "best").map_err(|_| "no usable node directory: restore a backup")?;
-    let mut nodes = manifest.nodes.iter();
-    let survivor = nodes.find(|node| data.replica(&node.name) == Path::new(best));
-    let survivor = survivor.ok_or_else(|| format!("{best} belongs to no node"))?.name.clone();
-    let names = (1_u32..).map(|number| format!("before-recovery-{number}"));
-    let mut free = names.filter(|name| !data.root().join(name).exists());
-    let keep = free.next().expect("the range is unbounded");
-    let plan = Plan { lost: confirmation, survivor, keep };
+        text_field(&report, "best").map_err(|_| "no usable node directory: restore a backup")?;
+    let survivor = manifest.nodes.iter().find(|node| data.replica(&node.name) == Path::new(best));
+    let survivor = survivor.ok_or_else(|| format!("{best} belongs to no node"))?;
+
+    let mut names = (1_u32..).map(|number| format!("before-recovery-{number}"));
+    let keep = names.find(|name| !data.root().join(name).exists()).expect("the range is unbounded");
+
+    let plan = Plan { lost: confirmation, survivor: survivor.name.clone(), keep };
     let bytes = serde_json::to_vec_pretty(&plan).expect("a plan has only string keys");
     let path = plan_path(data);
     replace_file(&path, &bytes).map_err(at(&path))?;
     Ok(plan)
 }
 
-/// Creates the new cluster, unless it exists. Returns its id and the survivor's.
-fn create_cluster(
-    data: &DataDir,
-    server: &Path,
-    plan: &Plan,
-) -> Result<(ClusterId, NodeId), StartError> {
+/// Step 2: creates the new cluster, unless an interrupted recovery has already done so.
+fn create_cluster(data: &DataDir, server: &Path, plan: &Plan) -> Result<NewCluster, StartError> {
     let directory = [data.replica(&plan.survivor)];
-    let mut document = survey(server, &directory, &[])?;
     let lost = plan.lost.to_string();
-    let recovered = if text_field(&document, "cluster_id")? == lost {
-        // Before the plan was saved, it was checked that there is no majority.
-        document = survey(server, &directory, &["--force", "--yes", &lost])?;
-        &document["recovered"]
-    } else {
-        document["replicas"][0]["cluster_id"] = document["cluster_id"].clone();
-        &document["replicas"][0]
-    };
-    let id = recovered["id"].as_u64().ok_or("axon-server recover returned no new id")?;
-    Ok((text_field(recovered, "cluster_id")?.parse()?, NodeId(id)))
+
+    let report = run_server_json(server, &directory, &[])?;
+    if text_field(&report, "cluster_id")? != lost {
+        return NewCluster::parse(&report, &report["replicas"][0]);
+    }
+
+    // `--force` is safe: `create_plan` has checked all directories, and found no majority.
+    let report = run_server_json(server, &directory, &["--force", "--yes", &lost])?;
+    NewCluster::parse(&report["recovered"], &report["recovered"])
 }
 
-/// Updates the launcher's files to the new cluster.
+impl NewCluster {
+    /// Reads the ids from the objects in the server's output that describe the `cluster` and the
+    /// `survivor`.
+    fn parse(cluster: &Value, survivor: &Value) -> Result<Self, StartError> {
+        let node_id = survivor["id"].as_u64().ok_or("axon-server recover returned no new id")?;
+        let id = text_field(cluster, "cluster_id")?.parse()?;
+        Ok(Self { id, survivor_id: NodeId(node_id) })
+    }
+}
+
+/// Steps 3 to 6: updates the launcher's files to the new cluster.
 fn update_files(
     data: &DataDir,
     mut manifest: Manifest,
     plan: &Plan,
-    cluster: ClusterId,
-    id: NodeId,
+    cluster: NewCluster,
 ) -> Result<(), StartError> {
     for node in manifest.nodes.iter().filter(|node| node.name != plan.survivor) {
         data.set_aside(&node.name, plan.lost, &plan.keep)?;
     }
-    data.update_marker(&plan.survivor, plan.lost, cluster)?;
-    // Interrupted decommissions are done.
+    data.update_marker(&plan.survivor, plan.lost, cluster.id)?;
+
+    // Only the survivor is a member of the new cluster, so other decommissions are complete.
     manifest.nodes.retain(|node| node.name == plan.survivor || node.decommission.is_none());
     for node in &mut manifest.nodes {
-        let survives = node.name == plan.survivor;
-        node.node_id = survives.then_some(id);
         node.decommission = None;
-        if survives {
+        if node.name == plan.survivor {
+            node.node_id = Some(cluster.survivor_id);
             node.desired = Desired::Running;
+        } else {
+            node.node_id = None;
         }
     }
-    manifest.cluster_id = cluster;
+    manifest.cluster_id = cluster.id;
     manifest.save(&data.manifest())?;
+
     fs::remove_file(plan_path(data))?;
     Ok(sync_directory(data.root())?)
 }
@@ -211,17 +247,26 @@ fn read_plan(data: &DataDir) -> Result<Option<Plan>, StartError> {
     Ok(Some(plan.map_err(|error| format!("{}: {error}", path.display()))?))
 }
 
-/// Runs `axon-server recover`, and returns what it found and did.
-fn survey(server: &Path, directories: &[PathBuf], confirmation: &[&str]) -> Result<Value, String> {
-    let text = run_server(server, directories, &[&["--json"], confirmation].concat())?;
+/// Runs `axon-server recover --json`, and returns its report of what it found and did.
+fn run_server_json(
+    server: &Path,
+    directories: &[PathBuf],
+    flags: &[&str],
+) -> Result<Value, String> {
+    let text = run_server(server, directories, &[&["--json"], flags].concat())?;
     serde_json::from_str(&text).map_err(|error| format!("axon-server recover: {error}"))
 }
 
-fn run_server(server: &Path, directories: &[PathBuf], more: &[&str]) -> Result<String, String> {
-    let named = directories.iter().flat_map(|path| [OsString::from("--data-dir"), path.into()]);
+/// Runs `axon-server recover` on `directories`, and returns its output or its error message.
+fn run_server(server: &Path, directories: &[PathBuf], flags: &[&str]) -> Result<String, String> {
     let mut command = Command::new(server);
-    let output = command.arg("recover").args(named).args(more).output();
-    let output = output.map_err(|error| format!("{}: {error}", server.display()))?;
+    command.arg("recover");
+    for directory in directories {
+        command.arg("--data-dir").arg(directory);
+    }
+    command.args(flags);
+    let output = command.output().map_err(|error| format!("{}: {error}", server.display()))?;
+
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
     if output.status.success() {
         return Ok(text(&output.stdout));
@@ -230,8 +275,8 @@ fn run_server(server: &Path, directories: &[PathBuf], more: &[&str]) -> Result<S
     Err(error.strip_prefix("axon-server: ").unwrap_or(&error).to_owned())
 }
 
-fn text_field<'a>(document: &'a Value, name: &str) -> Result<&'a str, String> {
-    document[name].as_str().ok_or_else(|| format!("axon-server recover returned no {name}"))
+fn text_field<'a>(object: &'a Value, name: &str) -> Result<&'a str, String> {
+    object[name].as_str().ok_or_else(|| format!("axon-server recover returned no {name}"))
 }
 
 fn print(text: &str) -> io::Result<()> {

@@ -2,12 +2,13 @@
 
 use super::Actions;
 use super::steps::{
-    POLL_EVERY, READY_TIMEOUT, bring_up, cluster_state, is_ready, take_down, until_shown,
+    POLL_EVERY, QuorumLoss, READY_TIMEOUT, bring_up, cluster_state, take_down, wait_until_ready,
 };
-use crate::data_dir::manifest::{Desired, RollingRestart};
+use crate::data_dir::manifest::RollingRestart;
 use crate::error::ControlError;
 use crate::operations::{Cancel, Run};
 use crate::supervisor::Supervisor;
+use crate::supervisor::node::NodeHandle;
 use axon_dashboard::plan::{Action, rolling_order};
 use axon_dashboard::wire::{Event, Severity};
 use tokio::time::Instant;
@@ -19,42 +20,45 @@ pub async fn run(
     actor: &str,
     run: &Run,
 ) -> Result<(), ControlError> {
+    // The mark in the manifest lets the next launcher report an interrupted restart.
     let supervisor = &actions.supervisor;
     let rolling = RollingRestart { actor: actor.to_owned() };
     supervisor.manifest.update(|manifest| manifest.rolling_restart = Some(rolling)).await?;
-    let mut done = Ok(());
-    for name in order {
-        done = restart(actions, name, run).await;
-        if done.is_err() {
-            break;
-        }
-    }
+
+    let outcome = restart_all(actions, order, run).await;
     supervisor.manifest.update(|manifest| manifest.rolling_restart = None).await?;
-    done
+    outcome
 }
 
+async fn restart_all(actions: &Actions, order: &[String], run: &Run) -> Result<(), ControlError> {
+    for name in order {
+        restart(actions, name, run).await?;
+    }
+    Ok(())
+}
+
+/// Restarts one node, as one step of the operation.
 async fn restart(actions: &Actions, name: &str, run: &Run) -> Result<(), ControlError> {
-    let supervisor = &actions.supervisor;
     run.next(Cancel::AfterStep)?;
-    let (true, Ok(node)) = (should_run(supervisor, name), supervisor.nodes.find(name)) else {
+    let Some(node) = find_if_wanted(&actions.supervisor, name) else {
         run.note("skipped: the node was stopped");
         return Ok(());
     };
     run.wait(until_others_are_ready(actions, name)).await??;
+
     run.note("stopping");
-    let order = take_down(actions, &node, Action::Restart, false).await?;
+    let request_lock = take_down(actions, &node, Action::Restart, QuorumLoss::Forbidden).await?;
+
     run.note("starting");
-    bring_up(&node, order).await?;
-    run.wait(until_shown(actions, &node, run, READY_TIMEOUT, is_ready)).await?
+    bring_up(&node, request_lock).await?;
+    wait_until_ready(actions, &node, run).await
 }
 
-fn should_run(supervisor: &Supervisor, name: &str) -> bool {
-    let nodes = supervisor.manifest.get().nodes;
-    nodes.iter().any(|node| {
-        node.name.as_str() == name
-            && node.desired == Desired::Running
-            && node.decommission.is_none()
-    })
+/// Returns the node `name`, if it should still run.
+fn find_if_wanted(supervisor: &Supervisor, name: &str) -> Option<NodeHandle> {
+    let node = supervisor.nodes.find(name).ok()?;
+    let should_run = supervisor.manifest.get().node(node.name())?.should_run();
+    should_run.then_some(node)
 }
 
 /// Waits until every other node that should run is ready.
@@ -63,15 +67,16 @@ async fn until_others_are_ready(actions: &Actions, name: &str) -> Result<(), Con
     loop {
         let cluster = cluster_state(actions).await;
         let others = rolling_order(&cluster).into_iter().filter(|other| other.name != name);
-        let absent: Vec<&str> =
+        let unready: Vec<&str> =
             others.filter(|other| !other.ready).map(|other| other.name.as_str()).collect();
-        if absent.is_empty() {
+        if unready.is_empty() {
             return Ok(());
         }
+
         if Instant::now() > deadline {
             return Err(ControlError::Rejected(format!(
                 "restart of {name} aborted: {} is not ready",
-                absent.join(", ")
+                unready.join(", ")
             )));
         }
         tokio::time::sleep(POLL_EVERY).await;
@@ -80,12 +85,13 @@ async fn until_others_are_ready(actions: &Actions, name: &str) -> Result<(), Con
 
 /// Ends a rolling restart that an earlier launcher did not finish.
 pub async fn end_interrupted(supervisor: &Supervisor) -> Result<(), ControlError> {
-    let Some(left) = supervisor.manifest.get().rolling_restart else { return Ok(()) };
+    let Some(interrupted) = supervisor.manifest.get().rolling_restart else { return Ok(()) };
     supervisor.manifest.update(|manifest| manifest.rolling_restart = None).await?;
+
     let text = format!(
-        "the rolling restart requested by {} was interrupted by a launcher shutdown; stopped nodes are started \
-         again, and the remaining nodes were not restarted",
-        left.actor
+        "the rolling restart requested by {} was interrupted by a launcher shutdown; stopped nodes \
+         are started again, and the remaining nodes were not restarted",
+        interrupted.actor
     );
     supervisor.events.record(Event::new(Severity::Warning, "rolling_restart", text));
     Ok(())

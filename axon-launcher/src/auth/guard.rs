@@ -8,16 +8,17 @@
 //! | `Token` | any address | clients that present the token |
 //! | `Anyone` | any address, with `--insecure` | every client except pages of other sites |
 //!
-//! In all three, [`Hosts`] rejects requests that a page of another site sends through the browser of a user who has
-//! access. With a token, any value of `Host` is accepted, so that a proxy can stand in front: a page that uses DNS
-//! rebinding does not have the token.
+//! In all three, [`Hosts`] rejects requests that a page of another site sends through the browser
+//! of a user who has access. With a token, any value of `Host` is accepted, so that a proxy can
+//! stand in front: a page that uses DNS rebinding does not have the token.
 //!
-//! Once the cluster has users ([`users`](crate::auth::users)), a client needs a token of the launcher or of a user in
-//! each of them. The permission `monitor` allows to see the cluster, and `operator` everything here. The nodes decide about
-//! what is forwarded to them. The dashboard's files are public.
+//! Once the cluster has [`users`](crate::auth::users), all three require a token of the launcher or
+//! of a user. The permission `monitor` lets a user see the cluster, and `operator` allows every
+//! action. The nodes authorize the requests that are forwarded to them. The dashboard's files are
+//! public.
 //!
-//! * Every response carries the security headers, also that of a rejection.
-//! * A valid token is always accepted, so nobody can lock others out: tokens are too long to guess.
+//! * Every response carries the security headers, including rejections.
+//! * A valid token is always accepted, so nobody can lock others out. Tokens are too long to guess.
 //! * A stream ends when its client loses the right to it.
 
 use super::users::{Rights, Users, VALID_FOR};
@@ -35,7 +36,7 @@ use axon_server::{Hosts, Token, bearer, routes_at};
 use axum::Json;
 use axum::body::{Body, HttpBody};
 use axum::extract::{Request, State};
-use axum::http::{HeaderValue, Method, header};
+use axum::http::{HeaderMap, HeaderValue, Method, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use futures_util::StreamExt;
@@ -59,11 +60,14 @@ pub enum Access {
 }
 
 impl Access {
-    /// Decides by the command line and the variable that may hold the token.
-    /// Fails if the token is bad, or missing where one is needed.
+    /// Chooses by the command line, and by the value of the variable that may hold the token.
+    ///
+    /// # Errors
+    /// If the token is invalid, or is missing although the listen address needs one.
     pub fn choose(args: &Args, variable: Option<OsString>) -> Result<Self, String> {
         let token = access::token(args.token_file.as_deref(), TOKEN_VARIABLE, variable)
             .map_err(|(ArgsError::Usage(line) | ArgsError::Text(line))| line)?;
+
         match token {
             Some(token) => Ok(Self::Token(AccessToken::new(token))),
             None if args.listen.ip().is_loopback() => Ok(Self::Loopback),
@@ -72,10 +76,10 @@ impl Access {
                 Ok(Self::Anyone)
             }
             None => Err(format!(
-                "listening on {} requires a token, or any client could delete nodes: write a token to a file \
-                 (openssl rand -hex 32 > token; chmod 600 token) and pass --token-file token. Or listen on \
-                 127.0.0.1 and connect through an SSH tunnel (ssh -L 8080:127.0.0.1:8080 HOST). \
-                 --insecure accepts the risk",
+                "listening on {} requires a token, or any client could delete nodes: write a token \
+                 to a file (openssl rand -hex 32 > token; chmod 600 token) and pass --token-file \
+                 token. Or listen on 127.0.0.1 and connect through an SSH tunnel (ssh -L \
+                 8080:127.0.0.1:8080 HOST). --insecure accepts the risk",
                 args.listen
             )),
         }
@@ -104,32 +108,36 @@ pub struct Guard {
 impl Guard {
     /// Creates the rules for `access`. Its token, and the launcher's `own`, allow everything.
     pub fn new(access: &Access, own: &AccessToken, supervisor: Supervisor) -> Self {
-        let tokens = access.token().into_iter().chain([own]).map(|it| it.token.clone()).collect();
+        let tokens = access.token().into_iter().chain([own]);
+        let tokens = tokens.map(|accepted| accepted.token.clone()).collect();
+        let allows_anonymous = access.token().is_none();
         let hosts = match access {
             Access::Loopback => Hosts::Loopback(Vec::new()),
             Access::Token(_) => Hosts::Any,
             Access::Anyone => Hosts::Addresses(Vec::new()),
         };
+
         Self {
             hosts,
             tokens,
-            users: Arc::new(Users::new(supervisor, access.token().is_none())),
+            users: Arc::new(Users::new(supervisor, allows_anonymous)),
             audit: Audit::default(),
             responses: Budget::new(RESPONSE_BYTES_MAX),
         }
     }
 
-    async fn serve(
-        self: &Arc<Self>,
-        mut request: Request,
-        next: Next,
-    ) -> Result<Response, Problem> {
-        let (client, peer) = (self.identify(&request), peer(&request));
+    /// Authenticates and authorizes a request, and passes it on if it is allowed.
+    async fn serve(&self, mut request: Request, next: Next) -> Result<Response, Problem> {
+        let client = self.identify(&request);
+        let peer = peer(&request);
         request.extensions_mut().insert(client.clone());
+
         let path = request.uri().path();
-        let Some(needed) = needed(request.method(), path) else {
+        let Some(needed) = needed_rights(request.method(), path) else {
             return Ok(next.run(request).await);
         };
+
+        // An action is never allowed from the cache, so that a revocation takes effect at once.
         let is_action = !request.method().is_safe() && needed > Rights::User;
         let age_max = if is_action { Duration::ZERO } else { VALID_FOR };
         let rights = self.users.rights(&client, peer, age_max).await?;
@@ -137,27 +145,26 @@ impl Guard {
         if rights < needed {
             return Err(self.refuse(user.as_deref(), peer, rights, needed));
         }
-        // The dashboard must open while no node runs.
-        if path == "/v1/me" && rights == Rights::Operator && user.is_none() {
-            let (enforced, permissions) = (self.users.exist(), Vec::new());
-            return Ok(
-                Json(Me { user: None, unrestricted: true, enforced, permissions }).into_response()
-            );
+
+        // The launcher answers this itself, so that the dashboard opens while no node runs.
+        let is_unrestricted = rights == Rights::Operator && user.is_none();
+        if path == "/v1/me" && is_unrestricted {
+            let enforced = self.users.exist();
+            let me = Me { user: None, unrestricted: true, enforced, permissions: Vec::new() };
+            return Ok(Json(me).into_response());
         }
+
         let response = self.run(user, request, next).await;
-        // The node ends the streams of a user, and lets them outlast the session.
+
+        // The node ends a user's forwarded streams itself, and lets them outlast the session.
         let is_left_to_node = matches!(client, Client::User(_)) && needed == Rights::User;
-        if is_left_to_node || response.body().size_hint().exact().is_some() {
+        let is_stream = response.body().size_hint().exact().is_none();
+        if is_left_to_node || !is_stream {
             return Ok(response);
         }
-        let users = self.users.clone();
-        let revoked = async move {
-            while !users.rights(&client, peer, VALID_FOR).await.is_ok_and(|now| now < needed) {
-                tokio::time::sleep(VALID_FOR).await;
-            }
-        };
-        Ok(response
-            .map(|body| Body::from_stream(body.into_data_stream().take_until(Box::pin(revoked)))))
+
+        let revoked = Box::pin(self.users.clone().until_revoked(client, peer, needed));
+        Ok(response.map(|body| Body::from_stream(body.into_data_stream().take_until(revoked))))
     }
 
     /// Records the refusal of a client that has `rights` in the audit log, and returns it.
@@ -179,6 +186,7 @@ impl Guard {
             }
             _ => Problem::new(Code::Forbidden, "requires the permission `operator`"),
         };
+
         if let Some(address) = peer {
             self.audit.refused(Entry { user, address, route: "launcher" }, problem.message());
         }
@@ -191,17 +199,21 @@ impl Guard {
         let Some(connection) = request.extensions().get::<Connection>().cloned() else {
             return next.run(request).await;
         };
+
         let anonymous = || net::Client::at(connection.address());
         let client = user.map_or_else(anonymous, |name| net::Client::User(name.into()));
         if let Err(problem) = connection.admit(&client) {
             return problem.into_response();
         }
-        let (budget, account) = (self.responses.clone(), connection.account(client));
+
+        let budget = self.responses.clone();
+        let account = connection.account(client);
         let charge = move |data| Ok(budget.permit(account.clone()).attach(data));
         next.run(request).await.map(|body| Body::new(net::map_data(body, charge)))
     }
 
-    /// Identifies the sender by its token. `Authorization` of another scheme is meant for a proxy in front.
+    /// Identifies the sender by its bearer token. An `Authorization` header of another scheme is
+    /// ignored: it is meant for a proxy in front.
     fn identify(&self, request: &Request) -> Client {
         match bearer(request.headers()) {
             None => Client::Anonymous,
@@ -218,18 +230,21 @@ pub fn is_api(path: &str) -> bool {
     matches!(path.split('/').nth(1), Some("api" | "v1" | "openapi.json"))
 }
 
-/// Returns what a request needs; `None` if anybody may send it.
-fn needed(method: &Method, path: &str) -> Option<Rights> {
+/// Returns the rights that a request needs; `None` if anybody may send it.
+fn needed_rights(method: &Method, path: &str) -> Option<Rights> {
     if !is_api(path) || path == "/v1/login" {
         return None;
     }
+
+    // The cluster's own API is forwarded to a node, which authorizes the request.
     if !path.starts_with("/api") {
         return Some(Rights::User);
     }
-    let is_shown = path == "/api/control/nodes"
+
+    let is_monitoring = path == "/api/control/nodes"
         || path.starts_with("/api/v1/operations")
         || routes_at(path).iter().any(|route| route.access == axon_server::Access::Monitor);
-    Some(if is_shown && method.is_safe() { Rights::Monitor } else { Rights::Operator })
+    Some(if is_monitoring && method.is_safe() { Rights::Monitor } else { Rights::Operator })
 }
 
 /// Returns the address that a request comes from.
@@ -243,7 +258,11 @@ pub async fn guard(State(guard): State<Arc<Guard>>, request: Request, next: Next
         Ok(()) => guard.serve(request, next).await.into_response(),
         Err(problem) => problem.into_response(),
     };
-    let headers = response.headers_mut();
+    add_security_headers(response.headers_mut());
+    response
+}
+
+fn add_security_headers(headers: &mut HeaderMap) {
     for (name, value) in [
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::REFERRER_POLICY, "same-origin"),
@@ -253,9 +272,10 @@ pub async fn guard(State(guard): State<Arc<Guard>>, request: Request, next: Next
     ] {
         headers.insert(name, HeaderValue::from_static(value));
     }
+
+    // These are defaults: the dashboard's pages and files set their own.
     headers
         .entry(header::CONTENT_SECURITY_POLICY)
         .or_insert(HeaderValue::from_static("default-src 'none'; frame-ancestors 'none'"));
     headers.entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
-    response
 }

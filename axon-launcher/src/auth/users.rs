@@ -1,10 +1,10 @@
-//! What a client of the launcher may do: the users and roles of the cluster, as its nodes know them.
+//! What a client of the launcher may do, according to the users and roles of the cluster.
 //!
 //! The launcher stores no users. It asks a node what a token allows (`GET /v1/me`).
 //!
-//! * A response is cached for [`VALID_FOR`], but not to allow an action.
-//! * While no node is available, clients are served only if they need no token, and the cluster had no users when a
-//!   ready node last responded. The launcher's own tokens always work.
+//! * A response is cached for [`VALID_FOR`], but the cache never allows an action.
+//! * While no node is available, clients are served only if they need no token, and the cluster had
+//!   no users when a ready node last responded. The launcher's own tokens always work.
 
 use crate::supervisor::Supervisor;
 use crate::supervisor::client::Client;
@@ -14,7 +14,7 @@ use axum::body::Body;
 use axum::http::{Request, StatusCode};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::borrow::Cow;
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -27,7 +27,9 @@ pub const VALID_FOR: Duration = Duration::from_secs(1);
 
 /// The capacity of the cache.
 const CACHED_MAX: usize = 1_000;
+
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
+
 /// The timeout of a permission lookup.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -44,12 +46,37 @@ pub enum Rights {
     Operator,
 }
 
+impl Rights {
+    /// Returns the highest rights that a node's description of a client grants.
+    fn of(me: &Me<'_>) -> Self {
+        if me.unrestricted {
+            return Self::Operator;
+        }
+
+        let granted = me.permissions.iter().map(|permission| match permission.allow {
+            Allowed::Operator => Self::Operator,
+            Allowed::Monitor => Self::Monitor,
+            _ => Self::User,
+        });
+        granted.max().unwrap_or(Self::User)
+    }
+}
+
+/// The result of asking a node about a client.
+enum Lookup {
+    Known(Me<'static>),
+    /// The node does not accept the client's token, or requires one.
+    Rejected,
+    /// No node gave an answer that can be trusted.
+    Unavailable,
+}
+
 /// The cached permissions of a client.
 #[derive(Debug, Clone)]
 struct Cached {
     at: Instant,
     rights: Rights,
-    /// The name of the user, if it is one.
+    /// The name of the user, if the client is one.
     user: Option<String>,
 }
 
@@ -58,54 +85,46 @@ struct Cached {
 pub struct Users {
     supervisor: Supervisor,
     /// Whether clients need no token as long as the cluster has no users.
-    open: bool,
+    allows_anonymous: bool,
     cache: Mutex<HashMap<Client, Cached>>,
-    /// Exists if the cluster has users.
+    /// A file that exists if the cluster has users.
     marker: PathBuf,
 }
 
 impl Users {
-    /// Asks the nodes of `supervisor`. `open`: whether clients need no token as long as the cluster has no users.
-    pub fn new(supervisor: Supervisor, open: bool) -> Self {
-        let marker = supervisor.data.has_users();
-        Self { supervisor, open, cache: Mutex::default(), marker }
+    /// Creates a lookup that asks the nodes of `supervisor`.
+    pub fn new(supervisor: Supervisor, allows_anonymous: bool) -> Self {
+        let marker = supervisor.data.users_marker();
+        Self { supervisor, allows_anonymous, cache: Mutex::default(), marker }
     }
 
-    /// Returns what `client` may do, whose address is `peer`, from a lookup at most `age_max` old. Fails if no node is
-    /// available.
+    /// Returns what `client`, connected from `peer`, may do. Uses a cached result if it is younger
+    /// than `age_max`.
+    ///
+    /// # Errors
+    /// If only a node can decide, and none is available.
     pub async fn rights(
         &self,
         client: &Client,
         peer: Option<IpAddr>,
         age_max: Duration,
     ) -> Result<Rights, Problem> {
-        if *client == Client::Owner {
-            return Ok(Rights::Operator);
+        match client {
+            Client::Owner => return Ok(Rights::Operator),
+            Client::Anonymous if !self.allows_anonymous => return Ok(Rights::Nothing),
+            Client::Anonymous | Client::User(_) => {}
         }
-        if *client == Client::Anonymous && !self.open {
-            return Ok(Rights::Nothing);
-        }
-        let known = self.cache().get(client).map(|cached| (cached.at, cached.rights));
-        if let Some((at, rights)) = known
-            && at.elapsed() < age_max
-        {
+        if let Some(rights) = self.cached_rights(client, age_max) {
             return Ok(rights);
         }
-        let (rights, user) = match self.ask(client, peer).await {
-            Some(Ok(me)) => {
-                let granted = me.permissions.iter().map(|permission| match permission.allow {
-                    Allowed::Operator => Rights::Operator,
-                    Allowed::Monitor => Rights::Monitor,
-                    _ => Rights::User,
-                });
-                let least = if me.unrestricted { Rights::Operator } else { Rights::User };
-                let rights = granted.fold(least, Rights::max);
-                (rights, me.user.map(Cow::into_owned))
-            }
-            Some(Err(_)) => (Rights::Nothing, None),
-            None => (self.without_nodes()?, None),
+
+        let (rights, user) = match self.look_up(client, peer).await {
+            Lookup::Known(me) => (Rights::of(&me), me.user.map(Cow::into_owned)),
+            Lookup::Rejected => (Rights::Nothing, None),
+            Lookup::Unavailable => (self.rights_without_nodes()?, None),
         };
-        let mut cache = self.cache();
+
+        let mut cache = self.cache.lock();
         cache.retain(|_, cached| cached.at.elapsed() < VALID_FOR);
         if cache.len() < CACHED_MAX {
             cache.insert(client.clone(), Cached { at: Instant::now(), rights, user });
@@ -113,56 +132,101 @@ impl Users {
         Ok(rights)
     }
 
+    fn cached_rights(&self, client: &Client, age_max: Duration) -> Option<Rights> {
+        let cache = self.cache.lock();
+        let cached = cache.get(client)?;
+        (cached.at.elapsed() < age_max).then_some(cached.rights)
+    }
+
     /// Returns the name of a client that is a user, if it is cached.
     pub fn name(&self, client: &Client) -> Option<String> {
-        self.cache().get(client)?.user.clone()
+        self.cache.lock().get(client)?.user.clone()
     }
 
-    /// Asks a node who `client` is. Returns `None` if no node is available, and the status if the node rejects the
-    /// client.
-    async fn ask(
-        &self,
-        client: &Client,
+    /// Waits until `client` is known to have less than the `needed` rights. A failed lookup does
+    /// not count as a revocation.
+    pub async fn until_revoked(
+        self: Arc<Self>,
+        client: Client,
         peer: Option<IpAddr>,
-    ) -> Option<Result<Me<'static>, StatusCode>> {
-        // A node that is behind may not know of the first user yet.
-        let nodes = self.supervisor.nodes.all();
-        let is_current = nodes.iter().any(|node| node.view().observed.ready());
-        let (status, body) =
-            tokio::time::timeout(RESPONSE_TIMEOUT, self.me(client, peer)).await.ok()??;
-        if status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS {
-            return Some(Err(status));
-        }
-        let me: Me<'static> = serde_json::from_slice(&body).ok()?;
-        if me.enforced || is_current {
-            self.remember(me.enforced);
-        }
-        (me.enforced || is_current).then_some(Ok(me))
-    }
-
-    /// Keeps track of whether the cluster has users, for when no node is available. They may be created through any
-    /// node.
-    pub async fn track(self: Arc<Self>) {
+        needed: Rights,
+    ) {
         loop {
-            self.ask(&Client::Owner, None).await;
+            if self.rights(&client, peer, VALID_FOR).await.is_ok_and(|rights| rights < needed) {
+                return;
+            }
             tokio::time::sleep(VALID_FOR).await;
         }
     }
 
-    /// Decides while no node is available.
-    fn without_nodes(&self) -> Result<Rights, Problem> {
-        if self.open && !self.exist() {
+    /// Keeps track of whether the cluster has users, for times when no node is available. This
+    /// needs polling, because users may be created directly at any node.
+    pub async fn track(self: Arc<Self>) {
+        loop {
+            self.look_up(&Client::Owner, None).await;
+            tokio::time::sleep(VALID_FOR).await;
+        }
+    }
+
+    /// Asks a node who `client` is, and records whether the cluster has users.
+    async fn look_up(&self, client: &Client, peer: Option<IpAddr>) -> Lookup {
+        let nodes = self.supervisor.nodes.all();
+        let any_is_ready = nodes.iter().any(|node| node.view().observed.ready());
+
+        let response = tokio::time::timeout(RESPONSE_TIMEOUT, self.request_me(client, peer)).await;
+        let Ok(Some((status, body))) = response else { return Lookup::Unavailable };
+        if status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS {
+            return Lookup::Rejected;
+        }
+        let Ok(me) = serde_json::from_slice::<Me<'static>>(&body) else {
+            return Lookup::Unavailable;
+        };
+
+        // A node that is behind may not know of the first user yet. So the answer that there
+        // are no users only counts while a node is ready.
+        if !me.enforced && !any_is_ready {
+            return Lookup::Unavailable;
+        }
+        self.update_marker(me.enforced);
+        Lookup::Known(me)
+    }
+
+    /// Requests `/v1/me` from the best node, on behalf of `client`.
+    async fn request_me(
+        &self,
+        client: &Client,
+        peer: Option<IpAddr>,
+    ) -> Option<(StatusCode, Bytes)> {
+        let port = self.supervisor.nodes.best()?.location.api_port;
+        let request = Request::get("/v1/me").body(Body::empty()).ok()?;
+        let response = self.supervisor.client.forward(port, client, peer, request).await.ok()?;
+
+        let status = response.status();
+        let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await.ok()?;
+        Some((status, body.to_bytes()))
+    }
+
+    /// Returns what a client may do while no node is available.
+    fn rights_without_nodes(&self) -> Result<Rights, Problem> {
+        if self.allows_anonymous && !self.exist() {
             return Ok(Rights::Operator);
         }
-        let text = "no node is available to authenticate users; the token in launcher.token in the data directory \
-                    always works";
+
+        let text = "no node is available to authenticate users; the token in launcher.token in the \
+                    data directory always works";
         Err(Problem::new(Code::NotReady, text).retryable())
     }
 
-    fn remember(&self, has_users: bool) {
+    /// Returns whether the cluster had users when a node last responded.
+    pub fn exist(&self) -> bool {
+        self.marker.exists()
+    }
+
+    fn update_marker(&self, has_users: bool) {
         if has_users == self.exist() {
             return;
         }
+
         let written = if has_users {
             std::fs::write(&self.marker, "")
         } else {
@@ -171,25 +235,5 @@ impl Users {
         if let Err(error) = written {
             tracing::warn!(%error, "cannot record whether the cluster has users");
         }
-    }
-
-    /// Returns whether the cluster had users when a node last responded.
-    pub fn exist(&self) -> bool {
-        self.marker.exists()
-    }
-
-    /// Requests `/v1/me` for `client`.
-    async fn me(&self, client: &Client, peer: Option<IpAddr>) -> Option<(StatusCode, Bytes)> {
-        let Supervisor { nodes, client: http, .. } = &self.supervisor;
-        let request = Request::get("/v1/me").body(Body::empty()).ok()?;
-        let response =
-            http.forward(nodes.best()?.location.api_port, client, peer, request).await.ok()?;
-        let status = response.status();
-        let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
-        Some((status, body.ok()?.to_bytes()))
-    }
-
-    fn cache(&self) -> MutexGuard<'_, HashMap<Client, Cached>> {
-        self.cache.lock()
     }
 }

@@ -1,10 +1,10 @@
 //! The log file of a node, written by the node and rotated by the launcher.
 //!
-//! The node writes to the file itself, not to a pipe. So a launcher that is killed loses no line, cannot block a
-//! node, and has the whole log when it adopts the node.
+//! The node writes directly to the file, not to a pipe. So a launcher that is killed loses no line
+//! and cannot block a node, and the next launcher has the whole log when it adopts the node.
 //!
-//! The node keeps its file open, so rotation copies the file and truncates it. A line that is written between the two
-//! is lost; that is possible within some milliseconds per 8 MiB.
+//! The node keeps its file open, so rotation copies the file and then truncates it. A line that is
+//! written in between is lost. That window is a few milliseconds for every 8 MiB.
 //!
 //! [`line`](mod@line) parses lines, [`follow`] reads across rotations.
 
@@ -33,42 +33,70 @@ pub fn open(path: &Path) -> io::Result<File> {
 
 /// Rotates the log if it has grown beyond `bytes_max`; returns whether it has.
 fn rotate(path: &Path, bytes_max: u64) -> io::Result<bool> {
-    if path.metadata().map_or(0, |found| found.len()) <= bytes_max {
+    if file_length(path) <= bytes_max {
         return Ok(false);
     }
+
     shift_rotated(path, 1..OLD_FILES_MAX)?;
     fs::copy(path, rotated_path(path, 1))?;
+
     // The writers append, so they continue at the new end.
     OpenOptions::new().write(true).open(path)?.set_len(0)?;
     Ok(true)
 }
 
-/// Returns the last `lines` lines of a log, without colour codes; none when it cannot be read.
-pub fn tail(path: &Path, lines: usize) -> Vec<String> {
-    let end = part(path, |length| length.saturating_sub(TAIL_BYTES_MAX), TAIL_BYTES_MAX);
-    let (_, bytes) = end.unwrap_or_default();
-    let text = String::from_utf8_lossy(&bytes);
-    let all: Vec<&str> = text.lines().collect();
-    all[all.len().saturating_sub(lines)..].iter().map(|line| plain(line)).collect()
+/// Returns the last `count` lines of a log, without colour codes; none if it cannot be read.
+pub fn tail(path: &Path, count: usize) -> Vec<String> {
+    let end = read_end(path, TAIL_BYTES_MAX).unwrap_or_default();
+    let text = String::from_utf8_lossy(&end.bytes);
+
+    let lines: Vec<&str> = text.lines().collect();
+    let last = &lines[lines.len().saturating_sub(count)..];
+    last.iter().map(|line| strip_controls(line)).collect()
 }
 
-/// Reads up to `count` bytes of a file, and returns their offset, which `from` selects by the file's length. A
-/// missing file is empty.
-fn part(path: &Path, from: impl FnOnce(u64) -> u64, count: u64) -> io::Result<(u64, Vec<u8>)> {
+/// Returns the length of a file; 0 if it is missing or cannot be accessed.
+fn file_length(path: &Path) -> u64 {
+    path.metadata().map_or(0, |metadata| metadata.len())
+}
+
+/// The last bytes of a file.
+#[derive(Default)]
+struct FileEnd {
+    /// The offset of `bytes` in the file.
+    start: u64,
+    bytes: Vec<u8>,
+}
+
+/// Reads up to `count` bytes at the end of a file. A missing file is empty.
+fn read_end(path: &Path, count: u64) -> io::Result<FileEnd> {
+    let Some(file) = if_exists(File::open(path))? else { return Ok(FileEnd::default()) };
+    let start = file.metadata()?.len().saturating_sub(count);
+    Ok(FileEnd { start, bytes: read_range(file, start, count)? })
+}
+
+/// Reads up to `count` bytes of a file from the offset `start`. A missing file is empty.
+fn read_at(path: &Path, start: u64, count: u64) -> io::Result<Vec<u8>> {
+    match if_exists(File::open(path))? {
+        Some(file) => read_range(file, start, count),
+        None => Ok(Vec::new()),
+    }
+}
+
+fn read_range(mut file: File, start: u64, count: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    let Some(mut file) = if_exists(File::open(path))? else { return Ok((0, bytes)) };
-    let start = from(file.metadata()?.len());
     file.seek(SeekFrom::Start(start))?;
     file.take(count).read_to_end(&mut bytes)?;
-    Ok((start, bytes))
+    Ok(bytes)
 }
 
 /// Strips terminal escape sequences and other control characters.
-fn plain(line: &str) -> String {
+fn strip_controls(line: &str) -> String {
     let mut out = String::with_capacity(line.len());
     let mut rest = line.chars();
     while let Some(c) = rest.next() {
         match c {
+            // An escape sequence, such as `ESC[31m`, ends with a letter.
             '\u{1b}' => {
                 rest.by_ref().find(char::is_ascii_alphabetic);
             }
@@ -95,6 +123,7 @@ mod tests {
             writeln!(writer, "round {round}").unwrap();
             assert!(rotate(&path, 4).unwrap());
         }
+
         writer.write_all(b"new").unwrap();
         assert!(!rotate(&path, 4).unwrap());
         assert_eq!(fs::read_to_string(&path).unwrap(), "new");

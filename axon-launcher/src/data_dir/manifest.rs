@@ -1,10 +1,11 @@
-//! The manifest `cluster.json`: the cluster in a data directory, its nodes, and whether they should run.
+//! The manifest `cluster.json`: the cluster in a data directory, its nodes, and whether they should
+//! run.
 //!
-//! It owns names, ports, the desired state and the cluster id. Node ids are the cluster's: the copy here only
-//! serves to remove a node that is down. Who is a member is in the Raft log.
+//! The manifest owns the names, the ports, the desired state and the cluster id. Node ids and the
+//! membership belong to the cluster. The ids are only copied here so that a node that is down can
+//! be removed.
 //!
-//! * A saved manifest replaces the old one completely or not at all, durably, before [`Manifest::save`]
-//!   returns.
+//! * [`Manifest::save`] replaces the file atomically and durably.
 //! * `formed` changes from false to true once, so a cluster is never created twice.
 //! * Names and ports are unique. A manifest that contradicts itself is rejected, not repaired.
 //! * A manifest of a newer format is rejected: saving it would drop unknown fields.
@@ -44,13 +45,17 @@ impl FromStr for NodeName {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let first = text.bytes().next().is_some_and(|b| b != b'-');
-        let all = text.bytes().all(|b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'-'));
-        if first && all && text.len() <= 32 {
-            return Ok(Self(text.to_owned()));
+        let is_allowed = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
+        let is_valid = (1..=32).contains(&text.len())
+            && !text.starts_with('-')
+            && text.bytes().all(is_allowed);
+
+        if !is_valid {
+            let error = "invalid node name: expected 1 to 32 lowercase letters, digits and \
+                         hyphens, starting with a letter or digit";
+            return Err(error.to_owned());
         }
-        Err("invalid node name: expected 1 to 32 lowercase letters, digits and hyphens, starting with a letter or digit"
-            .to_owned())
+        Ok(Self(text.to_owned()))
     }
 }
 
@@ -129,7 +134,8 @@ pub struct Manifest {
     /// The cluster. The id is chosen before anything else is created.
     #[serde(with = "axon_server::wire::cluster_id")]
     pub cluster_id: ClusterId,
-    /// Whether the first node is known to hold the cluster. `axon-server init` runs only before that.
+    /// Whether the first node is known to hold the cluster. `axon-server init` runs only before
+    /// that.
     pub formed: bool,
     /// The API port of the first slot.
     pub base_port: u16,
@@ -151,6 +157,7 @@ impl Manifest {
             rolling_restart: None,
             nodes: Vec::new(),
         };
+
         for number in 1..=count {
             let name = NodeName(format!("node{number}"));
             let port = manifest
@@ -170,12 +177,13 @@ impl Manifest {
     }
 
     /// Returns the API port of the first slot that no node has and that `usable` accepts.
+    ///
+    /// A slot is an API port and the peer port after it. Slots are [`PORT_STRIDE`] apart.
     pub fn free_slot(&self, usable: impl Fn(u16) -> bool) -> Option<u16> {
-        let last = NODES_MAX as u16 * 2;
-        (0..last)
-            .map_while(|slot| self.base_port.checked_add(slot.checked_mul(PORT_STRIDE)?))
-            .take_while(|port| *port < u16::MAX)
-            .find(|port| self.nodes.iter().all(|node| node.api_port != *port) && usable(*port))
+        // The range excludes the highest port, which has no peer port after it.
+        let slots = (self.base_port..u16::MAX).step_by(PORT_STRIDE.into());
+        let is_assigned = |port| self.nodes.iter().any(|node| node.api_port == port);
+        slots.take(NODES_MAX * 2).find(|port| !is_assigned(*port) && usable(*port))
     }
 
     /// Reads the manifest at `path`; `None` when there is none.
@@ -189,14 +197,17 @@ impl Manifest {
         let malformed = |reason: String| FileError::Malformed { path: path.to_path_buf(), reason };
         let value: serde_json::Value =
             serde_json::from_slice(bytes).map_err(|error| malformed(error.to_string()))?;
+
         // Builds before format 1 named the field `format`.
         if value.get("format").is_some() {
             return Err(FileError::EarlierBuild { path: path.to_path_buf() });
         }
-        // The format first: the rest of a newer manifest may have any structure.
+
+        // Check the format first: the rest of a newer manifest may have any structure.
         if let Some(found) = value["manifest_format"].as_u64().filter(|found| *found > FORMAT) {
             return Err(FileError::Newer { path: path.to_path_buf(), found, supported: FORMAT });
         }
+
         let manifest: Self =
             serde_json::from_value(value).map_err(|error| malformed(error.to_string()))?;
         manifest.check().map_err(malformed)?;
@@ -209,12 +220,14 @@ impl Manifest {
         replace_file(path, &bytes).map_err(at(path))
     }
 
+    /// Checks that there are nodes, and that their names and ports are unique.
     fn check(&self) -> Result<(), String> {
         if self.nodes.is_empty() {
             return Err("the node list is empty".to_owned());
         }
         let mut names = BTreeSet::new();
         let mut ports = BTreeSet::new();
+
         for node in &self.nodes {
             if !names.insert(&node.name) {
                 return Err(format!("duplicate node name {}", node.name));
@@ -241,6 +254,11 @@ impl NodeSpec {
             desired: Desired::Running,
             decommission: None,
         }
+    }
+
+    /// Returns whether the node should run, and is not being decommissioned.
+    pub fn should_run(&self) -> bool {
+        self.desired == Desired::Running && self.decommission.is_none()
     }
 }
 
@@ -347,6 +365,7 @@ mod tests {
             std::fs::write(&path, value.to_string()).unwrap();
             Manifest::load(&path)
         };
+
         assert!(change(&|_| {}).is_ok());
         let bad: [&dyn Fn(&mut serde_json::Value); 7] = [
             &|v| v["nodes"][1]["name"] = "node1".into(),

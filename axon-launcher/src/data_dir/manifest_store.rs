@@ -11,6 +11,7 @@ use tokio::sync::{Mutex, watch};
 pub struct ManifestStore {
     path: PathBuf,
     saved: Arc<watch::Sender<Manifest>>,
+    /// Serializes edits, without blocking readers while the file is written.
     editing: Arc<Mutex<()>>,
 }
 
@@ -35,14 +36,15 @@ impl ManifestStore {
         let _editing = self.editing.lock().await;
         let before = self.get();
         let mut manifest = before.clone();
-        let out = change(&mut manifest)?;
+        let result = change(&mut manifest)?;
+
         if manifest != before {
             let path = self.path.clone();
             let saving =
                 tokio::task::spawn_blocking(move || manifest.save(&path).map(|()| manifest));
             self.saved.send_replace(saving.await??);
         }
-        Ok(out)
+        Ok(result)
     }
 
     /// Like [`edit`](Self::edit), for a change that cannot fail.
@@ -54,8 +56,10 @@ impl ManifestStore {
         .await
     }
 
-    /// Like [`update`](Self::update), for the entry of a node. Fails if there is no such node, or the manifest cannot
-    /// be saved.
+    /// Like [`update`](Self::update), for the entry of a node.
+    ///
+    /// # Errors
+    /// If there is no such node, or the manifest cannot be saved.
     pub async fn update_node(
         &self,
         name: &NodeName,
@@ -65,9 +69,11 @@ impl ManifestStore {
         self.edit(|manifest| manifest.node_mut(name).map(change).ok_or_else(unknown)).await
     }
 
-    /// Saves whether a node should run. The caller holds the node's order lock.
-    /// Fails if there is no such node, or it is being decommissioned.
-    pub async fn desire(&self, name: &NodeName, desired: Desired) -> Result<(), ControlError> {
+    /// Saves whether a node should run. The caller holds the node's request lock.
+    ///
+    /// # Errors
+    /// If there is no such node, or it is being decommissioned.
+    pub async fn set_desired(&self, name: &NodeName, desired: Desired) -> Result<(), ControlError> {
         if self.get().node(name).is_some_and(|node| node.decommission.is_some()) {
             return Err(ControlError::Rejected(format!("{name} is being deleted")));
         }

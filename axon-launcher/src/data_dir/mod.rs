@@ -1,6 +1,8 @@
-//! The data directory: its layout, its lock, and what may be deleted; the [`manifest`] and the nodes' [`logs`] in it.
+//! The data directory: its layout, its lock, and what may be deleted from it. It contains the
+//! [`manifest`] and the nodes' [`logs`].
 //!
-//! The paths of a node are made here, from the data root and a [`NodeName`], which cannot hold a slash or a dot.
+//! All paths of a node are built here, from the data root and a [`NodeName`], which cannot contain
+//! a slash or a dot.
 //!
 //! ```text
 //! axon-data/launcher.lock             locked while a launcher runs; names the process
@@ -12,16 +14,18 @@
 //!           nodes/NAME/launcher.json  the marker: the directory belongs to NAME, of this cluster
 //!           nodes/NAME/data/          the replica's own; never opened by the launcher
 //!           logs/NAME.log             the output of the node
-//!           dashboard/                events, incidents, alert settings and the metrics of 24 hours
+//!           dashboard/                events, incidents, alert settings and metrics
 //!           trash/NAME/               about to be deleted
 //! ```
 //!
-//! * One launcher at a time holds a data directory, by a lock that the kernel releases with the process.
-//! * A node's directory appears together with its marker: it is created under a temporary name and renamed.
+//! * Only one launcher at a time holds a data directory. The kernel releases its lock when the
+//!   process ends.
+//! * A node's directory appears together with its marker: it is created under a temporary name and
+//!   then renamed.
 //! * Only their owner may enter the directories.
-//! * A directory is deleted only if it lies in the data root, its path has no symlink, and it carries the marker of
-//!   that name and cluster. It is first renamed into `trash/`, so that a crash leaves no partly deleted directory under
-//!   a live name.
+//! * A directory is deleted only if it lies in the data root, its path has no symlink, and it has
+//!   the marker of that node and cluster. It is first moved into `trash/`, so that a crash leaves
+//!   no partly deleted directory under a node's name.
 
 pub mod logs;
 pub mod manifest;
@@ -49,6 +53,7 @@ pub struct DataDir {
     lock: File,
 }
 
+/// The file `launcher.json`, which says whose directory it is in.
 #[derive(Serialize, Deserialize)]
 struct Marker {
     node: NodeName,
@@ -72,12 +77,29 @@ fn check_format(root: &Path) -> Result<(), FileError> {
 }
 
 impl DataDir {
-    /// Creates the directory if needed, and locks it for this process. That of an earlier build stays untouched.
+    /// Creates the directory if needed, and locks it for this process. A directory of an earlier
+    /// build is rejected, and stays untouched.
     pub fn open(root: &Path) -> Result<Self, FileError> {
         check_format(root)?;
 
         create_private_directory(root).map_err(at(root))?;
         let root = root.canonicalize().map_err(at(root))?;
+        let held = Self::lock(root)?;
+
+        for directory in ["nodes", "logs", "trash"] {
+            let path = held.root.join(directory);
+            create_private_directory(&path).map_err(at(&path))?;
+            check_directory(&path)?;
+
+            // An existing directory may have been restored from a copy, with other permissions.
+            fs::set_permissions(&path, Permissions::from_mode(0o700)).map_err(at(&path))?;
+        }
+        Ok(held)
+    }
+
+    /// Locks the directory `root`, and names this process as the holder.
+    fn lock(root: PathBuf) -> Result<Self, FileError> {
+        // The file is not truncated yet: it may name another launcher that holds the lock.
         let path = root.join("launcher.lock");
         let lock = OpenOptions::new()
             .write(true)
@@ -86,6 +108,7 @@ impl DataDir {
             .mode(0o600)
             .open(&path)
             .map_err(at(&path))?;
+
         match lock_with_retries(&lock) {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
@@ -94,15 +117,9 @@ impl DataDir {
             }
             Err(TryLockError::Error(error)) => return Err(at(&path)(error)),
         }
+
         let held = Self { root, lock };
         held.set_holder(&format!("process {}", std::process::id())).map_err(at(&path))?;
-        for directory in ["nodes", "logs", "trash"] {
-            let path = held.root.join(directory);
-            create_private_directory(&path).map_err(at(&path))?;
-            check_directory(&path)?;
-            // It may have been restored from a copy.
-            fs::set_permissions(&path, Permissions::from_mode(0o700)).map_err(at(&path))?;
-        }
         Ok(held)
     }
 
@@ -135,8 +152,8 @@ impl DataDir {
         self.root.join("launcher.token")
     }
 
-    /// Exists if the cluster has users.
-    pub fn has_users(&self) -> PathBuf {
+    /// The file that exists if the cluster has users.
+    pub fn users_marker(&self) -> PathBuf {
         self.root.join("users")
     }
 
@@ -183,34 +200,40 @@ impl DataDir {
         if path.symlink_metadata().is_ok() {
             return Self::check_marker(&path, name, cluster);
         }
-        let aside = self.root.join("nodes").join(format!(".new-{name}"));
-        // After a crash, it holds a marker at most.
-        if_exists(fs::remove_dir_all(&aside)).map_err(at(&aside))?;
-        create_private_directory(&aside).map_err(at(&aside))?;
-        Self::write_marker(&aside, name, cluster)?;
-        fs::rename(&aside, &path).map_err(at(&path))?;
+
+        // A crash may have left the temporary directory, with nothing but a marker in it.
         let nodes = self.root.join("nodes");
+        let temporary = nodes.join(format!(".new-{name}"));
+        if_exists(fs::remove_dir_all(&temporary)).map_err(at(&temporary))?;
+        create_private_directory(&temporary).map_err(at(&temporary))?;
+        Self::write_marker(&temporary, name, cluster)?;
+
+        fs::rename(&temporary, &path).map_err(at(&path))?;
         sync_directory(&nodes).map_err(at(&nodes))
     }
 
     /// Moves the node's directory into the trash, if it exists and is ours. Idempotent.
     pub fn retire(&self, name: &NodeName, cluster: ClusterId) -> Result<(), FileError> {
+        // The trash may still have an earlier directory of this name.
         if self.node(name).symlink_metadata().is_ok() {
             self.empty_trash(name)?;
         }
         self.set_aside(name, cluster, "trash")
     }
 
-    /// Moves the node's directory to `keep`, below the data root, if it exists and belongs to cluster `id`. Idempotent.
+    /// Moves the node's directory into the directory `keep` of the data root, if it exists and
+    /// belongs to the cluster `id`. Idempotent.
     pub fn set_aside(&self, name: &NodeName, id: ClusterId, keep: &str) -> Result<(), FileError> {
         let path = self.node(name);
         if path.symlink_metadata().is_err() {
             return Ok(());
         }
         Self::check_marker(&path, name, id)?;
+
         let keep = self.root.join(keep);
         create_private_directory(&keep).map_err(at(&keep))?;
         check_directory(&keep)?;
+
         fs::rename(&path, keep.join(name.as_str())).map_err(at(&path))?;
         for directory in [&self.root.join("nodes"), &keep, &self.root] {
             sync_directory(directory).map_err(at(directory))?;
@@ -241,8 +264,8 @@ impl DataDir {
 
     /// Deletes the node's directory from the trash. Idempotent.
     pub fn empty_trash(&self, name: &NodeName) -> Result<(), FileError> {
-        // Only `retire` moves directories here, after it has checked the marker. The marker itself may be
-        // deleted already, if an earlier attempt was interrupted.
+        // Only `retire` moves directories here, after it has checked the marker. The marker is not
+        // checked again, because an interrupted attempt may already have deleted it.
         let path = self.root.join("trash").join(name.as_str());
         if path.symlink_metadata().is_err() {
             return Ok(());
@@ -251,6 +274,7 @@ impl DataDir {
         fs::remove_dir_all(&path).map_err(at(&path))
     }
 
+    /// Checks that `path` is the directory of the node `name` in the cluster `id`.
     fn check_marker(path: &Path, name: &NodeName, id: ClusterId) -> Result<(), FileError> {
         check_directory(path)?;
         let bytes = fs::read(path.join("launcher.json")).map_err(|error| {
@@ -258,6 +282,7 @@ impl DataDir {
         })?;
         let marker: Marker = serde_json::from_slice(&bytes)
             .map_err(|error| foreign(path, &format!("the marker is malformed ({error})")))?;
+
         if marker.node != *name {
             return Err(foreign(path, &format!("the marker names {}", marker.node)));
         }
@@ -272,21 +297,20 @@ fn foreign(path: &Path, reason: &str) -> FileError {
     FileError::Foreign { path: path.to_path_buf(), reason: reason.to_owned() }
 }
 
-/// Rejects a path below the data root that is not a directory, or contains a symlink. The root is canonical, so a path
-/// without links is its own canonical form.
+/// Rejects a path below the data root that is not a directory, or contains a symlink.
 fn check_directory(path: &Path) -> Result<(), FileError> {
-    let leads_to = path.canonicalize().map_err(at(path))?;
-    if leads_to != path {
-        return Err(foreign(
-            path,
-            &format!("a symlink in the path resolves to {}", leads_to.display()),
-        ));
+    // The root is canonical, so a path without symlinks is its own canonical form.
+    let canonical = path.canonicalize().map_err(at(path))?;
+    if canonical != path {
+        let reason = format!("a symlink in the path resolves to {}", canonical.display());
+        return Err(foreign(path, &reason));
     }
+
     if path.is_dir() { Ok(()) } else { Err(foreign(path, "not a directory")) }
 }
 
-/// Takes the lock, with retries: a launcher that was killed while it started a node keeps the lock through
-/// the forked process, until that has executed its own program.
+/// Takes the lock, with retries. If a launcher was killed while it started a node, the forked
+/// process keeps the lock until it has executed its own program.
 fn lock_with_retries(lock: &File) -> Result<(), TryLockError> {
     let deadline = Instant::now() + LOCK_TIMEOUT;
     loop {
@@ -318,6 +342,7 @@ mod tests {
         let error = DataDir::open(data.root()).unwrap_err();
         assert!(matches!(error, FileError::InUse { .. }));
         assert!(error.to_string().contains("process 42, http://127.0.0.1:8080"), "{error}");
+
         let root = data.root().to_path_buf();
         drop(data);
         DataDir::open(&root).unwrap();
@@ -387,6 +412,7 @@ mod tests {
         data.empty_trash(&name).unwrap();
         data.empty_trash(&name).unwrap();
         assert!(!data.root().join("trash/node1").exists());
+
         // A new directory of that name while the old one is still in the trash.
         data.prepare(&name, id).unwrap();
         data.retire(&name, id).unwrap();
@@ -417,6 +443,7 @@ mod tests {
         let (directory, data, name, id) = fixture();
         data.prepare(&name, id).unwrap();
         let root = data.root().to_path_buf();
+
         // The content of `nodes` is valid, but lies elsewhere.
         for (inside, outside) in [("nodes", "other-nodes"), ("trash", "other-trash")] {
             let outside = directory.path().join(outside);
@@ -428,6 +455,7 @@ mod tests {
             fs::remove_file(root.join(inside)).unwrap();
             fs::rename(&outside, root.join(inside)).unwrap();
         }
+
         data.retire(&name, id).unwrap();
         let outside = directory.path().join("other-trash");
         fs::rename(root.join("trash"), &outside).unwrap();

@@ -1,7 +1,8 @@
 //! Accepts connections, enforces their limits, and passes requests to the router.
 //!
-//! [`axon_server::net`] enforces the limits on heads, idle connections and stalled responses. Request bodies have one
-//! here, so that a slow client holds neither a connection nor a node behind the proxy.
+//! [`axon_server::net`] enforces the limits on request heads, idle connections and stalled
+//! responses. This module adds a timeout for request bodies, so that a slow client holds neither a
+//! connection nor a node behind the proxy.
 
 use axon_server::net::tls::Tls;
 use axon_server::net::{self, Arrival, Connection, Connections, RequestBody, Timeouts};
@@ -26,16 +27,23 @@ const DESCRIPTORS: u64 = 2;
 /// How long a request's body may take to arrive.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Serves requests at `listener` with `router`; those of other machines with `tls` only. Each request has its
-/// [`Connection`] as an extension. Dropping the future closes every connection.
+/// Serves requests at `listener` with `router`. Other machines must use `tls`.
+///
+/// Each request has its [`Connection`] as an extension. Dropping the future closes every
+/// connection.
 pub async fn serve(listener: TcpListener, router: Router, tls: Arc<Tls>) {
-    let (_open, draining) = watch::channel(false);
-    let serve = |stream, connection: Connection| {
-        let (router, tls, draining) = (router.clone(), tls.clone(), draining.clone());
+    // The launcher never drains connections, so this channel stays false.
+    let (_sender, draining) = watch::channel(false);
+
+    let serve_connection = |stream, connection: Connection| {
+        let router = router.clone();
         let handle = move |mut request: Request<RequestBody>| {
             request.extensions_mut().insert(connection.clone());
             respond(router.clone(), request)
         };
+
+        let tls = tls.clone();
+        let draining = draining.clone();
         async move {
             let timeouts = Timeouts::default();
             if let Some(socket) =
@@ -45,11 +53,13 @@ pub async fn serve(listener: TcpListener, router: Router, tls: Arc<Tls>) {
             }
         }
     };
+
     Connections::new(CONNECTIONS_MAX, DESCRIPTORS)
-        .accept(&listener, &mut JoinSet::new(), serve)
+        .accept(&listener, &mut JoinSet::new(), serve_connection)
         .await;
 }
 
+/// Routes a request, or responds with 408 if its body does not arrive in time.
 async fn respond<B>(router: Router, request: Request<B>) -> Response
 where
     B: hyper::body::Body<Data = Bytes, Error: Into<BoxError>> + Send + Unpin + 'static,
@@ -57,6 +67,7 @@ where
     let (head, body) = request.into_parts();
     let (body, arrival) = Arrival::of(body);
     let request = Request::from_parts(head, Body::new(body));
+
     tokio::select! {
         response = router.oneshot(request) => {
             let Ok(response) = response;
@@ -85,6 +96,7 @@ mod tests {
         let tls = Arc::new(Tls::new(&certificates(secret, &[]), None, TlsVersion::V1_3).unwrap());
         let address = listener.local_addr().unwrap();
         let serving = tokio::spawn(serve(listener, Router::new(), tls));
+
         let mut stream = TcpStream::connect(address).await.unwrap();
         stream.write_all(bytes).await.unwrap();
         let mut response = String::new();
@@ -106,6 +118,7 @@ mod tests {
             });
             std::future::pending::<()>().await;
         });
+
         let body = http_body_util::StreamBody::new(futures_util::stream::pending::<
             Result<hyper::body::Frame<Bytes>, std::convert::Infallible>,
         >());

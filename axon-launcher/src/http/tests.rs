@@ -85,6 +85,7 @@ async fn programs_and_the_dashboard_are_served() {
         let own = [("host", host), ("origin", &origin), ("sec-fetch-site", "same-origin")];
         assert_eq!(status("POST", &own).await, 200, "{host}");
     }
+
     let typed = [("host", "localhost:8080"), ("sec-fetch-site", "none")];
     assert_eq!(status("GET", &typed).await, 200);
     let foreign = [("host", "localhost:8080"), ("sec-fetch-site", "cross-site")];
@@ -163,6 +164,7 @@ async fn a_token_protects_everything_but_the_pages_and_signing_in() {
             assert!([401, 503].contains(&response.status().as_u16()), "{wrong}");
         }
     }
+
     let guarded = Guarded::with_token();
     assert_eq!(guarded.status("POST", &[HOST, ("authorization", &bearer)]).await, 200);
     for (method, path) in [("GET", "/"), ("GET", "/theme.js"), ("POST", "/v1/login")] {
@@ -177,9 +179,11 @@ async fn a_cluster_with_users_stays_protected_while_no_node_runs() {
     let guarded = Guarded::new(&Access::Loopback);
     let host = ("host", "localhost");
     assert_eq!(guarded.status("GET", &[host]).await, 200);
-    std::fs::write(guarded.launcher.actions.supervisor.data.has_users(), "").unwrap();
+
+    std::fs::write(guarded.launcher.actions.supervisor.data.users_marker(), "").unwrap();
     tokio::time::sleep(VALID_FOR).await;
     assert_eq!(guarded.status("GET", &[host]).await, 503);
+
     let token = guarded.launcher.actions.supervisor.data.launcher_token();
     let bearer = format!("Bearer {}", std::fs::read_to_string(token).unwrap());
     let me = guarded.ask("GET", "/v1/me", &[host, ("authorization", &bearer)]).await;

@@ -18,6 +18,7 @@ async fn an_operation_goes_from_step_to_step_and_ends() {
     let operations = Operations::default();
     let run = begin(&operations, "restart", Some("node1")).unwrap();
     assert_eq!(states(&operations, 1), (Running, vec![Pending, Pending]));
+
     run.next(Cancel::No).unwrap();
     run.note("it takes its time");
     tokio::time::advance(Duration::from_millis(1_500)).await;
@@ -28,6 +29,7 @@ async fn an_operation_goes_from_step_to_step_and_ends() {
         (shown.steps[0].ms, shown.steps[0].note.as_deref()),
         (1_500, Some("it takes its time"))
     );
+
     run.next(Cancel::Now).unwrap();
     tokio::time::advance(Duration::from_millis(500)).await;
     run.end(Progress::Done, None);
@@ -59,6 +61,7 @@ async fn there_is_one_operation_per_node_and_one_on_all_excludes_others() {
     assert!(busy.to_string().starts_with("operation 1 (restart) is running on node1"), "{busy}");
     let other = begin(&operations, "restart", Some("node2")).unwrap();
     assert!(begin(&operations, "rolling_restart", None).is_err());
+
     first.end(Progress::Done, None);
     other.end(Progress::Done, None);
     let all = begin(&operations, "rolling_restart", None).unwrap();
@@ -82,7 +85,8 @@ async fn stopping_and_killing_are_always_admitted_and_cancel_what_runs() {
         assert_eq!(states(&operations, run.id).1[0], Progress::Running, "the step is finished");
         assert!(matches!(run.next(Cancel::No), Err(ControlError::Cancelled)));
         run.end(Progress::Cancelled, None);
-        let (done, cancelled) = (Progress::Cancelled, Progress::Cancelled);
+
+        let [done, cancelled] = [Progress::Cancelled; 2];
         assert_eq!(states(&operations, run.id), (cancelled, vec![done, cancelled]));
         assert!(begin(&operations, "start", Some("node1")).is_err(), "it is being stopped");
         stop.end(Progress::Done, None);
@@ -97,6 +101,7 @@ async fn a_step_is_cancelled_afterwards_or_immediately_or_not_at_all() {
     let run = begin(&operations, "restart", Some("node1")).unwrap();
     run.next(Cancel::No).unwrap();
     assert!(matches!(operations.cancel(1), Err(ControlError::Rejected(_))));
+
     run.next(Cancel::Now).unwrap();
     operations.until_waits(1, Duration::from_secs(10)).await;
     let waiting = run.wait(std::future::pending::<()>());

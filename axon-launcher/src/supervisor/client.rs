@@ -1,10 +1,10 @@
 //! A client for the HTTP API of the nodes.
 //!
-//! Requests carry the access token, so the server must first authenticate with a certificate from the cluster's CA
-//! ([`NodeClient::trust`]).
+//! Requests carry the access token, so the server must first authenticate with a certificate from
+//! the cluster's CA ([`NodeClient::trust`]).
 //!
-//! Every request has a deadline, and every response a size limit. A node that does not respond is an [`Observation`],
-//! not an error.
+//! Every request has a timeout, and every response that is read here has a size limit. A node that
+//! does not respond to a probe is an [`Observation`], not an error.
 
 use super::secret::AccessToken;
 use crate::data_dir::manifest::NodeName;
@@ -63,7 +63,8 @@ pub enum ForwardError {
 pub enum Client {
     /// Has a token of the launcher.
     Owner,
-    /// Has a token of the cluster, in this header. It is marked as sensitive: `Debug` does not show it.
+    /// Has another token, which may be a user's. The header is marked as sensitive, so `Debug` does
+    /// not show it.
     User(HeaderValue),
     /// Has no token.
     Anonymous,
@@ -77,8 +78,13 @@ pub struct NodeClient {
     token: AccessToken,
 }
 
-/// The connections to nodes, and the scheme of their addresses.
-type Http = (&'static str, legacy::Client<HttpsConnector<HttpConnector>, Body>);
+/// The connections to the nodes.
+#[derive(Debug, Clone)]
+struct Http {
+    /// `http` or `https`.
+    scheme: &'static str,
+    pool: legacy::Client<HttpsConnector<HttpConnector>, Body>,
+}
 
 /// A complete response.
 #[derive(Debug, Clone)]
@@ -143,34 +149,43 @@ impl Observation {
     }
 }
 
-/// Creates the connections of a client with these settings.
-fn connections(tls: rustls::ClientConfig) -> legacy::Client<HttpsConnector<HttpConnector>, Body> {
-    let mut connector = HttpConnector::new();
-    connector.set_connect_timeout(Some(PROBE_TIMEOUT));
-    connector.set_nodelay(true);
-    connector.enforce_http(false);
-    let connector = HttpsConnectorBuilder::new()
-        .with_tls_config(tls)
-        .https_or_http()
-        .enable_http1()
-        .wrap_connector(connector);
-    legacy::Client::builder(TokioExecutor::new())
-        .pool_idle_timeout(Duration::from_secs(10))
-        .pool_max_idle_per_host(2)
-        .build(connector)
+impl Http {
+    fn new(scheme: &'static str, tls: rustls::ClientConfig) -> Self {
+        let mut tcp = HttpConnector::new();
+        tcp.set_connect_timeout(Some(PROBE_TIMEOUT));
+        tcp.set_nodelay(true);
+        tcp.enforce_http(false);
+
+        let connector = HttpsConnectorBuilder::new()
+            .with_tls_config(tls)
+            .https_or_http()
+            .enable_http1()
+            .wrap_connector(tcp);
+        let pool = legacy::Client::builder(TokioExecutor::new())
+            .pool_idle_timeout(Duration::from_secs(10))
+            .pool_max_idle_per_host(2)
+            .build(connector);
+        Self { scheme, pool }
+    }
+
+    /// Returns the URL of `path` at a port of this machine.
+    fn url(&self, port: u16, path: &str) -> String {
+        format!("{}://127.0.0.1:{port}{path}", self.scheme)
+    }
 }
 
 impl NodeClient {
-    /// Creates a client that sends requests with `token`. Its clones share its connections. It uses plain HTTP until
-    /// [`trust`](Self::trust) is called.
+    /// Creates a client that sends requests with `token`. Its clones share its connections.
+    ///
+    /// The client uses plain HTTP until [`trust`](Self::trust) is called.
     pub fn new(token: AccessToken) -> Self {
-        let http = ("http", connections(trusting(iter::empty())));
+        let http = Http::new("http", trusting(iter::empty()));
         Self { http: Arc::new(RwLock::new(http)), token }
     }
 
     /// Connects only to nodes of the cluster with this secret from now on, with HTTPS.
     pub fn trust(&self, secret: &Secret) {
-        let http = ("https", connections(client_config(secret)));
+        let http = Http::new("https", client_config(secret));
         *self.http.write() = http;
     }
 
@@ -178,20 +193,17 @@ impl NodeClient {
         self.http.read().clone()
     }
 
-    /// Sends a request of `client`.
-    fn begin(
-        &self,
-        (_, http): &Http,
-        client: &Client,
-        mut request: Request<Body>,
-    ) -> ResponseFuture {
+    /// Sends a request with the token of `client`.
+    fn begin(&self, http: &Http, client: &Client, mut request: Request<Body>) -> ResponseFuture {
         let authorization = match client {
             Client::Owner => Some(self.token.bearer()),
             Client::User(header) => Some(header.clone()),
             Client::Anonymous => None,
         };
-        request.headers_mut().extend(authorization.map(|it| (header::AUTHORIZATION, it)));
-        http.request(request)
+        if let Some(authorization) = authorization {
+            request.headers_mut().append(header::AUTHORIZATION, authorization);
+        }
+        http.pool.request(request)
     }
 
     /// Sends a request to a port of this machine and reads the whole response.
@@ -204,16 +216,17 @@ impl NodeClient {
         port: u16,
         path: &str,
         body: impl Into<Bytes>,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<Answer, String> {
         let http = self.http();
         let request = Request::builder()
             .method(method)
-            .uri(format!("{}://127.0.0.1:{port}{path}", http.0))
+            .uri(http.url(port, path))
             .header(header::ACCEPT, "application/json")
             .header(header::CONTENT_TYPE, "application/json")
             .body(Body::from(body.into()))
             .map_err(|error| error.to_string())?;
+
         let exchange = async {
             let response = self.begin(&http, &Client::Owner, request).await;
             let response = response.map_err(|error| root_cause(&error))?;
@@ -221,13 +234,15 @@ impl NodeClient {
             let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
             Ok(Answer { status, body: body.map_err(|error| error.to_string())?.to_bytes() })
         };
-        tokio::time::timeout(deadline, exchange)
+
+        tokio::time::timeout(timeout, exchange)
             .await
-            .unwrap_or_else(|_| Err(format!("no response within {deadline:?}")))
+            .unwrap_or_else(|_| Err(format!("no response within {timeout:?}")))
     }
 
-    /// Forwards a request of `client`, who connects from `peer`, to a port of this machine. Both bodies are streamed;
-    /// dropping the response closes the connection.
+    /// Forwards a request of `client`, who connects from `peer`, to a port of this machine.
+    ///
+    /// Both bodies are streamed. Dropping the response closes the connection.
     ///
     /// # Errors
     /// When there is no response; the request is never sent a second time.
@@ -239,34 +254,40 @@ impl NodeClient {
         request: Request<Body>,
     ) -> Result<Response<Incoming>, ForwardError> {
         let (mut head, body) = request.into_parts();
-        head.headers.extend(peer.map(|peer| (FORWARDED_FOR, self.token.forwarded_for(peer))));
-        let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
+        if let Some(peer) = peer {
+            head.headers.append(FORWARDED_FOR, self.token.forwarded_for(peer));
+        }
+
         let http = self.http();
-        let uri = format!("{}://127.0.0.1:{port}{path}", http.0).parse::<Uri>();
+        let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
+        let uri = http.url(port, path).parse::<Uri>();
         head.uri = uri.map_err(|error| ForwardError::Unreachable(error.to_string()))?;
+
+        // The node's time only starts once the whole request has arrived. A client that never sends
+        // all of it is disconnected by `http::serve`.
         let (body, arrival) = Arrival::of(body);
-        let late = async {
-            // The time that the request takes to arrive is not the node's. A client that never sends all of it is
-            // disconnected elsewhere.
+        let timed_out = async {
             while !arrival.is_over() {
                 tokio::time::sleep(CHECK_EVERY).await;
             }
             tokio::time::sleep(HEAD_TIMEOUT).await;
         };
-        // The client repeats a request only if none of it was written.
+
+        // hyper repeats a request only if none of it was written.
         let response = self.begin(&http, client, Request::from_parts(head, Body::new(body)));
         let response = tokio::select! {
             response = response => response,
-            () = late => return Err(ForwardError::TimedOut),
+            () = timed_out => return Err(ForwardError::TimedOut),
         };
-        response.map_err(|error| {
-            let failure =
-                if error.is_connect() { ForwardError::Unreachable } else { ForwardError::Broken };
-            failure(root_cause(&error))
-        })
+
+        match response {
+            Ok(response) => Ok(response),
+            Err(error) if error.is_connect() => Err(ForwardError::Unreachable(root_cause(&error))),
+            Err(error) => Err(ForwardError::Broken(root_cause(&error))),
+        }
     }
 
-    /// Probes the node at `port`.
+    /// Probes `port`, where the node `name` of `cluster` should respond.
     pub(crate) async fn observe(
         &self,
         port: u16,
@@ -275,6 +296,7 @@ impl NodeClient {
     ) -> Observation {
         let get = |path| self.send(Method::GET, port, path, Bytes::new(), PROBE_TIMEOUT);
         let (status, ready) = futures_util::future::join(get("/v1/status"), get("/readyz")).await;
+
         let Ok(response) = status else { return Observation::Unresponsive };
         if response.status == StatusCode::UNAUTHORIZED {
             return Observation::Unauthorized;
@@ -287,6 +309,7 @@ impl NodeClient {
                 Err(_) => Observation::Unresponsive,
             };
         }
+
         let Ok(status) = serde_json::from_slice::<Status>(&response.body) else {
             return Observation::Foreign("a server that is not axon-server".to_owned());
         };
@@ -296,11 +319,13 @@ impl NodeClient {
         if status.cluster_id != cluster {
             return Observation::Foreign(format!("a node of cluster {}", status.cluster_id));
         }
+
         let ready = ready.is_ok_and(|response| response.status.is_success());
         Observation::Responding { status: Box::new(status), ready }
     }
 
-    /// Requests a change of the cluster from the node at `port`. A 404 for a `DELETE` counts as success.
+    /// Requests a change of the cluster from the node at `port`. A 404 for a `DELETE` counts as
+    /// success.
     ///
     /// # Errors
     /// [`ControlError::Rejected`], [`ControlError::Unavailable`] if nothing was changed, or
@@ -315,14 +340,15 @@ impl NodeClient {
         let may_be_missing = method == Method::DELETE;
         let sent = self.send(method, port, path, body, CHANGE_TIMEOUT).await;
         let response = sent.map_err(ControlError::OutcomeUnknown)?;
-        Err(match response.status {
-            StatusCode::NOT_FOUND if may_be_missing => return Ok(()),
-            status if status.is_success() => return Ok(()),
-            StatusCode::TOO_MANY_REQUESTS => ControlError::Unavailable(response.error()),
-            status if status.is_client_error() => ControlError::Rejected(response.error()),
-            _ if response.is_not_applied() => ControlError::Unavailable(response.error()),
-            _ => ControlError::OutcomeUnknown(response.error()),
-        })
+
+        match response.status {
+            status if status.is_success() => Ok(()),
+            StatusCode::NOT_FOUND if may_be_missing => Ok(()),
+            StatusCode::TOO_MANY_REQUESTS => Err(ControlError::Unavailable(response.error())),
+            status if status.is_client_error() => Err(ControlError::Rejected(response.error())),
+            _ if response.is_not_applied() => Err(ControlError::Unavailable(response.error())),
+            _ => Err(ControlError::OutcomeUnknown(response.error())),
+        }
     }
 
     /// Requests a JSON document from the node at `port`.

@@ -10,18 +10,21 @@
 //!      +-- exits --- Stopping <-- stop                 +-----> Removed
 //! ```
 //!
-//! A node that exits unexpectedly is restarted after a back-off that doubles up to a maximum. One that keeps failing
-//! stays down with its reason until it is started on request: more attempts would only bury the reason in the log, and
-//! a replica that halts because of its files does not recover. External causes do not count, and are retried
-//! indefinitely: a signal says nothing about the node, and a full disk may be freed at any time.
+//! A node that exits unexpectedly is restarted after a back-off that doubles up to a maximum.
+//!
+//! A node that keeps failing stays down until it is started on request. More attempts would only
+//! bury the reason in the log, and a replica that halts because of its files does not recover.
+//!
+//! External causes do not count towards that limit, and are retried indefinitely: a signal says
+//! nothing about the node, and a full disk may be freed at any time.
 
 use super::process::ExitReason;
 use axon_server::exit_code;
 use std::io;
 use std::time::Duration;
 
-/// After a process has responded for this long, its failures to start are forgotten. A replica that halts because of
-/// its files does so much earlier.
+/// After a process has responded for this long, its failures to start are forgotten. A replica that
+/// halts because of its files does so much earlier.
 pub const SETTLED_AFTER: Duration = Duration::from_secs(5);
 
 /// After this long without a fault, earlier faults are forgotten.
@@ -43,7 +46,7 @@ const BACK_OFF_MAX: Duration = Duration::from_secs(30);
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Failures {
     /// Consecutive unexpected exits.
-    pub row: u32,
+    pub exits: u32,
     /// Those of them that the node itself caused.
     pub own: u32,
     /// Consecutive halts. [`SETTLED_AFTER`] does not clear these.
@@ -109,7 +112,8 @@ impl End {
     }
 }
 
-/// SIGHUP, SIGINT, SIGKILL and SIGTERM. Other signals, such as SIGABRT, count as failures of the node.
+/// SIGHUP, SIGINT, SIGKILL and SIGTERM. Other signals, such as SIGABRT, count as failures of the
+/// node.
 const ENDING_SIGNALS: [i32; 4] = [1, 2, 9, 15];
 
 /// An input of the state machine.
@@ -161,45 +165,50 @@ impl Phase {
             Self::Starting { failures }
             | Self::Running { failures }
             | Self::Unhealthy { failures }
-            | Self::Crashed { failures, .. } => failures.row,
+            | Self::Crashed { failures, .. } => failures.exits,
             Self::Stopped | Self::Stopping { .. } | Self::Removed => 0,
         }
     }
 }
 
 impl Failures {
+    /// Returns the counts after one more unexpected exit.
     fn after(self, end: End) -> Self {
-        let row = self.row.saturating_add(1);
+        let exits = self.exits.saturating_add(1);
         let own = self.own + u32::from(matches!(end, End::Fault | End::Failed));
         let faults = match end {
             End::Fault => self.faults + 1,
             End::DiskFull | End::External => self.faults,
             End::Failed | End::Removed => 0,
         };
-        Self { row, own, faults }
+        Self { exits, own, faults }
     }
 
     fn keeps_failing(self) -> bool {
         self.own >= FAILURES_MAX || self.faults >= FAULTS_MAX
     }
 
-    /// Sets the timer after which failures are forgotten.
-    fn forgets(self) -> Output {
-        match self {
-            Self { row: 1.., .. } => Output::Wait(SETTLED_AFTER),
-            Self { faults: 1.., .. } => Output::Wait(FAULTLESS_AFTER),
-            _ => Output::None,
+    /// Returns the timer after which a running node's counts [`decay`](Self::decay), if it has any.
+    fn decay_timer(self) -> Output {
+        if self.exits > 0 {
+            Output::Wait(SETTLED_AFTER)
+        } else if self.faults > 0 {
+            Output::Wait(FAULTLESS_AFTER)
+        } else {
+            Output::None
         }
     }
 
-    fn forgotten(self) -> Self {
-        if self.row > 0 { Self { faults: self.faults, ..Self::default() } } else { Self::default() }
+    /// Forgets failures in two stages: first the exits, and after the next timer the faults.
+    fn decay(self) -> Self {
+        let faults = if self.exits > 0 { self.faults } else { 0 };
+        Self { faults, ..Self::default() }
     }
 }
 
-/// Returns the time before a restart after `row` unexpected exits in a row.
-pub fn back_off(row: u32) -> Duration {
-    let doublings = row.saturating_sub(1).min(16);
+/// Returns the time before a restart, after this many consecutive unexpected `exits`.
+pub fn back_off(exits: u32) -> Duration {
+    let doublings = exits.saturating_sub(1).min(16);
     BACK_OFF_MAX.min(BACK_OFF_MIN * 2_u32.pow(doublings))
 }
 
@@ -213,7 +222,7 @@ fn ended(before: Failures, end: End) -> (Phase, Output) {
             (Phase::Crashed { failures, again: false }, Output::None)
         }
         End::Fault | End::Failed | End::External => {
-            (Phase::Crashed { failures, again: true }, Output::Wait(back_off(failures.row)))
+            (Phase::Crashed { failures, again: true }, Output::Wait(back_off(failures.exits)))
         }
     }
 }
@@ -223,19 +232,22 @@ fn ended(before: Failures, end: End) -> (Phase, Output) {
 pub fn next(phase: Phase, input: Input) -> (Phase, Output) {
     use Phase::{Crashed, Running, Starting, Stopped, Stopping, Unhealthy};
     let fresh = Failures::default();
+
     match (phase, input) {
+        // Starting.
         (Stopped, Input::Start) => (Starting { failures: fresh }, Output::Spawn),
-        // On request, without the back-off: the cause may be fixed.
+        // A request skips the back-off: the cause may have been fixed.
         (Crashed { failures, again: true }, Input::Start | Input::TimerExpired) => {
             (Starting { failures }, Output::Spawn)
         }
-        // It had been given up: it gets all its attempts again.
+        // A node that was given up gets all its attempts again.
         (Crashed { again: false, .. }, Input::Start) => {
             (Starting { failures: fresh }, Output::Spawn)
         }
         (Stopping { .. }, Input::Start) => (Stopping { again: true }, Output::None),
         (Stopped, Input::Adopted) => (Starting { failures: fresh }, Output::None),
 
+        // Stopping.
         (Starting { .. } | Running { .. } | Unhealthy { .. }, Input::Stop) => {
             (Stopping { again: false }, Output::Terminate)
         }
@@ -247,15 +259,17 @@ pub fn next(phase: Phase, input: Input) -> (Phase, Output) {
             Input::Disowned,
         ) => (Stopped, Output::None),
 
+        // Probes, and the decay of failures.
         (Starting { failures } | Unhealthy { failures }, Input::ProbeSucceeded) => {
-            (Running { failures }, failures.forgets())
+            (Running { failures }, failures.decay_timer())
         }
         (Running { failures }, Input::ProbeFailed) => (Unhealthy { failures }, Output::None),
         (Running { failures }, Input::TimerExpired) => {
-            let failures = failures.forgotten();
-            (Running { failures }, failures.forgets())
+            let failures = failures.decay();
+            (Running { failures }, failures.decay_timer())
         }
 
+        // Exits.
         (Stopping { again: true }, Input::Ended(_)) => {
             (Starting { failures: fresh }, Output::Spawn)
         }
@@ -280,8 +294,8 @@ pub(crate) mod tests {
     const FAILED: Input = Input::Ended(End::Failed);
 
     /// So many ordinary failures in a row.
-    pub(crate) const fn failed(row: u32) -> Failures {
-        Failures { row, own: row, faults: 0 }
+    pub(crate) const fn failed(exits: u32) -> Failures {
+        Failures { exits, own: exits, faults: 0 }
     }
 
     type Row = (Phase, Input, Phase, Output);
@@ -300,8 +314,11 @@ pub(crate) mod tests {
 
     #[test]
     fn requests_are_served_in_every_phase() {
-        let (two, fresh) = (failed(2), Starting { failures: FRESH });
-        let (stopping, again) = (Stopping { again: false }, Stopping { again: true });
+        let two = failed(2);
+        let fresh = Starting { failures: FRESH };
+        let stopping = Stopping { again: false };
+        let again = Stopping { again: true };
+
         check(&[
             (Stopped, Input::Start, fresh, Output::Spawn),
             (Starting { failures: two }, Input::Start, Starting { failures: two }, Output::None),
@@ -323,10 +340,15 @@ pub(crate) mod tests {
     #[test]
     fn events_change_the_phase() {
         let wait = |ms| Output::Wait(Duration::from_millis(ms));
-        let (two, settling) = (failed(2), Output::Wait(SETTLED_AFTER));
-        let (fresh, running) = (Starting { failures: FRESH }, Running { failures: FRESH });
-        let (stopping, again) = (Stopping { again: false }, Stopping { again: true });
-        let (slow, unresponsive) = (Starting { failures: two }, Unhealthy { failures: two });
+        let two = failed(2);
+        let settling = Output::Wait(SETTLED_AFTER);
+        let fresh = Starting { failures: FRESH };
+        let running = Running { failures: FRESH };
+        let stopping = Stopping { again: false };
+        let again = Stopping { again: true };
+        let slow = Starting { failures: two };
+        let unresponsive = Unhealthy { failures: two };
+
         check(&[
             (Stopped, Input::Adopted, fresh, Output::None),
             (fresh, Input::Disowned, Stopped, Output::None),
@@ -366,15 +388,16 @@ pub(crate) mod tests {
         assert_eq!(back_off(u32::MAX), Duration::from_secs(30));
     }
 
-    /// Restarts a node that exits with each of `ends`, each time after `forgettings` timers have expired;
-    /// returns the number of exits after which it stays down.
-    fn tries(ends: impl IntoIterator<Item = End>, forgettings: usize) -> Option<usize> {
+    /// Restarts a node that exits with each of `ends`, each time after `timers` timers have
+    /// expired. Returns the number of exits after which it stays down.
+    fn tries(ends: impl IntoIterator<Item = End>, timers: usize) -> Option<usize> {
         let mut phase = next(Stopped, Input::Start).0;
         for (number, end) in ends.into_iter().enumerate() {
             phase = next(phase, Input::ProbeSucceeded).0;
-            for _ in 0..forgettings {
+            for _ in 0..timers {
                 phase = next(phase, Input::TimerExpired).0;
             }
+
             let (after, output) = next(phase, Input::Ended(end));
             if output == Output::None {
                 assert!(matches!(after, Crashed { again: false, .. }), "{after:?}");
@@ -426,6 +449,7 @@ pub(crate) mod tests {
         ] {
             assert_eq!(End::of(exit), end, "{exit}");
         }
+
         for (errno, end) in [
             (Errno::NOSPC, End::DiskFull),
             (Errno::NOMEM, End::External),
@@ -461,6 +485,7 @@ pub(crate) mod tests {
             Input::Ended(End::Removed),
             Input::TimerExpired,
         ];
+
         for phase in phases {
             for input in inputs {
                 let (_, output) = next(phase, input);

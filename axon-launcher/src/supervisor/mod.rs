@@ -1,12 +1,12 @@
 //! Runs the nodes of the manifest, one task each.
 //!
-//! `axon-server run` never creates a cluster: a node that is not a member keeps sending join requests to the
-//! others. So a node is always started with the same command line. Elections, promotions and repairs are the
-//! cluster's own work.
+//! `axon-server run` never creates a cluster: a node that is not a member keeps sending join
+//! requests to the others. So the first start of a node needs no other command line than later
+//! ones. Elections, promotions and repairs are the cluster's own work.
 //!
-//! A [`node`] task runs the state machine of [`lifecycle`] on a [`process`], probes it with the [`client`] and
-//! publishes a [`view`]. [`first_start`] creates the cluster, and
-//! [`secret`] the files that its nodes share.
+//! A [`node`] task runs the state machine of [`lifecycle`] on a [`process`], probes it with the
+//! [`client`], and publishes a [`view`]. [`first_start`] creates the cluster, and [`secret`] the
+//! files that its nodes share.
 
 pub mod client;
 pub mod first_start;
@@ -30,7 +30,6 @@ use parking_lot::RwLock;
 use process::Launch;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::ffi::OsString;
 use std::io;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -40,8 +39,8 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use view::View;
 
-/// Variables of the launcher's environment that nodes do not inherit: settings of a single node, and
-/// settings that the launcher makes for all. Others, such as `AXON_LOG`, reach all nodes.
+/// Variables of the launcher's environment that nodes do not inherit: settings of a single node,
+/// and settings that the launcher makes for all. Others, such as `AXON_LOG`, reach all nodes.
 const NOT_FOR_NODES: &[&str] = &[
     "AXON_NAME",
     "AXON_DATA_DIR",
@@ -63,9 +62,9 @@ const NOT_FOR_NODES: &[&str] = &[
 ];
 
 /// The nodes' history retention: long enough to inspect last night's revisions.
-const HISTORY_AGE: [&str; 2] = ["--history-age", "24h"];
+const HISTORY_AGE: &str = "24h";
 
-/// Variables that override it.
+/// Variables that override [`HISTORY_AGE`].
 const HISTORY_VARIABLES: [&str; 2] = ["AXON_HISTORY_AGE", "AXON_HISTORY_LATEST_ONLY"];
 
 /// The polling interval while waiting for nodes.
@@ -79,10 +78,11 @@ pub struct Supervisor {
     pub nodes: Nodes,
     pub events: Arc<EventLog>,
     pub client: NodeClient,
-    /// Held while a node is taken down, from the decision until it is down.
+    /// Held while a node is taken down, from the decision to the stop.
     pub taking_down: Arc<Mutex<()>>,
     /// The `axon-server` program, absolute.
     server: PathBuf,
+    /// Whether the nodes require the access token.
     has_token: bool,
 }
 
@@ -112,7 +112,7 @@ impl Supervisor {
         supervisor
     }
 
-    /// Stops all nodes. Which nodes should run stays as it is.
+    /// Stops all nodes. Their desired state stays, so the next launcher starts them again.
     pub async fn shutdown(&self) {
         self.nodes.close();
         join_all(self.nodes.all().iter().map(|node| async move {
@@ -152,7 +152,7 @@ impl Supervisor {
 
         loop {
             let mut wanted = self.manifest.get().nodes;
-            wanted.retain(|spec| spec.desired == Desired::Running && spec.decommission.is_none());
+            wanted.retain(NodeSpec::should_run);
             if wanted.iter().all(is_ready_voter) {
                 return wanted.len();
             }
@@ -160,7 +160,7 @@ impl Supervisor {
         }
     }
 
-    /// Supervises a node; a process that an earlier launcher left is adopted, and nothing is started.
+    /// Supervises a node. Adopts a process that an earlier launcher left, but starts none.
     pub fn supervise(&self, node: &NodeSpec) -> NodeHandle {
         let location = Location {
             name: node.name.clone(),
@@ -169,6 +169,7 @@ impl Supervisor {
             replica: self.data.replica(&node.name),
             log: Log::new(self.data.log(&node.name)),
         };
+
         let client = self.client.clone();
         let node =
             NodeHandle::supervise(location, self.make_launch(node), client, self.events.clone());
@@ -176,44 +177,52 @@ impl Supervisor {
         node
     }
 
-    /// Creates the command line that starts a node, the same for its first start and every later one.
+    /// Removes a node from the manifest, and stops supervising it. The node must not be running.
+    pub async fn forget(&self, name: &NodeName) -> Result<(), ControlError> {
+        self.manifest.update(|manifest| manifest.nodes.retain(|node| node.name != *name)).await?;
+        self.nodes.remove(name.as_str());
+        Ok(())
+    }
+
+    /// Returns the function that prepares each start of a node. It reads the manifest every time,
+    /// because the other nodes may have changed.
     fn make_launch(&self, node: &NodeSpec) -> MakeLaunch {
-        let (data, server, store) = (self.data.clone(), self.server.clone(), self.manifest.clone());
-        let token = self.has_token.then(|| data.token());
+        let data = self.data.clone();
+        let server = self.server.clone();
+        let manifest = self.manifest.clone();
+        let has_token = self.has_token;
         let NodeSpec { name, api_port, peer_port, .. } = node.clone();
+
         Box::new(move || {
-            let manifest = store.get();
+            let manifest = manifest.get();
             data.prepare(&name, manifest.cluster_id).map_err(io::Error::other)?;
+
             let mut launch = launch(&server, "run", &name, &data);
-            let address = |port: u16| OsString::from(format!("127.0.0.1:{port}"));
-            launch.args.extend(["--listen".into(), address(api_port)]);
-            launch.args.extend(["--peer-listen".into(), address(peer_port)]);
-            launch.args.extend([secret::OPTION.into(), data.secret().into()]);
-            launch.args.extend([secret::LAUNCHER_OPTION.into(), data.launcher_token().into()]);
+            launch.option("--listen", format!("127.0.0.1:{api_port}"));
+            launch.option("--peer-listen", format!("127.0.0.1:{peer_port}"));
+            launch.option(secret::OPTION, data.secret());
+            launch.option(secret::LAUNCHER_OPTION, data.launcher_token());
+
             if HISTORY_VARIABLES.iter().all(|name| std::env::var_os(name).is_none()) {
-                launch.args.extend(HISTORY_AGE.map(OsString::from));
+                launch.option("--history-age", HISTORY_AGE);
             }
-            if let Some(token) = &token {
-                launch.args.extend(["--token-file".into(), token.into()]);
+            if has_token {
+                launch.option("--token-file", data.token());
             }
-            // Before the cluster is known to exist, the first node runs alone: see `first_start`.
-            let others = manifest.nodes.iter().filter(|_| manifest.formed);
-            let others: Vec<String> = others
-                .filter(|other| other.name != name && other.decommission.is_none())
-                .map(|other| format!("127.0.0.1:{}", other.peer_port))
-                .collect();
-            if !others.is_empty() {
-                launch.args.extend(["--join".into(), others.join(",").into()]);
+
+            let peers = join_addresses(&manifest, &name);
+            if !peers.is_empty() {
+                launch.option("--join", peers.join(","));
             }
             if manifest.node(&name).is_some_and(|node| node.learner) {
-                launch.args.extend(["--promotion".into(), "manual".into()]);
+                launch.option("--promotion", "manual");
             }
             Ok(launch)
         })
     }
 
-    /// Creates the command line of `axon-server init` for a node.
-    pub fn init(&self, name: &NodeName) -> Launch {
+    /// Returns the command line of `axon-server init` for a node.
+    pub fn init_launch(&self, name: &NodeName) -> Launch {
         launch(&self.server, "init", name, &self.data)
     }
 
@@ -221,12 +230,14 @@ impl Supervisor {
     pub async fn start_desired(&self) {
         for name in self.manifest.get().nodes.into_iter().map(|node| node.name) {
             let Ok(node) = self.nodes.find(name.as_str()) else { continue };
-            // The holder of the lock acts on a newer request.
-            let Ok(_order) = node.order.try_lock() else { continue };
+
+            // If the lock is held, a newer request is deciding what the node does.
+            let Ok(_request) = node.request_lock.try_lock() else { continue };
             let manifest = self.manifest.get();
             let Some(wanted) = manifest.node(&name) else { continue };
+
             match (wanted.desired, wanted.decommission) {
-                // Its vote may be needed for its own removal, which continues later.
+                // A node's vote may be needed for its own removal, which continues later.
                 (Desired::Running, None | Some(Decommission::Removing)) => node.start().await,
                 (Desired::Stopped, None) => node.stop().await,
                 (_, Some(_)) => {}
@@ -237,14 +248,13 @@ impl Supervisor {
     /// Saves the ids that the nodes report.
     pub async fn save_ids(&self) -> Result<(), ControlError> {
         let views = self.nodes.views();
-        self.manifest
-            .update(|manifest| {
-                for node in &mut manifest.nodes {
-                    let view = views.get(node.name.as_str());
-                    node.node_id = view.and_then(|view| view.node_id).or(node.node_id);
-                }
-            })
-            .await
+        let copy_ids = |manifest: &mut Manifest| {
+            for node in &mut manifest.nodes {
+                let view = views.get(node.name.as_str());
+                node.node_id = view.and_then(|view| view.node_id).or(node.node_id);
+            }
+        };
+        self.manifest.update(copy_ids).await
     }
 }
 
@@ -270,7 +280,8 @@ impl Nodes {
         self.all().iter().map(|node| (node.name().to_string(), node.view())).collect()
     }
 
-    /// Returns the node that responds and is the best to represent the cluster.
+    /// Returns the best node to send a request to: the highest [ranked](Self::ranked) one that
+    /// responds.
     pub fn best(&self) -> Option<NodeHandle> {
         self.ranked().into_iter().find(|node| node.view().online())
     }
@@ -280,8 +291,7 @@ impl Nodes {
         self.ranked().into_iter().filter(|node| node.view().is_ready()).collect()
     }
 
-    /// Returns all nodes: first those that are ready, and among them those that know the cluster
-    /// best.
+    /// Returns all nodes: the ready ones first, and within each group the most up-to-date first.
     fn ranked(&self) -> Vec<NodeHandle> {
         let mut nodes = self.all();
         nodes.sort_by_cached_key(|node| {
@@ -320,19 +330,38 @@ impl Nodes {
     }
 }
 
+/// Returns the command line `axon-server COMMAND` with the name and the directory of a node.
 fn launch(server: &Path, command: &str, name: &NodeName, data: &DataDir) -> Launch {
-    let args = [command, "--name", name.as_str(), "--data-dir"].map(OsString::from);
-    let args = args.into_iter().chain([data.replica(name).into()]).collect();
-    Launch { program: server.to_path_buf(), args, unset: NOT_FOR_NODES, log: data.log(name) }
+    let mut launch = Launch {
+        program: server.to_path_buf(),
+        args: vec![command.into()],
+        unset: NOT_FOR_NODES,
+        log: data.log(name),
+    };
+    launch.option("--name", name.as_str());
+    launch.option("--data-dir", data.replica(name));
+    launch
+}
+
+/// Returns the peer addresses through which the node `name` may join.
+fn join_addresses(manifest: &Manifest, name: &NodeName) -> Vec<String> {
+    // Until the cluster is known to exist, the first node runs alone: see `first_start`.
+    if !manifest.formed {
+        return Vec::new();
+    }
+
+    let others =
+        manifest.nodes.iter().filter(|node| node.name != *name && node.decommission.is_none());
+    others.map(|node| format!("127.0.0.1:{}", node.peer_port)).collect()
 }
 
 /// Returns whether both ports of a slot are free.
 pub fn slot_is_free(api_port: u16) -> bool {
-    let taken = [api_port, api_port + 1]
-        .into_iter()
-        .find(|port| TcpListener::bind(("127.0.0.1", *port)).is_err());
-    if let Some(port) = taken {
-        tracing::warn!("port {port} is in use by another process; trying the next slot");
+    for port in [api_port, api_port + 1] {
+        if TcpListener::bind(("127.0.0.1", port)).is_err() {
+            tracing::warn!("port {port} is in use by another process; trying the next slot");
+            return false;
+        }
     }
-    taken.is_none()
+    true
 }

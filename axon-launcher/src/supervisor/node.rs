@@ -2,13 +2,14 @@
 //!
 //! [`lifecycle`] decides the transitions; this task executes their outputs.
 //!
-//! * A node has at most one process: only this task starts one, and first it looks for one that an earlier
-//!   launcher left.
-//! * The [`View`] is never older than the last transition, so a stopped node is never shown as running.
-//! * An adopted process is signalled only if no other server responds at the node's address, which is checked right
-//!   before.
+//! * A node has at most one process: only this task starts one, and it first looks for one that an
+//!   earlier launcher left.
+//! * The [`View`] is never older than the last transition, so a stopped node is never shown as
+//!   running.
+//! * An adopted process is signalled only if no other server responds at the node's address. That
+//!   is checked right before the command.
 //! * Transitions that matter to operators become events, here and nowhere else.
-//! * The process survives the task, which ends when its [`NodeHandle`] is dropped.
+//! * The task ends when its last [`NodeHandle`] is dropped. The process keeps running.
 
 use super::client::{NodeClient, Observation};
 use super::lifecycle::{self, End, Input, Output, Phase, STOP_GRACE};
@@ -62,13 +63,21 @@ enum Command {
     Kill,
 }
 
+/// A command for the task, which reports on `done` when it has executed the command.
+#[derive(Debug)]
+struct Message {
+    command: Command,
+    done: oneshot::Sender<()>,
+}
+
 /// A handle on a supervised node.
 #[derive(Debug, Clone)]
 pub struct NodeHandle {
     pub location: Arc<Location>,
-    /// Held while it is started, stopped or deleted on request, so that requests do not interleave.
-    pub order: Arc<Mutex<()>>,
-    commands: mpsc::Sender<(Command, oneshot::Sender<()>)>,
+    /// Held while the node is started, stopped or deleted on request, so that requests do not
+    /// interleave.
+    pub request_lock: Arc<Mutex<()>>,
+    commands: mpsc::Sender<Message>,
     view: watch::Receiver<View>,
 }
 
@@ -76,7 +85,7 @@ pub struct NodeHandle {
 pub type MakeLaunch = Box<dyn Fn() -> io::Result<Launch> + Send + Sync>;
 
 impl NodeHandle {
-    /// Starts the task of a node. It adopts a process that an earlier launcher left, and starts none.
+    /// Starts the task of a node. Adopts a process that an earlier launcher left, but starts none.
     pub fn supervise(
         location: Location,
         make_launch: MakeLaunch,
@@ -87,6 +96,7 @@ impl NodeHandle {
         let (commands, inbox) = mpsc::channel(16);
         let since = millis(SystemTime::now());
         let (publish, view) = watch::channel(View { since, ..View::default() });
+
         let mut task = Task {
             location: Arc::clone(&location),
             make_launch,
@@ -95,14 +105,15 @@ impl NodeHandle {
             publish,
             process: None,
             probe: None,
-            misses: 0,
+            failed_probes: 0,
             eager_until: Instant::now(),
             timer: None,
             closed: false,
         };
+
         task.adopt();
         tokio::spawn(task.run(inbox));
-        Self { location, order: Arc::default(), commands, view }
+        Self { location, request_lock: Arc::default(), commands, view }
     }
 
     pub fn name(&self) -> &NodeName {
@@ -123,25 +134,27 @@ impl NodeHandle {
         self.send(Command::Stop).await;
     }
 
-    /// Stops it; this launcher never starts it again.
+    /// Stops the node for good: this launcher never starts it again.
     pub async fn close(&self) {
         self.send(Command::Close).await;
     }
 
-    /// Kills its process, if it has one.
+    /// Kills the node's process, if it has one.
     pub async fn kill(&self) {
         self.send(Command::Kill).await;
     }
 
-    /// Waits for a state that is `wanted`, no longer than `deadline`; returns whether it was reached.
-    pub async fn until(&self, deadline: Duration, wanted: impl FnMut(&View) -> bool) -> bool {
+    /// Waits until the view is as `wanted`, for `timeout` at most. Returns whether it is.
+    pub async fn until(&self, timeout: Duration, wanted: impl FnMut(&View) -> bool) -> bool {
         let mut view = self.view.clone();
-        let reached = tokio::time::timeout(deadline, view.wait_for(wanted)).await;
+        let reached = tokio::time::timeout(timeout, view.wait_for(wanted)).await;
         matches!(reached, Ok(Ok(_)))
     }
 
-    /// Waits until it has no process; one that does not stop in time is killed.
-    /// Fails if the killed process has not exited.
+    /// Waits until the node has no process. The task kills one that does not stop in time.
+    ///
+    /// # Errors
+    /// If even the killed process has not exited.
     pub async fn until_stopped(&self) -> Result<(), ControlError> {
         if self.until(STOP_GRACE * 2, |view| view.pid.is_none()).await {
             return Ok(());
@@ -152,7 +165,7 @@ impl NodeHandle {
     async fn send(&self, command: Command) {
         let (done, wait) = oneshot::channel();
         // Both fail only if the task is gone, that is, when the runtime shuts down.
-        if self.commands.send((command, done)).await.is_ok() {
+        if self.commands.send(Message { command, done }).await.is_ok() {
             wait.await.ok();
         }
     }
@@ -165,165 +178,246 @@ struct Task {
     events: Arc<EventLog>,
     publish: watch::Sender<View>,
     process: Option<Process>,
+    /// The next probe, including the delay before it.
     probe: Option<BoxFuture<'static, Observation>>,
-    misses: u32,
+    /// The number of consecutive probes without a response.
+    failed_probes: u32,
+    /// Until when the node is probed at the short interval if it is not ready.
     eager_until: Instant,
+    /// When the state machine gets [`Input::TimerExpired`].
     timer: Option<Instant>,
-    /// Set when the launcher stops: a start that was requested before must not win.
+    /// Set when the launcher stops. Starts are then ignored, even those requested earlier.
     closed: bool,
 }
 
+/// Why a process could not be started.
+struct SpawnError {
+    end: End,
+    message: String,
+}
+
 impl Task {
-    async fn run(mut self, mut inbox: mpsc::Receiver<(Command, oneshot::Sender<()>)>) {
+    async fn run(mut self, mut inbox: mpsc::Receiver<Message>) {
         let mut rotate = tokio::time::interval(ROTATE_EVERY);
         loop {
             tokio::select! {
-                command = inbox.recv() => {
-                    let Some((command, done)) = command else { return };
-                    if !matches!(command, Command::Start) {
-                        self.check_adopted().await;
-                    }
-                    match command {
-                        Command::Start if self.closed => {}
-                        Command::Start => self.step(Input::Start),
-                        Command::Close => {
-                            self.closed = true;
-                            self.step(Input::Stop);
-                        }
-                        Command::Stop => self.step(Input::Stop),
-                        Command::Kill => self.process.iter().for_each(Process::kill),
-                    }
+                message = inbox.recv() => {
+                    let Some(Message { command, done }) = message else { return };
+                    self.on_command(command).await;
                     // The caller may be gone; the command was executed anyway.
                     done.send(()).ok();
                 }
                 Some(exit) = OptionFuture::from(self.process.as_mut().map(Process::exited)) => {
-                    self.ended(exit);
+                    self.on_exit(exit);
                 }
-                Some(observed) = OptionFuture::from(self.probe.as_mut()) => self.observed(observed),
+                Some(observed) = OptionFuture::from(self.probe.as_mut()) => self.on_probe(observed),
                 Some(()) = OptionFuture::from(self.timer.map(tokio::time::sleep_until)) => {
                     self.timer = None;
                     self.step(Input::TimerExpired);
                 }
-                _ = rotate.tick() => {
-                    if let Err(error) = self.location.log.rotate(logs::FILE_BYTES_MAX) {
-                        tracing::warn!(node = %self.location.name, %error, "cannot rotate the log");
-                    }
-                }
+                _ = rotate.tick() => self.rotate_log(),
             }
         }
     }
 
+    async fn on_command(&mut self, command: Command) {
+        // Every other command may signal the process.
+        if !matches!(command, Command::Start) {
+            self.disown_if_foreign().await;
+        }
+
+        match command {
+            Command::Start if self.closed => {}
+            Command::Start => self.step(Input::Start),
+            Command::Stop => self.step(Input::Stop),
+            Command::Close => {
+                self.closed = true;
+                self.step(Input::Stop);
+            }
+            Command::Kill => self.signal(Process::kill),
+        }
+    }
+
+    fn on_probe(&mut self, observed: Observation) {
+        if matches!(observed, Observation::Responding { .. } | Observation::Joining) {
+            self.failed_probes = 0;
+            self.publish_probe(observed);
+            self.step(Input::ProbeSucceeded);
+        } else {
+            self.failed_probes = self.failed_probes.saturating_add(1);
+            if self.failed_probes >= UNRESPONSIVE_AFTER {
+                self.publish_probe(observed);
+                self.step(Input::ProbeFailed);
+            }
+        }
+
+        let is_starting = matches!(self.phase(), Phase::Starting { .. });
+        let is_eager = !self.publish.borrow().observed.ready() && Instant::now() < self.eager_until;
+        let delay = if is_starting || is_eager { PROBE_EVERY_AT_START } else { PROBE_EVERY };
+        self.schedule_probe(delay);
+    }
+
+    fn on_exit(&mut self, exit: ExitReason) {
+        self.release_process();
+        let lines = logs::tail(&self.location.log.path, LAST_LINES);
+        let last_line = lines.iter().rev().find(|line| !line.trim().is_empty());
+
+        let requested = matches!(self.phase(), Phase::Stopping { .. });
+        let error = if requested {
+            tracing::info!(node = %self.location.name, "stopped");
+            None
+        } else {
+            let last_line = last_line.map(String::as_str);
+            tracing::warn!(node = %self.location.name, last_line, "{exit}");
+            Some(describe_exit(exit, last_line))
+        };
+
+        let details = Exit {
+            code: exit.code().map(i32::from),
+            text: exit.to_string(),
+            at: millis(SystemTime::now()),
+            lines,
+        };
+        self.publish.send_modify(|view| {
+            view.clear_process();
+            view.last_exit = Some(LastExit { exit: details, requested });
+            view.error = error;
+        });
+        self.step(Input::Ended(End::of(exit)));
+    }
+
+    fn rotate_log(&self) {
+        if let Err(error) = self.location.log.rotate(logs::FILE_BYTES_MAX) {
+            tracing::warn!(node = %self.location.name, %error, "cannot rotate the log");
+        }
+    }
+
+    fn phase(&self) -> Phase {
+        self.publish.borrow().phase
+    }
+
+    /// Feeds `input` to the state machine, publishes the new phase, and executes the output.
     fn step(&mut self, input: Input) {
-        let before = self.publish.borrow().phase;
+        let before = self.phase();
         let (phase, output) = lifecycle::next(before, input);
         if phase != before {
             tracing::debug!(node = %self.location.name, ?input, ?before, ?phase, "transition");
         }
-        let changes = phase.as_str() != before.as_str();
+
+        // A phase whose fields change, such as its count of failures, is not entered anew.
+        let is_new = phase.as_str() != before.as_str();
         self.publish.send_modify(|view| {
             view.phase = phase;
-            view.next_start = match (phase, output) {
-                (Phase::Crashed { .. }, Output::Wait(time)) => Some(millis(SystemTime::now() + time)),
-                _ => view.next_start.filter(|_| !changes),
-            };
-            if let Phase::Crashed { failures, again: false } = phase
-                && changes
-            {
-                let reason = view.error.take().unwrap_or_else(|| "the process exited".to_owned());
-                let times = failures.row;
-                view.error = Some(format!(
-                    "{reason}. The node has failed {times} times in a row and stays stopped until it is started"
-                ));
+            if is_new {
+                begin_phase(view);
             }
-            if changes {
-                view.since = millis(SystemTime::now());
+            if let (Phase::Crashed { .. }, Output::Wait(back_off)) = (phase, output) {
+                view.next_start = Some(millis(SystemTime::now() + back_off));
             }
         });
-        if changes {
+        if is_new {
             self.announce(before, phase);
         }
+
+        self.execute(output);
+    }
+
+    fn execute(&mut self, output: Output) {
         match output {
             Output::None => {}
             Output::Wait(time) => self.timer = Some(Instant::now() + time),
             Output::Spawn => self.spawn(),
             Output::Terminate => {
-                self.process.iter().for_each(Process::terminate);
+                self.signal(Process::terminate);
                 self.timer = Some(Instant::now() + STOP_GRACE);
             }
             Output::Kill => {
-                tracing::warn!(node = %self.location.name, "shutdown timed out after {STOP_GRACE:?}; sending SIGKILL");
-                self.process.iter().for_each(Process::kill);
+                tracing::warn!(
+                    node = %self.location.name,
+                    "shutdown timed out after {STOP_GRACE:?}; sending SIGKILL"
+                );
+                self.signal(Process::kill);
             }
         }
     }
 
-    /// Records a transition that matters to operators.
+    /// Sends a signal to the process, if there is one.
+    fn signal(&self, send: fn(&Process)) {
+        if let Some(process) = &self.process {
+            send(process);
+        }
+    }
+
+    /// Records a transition as an event, if it matters to operators.
     fn announce(&self, before: Phase, phase: Phase) {
         let view = self.publish.borrow();
         let name = &self.location.name;
-        let error = view.error.as_deref().unwrap_or("the process exited");
-        let (severity, kind, text) = match (before, phase) {
+
+        let event = match (before, phase) {
             (Phase::Stopping { .. }, Phase::Stopped | Phase::Starting { .. }) => {
-                (Severity::Info, "stopped", format!("{name} stopped"))
+                Event::new(Severity::Info, "stopped", format!("{name} stopped"))
             }
             (_, Phase::Unhealthy { .. }) => {
-                (Severity::Warning, "unhealthy", format!("{name} is running but not responding"))
+                let text = format!("{name} is running but not responding");
+                Event::new(Severity::Warning, "unhealthy", text)
             }
             (Phase::Unhealthy { .. }, Phase::Running { .. }) => {
-                (Severity::Info, "answers_again", format!("{name} is responding again"))
+                Event::new(Severity::Info, "answers_again", format!("{name} is responding again"))
             }
             (_, Phase::Crashed { again, .. }) => {
                 let severity = if again { Severity::Warning } else { Severity::Error };
-                (severity, "crashed", format!("{name}: {error}"))
+                let error = view.error.as_deref().unwrap_or("the process exited");
+                let exit = view.last_exit.as_ref().map(|last| last.exit.clone());
+                Event { exit, ..Event::new(severity, "crashed", format!("{name}: {error}")) }
             }
-            (_, Phase::Removed) => (
-                Severity::Warning,
-                "removed",
-                format!("{name} exited after its removal from the cluster"),
-            ),
+            (_, Phase::Removed) => {
+                let text = format!("{name} exited after its removal from the cluster");
+                Event::new(Severity::Warning, "removed", text)
+            }
             _ => return,
         };
-        let exit = view.last_exit.as_ref().filter(|_| kind == "crashed");
-        let exit = exit.map(|last| last.exit.clone());
-        let event = Event::new(severity, kind, text).node(name);
-        self.events.record(Event { exit, ..event });
+        self.events.record(event.node(name));
     }
 
-    /// Disowns an adopted process if another server responds at the node's address: then the process is not this
-    /// node's.
-    async fn check_adopted(&mut self) {
-        let Some(pid) = self.process.as_ref().filter(|found| found.is_adopted()).map(Process::pid)
-        else {
-            return;
+    /// Disowns an adopted process if another server responds at the node's address, because the
+    /// process may then not be this node's.
+    async fn disown_if_foreign(&mut self) {
+        let pid = match &self.process {
+            Some(process) if process.is_adopted() => process.pid(),
+            _ => return,
         };
         let Location { name, cluster, api_port, .. } = &*self.location;
-        let Observation::Foreign(what) = self.client.observe(*api_port, name, *cluster).await
-        else {
-            return;
-        };
+        let observed = self.client.observe(*api_port, name, *cluster).await;
+        let Observation::Foreign(what) = observed else { return };
+
         let error = format!(
-            "process {pid} has the directory of {name} on its command line, but {what} responds on port \
-             {api_port}; the process was left alone. Check the process, and stop it manually if it is {name}"
+            "process {pid} has the directory of {name} on its command line, but {what} responds on \
+             port {api_port}; the process was left alone. Check the process, and stop it manually \
+             if it is {name}"
         );
         tracing::warn!(node = %name, "{error}");
         self.events.record(Event::new(Severity::Warning, "disowned", &error).node(name));
-        (self.process, self.probe, self.timer) = (None, None, None);
+
+        self.release_process();
         self.publish.send_modify(|view| {
-            (view.pid, view.started) = (None, None);
-            view.observed = Observation::Unresponsive;
+            view.clear_process();
             view.error = Some(error);
         });
         self.step(Input::Disowned);
     }
 
+    /// Adopts a process that an earlier launcher left, and returns whether there was one.
     fn adopt(&mut self) -> bool {
         let Some(process) = Process::adopt("--data-dir", &self.location.replica) else {
             return false;
         };
-        let (name, pid) = (&self.location.name, process.pid());
+
+        let name = &self.location.name;
+        let pid = process.pid();
         tracing::info!(node = %name, pid, "adopted from an earlier launcher");
         let text = format!("{name} was adopted from an earlier launcher (process {pid})");
         self.events.record(Event::new(Severity::Info, "adopted", text).node(name));
+
         self.step(Input::Adopted);
         self.watch_process(process);
         true
@@ -334,18 +428,20 @@ impl Task {
         if self.adopt() {
             return;
         }
+
+        let name = &self.location.name;
         match self.spawn_process() {
             Ok(process) => {
-                let (name, pid) = (&self.location.name, process.pid());
+                let pid = process.pid();
                 tracing::info!(node = %name, pid, port = self.location.api_port, "started");
                 let text = format!("{name} was started (process {pid})");
                 self.events.record(Event::new(Severity::Info, "started", text).node(name));
                 self.watch_process(process);
             }
-            Err((end, error)) => {
-                tracing::error!(node = %self.location.name, "{error}");
+            Err(SpawnError { end, message }) => {
+                tracing::error!(node = %name, "{message}");
                 self.publish.send_modify(|view| {
-                    view.error = Some(error);
+                    view.error = Some(message);
                     // The exit of an earlier process does not explain why this one was not started.
                     view.last_exit = None;
                 });
@@ -354,86 +450,89 @@ impl Task {
         }
     }
 
+    fn spawn_process(&self) -> Result<Process, SpawnError> {
+        let launch = (self.make_launch)().map_err(|error| SpawnError {
+            end: End::of_start(&error),
+            message: error.to_string(),
+        })?;
+
+        Process::spawn(&launch).map_err(|error| SpawnError {
+            end: End::of_start(&error),
+            message: format!("cannot run {}: {error}", launch.program.display()),
+        })
+    }
+
+    /// Takes over a process that was started or adopted, and begins to probe it.
     fn watch_process(&mut self, process: Process) {
         self.publish.send_modify(|view| {
             view.pid = Some(process.pid());
             view.started = Some(millis(process.started()));
             view.error = None;
         });
+
         self.process = Some(process);
         self.timer = None;
-        self.misses = 0;
+        self.failed_probes = 0;
         self.eager_until = Instant::now() + EAGER_FOR;
         self.schedule_probe(PROBE_EVERY_AT_START);
     }
 
-    /// Starts the process, or returns why it cannot start.
-    fn spawn_process(&self) -> Result<Process, (End, String)> {
-        let launch =
-            (self.make_launch)().map_err(|error| (End::of_start(&error), error.to_string()))?;
-        Process::spawn(&launch).map_err(|error| {
-            (End::of_start(&error), format!("cannot run {}: {error}", launch.program.display()))
-        })
+    /// Stops watching the process, and cancels its probe and its timer.
+    fn release_process(&mut self) {
+        self.process = None;
+        self.probe = None;
+        self.timer = None;
     }
 
-    fn schedule_probe(&mut self, after: Duration) {
-        let (client, location) = (self.client.clone(), Arc::clone(&self.location));
+    fn schedule_probe(&mut self, delay: Duration) {
+        let client = self.client.clone();
+        let location = Arc::clone(&self.location);
         let probe = async move {
-            tokio::time::sleep(after).await;
+            tokio::time::sleep(delay).await;
             client.observe(location.api_port, &location.name, location.cluster).await
         };
         self.probe = Some(probe.boxed());
     }
 
-    fn observed(&mut self, observed: Observation) {
-        let responds = matches!(observed, Observation::Responding { .. } | Observation::Joining);
-        self.misses = if responds { 0 } else { self.misses.saturating_add(1) };
-        let unresponsive = self.misses >= UNRESPONSIVE_AFTER;
-        if responds || unresponsive {
-            let port = self.location.api_port;
-            let error = match &observed {
-                Observation::Unauthorized => Some(format!(
-                    "the server on port {port} rejects the launcher's token; restart the node"
-                )),
-                Observation::Foreign(what) => Some(format!("{what} responds on port {port}")),
-                _ => None,
-            };
-            self.publish.send_modify(|view| {
-                view.error = error;
-                view.observe(observed);
-            });
-            self.step(if responds { Input::ProbeSucceeded } else { Input::ProbeFailed });
-        }
-        let starting = matches!(self.publish.borrow().phase, Phase::Starting { .. });
-        let eager = !self.publish.borrow().observed.ready() && Instant::now() < self.eager_until;
-        self.schedule_probe(if starting || eager { PROBE_EVERY_AT_START } else { PROBE_EVERY });
-    }
+    /// Publishes the result of a probe, with an error if the wrong server responds.
+    fn publish_probe(&self, observed: Observation) {
+        let port = self.location.api_port;
+        let error = match &observed {
+            Observation::Unauthorized => Some(format!(
+                "the server on port {port} rejects the launcher's token; restart the node"
+            )),
+            Observation::Foreign(what) => Some(format!("{what} responds on port {port}")),
+            _ => None,
+        };
 
-    fn ended(&mut self, exit: ExitReason) {
-        (self.process, self.probe, self.timer) = (None, None, None);
-        let lines = logs::tail(&self.location.log.path, LAST_LINES);
-        let wanted = matches!(self.publish.borrow().phase, Phase::Stopping { .. });
-        let last = lines.iter().rev().find(|line| !line.trim().is_empty()).cloned();
-        if wanted {
-            tracing::info!(node = %self.location.name, "stopped");
-        } else {
-            tracing::warn!(node = %self.location.name, last_line = last.as_deref(), "{exit}");
-        }
-        let end = End::of(exit);
-        let (code, text) = (exit.code().map(i32::from), exit.to_string());
-        let at = millis(SystemTime::now());
-        let last_exit = LastExit { exit: Exit { code, text, at, lines }, wanted };
         self.publish.send_modify(|view| {
-            (view.pid, view.started) = (None, None);
-            view.observed = Observation::Unresponsive;
-            view.last_exit = Some(last_exit);
-            // The last line of a process that was killed does not explain its end.
-            view.error = (!wanted).then(|| match last.filter(|_| exit.code().is_some()) {
-                Some(last) => format!("{exit}: {last}"),
-                None => exit.to_string(),
-            });
+            view.error = error;
+            view.observe(observed);
         });
-        self.step(Input::Ended(end));
+    }
+}
+
+/// Updates `view` for the phase that it has just entered.
+fn begin_phase(view: &mut View) {
+    view.since = millis(SystemTime::now());
+    view.next_start = None;
+
+    if let Phase::Crashed { failures, again: false } = view.phase {
+        let reason = view.error.as_deref().unwrap_or("the process exited");
+        let times = failures.exits;
+        view.error = Some(format!(
+            "{reason}. The node has failed {times} times in a row and stays stopped until it is \
+             started"
+        ));
+    }
+}
+
+/// Returns the error of a node whose process has exited unexpectedly.
+fn describe_exit(exit: ExitReason, last_line: Option<&str>) -> String {
+    match last_line {
+        // If the process was killed, its last line does not explain the exit.
+        Some(line) if exit.code().is_some() => format!("{exit}: {line}"),
+        _ => exit.to_string(),
     }
 }
 

@@ -1,13 +1,13 @@
 //! Starts, watches, stops and adopts processes.
 //!
 //! When a launcher is killed, its nodes keep running, and the next launcher adopts them
-//! ([`Process::adopt`]). It stores no process ids, which may be stale or reused: it looks for the process whose
-//! command line has the replica's directory, pins it with a pidfd, and checks the command line again. From then
-//! on signals go through the pidfd. Only the exit code of an adopted process stays unknown, since it is not a
-//! child.
+//! ([`Process::adopt`]). Process ids are not stored, because they may be stale or reused. Instead,
+//! the launcher looks for the process whose command line has the replica's directory, pins it with
+//! a pidfd, and checks the command line again. From then on, signals go through the pidfd. Only the
+//! exit code of an adopted process stays unknown, since it is not a child.
 //!
 //! * Only processes of the launcher's own user are adopted: anyone can write a command line.
-//! * A process has its own process group, and gets no terminal signal that is meant for the launcher.
+//! * A process has its own process group, so it gets no terminal signal meant for the launcher.
 //! * A signal goes only to the process that was started or adopted, never to a reused id.
 //! * Dropping a [`Process`] leaves it running.
 //!
@@ -15,7 +15,7 @@
 
 use crate::data_dir::logs;
 use axon_server::exit_code;
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal};
 use std::ffi::OsString;
 use std::fmt;
 use std::io;
@@ -43,11 +43,16 @@ pub struct Launch {
 }
 
 impl Launch {
+    /// Appends `flag value` to the command line.
+    pub fn option(&mut self, flag: &str, value: impl Into<OsString>) {
+        self.args.extend([flag.into(), value.into()]);
+    }
+
     fn command(&self) -> Command {
         let mut command = Command::new(&self.program);
-        self.unset.iter().for_each(|name| {
+        for name in self.unset {
             command.env_remove(name);
-        });
+        }
         command.args(&self.args).stdin(Stdio::null()).process_group(0);
         command
     }
@@ -58,7 +63,7 @@ impl Launch {
 pub enum ExitReason {
     Code(u8),
     Signal(i32),
-    /// Unknown: it was adopted.
+    /// The process was adopted, or waiting for it failed.
     Unknown,
 }
 
@@ -132,25 +137,21 @@ impl Process {
     /// Finds a running process with the arguments `flag value` on its command line.
     #[cfg(target_os = "linux")]
     pub fn adopt(flag: &str, value: &Path) -> Option<Self> {
-        use rustix::process::{Pid, PidfdFlags, pidfd_open};
-        let own = std::process::id();
-        let found = std::fs::read_dir("/proc")
-            .ok()?
-            .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<u32>().ok());
-        for pid in found.filter(|pid| *pid != own) {
-            if !holds_argument(pid, flag, value) {
+        let own_pid = std::process::id();
+        let entries = std::fs::read_dir("/proc").ok()?.flatten();
+        let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
+
+        for pid in pids {
+            if pid == own_pid || !holds_argument(pid, flag, value) {
                 continue;
             }
-            let raw = i32::try_from(pid).ok().and_then(Pid::from_raw);
-            let Some(fd) = raw.and_then(|raw| pidfd_open(raw, PidfdFlags::empty()).ok()) else {
-                continue;
-            };
-            // Again, now that the pidfd pins the process.
-            if !holds_argument(pid, flag, value) {
-                continue;
+            let Some(pidfd) = open_pidfd(pid) else { continue };
+
+            // The id may have been reused before the pidfd pinned the process.
+            if holds_argument(pid, flag, value) {
+                let started = started(pid).unwrap_or_else(SystemTime::now);
+                return Some(Self { pid, started, kind: Kind::Adopted(pidfd) });
             }
-            let started = started(pid).unwrap_or_else(SystemTime::now);
-            return Some(Self { pid, started, kind: Kind::Adopted(fd) });
         }
         None
     }
@@ -213,20 +214,31 @@ impl Process {
 
     fn signal(&self, signal: Signal) {
         let sent = match &self.kind {
-            // `id` is `None` once the exit was reported, so the id cannot be that of another process.
-            Kind::Child(child) => child
-                .id()
-                .and_then(|id| rustix::process::Pid::from_raw(i32::try_from(id).ok()?))
-                .map_or(Ok(()), |pid| rustix::process::kill_process(pid, signal)),
+            Kind::Child(child) => {
+                // `id` is `None` once the child was reaped, so a reused id is never signalled.
+                let Some(pid) = child.id().and_then(to_pid) else { return };
+                rustix::process::kill_process(pid, signal)
+            }
             #[cfg(target_os = "linux")]
             Kind::Adopted(fd) => rustix::process::pidfd_send_signal(fd, signal),
         };
+
         match sent {
-            // It has exited in the meantime.
+            // `SRCH`: the process has exited in the meantime.
             Ok(()) | Err(rustix::io::Errno::SRCH) => {}
             Err(error) => tracing::error!(pid = self.pid, %error, "cannot signal a process"),
         }
     }
+}
+
+fn to_pid(id: u32) -> Option<Pid> {
+    Pid::from_raw(i32::try_from(id).ok()?)
+}
+
+#[cfg(target_os = "linux")]
+fn open_pidfd(pid: u32) -> Option<std::os::fd::OwnedFd> {
+    use rustix::process::{PidfdFlags, pidfd_open};
+    pidfd_open(to_pid(pid)?, PidfdFlags::empty()).ok()
 }
 
 /// A pidfd becomes readable when its process exits, and stays so.
@@ -245,14 +257,16 @@ fn holds_argument(pid: u32, flag: &str, value: &Path) -> bool {
     if owner.is_ok_and(|owner| owner != rustix::process::geteuid().as_raw()) {
         return false;
     }
+
     // Empty for a process that has exited, for a kernel thread, and on systems other than Linux.
     let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     let args: Vec<&[u8]> = line.split(|byte| *byte == 0).collect();
     args.windows(2).any(|pair| pair == [flag.as_bytes(), value.as_os_str().as_bytes()])
 }
 
-/// Runs a process until it exits, and returns its exit and its standard error.
-pub async fn run_to_end(launch: &Launch, deadline: Duration) -> io::Result<(ExitReason, String)> {
+/// Runs a process until it exits, for `timeout` at most. Returns its exit and its standard error,
+/// which is also appended to the log.
+pub async fn run_to_end(launch: &Launch, timeout: Duration) -> io::Result<(ExitReason, String)> {
     let running = launch
         .command()
         .stdout(Stdio::null())
@@ -260,9 +274,14 @@ pub async fn run_to_end(launch: &Launch, deadline: Duration) -> io::Result<(Exit
         .kill_on_drop(true)
         .spawn()?
         .wait_with_output();
-    let output = tokio::time::timeout(deadline, running).await.map_err(|_| {
-        io::Error::new(io::ErrorKind::TimedOut, format!("timed out after {deadline:?}"))
-    })??;
+    let Ok(output) = tokio::time::timeout(timeout, running).await else {
+        return Err(io::Error::new(
+            io::ErrorKind::TimedOut,
+            format!("timed out after {timeout:?}"),
+        ));
+    };
+    let output = output?;
+
     if let Err(error) = io::Write::write_all(&mut logs::open(&launch.log)?, &output.stderr) {
         tracing::warn!(log = %launch.log.display(), %error, "cannot write a log");
     }
@@ -270,7 +289,8 @@ pub async fn run_to_end(launch: &Launch, deadline: Duration) -> io::Result<(Exit
     Ok((ExitReason::from_status(output.status), stderr))
 }
 
-/// Returns when a process was started, by the current wall clock; `None` when it has exited, or without `/proc`.
+/// Returns when a process was started, by the current wall clock; `None` if it has exited, or
+/// without `/proc`.
 fn started(pid: u32) -> Option<SystemTime> {
     use procfs_core::{FromRead, Uptime, process::Stat};
     let ticks = Stat::from_file(format!("/proc/{pid}/stat")).ok()?.starttime;
@@ -373,12 +393,14 @@ mod tests {
         let mut own = Process::spawn(&launch).unwrap();
         until_logged(&launch, "ready").await;
         assert!(Process::adopt("--data-dir", directory.path()).is_none());
+
         let mut adopted = Process::adopt("--data-dir", &data).unwrap();
         assert_eq!(adopted.pid(), own.pid());
         assert!(
             timeout(Duration::from_millis(50), adopted.exited()).await.is_err(),
             "it still runs"
         );
+
         adopted.terminate();
         assert_eq!(timeout(SOON, adopted.exited()).await.unwrap(), ExitReason::Unknown);
         assert_eq!(timeout(SOON, own.exited()).await.unwrap(), ExitReason::Signal(15));

@@ -2,15 +2,15 @@
 //!
 //! * A secret is never on a command line, in a log or in an error. Nodes get the names of files.
 //! * A file that others may read is rejected, not repaired: somebody may have read it already.
-//! * The cluster's secret is durable before the first node's directory is created, and is never replaced
-//!   while a node runs.
+//! * The cluster's secret is durable before the first node's directory is created. The launcher
+//!   never replaces it while a node runs.
 //!
-//! When the cluster's secret is missing and no node runs, the launcher creates a new one: all nodes get it
-//! with their next start. While a node runs that an earlier launcher left, nodes with the new secret would
-//! reject it and the cluster would lose its members one by one; so the launcher refuses to start and says
-//! what to do.
+//! If the cluster's secret is missing and no node runs, the launcher creates a new one, which all
+//! nodes get at their next start. If a node of an earlier launcher is still running, nodes with a
+//! new secret would reject it, and the cluster would lose its members one by one. So the launcher
+//! then refuses to start, and says what to do.
 //!
-//! The launcher's own token is only between it and its nodes. They reload it on change.
+//! The launcher presents its own token to its nodes, which reload it on change.
 
 use super::process::Process;
 use crate::data_dir::DataDir;
@@ -48,7 +48,7 @@ impl AccessToken {
         Self::new((Token::new(&text).expect("random digits are a valid token"), text))
     }
 
-    /// Returns it as an `Authorization` header.
+    /// Returns the token as an `Authorization` header.
     pub fn bearer(&self) -> HeaderValue {
         Self::header(&self.text)
     }
@@ -65,7 +65,7 @@ impl AccessToken {
 }
 
 fn sensitive(text: &str) -> HeaderValue {
-    // Valid tokens are printable ASCII, so anything else may be replaced by an empty one.
+    // Valid tokens are printable ASCII. Other text is invalid anyway, and so is an empty header.
     let mut value = HeaderValue::from_str(text).unwrap_or(HeaderValue::from_static(""));
     value.set_sensitive(true);
     value
@@ -81,91 +81,117 @@ impl fmt::Debug for AccessToken {
 #[derive(Debug)]
 pub struct Shared {
     pub secret: Secret,
+    /// The launcher's own token.
     pub own: AccessToken,
 }
 
-/// Writes the files that the nodes share, before any node is started: the cluster's secret, the access token
-/// and the launcher's own token.
+/// Writes the files that the nodes share: the cluster's secret, the launcher's own token and the
+/// access token. Must be called before any node is started.
 pub fn share(
     data: &DataDir,
     manifest: &Manifest,
     token: Option<&AccessToken>,
 ) -> Result<Shared, String> {
-    let running = |path: &Path| -> Vec<RunningNode> {
-        let nodes = manifest.nodes.iter().filter_map(|node| {
-            let process = Process::adopt("--data-dir", &data.replica(&node.name))?;
-            // An `init` that a killed launcher left does not connect to peers.
-            let serves = process.was_given("run", Path::new("--name"));
-            let has_secret = process.was_given(OPTION, path);
-            serves.then(|| RunningNode {
-                name: node.name.to_string(),
-                pid: process.pid(),
-                has_secret,
-            })
-        });
-        nodes.collect()
-    };
-    let path = data.secret();
-    provide(&path, &running(&path))?;
-    let path = data.launcher_token();
-    provide(&path, &[])?;
-    let digits = axon_server::auth::read_private(&path, Token::BYTES_MIN, Token::BYTES_MAX)?;
-    let own = String::from_utf8(digits).ok().and_then(|text| Some((Token::new(&text)?, text)));
-    let own = own.ok_or_else(|| format!("{} is malformed", path.display()))?;
+    provide(&data.secret(), &running_nodes(data, manifest))?;
+
+    // Running nodes are no obstacle to a new token of the launcher, because they reload it.
+    provide(&data.launcher_token(), &[])?;
+    let own = read_token(&data.launcher_token())?;
+
     let path = data.token();
     let saved = match token {
         Some(token) => replace_file(&path, token.text.as_bytes()),
-        // Nodes that an earlier launcher left have read it.
+        // Nodes of an earlier launcher have already read the file.
         None => if_exists(std::fs::remove_file(&path)).map(drop),
     };
     saved.map_err(|error| format!("{}: {error}", path.display()))?;
+
     let secret = access::secret(&data.secret())?;
-    Ok(Shared { secret, own: AccessToken::new(own) })
+    Ok(Shared { secret, own })
 }
 
-/// Checks the secret at `path`, which the nodes are started with, or creates it when no node runs.
+/// Returns the nodes of `manifest` that an earlier launcher left running.
+fn running_nodes(data: &DataDir, manifest: &Manifest) -> Vec<RunningNode> {
+    let mut running = Vec::new();
+    for node in &manifest.nodes {
+        let Some(process) = Process::adopt("--data-dir", &data.replica(&node.name)) else {
+            continue;
+        };
+
+        // Only `axon-server run --name ..` counts. A leftover `init` does not connect to peers.
+        if process.was_given("run", Path::new("--name")) {
+            let has_secret = process.was_given(OPTION, &data.secret());
+            running.push(RunningNode {
+                name: node.name.to_string(),
+                pid: process.pid(),
+                has_secret,
+            });
+        }
+    }
+    running
+}
+
+fn read_token(path: &Path) -> Result<AccessToken, String> {
+    let malformed = || format!("{} is malformed", path.display());
+
+    let bytes = axon_server::auth::read_private(path, Token::BYTES_MIN, Token::BYTES_MAX)?;
+    let text = String::from_utf8(bytes).map_err(|_| malformed())?;
+    let token = Token::new(&text).ok_or_else(malformed)?;
+    Ok(AccessToken { token, text })
+}
+
+/// Checks the secret at `path`, or creates it if it is missing.
+///
+/// # Errors
+/// If the file is invalid, or one of the `running` nodes does not have this secret.
 fn provide(path: &Path, running: &[RunningNode]) -> Result<(), String> {
     let file = path.display();
     let exists = path.try_exists().map_err(|error| format!("{file}: {error}"))?;
-    if exists {
-        access::secret(path).map_err(|reason| {
-            format!(
-                "{reason}. Restore the file from a backup, or stop all nodes and delete the file to generate a \
-                 new secret"
-            )
-        })?;
-    }
-    let without: Vec<&RunningNode> =
-        running.iter().filter(|node| !exists || !node.has_secret).collect();
-    if !without.is_empty() {
-        let names: Vec<_> = without.iter().map(|node| node.name.as_str()).collect();
-        let pids: Vec<_> = without.iter().map(|node| node.pid.to_string()).collect();
-        let missing = if exists {
-            String::new()
-        } else {
-            format!("{file} is missing: restore the file from a backup. Or ")
-        };
-        return Err(format!(
-            "{} is running without the cluster secret, so its peers would reject it. {missing}stop the running \
-             nodes (kill {}; no data is lost) and restart the launcher",
-            names.join(", "),
-            pids.join(" ")
-        ));
-    }
+
     if !exists {
+        // No running node can have a secret that is yet to be generated.
+        let advice = format!("{file} is missing: restore the file from a backup. Or ");
+        refuse_running(running.iter(), &advice)?;
+
         replace_file(path, random_digits().as_bytes())
             .map_err(|error| format!("{file}: {error}"))?;
         tracing::info!("generated the secret {file}");
+        return Ok(());
     }
-    Ok(())
+
+    if let Err(reason) = access::secret(path) {
+        return Err(format!(
+            "{reason}. Restore the file from a backup, or stop all nodes and delete the file to \
+             generate a new secret"
+        ));
+    }
+    refuse_running(running.iter().filter(|node| !node.has_secret), "")
+}
+
+/// Fails if there are any `nodes`, which run without the secret. In the error, `advice` comes
+/// before the advice to stop them.
+fn refuse_running<'a>(
+    nodes: impl Iterator<Item = &'a RunningNode>,
+    advice: &str,
+) -> Result<(), String> {
+    let (names, pids): (Vec<_>, Vec<_>) =
+        nodes.map(|node| (node.name.as_str(), node.pid.to_string())).unzip();
+    if names.is_empty() {
+        return Ok(());
+    }
+
+    Err(format!(
+        "{} is running without the cluster secret, so its peers would reject it. {advice}stop the \
+         running nodes (kill {}; no data is lost) and restart the launcher",
+        names.join(", "),
+        pids.join(" ")
+    ))
 }
 
 /// A node that runs before the launcher has started any.
 #[derive(Debug)]
 struct RunningNode {
-    /// Its name.
     name: String,
-    /// Its process.
     pid: u32,
     /// Whether it was started with the secret's file.
     has_secret: bool,

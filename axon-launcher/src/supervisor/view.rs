@@ -11,8 +11,8 @@ use axon_dashboard::wire::Exit;
 #[derive(Debug, Clone)]
 pub struct LastExit {
     pub exit: Exit,
-    /// Whether it was asked to stop.
-    pub wanted: bool,
+    /// Whether the process was asked to stop.
+    pub requested: bool,
 }
 
 /// The state of a node, as its task sees it. Times are milliseconds since 1970.
@@ -25,7 +25,7 @@ pub struct View {
     pub pid: Option<u32>,
     /// When its process was started, if it runs.
     pub started: Option<u64>,
-    /// When it is restarted, if it is.
+    /// When the node will be restarted after a crash.
     pub next_start: Option<u64>,
     /// The result of the last probe.
     pub observed: Observation,
@@ -49,9 +49,16 @@ impl View {
         self.observed = observed;
     }
 
+    /// Records that the node no longer has a process.
+    pub fn clear_process(&mut self) {
+        self.pid = None;
+        self.started = None;
+        self.observed = Observation::Unresponsive;
+    }
+
     /// Returns the node's status, if it runs and responds.
     pub fn status(&self) -> Option<&Status> {
-        self.observed.status().filter(|_| self.online())
+        if self.online() { self.observed.status() } else { None }
     }
 
     /// Returns whether the node runs, and can serve.

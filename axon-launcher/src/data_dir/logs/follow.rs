@@ -1,7 +1,7 @@
 //! Reads the end of a log, and follows it as it grows, across rotations.
 //!
-//! A log is several files that are renamed. A [`Position`] names a byte as long as its file exists: the launcher
-//! counts the rotations, which only it does.
+//! A log consists of several files, which each rotation renames. The launcher is the only one that
+//! rotates, and counts its rotations. So a [`Position`] stays valid as long as its file exists.
 //!
 //! * A follower gets every line once and in order, or the number of dropped lines.
 //! * A line is returned once it is complete. An overlong line is truncated.
@@ -10,7 +10,8 @@
 //! All functions read files, and may block.
 
 use super::line::{Line, LineFilter};
-use super::{OLD_FILES_MAX, part, plain, rotated_path};
+use super::{FileEnd, OLD_FILES_MAX, file_length, read_at, read_end, strip_controls};
+use axon_dashboard::files::rotated_path;
 use axon_dashboard::wire::millis;
 use parking_lot::RwLock;
 use std::fmt;
@@ -28,15 +29,20 @@ const READ_BYTES: u64 = 256 << 10;
 /// How much of the end is searched for the last lines.
 const END_BYTES: u64 = 4 << 20;
 
-/// How far a follower may be behind, and how far it is after lines were dropped.
+/// How far a follower may be behind before lines are dropped.
 const BEHIND_BYTES_MAX: u64 = 1 << 20;
+
+/// How far a follower is behind after lines were dropped.
 const CAUGHT_UP_BYTES: u64 = 64 << 10;
 
 /// The log of a node, for its rotation and its readers.
 #[derive(Debug)]
 pub struct Log {
     pub path: PathBuf,
-    /// Grows with each rotation. Starts with the time, so that positions of an earlier launcher are not valid.
+    /// The generation of the current file, which increases with each rotation. It starts at the
+    /// current time, so that the positions of an earlier launcher are invalid.
+    ///
+    /// Readers hold the lock, so that no rotation renames the files under them.
     generation: RwLock<u64>,
 }
 
@@ -45,6 +51,13 @@ pub struct Log {
 pub struct Position {
     generation: u64,
     offset: u64,
+}
+
+impl Position {
+    /// Returns the start of the next newer file.
+    fn next_file(self) -> Self {
+        Self { generation: self.generation + 1, offset: 0 }
+    }
 }
 
 impl fmt::Display for Position {
@@ -62,6 +75,14 @@ impl FromStr for Position {
         });
         parsed.ok_or_else(|| format!("invalid log position {text:?}"))
     }
+}
+
+/// The last lines of a log.
+#[derive(Debug)]
+pub struct Tail {
+    pub lines: Vec<Line>,
+    /// The position after the last complete line of the log.
+    pub end: Position,
 }
 
 /// The result of a read.
@@ -90,30 +111,33 @@ impl Log {
         Ok(())
     }
 
-    /// Returns up to `count` of the last lines that `filter` accepts, and the position behind them.
-    pub fn last(&self, count: usize, filter: &mut LineFilter) -> io::Result<(Vec<Line>, Position)> {
+    /// Returns up to `count` of the last lines that `filter` accepts.
+    pub fn last(&self, count: usize, filter: &mut LineFilter) -> io::Result<Tail> {
         let generation = self.generation.read();
-        let from = |length: u64| length.saturating_sub(END_BYTES);
-        let (start, bytes) = part(&self.path, from, END_BYTES)?;
-        let whole = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
-        let end = Position { generation: *generation, offset: start + whole as u64 };
+        let current = read_end(&self.path, END_BYTES)?;
+        let complete = &current.bytes[..complete_length(&current.bytes).unwrap_or(0)];
+        let end =
+            Position { generation: *generation, offset: current.start + complete.len() as u64 };
 
-        let rest = END_BYTES - bytes.len() as u64;
-        let (start, mut all) = match start {
-            0 => part(&rotated_path(&self.path, 1), |length| length.saturating_sub(rest), rest)?,
-            start => (start, Vec::new()),
+        // If the current file is short, the search begins in the previous one.
+        let mut searched = if current.start == 0 {
+            read_end(&rotated_path(&self.path, 1), END_BYTES - current.bytes.len() as u64)?
+        } else {
+            FileEnd { start: current.start, bytes: Vec::new() }
         };
         drop(generation);
-        all.extend(&bytes[..whole]);
-        // Only a part of it may have been read.
-        let skipped = if start > 0 { first_line(&all) } else { 0 };
-        let lines = split(&all[skipped..]).map(parse).filter(|line| filter.accepts(line));
-        let mut lines: Vec<Line> = lines.collect();
+        searched.bytes.extend(complete);
+
+        // Unless the read began at the start of a file, its first line may be incomplete.
+        let skipped = if searched.start > 0 { first_line_length(&searched.bytes) } else { 0 };
+        let lines = split(&searched.bytes[skipped..]).map(parse);
+        let mut lines: Vec<Line> = lines.filter(|line| filter.accepts(line)).collect();
+
         lines.drain(..lines.len().saturating_sub(count));
-        Ok((lines, end))
+        Ok(Tail { lines, end })
     }
 
-    /// Reads up to `count` lines that `filter` accepts, and moves `at` behind them.
+    /// Reads up to `count` lines that `filter` accepts, and moves `at` past them.
     pub fn read(
         &self,
         at: &mut Position,
@@ -121,90 +145,117 @@ impl Log {
         filter: &mut LineFilter,
     ) -> io::Result<Batch> {
         let generation = self.generation.read();
-        let mut batch = Batch::default();
-        if at.generation > *generation || *generation - at.generation > u64::from(OLD_FILES_MAX) {
-            batch.lost = true;
-            let offset = self.path.metadata().map_or(0, |found| found.len());
-            *at = Position { generation: *generation, offset };
-            return Ok(batch);
+        let current = *generation;
+
+        // If the file of the position is gone, the follower continues at the end of the log.
+        let age = current.checked_sub(at.generation);
+        if age.is_none_or(|age| age > u64::from(OLD_FILES_MAX)) {
+            *at = Position { generation: current, offset: file_length(&self.path) };
+            return Ok(Batch { lost: true, ..Batch::default() });
         }
-        batch.dropped = self.drop_lines(at, *generation)?;
+
+        let mut batch = Batch { dropped: self.catch_up(at, current)?, ..Batch::default() };
         loop {
-            let is_old = at.generation < *generation;
-            let path = self.file(at.generation, *generation);
-            let length = path.metadata().map_or(0, |found| found.len());
-            if at.offset > length && !is_old {
-                // Another program truncated it.
+            let path = self.file(at.generation, current);
+            let length = file_length(&path);
+            let is_rotated = at.generation < current;
+            if at.offset > length && !is_rotated {
+                // Another program has truncated the file.
                 at.offset = 0;
             }
-            let (_, bytes) = part(&path, |_| at.offset, READ_BYTES)?;
-            let ends_here = at.offset + bytes.len() as u64 >= length;
-            let whole = match bytes.iter().rposition(|byte| *byte == b'\n') {
-                // An old file does not grow any more; an overlong line is truncated.
-                _ if is_old && ends_here => bytes.len(),
-                None if bytes.len() as u64 == READ_BYTES => bytes.len(),
-                found => found.map_or(0, |at| at + 1),
-            };
-            for raw in split(&bytes[..whole]) {
+
+            // A rotated file no longer grows, so its last line is complete even without a newline.
+            let bytes = read_at(&path, at.offset, READ_BYTES)?;
+            let finishes_file = is_rotated && at.offset + bytes.len() as u64 >= length;
+            let lines = if finishes_file { bytes.as_slice() } else { readable_lines(&bytes) };
+
+            for raw in split(lines) {
                 if batch.lines.len() == count {
                     return Ok(batch);
                 }
                 at.offset += raw.len() as u64;
-                batch.lines.extend(Some(parse(raw)).filter(|line| filter.accepts(line)));
+
+                let line = parse(raw);
+                if filter.accepts(&line) {
+                    batch.lines.push(line);
+                }
             }
-            if !(is_old && ends_here) {
+
+            if !finishes_file {
                 return Ok(batch);
             }
-            *at = Position { generation: at.generation + 1, offset: 0 };
+            *at = at.next_file();
         }
     }
 
-    fn file(&self, wanted: u64, now: u64) -> PathBuf {
-        rotated_path(&self.path, (now - wanted) as u32)
+    /// Returns the path of the file of `generation`, while the log is at generation `current`.
+    fn file(&self, generation: u64, current: u64) -> PathBuf {
+        rotated_path(&self.path, (current - generation) as u32)
     }
 
-    /// Moves a position that is too far behind; returns how many lines that drops.
-    fn drop_lines(&self, at: &mut Position, now: u64) -> io::Result<u64> {
-        let length =
-            |generation| self.file(generation, now).metadata().map_or(0, |found| found.len());
-        let end: u64 = (at.generation..=now).map(length).sum();
-        if end.saturating_sub(at.offset) <= BEHIND_BYTES_MAX {
+    /// Moves `at` close to the end of the log if it is too far behind. Returns the number of lines
+    /// that this drops.
+    fn catch_up(&self, at: &mut Position, current: u64) -> io::Result<u64> {
+        let length = |generation| file_length(&self.file(generation, current));
+        let total: u64 = (at.generation..=current).map(length).sum();
+        if total.saturating_sub(at.offset) <= BEHIND_BYTES_MAX {
             return Ok(0);
         }
+
+        // Skip the rotated files, and then all but the end of the current one.
         let mut dropped = 0;
-        while at.generation < now {
-            dropped += self.count_lines(*at, now, length(at.generation))?;
-            *at = Position { generation: at.generation + 1, offset: 0 };
+        while at.generation < current {
+            dropped += self.count_lines(*at, current, length(at.generation))?;
+            *at = at.next_file();
         }
-        let target = length(now).saturating_sub(CAUGHT_UP_BYTES).max(at.offset);
-        dropped += self.count_lines(*at, now, target)?;
-        // To the end of the line at that position.
+        let target = length(current).saturating_sub(CAUGHT_UP_BYTES).max(at.offset);
+        dropped += self.count_lines(*at, current, target)?;
+
+        // The target lies somewhere within a line, which is dropped too.
         if target > at.offset {
-            let (_, rest) = part(&self.path, |_| target, READ_BYTES)?;
-            at.offset = target + first_line(&rest) as u64;
+            let rest = read_at(&self.path, target, READ_BYTES)?;
+            at.offset = target + first_line_length(&rest) as u64;
             dropped += 1;
         }
         Ok(dropped)
     }
 
-    fn count_lines(&self, from: Position, now: u64, to: u64) -> io::Result<u64> {
-        let path = self.file(from.generation, now);
-        let (mut at, mut lines) = (from.offset, 0);
-        while at < to {
-            let (_, bytes) = part(&path, |_| at, READ_BYTES.min(to - at))?;
+    /// Counts the newlines between `from` and the offset `to` in the same file.
+    fn count_lines(&self, from: Position, current: u64, to: u64) -> io::Result<u64> {
+        let path = self.file(from.generation, current);
+        let mut offset = from.offset;
+        let mut lines = 0;
+
+        while offset < to {
+            let bytes = read_at(&path, offset, READ_BYTES.min(to - offset))?;
             if bytes.is_empty() {
                 break;
             }
-            at += bytes.len() as u64;
+            offset += bytes.len() as u64;
             lines += split(&bytes).filter(|line| line.ends_with(b"\n")).count() as u64;
         }
         Ok(lines)
     }
 }
 
-/// Returns the length of the first line.
-fn first_line(bytes: &[u8]) -> usize {
+/// Returns the length of the first line, with its newline.
+fn first_line_length(bytes: &[u8]) -> usize {
     bytes.iter().position(|byte| *byte == b'\n').map_or(bytes.len(), |at| at + 1)
+}
+
+/// Returns the length of the complete lines in `bytes`; `None` if there are none.
+fn complete_length(bytes: &[u8]) -> Option<usize> {
+    bytes.iter().rposition(|byte| *byte == b'\n').map(|at| at + 1)
+}
+
+/// Returns the complete lines of one read. A line that fills the whole read counts as complete,
+/// because the follower would otherwise never get past it.
+fn readable_lines(bytes: &[u8]) -> &[u8] {
+    match complete_length(bytes) {
+        Some(length) => &bytes[..length],
+        None if bytes.len() as u64 == READ_BYTES => bytes,
+        None => &[],
+    }
 }
 
 /// Splits into lines, with their ends.
@@ -213,10 +264,10 @@ fn split(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 fn parse(raw: &[u8]) -> Line {
-    let cut = raw.len() > LINE_BYTES_MAX;
+    let is_overlong = raw.len() > LINE_BYTES_MAX;
     let text = String::from_utf8_lossy(&raw[..raw.len().min(LINE_BYTES_MAX)]);
-    let mut text = plain(text.trim_end_matches('\n'));
-    if cut {
+    let mut text = strip_controls(text.trim_end_matches('\n'));
+    if is_overlong {
         text.push('…');
     }
     Line::parse(text)
@@ -231,27 +282,27 @@ mod tests {
     use std::fs::File;
     use std::io::Write;
 
-    struct Site {
+    struct TestLog {
         _directory: tempfile::TempDir,
         log: Log,
         writer: File,
     }
 
-    fn site() -> Site {
+    fn test_log() -> TestLog {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("node1.log");
         let writer = open(&path).unwrap();
-        Site { _directory: directory, log: Log::new(path), writer }
+        TestLog { _directory: directory, log: Log::new(path), writer }
     }
 
-    impl Site {
+    impl TestLog {
         fn write(&mut self, text: &str) {
             self.writer.write_all(text.as_bytes()).unwrap();
         }
 
         fn last(&self, count: usize) -> (Vec<String>, Position) {
-            let (lines, at) = self.log.last(count, &mut LineFilter::default()).unwrap();
-            (lines.into_iter().map(|line| line.text).collect(), at)
+            let Tail { lines, end } = self.log.last(count, &mut LineFilter::default()).unwrap();
+            (lines.into_iter().map(|line| line.text).collect(), end)
         }
 
         fn next(&self, at: &mut Position) -> Vec<String> {
@@ -263,19 +314,21 @@ mod tests {
 
     #[test]
     fn complete_lines_are_returned_once_across_rotations() {
-        let mut site = site();
+        let mut site = test_log();
         site.write("one\ntwo\nthr");
         let (last, mut at) = site.last(2);
         assert_eq!(last, ["one", "two"]);
         assert!(site.next(&mut at).is_empty());
         site.write("ee\nfour\nfi");
         assert_eq!(site.next(&mut at), ["three", "four"]);
+
         site.write("ve\nsix\n");
         site.log.rotate(1).unwrap();
         site.write("seven\n");
         site.log.rotate(1).unwrap();
         site.write("eight\n");
         assert_eq!(site.next(&mut at), ["five", "six", "seven", "eight"]);
+
         // Nothing to rotate: nothing changes.
         site.log.rotate(1_000).unwrap();
         site.write("nine\n");
@@ -287,7 +340,7 @@ mod tests {
 
     #[test]
     fn the_last_lines_continue_in_the_previous_file() {
-        let mut site = site();
+        let mut site = test_log();
         site.write("one\ntwo\n");
         site.log.rotate(1).unwrap();
         assert_eq!(site.last(1).0, ["two"]);
@@ -300,7 +353,7 @@ mod tests {
 
     #[test]
     fn a_position_in_a_deleted_file_is_lost() {
-        let mut site = site();
+        let mut site = test_log();
         site.write("zero\n");
         let (_, mut at) = site.last(1);
         for round in 0..=OLD_FILES_MAX {
@@ -311,6 +364,7 @@ mod tests {
         assert!(batch.lost && batch.lines.is_empty());
         site.write("new\n");
         assert_eq!(site.next(&mut at), ["new"]);
+
         let mut foreign: Position = "17-0".parse().unwrap();
         assert!(site.log.read(&mut foreign, 1, &mut LineFilter::default()).unwrap().lost);
         assert!("17".parse::<Position>().is_err());
@@ -318,14 +372,16 @@ mod tests {
 
     #[test]
     fn a_slow_follower_gets_the_number_of_dropped_lines() {
-        let mut site = site();
+        let mut site = test_log();
         let (_, mut at) = site.last(0);
         let line = format!("{}\n", "x".repeat(99));
         let count = BEHIND_BYTES_MAX / 100 + 1_000;
         site.write(&line.repeat(count as usize / 2));
         site.log.rotate(1).unwrap();
         site.write(&line.repeat((count - count / 2) as usize));
-        let (mut got, mut dropped) = (0, 0);
+
+        let mut got = 0;
+        let mut dropped = 0;
         loop {
             let batch = site.log.read(&mut at, 200, &mut LineFilter::default()).unwrap();
             assert!(batch.lines.len() <= 200);
@@ -336,13 +392,14 @@ mod tests {
             got += batch.lines.len() as u64;
             dropped += batch.dropped;
         }
+
         assert_eq!(got + dropped, count);
         assert!((CAUGHT_UP_BYTES / 100 - 1..1_000).contains(&got), "{got}");
     }
 
     #[test]
     fn a_line_without_an_end_is_cut_and_a_truncated_file_is_read_again() {
-        let mut site = site();
+        let mut site = test_log();
         let (_, mut at) = site.last(0);
         site.write(&"y".repeat(READ_BYTES as usize + 10));
         let got = site.next(&mut at);
@@ -354,14 +411,16 @@ mod tests {
 
     #[test]
     fn only_accepted_lines_count() {
-        let mut site = site();
+        let mut site = test_log();
         for number in 0..100 {
             let level = if number % 10 == 0 { "WARN" } else { "INFO" };
             site.write(&format!("2026-01-01T00:00:00Z {level} line {number}\n"));
         }
+
         let filter = || LineFilter::new(Some(Level::Warn), Some("LINE"));
-        let (last, _) = site.log.last(2, &mut filter()).unwrap();
+        let last = site.log.last(2, &mut filter()).unwrap().lines;
         assert_eq!(last[0].text, "2026-01-01T00:00:00Z WARN line 80");
+
         let mut at: Position = site.last(0).1;
         at.offset = 0;
         let batch = site.log.read(&mut at, 4, &mut filter()).unwrap();

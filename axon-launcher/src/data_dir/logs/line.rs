@@ -1,7 +1,7 @@
 //! Parses the time and the level of log lines. Pure.
 //!
-//! Nodes write `2026-01-02T03:04:05.678901Z  INFO text`, or objects with `timestamp` and `level`. Other lines, such as
-//! those of a panic, belong to the line before them.
+//! Nodes write `2026-01-02T03:04:05.678901Z  INFO text`, or JSON objects with `timestamp` and
+//! `level`. Other lines, such as those of a panic, belong to the line before them.
 
 use serde::{Deserialize, Serialize};
 
@@ -28,9 +28,17 @@ pub struct Line {
 
 impl Line {
     pub fn parse(text: String) -> Self {
-        let (time, level) = if text.starts_with('{') { of_object(&text) } else { of_text(&text) };
+        let header = if text.starts_with('{') { parse_json(&text) } else { parse_text(&text) };
+        let Header { time, level } = header.unwrap_or_default();
         Self { time, level, text }
     }
+}
+
+/// The time and the level of a line, as far as it has them.
+#[derive(Default)]
+struct Header {
+    time: Option<u64>,
+    level: Option<Level>,
 }
 
 /// Selects lines.
@@ -38,14 +46,14 @@ impl Line {
 pub struct LineFilter {
     /// Of this level or a higher one.
     pub level: Option<Level>,
-    /// With this text in lower case, ignoring case.
+    /// Containing this text, ignoring case. Must be given in lower case.
     pub text: Option<String>,
     /// Written at or after this time, in milliseconds since 1970.
     pub since: Option<u64>,
     /// Written at or before this time.
     pub until: Option<u64>,
-    /// Whether the last line with a level and a time was accepted. Lines without them continue it.
-    accepted: Option<bool>,
+    /// Whether the last line with a level or a time was in range. Lines without them inherit this.
+    was_in_range: Option<bool>,
 }
 
 impl LineFilter {
@@ -54,35 +62,45 @@ impl LineFilter {
         Self { level, text: text.map(str::to_lowercase), ..Self::default() }
     }
 
-    /// Returns whether it selects a line. Must be called for all lines, in order.
+    /// Returns whether the filter selects a line. Must be called for all lines, in order.
     pub fn accepts(&mut self, line: &Line) -> bool {
-        let period = self.since.unwrap_or(0)..=self.until.unwrap_or(u64::MAX);
-        let accepted = match (line.level, line.time) {
-            (None, None) => self.accepted.unwrap_or(true),
-            (level, time) => {
-                level.is_none_or(|level| Some(level) >= self.level)
-                    && time.is_none_or(|time| period.contains(&time))
-            }
+        let is_continuation = line.level.is_none() && line.time.is_none();
+        let is_in_range = if is_continuation {
+            self.was_in_range.unwrap_or(true)
+        } else {
+            self.is_in_range(line)
         };
-        self.accepted = Some(accepted);
-        accepted && self.text.as_ref().is_none_or(|text| line.text.to_lowercase().contains(text))
+        self.was_in_range = Some(is_in_range);
+
+        is_in_range && self.text.as_ref().is_none_or(|text| line.text.to_lowercase().contains(text))
+    }
+
+    /// Returns whether the level and the time of `line` are selected, as far as it has them.
+    fn is_in_range(&self, line: &Line) -> bool {
+        let period = self.since.unwrap_or(0)..=self.until.unwrap_or(u64::MAX);
+        let is_severe_enough = line.level.is_none_or(|level| Some(level) >= self.level);
+        is_severe_enough && line.time.is_none_or(|time| period.contains(&time))
     }
 }
 
-fn of_text(text: &str) -> (Option<u64>, Option<Level>) {
+fn parse_text(text: &str) -> Option<Header> {
     let mut words = text.split_ascii_whitespace();
-    let Some(time) = words.next().and_then(millis) else { return (None, None) };
-    (Some(time), words.next().and_then(level))
+    let time = millis(words.next()?)?;
+    Some(Header { time: Some(time), level: words.next().and_then(level) })
 }
 
-fn of_object(text: &str) -> (Option<u64>, Option<Level>) {
+fn parse_json(text: &str) -> Option<Header> {
     #[derive(Deserialize)]
     struct Object {
         timestamp: Option<String>,
         level: Option<String>,
     }
-    let Ok(object) = serde_json::from_str::<Object>(text) else { return (None, None) };
-    (object.timestamp.as_deref().and_then(millis), object.level.as_deref().and_then(level))
+
+    let object: Object = serde_json::from_str(text).ok()?;
+    Some(Header {
+        time: object.timestamp.as_deref().and_then(millis),
+        level: object.level.as_deref().and_then(level),
+    })
 }
 
 /// Returns a level by its name, ignoring case.
@@ -146,6 +164,7 @@ mod tests {
             .filter(|text| filter.accepts(&Line::parse((*text).to_owned())))
             .collect();
         assert_eq!(accepted, ["start", lines[3], "  of b"]);
+
         let mut filter = LineFilter::new(None, Some("OF"));
         assert_eq!(
             lines

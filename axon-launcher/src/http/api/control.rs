@@ -1,10 +1,11 @@
 //! `/api/control`: the control API for scripts.
 //!
-//! Its requests are the operations of `/api/v1`, with two differences: a request waits for the running operation on the
-//! same node instead of failing, and returns when the operation is done or only waits.
+//! Its requests start the same operations as `/api/v1`, with two differences. A request waits for a
+//! running operation on the same node instead of failing. And it returns only when its own
+//! operation has ended, or has reached a step that only waits.
 
 use super::detached;
-use crate::actions::{Actions, Started};
+use crate::actions::{Actions, IfBusy, NewMembership, Started};
 use crate::data_dir::manifest::{Decommission, Desired, NodeName};
 use crate::error::ControlError;
 use axon_dashboard::plan::Action;
@@ -120,18 +121,21 @@ async fn add(
     received: Result<Bytes, BytesRejection>,
 ) -> Reply {
     let Add { node_id: name } = body(received, r#"{"node_id":"NAME"}"#)?;
-    let started = actions.clone();
     let id = name.to_string();
-    respond(&actions, id, async move { started.add(&name, false, &actor).await }).await
+
+    let starter = actions.clone();
+    let start = async move { starter.add(&name, NewMembership::Voter, &actor).await };
+    respond(&actions, id, start).await
 }
 
+/// Returns the route that runs `action` on the node in its path.
 fn act(action: Action) -> MethodRouter<Actions> {
     post(
         async move |State(actions): State<Actions>, Id(name): Id<NodeName>, Actor(actor): Actor| {
-            let started = actions.clone();
             let id = name.to_string();
-            respond(&actions, id, async move { started.act(action, &name, &actor, true).await })
-                .await
+            let starter = actions.clone();
+            let start = async move { starter.act(action, &name, &actor, IfBusy::Wait).await };
+            respond(&actions, id, start).await
         },
     )
 }
@@ -143,6 +147,7 @@ async fn respond(
     start: impl Future<Output = Result<Started, ControlError>> + Send + 'static,
 ) -> Reply {
     detached(async move { start.await?.done().await }).await?;
+
     Ok(Json(match report(actions).await.remove(&id) {
         Some(node) => json!({ "id": id, "api_port": node.api_port, "status": node.status }),
         None => json!({ "id": id, "deleted": true }),
@@ -181,6 +186,7 @@ mod tests {
             .header("host", "127.0.0.1:8080")
             .body(Body::from(body.to_owned()))
             .unwrap();
+
         let response = app.clone().oneshot(request).await.unwrap();
         let status = response.status().as_u16();
         let kind = response.headers()["content-type"].to_str().unwrap().to_owned();

@@ -1,8 +1,9 @@
-//! `GET /api/v1/nodes/{id}/logs`: the last lines of a node's log, and new ones as they are written.
+//! `GET /api/v1/nodes/{id}/logs`: the last lines of a node's log, and new ones as they are
+//! written.
 
 use crate::actions::Actions;
-use crate::data_dir::logs::follow::{Batch, Position};
-use crate::data_dir::logs::line::{self, Line, LineFilter};
+use crate::data_dir::logs::follow::{Batch, Position, Tail};
+use crate::data_dir::logs::line::{self, Level, Line, LineFilter};
 use crate::data_dir::manifest::NodeName;
 use crate::supervisor::node::Location;
 use axon_dashboard::wire::millis;
@@ -26,8 +27,10 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 const LINES: usize = 500;
 const LINES_MAX: u64 = 10_000;
 
-/// Lines in a message, and the time between two reads of the file.
+/// The maximum number of lines in a message.
 const BATCH_LINES: usize = 200;
+
+/// The time between two reads of the file.
 const READ_EVERY: Duration = Duration::from_millis(100);
 
 /// A permit for each follower of a log.
@@ -37,6 +40,44 @@ pub fn routes(actions: Actions) -> Router {
     Router::new().route("/api/v1/nodes/{id}/logs", get(logs)).with_state(actions)
 }
 
+/// The parameters of a request.
+struct LogQuery {
+    /// How many of the last lines are returned.
+    count: usize,
+    filter: LineFilter,
+    /// Whether new lines are streamed.
+    follows: bool,
+    /// Where a stream starts: at a position, at the `end`, or by default with the last lines.
+    from: Option<String>,
+}
+
+impl LogQuery {
+    fn parse(query: Option<&str>) -> Result<Self, Problem> {
+        let mut params = Params::parse(query)?;
+        let count = params.number("lines")?.map_or(LINES, |count| count.min(LINES_MAX) as usize);
+        let follows = params.flag("follow")?;
+        let from = params.text("from")?;
+
+        let level = params.text("level")?.as_deref().map(parse_level).transpose()?;
+        let mut filter = LineFilter::new(level, params.text("q")?.as_deref());
+        filter.since = params.time("since")?.map(millis);
+        filter.until = params.time("until")?.map(millis);
+        params.finish()?;
+
+        if from.is_some() && !follows {
+            return Err(Problem::bad_request("from requires follow=true"));
+        }
+        Ok(Self { count, filter, follows, from })
+    }
+}
+
+fn parse_level(name: &str) -> Result<Level, Problem> {
+    line::level(name).ok_or_else(|| {
+        let error = format!("level must be trace, debug, info, warn or error, not {name:?}");
+        Problem::bad_request(error)
+    })
+}
+
 async fn logs(
     State(actions): State<Actions>,
     Id(name): Id<NodeName>,
@@ -44,80 +85,80 @@ async fn logs(
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let location = actions.supervisor.nodes.find(name.as_str())?.location;
-    let mut params = Params::parse(query.as_deref())?;
-    let count = params.number("lines")?.map_or(LINES, |count| count.min(LINES_MAX) as usize);
-    let (follows, from) = (params.flag("follow")?, params.text("from")?);
-    let level = params.text("level")?.map(|name| {
-        let error = || format!("level must be trace, debug, info, warn or error, not {name:?}");
-        line::level(&name).ok_or_else(|| Problem::bad_request(error()))
-    });
-    let mut filter = LineFilter::new(level.transpose()?, params.text("q")?.as_deref());
-    filter.since = params.time("since")?.map(millis);
-    filter.until = params.time("until")?.map(millis);
-    params.finish()?;
-    if follows {
-        let last = headers.get("last-event-id").and_then(|id| id.to_str().ok().map(str::to_owned));
-        let from = last.filter(|id| !id.is_empty()).or(from);
-        return follow(actions, location, filter, count, from.as_deref()).await;
+    let mut query = LogQuery::parse(query.as_deref())?;
+
+    if query.follows {
+        // A browser that reconnects repeats its URL, and sends its position in this header.
+        let last_id = headers.get("last-event-id").and_then(|id| id.to_str().ok());
+        if let Some(position) = last_id.filter(|id| !id.is_empty()) {
+            query.from = Some(position.to_owned());
+        }
+        return follow(actions, location, query).await;
     }
-    if from.is_some() {
-        return Err(Problem::bad_request("from requires follow=true"));
-    }
-    let ((lines, _), _) = last(location, count, filter).await?;
+
+    let Tail { lines, .. } = read_tail(&location, query.count, &mut query.filter).await?;
     if accepts_lines(&headers) {
         return Ok(as_lines(&lines));
     }
-    let text: String = lines.into_iter().flat_map(|line| [line.text, "\n".to_owned()]).collect();
+    let text: String = lines.into_iter().map(|line| line.text + "\n").collect();
     Ok(text.into_response())
 }
 
-type Last = ((Vec<Line>, Position), LineFilter);
-
-async fn last(
-    location: Arc<Location>,
+/// Reads the last `count` lines that `filter` accepts, on a blocking thread.
+async fn read_tail(
+    location: &Arc<Location>,
     count: usize,
-    mut filter: LineFilter,
-) -> Result<Last, Problem> {
-    let read = move || location.log.last(count, &mut filter).map(|last| (last, filter));
+    filter: &mut LineFilter,
+) -> Result<Tail, Problem> {
+    // The filter has state, so it moves to the thread and back.
+    let location = Arc::clone(location);
+    let mut moved = std::mem::take(filter);
+    let read = move || location.log.last(count, &mut moved).map(|tail| (tail, moved));
     let read = tokio::task::spawn_blocking(read).await.map_err(std::io::Error::from).flatten();
-    read.map_err(|error| Problem::new(Code::Internal, format!("cannot read the log: {error}")))
+
+    let (tail, moved) = read
+        .map_err(|error| Problem::new(Code::Internal, format!("cannot read the log: {error}")))?;
+    *filter = moved;
+    Ok(tail)
 }
 
+/// Responds with a stream of server-sent events, whose ids are positions in the log.
 async fn follow(
     actions: Actions,
     location: Arc<Location>,
-    filter: LineFilter,
-    count: usize,
-    from: Option<&str>,
+    LogQuery { count, mut filter, from, .. }: LogQuery,
 ) -> Result<Response, Problem> {
     let permit = FOLLOWERS
         .try_acquire()
         .map_err(|_| Problem::overloaded("too many log streams; close one first"))?;
-    let (lines, at, filter) = match from {
-        Some("end") | None => {
-            let count = if from.is_some() { 0 } else { count };
-            let ((lines, at), filter) = last(Arc::clone(&location), count, filter).await?;
-            (lines, at, filter)
+
+    let Tail { lines, end } = match from.as_deref() {
+        None => read_tail(&location, count, &mut filter).await?,
+        Some("end") => read_tail(&location, 0, &mut filter).await?,
+        Some(position) => {
+            Tail { lines: Vec::new(), end: position.parse().map_err(Problem::bad_request)? }
         }
-        Some(position) => (Vec::new(), position.parse().map_err(Problem::bad_request)?, filter),
     };
-    let mut first: Vec<Event> = lines.chunks(BATCH_LINES).map(event).collect();
-    if let Some(last) = first.pop() {
-        // Only now: a client that reconnects before it has all of them does not resume.
-        first.push(last.id(at.to_string()));
+
+    // Only the last initial message has an id. A client that reconnects earlier starts over.
+    let mut initial: Vec<Event> = lines.chunks(BATCH_LINES).map(lines_event).collect();
+    if let Some(last) = initial.pop() {
+        initial.push(last.id(end.to_string()));
     }
-    let follower = Follower { actions, location, filter, at, _permit: permit };
-    let next = stream::unfold(follower, |mut follower| async move {
+
+    let follower = Follower { actions, location, filter, at: end, _permit: permit };
+    let later = stream::unfold(follower, |mut follower| async move {
         let events = follower.next().await?;
         Some((stream::iter(events), follower))
     });
-    Ok(sse::respond(stream::iter(first).chain(next.flatten())))
+    Ok(sse::respond(stream::iter(initial).chain(later.flatten())))
 }
 
-fn event(lines: &[Line]) -> Event {
+fn lines_event(lines: &[Line]) -> Event {
     Event::default().event("lines").data(json!({ "lines": lines }).to_string())
 }
 
+/// The state of one stream.
 struct Follower {
     actions: Actions,
     location: Arc<Location>,
@@ -127,41 +168,66 @@ struct Follower {
 }
 
 impl Follower {
-    /// Waits for new lines; `None` once the node is deleted, or the launcher stops.
+    /// Waits for new lines. Returns `None` once the node is deleted, the launcher stops, or the log
+    /// cannot be read.
     async fn next(&mut self) -> Option<Vec<Event>> {
         loop {
             tokio::time::sleep(READ_EVERY).await;
             if self.actions.monitor.ring.is_closed() {
                 return None;
             }
-            let found = self.actions.supervisor.nodes.find(self.location.name.as_str());
-            let exists = found.is_ok_and(|node| Arc::ptr_eq(&node.location, &self.location));
-            let location = Arc::clone(&self.location);
-            let (mut at, mut filter) = (self.at, self.filter.clone());
-            let read = tokio::task::spawn_blocking(move || {
-                let batch = location.log.read(&mut at, BATCH_LINES, &mut filter);
-                (batch, at, filter)
-            });
-            let (batch, at, filter) = read.await.ok()?;
-            (self.at, self.filter) = (at, filter);
-            let batch = batch.inspect_err(|error| {
-                tracing::warn!(node = %self.location.name, %error, "cannot read the log");
-            });
-            let Batch { lines, dropped, lost } = batch.ok()?;
-            let mut events = Vec::new();
-            if lost || dropped > 0 {
-                let gap = json!({ "dropped": (!lost).then_some(dropped) }).to_string();
-                events.push(Event::default().event("gap").data(gap));
-            }
-            if !lines.is_empty() {
-                events.push(event(&lines).id(self.at.to_string()));
-            }
+
+            // This is checked before the read, so that a deleted node's last lines are still sent.
+            let is_deleted = self.is_node_deleted();
+            let batch = self.read().await?;
+
+            let events = self.events(&batch);
             if !events.is_empty() {
                 return Some(events);
             }
-            if !exists {
+            if is_deleted {
                 return None;
             }
         }
+    }
+
+    /// Returns whether the node is gone, even if a new one has the same name.
+    fn is_node_deleted(&self) -> bool {
+        let found = self.actions.supervisor.nodes.find(self.location.name.as_str());
+        !found.is_ok_and(|node| Arc::ptr_eq(&node.location, &self.location))
+    }
+
+    /// Reads the next lines on a blocking thread; `None` if that fails.
+    async fn read(&mut self) -> Option<Batch> {
+        let location = Arc::clone(&self.location);
+        let mut at = self.at;
+        let mut filter = self.filter.clone();
+        let read = tokio::task::spawn_blocking(move || {
+            let batch = location.log.read(&mut at, BATCH_LINES, &mut filter);
+            (batch, at, filter)
+        });
+
+        let (batch, at, filter) = read.await.ok()?;
+        self.at = at;
+        self.filter = filter;
+
+        if let Err(error) = &batch {
+            tracing::warn!(node = %self.location.name, %error, "cannot read the log");
+        }
+        batch.ok()
+    }
+
+    /// Returns the messages for `batch`: the gap before its lines, if any, and the lines.
+    fn events(&self, batch: &Batch) -> Vec<Event> {
+        let mut events = Vec::new();
+        if batch.lost || batch.dropped > 0 {
+            let dropped = if batch.lost { None } else { Some(batch.dropped) };
+            let gap = json!({ "dropped": dropped }).to_string();
+            events.push(Event::default().event("gap").data(gap));
+        }
+        if !batch.lines.is_empty() {
+            events.push(lines_event(&batch.lines).id(self.at.to_string()));
+        }
+        events
     }
 }

@@ -36,15 +36,17 @@ pub fn router(launcher: &Launcher, ui: Ui) -> Router {
         .layer(middleware::from_fn_with_state(guard.clone(), guard::guard))
 }
 
+/// Serves a request that no route matches: a file or page of the dashboard, or an error.
 async fn page(State(ui): State<Arc<Ui>>, request: Request) -> Result<Response, Problem> {
     let path = request.uri().path();
     if guard::is_api(path) {
-        // Paths never name files; but an attempt to traverse directories is a bad request.
+        // API paths never name files, but an attempt to traverse directories is still rejected.
         if path.split('/').skip(1).any(|segment| matches!(segment, "" | "." | "..")) {
             return Err(Problem::bad_request(format!("{path} has an empty or dot segment")));
         }
         return Err(Problem::new(Code::NotFound, format!("no route for {path}")));
     }
+
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
         return Err(Problem::method_not_allowed("GET, HEAD"));
     }
@@ -56,5 +58,6 @@ async fn page(State(ui): State<Arc<Ui>>, request: Request) -> Result<Response, P
 async fn detached<T: Send + 'static>(
     work: impl Future<Output = Result<T, ControlError>> + Send + 'static,
 ) -> Result<T, Problem> {
-    Ok(tokio::spawn(work).await.map_err(ControlError::from)??)
+    let outcome = tokio::spawn(work).await.map_err(ControlError::from)?;
+    Ok(outcome?)
 }

@@ -1,10 +1,10 @@
 //! `/api/v1/nodes`, `/api/v1/actions`: actions on the nodes that the launcher runs.
 //!
-//! `?dry_run=true` returns what an action would do. Otherwise the action starts and returns 202 with its operation, or,
-//! with `?wait=true`, 200 once it has ended.
+//! `?dry_run=true` returns what an action would do. Otherwise the action starts, and the response
+//! is 202 with its operation. With `?wait=true`, it is 200 once the operation has ended.
 
 use super::detached;
-use crate::actions::{Actions, Started};
+use crate::actions::{Actions, IfBusy, NewMembership, Started};
 use crate::data_dir::manifest::NodeName;
 use crate::error::ControlError;
 use axon_dashboard::plan::Action;
@@ -37,14 +37,6 @@ pub fn routes(actions: Actions) -> Router {
 #[serde(deny_unknown_fields)]
 struct Empty {}
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum NewMembership {
-    #[default]
-    Voter,
-    Learner,
-}
-
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct NewNode {
@@ -62,12 +54,12 @@ async fn add(
     let mut params = Params::parse(query.as_deref())?;
     let wait = params.flag("wait")?;
     params.finish()?;
+
     let expected = r#"{"id":"NAME","membership":"voter"|"learner"}"#;
     let NewNode { id: name, membership } = body(received, expected)?;
-    let learner = membership == NewMembership::Learner;
 
-    let started = actions.clone();
-    respond(&actions, wait, async move { started.add(&name, learner, &actor).await }).await
+    let starter = actions.clone();
+    respond(&actions, wait, async move { starter.add(&name, membership, &actor).await }).await
 }
 
 async fn act(
@@ -80,14 +72,15 @@ async fn act(
 ) -> Result<Response, Problem> {
     let action: Action = serde_json::from_value(action.into())
         .map_err(|error| Problem::new(Code::NotFound, error.to_string()))?;
-    let (dry_run, wait) = parse(query.as_deref())?;
+    let Flags { dry_run, wait } = Flags::parse(query.as_deref())?;
     check_empty(received)?;
     if dry_run {
         return Ok(Json(actions.dry_run(action, &name).await?).into_response());
     }
 
-    let started = actions.clone();
-    respond(&actions, wait, async move { started.act(action, &name, &actor, false).await }).await
+    let starter = actions.clone();
+    let start = async move { starter.act(action, &name, &actor, IfBusy::Fail).await };
+    respond(&actions, wait, start).await
 }
 
 async fn rolling_restart(
@@ -96,22 +89,29 @@ async fn rolling_restart(
     Actor(actor): Actor,
     received: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Problem> {
-    let (dry_run, wait) = parse(query.as_deref())?;
+    let Flags { dry_run, wait } = Flags::parse(query.as_deref())?;
     check_empty(received)?;
     if dry_run {
         return Ok(Json(actions.dry_rolling_restart().await).into_response());
     }
 
-    let started = actions.clone();
-    respond(&actions, wait, async move { started.rolling_restart(&actor).await }).await
+    let starter = actions.clone();
+    respond(&actions, wait, async move { starter.rolling_restart(&actor).await }).await
 }
 
-/// Returns `dry_run` and `wait`.
-fn parse(query: Option<&str>) -> Result<(bool, bool), Problem> {
-    let mut params = Params::parse(query)?;
-    let flags = (params.flag("dry_run")?, params.flag("wait")?);
-    params.finish()?;
-    Ok(flags)
+/// The query parameters of an action.
+struct Flags {
+    dry_run: bool,
+    wait: bool,
+}
+
+impl Flags {
+    fn parse(query: Option<&str>) -> Result<Self, Problem> {
+        let mut params = Params::parse(query)?;
+        let flags = Self { dry_run: params.flag("dry_run")?, wait: params.flag("wait")? };
+        params.finish()?;
+        Ok(flags)
+    }
 }
 
 /// Checks that a body is empty, or an empty object.
@@ -134,6 +134,7 @@ async fn respond(
         let ended = actions.operations.until_ended(operation.id, WAIT_MAX).await;
         operation = ended.unwrap_or(operation);
     }
+
     let running = operation.state == Progress::Running;
     let status = if running { StatusCode::ACCEPTED } else { StatusCode::OK };
     let location = format!("/api/v1/operations/{}", operation.id);

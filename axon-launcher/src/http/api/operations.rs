@@ -25,13 +25,15 @@ async fn find(State(actions): State<Actions>, Id(id): Id<u64>) -> Result<Json<Op
     Ok(Json(actions.operations.find(id).ok_or(ControlError::UnknownOperation(id))?))
 }
 
-/// Cancels an operation before its next step, or immediately if it only waits; responds with its current state.
+/// Cancels an operation before its next step, or immediately if it only waits. Responds with its
+/// current state.
 async fn cancel(
     State(actions): State<Actions>,
     Id(id): Id<u64>,
     Actor(actor): Actor,
 ) -> Result<Json<Operation>, Problem> {
     let operation = actions.operations.cancel(id)?;
+
     let text = format!("asked to cancel operation {id} ({})", operation.kind);
     let event = Event::new(Severity::Info, "operation", text).actor(actor);
     actions.supervisor.events.record(Event { node: operation.node.clone(), ..event });

@@ -1,12 +1,13 @@
 //! `/v1`, the cluster's own API, so that a browser needs one origin.
 //!
-//! The request goes to the node in `?node=`, or else to the leader, or else to a node that is ready, or else to one
-//! that responds. For a member that the launcher does not run, that node gets the parameter.
+//! A request goes to the node in `?node=`. Without that parameter, it goes to the leader, or else
+//! to a node that is ready, or else to one that responds. If the parameter names a member that the
+//! launcher does not run, it is passed on to the chosen node.
 //!
 //! * Bodies are streamed both ways; only the node limits their size.
 //! * A request is sent to one node, once.
-//! * Only the headers that the node's API knows are forwarded, and no cookies. The token is that of the client, so
-//!   that the node decides what it may do.
+//! * Only the headers that the node's API knows are forwarded, and no cookies. The token is the
+//!   client's, so that the node decides what the client may do.
 
 use crate::auth::guard::peer;
 use crate::data_dir::manifest::NodeName;
@@ -55,22 +56,23 @@ async fn forward(
     let peer = peer(&request);
     let (head, body) = request.into_parts();
     let (node, target) = choose(&supervisor.nodes, &head.uri)?;
-    let reads = matches!(head.method, Method::GET | Method::HEAD);
+    let method = head.method;
+
     let mut forwarded = Request::new(body);
-    *forwarded.method_mut() = head.method;
+    *forwarded.method_mut() = method.clone();
     *forwarded.uri_mut() = target;
     *forwarded.headers_mut() = known_headers(&head.headers);
-    let response = supervisor.client.forward(node.location.api_port, &client, peer, forwarded);
-    let response = response.await;
-    let mut response =
-        response.map_err(|error| forward_failed(node.name(), error, reads))?.map(Body::new);
+
+    let sent = supervisor.client.forward(node.location.api_port, &client, peer, forwarded).await;
+    let mut response = sent.map_err(|error| forward_failed(node.name(), &method, error))?;
     for name in NOT_RETURNED {
         response.headers_mut().remove(name);
     }
-    Ok(response)
+    Ok(response.map(Body::new))
 }
 
-fn forward_failed(node: &NodeName, error: ForwardError, reads: bool) -> Problem {
+/// Returns the error for a request with `method` that got no response from `node`.
+fn forward_failed(node: &NodeName, method: &Method, error: ForwardError) -> Problem {
     let (code, text) = match error {
         ForwardError::Unreachable(reason) => {
             let text = format!("{node} is unreachable ({reason}); the request was not sent");
@@ -84,19 +86,24 @@ fn forward_failed(node: &NodeName, error: ForwardError, reads: bool) -> Problem 
             (Code::Timeout, format!("the request was sent to {node} and timed out"))
         }
     };
+
+    // The node may have received the request, so a write may have been applied.
     let problem = Problem::new(code, text).retryable();
-    if reads { problem } else { problem.outcome_unknown() }
+    let is_read = matches!(*method, Method::GET | Method::HEAD);
+    if is_read { problem } else { problem.outcome_unknown() }
 }
 
-/// Returns the target without the node that its query names, and that node.
+/// Returns `uri` without its parameter `node`, and the value of that parameter.
 fn target(uri: &Uri) -> Result<(Uri, Option<&str>), Problem> {
     let path = uri.path();
     let pairs = uri.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
     let (named, rest): (Vec<&str>, Vec<&str>) = pairs.partition(|pair| pair.starts_with("node="));
-    // The name of a node has no encoded characters.
+
+    // The value needs no decoding: a valid node name has no encoded characters.
     let wanted = named.last().and_then(|pair| pair.strip_prefix("node="));
-    let mark = if rest.is_empty() { "" } else { "?" };
-    let target = format!("{path}{mark}{}", rest.join("&"));
+
+    let separator = if rest.is_empty() { "" } else { "?" };
+    let target = format!("{path}{separator}{}", rest.join("&"));
     let target =
         target.parse().map_err(|error| Problem::bad_request(format!("{target}: {error}")))?;
     Ok((target, wanted.filter(|name| !name.is_empty())))
@@ -112,21 +119,24 @@ fn known_headers(headers: &HeaderMap) -> HeaderMap {
     known
 }
 
-/// Selects the node that `uri` names, or else the best one, and returns it with the target to request there.
+/// Selects the node that `uri` names, or else the best one. Returns it with the URI to request.
 fn choose(nodes: &Nodes, uri: &Uri) -> Result<(NodeHandle, Uri), Problem> {
-    let (target, wanted) = target(uri)?;
-    let named = wanted.and_then(|name| nodes.find(name).ok());
-    let (chosen, unresponsive) = if let Some(node) = named {
-        let unresponsive = format!("{} is not responding", node.name());
-        (node.view().online().then_some((node, target)), unresponsive)
-    } else {
-        let target = if wanted.is_some() { uri.clone() } else { target };
-        (nodes.best().zip(Some(target)), "no node is responding: start one".to_owned())
+    let not_sent = |reason: &str| {
+        Problem::new(Code::NotReady, format!("{reason}; the request was not sent")).retryable()
     };
-    chosen.ok_or_else(|| {
-        Problem::new(Code::NotReady, format!("{unresponsive}; the request was not sent"))
-            .retryable()
-    })
+    let (target, wanted) = target(uri)?;
+
+    if let Some(node) = wanted.and_then(|name| nodes.find(name).ok()) {
+        if !node.view().online() {
+            return Err(not_sent(&format!("{} is not responding", node.name())));
+        }
+        return Ok((node, target));
+    }
+
+    // The parameter stays if it names a member that the launcher does not run.
+    let node = nodes.best().ok_or_else(|| not_sent("no node is responding: start one"))?;
+    let target = if wanted.is_some() { uri.clone() } else { target };
+    Ok((node, target))
 }
 
 #[cfg(test)]

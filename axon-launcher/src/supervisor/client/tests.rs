@@ -31,11 +31,12 @@ fn request(body: Body) -> Request<Body> {
 #[tokio::test]
 async fn every_request_carries_the_token_of_its_sender_and_its_own_path() {
     let echo = |uri: Uri, headers: HeaderMap| async move {
-        let shown = headers.get(header::AUTHORIZATION).and_then(|it| it.to_str().ok());
+        let shown = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
         format!("{uri} {}", shown.unwrap_or_default())
     };
     let port = serve(Router::new().fallback(any(echo))).await;
     let client = client();
+
     for (sender, shown) in [
         (Client::Owner, "Bearer 0123456789abcdef"),
         (Client::User(HeaderValue::from_static("Bearer x")), "Bearer x"),
@@ -58,6 +59,7 @@ async fn bodies_are_streamed_both_ways() {
     let sent = stream::unfold(rest, |mut rest| async move {
         Some((Ok::<_, Infallible>(rest.recv().await?), rest))
     });
+
     let client = client();
     let response =
         client.forward(port, &Client::Owner, None, request(Body::from_stream(sent))).await.unwrap();
@@ -86,10 +88,12 @@ async fn dropping_the_answer_closes_the_connection() {
     };
     let server = serve(Router::new().route("/v1/kv/a", any(endless.clone()))).await;
     drop(endless);
+
     let response =
         client().forward(server, &Client::Owner, None, request(Body::empty())).await.unwrap();
     let mut body = response.into_body();
     assert_eq!(body.frame().await.unwrap().unwrap().into_data().unwrap(), "x");
+
     let streams = || left.sender_strong_count();
     let while_open = streams();
     drop(body);

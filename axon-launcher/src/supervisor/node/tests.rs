@@ -11,7 +11,8 @@ use std::path::Path;
 
 const SOON: Duration = Duration::from_secs(20);
 
-/// Starts a process with a node's directory on its command line, as an earlier launcher would have left it.
+/// Starts a process with a node's directory on its command line, as an earlier launcher would have
+/// left it.
 async fn left_over(replica: &Path, log: &Path) -> Process {
     let args =
         ["-c", "echo ready; while :; do sleep 0.05; done", "axon-server", "run", "--data-dir"];
@@ -27,8 +28,8 @@ async fn left_over(replica: &Path, log: &Path) -> Process {
     process
 }
 
-/// Supervises a node with a left-over process. The server at its port reports `name`; `?` stands for a
-/// server that requires a token.
+/// Supervises a node with a left-over process. The server at its port reports `name`; `?` stands
+/// for a server that requires a token.
 async fn adopting(directory: &Path, name: Option<&'static str>) -> (Process, NodeHandle) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let api_port = listener.local_addr().unwrap().port();
@@ -44,10 +45,13 @@ async fn adopting(directory: &Path, name: Option<&'static str>) -> (Process, Nod
             .route("/readyz", get(|| async {}));
         tokio::spawn(async move { axum::serve(listener, app).await });
     }
-    let (replica, log) = (directory.join("data"), directory.join("node.log"));
+
+    let replica = directory.join("data");
+    let log = directory.join("node.log");
     let process = left_over(&replica, &log).await;
     let location =
         Location { name: "node1".parse().unwrap(), cluster, api_port, replica, log: Log::new(log) };
+
     let events = Arc::new(EventLog::open(&directory.join("events")).unwrap());
     let make_launch: MakeLaunch = Box::new(|| Err(io::ErrorKind::Unsupported.into()));
     let node = NodeHandle::supervise(
@@ -79,6 +83,7 @@ async fn an_adopted_process_is_not_signalled_if_another_node_answers() {
     node.kill().await;
     node.stop().await;
     node.close().await;
+
     let view = node.view();
     assert_eq!((view.phase, view.pid), (Phase::Stopped, None));
     let error = view.error.unwrap();

@@ -32,6 +32,7 @@ async fn ask(app: &Router, method: &str, path: &str, body: &str) -> (u16, Option
         .header("x-axon-actor", "mallory")
         .body(Body::from(body.to_owned()))
         .unwrap();
+
     let response = app.clone().oneshot(request).await.unwrap();
     let status = response.status().as_u16();
     let place = response.headers().get("location").map(|v| v.to_str().unwrap().to_owned());
@@ -45,6 +46,7 @@ async fn a_bad_id_is_rejected_everywhere_and_changes_nothing() {
     let before = launcher.actions.supervisor.manifest.get();
     let long = "x".repeat(10 << 10);
     let ids = ["%2e%2e", "..%2fnode1", "..", "", "%00", "n%C3%B6de", "%FF", "Node1", "-a", &long];
+
     for id in ids {
         for path in [
             format!("/api/v1/nodes/{id}/actions/decommission"),
@@ -63,6 +65,7 @@ async fn a_bad_id_is_rejected_everywhere_and_changes_nothing() {
             );
         }
     }
+
     for id in ["../x", "", "..", "ö", "Node", &"x".repeat(2_000), "a\u{0}"] {
         let body = json!({ "id": id }).to_string();
         assert_eq!(ask(&app, "POST", "/api/v1/nodes", &body).await.0, 400, "{id:?}");
@@ -130,6 +133,7 @@ async fn an_action_is_an_operation_that_can_be_awaited() {
     assert_eq!((status, &begun["state"], &begun["actor"]), (202, &json!("running"), &json!("api")));
     let place = place.unwrap();
     assert_eq!(place, format!("/api/v1/operations/{}", begun["id"]));
+
     let ended =
         launcher.actions.operations.until_ended(1, std::time::Duration::from_secs(30)).await;
     assert!(ended.unwrap().error.unwrap().contains("node1 failed to start"));
