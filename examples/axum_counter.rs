@@ -1,10 +1,12 @@
-//! A web service with an embedded replica: counters that survive restarts and can be incremented through any
-//! replica.
+//! A web service with an embedded replica: counters that survive restarts, and can be incremented
+//! through any replica.
 //!
-//! `POST /counters/{name}` increments a counter and returns the new value, `GET` reads it. It needs no lock
-//! and does not have to find the leader: the handler replaces the number it has read by the next one, and
-//! retries if another request was faster. The example starts the service, calls it with twenty concurrent
-//! clients, and ends. Run it with `cargo run --example axum_counter [directory]`.
+//! `POST /counters/{name}` increments a counter and returns the new value, and `GET` reads it. The
+//! handler needs no lock and does not have to find the leader. It uses compare-and-swap to replace
+//! the number that it has read, and retries if another request was faster.
+//!
+//! The example starts the service, calls it from twenty concurrent clients, and exits. Run it with
+//! `cargo run --example axum_counter [directory]`.
 
 use axon_core::{Cluster, Error, Expect, Store, Swap};
 use axum::Router;
@@ -32,10 +34,13 @@ impl From<Error> for Failure {
 
 impl IntoResponse for Failure {
     fn into_response(self) -> Response {
-        let later = self.0.is_retryable();
-        let status =
-            if later { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::INTERNAL_SERVER_ERROR };
-        (status, self.0.to_string()).into_response()
+        let Self(error) = self;
+        let status = if error.is_retryable() {
+            StatusCode::SERVICE_UNAVAILABLE
+        } else {
+            StatusCode::INTERNAL_SERVER_ERROR
+        };
+        (status, error.to_string()).into_response()
     }
 }
 
@@ -44,13 +49,13 @@ fn key(name: &str) -> String {
 }
 
 /// Parses a stored count. It is stored as text, so that people can read it.
-fn count(value: &[u8]) -> u64 {
+fn parse_count(value: &[u8]) -> u64 {
     std::str::from_utf8(value).ok().and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
 async fn read(State(store): State<Store>, Path(name): Path<String>) -> Result<String, Failure> {
     let found = store.get(key(&name)).await?;
-    Ok(found.map_or(0, |pair| count(&pair.value)).to_string())
+    Ok(found.map_or(0, |stored| parse_count(&stored.value)).to_string())
 }
 
 async fn add(State(store): State<Store>, Path(name): Path<String>) -> Result<String, Failure> {
@@ -58,12 +63,15 @@ async fn add(State(store): State<Store>, Path(name): Path<String>) -> Result<Str
     loop {
         let (next, expected) = match &found {
             None => (1, Expect::Absent),
-            Some(pair) => (count(&pair.value) + 1, Expect::ModRevision(pair.mod_revision)),
+            Some(stored) => {
+                (parse_count(&stored.value) + 1, Expect::ModRevision(stored.mod_revision))
+            }
         };
+
         match store.put_if(key(&name), expected, next.to_string()).await? {
             Swap::Done(_) => return Ok(next.to_string()),
             // Another request was faster: try again with its value.
-            Swap::Conflict(now) => found = now,
+            Swap::Conflict(current) => found = current,
         }
     }
 }
@@ -78,6 +86,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         Router::new().route("/counters/{name}", get(read).post(add)).with_state(replica.store());
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?;
+
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
     let serving = axum::serve(listener, service).with_graceful_shutdown(async {
         let _ = stopped.await;
@@ -111,5 +120,5 @@ async fn call(
     let request = Request::builder().method(method).uri(uri).body(Empty::<Bytes>::new())?;
     let response = client.request(request).await?;
     assert_eq!(response.status(), StatusCode::OK);
-    Ok(count(&response.into_body().collect().await?.to_bytes()))
+    Ok(parse_count(&response.into_body().collect().await?.to_bytes()))
 }

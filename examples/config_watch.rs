@@ -1,9 +1,11 @@
-//! A service that follows its configuration: all keys under `config/`, with their current values and later
-//! changes.
+//! A service that follows its configuration: all keys under `config/`, with their current values
+//! and later changes.
 //!
-//! It starts with the current state, applies every change, and remembers the revision up to which it is
-//! complete. If a watch is interrupted, it resumes from there. Only if the history no longer reaches back
-//! that far does it read everything again. Run it with `cargo run --example config_watch [directory]`.
+//! The service starts with the current state, applies every change, and remembers the revision up
+//! to which it is complete. If its watch is interrupted, it resumes from there. It reads everything
+//! again only if the history no longer reaches back that far.
+//!
+//! Run it with `cargo run --example config_watch [directory]`.
 
 use axon_core::settings::Change;
 use axon_core::{Cluster, Error, Revision, Store, WatchChange, WatchEvent, Watcher};
@@ -20,7 +22,8 @@ const DEADLINE: Duration = Duration::from_secs(30);
 struct Settings {
     store: Store,
     values: BTreeMap<String, String>,
-    /// `values` contains every change up to this revision; `None` until the initial state is complete.
+    /// `values` contains every change up to this revision; `None` until the initial state is
+    /// complete.
     seen: Option<Revision>,
     watcher: Option<Watcher>,
     /// How often everything was read from scratch.
@@ -32,22 +35,29 @@ impl Settings {
         Self { store, values: BTreeMap::new(), seen: None, watcher: None, full_reads: 0 }
     }
 
-    /// Waits until the service is up to date and has `value` under `key`. Returns the number of received
-    /// changes.
+    /// Returns the value of `key`, unless the initial state is still incomplete.
+    fn get(&self, key: &str) -> Option<&str> {
+        match self.seen {
+            Some(_) => self.values.get(key).map(String::as_str),
+            None => None,
+        }
+    }
+
+    /// Follows the watch until `key` has `value`. Returns the number of received changes.
     async fn until(&mut self, key: &str, value: &str) -> Result<usize, Error> {
         let mut received = 0;
-        while self.seen.is_none() || self.values.get(key).is_none_or(|found| found != value) {
+        while self.get(key) != Some(value) {
             let mut watcher = match self.watcher.take() {
                 Some(watcher) => watcher,
                 None => self.watch().await?,
             };
             let event =
                 timeout(DEADLINE, watcher.next()).await.expect("the change arrives in time");
-            if let Some(event) = event.transpose()? {
-                // Without an event the watcher has ended: the next round starts a new one.
-                self.watcher = Some(watcher);
-                received += self.apply(event);
-            }
+
+            // Without an event, the watcher has ended, and the next round starts a new one.
+            let Some(event) = event.transpose()? else { continue };
+            self.watcher = Some(watcher);
+            received += self.apply(event);
         }
         Ok(received)
     }
@@ -63,6 +73,7 @@ impl Settings {
                 started => return started,
             }
         }
+
         self.reset();
         self.full_reads += 1;
         self.store.prefix(PREFIX).watch().with_initial_state().start().await
@@ -72,9 +83,12 @@ impl Settings {
     fn apply(&mut self, event: WatchEvent) -> usize {
         match event {
             WatchEvent::Batch { revision, changes, .. } => {
-                // More batches of the initial state may follow with the same revision: it is complete with
-                // the progress event after them.
-                self.seen = self.seen.map(|_| revision);
+                // The initial state may have more batches with the same revision. It is only
+                // complete with the progress event after them.
+                if self.seen.is_some() {
+                    self.seen = Some(revision);
+                }
+
                 let count = changes.len();
                 for change in changes {
                     match change {
@@ -90,8 +104,7 @@ impl Settings {
                 self.seen = Some(revision);
                 0
             }
-            // Some changes were skipped, possibly deletions, so the known values cannot be kept: start from
-            // scratch.
+            // Some changes were skipped, possibly deletions, so the known values cannot be kept.
             WatchEvent::Resync { from, to } => {
                 println!("missed the revisions {from} to {to}: reading everything again");
                 self.reset();
@@ -102,7 +115,8 @@ impl Settings {
 
     fn reset(&mut self) {
         self.values.clear();
-        (self.seen, self.watcher) = (None, None);
+        self.seen = None;
+        self.watcher = None;
     }
 }
 
@@ -133,9 +147,11 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     store.delete("config/mode").await?;
     store.put("unrelated", "noise").await?;
     store.put("config/limit", "300").await?;
+
     let received = settings.until("config/limit", "300").await?;
     println!("resumes: {received} changes later it has {:?}", settings.values);
     assert_eq!((received, settings.values.len()), (2, 1), "exactly the missed changes");
+
     let Settings { values, seen, .. } = settings;
     replica.shutdown().await?;
     drop((replica, store));
@@ -154,7 +170,7 @@ async fn fall_behind(
     let store = replica.store();
     let mut settings = Settings { values, seen, ..Settings::new(store.clone()) };
 
-    // It does not read its watch while more changes happen than the store buffers.
+    // The service does not read its watch while more changes happen than the store buffers.
     settings.watcher = Some(settings.watch().await?);
     store.put("config/color", "red").await?;
     store.delete("config/limit").await?;
@@ -162,16 +178,20 @@ async fn fall_behind(
         store.put("config/manual", vec![b' '; 1 << 20]).await?;
     }
     store.delete("config/manual").await?;
-    wait_until_swept(&replica, store.put("config/size", "small").await?.revision).await?;
+    let written = store.put("config/size", "small").await?;
+    wait_until_swept(&replica, written.revision).await?;
+
     settings.until("config/size", "small").await?;
     println!("was too slow, but has {:?}", settings.values);
     assert!(!settings.values.contains_key("config/limit"), "the missed deletion is applied");
     assert_eq!(settings.full_reads, 1);
 
-    // This time it has no watch at all.
+    // This time the service has no watch at all.
     settings.watcher = None;
     store.delete("config/color").await?;
-    wait_until_swept(&replica, store.put("config/size", "large").await?.revision).await?;
+    let written = store.put("config/size", "large").await?;
+    wait_until_swept(&replica, written.revision).await?;
+
     settings.until("config/size", "large").await?;
     println!("was away for too long, but has {:?}", settings.values);
     assert_eq!((settings.values.len(), settings.full_reads), (1, 2));

@@ -1,13 +1,16 @@
 //! A custom storage engine: two append-only journals, with all data in memory.
 //!
-//! An engine stores two things for a replica: the tail of the log, and an ordered map of bytes. Here each has
-//! a journal of its calls, which is replayed when it is opened. This example first runs the conformance
-//! suites, which Axon's own engines pass as well, and then a replica on the engine. Run it with `cargo run
-//! --example custom_storage [directory]`.
+//! An engine stores two things for a replica: the tail of the log, and an ordered map of bytes.
+//! Here each has a journal of its calls, which is replayed when it is opened. The example first
+//! runs the conformance suites, which Axon's own engines pass as well, and then a replica on the
+//! engine. Run it with `cargo run --example custom_storage [directory]`.
 //!
-//! To stay short, it has limits that Axon's own engine does not have: the journals only grow; all rows must
-//! fit into memory, and a commit copies all of them while a view is open; and a corrupt frame in the middle
-//! of a journal looks like the torn end after a crash, so everything after it is silently lost.
+//! To stay short, this engine has limits that Axon's own does not have:
+//!
+//! * The journals only grow.
+//! * All rows must fit into memory, and a commit copies all of them while a view is open.
+//! * A corrupt frame in the middle of a journal looks like a torn write after a crash, so
+//!   everything after it is silently lost.
 
 use axon_core::storage::{
     Completion, LogMetrics, LogRecord, LogState, LogStore, PurgeMark, Replacement, Result,
@@ -72,17 +75,22 @@ struct Journal {
 }
 
 fn frame(body: &[u8]) -> Vec<u8> {
-    let (length, sum) = ((body.len() as u32).to_le_bytes(), crc32c::crc32c(body).to_le_bytes());
-    [&length, &sum, body].concat()
+    let length = (body.len() as u32).to_le_bytes();
+    let checksum = crc32c::crc32c(body).to_le_bytes();
+    [&length, &checksum, body].concat()
 }
 
-/// Removes the first frame from `bytes`; returns `None` at the end or at a torn frame.
+/// Removes the first frame from `bytes`; at the end or at a torn frame, returns `None` instead.
 fn take_frame<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     let (length, rest) = bytes.split_first_chunk::<4>()?;
-    let (sum, rest) = rest.split_first_chunk::<4>()?;
+    let (checksum, rest) = rest.split_first_chunk::<4>()?;
     let (body, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+    if crc32c::crc32c(body) != u32::from_le_bytes(*checksum) {
+        return None;
+    }
+
     *bytes = rest;
-    (crc32c::crc32c(body) == u32::from_le_bytes(*sum)).then_some(body)
+    Some(body)
 }
 
 impl Journal {
@@ -97,19 +105,22 @@ impl Journal {
     /// Reads the journal with this id, and truncates a torn end.
     fn open(path: &Path, id: u128) -> Result<(Self, Vec<Bytes>)> {
         let all = fs::read(path).map_err(failed("cannot read", path))?;
-        let (mut rest, mut frames, mut valid) = (all.as_slice(), Vec::new(), 0);
+        let mut rest = all.as_slice();
         if take_frame(&mut rest) != Some(&id.to_le_bytes()) {
             let reason = "it is not the journal that belongs to this replica".into();
             return Err(StorageError::Mismatch { path: path.display().to_string(), reason });
         }
-        valid += all.len() - rest.len();
+
+        let mut frames = Vec::new();
         while let Some(body) = take_frame(&mut rest) {
             frames.push(Bytes::copy_from_slice(body));
-            valid = all.len() - rest.len();
         }
+
+        // What is left is a torn frame. New frames would be unreadable behind it.
+        let valid_bytes = all.len() - rest.len();
         let file = OpenOptions::new().append(true).open(path);
         let file = file.map_err(failed("cannot open", path))?;
-        file.set_len(valid as u64).map_err(failed("cannot truncate", path))?;
+        file.set_len(valid_bytes as u64).map_err(failed("cannot truncate", path))?;
         Ok((Self { file, path: path.to_owned() }, frames))
     }
 
@@ -133,8 +144,9 @@ enum Call {
 }
 
 impl Call {
+    /// Encodes the call as a tag, a log index and a payload.
     fn encode(&self) -> Vec<u8> {
-        let (tag, number, bytes) = match self {
+        let (tag, index, payload) = match self {
             Self::Append(record) => (b'a', record.index.0, &record.payload),
             Self::Vote(vote) => (b'v', 0, vote),
             Self::Committed(committed) => (b'c', 0, committed),
@@ -143,11 +155,13 @@ impl Call {
             Self::Purge(mark) => (b'p', mark.upto.0, &mark.mark),
             Self::Close => (b'.', 0, &Bytes::new()),
         };
-        [&[tag], number.to_le_bytes().as_slice(), bytes].concat()
+        [&[tag], index.to_le_bytes().as_slice(), payload].concat()
     }
 
     fn decode(mut frame: Bytes) -> Self {
-        let (tag, index) = (frame.get_u8(), LogIndex(frame.get_u64_le()));
+        let tag = frame.get_u8();
+        let index = LogIndex(frame.get_u64_le());
+
         match tag {
             b'a' => Self::Append(LogRecord { index, payload: frame }),
             b'v' => Self::Vote(frame),
@@ -171,18 +185,30 @@ struct Records {
 }
 
 impl Records {
-    fn next(&self) -> Option<LogIndex> {
-        let last = self.payloads.last_key_value().map(|(index, _)| *index);
-        last.or(self.state.purged.as_ref().map(|mark| mark.upto)).map(LogIndex::next)
+    fn last_index(&self) -> Option<LogIndex> {
+        self.payloads.last_key_value().map(|(index, _)| *index)
+    }
+
+    /// Returns the index that the next entry must have; `None` if a new log may begin anywhere.
+    fn next_index(&self) -> Option<LogIndex> {
+        let purged = self.state.purged.as_ref().map(|mark| mark.upto);
+        self.last_index().or(purged).map(LogIndex::next)
+    }
+
+    /// Returns the first failure, if there was one.
+    fn check(&self) -> Result<()> {
+        match &self.failure {
+            Some(failure) => Err(failure.clone()),
+            None => Ok(()),
+        }
     }
 
     fn apply(&mut self, call: Call) -> Result<()> {
-        if let Some(failure) = &self.failure {
-            return Err(failure.clone());
-        }
+        self.check()?;
+
         match call {
             Call::Append(LogRecord { index, payload }) => {
-                if self.next().is_some_and(|next| next != index) {
+                if self.next_index().is_some_and(|next| next != index) {
                     return Err(self.fail(format!("entry {index} is out of sequence")));
                 }
                 self.metrics.appended_entries += 1;
@@ -205,6 +231,7 @@ impl Records {
         Ok(())
     }
 
+    /// Fails the log for `reason`, unless it has already failed. Returns the first failure.
     fn fail(&mut self, reason: String) -> StorageError {
         let failure = StorageError::Mismatch { path: LOG.into(), reason };
         self.failure.get_or_insert(failure).clone()
@@ -212,10 +239,13 @@ impl Records {
 }
 
 /// Calls that complete together.
-type Request = (Vec<Call>, Completion);
+struct Request {
+    calls: Vec<Call>,
+    done: Completion,
+}
 
-/// The log. Calls go through the queue of a worker: callers do not wait for the disk, and calls that arrive
-/// during a sync share the next one.
+/// The log. Calls go through the queue of a worker, so callers do not wait for the disk, and calls
+/// that arrive during a sync share the next one.
 struct JournalLog {
     opened: LogState,
     shared: Arc<Mutex<Records>>,
@@ -224,28 +254,31 @@ struct JournalLog {
 
 impl JournalLog {
     fn open(path: &Path, log_id: u128) -> Result<Self> {
-        let (journal, frames) = Journal::open(path, log_id)?;
+        let (mut journal, frames) = Journal::open(path, log_id)?;
         let mut records = Records::default();
         for frame in frames {
             records.apply(Call::decode(frame))?;
         }
+
+        // The replayed calls do not count as work of this run.
         records.metrics = LogMetrics::default();
-        let last = records.payloads.last_key_value().map(|(index, _)| *index);
-        let opened = LogState { last, ..records.state.clone() };
+        let opened = LogState { last: records.last_index(), ..records.state.clone() };
         let shared = Arc::new(Mutex::new(records));
-        let (mut journal, worked) = (journal, shared.clone());
+
         let (queue, waiting) = mpsc::channel();
+        let worker_records = shared.clone();
         std::thread::spawn(move || {
             while let Ok(first) = waiting.recv() {
                 let requests = std::iter::once(first).chain(waiting.try_iter()).collect();
-                write_group(&mut journal, &worked, requests);
+                write_group(&mut journal, &worker_records, requests);
             }
         });
         Ok(Self { opened, shared, queue })
     }
 
     fn call(&self, calls: Vec<Call>, done: Completion) {
-        if let Err(mpsc::SendError((_, done))) = self.queue.send((calls, done)) {
+        if let Err(mpsc::SendError(Request { done, .. })) = self.queue.send(Request { calls, done })
+        {
             done(Err(lock(&self.shared).fail("the worker has ended".into())));
         }
     }
@@ -253,20 +286,15 @@ impl JournalLog {
 
 /// Handles all waiting requests with one write and one sync.
 fn write_group(journal: &mut Journal, shared: &Mutex<Records>, requests: Vec<Request>) {
-    let (mut frames, mut answers) = (Vec::new(), Vec::new());
-    for (calls, done) in requests {
-        let mut records = lock(shared);
-        let mut result = records.failure.clone().map_or(Ok(()), Err);
-        for call in calls {
-            let encoded = if matches!(call, Call::Close) { vec![] } else { frame(&call.encode()) };
-            result = result.and_then(|()| records.apply(call));
-            if result.is_ok() {
-                frames.extend(encoded);
-            }
-        }
-        answers.push((done, result));
+    let mut frames = Vec::new();
+    let mut results = Vec::new();
+    for Request { calls, done } in requests {
+        let result = apply_calls(&mut lock(shared), calls, &mut frames);
+        results.push((done, result));
     }
+
     let synced = if frames.is_empty() { Ok(()) } else { journal.append(&frames) };
+
     let mut records = lock(shared);
     records.metrics.syncs += 1;
     records.metrics.disk_bytes = journal.file.metadata().map_or(0, |file| file.len());
@@ -274,9 +302,24 @@ fn write_group(journal: &mut Journal, shared: &Mutex<Records>, requests: Vec<Req
         records.failure.get_or_insert_with(|| error.clone());
     }
     drop(records);
-    for (done, result) in answers {
+
+    // A request completes only once its calls are durable.
+    for (done, result) in results {
         done(synced.clone().and(result));
     }
+}
+
+/// Applies `calls` in memory up to the first failure, and adds their frames to `frames`.
+fn apply_calls(records: &mut Records, calls: Vec<Call>, frames: &mut Vec<u8>) -> Result<()> {
+    records.check()?;
+
+    for call in calls {
+        // A replayed `Close` would close the log again when it is opened.
+        let encoded = if matches!(call, Call::Close) { vec![] } else { frame(&call.encode()) };
+        records.apply(call)?;
+        frames.extend(encoded);
+    }
+    Ok(())
 }
 
 impl LogStore for JournalLog {
@@ -306,13 +349,14 @@ impl LogStore for JournalLog {
 
     fn read(&self, range: Range<LogIndex>, bytes_max: usize) -> Result<Vec<LogRecord>> {
         let records = lock(&self.shared);
-        if let Some(failure) = &records.failure {
-            return Err(failure.clone());
-        }
+        records.check()?;
         if range.is_empty() {
             return Ok(Vec::new());
         }
-        let (mut found, mut bytes) = (Vec::new(), 0);
+
+        // The first record is returned even if it alone exceeds the limit.
+        let mut found = Vec::new();
+        let mut bytes = 0;
         for (index, payload) in records.payloads.range(range) {
             bytes += payload.len();
             if bytes > bytes_max && !found.is_empty() {
@@ -334,6 +378,7 @@ impl LogStore for JournalLog {
     fn close(&self) {
         let (sender, closed) = mpsc::channel::<()>();
         self.call(vec![Call::Close], Box::new(move |_| drop(sender)));
+
         // All earlier calls complete before this one.
         let _ = closed.recv();
     }
@@ -347,7 +392,7 @@ impl Drop for JournalLog {
 
 // --- The state.
 
-/// One ordered map for each space.
+/// One ordered map for each space. Spaces are numbered from 1.
 #[derive(Clone, Default)]
 struct Table([BTreeMap<Bytes, Bytes>; Space::ALL.len()]);
 
@@ -364,17 +409,23 @@ impl Table {
         }
     }
 
-    /// Applies a frame. Each row has its space, whether there is a value, two lengths, and the bytes.
+    /// Applies the rows in a frame, which [`encode_row`] has written.
     fn apply(&mut self, mut frame: Bytes) {
         while frame.has_remaining() {
-            let (space, has_value) = (Space::ALL[frame.get_u8() as usize - 1], frame.get_u8() == 1);
-            let (key, value) = (frame.get_u32_le() as usize, frame.get_u32_le() as usize);
-            let (key, value) = (frame.split_to(key), frame.split_to(value));
+            let space = Space::ALL[frame.get_u8() as usize - 1];
+            let has_value = frame.get_u8() == 1;
+            let key_length = frame.get_u32_le() as usize;
+            let value_length = frame.get_u32_le() as usize;
+
+            let key = frame.split_to(key_length);
+            let value = frame.split_to(value_length);
             self.set(space, key, has_value.then_some(value));
         }
     }
 }
 
+/// Appends a row to `body`: its space, whether it has a value, the lengths of its key and its
+/// value, and their bytes.
 fn encode_row(body: &mut Vec<u8>, space: Space, key: &[u8], value: Option<&[u8]>) {
     body.extend([space as u8, u8::from(value.is_some())]);
     body.extend((key.len() as u32).to_le_bytes());
@@ -399,6 +450,7 @@ impl JournalState {
         for frame in frames {
             table.apply(frame);
         }
+
         Ok(Self {
             directory: directory.to_owned(),
             id,
@@ -416,11 +468,14 @@ impl StateStore for JournalState {
     fn commit(&self, changes: &mut dyn Iterator<Item = RowChange>) -> Result<()> {
         let mut journal = lock(&self.journal);
         let changes: Vec<_> = changes.collect();
+
         let mut body = Vec::new();
         for RowChange { space, key, value } in &changes {
             encode_row(&mut body, *space, key, value.as_deref());
         }
         journal.append(&frame(&body))?;
+
+        // If a view shares the table, `make_mut` copies it, so the view never changes.
         let mut current = lock(&self.current);
         let table = Arc::make_mut(&mut current);
         for RowChange { space, key, value } in changes {
@@ -431,8 +486,12 @@ impl StateStore for JournalState {
 
     fn replace(&self) -> Result<Box<dyn Replacement>> {
         let journal = Journal::create(&self.directory.join(NEW_STATE), self.id)?;
-        let (store, table) = (self.clone(), Table::default());
-        Ok(Box::new(JournalReplacement { store, journal, table, body: Vec::new() }))
+        Ok(Box::new(JournalReplacement {
+            store: self.clone(),
+            journal,
+            table: Table::default(),
+            body: Vec::new(),
+        }))
     }
 
     fn disk_bytes(&self) -> u64 {
@@ -468,6 +527,7 @@ struct JournalReplacement {
     store: JournalState,
     journal: Journal,
     table: Table,
+    /// The rows that are not written yet.
     body: Vec<u8>,
 }
 
@@ -492,10 +552,13 @@ impl Replacement for JournalReplacement {
     fn finish(mut self: Box<Self>) -> Result<()> {
         self.flush()?;
         let Self { store, mut journal, table, .. } = *self;
+
+        // The rename is atomic: after a crash, the state is either the old or the new one.
         let mut current = lock(&store.journal);
         let path = store.directory.join(STATE);
         fs::rename(&journal.path, &path).map_err(failed("cannot rename", &path))?;
         sync_directory(&store.directory)?;
+
         journal.path = path;
         *current = journal;
         *lock(&store.current) = Arc::new(table);
@@ -515,6 +578,7 @@ fn check(scratch: &Path) {
         JournalEngine.create(&path, 7).expect("the engine creates log and state");
         path
     };
+
     check_engine(&JournalEngine, true);
     check_log(|| {
         let path = directory().join(LOG);
@@ -523,6 +587,7 @@ fn check(scratch: &Path) {
         };
         LogUnderTest { open: Box::new(open), durable: true, fail_next_sync: None }
     });
+
     let open = |path: &Path| JournalState::open(path, 7).expect("the state opens");
     check_state(|| open(&directory()), |store| open(&store.directory));
 }

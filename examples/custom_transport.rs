@@ -1,8 +1,8 @@
 //! A custom transport: Unix domain sockets, with a length before each frame.
 //!
-//! A transport moves frames between replicas without interpreting them. This example first runs the
-//! conformance suite, which Axon's own transports pass as well, and then three replicas on the transport. Run
-//! it with `cargo run --example custom_transport [directory]`.
+//! A transport moves frames between replicas without interpreting them. The example first runs the
+//! conformance suite, which Axon's own transports pass as well, and then three replicas on the
+//! transport. Run it with `cargo run --example custom_transport [directory]`.
 
 use async_trait::async_trait;
 use axon_core::testing::check_transport;
@@ -32,9 +32,10 @@ struct UnixTransport {
 
 impl UnixTransport {
     fn bind(path: PathBuf) -> Result<Self, TransportError> {
-        // A socket's file survives a crash. Removing it is safe here, because each replica has its own path
-        // and a lock on its data directory.
+        // A socket's file survives a crash. Removing it is safe here, because each replica has its
+        // own path and a lock on its data directory.
         let _ = std::fs::remove_file(&path);
+
         match UnixListener::bind(&path) {
             Ok(listener) => Ok(Self { path, listener: Mutex::new(Some(listener)) }),
             Err(error) => Err(TransportError::CannotListen {
@@ -99,11 +100,10 @@ impl From<io::Error> for FrameError {
 
 fn check_length(got: usize) -> Result<(), FrameError> {
     let limit = FRAME_BYTES_MAX;
-    if got <= limit {
-        Ok(())
-    } else {
-        Err(FrameError(TransportError::FrameTooLarge { limit, got }))
+    if got > limit {
+        return Err(FrameError(TransportError::FrameTooLarge { limit, got }));
     }
+    Ok(())
 }
 
 impl Encoder<Bytes> for Frames {
@@ -125,11 +125,13 @@ impl Decoder for Frames {
     fn decode(&mut self, buffer: &mut BytesMut) -> Result<Option<Bytes>, FrameError> {
         let Some(length) = buffer.first_chunk::<4>() else { return Ok(None) };
         let length = u32::from_le_bytes(*length) as usize;
-        // Checked before memory is allocated: the number may be anything.
+
+        // The peer may send any length, so it is checked before the frame is buffered.
         check_length(length)?;
         if buffer.len() < 4 + length {
             return Ok(None);
         }
+
         buffer.advance(4);
         Ok(Some(buffer.split_to(length).freeze()))
     }

@@ -1,7 +1,12 @@
-//! A web service with an embedded replica, and with Axon's dashboard, HTTP API and metrics below `/axon`.
+//! A web service with an embedded replica, and with Axon's dashboard, HTTP API and metrics below
+//! `/axon`.
 //!
-//! Run `AXON_TOKEN=$(openssl rand -hex 32) cargo run --example dashboard ./data 127.0.0.1:8000`, open
-//! <http://127.0.0.1:8000/axon>, and sign in with that token. Ctrl-C ends it.
+//! ```text
+//! export AXON_TOKEN=$(openssl rand -hex 32)
+//! cargo run --example dashboard ./data 127.0.0.1:8000
+//! ```
+//!
+//! Then open <http://127.0.0.1:8000/axon>, and sign in with that token. Ctrl-C stops the service.
 
 use axon_core::{Cluster, Store};
 use axon_server::{Options, Token};
@@ -25,10 +30,13 @@ async fn interrupted() {
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut arguments = std::env::args().skip(1);
-    let (directory, address) =
-        arguments.next().zip(arguments.next()).ok_or("usage: dashboard DIRECTORY ADDRESS")?;
+    let usage = "usage: dashboard DIRECTORY ADDRESS";
+    let directory = arguments.next().ok_or(usage)?;
+    let address = arguments.next().ok_or(usage)?;
+
     let token = std::env::var("AXON_TOKEN").ok().and_then(|text| Token::new(&text));
     let token = token.ok_or("set AXON_TOKEN to at least 16 random characters")?;
+
     let replica = Cluster::open(directory).await?;
     let app = Router::new().route("/", get(home)).with_state(replica.store());
 

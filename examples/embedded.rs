@@ -1,14 +1,17 @@
-//! Three replicas in one process, connected over TCP on the loopback interface. A service on three machines
-//! works the same way.
+//! Three replicas in one process, connected over TCP on the loopback interface. A service on three
+//! machines works the same way.
 //!
-//! A value written through one replica is read through another. Then one replica loses its disk, and the
-//! other two continue until it is back. Run it with `cargo run --example embedded [directory]`.
+//! A value written through one replica is read through another. Then one replica loses its disk,
+//! and the other two continue until it is back.
+//!
+//! Run it with `cargo run --example embedded [directory]`.
 
-use axon_core::status::Membership;
 use axon_core::{Cluster, Error};
+use axon_examples::wait_for_voters;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use tokio::time::timeout;
 
 /// Longer than a join, a catch-up and a promotion take on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -26,7 +29,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         start(&root, "two", &members[1], &members),
         start(&root, "three", &members[2], &members),
     )?;
-    wait_for_voters(&three, 3).await?;
+    timeout(DEADLINE, wait_for_voters(&three, 3)).await??;
 
     let written = one.store().put("config/limit", "100").await?;
     let found = three.store().get("config/limit").await?.ok_or("the value must be there")?;
@@ -36,8 +39,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     );
     assert_eq!(found.value, "100");
 
-    // One replica stops, after transferring leadership if it is the leader, and loses its disk. Two of three
-    // replicas are still a majority.
+    // One replica stops, after transferring leadership if it is the leader, and loses its disk.
+    // Two of three replicas are still a majority.
     one.shutdown().await?;
     std::fs::remove_dir_all(root.join("one"))?;
     two.store().put("config/limit", "200").await?;
@@ -45,8 +48,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("one is shut down; two and three continue: {:?}", found.value);
     assert_eq!(found.value, "200");
 
-    // The same settings work for every start. With an empty disk the replica joins the others again and
-    // catches up.
+    // The same settings work for every start. With an empty disk the replica joins the others
+    // again and catches up.
     let one = start(&root, "one", &members[0], &members).await?;
     let found = one.store().get("config/limit").await?.ok_or("the value must be there")?;
     println!("one is back: {:?}", found.value);
@@ -69,24 +72,4 @@ async fn start(
     let replica = builder.members(members).start().await?;
     replica.wait_ready(DEADLINE).await?;
     Ok(replica)
-}
-
-/// Waits until `replica` sees `count` voters. A new replica is a learner first, then a voter.
-async fn wait_for_voters(
-    replica: &Cluster,
-    count: usize,
-) -> Result<(), Box<dyn std::error::Error>> {
-    let voters = async {
-        let mut ticks = tokio::time::interval(Duration::from_millis(20));
-        loop {
-            ticks.tick().await;
-            let members = replica.members()?;
-            if members.iter().filter(|member| member.membership == Membership::Voter).count()
-                == count
-            {
-                return Ok::<(), Error>(());
-            }
-        }
-    };
-    Ok(tokio::time::timeout(DEADLINE, voters).await??)
 }

@@ -1,13 +1,17 @@
-//! Feature flags in several processes. Each has a replica: it answers from memory, accepts changes, and can be
-//! stopped at any time.
+//! Feature flags in several processes. Each has a replica, so it answers from memory, accepts
+//! changes, and can be stopped at any time.
 //!
-//! Run `cargo run --example feature_flags 0 ./data0 127.0.0.1:8000 127.0.0.1:7000 127.0.0.1:7001 127.0.0.1:7002`
-//! and the same with 1 and 2: the number, the data directory, the HTTP address, and the peers of all replicas.
+//! The arguments are the number of the process, its data directory, its HTTP address, and the peer
+//! addresses of all replicas. Run this, and the same with 1 and 2:
+//!
+//! ```text
+//! cargo run --example feature_flags 0 ./data0 127.0.0.1:8000 127.0.0.1:700{0,1,2}
+//! ```
 
 use axon_core::{Cluster, Error, Live, Typed};
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use axum::routing::get;
+use axum::routing::{get, put};
 use axum::{Json, Router};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -36,25 +40,26 @@ impl Flags {
     }
 }
 
-fn routes(flags: Flags) -> Router {
-    let is_on = async |State(flags): State<Flags>, Path((name, user)): Path<(String, u32)>| {
-        Json(flags.is_on(&name, user))
-    };
-    let set =
-        async |State(flags): State<Flags>, Path(name): Path<String>, Json(flag): Json<Flag>| {
-            let failed = |error: Error| (StatusCode::SERVICE_UNAVAILABLE, error.to_string());
-            flags.stored.put(name, &flag).await.map(|_| StatusCode::NO_CONTENT).map_err(failed)
-        };
-    Router::new()
-        .route("/flags/{name}", axum::routing::put(set))
-        .route("/flags/{name}/{user}", get(is_on))
-        .with_state(flags)
+async fn is_on(State(flags): State<Flags>, Path((name, user)): Path<(String, u32)>) -> Json<bool> {
+    Json(flags.is_on(&name, user))
+}
+
+async fn set(
+    State(flags): State<Flags>,
+    Path(name): Path<String>,
+    Json(flag): Json<Flag>,
+) -> Result<StatusCode, (StatusCode, String)> {
+    match flags.stored.put(name, &flag).await {
+        Ok(_) => Ok(StatusCode::NO_CONTENT),
+        Err(error) => Err((StatusCode::SERVICE_UNAVAILABLE, error.to_string())),
+    }
 }
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let [number, data_dir, http, members @ ..] = &args[..] else { return Err("see above".into()) };
+
     let cluster = Cluster::builder()
         .name(format!("flags-{number}"))
         .data_dir(data_dir)
@@ -63,11 +68,17 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         .start()
         .await?;
     cluster.wait_ready(Duration::from_mins(1)).await?;
+
     let flags = Flags::open(&cluster).await?;
+    let routes = Router::new()
+        .route("/flags/{name}", put(set))
+        .route("/flags/{name}/{user}", get(is_on))
+        .with_state(flags);
+
     let listener = tokio::net::TcpListener::bind(http).await?;
     let mut terminate = signal(SignalKind::terminate())?;
     let stopping = async move { _ = terminate.recv().await };
-    axum::serve(listener, routes(flags)).with_graceful_shutdown(stopping).await?;
+    axum::serve(listener, routes).with_graceful_shutdown(stopping).await?;
     Ok(cluster.shutdown_within(Duration::from_secs(8)).await?)
 }
 
@@ -79,8 +90,9 @@ mod tests {
     #[tokio::test]
     async fn flags_can_be_changed_without_the_first_replica() -> Result<(), Error> {
         let cluster = TestCluster::start().await?;
-        let (one, two) =
-            (Flags::open(&cluster.replica(1)).await?, Flags::open(&cluster.replica(2)).await?);
+        let one = Flags::open(&cluster.replica(1)).await?;
+        let two = Flags::open(&cluster.replica(2)).await?;
+
         cluster.isolate(0);
         let written = one.stored.put("dark", &Flag { percent: 50 }).await?;
         two.live.barrier(written.revision).await?;

@@ -1,13 +1,13 @@
-//! Extends a single replica to three: a store that started in one process without a network becomes a
-//! cluster.
+//! Grows a single replica to three: a store that started in one process without a network becomes a
+//! cluster, and all replicas have its data.
 //!
-//! All replicas have the data from before. The guide quotes `grow` literally. Run it with `cargo run
-//! --example grow [directory]`.
+//! The guide quotes `grow`. Run it with `cargo run --example grow [directory]`.
 
-use axon_core::status::Membership;
 use axon_core::{Cluster, Error};
+use axon_examples::wait_for_voters;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use tokio::time::timeout;
 
 /// Longer than a join, a catch-up and a promotion take on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -16,13 +16,16 @@ const DEADLINE: Duration = Duration::from_secs(30);
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let scratch = tempfile::tempdir()?;
     let root = std::env::args().nth(1).map_or_else(|| scratch.path().to_owned(), PathBuf::from);
+
     let replicas = grow(&root).await?;
-    wait_for_voters(&replicas[2]).await?;
+    timeout(DEADLINE, wait_for_voters(&replicas[2], 3)).await??;
+
     for replica in &replicas {
         let found = replica.store().get("since").await?.ok_or("the value must be there")?;
         assert_eq!(found.value, "the first day");
     }
     println!("all three replicas have the data of the first one");
+
     for replica in replicas {
         replica.shutdown().await?;
     }
@@ -52,20 +55,4 @@ async fn grow(root: &Path) -> Result<Vec<Cluster>, Error> {
         replicas.push(joined);
     }
     Ok(replicas)
-}
-
-/// Waits until `replica` sees three voters. A new replica is a learner first, then a voter.
-async fn wait_for_voters(replica: &Cluster) -> Result<(), Box<dyn std::error::Error>> {
-    let voters = async {
-        let mut ticks = tokio::time::interval(Duration::from_millis(20));
-        loop {
-            ticks.tick().await;
-            let members = replica.members()?;
-            let voters_now = members.iter().filter(|member| member.membership == Membership::Voter);
-            if voters_now.count() == 3 {
-                return Ok::<(), Error>(());
-            }
-        }
-    };
-    Ok(tokio::time::timeout(DEADLINE, voters).await??)
 }

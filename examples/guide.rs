@@ -1,5 +1,5 @@
-//! All Rust snippets of `docs/guide.md`, run in the same order. A test checks that the guide quotes this file
-//! exactly. Run it with `cargo run --example guide [directory]`.
+//! The Rust snippets of `docs/guide.md`, run in the same order. A test checks that the guide quotes
+//! this file exactly. Run it with `cargo run --example guide [directory]`.
 
 use axon_core::{
     Cluster, Compare, Error, ErrorOutcome, Expect, KeyLease, Op, ReadConsistency, Store, Swap,
@@ -14,8 +14,10 @@ use std::time::{Duration, SystemTime};
 async fn main() -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     let scratch = tempfile::tempdir()?;
     let root = std::env::args().nth(1).map_or_else(|| scratch.path().to_owned(), PathBuf::from);
+
     let replicas = start_three(&root).await?;
     let store = replicas[1].store();
+
     data_model(&store).await?;
     consistency(&store).await?;
     transaction(&store).await?;
@@ -29,6 +31,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     indexes(&store).await?;
     coordination(&store).await?;
     undo(&store).await?;
+
     println!("all examples of the guide work");
     for replica in replicas {
         replica.shutdown().await?;
@@ -41,6 +44,7 @@ async fn start_three(root: &Path) -> Result<[Cluster; 3], Error> {
     let free = || TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr());
     let [a, b, c] = [free(), free(), free()].map(|free| free.expect("a free port").to_string());
     let members = [&a, &b, &c];
+
     let (one, two, three) = tokio::try_join!(
         start(root, "orders-1", &a, members),
         start(root, "orders-2", &b, members),

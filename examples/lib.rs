@@ -1,15 +1,16 @@
 //! Axon's examples, one file each. `make test-e2e` runs all but `client`. The README and the guide
 //! quote them literally.
 //!
-//! This library starts several processes of one example, each with a replica of the same cluster.
+//! This library has what several of them need: it starts three processes of one example, each with
+//! a replica of the same cluster, and waits until a cluster is complete.
 
-use axon_core::status::{MemberStatus, Membership};
+use axon_core::status::Membership;
 use axon_core::{Cluster, Error};
 use std::io::{self, BufRead, BufReader};
 use std::net::TcpListener;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
-use std::sync::mpsc::{self, Receiver};
+use std::process::{Child, ChildStdout, Command, Stdio};
+use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::Duration;
 
 const READY_DEADLINE: Duration = Duration::from_secs(30);
@@ -28,7 +29,8 @@ impl Drop for Process {
     }
 }
 
-/// Starts three processes of this example, with their data under `root`. Returns them and their output.
+/// Starts three processes of this example, with their data under `root`. Returns them and their
+/// output.
 ///
 /// # Errors
 /// If a process cannot be started.
@@ -36,23 +38,35 @@ pub fn start_processes(root: &Path) -> io::Result<(Vec<Process>, Lines)> {
     let free = || TcpListener::bind("127.0.0.1:0")?.local_addr();
     let members = [free()?, free()?, free()?].map(|address| address.to_string());
     let (sender, lines) = mpsc::channel();
-    let start = |number: usize| -> io::Result<Process> {
-        let mut command = Command::new(std::env::current_exe()?);
-        command.arg("--replica").arg(&members[number]).arg(root.join(number.to_string()));
-        let mut child = command.args(&members).stdout(Stdio::piped()).spawn()?;
+
+    let mut processes = Vec::new();
+    for (number, address) in members.iter().enumerate() {
+        let mut child = Command::new(std::env::current_exe()?)
+            .arg("--replica")
+            .arg(address)
+            .arg(root.join(number.to_string()))
+            .args(&members)
+            .stdout(Stdio::piped())
+            .spawn()?;
+
         let output = child.stdout.take().expect("the output is piped");
-        let sender = sender.clone();
-        std::thread::spawn(move || {
-            for line in BufReader::new(output).lines().map_while(Result::ok) {
-                let _ = sender.send((number, line));
-            }
-        });
-        Ok(Process(child))
-    };
-    Ok(((0..members.len()).map(start).collect::<io::Result<_>>()?, lines))
+        forward_lines(number, output, sender.clone());
+        processes.push(Process(child));
+    }
+    Ok((processes, lines))
 }
 
-/// Returns the replica of this process if [`start_processes`] has started it, and `None` in the first process.
+/// Sends the lines that the process `number` prints, from a thread of its own.
+fn forward_lines(number: usize, output: ChildStdout, sender: Sender<(usize, String)>) {
+    std::thread::spawn(move || {
+        for line in BufReader::new(output).lines().map_while(Result::ok) {
+            let _ = sender.send((number, line));
+        }
+    });
+}
+
+/// Starts the replica of a process that [`start_processes`] has started. Returns `None` in the
+/// parent process.
 ///
 /// # Errors
 /// If the replica cannot be started.
@@ -64,14 +78,28 @@ pub async fn replica() -> Result<Option<Cluster>, Error> {
     let address = arguments.next().expect("an address");
     let directory = arguments.next().expect("a directory");
     let members: Vec<String> = arguments.collect();
+
     let name = address.replace(['.', ':'], "-");
     let builder = Cluster::builder().name(name).data_dir(directory).listen(address);
     let replica = builder.members(&members).start().await?;
     replica.wait_ready(READY_DEADLINE).await?;
-    // Until all of them vote, the cluster may not survive the death of one.
-    let votes = |member: &MemberStatus| member.membership == Membership::Voter;
-    while replica.members()?.iter().filter(|member| votes(member)).count() < members.len() {
+
+    // Until all members vote, the cluster may not survive the death of one.
+    wait_for_voters(&replica, members.len()).await?;
+    Ok(Some(replica))
+}
+
+/// Waits until `replica` sees `count` voters. A new replica is a learner first, then a voter.
+///
+/// # Errors
+/// If the replica has stopped.
+pub async fn wait_for_voters(replica: &Cluster, count: usize) -> Result<(), Error> {
+    loop {
+        let members = replica.members()?;
+        let voters = members.iter().filter(|member| member.membership == Membership::Voter);
+        if voters.count() >= count {
+            return Ok(());
+        }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    Ok(Some(replica))
 }

@@ -1,9 +1,11 @@
-//! A job that runs in one of several processes at a time, and moves to another one when its process dies.
+//! A job that runs in one of several processes at a time, and moves to another one when its process
+//! dies.
 //!
-//! Each process waits for the same lock. The one that has it does the job, until it is killed. No clock can rule
-//! out that the former holder goes on for a moment. So each holder has a *fencing token*, which is higher than
-//! those before it: writes under the lock are rejected once it has a new holder. Run it with `cargo run --example
-//! singleton_job [directory]`.
+//! Each process waits for the same lock, and the holder does the job until it is killed. No clock
+//! can rule out that a former holder goes on for a moment. So each holder has a *fencing token*,
+//! which is higher than those before it, and its writes are rejected once it has lost the lock.
+//!
+//! Run it with `cargo run --example singleton_job [directory]`.
 
 use axon_core::{Error, Op, Store};
 use axon_examples::{replica, start_processes};
@@ -15,7 +17,7 @@ const TTL: Duration = Duration::from_secs(2);
 /// Longer than a cluster needs to start on a busy machine.
 const DEADLINE: Duration = Duration::from_mins(1);
 
-/// Does the job whenever this process has the lock.
+/// Does the job whenever this process has the lock, and prints each fencing token.
 async fn work(store: &Store) -> Result<(), Error> {
     loop {
         let lock = store.lock("jobs/report").ttl(TTL).await?;
@@ -32,18 +34,22 @@ async fn work(store: &Store) -> Result<(), Error> {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    // The three workers are child processes, which run this same program.
     if let Some(replica) = replica().await? {
         return Ok(work(&replica.store()).await?);
     }
+
     let scratch = tempfile::tempdir()?;
     let root = std::env::args().nth(1).map_or_else(|| scratch.path().to_owned(), PathBuf::from);
-    let (processes, holders) = start_processes(&root)?;
-    let mut processes: Vec<_> = processes.into_iter().map(Some).collect();
+    let (mut processes, holders) = start_processes(&root)?;
 
     let (first, token) = holders.recv_timeout(DEADLINE)?;
     println!("process {first} does the job, with the token {token}");
-    let (first_token, killed): (u64, _) = (token.parse()?, Instant::now());
-    processes[first] = None;
+    let first_token: u64 = token.parse()?;
+
+    // Dropping a process kills it.
+    let killed = Instant::now();
+    drop(processes.remove(first));
 
     let (next, token) = holders.recv_timeout(DEADLINE)?;
     println!("process {first} was killed; {next} continues after {:?}", killed.elapsed());

@@ -48,8 +48,8 @@ impl Queue {
     /// Claims a job that nobody works on. Waits while all are claimed; returns `None` if there are
     /// none.
     ///
-    /// `oldest` is the id before which all jobs are done. Reading from there saves skipping the keys
-    /// that were just deleted.
+    /// `oldest` is the id before which all jobs are done. Reading from there saves skipping the
+    /// keys that were just deleted.
     async fn claim(&self, worker: usize, oldest: &mut u64) -> Result<Option<Job>, Error> {
         loop {
             let from = *oldest;
@@ -63,7 +63,7 @@ impl Queue {
                 return Ok(found.claimed);
             }
 
-            // A new job or the end of a claim is a change of the queue.
+            // All jobs are claimed. Wait for the next change: a new job, or the end of a claim.
             let watch = self.store.prefix("queue/").watch().from(revision.next());
             let mut events = watch.start().await?;
             while let Some(WatchEvent::Progress(_)) = events.next().await.transpose()? {}
@@ -123,6 +123,7 @@ impl Queue {
         Ok(())
     }
 
+    /// Adds the jobs for the numbers 1 to `jobs`.
     async fn fill(&self, jobs: i64) -> Result<(), Error> {
         try_join_all((1..=jobs).map(|number| self.jobs.put(number.cast_unsigned(), &number)))
             .await?;
@@ -141,6 +142,7 @@ async fn main() -> Outcome {
     }
 }
 
+/// Runs workers through crashes and partitions, and checks that each job is counted once.
 async fn survive() -> Outcome {
     const JOBS: i64 = 40;
     const WORKERS: usize = 6;

@@ -79,15 +79,19 @@ fn three_processes_share_their_flags_and_stop_cleanly() {
     let addresses: Vec<String> =
         ports.iter().map(|port| port.local_addr().unwrap().to_string()).collect();
     drop(ports);
+
     let (http, members) = addresses.split_at(3);
     let start = |number: usize| Service::start(number, root.path(), &http[number], members);
     let [one, two, three] = [0, 1, 2].map(start);
+
     one.until("PUT /flags/dark", r#"{"percent":50}"#, " 204 ");
     two.until("GET /flags/dark/49", "", "true");
     three.until("GET /flags/dark/50", "", "false");
+
     assert!(one.terminate(), "a clean stop");
     two.until("PUT /flags/dark", r#"{"percent":51}"#, " 204 ");
     three.until("GET /flags/dark/50", "", "true");
+
     let one = start(0);
     one.until("GET /flags/dark/50", "", "true");
     assert!(one.terminate() && two.terminate() && three.terminate());
