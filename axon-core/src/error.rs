@@ -1,7 +1,7 @@
 //! Errors, one type for each boundary.
 //!
-//! * [`Error`] is returned by `Store` and `Cluster`. Its [`kind`](Error::kind) says what to do, and its
-//!   [`outcome`](Error::outcome) whether a failed write may have been applied.
+//! * [`Error`] is returned by `Store` and `Cluster`. Its [`kind`](Error::kind) says what to do, and
+//!   its [`outcome`](Error::outcome) whether a failed write may have been applied.
 //! * [`StorageError`] and [`TransportError`] are returned by plug-ins.
 //! * [`ConfigError`] names the invalid setting.
 
@@ -16,9 +16,9 @@ use std::time::Duration;
 /// Whether a failed write may have been applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ErrorOutcome {
-    /// It never reached the log: it was not applied and never will be.
+    /// The write was not applied, and never will be.
     NotApplied,
-    /// It may have been applied, completely or in part, or may still be.
+    /// The write may have been applied, completely or in part, or may still be.
     Unknown,
 }
 
@@ -267,7 +267,7 @@ pub enum Error {
         /// The limit.
         limit: u64,
     },
-    /// The request's session is unknown or expired, so it is not known whether the write was applied.
+    /// The request's session is unknown or expired, so the write may or may not have been applied.
     #[error(
         "the request's session has expired: read the key to find out whether the write was applied"
     )]
@@ -379,17 +379,17 @@ impl Error {
         StorageError::mismatch(path, reason).into()
     }
 
-    /// Returns this error for a write that was applied at `revision`.
+    /// Wraps this error for a write that was applied at `revision`, but whose result is lost.
     pub(crate) fn after_write(self, revision: Revision) -> Self {
         Self::ResultLost { revision, cause: Box::new(self) }
     }
 
-    /// Returns this error for a write whose steps up to `revision` were applied.
+    /// Wraps this error for a write whose steps up to `revision` were applied.
     pub(crate) fn after_step(self, revision: Revision) -> Self {
         Self::PartlyApplied { revision, cause: Box::new(self) }
     }
 
-    /// Returns this error for a write that may have been applied.
+    /// Makes the [outcome](Self::outcome) unknown, because an attempt may have been applied.
     #[cfg(feature = "client")]
     pub(crate) fn after_attempt(mut self) -> Self {
         match &mut self {
@@ -488,12 +488,12 @@ impl From<serde_json::Error> for Error {
     }
 }
 
-/// Checks the length of `what`.
+/// Fails with [`Error::TooLarge`] if `what` has more than `limit` bytes.
 pub(crate) fn check_len(what: &'static str, got: usize, limit: usize) -> Result<(), Error> {
     if got > limit { Err(Error::TooLarge { what: what.into(), limit, got }) } else { Ok(()) }
 }
 
-/// Names the keys of the quota with `prefix`.
+/// Describes what the quota with `prefix` covers, for messages.
 pub(crate) fn quota_name(prefix: &[u8]) -> String {
     if prefix.is_empty() {
         return "the store".into();
@@ -504,6 +504,7 @@ pub(crate) fn quota_name(prefix: &[u8]) -> String {
     }
 }
 
+/// Formats a duration for messages.
 fn humanized(duration: Duration) -> String {
     format!("{} ms", duration.as_millis())
 }
@@ -596,12 +597,9 @@ impl StorageError {
 
     /// Wraps an error of the operating system, with the operation and the path.
     pub fn io(what: &'static str, path: impl Into<PathBuf>, error: &io::Error) -> Self {
-        Self::Io {
-            what,
-            path: path.into().display().to_string(),
-            message: error.to_string(),
-            kind: if lacks_descriptor(error) { io::ErrorKind::WouldBlock } else { error.kind() },
-        }
+        let path = path.into().display().to_string();
+        let kind = if lacks_descriptor(error) { io::ErrorKind::WouldBlock } else { error.kind() };
+        Self::Io { what, path, message: error.to_string(), kind }
     }
 
     /// Returns [`io`](Self::io) for `map_err`.
@@ -609,8 +607,8 @@ impl StorageError {
         move |error| Self::io(what, path, &error)
     }
 
-    /// Reports whether the system lacked a resource that may become available again: disk space, file
-    /// descriptors or memory. The same call may succeed later.
+    /// Reports whether the system lacked a resource that may become available again: disk space,
+    /// file descriptors or memory. The same call may succeed later.
     #[must_use]
     pub fn is_shortage(&self) -> bool {
         use io::ErrorKind::{OutOfMemory, QuotaExceeded, StorageFull, WouldBlock};
@@ -621,9 +619,12 @@ impl StorageError {
     }
 }
 
-/// Reports whether the system (`ENFILE`) or the process (`EMFILE`) has too many open files.
+/// Reports whether the system or the process has too many open files.
 pub(crate) fn lacks_descriptor(error: &io::Error) -> bool {
-    cfg!(unix) && matches!(error.raw_os_error(), Some(23 | 24))
+    const ENFILE: i32 = 23;
+    const EMFILE: i32 = 24;
+
+    cfg!(unix) && matches!(error.raw_os_error(), Some(ENFILE | EMFILE))
 }
 
 impl From<StorageError> for io::Error {
@@ -704,11 +705,12 @@ impl TransportError {
     }
 }
 
-/// Why a connection between two replicas is rejected. The numbers go over the wire: append only.
+/// Why a connection between two replicas is rejected. Variants are sent by their position, so add
+/// new ones only at the end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub enum RefusalCode {
-    /// They belong to different clusters.
+    /// The replicas belong to different clusters.
     WrongCluster,
     /// The dialer was removed from the cluster: its id is never reused.
     Removed,
@@ -722,7 +724,7 @@ pub enum RefusalCode {
     ShuttingDown,
     /// Another reason, given in the text.
     Other,
-    /// Their secrets differ, or only one has a secret.
+    /// The replicas' secrets differ, or only one of them has a secret.
     SecretsDiffer,
     /// The certificate of a replica is for another id than it claims.
     WrongKey,

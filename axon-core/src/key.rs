@@ -1,4 +1,5 @@
-//! Typed keys: strings, integers, bytes and tuples of them, as readable text in their natural order.
+//! Typed keys: strings, integers, bytes and tuples of them, encoded as readable text that sorts in
+//! their natural order.
 //!
 //! [`Typed::keys`](crate::Typed::keys) sets the type of a collection's keys. Encoded keys sort as
 //! their values do, so a range of values is a range of the store.
@@ -83,17 +84,18 @@ pub struct KeyWriter {
 #[derive(Debug)]
 pub struct KeyReader<'a> {
     rest: &'a [u8],
+    /// Whether no other part follows the one that is read next.
     is_last: bool,
 }
 
-/// Returns `key` after `prefix`.
+/// Returns `prefix` followed by the encoding of `key`.
 pub(crate) fn encode<K>(prefix: &[u8], key: &(impl AsKey<K> + ?Sized)) -> Bytes {
     let mut writer = KeyWriter { bytes: prefix.to_vec(), is_last: true };
     key.write_key(&mut writer);
     writer.bytes.into()
 }
 
-/// Returns what all keys after `prefix` begin with whose first parts are `parts`.
+/// Returns the common prefix of all keys under `prefix` whose first parts are `parts`.
 pub(crate) fn encode_prefix<P>(prefix: &[u8], parts: &impl AsKey<P>) -> Bytes {
     let mut writer = KeyWriter { bytes: prefix.to_vec(), is_last: false };
     parts.write_key(&mut writer);
@@ -105,11 +107,12 @@ pub(crate) fn decode<K: Key>(bytes: &[u8]) -> Option<K> {
     let key = K::read_key(&mut KeyReader { rest: bytes, is_last: true })?;
 
     // Another spelling, such as `7` for `007`, would be a second key with the same value.
-    (encode::<K>(&[], &key) == bytes).then_some(key)
+    let is_canonical = encode::<K>(&[], &key) == bytes;
+    if is_canonical { Some(key) } else { None }
 }
 
 impl KeyWriter {
-    /// Appends a part that has no byte below `0`, except for a sign.
+    /// Appends a part that needs no escaping, because digits sort after the separator.
     fn write_digits(&mut self, digits: impl IntoIterator<Item = u8>) {
         self.bytes.extend(digits);
         if !self.is_last {
@@ -204,6 +207,7 @@ impl Key for String {
             return Self::from_utf8(part.to_vec()).ok();
         }
 
+        // Each piece but the first begins with the two digits of an escape.
         let mut pieces = part.split(|byte| *byte == ESCAPE);
         let mut bytes = pieces.next()?.to_vec();
         for piece in pieces {
@@ -265,13 +269,15 @@ macro_rules! integers {
 
 integers!(u8 u16 u32 u64 u128 i8 i16 i32 i64 i128);
 
-/// For each part: its index, its type in the key, and the type that stands for that.
+/// Implements keys for a tuple. Takes for each part its index, its type in the key, and the type
+/// that a caller may pass for it. The last part comes after the semicolon.
 macro_rules! tuple {
     ($($index:tt $part:ident $given:ident),*; $last_index:tt $last:ident $last_given:ident) => {
         impl<$($part, $given: AsKey<$part>,)* $last, $last_given: AsKey<$last>>
             AsKey<($($part,)* $last)> for ($($given,)* $last_given)
         {
             fn write_key(&self, writer: &mut KeyWriter) {
+                // Only the final part can be the last of the key, and only if the tuple is.
                 let is_last = std::mem::replace(&mut writer.is_last, false);
                 $(self.$index.write_key(writer);)*
 
@@ -303,7 +309,8 @@ impl<A, B, C, D> StartsWith<A> for (A, B, C, D) {}
 impl<A, B, C, D> StartsWith<(A, B)> for (A, B, C, D) {}
 impl<A, B, C, D> StartsWith<(A, B, C)> for (A, B, C, D) {}
 
-// Not for all `RangeBounds`: with those, `..` and `&a..&b` would need a type annotation.
+// There is no blanket implementation for `RangeBounds`, because `..` and `&a..&b` would then need a
+// type annotation.
 macro_rules! key_bounds {
     ($($range:ty),*) => {$(
         impl<K, Q: AsKey<K>> KeyBounds<K> for $range {

@@ -1,15 +1,21 @@
 //! Transactions as data: compares, the operations of two branches, and their limits.
 //!
-//! A transaction is one command. All compares, also those of nested transactions, see the store as it was
-//! before, and the chosen branches are applied as a whole under one revision, or not at all. Operations take
-//! effect in their order: a `Get` sees the operations before it.
+//! A transaction is one command. All compares, also those of nested transactions, see the store as
+//! it was before. The chosen branches are applied as a whole under one revision, or not at all.
+//! Operations take effect in their order: a `Get` sees the operations before it.
 //!
-//! [`Txn::check`] enforces these rules, before a transaction is proposed and again when it is applied:
+//! [`Txn::check`] enforces these rules before a transaction is proposed, and again when it is
+//! applied:
 //!
-//! * at most [`OPERATIONS_MAX`] operations and [`COMPARES_MAX`] compares, including nested ones, and at
-//!   most [`DEPTH_MAX`] levels of transactions;
-//! * no key is stored twice, or stored and removed, whichever branches are chosen: a revision has one change a
-//!   key.
+//! * There are at most [`OPERATIONS_MAX`] operations and [`COMPARES_MAX`] compares, including
+//!   nested ones, and at most [`DEPTH_MAX`] levels of transactions.
+//! * No key is stored twice, or stored and removed, whichever branches are chosen. So a revision
+//!   has at most one change for each key.
+//!
+//! [`Op`] and [`OpResult`](crate::OpResult) are exhaustive on purpose. Whoever authorizes or
+//! converts operations must handle each kind, and a wildcard arm would hide a new one.
+//!
+//! An optimistic transaction ends in a [`Commit`] instead, and may take a [`KeyTurn`] before.
 
 use crate::error::Error;
 use crate::types::{KeyRange, LeaseId, Revision, key_bytes};
@@ -53,7 +59,8 @@ pub enum Target {
     Value(Bytes),
     /// Its lease; `None` is less than any lease.
     Lease(Option<LeaseId>),
-    /// Another target, of each key from [`Compare::key`] to `end`. Without such a key, of an absent one.
+    /// Compares `target` for each key from [`Compare::key`] to `end`. A range without keys is
+    /// compared like an absent key.
     Each {
         /// The end of the range.
         end: Bound<Bytes>,
@@ -146,13 +153,14 @@ pub enum Op {
         /// The keys.
         range: KeyRange,
     },
-    /// Applies one branch of a nested transaction. Its compares see the store as it was before the outermost one.
+    /// Applies one branch of a nested transaction. Its compares see the store as it was before the
+    /// outermost transaction.
     Txn(#[serde(deserialize_with = "crate::runtime::codec::nested")] Box<Txn>),
     /// Stores `value` under `key`, and attaches the key to a lease.
     PutLeased {
         /// The key.
         key: Bytes,
-        /// The value; `None`: the one that the key has. Then the transaction fails if the key is absent.
+        /// The value. `None` keeps the current one, and fails the transaction if the key is absent.
         value: Option<Bytes>,
         /// The lease.
         lease: KeyLease,
@@ -169,19 +177,20 @@ pub enum Op {
 /// The lease that a key has after it was stored.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeyLease {
-    /// None.
+    /// No lease.
     #[default]
     None,
     /// The same as before; none if the key is new.
     Keep,
-    /// This one. The transaction fails if it does not exist.
+    /// The given lease. The transaction fails if that does not exist.
     Attached(LeaseId),
-    /// A new one, which lasts this many milliseconds, for this key alone.
+    /// A new lease for this key alone.
     New {
         /// Its time to live.
         ttl_millis: u64,
     },
-    /// The same as before. The transaction fails if the key is absent, as with etcd's `ignore_lease`.
+    /// The same as before. The transaction fails if the key is absent, as with etcd's
+    /// `ignore_lease`.
     KeepExisting,
 }
 
@@ -234,9 +243,10 @@ impl Op {
 
 /// Returns the sum of `amount` and the decimal number in `value`, which is 0 if there is no value.
 pub(crate) fn sum(value: Option<&Bytes>, amount: i64) -> Result<i64, Error> {
-    let text = value.map_or(Ok("0"), |value| std::str::from_utf8(value));
-    let number = text.map_err(|_| Error::NotANumber)?.parse::<i64>();
-    let number = number.map_err(|error| match error.kind() {
+    let Some(value) = value else { return Ok(amount) };
+
+    let text = str::from_utf8(value).map_err(|_| Error::NotANumber)?;
+    let number = text.parse::<i64>().map_err(|error| match error.kind() {
         IntErrorKind::PosOverflow | IntErrorKind::NegOverflow => Error::Overflow,
         _ => Error::NotANumber,
     })?;
@@ -257,28 +267,27 @@ pub struct Txn {
 impl Txn {
     /// Checks the limits, and that no key is stored twice, or stored and removed.
     ///
-    /// It considers every combination of branches, whatever the compares are. A delete counts even if the key
-    /// is absent.
+    /// This considers every combination of branches, whatever the compares are. A delete counts
+    /// even if the key is absent.
     ///
     /// # Errors
     /// [`Error::TooMany`] or [`Error::DuplicateKey`].
     pub fn check(&self) -> Result<(), Error> {
         self.check_counts()?;
         changed_by(&self.then)?;
-        changed_by(&self.or_else).map(drop)
+        changed_by(&self.or_else)?;
+        Ok(())
     }
 
-    /// Checks its depth, and the numbers of its operations and compares.
+    /// Checks the depth, and the numbers of operations and compares.
     pub(crate) fn check_counts(&self) -> Result<(), Error> {
-        let mut operations = 0;
-        let mut compares = 0;
-        self.count(1, &mut operations, &mut compares)?;
-
+        let Counts { operations, compares } = self.counts(1)?;
         at_most("operations in a transaction", operations, OPERATIONS_MAX)?;
         at_most("compares in a transaction", compares, COMPARES_MAX)
     }
 
-    /// Counts the compares and operations of all its branches.
+    /// Counts the compares and operations of all branches. A nested transaction counts only as what
+    /// it contains.
     pub(crate) fn parts(&self) -> usize {
         let parts = self.then.iter().chain(&self.or_else).map(|op| match op {
             Op::Txn(inner) => inner.parts(),
@@ -287,23 +296,36 @@ impl Txn {
         self.when.len() + parts.sum::<usize>()
     }
 
-    /// Counts the operations of all its branches, up to the limit.
+    /// Counts the operations of all branches, up to the limit.
     #[cfg(feature = "client")]
     pub(crate) fn operations(&self) -> usize {
-        let mut operations = 0;
-        let counted = self.count(1, &mut operations, &mut 0);
-        counted.map_or(OPERATIONS_MAX, |()| operations.min(OPERATIONS_MAX))
+        match self.counts(1) {
+            Ok(counts) => counts.operations.min(OPERATIONS_MAX),
+            Err(_) => OPERATIONS_MAX,
+        }
     }
 
-    fn count(&self, depth: usize, ops: &mut usize, compares: &mut usize) -> Result<(), Error> {
+    /// Counts the contents of a transaction at nesting level `depth`. Fails beyond [`DEPTH_MAX`].
+    fn counts(&self, depth: usize) -> Result<Counts, Error> {
         at_most("levels of nested transactions", depth, DEPTH_MAX)?;
-        *ops += self.then.len() + self.or_else.len();
-        *compares += self.when.len();
-        self.then.iter().chain(&self.or_else).try_for_each(|op| match op {
-            Op::Txn(inner) => inner.count(depth + 1, ops, compares),
-            _ => Ok(()),
-        })
+
+        let operations = self.then.len() + self.or_else.len();
+        let mut counts = Counts { operations, compares: self.when.len() };
+        for op in self.then.iter().chain(&self.or_else) {
+            if let Op::Txn(inner) = op {
+                let nested = inner.counts(depth + 1)?;
+                counts.operations += nested.operations;
+                counts.compares += nested.compares;
+            }
+        }
+        Ok(counts)
     }
+}
+
+/// The contents of all branches of a transaction, including nested ones.
+struct Counts {
+    operations: usize,
+    compares: usize,
 }
 
 /// Applies `writes` under one revision, unless something in `reads` has changed since `revision`.
@@ -352,11 +374,13 @@ impl Read {
 /// A short time in which other writes of some keys wait, so that a transaction can read them and
 /// commit.
 ///
-/// Turns on the same key follow each other in the order of the log. A write waits only for those
-/// that are running when it arrives, and in its own turn for none. A turn guarantees nothing: the commit is validated as always.
+/// Turns on the same key follow each other in the order of the log. A write waits only for the
+/// turns that are running when it arrives, and for none during its own turn. A turn guarantees
+/// nothing: the commit is validated as always.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyTurn {
-    /// A random number. A turn replaces an earlier one with its id, unless they have the same keys.
+    /// A random number. A turn replaces an earlier one with the same id, unless they have the same
+    /// keys.
     pub id: u64,
     /// The keys; none to end the turn.
     pub ranges: Vec<KeyRange>,
@@ -390,7 +414,7 @@ pub(crate) fn written_ranges<'a>(ops: impl IntoIterator<Item = &'a Op>) -> Vec<K
     ranges
 }
 
-/// Checks a number of items.
+/// Fails with [`Error::TooMany`] if there are more than `limit` of `what`.
 pub(crate) fn at_most(what: &'static str, got: usize, limit: usize) -> Result<(), Error> {
     if got > limit {
         Err(Error::TooMany { what: what.into(), limit: limit as u64 })
@@ -407,39 +431,47 @@ struct ChangedKeys<'a> {
     removed: Vec<KeySpan<'a>>,
 }
 
-/// Returns the keys that `ops` may change. Each is either stored by one operation, or removed by any number.
+/// Returns the keys that `ops` may change. Fails unless each is either stored by one operation, or
+/// removed by any number of them.
 fn changed_by(ops: &[Op]) -> Result<ChangedKeys<'_>, Error> {
-    let mut all = ChangedKeys::default();
+    let mut all = changed_directly_by(ops)?;
+
+    for op in ops {
+        let Op::Txn(inner) = op else { continue };
+
+        // Only one of the two branches is applied, so they may change the same keys.
+        let mut nested = changed_by(&inner.then)?;
+        nested.extend(changed_by(&inner.or_else)?);
+
+        if let Some(key) = all.find_conflict(&nested) {
+            return Err(duplicate(key));
+        }
+        all.extend(nested);
+    }
+    Ok(all)
+}
+
+/// Like [`changed_by`], but ignores nested transactions.
+fn changed_directly_by(ops: &[Op]) -> Result<ChangedKeys<'_>, Error> {
+    let mut changed = ChangedKeys::default();
     for op in ops {
         match op {
             Op::Get { .. } | Op::Txn(_) => {}
             Op::Put { key, .. } | Op::PutLeased { key, .. } | Op::Add { key, .. } => {
-                if !all.stored.insert(key) {
+                if !changed.stored.insert(key) {
                     return Err(duplicate(key));
                 }
             }
-            Op::Delete { key } => all.removed.push(KeySpan::key(key)),
-            Op::DeleteRange { range } => all.removed.extend(KeySpan::of(range)),
+            Op::Delete { key } => changed.removed.push(KeySpan::key(key)),
+            Op::DeleteRange { range } => changed.removed.extend(KeySpan::of(range)),
         }
     }
-    all.removed = joined(all.removed);
-    if let Some(key) = all.stored.iter().find(|key| all.removes(key)) {
+    changed.removed = joined(changed.removed);
+
+    if let Some(key) = changed.stored.iter().find(|key| changed.removes(key)) {
         return Err(duplicate(key));
     }
-    for op in ops {
-        if let Op::Txn(inner) = op {
-            // Only one of its branches is applied: they may change the same keys.
-            let (mut inner, or_else) = (changed_by(&inner.then)?, changed_by(&inner.or_else)?);
-            inner.extend(or_else);
-            let stored =
-                inner.stored.iter().find(|key| all.stored.contains(*key) || all.removes(key));
-            if let Some(key) = stored.or_else(|| all.stored.iter().find(|key| inner.removes(key))) {
-                return Err(duplicate(key));
-            }
-            all.extend(inner);
-        }
-    }
-    Ok(all)
+    Ok(changed)
 }
 
 fn duplicate(key: &[u8]) -> Error {
@@ -447,12 +479,24 @@ fn duplicate(key: &[u8]) -> Error {
 }
 
 impl<'a> ChangedKeys<'a> {
+    /// Reports whether `key` lies in a removed span.
     fn removes(&self, key: &[u8]) -> bool {
-        let start = KeyPosition::before(key);
-        let after = self.removed.partition_point(|span| span.start <= start);
-        after > 0 && self.removed[after - 1].end > SpanEnd::At(start)
+        // The spans are sorted and disjoint, so only the last one that starts before it can.
+        let position = KeyPosition::before(key);
+        let started = self.removed.partition_point(|span| span.start <= position);
+        self.removed[..started].last().is_some_and(|span| span.end > SpanEnd::At(position))
     }
 
+    /// Returns a key that one of the two stores, and that the other stores or removes.
+    fn find_conflict(&self, other: &Self) -> Option<&'a [u8]> {
+        let is_changed_here = |key: &&[u8]| self.stored.contains(*key) || self.removes(key);
+        if let Some(key) = other.stored.iter().copied().find(is_changed_here) {
+            return Some(key);
+        }
+        self.stored.iter().copied().find(|key| other.removes(key))
+    }
+
+    /// Adds the keys of `more`, without checking for conflicts.
     fn extend(&mut self, more: ChangedKeys<'a>) {
         self.stored.extend(more.stored);
         if !more.removed.is_empty() {
@@ -483,8 +527,10 @@ struct KeyPosition<'a> {
 }
 
 impl<'a> KeyPosition<'a> {
-    /// Returns the position before `key`. It equals the one after the same key without its last byte, if that
-    /// is zero: no key is in between. So each position has one form, and the derived order is theirs.
+    /// Returns the position before `key`.
+    ///
+    /// No key lies between `k` and `k\0`, so the position before `k\0` is written as the one after
+    /// `k`. That gives each position a single form, which makes the derived order correct.
     fn before(key: &'a [u8]) -> Self {
         match key {
             [shorter @ .., 0] => Self::after(shorter),
@@ -516,6 +562,7 @@ impl<'a> KeySpan<'a> {
         Self { start: KeyPosition::before(key), end: SpanEnd::At(KeyPosition::after(key)) }
     }
 
+    /// Returns the span of `range`, or `None` if the range is empty.
     fn of(range: &'a KeyRange) -> Option<Self> {
         let start = match &range.start {
             Bound::Included(key) => KeyPosition::before(key),
@@ -527,6 +574,7 @@ impl<'a> KeySpan<'a> {
             Bound::Excluded(key) => SpanEnd::At(KeyPosition::before(key)),
             Bound::Unbounded => SpanEnd::Never,
         };
-        (SpanEnd::At(start) < end).then_some(Self { start, end })
+
+        if SpanEnd::At(start) < end { Some(Self { start, end }) } else { None }
     }
 }

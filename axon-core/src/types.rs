@@ -1,6 +1,9 @@
 //! Identifiers, members, keys with their versions, ranges, and limits.
 //!
 //! Identifiers are newtypes, so that a log index cannot be passed where a revision is expected.
+//!
+//! A [`Revision`] counts the commands that changed something, however many keys each one changed.
+//! It is the same number in every API, and counts as etcd's revision does.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -49,20 +52,24 @@ number! {
     LogIndex
 }
 number! {
-    /// The store's version: 1 when empty, +1 for each committed command that changed something. 0 stands for none.
+    /// The store's version: 1 when empty, +1 for each committed command that changed something.
+    /// 0 stands for none.
     Revision
 }
 number! {
-    /// Identifies a session. That of a replica is the index of the log entry that opened it.
+    /// Identifies a session. A replica's session has the index of the log entry that opened it.
     SessionId
 }
 
 impl SessionId {
-    /// The sequence numbers that a session may have in flight. A transaction takes one for each of its operations.
+    /// How many sequence numbers a replica's session may have in flight.
     pub const WINDOW: u64 = 4_096;
 
-    /// The same for a client, which is not trusted to acknowledge outcomes. Each of its writes may
-    /// rewrite the row that has them all, so that must cost no more than a small write.
+    /// How many sequence numbers a client's session may have in flight. A client's transaction
+    /// takes one for each of its operations.
+    ///
+    /// The window is smaller because a client is not trusted to acknowledge outcomes. Each of its
+    /// writes may rewrite the row that has them all, which must cost no more than a small write.
     pub const CLIENT_WINDOW: u64 = 1_024;
 
     /// Returns [`WINDOW`](Self::WINDOW) or [`CLIENT_WINDOW`](Self::CLIENT_WINDOW).
@@ -71,10 +78,11 @@ impl SessionId {
         if self.is_of_client() { Self::CLIENT_WINDOW } else { Self::WINDOW }
     }
 
-    /// Returns the id of a client's session, from 62 of the `bits`. No session of a replica has it.
+    /// Returns the id of a client's session, made from the upper 62 of the `bits`. No session of a
+    /// replica has such an id.
     #[must_use]
     pub const fn of_client(bits: u64) -> Self {
-        Self(bits >> 2 | 1 << 62)
+        Self((bits >> 2) | (1 << 62))
     }
 
     pub(crate) const fn is_of_client(self) -> bool {
@@ -83,8 +91,8 @@ impl SessionId {
 }
 
 impl Revision {
-    /// The revision of an empty store, as in etcd, whose clients take 0 for none. It has no changes: the first write
-    /// makes revision 2.
+    /// The revision of an empty store, as in etcd, whose clients take 0 for none. This revision has
+    /// no changes: the first write makes revision 2.
     pub const INITIAL: Self = Self(1);
 }
 
@@ -95,26 +103,32 @@ pub struct LeaseId(pub u64);
 
 impl LeaseId {
     /// Returns the key of this lease's place in the queue of the lock or the election `name`:
-    /// `NAME/LEASE`, as etcd's clients write it. A `suffix` tells apart several places of one lease.
+    /// `NAME/LEASE`, as etcd's clients write it. A `suffix` distinguishes several places of one
+    /// lease.
     pub(crate) fn place_in(self, name: &[u8], suffix: Option<u64>) -> Bytes {
-        let last = suffix.map_or(self.to_string(), |suffix| format!("{self}-{suffix:016x}"));
-        [name, b"/", last.as_bytes()].concat().into()
+        let last_segment = match suffix {
+            Some(suffix) => format!("{self}-{suffix:016x}"),
+            None => self.to_string(),
+        };
+        [name, b"/", last_segment.as_bytes()].concat().into()
     }
 
-    /// Returns the name of the lock or the election in whose queue `key` is a place while it is
-    /// attached to this lease; `None` if it is data.
+    /// The inverse of [`place_in`](Self::place_in): returns the name of the queue in which `key` is
+    /// a place while it is attached to this lease, or `None` if the key is ordinary data.
     pub(crate) fn queue_of(self, key: &[u8]) -> Option<&[u8]> {
         let slash = key.iter().rposition(|byte| *byte == b'/')?;
-        let last = str::from_utf8(&key[slash + 1..]).ok()?;
+        let name = &key[..slash];
+        let last_segment = str::from_utf8(&key[slash + 1..]).ok()?;
 
-        // Only as a place is written: `jobs/007` and `jobs/7-web` are data, even with the lease 7.
+        // Match strictly: `jobs/007` and `jobs/7-web` are data, even with the lease 7.
         let is_suffix = |text: &str| text.len() == 16 && u64::from_str_radix(text, 16).is_ok();
-        let digits = match last.split_once('-') {
+        let digits = match last_segment.split_once('-') {
             Some((digits, suffix)) if is_suffix(suffix) => digits,
-            _ => last,
+            _ => last_segment,
         };
-        let is_own = !digits.starts_with('0') && digits.parse() == Ok(self);
-        (is_own && slash > 0).then_some(&key[..slash])
+        let names_this_lease = !digits.starts_with('0') && digits.parse() == Ok(self);
+
+        if names_this_lease && !name.is_empty() { Some(name) } else { None }
     }
 }
 
@@ -129,10 +143,11 @@ impl std::str::FromStr for LeaseId {
 
     fn from_str(text: &str) -> Result<Self, String> {
         // `from_str_radix` alone accepts a sign.
-        let digits = text.bytes().all(|byte| byte.is_ascii_hexdigit());
-        let number = u64::from_str_radix(text, 16).ok().filter(|_| digits);
-        let known = number.filter(|number| *number > 0).map(Self);
-        known.ok_or_else(|| format!("a lease id has up to 16 hexadecimal digits, not {text:?}"))
+        let is_hex = text.bytes().all(|byte| byte.is_ascii_hexdigit());
+        match u64::from_str_radix(text, 16) {
+            Ok(number) if is_hex && number > 0 => Ok(Self(number)),
+            _ => Err(format!("a lease id has up to 16 hexadecimal digits, not {text:?}")),
+        }
     }
 }
 
@@ -157,11 +172,11 @@ impl std::str::FromStr for ClusterId {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let digits = text.len() == 32 && text.bytes().all(|b| b.is_ascii_hexdigit());
-        let number = u128::from_str_radix(text, 16).ok().filter(|_| digits);
-        number
-            .map(Self)
-            .ok_or_else(|| format!("a cluster id is 32 hexadecimal digits, not {text:?}"))
+        let is_hex = text.bytes().all(|byte| byte.is_ascii_hexdigit());
+        match u128::from_str_radix(text, 16) {
+            Ok(number) if is_hex && text.len() == 32 => Ok(Self(number)),
+            _ => Err(format!("a cluster id is 32 hexadecimal digits, not {text:?}")),
+        }
     }
 }
 
@@ -197,13 +212,18 @@ pub struct KeyValue<V = Bytes, K = Bytes> {
 }
 
 impl KeyValue {
-    /// Reports whether it is a place in the queue of a lock or an election, rather than data.
+    /// Returns the bytes of the key and the value.
+    pub(crate) fn size(&self) -> usize {
+        self.key.len() + self.value.len()
+    }
+
+    /// Reports whether the key is a place in the queue of a lock or an election, rather than data.
     #[must_use]
     pub fn is_place(&self) -> bool {
         self.queue().is_some()
     }
 
-    /// Returns the name of the lock or the election in whose queue it is a place.
+    /// Returns the name of the lock or the election in whose queue the key is a place.
     #[must_use]
     pub fn queue(&self) -> Option<&[u8]> {
         self.lease?.queue_of(&self.key)
@@ -268,11 +288,13 @@ impl KeyRange {
 
     /// Reports whether some key lies in both ranges.
     pub(crate) fn overlaps(&self, other: &Self) -> bool {
+        // They do if there is a key between each start and each end.
         let starts = [&self.start, &other.start];
         let ends = [&self.end, &other.end];
         starts.iter().all(|start| ends.iter().all(|end| has_key_between(start, end)))
     }
 
+    /// Reports whether no key can lie in the range.
     pub(crate) fn is_empty(&self) -> bool {
         !has_key_between(&self.start, &self.end)
     }
@@ -282,7 +304,7 @@ fn has_key_between(start: &Bound<Bytes>, end: &Bound<Bytes>) -> bool {
     match (start, end) {
         (Bound::Unbounded, _) | (_, Bound::Unbounded) => true,
         (Bound::Included(start), Bound::Included(end)) => start <= end,
-        // The successor of a key is that key with a zero byte.
+        // No key lies between a key and its successor, which is that key followed by a zero byte.
         (Bound::Excluded(start), Bound::Excluded(end)) => {
             start < end && end.strip_suffix(&[0]) != Some(start)
         }
@@ -297,7 +319,9 @@ macro_rules! key_range_from {
     ($($range:ident)*) => {$(
         impl<K: AsRef<[u8]>> From<std::ops::$range<K>> for KeyRange {
             fn from(range: std::ops::$range<K>) -> Self {
-                Self { start: range.start_bound().map(key_bytes), end: range.end_bound().map(key_bytes) }
+                let start = range.start_bound().map(key_bytes);
+                let end = range.end_bound().map(key_bytes);
+                Self { start, end }
             }
         }
     )*};
@@ -318,6 +342,7 @@ pub(crate) fn key_bytes(key: impl AsRef<[u8]>) -> Bytes {
 
 /// Returns the smallest byte string above all that begin with `prefix`; `None` if there is none.
 fn prefix_end(prefix: &[u8]) -> Option<Bytes> {
+    // Drop the trailing bytes that cannot be incremented, and increment the one before them.
     let last = prefix.iter().rposition(|byte| *byte != u8::MAX)?;
     let mut end = prefix[..=last].to_vec();
     end[last] += 1;

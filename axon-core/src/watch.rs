@@ -1,4 +1,7 @@
 //! Watches as data: what a watcher subscribes to, and its events.
+//!
+//! [`WatchEvent`] is exhaustive on purpose. Whoever follows events must handle each kind, and a
+//! wildcard arm would hide a new one.
 
 use crate::types::{KeyRange, KeyValue, Revision};
 use bytes::Bytes;
@@ -13,11 +16,13 @@ use std::time::{Duration, SystemTime};
 /// An event of a watch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WatchEvent<C = WatchChange> {
-    /// All that one revision changed in the range. For the initial state: a part of the existing keys.
+    /// Everything that one revision changed in the range. For the initial state, a part of the
+    /// existing keys.
     Batch {
         /// The revision.
         revision: Revision,
-        /// The changes, in the order of the operations that made them. Those of one range are in key order.
+        /// The changes, in the order of the operations that made them. The changes of one range
+        /// delete are in key order.
         changes: Vec<C>,
         /// The user who made them, if known. `None` for the initial state.
         user: Option<Arc<str>>,
@@ -26,11 +31,12 @@ pub enum WatchEvent<C = WatchChange> {
     },
     /// All changes up to and including this revision were delivered: a watch can resume after it.
     Progress(Revision),
-    /// The revisions `from` to `to`, both included, were compacted before the reader got their changes. The
-    /// next event is about a revision after `to`: read the range at `to`, or later, first.
+    /// The revisions `from` to `to`, both included, were compacted before the reader got their
+    /// changes. The next event is about a revision after `to`, so first read the range at `to` or
+    /// later.
     ///
-    /// It also replaces the changes of one revision whose keys and values exceed 64 MiB, as the previous values of
-    /// a large range delete may.
+    /// This also replaces the changes of one revision whose keys and values exceed 64 MiB, as the
+    /// previous values of a large range delete may.
     Resync {
         /// The first revision that was not delivered.
         from: Revision,
@@ -61,6 +67,7 @@ pub enum WatchChange<V = Bytes, K = Bytes> {
 }
 
 impl WatchEvent {
+    /// Returns about how much memory the event's changes take, in bytes.
     pub(crate) fn size(&self) -> usize {
         let Self::Batch { changes, .. } = self else { return 0 };
         changes.iter().map(WatchChange::size).sum()
@@ -77,7 +84,8 @@ impl<V, K> WatchChange<V, K> {
         }
     }
 
-    /// Returns the key before the change; `None` when it is new, was not requested, or is compacted.
+    /// Returns the key before the change; `None` if the key is new, or if that version was not
+    /// requested or is compacted.
     #[must_use]
     pub fn previous(&self) -> Option<&KeyValue<V, K>> {
         match self {
@@ -87,20 +95,20 @@ impl<V, K> WatchChange<V, K> {
 }
 
 impl WatchChange {
-    /// Reports whether it stores a [place](KeyValue::is_place) of a lock or an election.
+    /// Reports whether this stores a [place](KeyValue::is_place) of a lock or an election.
     pub(crate) fn stores_place(&self) -> bool {
         matches!(self, Self::Put { key_value, .. } if key_value.is_place())
     }
 
-    /// Returns about how much memory it takes, in bytes.
+    /// Returns about how much memory the change takes, in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
-        let of = |key_value: &KeyValue| key_value.key.len() + key_value.value.len();
-        let own = match self {
-            Self::Put { key_value, .. } => of(key_value),
+        let current = match self {
+            Self::Put { key_value, .. } => key_value.size(),
             Self::Delete { key, .. } => key.len(),
         };
-        size_of::<Self>() + 64 + own + self.previous().map_or(0, of)
+        let previous = self.previous().map_or(0, KeyValue::size);
+        size_of::<Self>() + 64 + current + previous
     }
 
     /// Returns a copy without the previous version.
@@ -116,12 +124,15 @@ impl WatchChange {
     }
 }
 
-/// Limits the memory of watchers that nobody polls: see [`Watch::budget`](crate::store::Watch::budget).
+/// Limits the memory of watchers that nobody polls: see
+/// [`Watch::budget`](crate::store::Watch::budget).
 pub trait WatchBudget: Debug + Send + Sync {
-    /// Waits until the budget has `bytes` for a watcher's next read. That is a few MiB, or one revision if that is larger.
+    /// Waits until the budget has `bytes` for a watcher's next read. That is a few MiB, or one
+    /// revision if that is larger.
     ///
-    /// The returned function is called with the bytes that were read, which are no more. It is dropped when the watcher
-    /// is polled again after it has delivered them.
+    /// The watcher calls the returned function with the number of bytes that it has actually read,
+    /// which is at most `bytes`. It drops the function when it is polled again after delivering
+    /// them.
     fn reserve(&self, bytes: usize) -> BoxFuture<'static, Reservation>;
 }
 
@@ -137,7 +148,7 @@ pub struct Interest {
     pub with_previous: bool,
     /// The longest time without an event: after that comes a [`WatchEvent::Progress`].
     pub progress_interval: Duration,
-    /// What its reads wait for.
+    /// The budget that reads of the history wait for.
     pub budget: Option<Arc<dyn WatchBudget>>,
 }
 
@@ -152,8 +163,8 @@ struct ProgressRequest {
 }
 
 impl ProgressRequester {
-    /// Lets the watcher send [`WatchEvent::Progress`] once it has delivered all changes so far. Several requests
-    /// may get one event.
+    /// Lets the watcher send [`WatchEvent::Progress`] once it has delivered all changes so far.
+    /// Several requests may get one event.
     pub fn request(&self) {
         self.0.pending.store(true, Ordering::SeqCst);
         self.0.waker.wake();
@@ -161,6 +172,7 @@ impl ProgressRequester {
 
     /// Reports whether there is a request. If not, the next one wakes the task.
     pub(crate) fn poll(&self, context: &mut Context<'_>) -> bool {
+        // Register first, so that a request between the two lines is not missed.
         self.0.waker.register(context.waker());
         self.0.pending.load(Ordering::SeqCst)
     }
