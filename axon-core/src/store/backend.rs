@@ -2,10 +2,9 @@
 //!
 //! Calls are polled in the backend's [runtime](Backend::runtime), and may be dropped at any await.
 
-use super::undo::{Restore, Skipped, Undo};
 use super::{
     Contention, Counted, Cursor, KeyValueStream, KeyVersion, LeaseStatus, Listing, Page,
-    ReadConsistency, WatchStart, Watcher, WriteRequest, WriteResult,
+    PlannedUndo, ReadConsistency, Undo, WatchStart, Watcher, WriteRequest, WriteResult,
 };
 use crate::error::{Error, ErrorOutcome};
 use crate::runtime::{self, TaskRuntime};
@@ -20,33 +19,57 @@ use tokio::time::Instant;
 
 type Result<T> = std::result::Result<T, Error>;
 
-/// The calls on which the whole API is built. Their meaning and errors are those of the public calls that use them.
+/// The calls on which the whole API is built. They have the meaning and the errors of the public
+/// calls that use them.
 #[async_trait]
 pub(crate) trait Backend: Debug + Send + Sync {
+    /// Returns the runtime in which the other calls must be polled.
     fn runtime(&self) -> &TaskRuntime;
+
+    /// Returns the queues in which this backend's conflicting transactions wait.
     fn contention(&self) -> &Contention;
-    /// Returns the longest key, as far as that is known here.
+
+    /// Returns the length above which a key can be rejected without asking the cluster.
     fn key_bytes_max(&self) -> usize;
 
-    /// Waits until it has moved on to a restored cluster. Only a client does.
+    /// Returns a backend whose writes skip authorization, or `None` if there is nothing to skip.
+    fn trusted(&self) -> Option<Arc<dyn Backend>> {
+        None
+    }
+
+    /// Waits until the backend has switched to a restored cluster. Only a client ever does.
     async fn restored(&self) {
         std::future::pending::<()>().await;
     }
 
     /// Applies a write once.
     async fn write(&self, request: WriteRequest) -> Result<WriteResult>;
+
+    /// Compacts the history before `revision`.
     async fn compact(&self, reading: Reading, revision: Revision) -> Result<()>;
 
-    /// Returns the revision that `reading` sees, and the backend that reads it from now on.
+    /// Takes a snapshot. Returns the revision that `reading` sees, and the backend to use for
+    /// further reads of that revision.
     async fn pin(self: Arc<Self>, reading: Reading) -> Result<(Revision, Arc<dyn Backend>)>;
+
+    /// Reads one key.
     async fn get(&self, reading: Reading, key: &[u8]) -> Result<Option<KeyValue>>;
-    /// Reads a page. Without a `delimiter` it has no children; with one, the range is a prefix.
+
+    /// Reads a page. With an empty `delimiter` the page has no children. With any other, the range
+    /// must be a prefix.
     async fn list(&self, reading: Reading, read: &RangeRead, delimiter: Bytes) -> Result<Listing>;
-    /// Reads the places in the queue of the lock or the election `name`, without their values, first
-    /// come first.
+
+    /// Reads the places in the queue of the lock or the election `name`, oldest first and without
+    /// their values.
     async fn places(&self, reading: Reading, name: Bytes) -> Result<Page>;
+
+    /// Counts the keys of a range. Ignores the limits in `read`.
     async fn count(&self, reading: Reading, read: &RangeRead) -> Result<Counted>;
+
+    /// Streams the key-values of a range. Ignores the limits in `read`.
     async fn stream(self: Arc<Self>, reading: Reading, read: RangeRead) -> Result<KeyValueStream>;
+
+    /// Starts a watch.
     async fn watch(
         self: Arc<Self>,
         reading: Reading,
@@ -62,16 +85,18 @@ pub(crate) trait Backend: Debug + Send + Sync {
         below: Revision,
         limit: usize,
     ) -> Result<Vec<KeyVersion>>;
+
+    /// Returns the revision that the store had at `time`.
     async fn revision_at(&self, reading: Reading, time: SystemTime) -> Result<Revision>;
+
     /// Returns when the revision that `reading` sees was made.
     async fn time(&self, reading: Reading) -> Result<Option<SystemTime>>;
-    /// Returns the revision at which it is planned, the keys to restore and those to skip.
-    async fn plan_undo(
-        &self,
-        reading: Reading,
-        undo: Undo,
-    ) -> Result<(Revision, Vec<Restore>, Vec<Skipped>)>;
-    /// Returns the revision and the memo of the commit under `user`'s idempotency `key`, if there was one.
+
+    /// Determines which keys an undo would restore, and which it would skip.
+    async fn plan_undo(&self, reading: Reading, undo: Undo) -> Result<PlannedUndo>;
+
+    /// Returns the revision and the memo of the commit that has used `user`'s idempotency `key`, if
+    /// there is one.
     async fn committed(
         &self,
         reading: Reading,
@@ -79,24 +104,23 @@ pub(crate) trait Backend: Debug + Send + Sync {
         key: &Bytes,
     ) -> Result<Option<(Revision, Bytes)>>;
 
-    /// Returns a backend whose writes need no authorization, if those of this one do.
-    fn trusted(&self) -> Option<Arc<dyn Backend>> {
-        None
-    }
-
-    /// Returns the times of each lease, after keeping it alive if `renew` is set; `None` for one that has ended.
+    /// Applies `op` to each lease, and returns its status: `None` if it has ended.
     async fn lease_times(
         &self,
         timeout: Duration,
         ids: &[LeaseId],
-        renew: bool,
+        op: LeaseOp,
     ) -> Result<Vec<Option<LeaseStatus>>>;
+
+    /// Reads the ids of up to `limit` leases that follow `after`, in order.
     async fn lease_ids(
         &self,
         reading: Reading,
         after: Option<LeaseId>,
         limit: usize,
     ) -> Result<Vec<LeaseId>>;
+
+    /// Reads up to `limit` keys of the lease `id` that follow `after`, in order.
     async fn lease_keys(
         &self,
         reading: Reading,
@@ -104,6 +128,15 @@ pub(crate) trait Backend: Debug + Send + Sync {
         after: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Bytes>>;
+}
+
+/// A request about a lease, which the leader answers from memory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LeaseOp {
+    /// Renews the lease.
+    KeepAlive,
+    /// Only reads its remaining time.
+    TimeToLive,
 }
 
 /// Which state a read sees, and how long it may take.
@@ -126,7 +159,7 @@ pub(crate) struct RangeRead {
     pub(crate) cursor: Option<Cursor>,
 }
 
-/// The deadline of a call.
+/// The deadline of a call. Keeps the original timeout for its error.
 #[derive(Clone, Copy)]
 pub(crate) struct Deadline {
     at: Instant,
@@ -134,20 +167,22 @@ pub(crate) struct Deadline {
 }
 
 impl Deadline {
+    /// Returns the deadline that is `timeout` from now.
+    pub(crate) fn after(timeout: Duration) -> Self {
+        Self { at: runtime::now() + timeout, timeout }
+    }
+
     /// Returns the time that is left.
     pub(crate) fn left(self) -> Duration {
         self.at.saturating_duration_since(runtime::now())
     }
 
-    pub(crate) fn after(timeout: Duration) -> Self {
-        Self { at: runtime::now() + timeout, timeout }
-    }
-
+    /// Fails if the deadline has passed.
     pub(crate) fn check(self) -> Result<()> {
         if runtime::now() < self.at { Ok(()) } else { Err(self.error()) }
     }
 
-    /// Returns the error of a read that has missed it.
+    /// Returns the error for a call that has missed the deadline without writing anything.
     pub(crate) fn error(self) -> Error {
         Error::Timeout { waited: self.timeout, outcome: ErrorOutcome::NotApplied }
     }

@@ -1,18 +1,18 @@
-//! Compaction on request. The history is also compacted by its age and size: see `config::History`.
+//! Compaction on request. The history is also compacted by age and size: see `config::History`.
 
 use super::Store;
 use crate::error::Error;
 use crate::types::Revision;
 
 impl Store {
-    /// Compacts the history before `revision`: what the store was then can no longer be read. `revision` itself
-    /// can, and a watch can start with it, but not earlier. Disk space is freed in the background.
+    /// Compacts the history before `revision`. Afterwards `revision` is the oldest one that can be
+    /// read, or at which a watch can start. Disk space is freed in the background.
     ///
     /// Not cancel safe: if the future is dropped, the history may still be compacted.
     ///
     /// # Errors
-    /// [`Error::Compacted`] unless `revision` is later than that of the last call, [`Error::FutureRevision`];
-    /// and as [`put`](Self::put).
+    /// [`Error::Compacted`] unless `revision` is later than that of the last call;
+    /// [`Error::FutureRevision`]; and as [`put`](Self::put).
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {

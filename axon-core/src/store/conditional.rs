@@ -1,8 +1,6 @@
 //! Conditional writes of one key.
 
-use super::put::PutRequest;
-use super::txn::{OpResult, TxnResult};
-use super::{Deleted, Store, Written, unexpected};
+use super::{Deleted, OpResult, PutRequest, Store, TxnResult, Written, unexpected};
 use crate::error::Error;
 use crate::txn::{Compare, KeyLease, Op, Relation};
 use crate::types::{KeyValue, Revision, key_bytes};
@@ -47,8 +45,8 @@ pub enum Swap<T = Written, V = Bytes, K = Bytes> {
 }
 
 impl Store {
-    /// Stores `value` under `key` if `expected` holds. Await the returned request. The key keeps its lease, unless the
-    /// request sets another one.
+    /// Stores `value` under `key` if `expected` holds. Await the returned request. The key keeps
+    /// its lease, unless the request sets another one.
     ///
     /// Not cancel safe: if the future is dropped, the write may still be applied.
     ///
@@ -74,14 +72,17 @@ impl Store {
         expected: Expect,
         value: impl Into<Bytes>,
     ) -> PutRequest<Swap> {
-        let (store, key, value) = (self.clone(), key_bytes(key), value.into());
-        let done = |revision, result| match result {
+        let store = self.clone();
+        let key = key_bytes(key);
+        let value = value.into();
+
+        let convert = |revision, result| match result {
             OpResult::Put { previous, .. } => Some(Written { revision, previous }),
             _ => None,
         };
         PutRequest::new(KeyLease::Keep, move |lease| async move {
             let op = Op::put_leased(key.clone(), value, lease);
-            store.write_if(key, expected, op, done).await
+            store.write_if(key, expected, op, convert).await
         })
     }
 
@@ -112,27 +113,30 @@ impl Store {
     ) -> Result<Swap<Deleted>, Error> {
         let key = key_bytes(key);
         let op = Op::delete(key.clone());
-        let done = |revision, result| match result {
+
+        let convert = |revision, result| match result {
             OpResult::Delete { existed } => Some(Deleted { revision, existed }),
             _ => None,
         };
-        self.write_if(key, expected, op, done).await
+        self.write_if(key, expected, op, convert).await
     }
 
-    /// Applies `op` to `key` if `expected` holds.
+    /// Applies `op` to `key` if `expected` holds, and reads the key otherwise. `convert` turns the
+    /// result of `op` into a `T`, or returns `None` for the result of another kind of operation.
     async fn write_if<T>(
         &self,
         key: Bytes,
         expected: Expect,
         op: Op,
-        done: impl FnOnce(Revision, OpResult) -> Option<T>,
+        convert: impl FnOnce(Revision, OpResult) -> Option<T>,
     ) -> Result<Swap<T>, Error> {
         let compare = expected.compare(key.clone());
         let txn = self.txn().when([compare]).then([op]).or_else([Op::get(key)]);
         let TxnResult { succeeded, revision, results } = txn.commit().await?;
+
         let swap = match results.into_iter().next() {
             Some(OpResult::Get(found)) if !succeeded => Some(Swap::Conflict(found)),
-            Some(result) => done(revision, result).map(Swap::Done),
+            Some(result) => convert(revision, result).map(Swap::Done),
             None => None,
         };
         swap.ok_or_else(|| unexpected(&"that of another operation"))

@@ -1,12 +1,12 @@
 //! Cursors: the position at which the next page of a query starts, as a text for clients.
 //!
 //! ```text
-//! version u8 | cluster u128 | query u64 | revision u64 | kind u8 | place ... | crc32c u32   big endian
+//! version u8 | cluster u128 | query u64 | revision u64 | kind u8 | position ... | crc32c u32
 //! ```
 //!
-//! encoded as base64url without padding. `query` is a hash of the query, which must be the same for all
-//! pages. The checksum detects damage, not forgery: a forged cursor reads nothing that a query could
-//! not read anyway.
+//! The numbers are big endian, and the whole is encoded as base64url without padding. `query` is a
+//! hash of the query, which must be the same for all pages. The checksum detects corruption, not
+//! forgery: a forged cursor reads nothing that a query could not read anyway.
 
 use crate::error::Error;
 use crate::types::{ClusterId, KeyRange, Limits, Revision};
@@ -22,19 +22,19 @@ const FORMAT: u8 = 1;
 const AFTER_KEY: u8 = 1;
 const AFTER_CHILD: u8 = 2;
 
-/// Bytes before the place.
+/// Bytes before the position.
 const HEAD_BYTES: usize = 1 + 16 + 8 + 8 + 1;
 const CHECKSUM_BYTES: usize = 4;
 /// The longest text of a cursor: no key is longer than the largest command.
 const TEXT_BYTES_MAX: usize =
     (HEAD_BYTES + Limits::COMMAND_BYTES_MAX + CHECKSUM_BYTES).div_ceil(3) * 4;
 
-/// The position at which the next page of a query starts. Opaque; use `to_string` and `parse` to pass
-/// it to clients and back.
+/// The position at which the next page of a query starts. Opaque; use `to_string` and `parse` to
+/// pass it to clients and back.
 ///
-/// It contains the cluster, the query and the revision, so that all pages of a listing show the same
-/// moment, whichever replica serves them. Its text is a third longer than the last key: up to 5.6 kB
-/// with keys of 4 KiB.
+/// It contains the cluster, the query and the revision, so that all pages of a listing show the
+/// same state, whichever replica serves them. Its text is a third longer than the last key: up to
+/// 5.6 kB with keys of 4 KiB.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -57,7 +57,7 @@ pub struct Cursor {
     /// The [`fingerprint`] of the query.
     pub(crate) query: u64,
     pub(crate) revision: Revision,
-    pub(crate) place: CursorPosition,
+    pub(crate) position: CursorPosition,
 }
 
 /// The position after which a query continues.
@@ -76,18 +76,24 @@ impl CursorPosition {
         }
     }
 
-    /// Returns the part of `range` after this position; `None` when it is empty.
+    /// Returns the part of `range` after this position, or `None` if no key can follow it.
     pub(crate) fn rest(&self, range: &KeyRange, reverse: bool) -> Option<KeyRange> {
         let KeyRange { start, end } = range.clone();
-        let before = Bound::Excluded(self.bytes().clone());
-        Some(match self {
-            _ if reverse => KeyRange { start, end: before },
-            Self::Key(_) => KeyRange { start: before, end },
-            Self::Child(prefix) => match KeyRange::prefix(prefix.clone()).end {
-                Bound::Excluded(after) => KeyRange { start: Bound::Included(after), end },
+
+        // A child's prefix sorts before all its keys, so in reverse it can be treated like a key.
+        if reverse {
+            return Some(KeyRange { start, end: Bound::Excluded(self.bytes().clone()) });
+        }
+
+        let start = match self {
+            Self::Key(key) => Bound::Excluded(key.clone()),
+            Self::Child(prefix) => match KeyRange::prefix(prefix).end {
+                Bound::Excluded(after) => Bound::Included(after),
+                // The child reaches to the end of all keys.
                 _ => return None,
             },
-        })
+        };
+        Some(KeyRange { start, end })
     }
 }
 
@@ -99,6 +105,8 @@ pub(crate) fn fingerprint(
     delimiter: &[u8],
 ) -> u64 {
     let mut query = vec![u8::from(reverse), u8::from(keys_only)];
+
+    // Each key is preceded by its length, so that different queries give different bytes.
     for bound in [&range.start, &range.end] {
         let (kind, key) = match bound {
             Bound::Included(key) => (0, key.as_ref()),
@@ -109,12 +117,13 @@ pub(crate) fn fingerprint(
         query.extend_from_slice(&(key.len() as u64).to_be_bytes());
         query.extend_from_slice(key);
     }
+
     query.extend_from_slice(delimiter);
     xxh3_64(&query)
 }
 
 impl Cursor {
-    /// Checks that it belongs to this cluster and query.
+    /// Checks that the cursor was issued by `cluster`, for the query with this fingerprint.
     pub(crate) fn check(
         &self,
         cluster: ClusterId,
@@ -124,20 +133,24 @@ impl Cursor {
         if self.cluster != cluster {
             return Err(bad_cursor("issued by another cluster"));
         }
-        if self.query != query || !range.contains(self.place.bytes()) {
+        if self.query != query || !range.contains(self.position.bytes()) {
             return Err(bad_cursor("issued for another query"));
         }
         Ok(())
     }
 
-    /// Returns the part of `range` that follows it, whatever its revision; `None` if that is empty.
+    /// Returns the part of `range` that follows the cursor, or `None` if no key can follow it. For
+    /// a transaction, which reads its own snapshot: ignores the cursor's cluster and revision.
     pub(super) fn rest_of(
         &self,
         range: &KeyRange,
         reverse: bool,
     ) -> Result<Option<KeyRange>, Error> {
-        self.check(self.cluster, fingerprint(range, reverse, false, &[]), range)?;
-        Ok(self.place.rest(range, reverse))
+        let keys_only = false;
+        let query = fingerprint(range, reverse, keys_only, &[]);
+        self.check(self.cluster, query, range)?;
+
+        Ok(self.position.rest(range, reverse))
     }
 }
 
@@ -147,18 +160,21 @@ pub(crate) fn bad_cursor(reason: &str) -> Error {
 
 impl fmt::Display for Cursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { cluster, query, revision, place } = self;
-        let mut out = BytesMut::with_capacity(HEAD_BYTES + place.bytes().len() + CHECKSUM_BYTES);
+        let Self { cluster, query, revision, position } = self;
+        let kind = match position {
+            CursorPosition::Key(_) => AFTER_KEY,
+            CursorPosition::Child(_) => AFTER_CHILD,
+        };
+
+        let mut out = BytesMut::with_capacity(HEAD_BYTES + position.bytes().len() + CHECKSUM_BYTES);
         out.put_u8(FORMAT);
         out.put_u128(cluster.0);
         out.put_u64(*query);
         out.put_u64(revision.0);
-        out.put_u8(match place {
-            CursorPosition::Key(_) => AFTER_KEY,
-            CursorPosition::Child(_) => AFTER_CHILD,
-        });
-        out.extend_from_slice(place.bytes());
+        out.put_u8(kind);
+        out.extend_from_slice(position.bytes());
         out.put_u32(crc32c::crc32c(&out));
+
         f.write_str(&URL_SAFE_NO_PAD.encode(&out))
     }
 }
@@ -170,30 +186,33 @@ impl FromStr for Cursor {
         if text.len() > TEXT_BYTES_MAX {
             return Err(bad_cursor("too long"));
         }
-        let damaged = || bad_cursor("malformed");
-        let decoded = URL_SAFE_NO_PAD.decode(text).map_err(|_| damaged())?;
+
+        let malformed = || bad_cursor("malformed");
+        let decoded = URL_SAFE_NO_PAD.decode(text).map_err(|_| malformed())?;
         let (content, checksum) =
-            decoded.split_last_chunk::<CHECKSUM_BYTES>().ok_or_else(damaged)?;
+            decoded.split_last_chunk::<CHECKSUM_BYTES>().ok_or_else(malformed)?;
         if u32::from_be_bytes(*checksum) != crc32c::crc32c(content) || content.is_empty() {
-            return Err(damaged());
+            return Err(malformed());
         }
-        // Before anything else: a newer version may have any layout.
+
+        // Check the format before the length, because another version may have any layout.
         if content[0] != FORMAT {
             return Err(bad_cursor("issued by another version of Axon"));
         }
         if content.len() < HEAD_BYTES {
-            return Err(damaged());
+            return Err(malformed());
         }
+
         let mut content = Bytes::copy_from_slice(&content[1..]);
         let cluster = ClusterId(content.get_u128());
         let query = content.get_u64();
         let revision = Revision(content.get_u64());
-        let place = match content.get_u8() {
+        let position = match content.get_u8() {
             AFTER_KEY => CursorPosition::Key(content),
             AFTER_CHILD => CursorPosition::Child(content),
-            _ => return Err(damaged()),
+            _ => return Err(malformed()),
         };
-        Ok(Self { cluster, query, revision, place })
+        Ok(Self { cluster, query, revision, position })
     }
 }
 
@@ -205,16 +224,16 @@ mod tests {
     use proptest::prelude::*;
 
     fn any_cursor() -> impl Strategy<Value = Cursor> {
-        let place = (any::<bool>(), vec(any::<u8>(), 0..40)).prop_map(|(is_key, bytes)| {
+        let position = (any::<bool>(), vec(any::<u8>(), 0..40)).prop_map(|(is_key, bytes)| {
             let bytes = Bytes::from(bytes);
             if is_key { CursorPosition::Key(bytes) } else { CursorPosition::Child(bytes) }
         });
-        (any::<u128>(), any::<u64>(), any::<u64>(), place).prop_map(
-            |(cluster, query, revision, place)| Cursor {
+        (any::<u128>(), any::<u64>(), any::<u64>(), position).prop_map(
+            |(cluster, query, revision, position)| Cursor {
                 cluster: ClusterId(cluster),
                 query,
                 revision: Revision(revision),
-                place,
+                position,
             },
         )
     }
@@ -235,6 +254,7 @@ mod tests {
             let text = cursor.to_string();
             prop_assert!(text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b)));
             prop_assert_eq!(text.parse::<Cursor>().unwrap(), cursor);
+
             let mut damaged = text.clone().into_bytes();
             let place = place.index(damaged.len());
             damaged[place] ^= flip;
@@ -248,6 +268,7 @@ mod tests {
         fn any_text_is_a_cursor_or_rejected(text in any::<String>(), bytes in vec(any::<u8>(), 0..80)) {
             prop_assert!(is_rejected(&text));
             prop_assert!(is_rejected(&URL_SAFE_NO_PAD.encode(&bytes)));
+
             // With a valid checksum, but any content.
             let sealed = [&bytes[..], &crc32c::crc32c(&bytes).to_be_bytes()].concat();
             let sealed = URL_SAFE_NO_PAD.encode(sealed);
@@ -259,12 +280,15 @@ mod tests {
 
     #[test]
     fn rejects_a_cursor_of_another_cluster_or_query() {
-        let (all, users) = (KeyRange::all(), KeyRange::prefix("user/"));
+        let all = KeyRange::all();
+        let users = KeyRange::prefix("user/");
         let query = fingerprint(&users, false, false, b"");
-        let place = CursorPosition::Key(Bytes::from_static(b"user/7"));
-        let cursor = Cursor { cluster: ClusterId(1), query, revision: Revision(9), place };
+        let position = CursorPosition::Key(Bytes::from_static(b"user/7"));
+        let cursor = Cursor { cluster: ClusterId(1), query, revision: Revision(9), position };
+
         assert_eq!(cursor.check(ClusterId(1), query, &users), Ok(()));
         assert!(cursor.check(ClusterId(2), query, &users).is_err());
+
         for other in [
             fingerprint(&all, false, false, b""),
             fingerprint(&users, true, false, b""),
@@ -274,7 +298,9 @@ mod tests {
         ] {
             assert!(cursor.check(ClusterId(1), other, &users).is_err());
         }
-        let outside = Cursor { place: CursorPosition::Key(Bytes::from_static(b"admin")), ..cursor };
+
+        let outside =
+            Cursor { position: CursorPosition::Key(Bytes::from_static(b"admin")), ..cursor };
         assert!(outside.check(ClusterId(1), query, &users).is_err(), "it would widen the range");
     }
 
@@ -287,6 +313,7 @@ mod tests {
         let holds = |place: &CursorPosition, reverse, key: &str| {
             place.rest(&range, reverse).unwrap().contains(key.as_bytes())
         };
+
         assert!(
             !holds(&key, false, "a/k") && holds(&key, false, "a/k\0") && !holds(&key, false, "b")
         );

@@ -1,6 +1,6 @@
-//! Elections: one of several processes leads.
+//! Elections: one of several processes leads. An election is a lock with a value (`queue.rs`).
 
-use super::queue::{self, Place, QueueRequest};
+use super::queue::{self, Place, PlaceEdit, QueueHead, QueueRequest};
 use super::{Lease, Store, Transaction, TxnRequest, Watcher};
 use crate::error::Error;
 use crate::types::{KeyValue, LeaseId, Revision, key_bytes};
@@ -32,12 +32,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// # Ok(()) }
 /// ```
 #[derive(Debug, Clone)]
-pub struct Election(QueueRequest);
+pub struct Election {
+    request: QueueRequest,
+}
 
 impl Store {
     /// Returns the election `name`.
     pub fn election(&self, name: impl AsRef<[u8]>) -> Election {
-        Election(QueueRequest::new(self, name))
+        Election { request: QueueRequest::new(self, name) }
     }
 }
 
@@ -45,34 +47,35 @@ impl Election {
     /// Sets how long a leader that has died stays the leader: at least 1 s, default 10 s.
     #[must_use]
     pub fn ttl(mut self, ttl: Duration) -> Self {
-        self.0.ttl = ttl;
+        self.request.ttl = ttl;
         self
     }
 
-    /// Lets this process campaign with `lease`, so that both are lost together. By default each campaign has its own
-    /// lease.
+    /// Lets this process campaign with `lease`, so that both are lost together. By default each
+    /// campaign has its own lease.
     #[must_use]
     pub fn lease(mut self, lease: &Lease) -> Self {
-        self.0.lease = Some(lease.clone());
+        self.request.lease = Some(lease.clone());
         self
     }
 
-    /// Like [`lease`](Self::lease), but with etcd's rule: all requests with this lease share one place in the queue, and
-    /// do not exclude each other.
+    /// Like [`lease`](Self::lease), but with etcd's rule: all requests with this lease share one
+    /// place in the queue, and do not exclude each other.
     #[must_use]
     pub fn reentrant(mut self, lease: &Lease) -> Self {
-        self.0.reentrant = true;
+        self.request.reentrant = true;
         self.lease(lease)
     }
 
-    /// Waits until this process leads. Everybody who observes the election gets `value`, such as an address.
+    /// Waits until this process leads. Everybody who observes the election gets `value`, such as an
+    /// address.
     ///
     /// Cancel safe: dropping the future withdraws the candidate.
     ///
     /// # Errors
     /// [`Error::EmptyKey`], [`Error::TooLarge`]; and as [`Store::put`].
     pub async fn campaign(&self, value: impl Into<Bytes>) -> Result<Leadership, Error> {
-        self.0.clone().first(value.into(), None).await.map(Leadership)
+        self.request.clone().acquire(value.into(), None).await.map(Leadership)
     }
 
     /// Campaigns like [`campaign`](Self::campaign), but waits at most for `wait`.
@@ -86,7 +89,7 @@ impl Election {
         value: impl Into<Bytes>,
         wait: Duration,
     ) -> Result<Leadership, Error> {
-        self.0.clone().first(value.into(), Some(wait)).await.map(Leadership)
+        self.request.clone().acquire(value.into(), Some(wait)).await.map(Leadership)
     }
 
     /// Returns the leader: a key with its `value`, its token (`create_revision`) and its `lease`.
@@ -96,7 +99,8 @@ impl Election {
     /// # Errors
     /// As [`Store::get`].
     pub async fn leader(&self) -> Result<Option<KeyValue>, Error> {
-        Ok(queue::first_place(&self.0.store, &self.0.name).await?.1)
+        let head = queue::head(&self.request.store, &self.request.name).await?;
+        Ok(head.place)
     }
 
     /// Returns the leader and the candidates after it, in their order.
@@ -106,7 +110,7 @@ impl Election {
     /// # Errors
     /// [`Error::TooLarge`] if their keys and values exceed 4 MiB; and as [`Store::get`].
     pub async fn candidates(&self) -> Result<Vec<KeyValue>, Error> {
-        queue::places_with_values(&self.0.store, &self.0.name).await
+        queue::places_with_values(&self.request.store, &self.request.name).await
     }
 
     /// Changes the value of the candidate with `token`, whichever process it is.
@@ -120,27 +124,31 @@ impl Election {
         token: Revision,
         value: impl Into<Bytes>,
     ) -> Result<Revision, Error> {
-        queue::change(&self.0.store, &self.0.name, token, Some(value.into())).await
+        let edit = PlaceEdit::SetValue(value.into());
+        queue::edit_place(&self.request.store, &self.request.name, token, edit).await
     }
 
-    /// Withdraws the candidate with `token`, whichever process it is. Its lease stays.
+    /// Withdraws the candidate with `token`, whichever process it is. Its lease is not revoked.
     ///
     /// Not cancel safe: if the future is dropped, the candidate may still be withdrawn.
     ///
     /// # Errors
     /// [`Error::NotHeld`]; and as [`Store::put`].
     pub async fn withdraw(&self, token: Revision) -> Result<(), Error> {
-        queue::change(&self.0.store, &self.0.name, token, None).await.map(drop)
+        queue::edit_place(&self.request.store, &self.request.name, token, PlaceEdit::Remove)
+            .await?;
+        Ok(())
     }
 
-    /// Returns the leader, then each change of the leader or its value. `None`: nobody leads. A reader that is slow
-    /// may miss a leader in between, but never the latest one.
+    /// Returns the leader, then each change of the leader or its value. `None` means that nobody
+    /// leads. A slow reader may miss a leader in between, but never the latest one.
     ///
     /// # Errors
-    /// The stream ends after an error of [`Store::get`] or of [`Watcher`]. Call this again to go on.
+    /// The stream ends after an error of [`Store::get`] or of [`Watcher`]. Call this again to
+    /// continue.
     #[must_use]
     pub fn observe(&self) -> BoxStream<'static, Result<Option<KeyValue>, Error>> {
-        let observer = Observer { election: self.clone(), last: None, has_met_data: false };
+        let observer = Observer { election: self.clone(), last: None, has_seen_data: false };
         Box::pin(stream::try_unfold(observer, |mut observer| async move {
             let leader = observer.next().await?;
             Ok(Some((leader, observer)))
@@ -148,42 +156,53 @@ impl Election {
     }
 }
 
-/// Keeps neither a value nor a watch between two calls, so that one which is not polled takes no
-/// memory.
+/// The state of [`Election::observe`]. It keeps neither a value nor a watch between two calls, so
+/// an observer that is not polled takes almost no memory.
 struct Observer {
     election: Election,
-    /// What it returned last; `None` before the first call.
+    /// The leader that was returned last; `None` before the first call.
     last: Option<Seen>,
-    /// Whether data is written below the name. A watch for candidates would get all of it.
-    has_met_data: bool,
+    /// Whether ordinary data is written below the election's name. A watch for candidates would
+    /// receive all of that data, so the observer polls instead.
+    has_seen_data: bool,
 }
 
-/// Tells a leader from others, and from itself with another value.
+/// Distinguishes a leader from other leaders, and from itself with another value.
 #[derive(PartialEq, Eq)]
 enum Seen {
     Nobody,
     Leader { token: Revision, mod_revision: Revision },
 }
 
+impl Seen {
+    fn of(leader: Option<&KeyValue>) -> Self {
+        match leader {
+            Some(leader) => {
+                Self::Leader { token: leader.create_revision, mod_revision: leader.mod_revision }
+            }
+            None => Self::Nobody,
+        }
+    }
+}
+
 impl Observer {
+    /// Waits until the leader differs from the one that was returned last, and returns it.
     async fn next(&mut self) -> Result<Option<KeyValue>, Error> {
-        let QueueRequest { store, name, .. } = &self.election.0;
+        let QueueRequest { store, name, .. } = &self.election.request;
         loop {
-            let (revision, leader) = queue::first_place(store, name).await?;
-            let seen = Some(leader.as_ref().map_or(Seen::Nobody, |leader| Seen::Leader {
-                token: leader.create_revision,
-                mod_revision: leader.mod_revision,
-            }));
+            let QueueHead { place: leader, revision } = queue::head(store, name).await?;
+            let seen = Some(Seen::of(leader.as_ref()));
             if self.last != seen {
                 self.last = seen;
                 return Ok(leader);
             }
 
-            // While there is a leader, only a change of its own key matters.
+            // While there is a leader, only a change of its own key matters. Without one, any new
+            // key below the name may be a candidate.
             let is_leaderless = leader.is_none();
             let watch = match leader {
                 Some(leader) => store.watch(key_bytes(leader.key)),
-                None if self.has_met_data => {
+                None if self.has_seen_data => {
                     store.runtime().run(async { sleep(POLL_INTERVAL).await }).await;
                     continue;
                 }
@@ -195,12 +214,14 @@ impl Observer {
                 Err(Error::Compacted { .. }) => continue,
                 Err(error) => return Err(error),
             };
-            self.has_met_data |= is_leaderless && !changes.iter().all(WatchChange::stores_place);
+            if is_leaderless && !changes.iter().all(WatchChange::stores_place) {
+                self.has_seen_data = true;
+            }
         }
     }
 }
 
-/// Waits for the next changes. There are none if `watcher` may have missed some.
+/// Waits for the next changes. Returns none if `watcher` may have missed some.
 async fn next_changes(mut watcher: Watcher) -> Result<Vec<WatchChange>, Error> {
     loop {
         match watcher.next().await.ok_or(Error::ShutDown)?? {
@@ -211,14 +232,15 @@ async fn next_changes(mut watcher: Watcher) -> Result<Vec<WatchChange>, Error> {
     }
 }
 
-/// The leadership that this process has. Dropping it resigns in the background. If the process dies instead, the
-/// next candidate leads after its [`ttl`](Election::ttl).
+/// The leadership that this process has. Dropping it resigns in the background. If the process dies
+/// instead, the next candidate leads after the [`ttl`](Election::ttl).
 #[derive(Debug)]
 #[must_use = "dropping the leadership resigns"]
 pub struct Leadership(Place);
 
 impl Leadership {
-    /// Returns the fencing token: a revision that is higher for each next leader. See [`Store::lock`].
+    /// Returns the fencing token: a revision that is higher for each new leader. See
+    /// [`Store::lock`].
     #[must_use]
     pub fn token(&self) -> Revision {
         self.0.token
@@ -236,8 +258,8 @@ impl Leadership {
         &self.0.lease
     }
 
-    /// Creates a transaction that is applied only while this process leads. After that, its `or_else` is applied
-    /// instead, and `succeeded` is false.
+    /// Creates a transaction that is applied only while this process leads. After that, its
+    /// `or_else` is applied instead, and `succeeded` is false.
     pub fn txn(&self) -> TxnRequest {
         self.0.txn()
     }
@@ -247,7 +269,8 @@ impl Leadership {
     /// Cancel safe.
     ///
     /// # Errors
-    /// [`Error::NotHeld`] once the leadership is lost: return it from the transaction. And as [`Transaction::get`].
+    /// [`Error::NotHeld`] once the leadership is lost: return it from the transaction. Otherwise as
+    /// [`Transaction::get`].
     pub async fn fence(&self, transaction: &Transaction) -> Result<(), Error> {
         self.0.fence(transaction).await
     }
@@ -279,8 +302,8 @@ impl Leadership {
         self.0.leave().await
     }
 
-    /// Returns the lease of the leadership, and keeps both when this is dropped: somebody else keeps the lease alive
-    /// from here on.
+    /// Gives up this handle without resigning, and returns the leadership's lease. Somebody else
+    /// must keep that lease alive from then on.
     #[must_use]
     pub fn detach(self) -> LeaseId {
         self.0.detach()

@@ -1,6 +1,6 @@
-//! Locks with a fencing token.
+//! Locks with a fencing token. The holder of a lock is the first in its queue (`queue.rs`).
 
-use super::queue::{self, Place, QueueRequest};
+use super::queue::{self, Place, PlaceEdit, QueueRequest};
 use super::{Lease, Store, Transaction, TxnRequest};
 use crate::error::Error;
 use crate::types::{KeyValue, LeaseId, Revision, key_bytes};
@@ -13,15 +13,15 @@ impl Store {
     ///
     /// # No lock without a token
     ///
-    /// No lock service can stop a holder that was paused and goes on after its lock was given to somebody else.
-    /// What the lock protects must reject such a holder. It does if it checks the guard's
-    /// [`token`](LockGuard::token), which is higher for each next holder:
+    /// No lock service can stop a holder that was paused, and continues after its lock was given to
+    /// somebody else. The resource that the lock protects must reject such a holder. It does so by
+    /// checking the guard's [`token`](LockGuard::token), which is higher for each new holder:
     ///
     /// * Axon itself: write with [`LockGuard::fence`] or [`LockGuard::txn`].
     /// * A database: store the token with the data, and update it only
     ///   `WHERE token <= $token`.
-    /// * An object store: write with a condition on the version that was read, and reject objects whose token, in
-    ///   their metadata, is higher.
+    /// * An object store: write with a condition on the version that was read, and reject objects
+    ///   whose token, in their metadata, is higher.
     ///
     /// # Errors
     /// [`Error::EmptyKey`]; [`Error::TooLarge`] if the name is too long, or the keys of the queue
@@ -40,7 +40,7 @@ impl Store {
     /// # Ok(()) }
     /// ```
     pub fn lock(&self, name: impl AsRef<[u8]>) -> LockRequest {
-        LockRequest { entry: QueueRequest::new(self, name), wait: None }
+        LockRequest { request: QueueRequest::new(self, name), wait: None }
     }
 
     /// Waits for the lock `name` like [`lock`](Self::lock), but at most for `wait`.
@@ -48,7 +48,7 @@ impl Store {
     /// # Errors
     /// [`Error::Held`] if somebody else still holds it; and as [`lock`](Self::lock).
     pub fn lock_within(&self, name: impl AsRef<[u8]>, wait: Duration) -> LockRequest {
-        LockRequest { entry: QueueRequest::new(self, name), wait: Some(wait) }
+        LockRequest { request: QueueRequest::new(self, name), wait: Some(wait) }
     }
 
     /// Takes the lock `name` if it is free and nobody waits for it.
@@ -71,18 +71,21 @@ impl Store {
         self.lock_within(name, Duration::ZERO)
     }
 
-    /// Releases the lock `name` for whoever holds it, or waits for it, with `token`. Its lease stays.
+    /// Releases the lock `name` on behalf of the holder, or the waiter, that has `token`. Its lease
+    /// is not revoked.
     ///
     /// Not cancel safe: if the future is dropped, the lock may still be released.
     ///
     /// # Errors
     /// [`Error::NotHeld`]; and as [`lock_queue`](Self::lock_queue) and [`put`](Self::put).
     pub async fn unlock(&self, name: impl AsRef<[u8]>, token: Revision) -> Result<(), Error> {
-        queue::change(&self.plain(), &key_bytes(name), token, None).await.map(drop)
+        let store = self.for_inner_calls();
+        queue::edit_place(&store, &key_bytes(name), token, PlaceEdit::Remove).await?;
+        Ok(())
     }
 
-    /// Returns the holder of the lock `name`, then those who wait for it, in their order. Each is a key whose
-    /// `create_revision` is the token, and which has a `lease`.
+    /// Returns the holder of the lock `name`, then its waiters in their order. Each is a key with a
+    /// `lease`, whose `create_revision` is the token.
     ///
     /// Cancel safe.
     ///
@@ -97,28 +100,28 @@ impl Store {
 #[derive(Debug)]
 #[must_use = "a lock is requested only when this is awaited"]
 pub struct LockRequest {
-    entry: QueueRequest,
+    request: QueueRequest,
     wait: Option<Duration>,
 }
 
 impl LockRequest {
     /// Sets how long the lock stays with a holder that has died: at least 1 s, default 10 s.
     pub fn ttl(mut self, ttl: Duration) -> Self {
-        self.entry.ttl = ttl;
+        self.request.ttl = ttl;
         self
     }
 
-    /// Attaches the lock to `lease`, so that they are lost together. By default a lock has its own lease. Guards with the
-    /// same lease exclude each other like any others.
+    /// Attaches the lock to `lease`, so that they are lost together. By default a lock has its own
+    /// lease. Guards with the same lease exclude each other like any others.
     pub fn lease(mut self, lease: &Lease) -> Self {
-        self.entry.lease = Some(lease.clone());
+        self.request.lease = Some(lease.clone());
         self
     }
 
-    /// Like [`lease`](Self::lease), but with etcd's rule: all requests with this lease share one place in the queue, and
-    /// do not exclude each other.
+    /// Like [`lease`](Self::lease), but with etcd's rule: all requests with this lease share one
+    /// place in the queue, and do not exclude each other.
     pub fn reentrant(mut self, lease: &Lease) -> Self {
-        self.entry.reentrant = true;
+        self.request.reentrant = true;
         self.lease(lease)
     }
 }
@@ -129,18 +132,18 @@ impl IntoFuture for LockRequest {
 
     /// Dropping the future leaves the queue.
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move { self.entry.first(Bytes::new(), self.wait).await.map(LockGuard) })
+        Box::pin(async move { self.request.acquire(Bytes::new(), self.wait).await.map(LockGuard) })
     }
 }
 
-/// A held lock. Dropping it releases the lock in the background. If the process dies instead, the lock is
-/// released after its [`ttl`](LockRequest::ttl).
+/// A held lock. Dropping it releases the lock in the background. If the process dies instead, the
+/// lock is released after its [`ttl`](LockRequest::ttl).
 #[derive(Debug)]
 #[must_use = "dropping the guard releases the lock"]
 pub struct LockGuard(Place);
 
 impl LockGuard {
-    /// Returns the fencing token: a revision that is higher for each next holder of this lock.
+    /// Returns the fencing token: a revision that is higher for each new holder of this lock.
     #[must_use]
     pub fn token(&self) -> Revision {
         self.0.token
@@ -158,8 +161,8 @@ impl LockGuard {
         &self.0.lease
     }
 
-    /// Creates a transaction that is applied only while the lock is held. After that, its `or_else` is applied
-    /// instead, and `succeeded` is false.
+    /// Creates a transaction that is applied only while the lock is held. After that, its `or_else`
+    /// is applied instead, and `succeeded` is false.
     pub fn txn(&self) -> TxnRequest {
         self.0.txn()
     }
@@ -169,7 +172,8 @@ impl LockGuard {
     /// Cancel safe.
     ///
     /// # Errors
-    /// [`Error::NotHeld`] once the lock is lost: return it from the transaction. And as [`Transaction::get`].
+    /// [`Error::NotHeld`] once the lock is lost: return it from the transaction. Otherwise as
+    /// [`Transaction::get`].
     pub async fn fence(&self, transaction: &Transaction) -> Result<(), Error> {
         self.0.fence(transaction).await
     }
@@ -181,7 +185,7 @@ impl LockGuard {
         self.0.lost().await;
     }
 
-    /// Releases the lock, and returns once the next one can have it.
+    /// Releases the lock, and returns once the next waiter can take it.
     ///
     /// Cancel safe: if the future is dropped, the lock is released in the background.
     ///
@@ -191,8 +195,8 @@ impl LockGuard {
         self.0.leave().await
     }
 
-    /// Returns the lease of the lock, and keeps both when this is dropped: somebody else keeps the lease alive from
-    /// here on.
+    /// Gives up the guard without releasing the lock, and returns the lock's lease. Somebody else
+    /// must keep that lease alive from then on.
     #[must_use]
     pub fn detach(self) -> LeaseId {
         self.0.detach()

@@ -1,56 +1,62 @@
 //! The key-value API.
 //!
-//! [`Store`] reads and writes single keys, runs a [`Transaction`], and creates the builders of all other calls: [`TxnRequest`]
-//! (compares and changes several keys atomically), [`Query`] (reads ranges, page by page or as a
-//! stream), [`Snapshot`] (consistent reads of the current or an earlier revision) and [`Watch`] (delivers
-//! changes). [`Typed`] encodes and decodes values, and [`Live`] is a map in memory that follows the store.
+//! [`Store`] reads and writes single keys, and is the entry point to everything else:
 //!
-//! All of it is built on the few calls of a [`Backend`]: a replica in this process (`local`), or a connection (`client`).
+//! * [`TxnRequest`] compares and changes several keys atomically, in one round trip
+//!   (`txn_request.rs`).
+//! * [`Transaction`] reads, computes and writes in a closure that runs again after a conflict
+//!   (`optimistic/`).
+//! * [`Query`] reads a range, [`Snapshot`] reads one revision, and [`Watch`] delivers changes.
+//! * [`Lease`] keeps itself alive (`lease_handle.rs`), while [`Leases`] leaves that to the caller
+//!   (`lease_by_id.rs`). Locks and elections are queues of leased keys (`queue.rs`).
+//! * [`Typed`] encodes and decodes values, and [`Live`] is a map in memory that follows the store.
+//!
+//! All of this is written once, on top of the few calls of a [`Backend`]. The backend is either a
+//! replica in this process (`local`) or a connection to a cluster (`client`).
 
-mod attempts;
 mod backend;
 mod compact;
 mod conditional;
 pub(crate) mod cursor;
+mod delete_range;
 mod election;
-mod lease;
-mod leases;
+mod lease_by_id;
+mod lease_handle;
 mod live;
 mod lock;
+mod optimistic;
 mod put;
 mod query;
 mod queue;
 mod snapshot;
 mod stream;
-mod transact;
-mod transaction;
-mod txn;
+mod txn_request;
 mod typed;
 pub(crate) mod undo;
 mod watch;
 mod write;
-mod write_buffer;
 
-pub(crate) use attempts::Contention;
-pub(crate) use backend::{Backend, Deadline, RangeRead, Reading};
+pub(crate) use backend::{Backend, Deadline, LeaseOp, RangeRead, Reading};
 pub use conditional::{Expect, Swap};
 pub use cursor::Cursor;
 pub use election::{Election, Leadership};
-pub use lease::Lease;
-pub use leases::{LEASE_LIMIT_MAX, LeaseStatus, Leases};
+pub use lease_by_id::{LEASE_LIMIT_MAX, LeaseStatus, Leases};
+pub use lease_handle::Lease;
 pub use live::{Index, Live};
 pub use lock::{LockGuard, LockRequest};
+pub(crate) use optimistic::Contention;
+pub use optimistic::{PendingPut, RESULT_BYTES_MAX, Transacted, Transaction};
 pub use put::PutRequest;
 pub use query::{
     Child, Counted, LIMIT_DEFAULT, LIMIT_MAX, Listing, PAGE_BYTES_MAX, Page, Query, ReadOnly,
     WholeRange,
 };
+pub(crate) use snapshot::history_end;
 pub use snapshot::{KeyVersion, Snapshot};
 pub use stream::KeyValueStream;
-pub use transact::{RESULT_BYTES_MAX, Transacted};
-pub use transaction::{PendingPut, Transaction};
-pub use txn::{OpResult, TxnRequest, TxnResult};
+pub use txn_request::{OpResult, TxnRequest, TxnResult};
 pub use typed::{Codec, Json, Typed, TypedEvent, TypedQuery, TypedTransaction, TypedWatch};
+pub(crate) use undo::PlannedUndo;
 pub use undo::{Restore, SkipReason, Skipped, UNDO_BYTES_MAX, Undo, UndoPlan};
 pub(crate) use watch::WatchStart;
 pub use watch::{Watch, Watcher};
@@ -74,16 +80,16 @@ pub enum ReadConsistency {
     Linearizable,
     /// Sees at least this revision.
     AtLeast(Revision),
-    /// Sees what this replica has applied. It may be stale, and older after a restart than before. A client sees what
-    /// its node has applied, but never less than it has seen or written before.
+    /// Sees what this replica has applied. That may be stale, and may go back after a restart. A
+    /// client sees what its node has applied, but never less than it has seen or written before.
     Local,
 }
 
 /// The longest idempotency key, in bytes.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 128;
 
-/// A handle on the replicated store: of a replica in this process (`Cluster::store`), or of a cluster elsewhere
-/// (`Store::connect`). Cheap to clone.
+/// A handle on the replicated store, either of a replica in this process (`Cluster::store`) or of a
+/// remote cluster (`Store::connect`). Cheap to clone.
 #[derive(Clone)]
 pub struct Store {
     backend: Arc<dyn Backend>,
@@ -144,17 +150,20 @@ impl Store {
         Self { timeout, ..self.clone() }
     }
 
-    /// Returns a handle for one write that is applied once, however often and by whichever client it is
-    /// sent under `key`: a repeated write returns the result of the first one. A different write under
-    /// the same key is rejected.
+    /// Returns a handle for one write that is applied once, however often and by whichever client
+    /// it is sent under `key`. A repeated write returns the result of the first one. A different
+    /// write under the same key is rejected.
     ///
-    /// Each [user](Self::as_user) has keys of its own. The cluster stores the latest 1,000,000 keys for 24 h; after that a key can be used again. A
-    /// write that is rejected, or whose condition is false, does not use up its key. [`Store`] retries within a call by
-    /// itself: that needs no key. Locks, elections and undo ignore the key.
+    /// Each [user](Self::as_user) has its own keys. The cluster stores a key for 24 h, or less if
+    /// all keys exceed the setting `idempotency_bytes` (by default about a million short keys).
+    /// After that a key can be used again. A write that is rejected, or whose condition is false,
+    /// does not use up its key. Locks, elections and undo ignore the key.
+    ///
+    /// The retries that [`Store`] makes within one call are always safe, and need no key.
     ///
     /// # Errors
-    /// [`Error::EmptyKey`]; [`Error::TooLarge`] over [`IDEMPOTENCY_KEY_BYTES_MAX`]. The writes of the
-    /// handle: [`Error::IdempotencyMismatch`].
+    /// [`Error::EmptyKey`]; [`Error::TooLarge`] over [`IDEMPOTENCY_KEY_BYTES_MAX`]. The writes of
+    /// the returned handle may fail with [`Error::IdempotencyMismatch`].
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -174,13 +183,15 @@ impl Store {
             return Err(Error::EmptyKey);
         }
         check_len("idempotency key", key.len(), IDEMPOTENCY_KEY_BYTES_MAX)?;
+
         Ok(Self { idempotency_key: Some(key), ..self.clone() })
     }
 
-    /// Returns a handle whose writes name `user`: in the history ([`KeyVersion`]) and to watchers
-    /// ([`WatchEvent`](crate::WatchEvent)). The user owns the leases that it creates. The handle does not check what the user may do.
+    /// Returns a handle whose writes are attributed to `user`, in the history ([`KeyVersion`]) and
+    /// for watchers ([`WatchEvent`](crate::WatchEvent)). The user owns the leases that the handle
+    /// creates. The handle does not check the user's permissions.
     ///
-    /// It has no effect on a client: its writes name the user whose credentials it has.
+    /// This has no effect on a client, whose writes are attributed to the user of its credentials.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -212,14 +223,15 @@ impl Store {
         Self { address: Some(address), ..self.clone() }
     }
 
-    /// Stores `value` under `key`. Await the returned request, which returns once a majority has it on disk;
-    /// [`lease`](PutRequest::lease) and [`ttl`](PutRequest::ttl) let the key expire.
+    /// Stores `value` under `key`. Await the returned request, which completes once a majority has
+    /// the write on disk. [`lease`](PutRequest::lease) and [`ttl`](PutRequest::ttl) let the key
+    /// expire.
     ///
     /// Not cancel safe: if the future is dropped, the write may still be applied, but only once.
     ///
     /// # Errors
-    /// [`Error::EmptyKey`], [`Error::TooLarge`]. After other errors the write may have been applied:
-    /// [`Error::outcome`] reports whether that is known.
+    /// [`Error::EmptyKey`], [`Error::TooLarge`]. After other errors the write may have been
+    /// applied: check [`Error::outcome`].
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -239,8 +251,8 @@ impl Store {
     /// Cancel safe. May read from the disk.
     ///
     /// # Errors
-    /// [`Error::NoLeader`], [`Error::NoQuorum`], [`Error::NotReady`] or [`Error::Timeout`] if the [`ReadConsistency`]
-    /// cannot be met in time; the cause if the replica has stopped.
+    /// [`Error::NoLeader`], [`Error::NoQuorum`], [`Error::NotReady`] or [`Error::Timeout`] if the
+    /// [`ReadConsistency`] cannot be met in time. If the replica has stopped, the cause of that.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -275,7 +287,8 @@ impl Store {
     /// # Ok(()) }
     /// ```
     pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<Deleted, Error> {
-        match self.runtime().run(self.write(Write::Delete { key: key_bytes(key) })).await? {
+        let delete = Write::Delete { key: key_bytes(key) };
+        match self.runtime().run(self.write(delete)).await? {
             WriteResult::Deleted(deleted) => Ok(deleted),
             other => Err(unexpected(&other)),
         }
@@ -337,8 +350,8 @@ impl Store {
         Watch::new(self.clone(), KeyRange::key(key))
     }
 
-    /// Creates a transaction of compares and operations, which takes one round trip. To compute with what it reads, use
-    /// [`transact`](Self::transact).
+    /// Creates a transaction of compares and operations, which takes one round trip. To compute the
+    /// writes from what was read, use [`transact`](Self::transact).
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -380,8 +393,8 @@ impl Store {
     /// Returns a snapshot of the store at `revision`. Waits for the revision on a replica that is
     /// behind.
     ///
-    /// The content of a revision never changes. So a replica that has applied it answers without the
-    /// leader, whatever the read consistency of this handle.
+    /// The content of a revision never changes. So a replica that has applied it answers without
+    /// the leader, whatever the read consistency of this handle.
     ///
     /// Cancel safe.
     ///
@@ -404,8 +417,9 @@ impl Store {
 
     /// Returns the revision that the store had at `time`.
     ///
-    /// The time of a revision is the leader's wall clock when it was proposed, in milliseconds, and the same on every
-    /// replica. Times never decrease. They are information only: no guarantee depends on them.
+    /// The time of a revision is the leader's wall clock when it was proposed, in milliseconds. It
+    /// is the same on every replica, and never decreases. Times are informational: no guarantee
+    /// depends on them.
     ///
     /// Cancel safe.
     ///
@@ -432,22 +446,26 @@ impl Store {
         self.backend.runtime()
     }
 
-    /// Returns a handle for several calls of one operation: without an idempotency key, which is for one write.
-    fn plain(&self) -> Self {
+    /// Returns a handle for the calls that make up a larger operation, such as taking a lock. Its
+    /// reads are linearizable, and it has no idempotency key, because a key covers only one write.
+    fn for_inner_calls(&self) -> Self {
         let consistency = ReadConsistency::Linearizable;
         Self { consistency, idempotency_key: None, ..self.clone() }
     }
 
-    /// Returns a handle for cleaning up, which must work after the caller has lost its permission.
+    /// Returns a handle whose writes skip authorization. Cleanup uses it, because that must work
+    /// even after the caller has lost its permission.
     fn trusted(&self) -> Self {
         let backend = self.backend.trusted().unwrap_or_else(|| self.backend.clone());
         Self { backend, ..self.clone() }
     }
 
+    /// Returns this handle's settings for a read, either of the revision `at` or of the newest one.
     fn reading(&self, at: Option<Revision>) -> Reading {
         Reading { consistency: self.consistency, at, timeout: self.timeout }
     }
 
+    /// Applies a write that has a single step.
     async fn write(&self, write: Write) -> Result<WriteResult, Error> {
         self.write_step(write, 0).await
     }
@@ -457,6 +475,7 @@ impl Store {
         self.send(self.request(write, step)).await
     }
 
+    /// Combines `write` with the settings of this handle.
     fn request(&self, write: Write, step: u32) -> WriteRequest {
         WriteRequest {
             write,
@@ -469,6 +488,7 @@ impl Store {
         }
     }
 
+    /// Passes `request` to the backend, and turns a rejection into an error.
     async fn send(&self, request: WriteRequest) -> Result<WriteResult, Error> {
         match self.backend.write(request).await? {
             WriteResult::Rejected(error) => Err(error),

@@ -18,11 +18,12 @@ pub struct PutRequest<T = Written> {
     state: PutState<T>,
 }
 
-type Applying<T> = BoxFuture<'static, Result<T, Error>>;
+type PutFuture<T> = BoxFuture<'static, Result<T, Error>>;
 
 enum PutState<T> {
-    New(Box<dyn FnOnce(KeyLease) -> Applying<T> + Send>),
-    Running(Applying<T>),
+    /// Not polled yet, so the lease can still change. The function creates the future.
+    New(Box<dyn FnOnce(KeyLease) -> PutFuture<T> + Send>),
+    Running(PutFuture<T>),
     Done,
 }
 
@@ -35,7 +36,8 @@ impl<T> fmt::Debug for PutRequest<T> {
 impl PutRequest {
     pub(super) fn unconditional(store: Store, key: Bytes, value: Bytes) -> Self {
         Self::new(KeyLease::None, move |lease| async move {
-            match store.runtime().run(store.write(Write::Put { key, value, lease })).await? {
+            let put = Write::Put { key, value, lease };
+            match store.runtime().run(store.write(put)).await? {
                 WriteResult::Put(written) => Ok(written),
                 other => Err(unexpected(&other)),
             }
@@ -44,7 +46,8 @@ impl PutRequest {
 }
 
 impl<T> PutRequest<T> {
-    /// Creates a request that calls `apply` with its lease, by default `lease`.
+    /// Creates a request that calls `apply` when it is first polled. `apply` gets the lease that
+    /// the caller has set by then, or else `lease`.
     pub(super) fn new<F>(
         lease: KeyLease,
         apply: impl FnOnce(KeyLease) -> F + Send + 'static,
@@ -52,10 +55,12 @@ impl<T> PutRequest<T> {
     where
         F: Future<Output = Result<T, Error>> + Send + 'static,
     {
-        Self { lease, state: PutState::New(Box::new(|lease| Box::pin(apply(lease)))) }
+        let state = PutState::New(Box::new(|lease| Box::pin(apply(lease))));
+        Self { lease, state }
     }
 
-    /// Attaches the key to `lease`, which removes it when it ends. A later [`Store::put`] without a lease detaches it.
+    /// Attaches the key to `lease`, so that the key is removed when the lease ends. A later
+    /// [`Store::put`] without a lease detaches it.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -90,7 +95,8 @@ impl<T> PutRequest<T> {
     }
 }
 
-/// Returns the milliseconds of a time to live. One that is too large becomes one that is rejected.
+/// Converts a time to live to milliseconds. Saturates, so that an overlong TTL is rejected later
+/// instead of wrapping around.
 pub(super) fn millis(ttl: Duration) -> u64 {
     u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)
 }
@@ -110,6 +116,7 @@ impl<T> Future for PutRequest<T> {
             PutState::Running(running) => running,
             PutState::Done => panic!("a put was polled after completion"),
         };
+
         let polled = running.as_mut().poll(context);
         if polled.is_pending() {
             self.state = PutState::Running(running);

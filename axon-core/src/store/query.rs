@@ -1,8 +1,8 @@
 //! Queries: read a range page by page, as a listing of folders or as a stream, or count its keys.
 //!
 //! All pages of a listing show the same revision. The first page reads with the consistency of the
-//! store's handle, or at a given revision; its cursor carries the revision to the next page. The
-//! content of a revision never changes, so that any replica that has applied it can serve the later
+//! store's handle, or at a given revision, and its cursor carries that revision to the next page.
+//! The content of a revision never changes, so any replica that has applied it can serve the later
 //! pages.
 
 use super::stream::ReadLimits;
@@ -22,10 +22,9 @@ pub const PAGE_BYTES_MAX: usize = 4 << 20;
 
 /// A range of keys, and how to read it. Created by [`Store::prefix`] and [`Store::range`].
 ///
-/// Every read obeys every setting. [`delete`](Query::delete) and [`watch`](Query::watch)
-/// act on the whole range as it is now, so a query has them only until its
-/// first setting, and the query of a [`Snapshot`](super::Snapshot) never has them. These do not
-/// compile:
+/// Every read obeys every setting. [`delete`](Query::delete) and [`watch`](Query::watch) act on the
+/// whole range as it is now. So they are available only on a query without settings, and never on
+/// the query of a [`Snapshot`](super::Snapshot). These do not compile:
 ///
 /// ```compile_fail,E0599
 /// # fn example(store: axon_core::Store) {
@@ -270,6 +269,7 @@ impl<S> Query<S> {
             return store.runtime().run(store.backend.count(store.reading(at), &read)).await;
         }
 
+        // The backend's count knows no limits, but a stream does.
         let mut stream = self.stream().await?;
         let mut count = 0;
         while stream.try_next().await?.is_some() {
@@ -278,11 +278,11 @@ impl<S> Query<S> {
         Ok(Counted { count, revision: stream.revision() })
     }
 
-    /// Lists the range as a folder: keys with a `delimiter` after the range's prefix are grouped into
-    /// children. The range must be a prefix, or all keys.
+    /// Lists the range as a folder: keys with a `delimiter` after the range's prefix are grouped
+    /// into children. The range must be a prefix, or all keys.
     ///
     /// The limit counts items and children together. Each child's keys are counted up to
-    /// [`Child::COUNT_MAX`], so that a page of many large children is slow.
+    /// [`Child::COUNT_MAX`], so a page of many large children is slow.
     ///
     /// Cancel safe.
     ///
@@ -298,7 +298,8 @@ impl<S> Query<S> {
     /// }
     /// let listing = store.prefix("etc/").list("/").await?;
     /// assert_eq!(listing.items[0].key, "etc/hosts");
-    /// assert_eq!((&listing.children[0].prefix[..], listing.children[0].count), (&b"etc/ssh/"[..], 2));
+    /// let ssh = &listing.children[0];
+    /// assert_eq!((&ssh.prefix[..], ssh.count), (&b"etc/ssh/"[..], 2));
     /// # Ok(()) }
     /// ```
     pub async fn list(self, delimiter: impl AsRef<[u8]>) -> Result<Listing, Error> {
@@ -314,7 +315,8 @@ impl<S> Query<S> {
     /// Streams the key-values at one revision, in bounded memory. With a
     /// [`cursor`](Self::cursor), it returns the key-values after it.
     ///
-    /// The stream holds a view of the store until it is dropped, as a [`Snapshot`](super::Snapshot) does.
+    /// Like a [`Snapshot`](super::Snapshot), the stream holds a view of the store until it is
+    /// dropped.
     ///
     /// Cancel safe.
     ///
@@ -340,9 +342,11 @@ impl<S> Query<S> {
     pub async fn stream(self) -> Result<KeyValueStream, Error> {
         let Self { store, at, read, limits, .. } = self;
         let opening = store.backend.clone().stream(store.reading(at), read);
-        Ok(store.runtime().run(opening).await?.limited(limits))
+        let stream = store.runtime().run(opening).await?;
+        Ok(stream.limited(limits))
     }
 
+    /// Reads a page, which is grouped by `delimiter` unless that is empty.
     async fn read_listing(self, delimiter: Bytes) -> Result<Listing, Error> {
         let Self { store, at, mut read, limits, .. } = self;
         read.limit = limits.items.unwrap_or(LIMIT_DEFAULT);

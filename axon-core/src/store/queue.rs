@@ -1,15 +1,18 @@
-//! Fair queues, of which locks and elections are made.
+//! Fair queues, from which locks and elections are built.
 //!
-//! * A place in the queue `NAME` is a key `NAME/LEASE` that is attached to that lease. etcd's clients write the
-//!   same keys, so that they can share locks and elections with this library.
-//! * A lease of the caller may have several places, `NAME/LEASE-RANDOM`, so that each guard excludes all others.
-//! * Places are ordered by the revisions that created them: their tokens. The first one holds the lock, or leads.
-//!   So every next holder has a higher token.
+//! * A *place* in the queue `NAME` is a key `NAME/LEASE` that is attached to that lease. etcd's
+//!   clients write the same keys, so they can share locks and elections with this library.
+//! * A lease that the caller provides may have several places, `NAME/LEASE-RANDOM`, so that each
+//!   guard excludes all others. Reentrant requests, such as those of etcd's API, have no suffix.
+//! * Places are ordered by the revisions that created them, and the first one holds the lock or
+//!   leads. That revision is the place's fencing token: it is higher for each new holder, and a
+//!   transaction that compares it fails once the lock is lost.
 //! * A place ends with its lease, or when its key is deleted or detached from that lease.
-//! * A queue is read from an index, so the data below its name costs nothing.
-//! * Values are read only for those who ask for them, so that large ones do not hinder the queue.
+//! * A waiter watches only the place before its own, so a release wakes one waiter.
+//! * A queue is read from an index (`machine/places.rs`), so data below its name costs nothing.
+//! * Values are read only for those who ask for them, so large ones do not slow the queue down.
 
-use super::{Lease, OpResult, PAGE_BYTES_MAX, Page, Store, Transaction, TxnRequest};
+use super::{Lease, OpResult, PAGE_BYTES_MAX, Page, Store, Transaction, TxnRequest, TxnResult};
 use crate::error::{Error, ErrorOutcome, check_len};
 use crate::runtime;
 use crate::txn::{Compare, KeyLease, Op, Relation, Target};
@@ -20,16 +23,16 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The time to live of the lease of a place, by default.
+/// The default time to live of the lease of a place.
 pub(super) const TTL_DEFAULT: Duration = Duration::from_secs(10);
-/// Values that are read at once.
+/// How many values are read concurrently.
 const CONCURRENT_VALUES: usize = 4;
 /// The pause after a read that failed, for example because there is no leader.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-/// The pause after a write that was refused.
+/// The pause after a write that was rejected, for example for lack of a permission.
 const DENIED_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Returns the places of the queue `name` without their values, first come first.
+/// Returns the places of the queue `name` without their values, oldest first.
 ///
 /// The token of a place is its `create_revision`.
 pub(super) async fn places(store: &Store, name: &Bytes) -> Result<Page, Error> {
@@ -47,25 +50,32 @@ pub(super) async fn places_with_values(
     let mut found = Vec::new();
     let mut bytes = 0;
     while let Some(place) = reads.try_next().await? {
-        bytes += place.as_ref().map_or(0, |place| place.key.len() + place.value.len());
+        bytes += place.as_ref().map_or(0, KeyValue::size);
         check_len("queue", bytes, PAGE_BYTES_MAX)?;
         found.extend(place);
     }
     Ok(found)
 }
 
-/// Returns the first place of the queue `name` with its value, and a revision at which it was the
-/// first one.
-pub(super) async fn first_place(
-    store: &Store,
-    name: &Bytes,
-) -> Result<(Revision, Option<KeyValue>), Error> {
+/// The head of a queue.
+pub(super) struct QueueHead {
+    /// The first place, with its value; `None` if the queue is empty.
+    pub(super) place: Option<KeyValue>,
+    /// A revision at which that was the head.
+    pub(super) revision: Revision,
+}
+
+/// Reads the head of the queue `name`.
+pub(super) async fn head(store: &Store, name: &Bytes) -> Result<QueueHead, Error> {
     loop {
         let Page { items, revision, .. } = places(store, name).await?;
-        let Some(first) = items.into_iter().next() else { return Ok((revision, None)) };
+        let Some(first) = items.into_iter().next() else {
+            return Ok(QueueHead { place: None, revision });
+        };
 
+        // If the place has ended between the two reads, another one is the head by now.
         if let Some(first) = with_value(store, first).await? {
-            return Ok((revision, Some(first)));
+            return Ok(QueueHead { place: Some(first), revision });
         }
     }
 }
@@ -76,7 +86,7 @@ async fn with_value(store: &Store, place: KeyValue) -> Result<Option<KeyValue>, 
     Ok(stored.filter(|stored| stored.create_revision == place.create_revision))
 }
 
-/// How a place is entered.
+/// The settings with which a lock or an election enters its queue.
 #[derive(Debug, Clone)]
 pub(super) struct QueueRequest {
     pub(super) store: Store,
@@ -91,7 +101,7 @@ pub(super) struct QueueRequest {
 impl QueueRequest {
     pub(super) fn new(store: &Store, name: impl AsRef<[u8]>) -> Self {
         Self {
-            store: store.plain(),
+            store: store.for_inner_calls(),
             name: key_bytes(name),
             ttl: TTL_DEFAULT,
             lease: None,
@@ -99,8 +109,13 @@ impl QueueRequest {
         }
     }
 
-    /// Enters the queue, and waits until the place is the first one. After `wait` it leaves again.
-    pub(super) async fn first(self, value: Bytes, wait: Option<Duration>) -> Result<Place, Error> {
+    /// Enters the queue, and waits until the place is the first one. Leaves again if that takes
+    /// longer than `wait`.
+    pub(super) async fn acquire(
+        self,
+        value: Bytes,
+        wait: Option<Duration>,
+    ) -> Result<Place, Error> {
         let runtime = self.store.runtime().clone();
         runtime.run(self.enter_and_wait(value, wait)).await
     }
@@ -109,37 +124,43 @@ impl QueueRequest {
         let deadline = wait.map(|wait| runtime::now() + wait);
         let mut place = self.enter(value).await?;
 
-        match place.wait(deadline).await {
+        match place.wait_until_first(deadline).await {
             Ok(()) => {
-                place.remove_if = Some(place.exists());
+                // A holder releases its place even if the key was stored again meanwhile.
+                place.remove_if = Some(place.compare_token());
                 Ok(place)
             }
             Err(error) => {
-                // Before it returns, because the caller may look at the queue next. If this fails,
-                // it goes on in the background.
+                // Leave before returning, because the caller may look at the queue next. If this
+                // fails, dropping the place continues in the background.
                 let _ = place.leave().await;
                 Err(error)
             }
         }
     }
 
-    /// Enters the queue at its end. If the request is reentrant, a lease that has a place keeps it, and gets the new value.
+    /// Enters the queue at its end. A reentrant request whose lease already has a place keeps that
+    /// place, and only stores the new value.
     async fn enter(self, value: Bytes) -> Result<Place, Error> {
         let Self { store, name, ttl, lease, reentrant } = self;
         if name.is_empty() {
             return Err(Error::EmptyKey);
         }
 
-        let suffix = (lease.is_some() && !reentrant).then(|| runtime::random_u128() as u64);
+        let needs_suffix = lease.is_some() && !reentrant;
+        let suffix = if needs_suffix { Some(runtime::random_u128() as u64) } else { None };
+
+        // Check the key's length before a lease is granted, assuming the longest id.
         store.check_key(&LeaseId(i64::MAX as u64).place_in(&name, suffix))?;
+
         let lease = match lease {
             Some(lease) => lease,
-            // Its guard must be able to revoke it, even after the caller has lost its rights.
+            // The guard must be able to revoke the lease after the caller has lost its permissions.
             None => store.trusted().lease(ttl).await?,
         };
 
-        // The place exists before the write: if that is cancelled or fails, dropping it removes the
-        // key. A reentrant place may belong to an earlier request, and stays.
+        // Create the `Place` before the write, so that dropping it removes the key if the write is
+        // cancelled or fails. A reentrant key may belong to an earlier request, and must stay.
         let key = lease.id().place_in(&name, suffix);
         let mut place = Place {
             store,
@@ -148,33 +169,23 @@ impl QueueRequest {
             token: Revision(0),
             lease,
             remove_if: None,
-            left: reentrant,
+            removes_on_drop: !reentrant,
         };
 
-        let put = Op::put_leased(key.clone(), value, place.lease.id());
-        let done = loop {
-            // A key that was detached from the lease must not get its old token back.
-            let is_detached = [Compare::present(&key), place.compare_lease(Relation::NotEqual)];
-            let txn = place.store.txn().when(is_detached).then([Op::delete(&key)]);
-
-            let done = txn.or_else([Op::get(&key), put.clone()]).commit().await?;
-            if !done.succeeded {
-                break done;
-            }
-        };
-        place.token = match done.results.first() {
+        let stored = place.store_key(value).await?;
+        place.token = match stored.results.first() {
             Some(OpResult::Get(Some(earlier))) => earlier.create_revision,
-            _ => done.revision,
+            _ => stored.revision,
         };
 
-        // If a reentrant request gives up, a retry may take its place and get the lock. That put
-        // keeps this request from removing the key, however late that happens.
+        // If a reentrant request gives up, a retry may take over its place and get the lock. The
+        // retry's put then keeps this request from removing the key, however late it tries.
         place.remove_if = Some(if reentrant {
-            Compare::mod_revision(key, Relation::Equal, done.revision)
+            Compare::mod_revision(key, Relation::Equal, stored.revision)
         } else {
-            place.exists()
+            place.compare_token()
         });
-        place.left = false;
+        place.removes_on_drop = true;
         Ok(place)
     }
 }
@@ -190,16 +201,36 @@ pub(super) struct Place {
     pub(super) lease: Lease,
     /// The condition under which leaving removes the key.
     remove_if: Option<Compare>,
-    left: bool,
+    /// Whether dropping the place must still remove its key.
+    removes_on_drop: bool,
 }
 
 impl Place {
-    /// Waits until it is the first one.
+    /// Stores the key of the place. The first result is the version that the key had before.
+    async fn store_key(&self, value: Bytes) -> Result<TxnResult, Error> {
+        let key = &self.key;
+        let put = Op::put_leased(key.clone(), value, self.lease.id());
+
+        loop {
+            // A key that was detached from the lease must not get its old token back. Delete it
+            // first, so that the next round creates it anew.
+            let is_detached = [Compare::present(key), self.compare_lease(Relation::NotEqual)];
+            let txn = self.store.txn().when(is_detached).then([Op::delete(key)]);
+            let done = txn.or_else([Op::get(key), put.clone()]).commit().await?;
+
+            let was_detached = done.succeeded;
+            if !was_detached {
+                return Ok(done);
+            }
+        }
+    }
+
+    /// Waits until the place is the first one in its queue.
     ///
     /// # Errors
     /// [`Error::Held`] at the deadline; [`Error::LeaseNotFound`] once the place is lost. If the
     /// queue cannot be read at either moment, the error of that read.
-    async fn wait(&self, deadline: Option<Instant>) -> Result<(), Error> {
+    async fn wait_until_first(&self, deadline: Option<Instant>) -> Result<(), Error> {
         let time_left = || deadline.map_or(Duration::MAX, |at| at - runtime::now());
         let may_wait = || !time_left().is_zero() && !self.lease.is_lost();
 
@@ -212,9 +243,9 @@ impl Place {
                 read => read?,
             };
 
-            let mine = match places.iter().position(|place| self.is(place)) {
+            let mine = match places.iter().position(|place| self.matches(place)) {
                 Some(mine) if !self.lease.is_lost() => mine,
-                // The lease exists, but could not be confirmed in time.
+                // The foreign lease still exists, but its handle could not confirm that in time.
                 Some(_) if self.lease.is_foreign() => {
                     return Err(Error::Timeout {
                         waited: self.store.timeout,
@@ -231,7 +262,7 @@ impl Place {
                 return Err(Error::Held { lease, token: holder.create_revision });
             }
 
-            // Otherwise each of those who wait would keep the whole queue in memory.
+            // Free the queue, or each waiter would keep a copy of it in memory.
             let predecessor = places[before].key.clone();
             drop(places);
 
@@ -240,8 +271,8 @@ impl Place {
                 biased;
                 () = self.lease.lost() => {}
                 () = tokio::time::sleep(time_left()) => {}
-                gone = ended(&self.store, &predecessor, revision.next()) => {
-                    if gone.is_err() {
+                watched = watch_for_end(&self.store, &predecessor, revision.next()) => {
+                    if watched.is_err() {
                         tokio::time::sleep(RETRY_INTERVAL).await;
                     }
                 }
@@ -250,13 +281,19 @@ impl Place {
     }
 
     /// Reports whether `stored` is this place, and not a later one with the same key.
-    fn is(&self, stored: &KeyValue) -> bool {
+    fn matches(&self, stored: &KeyValue) -> bool {
         stored.key == self.key && stored.create_revision == self.token && stored.is_place()
     }
 
-    /// Returns a transaction that is applied only while the place exists. Otherwise its `or_else` is applied.
+    /// Returns a transaction that is applied only while the place exists. Otherwise its `or_else`
+    /// is applied.
     pub(super) fn txn(&self) -> TxnRequest {
-        self.store.txn().when([self.exists(), self.compare_lease(Relation::Equal)])
+        self.store.txn().when([self.compare_token(), self.compare_lease(Relation::Equal)])
+    }
+
+    /// Returns a compare that holds while the stored key has the token of this place.
+    fn compare_token(&self) -> Compare {
+        Compare::create_revision(self.key.clone(), Relation::Equal, self.token)
     }
 
     /// Compares the lease of the stored key with that of this place.
@@ -267,28 +304,26 @@ impl Place {
     /// Lets `transaction` commit only while the place exists.
     pub(super) async fn fence(&self, transaction: &Transaction) -> Result<(), Error> {
         match transaction.get(&self.key).await? {
-            Some(place) if self.is(&place) => Ok(()),
+            Some(place) if self.matches(&place) => Ok(()),
             _ => Err(Error::NotHeld { token: self.token }),
         }
-    }
-
-    fn exists(&self) -> Compare {
-        Compare::create_revision(self.key.clone(), Relation::Equal, self.token)
     }
 
     /// Changes the value of the place.
     pub(super) async fn set_value(&self, value: Bytes) -> Result<Revision, Error> {
         let put = Op::put_leased(self.key.clone(), value, self.lease.id());
         let done = self.txn().then([put]).commit().await?;
-        let lost = Error::LeaseNotFound { lease: self.lease.id() };
-        if done.succeeded { Ok(done.revision) } else { Err(lost) }
+        if !done.succeeded {
+            return Err(Error::LeaseNotFound { lease: self.lease.id() });
+        }
+        Ok(done.revision)
     }
 
     /// Waits until the place is lost.
     pub(super) async fn lost(&self) {
         let removed = async {
             // After an error, or when the history is compacted, the watch starts again.
-            while !matches!(self.is_removed().await, Ok(true)) {
+            while !matches!(self.watch_for_removal().await, Ok(WatchEnd::PlaceEnded)) {
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
         };
@@ -301,14 +336,15 @@ impl Place {
         self.store.runtime().run(lost).await;
     }
 
-    /// Waits until the place may have ended, and reports whether it has.
-    async fn is_removed(&self) -> Result<bool, Error> {
+    /// Waits until the place has ended, or may have.
+    async fn watch_for_removal(&self) -> Result<WatchEnd, Error> {
         // A page has the revision too, and unlike a snapshot it pins nothing during the wait.
         let page = self.store.range(KeyRange::key(&self.key)).keys_only().page().await?;
-        if !page.items.iter().any(|stored| self.is(stored)) {
-            return Ok(true);
+        if !page.items.iter().any(|stored| self.matches(stored)) {
+            return Ok(WatchEnd::PlaceEnded);
         }
-        ended(&self.store, &self.key, page.revision.next()).await
+
+        watch_for_end(&self.store, &self.key, page.revision.next()).await
     }
 
     /// Reports whether the lease must outlive the place, because others may have keys attached to
@@ -324,86 +360,119 @@ impl Place {
         } else {
             self.lease.clone().revoke().await?;
         }
-        self.left = true;
+        self.removes_on_drop = false;
         Ok(())
     }
 
-    /// Keeps the place when this is dropped: somebody else keeps its lease alive from here on.
+    /// Keeps the place when this is dropped. Somebody else must keep its lease alive from then on.
     pub(super) fn detach(mut self) -> LeaseId {
-        self.left = true;
+        self.removes_on_drop = false;
         self.lease.clone().detach()
     }
 }
 
 impl Drop for Place {
     fn drop(&mut self) {
-        // A lease of its own is revoked now, which removes the key.
-        if self.left || !self.lease_stays() {
+        // A lease that only this place uses is dropped with it. That revokes the lease, which
+        // removes the key.
+        if !self.removes_on_drop || !self.lease_stays() {
             return;
         }
 
         let condition = self.remove_if.take();
-        let removing =
-            remove_for_good(self.store.clone(), self.key.clone(), condition, self.lease.clone());
+        let removing = remove_with_retries(
+            self.store.clone(),
+            self.key.clone(),
+            condition,
+            self.lease.clone(),
+        );
         drop(self.store.runtime().spawn(removing));
     }
 }
 
-/// Removes a place, which would block its queue for as long as `lease` is kept alive.
-async fn remove_for_good(store: Store, key: Bytes, condition: Option<Compare>, lease: Lease) {
+/// Removes a dropped place, which would otherwise block its queue for as long as `lease` lives.
+async fn remove_with_retries(store: Store, key: Bytes, condition: Option<Compare>, lease: Lease) {
     let begun = runtime::now();
 
     while let Err(error) = remove(&store, &key, condition.clone()).await {
-        let may_pass = error.is_retryable();
-        let is_pointless = if lease.is_foreign() { !may_pass } else { lease.is_lost() };
-        if is_pointless {
+        // This process stops renewing a lost lease of its own, so the key expires with it. A
+        // foreign lease may live on, so only a permanent error ends the retries.
+        let is_transient = error.is_retryable();
+        let gives_up = if lease.is_foreign() { !is_transient } else { lease.is_lost() };
+        if gives_up {
             return;
         }
 
-        // A missing permission may come back as well. If not, only the end of the lease helps.
-        if !may_pass && begun.elapsed() > lease.ttl() {
-            return lease.abandon();
+        // A missing permission may be granted again. If it is not, let the lease expire.
+        if !is_transient && begun.elapsed() > lease.ttl() {
+            lease.abandon();
+            return;
         }
-        tokio::time::sleep(if may_pass { RETRY_INTERVAL } else { DENIED_INTERVAL }).await;
+
+        let pause = if is_transient { RETRY_INTERVAL } else { DENIED_INTERVAL };
+        tokio::time::sleep(pause).await;
     }
 }
 
-/// Gives the place with `token` a new value, whoever has it; `None` removes it.
-pub(super) async fn change(
+/// Deletes the `key` of a place if `condition` holds.
+async fn remove(store: &Store, key: &Bytes, condition: Option<Compare>) -> Result<(), Error> {
+    store.trusted().txn().when(condition).then([Op::delete(key)]).commit().await?;
+    Ok(())
+}
+
+/// What [`edit_place`] does.
+pub(super) enum PlaceEdit {
+    SetValue(Bytes),
+    Remove,
+}
+
+/// Changes or removes the place with `token` in the queue `name`, whoever has that place.
+pub(super) async fn edit_place(
     store: &Store,
     name: &Bytes,
     token: Revision,
-    value: Option<Bytes>,
+    edit: PlaceEdit,
 ) -> Result<Revision, Error> {
     let places = places(store, name).await?.items;
     let place = places.into_iter().find(|place| place.create_revision == token);
     let key = place.ok_or(Error::NotHeld { token })?.key;
-    let op = match value {
-        None => Op::delete(key.clone()),
-        value => Op::PutLeased { key: key.clone(), value, lease: KeyLease::Keep },
+
+    let op = match edit {
+        PlaceEdit::SetValue(value) => {
+            Op::PutLeased { key: key.clone(), value: Some(value), lease: KeyLease::Keep }
+        }
+        PlaceEdit::Remove => Op::delete(key.clone()),
     };
-    let mine = Compare::create_revision(key, Relation::Equal, token);
-    let done = store.txn().when([mine]).then([op]).commit().await?;
-    if done.succeeded { Ok(done.revision) } else { Err(Error::NotHeld { token }) }
+
+    // The place may have ended since it was read.
+    let has_token = Compare::create_revision(key, Relation::Equal, token);
+    let done = store.txn().when([has_token]).then([op]).commit().await?;
+    if !done.succeeded {
+        return Err(Error::NotHeld { token });
+    }
+    Ok(done.revision)
 }
 
-async fn remove(store: &Store, key: &Bytes, condition: Option<Compare>) -> Result<(), Error> {
-    store.trusted().txn().when(condition).then([Op::delete(key)]).commit().await.map(drop)
+/// Why the watch of a place has returned.
+enum WatchEnd {
+    /// The key was deleted, or detached from its lease.
+    PlaceEnded,
+    /// The watch has missed changes, so the place may or may not exist.
+    MissedChanges,
 }
 
-/// Waits until the place `key` ends at `from` or later. Returns `false` if that is not certain, because the history
-/// was compacted meanwhile.
-async fn ended(store: &Store, key: &Bytes, from: Revision) -> Result<bool, Error> {
+/// Waits until the place `key` ends at the revision `from` or later.
+async fn watch_for_end(store: &Store, key: &Bytes, from: Revision) -> Result<WatchEnd, Error> {
     let mut events = store.watch(key.clone()).from(from).start().await?;
     while let Some(event) = events.next().await {
         match event? {
             WatchEvent::Batch { changes, .. } => {
                 if !changes.iter().all(WatchChange::stores_place) {
-                    return Ok(true);
+                    return Ok(WatchEnd::PlaceEnded);
                 }
             }
             WatchEvent::Progress(_) => {}
-            WatchEvent::Resync { .. } => return Ok(false),
+            WatchEvent::Resync { .. } => return Ok(WatchEnd::MissedChanges),
         }
     }
     Err(Error::ShutDown)

@@ -1,6 +1,6 @@
 //! Snapshots: consistent reads of the current or an earlier revision.
 
-use super::{Query, Store};
+use super::{Query, Reading, Store};
 use crate::error::Error;
 use crate::types::{KeyRange, KeyValue, Revision, key_bytes};
 use std::sync::Arc;
@@ -8,11 +8,12 @@ use std::time::SystemTime;
 
 /// The store at one revision. Created by [`Store::snapshot`] and [`Store::snapshot_at`].
 ///
-/// That of a replica holds memory and disk space until it is dropped, and compaction does not affect it. That of a
-/// client holds nothing: its reads fail with [`Error::Compacted`] once the revision has left the history.
+/// A replica's snapshot holds memory and disk space until it is dropped, and compaction does not
+/// affect it. A client's snapshot holds nothing: its reads fail with [`Error::Compacted`] once the
+/// revision has left the history.
 #[derive(Debug, Clone)]
 pub struct Snapshot {
-    /// Its backend is pinned.
+    /// A handle whose backend is pinned to `revision`.
     store: Store,
     revision: Revision,
 }
@@ -54,9 +55,9 @@ impl Snapshot {
     /// # Errors
     /// As [`Store::get`].
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<KeyValue>, Error> {
-        let (store, key) = (&self.store, key.as_ref());
-        store.check_key(key)?;
-        store.runtime().run(store.backend.get(store.reading(Some(self.revision)), key)).await
+        let key = key.as_ref();
+        self.store.check_key(key)?;
+        self.store.runtime().run(self.store.backend.get(self.reading(), key)).await
     }
 
     /// Creates a query that reads the keys of the snapshot that start with `prefix`.
@@ -69,11 +70,11 @@ impl Snapshot {
         self.store.range(range).at(self.revision)
     }
 
-    /// Reads the versions of `key` that are older than `below` (all of them when `None`), newest first,
-    /// at most `limit` of them.
+    /// Reads up to `limit` versions of `key`, newest first. With `below`, reads only the versions
+    /// that are older than that revision.
     ///
-    /// The history has the versions since the compacted revision, and the one that was current there. A
-    /// snapshot of an earlier revision has no later versions.
+    /// The history has the versions since the compacted revision, and the one that was current at
+    /// that revision. A snapshot never returns versions that are newer than itself.
     ///
     /// Cancel safe.
     ///
@@ -97,21 +98,33 @@ impl Snapshot {
         below: Option<Revision>,
         limit: usize,
     ) -> Result<Vec<KeyVersion>, Error> {
-        let (store, key, later) = (&self.store, key_bytes(key), self.revision.next());
-        store.check_key(&key)?;
-        let below = below.map_or(later, |below| below.min(later));
-        let reading = store.reading(Some(self.revision));
-        store.runtime().run(store.backend.history(reading, key, below, limit)).await
+        let key = key_bytes(key);
+        self.store.check_key(&key)?;
+
+        let below = history_end(self.revision, below);
+        let history = self.store.backend.history(self.reading(), key, below, limit);
+        self.store.runtime().run(history).await
     }
 
-    /// Returns [when](Store::revision_at) its revision was made; `None` for that of a new, empty store.
+    /// Returns [when](Store::revision_at) the snapshot's revision was made, or `None` for the first
+    /// revision of a new store.
     ///
     /// Cancel safe.
     ///
     /// # Errors
     /// As [`Store::get`].
     pub async fn time(&self) -> Result<Option<SystemTime>, Error> {
-        let store = &self.store;
-        store.runtime().run(store.backend.time(store.reading(Some(self.revision)))).await
+        self.store.runtime().run(self.store.backend.time(self.reading())).await
     }
+
+    fn reading(&self) -> Reading {
+        self.store.reading(Some(self.revision))
+    }
+}
+
+/// Returns the revision before which a key's history is read: `below`, unless that would include
+/// versions that are newer than the `snapshot`.
+pub(crate) fn history_end(snapshot: Revision, below: Option<Revision>) -> Revision {
+    let end = snapshot.next();
+    below.map_or(end, |below| below.min(end))
 }

@@ -15,7 +15,7 @@ use std::task::{Context, Poll};
 pub struct KeyValueStream {
     revision: Revision,
     key_values: BoxStream<'static, Result<KeyValue, Error>>,
-    /// Dropped last: the key-values are read on it.
+    /// Declared last, so that it outlives the reads that run on it.
     runtime: TaskRuntime,
 }
 
@@ -50,10 +50,11 @@ impl KeyValueStream {
         }
 
         if let Some(bytes_max) = limits.bytes {
+            // As in a page, the first key-value is returned whatever its size.
             let mut bytes = 0;
             let fits = move |item: &KeyValue| {
                 let is_first = bytes == 0;
-                bytes += item.key.len() + item.value.len();
+                bytes += item.size();
                 future::ok(is_first || bytes <= bytes_max)
             };
             self.key_values = self.key_values.try_take_while(fits).boxed();

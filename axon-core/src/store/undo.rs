@@ -1,14 +1,15 @@
 //! Undo: restores keys to what they were before some of their changes.
 //!
-//! A plan is made from the history, and has no values. It is applied in transactions, which check each key again:
-//! a change that was not selected is never overwritten.
+//! The backend makes a plan from the history (`local/undo.rs`). A plan names keys and revisions,
+//! but has no values. It is applied in transactions that check each key again, so a change that was
+//! not selected is never overwritten.
 //!
 //! Keys that a selected revision has changed together form a group, with all keys that are linked
 //! to them in the same way. A group is restored in one transaction or not at all, so no revision is
 //! undone in part.
 
-use super::transact::Committed;
-use super::{Store, Transaction};
+use super::optimistic::Committed;
+use super::{Store, Transacted, Transaction};
 use crate::error::Error;
 use crate::txn::{KeyLease, OPERATIONS_MAX};
 use crate::types::{KeyRange, KeyValue, LeaseId, Limits, Revision};
@@ -18,9 +19,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-/// The most memory for the keys of one undo, in bytes. Each key counts 100 bytes more than its length.
+/// The most memory for the keys of one undo, in bytes. Each key counts as 100 bytes more than its
+/// length.
 pub const UNDO_BYTES_MAX: usize = 32 << 20;
-/// The keys that are read at once.
+/// How many keys are read concurrently.
 const CONCURRENT_KEYS: usize = 32;
 /// Bytes of keys and values that one transaction restores, unless a single key has more.
 const STEP_BYTES_MAX: usize = Limits::COMMAND_BYTES_MAX / 2;
@@ -36,6 +38,7 @@ pub struct Undo {
     pub(crate) is_partial: bool,
 }
 
+/// Where the selected changes begin.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Start {
     Revision(Revision),
@@ -57,8 +60,8 @@ impl Undo {
         Self { start, until: None, range: KeyRange::all(), user: None, is_partial: false }
     }
 
-    /// Ends the selection with `revision`. With the [`revision`](UndoPlan::revision) of a plan, it selects the changes of
-    /// that plan again.
+    /// Ends the selection with `revision`. Pass the [`revision`](UndoPlan::revision) of a plan to
+    /// select the changes of that plan again.
     pub fn until(self, revision: Revision) -> Self {
         Self { until: Some(revision), ..self }
     }
@@ -89,12 +92,19 @@ impl From<Revision> for Undo {
 #[derive(Debug, Clone)]
 pub struct UndoPlan {
     store: Store,
-    /// The revision at which it was planned; once it is applied, the revision after that.
+    /// The revision at which the plan was made. Once it is applied, the revision after that.
     pub revision: Revision,
     /// The keys to restore, in key order. Remove those that should stay as they are.
     pub restore: Vec<Restore>,
     /// The keys that are not restored, in key order.
     pub skipped: Vec<Skipped>,
+}
+
+/// The fields of an [`UndoPlan`], as a backend returns them.
+pub(crate) struct PlannedUndo {
+    pub(crate) revision: Revision,
+    pub(crate) restore: Vec<Restore>,
+    pub(crate) skipped: Vec<Skipped>,
 }
 
 /// A key that an undo restores.
@@ -103,11 +113,11 @@ pub struct UndoPlan {
 pub struct Restore {
     /// The key.
     pub key: Bytes,
-    /// It gets the value and the lease that it had [at this revision](Store::snapshot_at).
+    /// The key gets the value and the lease that it had [at this revision](Store::snapshot_at).
     pub to: Revision,
-    /// Whether it was absent then, and is deleted.
+    /// Whether the key was absent then, and is therefore deleted.
     pub deletes: bool,
-    /// The lease that it is attached to again, if that is not the one that it has.
+    /// The lease that the key is attached to again, if that differs from its current one.
     pub attaches: Option<LeaseId>,
     /// Bytes of the key and the value.
     pub(crate) bytes: usize,
@@ -148,22 +158,23 @@ pub enum SkipReason {
 }
 
 impl Store {
-    /// Plans to take back a revision, or other [changes](Undo) in the history. Changes nothing: inspect the plan, and
-    /// [`apply`](UndoPlan::apply) it.
+    /// Plans to take back a revision, or other [changes](Undo) in the history. This changes
+    /// nothing: inspect the plan, and [`apply`](UndoPlan::apply) it.
     ///
     /// A key is restored to what it was before the selected changes. If a change that is not
     /// selected lies between them, it is restored to that one; if such a change came last, the key
     /// is skipped. A key that has its old value already is not in the plan.
     ///
-    /// What the selection has of a revision is undone whole or not at all, unless it is
-    /// [`partial`](Undo::partial). Only locks, and values whose lease has ended, stay as they are
-    /// without holding up the rest.
+    /// The selected changes of a revision are undone together or not at all, unless the undo is
+    /// [`partial`](Undo::partial). The exceptions are locks, and values whose lease has ended: they
+    /// stay as they are, and the rest is undone.
     ///
     /// Cancel safe.
     ///
     /// # Errors
-    /// [`Error::Compacted`] if the state before the changes is compacted; [`Error::FutureRevision`]; [`Error::TooMany`]
-    /// beyond [`UNDO_BYTES_MAX`]; and as [`get`](Self::get).
+    /// [`Error::Compacted`] if the state before the changes is compacted;
+    /// [`Error::FutureRevision`]; [`Error::TooMany`] beyond [`UNDO_BYTES_MAX`]; and as
+    /// [`get`](Self::get).
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -179,39 +190,39 @@ impl Store {
     /// # Ok(()) }
     /// ```
     pub async fn undo(&self, changes: impl Into<Undo>) -> Result<UndoPlan, Error> {
-        let store = self.plain();
+        let store = self.for_inner_calls();
         let planning = store.backend.plan_undo(store.reading(None), changes.into());
-        let (revision, restore, skipped) = self.runtime().run(planning).await?;
+        let PlannedUndo { revision, restore, skipped } = self.runtime().run(planning).await?;
         Ok(UndoPlan { store, revision, restore, skipped })
     }
 }
 
 impl UndoPlan {
     /// Restores the keys, and returns what was done. Keys that have changed since the plan was made
-    /// are skipped as well, with those that are [linked](SkipReason::Linked) to them.
+    /// are skipped as well, together with those that are [linked](SkipReason::Linked) to them.
     ///
     /// Up to 512 keys and 8 MiB are restored under one revision; a larger plan takes several, with
     /// linked keys in the same one. An undo is a write like any other, and can be undone.
     ///
-    /// Not cancel safe: if the future is dropped, some keys may be restored. Another undo of the same changes restores
-    /// the rest.
+    /// Not cancel safe: if the future is dropped, some keys may be restored. Another undo of the
+    /// same changes restores the rest.
     ///
     /// # Errors
-    /// [`Error::Compacted`] if the old values have left the history; and as [`Store::transact`]. After the first
-    /// step, [`Error::PartlyApplied`].
+    /// [`Error::Compacted`] if the old values have left the history; and as [`Store::transact`].
+    /// After the first step, [`Error::PartlyApplied`].
     pub async fn apply(self) -> Result<Self, Error> {
         let Self { store, revision: planned, restore, skipped } = self;
         let mut done = Self { store, revision: planned, restore: Vec::new(), skipped };
 
         for step in steps(restore) {
             let body = async |tx: &Transaction| restore_all(tx, &step, planned).await;
-            let (revision, reasons) =
-                match done.store.run_transaction(b"", body, |_| Ok(Vec::new())).await {
-                    Ok(Committed::Now(revision, reasons)) => (revision, reasons),
-                    Ok(Committed::Earlier(..)) => unreachable!("an undo has no idempotency key"),
-                    Err(error) if done.restore.is_empty() => return Err(error),
-                    Err(error) => return Err(error.after_step(done.revision)),
-                };
+            let committed = done.store.run_transaction(b"", body, |_| Ok(Vec::new())).await;
+            let Transacted { result: reasons, revision } = match committed {
+                Ok(Committed::Now(transacted)) => transacted,
+                Ok(Committed::Earlier(_)) => unreachable!("an undo has no idempotency key"),
+                Err(error) if done.restore.is_empty() => return Err(error),
+                Err(error) => return Err(error.after_step(done.revision)),
+            };
 
             done.revision = revision;
             for (restore, reason) in step.into_iter().zip(reasons) {
@@ -242,6 +253,14 @@ impl StepSize {
         self.bytes += restore.bytes + restore.key.len();
     }
 
+    fn with_group(mut self, group: &[Restore]) -> Self {
+        for restore in group {
+            self.add(restore);
+        }
+        self
+    }
+
+    /// Reports whether one transaction can restore this much. A single key always fits.
     pub(crate) fn fits(self) -> bool {
         self.keys <= 1 || (self.keys <= OPERATIONS_MAX && self.bytes <= STEP_BYTES_MAX)
     }
@@ -254,21 +273,14 @@ fn steps(keys: Vec<Restore>) -> Vec<Vec<Restore>> {
         groups.entry(restore.group).or_default().push(restore);
     }
 
-    let with = |mut size: StepSize, group: &[Restore]| {
-        for restore in group {
-            size.add(restore);
-        }
-        size
-    };
-
     let mut steps: Vec<Vec<Restore>> = Vec::new();
     let mut size = StepSize::default();
     for group in groups.into_values() {
-        size = with(size, &group);
+        size = size.with_group(&group);
         match steps.last_mut() {
             Some(step) if size.fits() => step.extend(group),
             _ => {
-                size = with(StepSize::default(), &group);
+                size = StepSize::default().with_group(&group);
                 steps.push(group);
             }
         }
@@ -283,8 +295,8 @@ enum Restoration {
     Skip(SkipReason),
 }
 
-/// Restores the groups among `keys` that have not changed after `planned`. Returns for each key why
-/// it is skipped.
+/// Restores the groups among `keys` that have not changed after the revision `planned`. Returns for
+/// each key why it is skipped, or `None` if it is restored.
 async fn restore_all(
     tx: &Transaction,
     keys: &[Restore],
@@ -293,6 +305,7 @@ async fn restore_all(
     let deciding: Vec<_> = keys.iter().map(|key| decide(tx, key, planned).boxed()).collect();
     let decided: Vec<_> = stream::iter(deciding).buffered(CONCURRENT_KEYS).try_collect().await?;
 
+    // One changed key keeps its whole group from being restored.
     let mut changed_groups = Vec::new();
     for (restore, restoration) in keys.iter().zip(&decided) {
         if matches!(restoration, Restoration::Skip(SkipReason::Changed { .. })) {
@@ -302,7 +315,7 @@ async fn restore_all(
 
     let mut reasons = Vec::new();
     for (Restore { key, group, .. }, restoration) in keys.iter().zip(decided) {
-        reasons.push(match restoration {
+        let reason = match restoration {
             Restoration::Skip(reason) => Some(reason),
             _ if changed_groups.contains(group) => Some(SkipReason::Linked),
             Restoration::Put { value, lease } => {
@@ -313,24 +326,29 @@ async fn restore_all(
                 tx.delete(key);
                 None
             }
-        });
+        };
+        reasons.push(reason);
     }
     Ok(reasons)
 }
 
+/// Decides what to do with one key of a plan that was made at the revision `planned`.
 async fn decide(
     tx: &Transaction,
-    Restore { key, to, .. }: &Restore,
+    restore: &Restore,
     planned: Revision,
 ) -> Result<Restoration, Error> {
+    let Restore { key, to, .. } = restore;
     let snapshot = tx.snapshot();
     let store = snapshot.store();
     let old = store.runtime().run(store.backend.get(store.reading(Some(*to)), key)).await?;
     let current = tx.get(key).await?;
 
-    let may_have_changed =
-        current.as_ref().map_or(snapshot.revision(), |current| current.mod_revision) > planned;
-    if may_have_changed
+    // An absent key may have been deleted at any revision. Only the history tells when, and who
+    // made the last change.
+    let latest_possible_change =
+        current.as_ref().map_or(snapshot.revision(), |current| current.mod_revision);
+    if latest_possible_change > planned
         && let Some(last) = snapshot.history(key, None, 1).await?.pop()
         && last.revision > planned
     {
@@ -342,15 +360,17 @@ async fn decide(
     }
 
     let Some(old) = old else { return Ok(Restoration::Delete) };
+    let current_lease = current.and_then(|current| current.lease);
     let lease = match old.lease {
         None => KeyLease::None,
-        // That needs no permission to use the lease.
-        lease if lease == current.and_then(|current| current.lease) => KeyLease::Keep,
+        // Unlike attaching a lease, keeping it needs no permission to use it.
+        Some(lease) if Some(lease) == current_lease => KeyLease::Keep,
         Some(lease) => match store.leases().get(lease).await {
+            Ok(status) => KeyLease::Attached(status.id),
             Err(Error::LeaseNotFound { .. }) => {
                 return Ok(Restoration::Skip(SkipReason::LeaseEnded));
             }
-            status => KeyLease::Attached(status?.id),
+            Err(error) => return Err(error),
         },
     };
     Ok(Restoration::Put { value: old.value, lease })

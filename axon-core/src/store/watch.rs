@@ -1,4 +1,4 @@
-//! The builder of watches.
+//! The builder of watches, and the stream of their events.
 
 use super::Store;
 use crate::error::{ConfigError, Error};
@@ -28,25 +28,28 @@ pub struct Watch {
 /// The events of a watch: every change of the range once and in order, all changes of a revision
 /// together.
 ///
-/// It buffers almost nothing, and reads older changes from the store's history. So a slow reader costs
-/// nothing, and gets [`WatchEvent::Resync`] when changes are compacted before it has read them, or are
-/// too large. The stream ends with an error when the replica stops; it does not keep the replica running.
-/// Drop it to end the watch. `next` is cancel safe: no event is lost.
+/// A watcher is a position in the store's history, not a queue: it buffers almost nothing. So a
+/// slow reader costs nothing. It gets [`WatchEvent::Resync`] if changes are compacted before it has
+/// read them, or are too large. Drop the watcher to end the watch. `next` is cancel safe: no event
+/// is lost.
 ///
-/// It also ends, with a [retryable](Error::is_retryable) error, when the replica has been without a leader for three
-/// election timeouts (3 s by default), or takes no writes because of its disk. Resume [`from`](Watch::from) the next
-/// revision, here or on another replica. An ordinary election ends no watch.
+/// A watcher does not keep the replica running, and ends with an error when the replica stops.
 ///
-/// The watch of a client resumes on another node by itself. It ends with a retryable error if none has served it for
-/// the store's timeout, or if it is interrupted in the middle of the initial state.
+/// It also ends, with a [retryable](Error::is_retryable) error, when the replica has been without a
+/// leader for three election timeouts (3 s by default), or takes no writes because of its disk.
+/// Resume [`from`](Watch::from) the next revision, on this replica or another one. An ordinary
+/// election ends no watch.
+///
+/// A client's watch resumes on another node by itself. It ends with a retryable error if no node
+/// has served it for the store's timeout, or if it is interrupted during the initial state.
 pub struct Watcher {
     pub(crate) events: BoxStream<'static, Result<WatchEvent, Error>>,
     pub(crate) progress: ProgressRequester,
-    /// Dropped last: the timers and reads of the events use it.
+    /// Declared last, so that it outlives the timers and reads of `events`.
     pub(crate) runtime: TaskRuntime,
 }
 
-/// The first event of a watch.
+/// Where a watch starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WatchStart {
     NextChange,
@@ -57,8 +60,8 @@ pub(crate) enum WatchStart {
 opaque_debug!(Watcher);
 
 impl Watcher {
-    /// Returns a handle that asks for [`WatchEvent::Progress`] before the interval is over. A client gets it
-    /// within 2 s.
+    /// Returns a handle that asks for [`WatchEvent::Progress`] before the interval is over. A
+    /// client gets that event within 2 s.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -96,8 +99,9 @@ impl Watch {
 
     /// Starts with the changes of `revision`. By default a watch starts with the next change.
     ///
-    /// To resume after an event of revision N, start with N + 1. That may be compacted by its age or size, as long as
-    /// the range is known not to have changed in the compacted part.
+    /// To resume after an event of revision N, start with N + 1. This works even if that revision
+    /// was compacted by age or size, as long as the range is known not to have changed in the
+    /// compacted part.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -122,10 +126,11 @@ impl Watch {
     }
 
     /// Starts with the existing key-values: batches of puts, all with the current revision, then
-    /// [`Progress`](WatchEvent::Progress) of that revision, then the changes. Excludes [`from`](Self::from).
+    /// [`Progress`](WatchEvent::Progress) of that revision, then the changes. Cannot be combined
+    /// with [`from`](Self::from).
     ///
-    /// Until that `Progress` the watcher holds a [`Snapshot`](super::Snapshot): read that far without
-    /// delay.
+    /// Until that `Progress` the watcher holds a [`Snapshot`](super::Snapshot), so read that far
+    /// without delay.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -143,7 +148,9 @@ impl Watch {
     ///         WatchEvent::Batch { changes, .. } => {
     ///             for change in changes {
     ///                 match change {
-    ///                     WatchChange::Put { key_value, .. } => settings.insert(key_value.key, key_value.value),
+    ///                     WatchChange::Put { key_value, .. } => {
+    ///                         settings.insert(key_value.key, key_value.value)
+    ///                     }
     ///                     WatchChange::Delete { key, .. } => settings.remove(&key),
     ///                 };
     ///             }
@@ -210,8 +217,8 @@ impl Watch {
 
     /// Waits for `budget` before each read of the history, and before each large event.
     ///
-    /// A watcher that is not polled keeps what it has read last. A service that has watchers for many clients can
-    /// bound the sum in this way.
+    /// A watcher that is not polled keeps what it has read last. With a budget, a service that has
+    /// watchers for many clients can bound the sum of that.
     pub fn budget(mut self, budget: Arc<dyn WatchBudget>) -> Self {
         self.interest.budget = Some(budget);
         self
@@ -222,8 +229,8 @@ impl Watch {
     /// Cancel safe.
     ///
     /// # Errors
-    /// [`Error::Compacted`], [`Error::FutureRevision`]; [`Error::Overloaded`] with too many watchers;
-    /// [`Error::Config`] for [`from`](Self::from) together with
+    /// [`Error::Compacted`], [`Error::FutureRevision`]; [`Error::Overloaded`] with too many
+    /// watchers; [`Error::Config`] for [`from`](Self::from) together with
     /// [`with_initial_state`](Self::with_initial_state).
     ///
     /// ```
@@ -238,12 +245,15 @@ impl Watch {
     /// ```
     pub async fn start(self) -> Result<Watcher, Error> {
         let Self { store, interest, from, initial_state } = self;
+
+        // The watch of a single key checks it, as a get does.
         let KeyRange { start, end } = &interest.range;
         if let (Bound::Included(start), Bound::Included(end)) = (start, end)
             && start == end
         {
             store.check_key(start)?;
         }
+
         let start = match (from, initial_state) {
             (None, false) => WatchStart::NextChange,
             (Some(from), false) => WatchStart::From(from),
@@ -253,6 +263,7 @@ impl Watch {
                 return Err(Error::Config(ConfigError { setting: "from", reason }));
             }
         };
+
         let starting = store.backend.clone().watch(store.reading(None), interest, start);
         store.runtime().run(starting).await
     }

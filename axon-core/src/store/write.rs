@@ -1,4 +1,4 @@
-//! Writes as data, and their results: what passes between a [`Store`](super::Store) and a replica.
+//! Writes and their results as data: what passes between a [`Store`](super::Store) and a replica.
 
 use super::TxnResult;
 use crate::error::Error;
@@ -74,7 +74,7 @@ pub enum Write {
     Turn(KeyTurn),
 }
 
-/// A write, with its author and what makes it apply once.
+/// A write, with its author and the identifiers that deduplicate it.
 #[derive(Debug, Clone)]
 pub struct WriteRequest {
     /// The write.
@@ -83,17 +83,19 @@ pub struct WriteRequest {
     pub user: Option<Arc<str>>,
     /// See [`Store::for_address`](super::Store::for_address).
     pub address: Option<IpAddr>,
-    /// An [idempotency key](super::Store::with_idempotency_key), and which step of its write this is, from 0.
+    /// An [idempotency key](super::Store::with_idempotency_key), and the number of this step among
+    /// the writes under that key, from 0.
     pub idempotency_key: Option<(Bytes, u32)>,
-    /// Its number in the session of a client; `None`: the replica numbers it.
+    /// The write's number in a client's session. With `None`, the replica uses its own session.
     pub id: Option<RequestId>,
-    /// The id of its own [turn](KeyTurn), for which it does not wait.
+    /// The id of the writer's own [turn](KeyTurn), for which the write does not wait.
     pub turn: Option<u64>,
-    /// How long it may take.
+    /// How long the write may take.
     pub timeout: Duration,
 }
 
-/// What the state machine has done with a [`Write`]. A request that is repeated in its session gets the same.
+/// What the state machine has done with a [`Write`]. A request that is repeated in its session gets
+/// the same result.
 #[derive(Debug, Clone, PartialEq)]
 pub enum WriteResult {
     /// The value is stored.
@@ -119,6 +121,6 @@ pub enum WriteResult {
     Turn,
     /// The write is rejected; nothing changed.
     Rejected(Error),
-    /// The client's session has expired. This attempt changed nothing; whether an earlier one did is not known.
+    /// The client's session has expired. This attempt changed nothing, but an earlier one may have.
     SessionExpired,
 }

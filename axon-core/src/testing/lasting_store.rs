@@ -4,8 +4,9 @@ use crate::cluster::Cluster;
 use crate::error::{Error, ErrorKind, ErrorOutcome};
 use crate::runtime::TaskRuntime;
 use crate::store::{
-    Backend, Contention, Counted, Deadline, KeyValueStream, KeyVersion, LeaseStatus, Listing, Page,
-    RangeRead, Reading, Restore, Skipped, Undo, WatchStart, Watcher, WriteRequest, WriteResult,
+    Backend, Contention, Counted, Deadline, KeyValueStream, KeyVersion, LeaseOp, LeaseStatus,
+    Listing, Page, PlannedUndo, RangeRead, Reading, Undo, WatchStart, Watcher, WriteRequest,
+    WriteResult,
 };
 use crate::types::{KeyValue, LeaseId, Revision};
 use crate::watch::Interest;
@@ -165,11 +166,7 @@ impl Backend for LastingStore {
         self.read(reading, async |backend, reading| backend.time(reading).await).await
     }
 
-    async fn plan_undo(
-        &self,
-        reading: Reading,
-        undo: Undo,
-    ) -> Result<(Revision, Vec<Restore>, Vec<Skipped>)> {
+    async fn plan_undo(&self, reading: Reading, undo: Undo) -> Result<PlannedUndo> {
         self.read(reading, async |backend, reading| backend.plan_undo(reading, undo).await).await
     }
 
@@ -187,10 +184,10 @@ impl Backend for LastingStore {
         &self,
         timeout: Duration,
         ids: &[LeaseId],
-        renew: bool,
+        op: LeaseOp,
     ) -> Result<Vec<Option<LeaseStatus>>> {
         let (backend, timeout) = self.running(timeout).await?;
-        backend.lease_times(timeout, ids, renew).await.map_err(unavailable)
+        backend.lease_times(timeout, ids, op).await.map_err(unavailable)
     }
 
     async fn lease_ids(

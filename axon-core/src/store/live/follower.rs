@@ -9,16 +9,18 @@ use crate::runtime::{self, catch_panic};
 use crate::store::{Codec, Typed, Watcher};
 use crate::types::KeyRange;
 use crate::watch::{WatchChange, WatchEvent};
+use bytes::Bytes;
 use futures_util::StreamExt;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a barrier waits for a revision that changed nothing in the view.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
-/// The pause before the range is read again after an error. It doubles with each one.
+/// The pause before the range is read again after an error. It doubles with each further error.
 const RETRY_INTERVAL_MIN: Duration = Duration::from_millis(50);
 const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
+/// Watches `range`, and applies its changes to `view`.
 pub(super) struct Follower<T, K, C> {
     pub(super) typed: Typed<T, K, C>,
     pub(super) range: KeyRange,
@@ -31,6 +33,7 @@ impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> Follower<T, K, C> {
         let watch = self.typed.store.range(self.range.clone()).watch().with_initial_state();
         let mut watcher = watch.progress_interval(PROGRESS_INTERVAL).start().await?;
 
+        // The initial state comes in batches, and ends with the first `Progress`.
         let mut changes = Vec::new();
         loop {
             match watcher.next().await.unwrap_or(Err(Error::ShutDown))? {
@@ -60,11 +63,13 @@ impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> Follower<T, K, C> {
                 Err(cause) => Err(cause),
             };
 
+            // After a resync the range is read again at once, and after an error with a backoff.
             if let Err(cause) = followed {
-                self.interrupt(&cause);
+                self.record_interruption(&cause);
                 if is_final(&cause) {
                     return;
                 }
+
                 tokio::time::sleep(pause / 2 + runtime::jitter(pause)).await;
                 pause = (pause * 2).min(RETRY_INTERVAL_MAX);
             }
@@ -88,28 +93,30 @@ impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> Follower<T, K, C> {
         }
     }
 
-    fn interrupt(&self, cause: &Error) {
+    /// Publishes why the view is stale. Logs only the first of consecutive errors.
+    fn record_interruption(&self, cause: &Error) {
         let was_following = self.view.progress.borrow().interrupted.is_none();
         if was_following && *cause != Error::ShutDown {
             let prefix = &self.typed.prefix;
             tracing::warn!("the live view of {prefix:?} may be stale: {cause}");
         }
+
         self.view.progress.send_modify(|progress| progress.interrupted = Some(cause.clone()));
     }
 
+    /// Decodes the key and the value of `change`. The put of a lock's key counts as a removal.
     fn decode(&self, change: &WatchChange) -> LiveChange<T, K> {
         let stored_key = change.key().clone();
-        let panicked = |panic| Error::Value { key: stored_key.clone(), reason: format!("{panic}") };
-
-        let key = catch_panic("the decoder", || Ok(self.typed.key_of(&stored_key)));
-        let key = key.unwrap_or_else(|panic| Err(panicked(panic)));
+        let key = catch_decoder_panic(&stored_key, || self.typed.key_of(&stored_key));
 
         let value = match change {
             WatchChange::Put { key_value, .. } if !key_value.is_place() => {
                 let value =
-                    catch_panic("the decoder", || Ok(Typed::<T, K, C>::value_of(key_value)));
-                let value = value.unwrap_or_else(|panic| Err(panicked(panic)));
-                Some(key.as_ref().map_err(Error::clone).and(value).map(Arc::new))
+                    catch_decoder_panic(&stored_key, || Typed::<T, K, C>::value_of(key_value));
+                match &key {
+                    Ok(_) => Some(value.map(Arc::new)),
+                    Err(invalid_key) => Some(Err(invalid_key.clone())),
+                }
             }
             _ => None,
         };
@@ -118,5 +125,16 @@ impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> Follower<T, K, C> {
             tracing::warn!("{error}; the live view leaves the key out");
         }
         LiveChange { stored_key, key: key.ok(), value }
+    }
+}
+
+/// Runs `decode`, which calls the service's code, and turns a panic into an invalid value.
+fn catch_decoder_panic<V>(
+    stored_key: &Bytes,
+    decode: impl FnOnce() -> Result<V, Error>,
+) -> Result<V, Error> {
+    match catch_panic("the decoder", || Ok(decode())) {
+        Ok(decoded) => decoded,
+        Err(panic) => Err(Error::Value { key: stored_key.clone(), reason: panic.to_string() }),
     }
 }

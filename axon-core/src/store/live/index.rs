@@ -15,8 +15,8 @@ type Groups<I, T, K> = BTreeMap<I, BTreeMap<K, Arc<T>>>;
 /// The values of a [`Live`] view, ordered by something that is derived from each of them. Created
 /// by [`Live::index`]. Cheap to clone.
 ///
-/// It is in memory only, and changes in one step with its view. So no expiry, undo or other writer
-/// can leave it stale. It keeps its view up to date, even after that was dropped.
+/// An index exists only in memory, and changes in one step with its view. So no expiry, undo or
+/// other writer can leave it stale. It keeps following the store after the [`Live`] is dropped.
 pub struct Index<I, T, K = String> {
     live: Live<T, K>,
     state: Arc<IndexState<I, T, K>>,
@@ -24,7 +24,7 @@ pub struct Index<I, T, K = String> {
 
 struct IndexState<I, T, K> {
     derive: Box<dyn Fn(&T) -> I + Send + Sync>,
-    /// Written, and read, only with the lock of the view's content.
+    /// Read and written only while the lock of the view's content is held, so that they agree.
     content: RwLock<IndexContent<I, T, K>>,
 }
 
@@ -35,9 +35,10 @@ struct IndexContent<I, T, K> {
     group_of: BTreeMap<K, I>,
 }
 
-/// An index, whatever the type of its keys.
+/// An index with the type of its index keys erased, so that a view can hold several.
 pub(super) trait Derived<T, K>: Send + Sync {
-    /// Derives the index keys of `update`, and returns what applies them.
+    /// Derives the index keys of `update`, and returns a function that stores them. Only that
+    /// function runs while the view is locked.
     fn prepare(&self, update: &Update<T, K>) -> Box<dyn FnOnce() + '_>;
 }
 
@@ -75,6 +76,7 @@ impl<T: Send + Sync + 'static, K: Key> Live<T, K> {
         let content = RwLock::new(IndexContent::new());
         let state = Arc::new(IndexState { derive: Box::new(derive), content });
 
+        // Updates take this lock too, so none falls between filling and registering the index.
         let mut indexes = lock(&self.view.indexes);
         for (key, value) in self.entries().iter() {
             let entry = state.entry(value);
@@ -96,11 +98,11 @@ impl<I: Ord, T, K: Clone> Index<I, T, K> {
         self.read(|groups| copied(groups.get(index_key)))
     }
 
-    /// Returns the keys and values whose index keys are in `range`, in the order of those.
+    /// Returns the keys and values whose index keys are in `range`, ordered by index key.
     #[must_use]
     pub fn range(&self, range: impl RangeBounds<I>) -> Vec<(K, Arc<T>)> {
         self.read(|groups| {
-            // A map panics at a range that ends before its start.
+            // `BTreeMap::range` panics if the range ends before its start, so pass only the start.
             let from_start = groups.range((range.start_bound(), Bound::Unbounded));
             let within = from_start.take_while(|(index_key, _)| range.contains(index_key));
             copied(within.map(|(_, group)| group))
@@ -114,7 +116,7 @@ impl<I: Ord, T, K: Clone> Index<I, T, K> {
         self.read(Arc::clone)
     }
 
-    /// Returns its view.
+    /// Returns the view that this is an index of.
     #[must_use]
     pub fn view(&self) -> &Live<T, K> {
         &self.live
@@ -167,8 +169,8 @@ where
         let mut entries = Vec::new();
         for change in &update.changes {
             if let Some(key) = &change.key {
-                entries
-                    .push((key.clone(), change.valid_value().and_then(|value| self.entry(value))));
+                let entry = change.valid_value().and_then(|value| self.entry(value));
+                entries.push((key.clone(), entry));
             }
         }
 
@@ -181,6 +183,7 @@ where
             return Box::new(move || set_all(&mut write_lock(&self.content)));
         }
 
+        // A whole new content can be built before the lock that readers need is taken.
         let mut replacement = IndexContent::new();
         set_all(&mut replacement);
         Box::new(move || *write_lock(&self.content) = replacement)

@@ -1,8 +1,11 @@
 //! Live views: the typed values of a range in memory, which follow the store.
 //!
 //! A task watches the range (`follower.rs`). It applies each revision as a whole, to the values and
-//! their indexes, before it publishes that the view has it. The content of a view depends only on
-//! its revision, not on when it started.
+//! their indexes, before it publishes that the view has that revision.
+//!
+//! The content of a view depends only on its revision, not on when it started. That is why a key
+//! with an invalid value is left out instead of keeping its former value: a restarted process could
+//! not know that value, and would differ from the others.
 
 mod follower;
 mod index;
@@ -47,6 +50,7 @@ pub struct Live<T, K = String> {
     store: Store,
 }
 
+/// What a view shares with the task that follows the store.
 struct LiveState<T, K> {
     content: RwLock<Content<T, K>>,
     /// Locked for a whole update, so that a new index misses none.
@@ -58,6 +62,7 @@ struct LiveState<T, K> {
 struct Content<T, K> {
     /// Copied on write while a reader has it.
     values: Arc<BTreeMap<K, Arc<T>>>,
+    /// The stored keys that are left out, and why.
     invalid: BTreeMap<Bytes, Error>,
 }
 
@@ -72,7 +77,7 @@ struct Update<T, K> {
 /// The change of one key.
 struct LiveChange<T, K> {
     stored_key: Bytes,
-    /// `None` if it is invalid.
+    /// The decoded key; `None` if it is invalid.
     key: Option<K>,
     /// The new value, or why it is left out; `None` if the key is removed.
     value: Option<Result<Arc<T>, Error>>,
@@ -81,7 +86,7 @@ struct LiveChange<T, K> {
 /// The progress of a view.
 #[derive(Debug, Clone, Default)]
 struct LiveProgress {
-    /// Everything up to this revision.
+    /// The view has all changes up to this revision.
     revision: Revision,
     /// Why the view is not updated.
     interrupted: Option<Error>,
@@ -135,11 +140,12 @@ impl<T: Send + Sync + 'static, K: Key> Live<T, K> {
         self.view.read().values.get(key).cloned()
     }
 
-    /// Returns a stream of the keys that are stored or removed from now on, in sorted batches. The view has a change
-    /// before the stream yields its key.
+    /// Returns a stream of the keys that are stored or removed from now on, in sorted batches. The
+    /// view has a change before the stream yields its key.
     ///
-    /// A slow reader gets each key once, however often it has changed, and no key that has come and gone meanwhile. After
-    /// the view had to read the whole range again, a batch has all keys.
+    /// A slow reader gets each key once, however often it has changed, and no key that was created
+    /// and removed meanwhile. After the view had to read the whole range again, a batch has all
+    /// keys.
     ///
     /// # Errors
     /// The stream ends with the cause if the replica has stopped.
@@ -211,10 +217,13 @@ impl<T, K> Live<T, K> {
     /// Returns `Ok` while the view follows the store.
     ///
     /// # Errors
-    /// Why its values may be stale: the replica has been without a leader for some seconds, or has
-    /// stopped; or a client is not served.
+    /// The reason why the values may be stale: the replica has been without a leader for some
+    /// seconds, or has stopped; or no node serves the client.
     pub fn readiness(&self) -> Result<(), Error> {
-        self.view.progress.borrow().interrupted.clone().map_or(Ok(()), Err)
+        match &self.view.progress.borrow().interrupted {
+            Some(cause) => Err(cause.clone()),
+            None => Ok(()),
+        }
     }
 
     /// Waits until the view has everything up to `revision`, such as a write's. That takes up to
@@ -230,12 +239,15 @@ impl<T, K> Live<T, K> {
         let reached = self.wait_until(|progress| progress.revision >= revision);
         let waiting = async { tokio::time::timeout(waited, reached).await };
 
-        self.store.runtime().run(waiting).await.unwrap_or_else(|_| {
-            self.readiness()?;
-            Err(Error::Timeout { waited, outcome: ErrorOutcome::NotApplied })
-        })
+        if let Ok(reached) = self.store.runtime().run(waiting).await {
+            return reached;
+        }
+
+        self.readiness()?;
+        Err(Error::Timeout { waited, outcome: ErrorOutcome::NotApplied })
     }
 
+    /// Waits until `reached` holds. Fails if the view has stopped following for good before that.
     async fn wait_until(&self, reached: impl Fn(&LiveProgress) -> bool) -> Result<(), Error> {
         let mut progress = self.view.progress.subscribe();
         let has_ended = |now: &LiveProgress| now.interrupted.as_ref().is_some_and(is_final);
@@ -267,7 +279,7 @@ impl<T, K: Key> LiveState<T, K> {
         registered.retain(|index| index.strong_count() > 0);
         let indexes: Vec<_> = registered.iter().filter_map(Weak::upgrade).collect();
 
-        // What takes long, or runs the service's code, must not hold up readers.
+        // Do slow work, and run the service's code, before taking the lock that readers need.
         let index_updates: Vec<_> = indexes.iter().map(|index| index.prepare(update)).collect();
         let mut replacement = Content::new();
         if update.is_complete {
@@ -275,7 +287,7 @@ impl<T, K: Key> LiveState<T, K> {
         }
 
         let mut content = write_lock(&self.content);
-        self.note_changes(&content, update);
+        self.record_changed_keys(&content, update);
         if update.is_complete {
             std::mem::swap(&mut *content, &mut replacement);
         } else {
@@ -289,11 +301,11 @@ impl<T, K: Key> LiveState<T, K> {
         self.progress.send_replace(LiveProgress { revision: update.revision, interrupted: None });
     }
 
-    /// Adds the keys of `update` to those of each subscriber.
-    fn note_changes(&self, before: &Content<T, K>, update: &Update<T, K>) {
+    /// Adds the keys of `update` to the changed keys of each subscriber.
+    fn record_changed_keys(&self, before: &Content<T, K>, update: &Update<T, K>) {
         for subscriber in lock(&self.subscribers).iter().filter_map(Weak::upgrade) {
             let mut changed = lock(&subscriber);
-            let mut note = |key: &K, is_removed: bool| {
+            let mut record = |key: &K, is_removed: bool| {
                 let existed =
                     *changed.entry(key.clone()).or_insert(before.values.contains_key(key));
 
@@ -304,14 +316,15 @@ impl<T, K: Key> LiveState<T, K> {
                 }
             };
 
+            // A complete update removes all keys, and then stores those that it has.
             if update.is_complete {
                 for key in before.values.keys() {
-                    note(key, true);
+                    record(key, true);
                 }
             }
             for change in &update.changes {
                 if let Some(key) = &change.key {
-                    note(key, change.value.is_none());
+                    record(key, change.value.is_none());
                 }
             }
         }

@@ -64,6 +64,7 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Json {
     fn encode(value: &T) -> Result<Vec<u8>, Self::Error> {
         value.serialize(NullCheck::default())?;
 
+        // Decode the value once, so that nothing is stored that could not be read back.
         let encoded = serde_json::to_vec(value)?;
         serde_json::from_slice::<T>(&encoded)?;
         Ok(encoded)

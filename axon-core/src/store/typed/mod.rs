@@ -11,9 +11,10 @@ pub use query::TypedQuery;
 pub use transaction::TypedTransaction;
 pub use watch::{TypedEvent, TypedWatch};
 
-use super::transact::Committed;
+use super::optimistic::Committed;
 use super::{
-    Deleted, Expect, Live, PutRequest, RESULT_BYTES_MAX, Store, Swap, Transaction, Written,
+    Deleted, Expect, Live, PutRequest, RESULT_BYTES_MAX, Store, Swap, Transacted, Transaction,
+    Written,
 };
 use crate::error::Error;
 use crate::key::{self, AsKey, Key};
@@ -25,9 +26,12 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Mutex;
 
-/// The first byte of the stored result of an update: the value follows.
+// Under an idempotency key, an update stores a memo from which a repeated call gets the same
+// result. The memo is empty if the key was absent. Otherwise it starts with one of these tags.
+
+/// The new value follows the tag.
 const INLINE: u8 = 0;
-/// The stored result of an update whose value is too large for that.
+/// The new value is too large for a memo, and must be read from the history.
 const IN_HISTORY: u8 = 1;
 
 /// The values of the type `T` under a prefix, with [keys](crate::key) of the type `K`, stored with
@@ -126,7 +130,8 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
         })
     }
 
-    /// Stores `value` under `key` if `expected` holds, like [`Store::put_if`]. Await the returned request.
+    /// Stores `value` under `key` if `expected` holds, like [`Store::put_if`]. Await the returned
+    /// request.
     ///
     /// # Errors
     /// As [`put`](Self::put) and [`get`](Self::get).
@@ -172,17 +177,18 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
         self.swap_of(swap)
     }
 
-    /// Changes the value of `key` in a [transaction](Store::transact): after a conflict, `change` is called again with
-    /// the new value. The key keeps its lease. Returns the changed value; `None` if the key does not exist.
+    /// Changes the value of `key` in a [transaction](Store::transact): after a conflict, `change`
+    /// is called again with the new value. The key keeps its lease. Returns the changed value, or
+    /// `None` if the key does not exist.
     ///
-    /// Under an idempotency key, a repeated call returns the first result. A value over [`RESULT_BYTES_MAX`] is read
-    /// from the history then.
+    /// Under an idempotency key, a repeated call returns the first result. A value over
+    /// [`RESULT_BYTES_MAX`] is then read from the history.
     ///
     /// Not cancel safe: if the future is dropped, the change may still be applied.
     ///
     /// # Errors
-    /// As [`get`](Self::get) and [`Store::transact`]. [`Error::ResultLost`]: the first call was applied, and its
-    /// result has left the history.
+    /// As [`get`](Self::get) and [`Store::transact`]. [`Error::ResultLost`] if the first call was
+    /// applied, and its result has left the history.
     pub async fn update(
         &self,
         key: impl AsKey<K>,
@@ -245,8 +251,8 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
     where
         T: Default,
     {
-        let changed =
-            self.modify(self.stored_key(key), || Some(T::default()), infallible(change)).await?;
+        let key = self.stored_key(key);
+        let changed = self.modify(key, || Some(T::default()), infallible(change)).await?;
         Ok(changed.unwrap_or_default())
     }
 
@@ -276,51 +282,69 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
         self.range(..).live().await
     }
 
+    /// Reads, changes and stores the value of `key` in a transaction. If the key is absent, starts
+    /// from what `if_absent` returns, or writes nothing if that is `None`.
     async fn modify<E: From<Error>>(
         &self,
         key: Bytes,
-        absent: fn() -> Option<T>,
+        if_absent: fn() -> Option<T>,
         change: impl FnMut(&mut T) -> Result<(), E>,
     ) -> Result<Option<T>, E> {
+        // `body` is cloned for each attempt, so it can hold only a shared reference to `change`.
         let change = Mutex::new(change);
         let body = async |tx: &Transaction| {
             let found = tx.get(&key).await?.as_ref().map(Self::value_of).transpose()?;
-            let Some(mut value) = found.or_else(absent) else { return Ok::<_, E>(None) };
+            let Some(mut value) = found.or_else(if_absent) else { return Ok::<_, E>(None) };
 
             lock(&change)(&mut value)?;
             tx.put(&key, Self::encode(&key, &value)?);
             Ok(Some(value))
         };
+        let encode_memo = |value: &Option<T>| Self::encode_memo(&key, value.as_ref());
 
-        let remember = |value: &Option<T>| {
-            Ok(match value.as_ref().map(|value| Self::encode(&key, value)).transpose()? {
-                None => Vec::new(),
-                Some(value) if value.len() > RESULT_BYTES_MAX => vec![IN_HISTORY],
-                Some(value) => [&[INLINE], &value[..]].concat(),
-            })
+        let earlier = match self.store.run_transaction(&key, body, encode_memo).await? {
+            Committed::Now(transacted) => return Ok(transacted.result),
+            Committed::Earlier(earlier) => earlier,
         };
 
-        let (revision, result) = match self.store.run_transaction(&key, body, remember).await? {
-            Committed::Now(_, value) => return Ok(value),
-            Committed::Earlier(revision, result) => (revision, result),
-        };
-
-        let earlier = match result.split_first() {
-            None => Ok(None),
-            Some((&INLINE, value)) => C::decode(value).map(Some).map_err(|why| invalid(&key, why)),
-            Some(_) => self.written_by(revision, &key).await,
-        };
-        Ok(earlier.map_err(|error| error.after_write(revision))?)
+        let value = self.decode_memo(&key, &earlier).await;
+        Ok(value.map_err(|error| error.after_write(earlier.revision))?)
     }
 
-    async fn written_by(&self, revision: Revision, key: &Bytes) -> Result<Option<T>, Error> {
-        let snapshot = self.store.plain().snapshot().await?;
+    /// Returns the memo of an update that has resulted in `value`.
+    fn encode_memo(key: &Bytes, value: Option<&T>) -> Result<Vec<u8>, Error> {
+        let Some(value) = value else { return Ok(Vec::new()) };
 
-        // The version that was current at the compacted revision stays in the history.
+        let encoded = Self::encode(key, value)?;
+        if encoded.len() > RESULT_BYTES_MAX {
+            return Ok(vec![IN_HISTORY]);
+        }
+        Ok([&[INLINE], &encoded[..]].concat())
+    }
+
+    /// Returns the result of the `earlier` update, from its memo.
+    async fn decode_memo(
+        &self,
+        key: &Bytes,
+        earlier: &Transacted<Bytes>,
+    ) -> Result<Option<T>, Error> {
+        match earlier.result.split_first() {
+            None => Ok(None),
+            Some((&INLINE, value)) => C::decode(value).map(Some).map_err(|why| invalid(key, why)),
+            Some(_) => self.written_by(earlier.revision, key).await,
+        }
+    }
+
+    /// Reads the value that `key` had after `revision`.
+    async fn written_by(&self, revision: Revision, key: &Bytes) -> Result<Option<T>, Error> {
+        let snapshot = self.store.for_inner_calls().snapshot().await?;
+
+        // Ask the history instead of reading at `revision`: it still has the version that was
+        // current at the compacted revision.
         let version = snapshot.history(key, Some(revision.next()), 1).await?.pop();
         let written = match version.and_then(|version| version.key_value) {
             Some(written) => Some(written),
-            // Returns the error that says how far the history reaches.
+            // The version is gone. This read fails, and says how far the history goes back.
             None => self.store.snapshot_at(revision).await?.get(key).await?,
         };
         written.as_ref().map(Self::value_of).transpose()
@@ -371,7 +395,7 @@ fn infallible<T>(mut change: impl FnMut(&mut T)) -> impl FnMut(&mut T) -> Result
     }
 }
 
-/// Rejects a key that typed reads would leave out.
+/// Rejects a key that would pass for that of a lock, because range reads would leave it out.
 fn check_is_data(key: &Bytes, lease: KeyLease) -> Result<(), Error> {
     match lease {
         KeyLease::Attached(lease) if lease.queue_of(key).is_some() => Err(invalid(

@@ -22,6 +22,7 @@ impl NullCheck {
     }
 }
 
+/// Implements methods that accept whatever they are given.
 macro_rules! accept {
     ($($method:ident($($argument:ty),*) -> $output:ty;)*) => {$(
         fn $method(self, $(_: $argument),*) -> Result<$output> {

@@ -13,8 +13,9 @@ use std::ops::Bound;
 
 /// A range of a [`Typed`], and how to read it. Created by [`Typed::range`] and [`Typed::prefix`].
 ///
-/// It leaves out the keys of locks and elections. [`Transaction::read`](crate::Transaction::read)
-/// reads it in a transaction. As a [`Query`], it can be watched only until its first setting.
+/// The query leaves out the keys of locks and elections. To read it in a transaction, use
+/// [`Transaction::read`](crate::Transaction::read). Like a [`Query`], it can be watched only while
+/// it has no settings.
 #[must_use = "a query does nothing until it is read"]
 pub struct TypedQuery<T, K = String, C = Json, S = ReadOnly> {
     pub(super) typed: Typed<T, K, C>,
@@ -132,7 +133,7 @@ impl<T: 'static, K: Key, C: Codec<T>, S> TypedQuery<T, K, C, S> {
             stored.extend(items.into_iter().filter(|item| !item.is_place()));
 
             match next {
-                // What was left out must not make the page shorter.
+                // Read on, so that the omitted places do not make the page shorter.
                 Some(next) if has_places => query = query.cursor(next),
                 next => return Ok(Page { items: self.typed.entries(&stored)?, next, revision }),
             }

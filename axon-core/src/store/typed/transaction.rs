@@ -3,7 +3,7 @@
 use super::{Codec, Json, Typed, TypedQuery};
 use crate::error::Error;
 use crate::key::{AsKey, Key};
-use crate::store::transaction::Selection;
+use crate::store::optimistic::Selection;
 use crate::store::{PendingPut, Transaction};
 use crate::types::KeyValue;
 
@@ -50,6 +50,7 @@ impl Transaction {
         query: TypedQuery<T, K, C, S>,
     ) -> Result<Vec<KeyValue<T, K>>, Error> {
         let TypedQuery { typed, range, reverse, limit, cursor, .. } = query;
+
         let rest = match cursor {
             Some(cursor) => cursor.rest_of(&range, reverse)?,
             None => Some(range),

@@ -96,7 +96,7 @@ fn without_places(mut event: WatchEvent) -> Option<WatchEvent> {
         WatchChange::Put { key_value, .. } => !key_value.is_place(),
         WatchChange::Delete { previous, .. } => !previous.as_ref().is_some_and(KeyValue::is_place),
     });
-    (!changes.is_empty()).then_some(event)
+    if changes.is_empty() { None } else { Some(event) }
 }
 
 impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {

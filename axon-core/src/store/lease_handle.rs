@@ -1,4 +1,9 @@
-//! A lease that keeps itself alive.
+//! [`Lease`]: a handle that keeps its lease alive, and reports when the lease is lost.
+//!
+//! A background task renews the lease and publishes its expiry. The expiry is counted from the
+//! moment before each request was sent, so it passes here before it does in the cluster. The handle
+//! of a *foreign* lease only observes it, and gives no such guarantee. The calls that take a
+//! lease's id are in `lease_by_id.rs`.
 
 use super::{LeaseStatus, Store};
 use crate::error::Error;
@@ -11,18 +16,19 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
-/// A lease is kept alive this many times in its time to live.
+/// How often a lease is renewed within its time to live.
 const RENEWALS: u32 = 3;
 /// The pause after an attempt that failed.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A lease that is kept alive for as long as this process has it. Created by [`Store::lease`]. Cheap to clone.
+/// A lease that is kept alive for as long as this process holds it. Created by [`Store::lease`].
+/// Cheap to clone.
 ///
-/// * When the last clone is dropped, the lease is revoked in the background, and its keys with it. If the process
-///   dies instead, the lease ends after its time to live.
-/// * It is [lost](Self::lost) when it was revoked, or could not be kept alive for its time to live. This process
-///   notices that before the cluster ends the lease, unless its own clock stands still: see
-///   [`Store::lock`](Store::lock) for writes that must not happen after that.
+/// * When the last clone is dropped, the lease is revoked in the background, and its keys are
+///   removed. If the process dies instead, the lease ends after its time to live.
+/// * The lease is [lost](Self::lost) when it was revoked, or could not be kept alive for its time
+///   to live. This process notices that before the cluster ends the lease, unless its own clock
+///   stands still. See [`Store::lock`] for writes that must not happen after the loss.
 #[derive(Clone)]
 pub struct Lease(Arc<LeaseInner>);
 
@@ -40,17 +46,18 @@ struct LeaseInner {
     store: Store,
     id: LeaseId,
     ttl: Duration,
-    /// Until when the cluster is known to keep it. The channel is closed when it is lost.
+    /// The time until which the lease is known to last. The channel closes when the lease is lost.
     expiry: watch::Receiver<Instant>,
-    /// Whether somebody else keeps it alive.
+    /// Whether somebody else keeps the lease alive.
     is_foreign: bool,
     revokes_on_drop: AtomicBool,
+    /// The task that owns the sender of `expiry`: [`keep_alive`], or [`observe`] if foreign.
     keeper: AbortOnDrop,
 }
 
 impl Store {
-    /// Creates a lease that lasts `ttl`, at least 1 s, after it was last kept alive. The returned handle keeps it
-    /// alive.
+    /// Creates a lease that lasts `ttl` (at least 1 s) after it was last kept alive. The returned
+    /// handle keeps it alive.
     ///
     /// Not cancel safe: if the future is dropped, a lease may exist until `ttl` has passed.
     ///
@@ -70,11 +77,11 @@ impl Store {
     /// # Ok(()) }
     /// ```
     pub async fn lease(&self, ttl: Duration) -> Result<Lease, Error> {
-        let granted = self.runtime().poll(runtime::now);
+        let requested_at = self.runtime().poll(runtime::now);
         let id = self.leases().grant(None, ttl).await?;
 
-        let (sender, expiry) = watch::channel(granted + ttl);
-        let store = self.plain();
+        let (sender, expiry) = watch::channel(requested_at + ttl);
+        let store = self.for_inner_calls();
         let keeper = self.runtime().spawn(keep_alive(store.clone(), id, ttl, sender));
         Ok(Lease(Arc::new(LeaseInner {
             store,
@@ -90,7 +97,7 @@ impl Store {
     /// Returns a handle on a lease that somebody else keeps alive, such as a client of this
     /// process.
     ///
-    /// The handle asks for the lease whenever it is due to expire. It is [lost](Lease::lost) if the
+    /// The handle looks the lease up whenever it is due to expire. It is [lost](Lease::lost) if the
     /// lease has ended, or if there is no answer within this store's [timeout](Self::with_timeout).
     /// So it reports a loss after the end of the lease, not before.
     ///
@@ -109,10 +116,10 @@ impl Store {
     /// # Ok(()) }
     /// ```
     pub async fn foreign_lease(&self, id: LeaseId) -> Result<Lease, Error> {
-        let asked = self.runtime().poll(runtime::now);
+        let requested_at = self.runtime().poll(runtime::now);
         let status = self.leases().get(id).await?;
 
-        let (sender, expiry) = watch::channel(asked + status.remaining);
+        let (sender, expiry) = watch::channel(requested_at + status.remaining);
         let observer = self.runtime().spawn(observe(self.clone(), id, sender));
         Ok(Lease(Arc::new(LeaseInner {
             store: self.clone(),
@@ -127,43 +134,49 @@ impl Store {
 }
 
 impl Lease {
-    /// Returns its id.
+    /// Returns the lease's id.
     #[must_use]
     pub fn id(&self) -> LeaseId {
         self.0.id
     }
 
-    /// Returns its time to live.
+    /// Returns the lease's time to live.
     #[must_use]
     pub fn ttl(&self) -> Duration {
         self.0.ttl
     }
 
-    /// Reports whether it is lost.
+    /// Reports whether the lease is lost.
     #[must_use]
     pub fn is_lost(&self) -> bool {
         // The clock decides as well, because a busy runtime may not have run the keeper.
         let has_expired = !self.0.is_foreign && self.remaining().is_zero();
-        has_expired || self.0.expiry.has_changed().is_err()
+        has_expired || self.has_keeper_ended()
     }
 
-    /// Returns how long it lasts at least, unless it is revoked. Each keepalive extends that.
+    /// Returns how long the lease lasts at least, unless it is revoked. Keepalives extend this.
     #[must_use]
     pub fn remaining(&self) -> Duration {
-        if self.0.expiry.has_changed().is_err() {
+        if self.has_keeper_ended() {
             return Duration::ZERO;
         }
+
         let now = self.0.store.runtime().poll(runtime::now);
         self.0.expiry.borrow().duration_since(now)
     }
 
-    /// Reports whether somebody else keeps it alive. Then it may still exist after this handle is
-    /// lost.
+    fn has_keeper_ended(&self) -> bool {
+        // `has_changed` fails once the sender is dropped.
+        self.0.expiry.has_changed().is_err()
+    }
+
+    /// Reports whether somebody else keeps the lease alive. If so, the lease may still exist after
+    /// this handle is lost.
     pub(super) fn is_foreign(&self) -> bool {
         self.0.is_foreign
     }
 
-    /// Stops keeping it alive, so that all clones are lost.
+    /// Stops keeping the lease alive, so that all clones are lost.
     pub(super) fn abandon(&self) {
         self.0.keeper.0.abort();
     }
@@ -173,35 +186,35 @@ impl Lease {
         Arc::strong_count(&self.0) > 1
     }
 
-    /// Waits until it is lost.
+    /// Waits until the lease is lost.
     ///
     /// Cancel safe.
     pub async fn lost(&self) {
+        // No value matches, so this returns when the channel closes.
         let _ = self.0.expiry.clone().wait_for(|_| false).await;
     }
 
-    /// Revokes it now, and removes its keys. Other clones are lost.
+    /// Revokes the lease now, and removes its keys. Other clones are lost.
     ///
-    /// Not cancel safe: if the future is dropped, it may still be revoked.
+    /// Not cancel safe: if the future is dropped, the lease may still be revoked.
     ///
     /// # Errors
     /// As [`Store::put`]. A lease that has already ended is no error.
     pub async fn revoke(self) -> Result<(), Error> {
         match self.0.store.leases().revoke(self.0.id).await {
-            Ok(_) | Err(Error::LeaseNotFound { .. }) => {
-                self.0.revokes_on_drop.store(false, Ordering::Relaxed);
-
-                // The end of the keeper tells the other clones.
-                self.0.keeper.0.abort();
-                self.lost().await;
-                Ok(())
-            }
-            Err(error) => Err(error),
+            Ok(_) | Err(Error::LeaseNotFound { .. }) => {}
+            Err(error) => return Err(error),
         }
+        self.0.revokes_on_drop.store(false, Ordering::Relaxed);
+
+        // An abort takes effect later. Wait for it, so that the other clones are lost on return.
+        self.abandon();
+        self.lost().await;
+        Ok(())
     }
 
-    /// Returns the id, and does not revoke the lease when the last clone is dropped: somebody else keeps it
-    /// alive from here on.
+    /// Returns the id, and does not revoke the lease when the last clone is dropped. Somebody else
+    /// must keep it alive from then on.
     #[must_use]
     pub fn detach(self) -> LeaseId {
         self.0.revokes_on_drop.store(false, Ordering::Relaxed);
@@ -212,8 +225,10 @@ impl Lease {
 impl Drop for LeaseInner {
     fn drop(&mut self) {
         if *self.revokes_on_drop.get_mut() {
-            let (store, id) = (self.store.clone(), self.id);
-            // After an error, the lease ends by itself.
+            let store = self.store.clone();
+            let id = self.id;
+
+            // If this fails, the lease expires by itself.
             drop(self.store.runtime().spawn(async move { drop(store.leases().revoke(id).await) }));
         }
     }
@@ -227,8 +242,8 @@ async fn observe(store: Store, id: LeaseId, expiry: watch::Sender<Instant>) {
         sleep_until(due).await;
 
         let deadline = sleep(store.timeout);
-        let Some((asked, status)) = confirm(deadline, || leases.get(id)).await else { return };
-        expiry.send_replace(asked + status.remaining);
+        let Some(confirmed) = confirm(deadline, || leases.get(id)).await else { return };
+        expiry.send_replace(confirmed.requested_at + confirmed.status.remaining);
     }
 }
 
@@ -236,7 +251,8 @@ async fn observe(store: Store, id: LeaseId, expiry: watch::Sender<Instant>) {
 async fn keep_alive(store: Store, id: LeaseId, ttl: Duration, expiry: watch::Sender<Instant>) {
     // What is left of the TTL when a renewal is due.
     let margin = ttl / RENEWALS * (RENEWALS - 1);
-    // A client tries another node after a part of its timeout.
+
+    // A client tries another node after a part of its timeout, which must come before the expiry.
     let leases = store.with_timeout(store.timeout.min(margin)).leases();
 
     let renewals = async {
@@ -245,14 +261,15 @@ async fn keep_alive(store: Store, id: LeaseId, ttl: Duration, expiry: watch::Sen
             sleep_until(expires - margin).await;
 
             let deadline = sleep_until(expires);
-            let Some((asked, _)) = confirm(deadline, || leases.keep_alive(id)).await else {
+            let Some(confirmed) = confirm(deadline, || leases.keep_alive(id)).await else {
                 return;
             };
-            expiry.send_replace(asked + ttl);
+            expiry.send_replace(confirmed.requested_at + ttl);
         }
     };
 
-    // A restore may have brought back keys that their owner has removed, such as a lock's.
+    // A restore loses the lease, because it may have brought back keys that their owner has
+    // removed, such as that of a released lock.
     tokio::select! {
         biased;
         () = store.backend.restored() => {}
@@ -260,17 +277,24 @@ async fn keep_alive(store: Store, id: LeaseId, ttl: Duration, expiry: watch::Sen
     }
 }
 
-/// Repeats `request` until it finds the lease, and returns when that attempt began, with its
-/// result. Returns `None` if the lease has ended, and at `deadline`.
-async fn confirm<F>(deadline: Sleep, request: impl Fn() -> F) -> Option<(Instant, LeaseStatus)>
+/// The answer to a request that has found the lease.
+struct Confirmation {
+    /// When the request was sent. The times in `status` count from some moment after that.
+    requested_at: Instant,
+    status: LeaseStatus,
+}
+
+/// Repeats `request` until it finds the lease. Returns `None` if the lease has ended, or at the
+/// `deadline`.
+async fn confirm<F>(deadline: Sleep, request: impl Fn() -> F) -> Option<Confirmation>
 where
     F: Future<Output = Result<LeaseStatus, Error>>,
 {
     let attempts = async {
         loop {
-            let asked = runtime::now();
+            let requested_at = runtime::now();
             match request().await {
-                Ok(status) => return Some((asked, status)),
+                Ok(status) => return Some(Confirmation { requested_at, status }),
                 Err(Error::LeaseNotFound { .. }) => return None,
                 Err(_) => sleep(RETRY_INTERVAL).await,
             }

@@ -9,8 +9,9 @@ use std::ops::Bound;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct WriteBuffer {
-    /// Those within a deleted range are later than its delete.
+    /// The last write of each key. One that lies in a `deleted` range came after that delete.
     keys: BTreeMap<Bytes, BufferedWrite>,
+    /// The ranges that were deleted.
     deleted: Vec<KeyRange>,
 }
 
@@ -23,6 +24,7 @@ enum BufferedWrite {
 }
 
 impl WriteBuffer {
+    /// Stores `value` under `key`, which keeps the lease that the earlier writes have left it.
     pub(super) fn put(&mut self, key: Bytes, value: Bytes) {
         let lease = self.get(&key).map_or(KeyLease::Keep, BufferedWrite::lease);
         self.keys.insert(key, BufferedWrite::Put { value, lease });
@@ -35,8 +37,9 @@ impl WriteBuffer {
         }
     }
 
+    /// Adds `amount` to `key`. After a put or a delete the sum is known, so this becomes a put.
     pub(super) fn add(&mut self, key: Bytes, amount: i64) -> Result<(), Error> {
-        let put = |value, lease| {
+        let put_sum = |value, lease| {
             let value = sum(value, amount)?.to_string().into();
             Ok::<_, Error>(BufferedWrite::Put { value, lease })
         };
@@ -46,8 +49,8 @@ impl WriteBuffer {
             Some(BufferedWrite::Add(earlier)) => {
                 BufferedWrite::Add(earlier.checked_add(amount).ok_or(Error::Overflow)?)
             }
-            Some(BufferedWrite::Put { value, lease }) => put(Some(value), *lease)?,
-            Some(BufferedWrite::Delete) => put(None, KeyLease::None)?,
+            Some(BufferedWrite::Put { value, lease }) => put_sum(Some(value), *lease)?,
+            Some(BufferedWrite::Delete) => put_sum(None, KeyLease::None)?,
         };
         self.keys.insert(key, write);
         Ok(())
@@ -67,7 +70,7 @@ impl WriteBuffer {
         self.keys.keys()
     }
 
-    /// Returns `key` as it will be after these writes, if it is `stored` before.
+    /// Returns `key` as it will be after these writes, given its `stored` version.
     pub(super) fn apply(
         &self,
         key: Bytes,
@@ -101,8 +104,10 @@ impl WriteBuffer {
         }))
     }
 
+    /// Returns the operations of the commit: the range deletes, then the writes of single keys.
     pub(super) fn into_ops(self) -> Vec<Op> {
-        // A commit must not both store and remove a key, so the ranges go around the written ones.
+        // A commit must not both store and remove a key, so split each deleted range around the
+        // keys that were written after it.
         let mut ranges = Vec::new();
         for range in self.deleted {
             let mut start = range.start.clone();
@@ -122,15 +127,21 @@ impl WriteBuffer {
         ranges.into_iter().map(Op::delete_range).chain(writes).collect()
     }
 
+    /// Returns the buffered write of `key`, which may be the delete of a range around it.
     fn get(&self, key: &[u8]) -> Option<&BufferedWrite> {
         static DELETE: BufferedWrite = BufferedWrite::Delete;
 
-        let is_deleted = || self.deleted.iter().any(|range| range.contains(key));
-        self.keys.get(key).or_else(|| is_deleted().then_some(&DELETE))
+        if let Some(write) = self.keys.get(key) {
+            return Some(write);
+        }
+
+        let is_deleted = self.deleted.iter().any(|range| range.contains(key));
+        if is_deleted { Some(&DELETE) } else { None }
     }
 }
 
 impl BufferedWrite {
+    /// Returns the lease that the key has after this write.
     fn lease(&self) -> KeyLease {
         match self {
             Self::Put { lease, .. } => *lease,

@@ -1,10 +1,10 @@
 //! One attempt of a transaction: a snapshot, what was read from it, and the buffered writes.
 
-use super::put::millis;
 use super::write_buffer::WriteBuffer;
-use super::{LIMIT_MAX, Snapshot};
 use crate::error::{Error, check_len};
 use crate::runtime::lock;
+use crate::store::put::millis;
+use crate::store::{LIMIT_MAX, Snapshot};
 use crate::txn::{Commit, KeyLease, Read};
 use crate::types::{KeyRange, KeyValue, LeaseId, Revision, key_bytes};
 use bytes::Bytes;
@@ -16,10 +16,11 @@ use std::time::Duration;
 /// The most memory for the key-values that one call returns.
 const RANGE_BYTES_MAX: usize = 64 << 20;
 
-/// The reads and writes of a transaction. Passed to the closure of [`Store::transact`](super::Store::transact).
+/// The reads and writes of a transaction. Passed to the closure of
+/// [`Store::transact`](crate::Store::transact).
 ///
-/// Reads see one snapshot and the transaction's own writes. A key that it has written has no revision yet: its
-/// `mod_revision` is 0, and so is the `create_revision` of a new key.
+/// Reads see one snapshot and the transaction's own writes. A key that the transaction has written
+/// has no revision yet: its `mod_revision` is 0, and so is the `create_revision` of a new key.
 #[derive(Debug)]
 pub struct Transaction {
     attempt: Arc<Attempt>,
@@ -34,30 +35,33 @@ struct Attempt {
     writes: Mutex<WriteBuffer>,
 }
 
+/// The read set, which the commit validates.
 #[derive(Debug, Default)]
 struct Reads {
     all: Vec<Read>,
-    /// The single keys among them.
+    /// The keys that were read one by one, so that each is recorded once.
     keys: BTreeSet<Bytes>,
-    /// Whether one has failed because the snapshot is compacted. Only that of a client can be.
+    /// Whether a read has failed because the snapshot is compacted. Only a client's snapshot can
+    /// be.
     is_compacted: bool,
 }
 
-/// The keys that a read of a range returns.
-pub(super) struct Selection {
-    pub(super) range: KeyRange,
-    pub(super) reverse: bool,
-    pub(super) limit: usize,
-    /// Whether they include the keys of locks and elections.
-    pub(super) with_places: bool,
+/// Which keys a read of a range returns.
+pub(in crate::store) struct Selection {
+    pub(in crate::store) range: KeyRange,
+    pub(in crate::store) reverse: bool,
+    pub(in crate::store) limit: usize,
+    /// Whether to include the keys of locks and elections.
+    pub(in crate::store) with_places: bool,
 }
 
-/// The part of a [`Selection`] that was read from the snapshot.
+/// The result of scanning the snapshot for a [`Selection`].
 struct Scanned {
+    /// The part of the selection's range that was scanned.
     range: KeyRange,
     /// How many keys the snapshot has in `range`.
     stored_keys: u64,
-    /// Those that are selected, as they are after the transaction's writes.
+    /// The selected ones among those keys, with the transaction's writes applied.
     found: BTreeMap<Bytes, KeyValue>,
 }
 
@@ -69,12 +73,12 @@ impl Transaction {
         Self { attempt, untracked: Some(Box::new(untracked)) }
     }
 
-    pub(super) fn snapshot(&self) -> &Snapshot {
+    pub(in crate::store) fn snapshot(&self) -> &Snapshot {
         &self.attempt.snapshot
     }
 
-    /// Returns the revision that it reads. To wait until what it has read changes, watch from the
-    /// next one.
+    /// Returns the revision that the transaction reads. To wait until what it has read changes,
+    /// watch from the next revision.
     #[must_use]
     pub fn revision(&self) -> Revision {
         self.snapshot().revision()
@@ -94,10 +98,12 @@ impl Transaction {
     /// Cancel safe.
     ///
     /// # Errors
-    /// [`Error::EmptyKey`], [`Error::TooLarge`]; as [`Store::add`](super::Store::add) after an [`add`](Self::add).
+    /// [`Error::EmptyKey`], [`Error::TooLarge`]; as [`Store::add`](crate::Store::add) after an
+    /// [`add`](Self::add).
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<KeyValue>, Error> {
         let key = key_bytes(key);
-        let stored = self.snapshot().get(&key).await.inspect_err(|error| self.failed(error))?;
+        let stored = self.snapshot().get(&key).await;
+        let stored = stored.inspect_err(|error| self.record_failure(error))?;
         self.record(Read::Key { key: key.clone(), existed: stored.is_some() });
 
         lock(&self.attempt.writes).apply(key, stored)
@@ -113,8 +119,8 @@ impl Transaction {
         self.range(KeyRange::prefix(prefix), usize::MAX).await
     }
 
-    /// Reads the first `limit` keys of `range`, in order. The transaction commits only if no key was added, changed or
-    /// removed in the part of the range that was read.
+    /// Reads the first `limit` keys of `range`, in order. The transaction commits only if no key
+    /// was added, changed or removed in the part of the range that was read.
     ///
     /// Cancel safe.
     ///
@@ -125,22 +131,23 @@ impl Transaction {
         range: impl Into<KeyRange>,
         limit: usize,
     ) -> Result<Vec<KeyValue>, Error> {
-        self.select(Selection { range: range.into(), reverse: false, limit, with_places: true })
-            .await
+        let selection = Selection { range: range.into(), reverse: false, limit, with_places: true };
+        self.select(selection).await
     }
 
-    /// Stores `value` under `key`. The key keeps its lease, unless the returned put sets another one.
+    /// Stores `value` under `key`. The key keeps its lease, unless the returned put sets another.
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> PendingPut<'_> {
         let key = key_bytes(key);
         lock(&self.attempt.writes).put(key.clone(), value.into());
         PendingPut { transaction: self, key }
     }
 
-    /// Adds `amount` to the number under `key`, like [`Store::add`](super::Store::add). It does not read the key, so it causes no
-    /// conflict.
+    /// Adds `amount` to the number under `key`, like [`Store::add`](crate::Store::add). This does
+    /// not read the key, so it causes no conflict.
     ///
     /// # Errors
-    /// As [`Store::add`](super::Store::add) if the transaction has written the key. Otherwise its commit fails with these errors.
+    /// As [`Store::add`](crate::Store::add) if the transaction has written the key. Otherwise the
+    /// commit fails with these errors.
     pub fn add(&self, key: impl AsRef<[u8]>, amount: i64) -> Result<(), Error> {
         lock(&self.attempt.writes).add(key_bytes(key), amount)
     }
@@ -157,11 +164,12 @@ impl Transaction {
         lock(&self.attempt.writes).delete_range(range.into());
     }
 
+    /// Reports whether a read has failed because the snapshot is compacted.
     pub(super) fn is_compacted(&self) -> bool {
         lock(&self.attempt.reads).is_compacted
     }
 
-    fn failed(&self, error: &Error) {
+    fn record_failure(&self, error: &Error) {
         lock(&self.attempt.reads).is_compacted |= matches!(error, Error::Compacted { .. });
     }
 
@@ -171,17 +179,22 @@ impl Transaction {
         Commit { revision: self.revision(), reads, writes, memo: Bytes::new() }
     }
 
-    pub(super) async fn select(&self, selection: Selection) -> Result<Vec<KeyValue>, Error> {
+    /// Reads a range as it would be after the buffered writes, and adds it to the read set.
+    pub(in crate::store) async fn select(
+        &self,
+        selection: Selection,
+    ) -> Result<Vec<KeyValue>, Error> {
         if selection.limit == 0 || selection.range.is_empty() {
             return Ok(Vec::new());
         }
 
+        // The writes are copied, because their lock cannot be held across the scan.
         let writes = lock(&self.attempt.writes).clone();
         let scanned = self.scan(&selection, &writes).await;
         let Scanned { range, stored_keys, mut found } =
-            scanned.inspect_err(|error| self.failed(error))?;
+            scanned.inspect_err(|error| self.record_failure(error))?;
 
-        // The keys that the snapshot lacks.
+        // Add the keys that the transaction has created, which the snapshot lacks.
         for key in writes.keys().filter(|key| range.contains(key)) {
             if !found.contains_key(key)
                 && let Some(created) = writes.apply(key.clone(), None)?
@@ -213,10 +226,12 @@ impl Transaction {
         let mut bytes = 0;
 
         loop {
-            // The pages grow while keys are skipped, as in a range that the transaction deletes.
+            // Read as many more keys as were skipped so far. So the pages grow in a range that the
+            // transaction has deleted.
             let skipped = stored_keys as usize - found.len();
-            let items = (selection.limit - found.len()).saturating_add(skipped).min(LIMIT_MAX);
-            let page = query.clone().limit(items).page().await?;
+            let missing = selection.limit - found.len();
+            let page_items = missing.saturating_add(skipped).min(LIMIT_MAX);
+            let page = query.clone().limit(page_items).page().await?;
 
             for stored in page.items {
                 stored_keys += 1;
@@ -224,13 +239,17 @@ impl Transaction {
                 let current = writes.apply(key.clone(), Some(stored))?;
                 let Some(item) = current.filter(|item| selection.includes(item)) else { continue };
 
-                bytes += size_of::<KeyValue>() + item.key.len() + item.value.len();
+                bytes += size_of::<KeyValue>() + item.size();
                 check_len("range", bytes, RANGE_BYTES_MAX)?;
                 found.insert(key.clone(), item);
 
+                // Cut the range off here, so that changes beyond this key cause no conflict.
                 if found.len() == selection.limit {
-                    let unread = if selection.reverse { &mut range.start } else { &mut range.end };
-                    *unread = Bound::Included(key);
+                    if selection.reverse {
+                        range.start = Bound::Included(key);
+                    } else {
+                        range.end = Bound::Included(key);
+                    }
                     return Ok(Scanned { range, stored_keys, found });
                 }
             }
@@ -240,6 +259,7 @@ impl Transaction {
         }
     }
 
+    /// Adds `read` to the read set, unless this is the untracked handle.
     fn record(&self, read: Read) {
         let is_tracked = self.untracked.is_some();
         if !is_tracked {
@@ -271,7 +291,8 @@ pub struct PendingPut<'a> {
 }
 
 impl PendingPut<'_> {
-    /// Attaches the key to `lease`. If the lease has ended, the commit fails with [`Error::LeaseNotFound`].
+    /// Attaches the key to `lease`. If the lease has ended, the commit fails with
+    /// [`Error::LeaseNotFound`].
     pub fn lease(self, lease: impl Into<LeaseId>) {
         self.key_lease(KeyLease::Attached(lease.into()));
     }

@@ -1,8 +1,9 @@
-//! Leases by their id: what clients of other processes use. In this process, [`Lease`](super::Lease) keeps
-//! itself alive.
+//! [`Leases`]: calls that take a lease's id, for a caller that sends the keepalives itself, such as
+//! a server on behalf of its clients. The handle that keeps its lease alive is in
+//! `lease_handle.rs`.
 
 use super::put::millis;
-use super::{DeletedRange, Store, Write, WriteResult, unexpected};
+use super::{DeletedRange, LeaseOp, Store, Write, WriteResult, unexpected};
 use crate::error::Error;
 use crate::types::LeaseId;
 use bytes::Bytes;
@@ -25,9 +26,10 @@ pub struct LeaseStatus {
 
 /// Grants, revokes and keeps leases alive. Created by [`Store::leases`].
 ///
-/// A lease ends when it is revoked, or was not kept alive for its time to live, but never earlier: the time
-/// without a leader does not count. Then the keys that are attached to it are removed under one revision.
-/// (Only a lease with thousands of keys, or 2 MiB of long ones, may take several.)
+/// A lease ends when it is revoked, or was not kept alive for its time to live. It never ends
+/// earlier: time without a leader does not count. The keys that are attached to it are then removed
+/// under one revision. Only a lease with thousands of keys, or 2 MiB of long ones, may take
+/// several.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -58,8 +60,8 @@ impl Store {
 }
 
 impl Leases {
-    /// Creates a lease that lasts `ttl` without being kept alive: from 1 s to 9,000,000,000 s. Returns its id,
-    /// which the cluster chooses if `id` is `None`.
+    /// Creates a lease that lasts `ttl` without being kept alive: from 1 s to 9,000,000,000 s.
+    /// Returns its id, which the cluster chooses if `id` is `None`.
     ///
     /// Not cancel safe: if the future is dropped, the lease may still be created.
     ///
@@ -80,18 +82,18 @@ impl Leases {
     /// # Errors
     /// [`Error::LeaseNotFound`]: it has ended.
     pub async fn keep_alive(&self, id: LeaseId) -> Result<LeaseStatus, Error> {
-        self.ask(&[id], true).await?.pop().flatten().ok_or(Error::LeaseNotFound { lease: id })
+        self.ask_one(id, LeaseOp::KeepAlive).await
     }
 
-    /// Keeps many leases alive, at less cost than [`keep_alive`](Self::keep_alive) for each. Returns their times in
-    /// the same order; `None` for a lease that has ended.
+    /// Keeps many leases alive, at less cost than [`keep_alive`](Self::keep_alive) for each.
+    /// Returns their times in the same order, with `None` for a lease that has ended.
     ///
     /// Cancel safe: each lease may be kept alive, or not. The same holds after an error.
     ///
     /// # Errors
     /// As [`Store::get`], if no leader answers.
     pub async fn keep_all_alive(&self, ids: &[LeaseId]) -> Result<Vec<Option<LeaseStatus>>, Error> {
-        self.ask(ids, true).await
+        self.ask(ids, LeaseOp::KeepAlive).await
     }
 
     /// Returns the times of a lease.
@@ -101,18 +103,19 @@ impl Leases {
     /// # Errors
     /// [`Error::LeaseNotFound`]: it has ended.
     pub async fn get(&self, id: LeaseId) -> Result<LeaseStatus, Error> {
-        self.ask(&[id], false).await?.pop().flatten().ok_or(Error::LeaseNotFound { lease: id })
+        self.ask_one(id, LeaseOp::TimeToLive).await
     }
 
     /// Ends a lease: removes it and its keys.
     ///
-    /// Thousands of keys may be removed in steps. The leader then takes some of the steps, and the result does not
-    /// count their keys.
+    /// Thousands of keys may be removed in steps. The leader then takes some of the steps, and the
+    /// result does not count their keys.
     ///
     /// Not cancel safe: if the future is dropped, the lease may still be revoked.
     ///
     /// # Errors
-    /// [`Error::LeaseNotFound`]; and as [`Store::put`]. After the first step, [`Error::PartlyApplied`].
+    /// [`Error::LeaseNotFound`]; and as [`Store::put`]. After the first step,
+    /// [`Error::PartlyApplied`].
     pub async fn revoke(&self, id: LeaseId) -> Result<DeletedRange, Error> {
         self.store.runtime().run(self.store.delete_in_steps(Write::RevokeLease(id))).await
     }
@@ -129,15 +132,18 @@ impl Leases {
         after: Option<LeaseId>,
         limit: usize,
     ) -> Result<Vec<LeaseStatus>, Error> {
-        let (store, limit) = (&self.store, limit.min(LEASE_LIMIT_MAX));
+        let store = &self.store;
+        let limit = limit.min(LEASE_LIMIT_MAX);
         let listing = store.backend.lease_ids(store.reading(None), after, limit);
         let ids = store.runtime().run(listing).await?;
-        let found = self.ask(&ids, false).await?;
+
+        // Only the leader knows the remaining times. Leases that have ended meanwhile are omitted.
+        let found = self.ask(&ids, LeaseOp::TimeToLive).await?;
         Ok(found.into_iter().flatten().collect())
     }
 
-    /// Returns the keys of a lease in order: those after `after`, at most `limit` and [`LEASE_LIMIT_MAX`]. An
-    /// unknown lease has none.
+    /// Returns the keys of a lease in order: those after `after`, at most `limit` and
+    /// [`LEASE_LIMIT_MAX`]. An unknown lease has none.
     ///
     /// Cancel safe.
     ///
@@ -149,12 +155,18 @@ impl Leases {
         after: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Bytes>, Error> {
-        let (store, limit) = (&self.store, limit.min(LEASE_LIMIT_MAX));
+        let store = &self.store;
+        let limit = limit.min(LEASE_LIMIT_MAX);
         store.runtime().run(store.backend.lease_keys(store.reading(None), id, after, limit)).await
     }
 
-    async fn ask(&self, ids: &[LeaseId], renew: bool) -> Result<Vec<Option<LeaseStatus>>, Error> {
+    async fn ask(&self, ids: &[LeaseId], op: LeaseOp) -> Result<Vec<Option<LeaseStatus>>, Error> {
         let store = &self.store;
-        store.runtime().run(store.backend.lease_times(store.timeout, ids, renew)).await
+        store.runtime().run(store.backend.lease_times(store.timeout, ids, op)).await
+    }
+
+    async fn ask_one(&self, id: LeaseId, op: LeaseOp) -> Result<LeaseStatus, Error> {
+        let status = self.ask(&[id], op).await?.pop().flatten();
+        status.ok_or(Error::LeaseNotFound { lease: id })
     }
 }

@@ -1,0 +1,105 @@
+//! Range deletes: atomically as one command, or in steps for a range of any size.
+
+use super::{DeletedRange, OpResult, Store, Write, WriteResult, unexpected};
+use crate::error::Error;
+use crate::runtime;
+use crate::txn::Op;
+use crate::types::{KeyRange, Revision};
+
+impl Store {
+    /// Removes the keys of `range`, atomically and under one revision.
+    ///
+    /// Not cancel safe: if the future is dropped, the keys may still be removed.
+    ///
+    /// # Errors
+    /// [`Error::TooCostly`] if the range is too large for one command. Nothing is changed then: use
+    /// [`delete_range_in_steps`](Self::delete_range_in_steps). Otherwise as [`put`](Self::put).
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
+    /// # let dir = tempfile::tempdir().expect("a directory");
+    /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
+    /// use axon_core::KeyRange;
+    ///
+    /// store.put("job/1", "x").await?;
+    /// store.put("job/2", "y").await?;
+    /// let done = store.delete_range(KeyRange::prefix("job/")).await?;
+    /// assert_eq!((done.deleted, done.revision.0), (2, 4));
+    /// # Ok(()) }
+    /// ```
+    pub async fn delete_range(&self, range: impl Into<KeyRange>) -> Result<DeletedRange, Error> {
+        let done = self.txn().then([Op::delete_range(range)]).commit().await?;
+        match done.results[..] {
+            [OpResult::DeleteRange { deleted }] => {
+                Ok(DeletedRange { revision: done.revision, deleted })
+            }
+            _ => Err(unexpected(&done)),
+        }
+    }
+
+    /// Removes the keys of a `range` of any size, in steps of up to 1,000 keys. Each step has its
+    /// own revision, and this handle's timeout. Other writes are applied between the steps, and
+    /// their keys may be removed, too.
+    ///
+    /// Under an idempotency key each step is applied once: a repeated call gets the results of the
+    /// steps that were applied before, and applies the others.
+    ///
+    /// Not cancel safe: if the future is dropped, some steps are applied, and one more may be.
+    ///
+    /// # Errors
+    /// As [`put`](Self::put) in the first step, and [`Error::PartlyApplied`] after it.
+    pub async fn delete_range_in_steps(
+        &self,
+        range: impl Into<KeyRange>,
+    ) -> Result<DeletedRange, Error> {
+        self.runtime().run(self.delete_in_steps(Write::DeleteStep(range.into()))).await
+    }
+
+    /// Repeats `write` until it has removed all keys of its range or its lease.
+    pub(super) async fn delete_in_steps(&self, write: Write) -> Result<DeletedRange, Error> {
+        let mut total = DeletedRange { revision: Revision(0), deleted: 0 };
+
+        for step in 0.. {
+            // After the first step, an error must tell the caller that some keys are gone.
+            let with_progress =
+                |error: Error| if step == 0 { error } else { error.after_step(total.revision) };
+
+            let result = match self.write_step_with_retries(&write, step).await {
+                // The leader has removed the rest of the lease.
+                Err(Error::LeaseNotFound { .. }) if step > 0 => {
+                    let revision = self.snapshot().await.map_err(with_progress)?.revision();
+                    return Ok(DeletedRange { revision, ..total });
+                }
+                result => result.map_err(with_progress)?,
+            };
+            let WriteResult::Step { done, more } = result else { return Err(unexpected(&result)) };
+
+            total.revision = done.revision;
+            total.deleted += done.deleted;
+            if !more {
+                break;
+            }
+        }
+        Ok(total)
+    }
+
+    /// Applies one step. Any step but the first is retried while the store is overloaded, because
+    /// giving up would leave the delete partly applied.
+    async fn write_step_with_retries(
+        &self,
+        write: &Write,
+        step: u32,
+    ) -> Result<WriteResult, Error> {
+        let started = runtime::now();
+        loop {
+            match self.write_step(write.clone(), step).await {
+                Err(Error::Overloaded { retry_after })
+                    if step > 0 && started.elapsed() < self.timeout =>
+                {
+                    tokio::time::sleep(retry_after).await;
+                }
+                result => return result,
+            }
+        }
+    }
+}

@@ -1,0 +1,346 @@
+//! Contention management: what a transaction does between its attempts, so that it does not starve.
+//!
+//! 1. After a conflict on a key that it writes, the transaction waits in this process's queue for
+//!    that key. So a hot key has one contender for each replica or client, however many tasks write
+//!    it. Transactions that only read the key cannot invalidate each other, and do not queue.
+//! 2. If the conflicts continue, the competing writer is in another process, or is not a
+//!    transaction. The transaction then announces a [`KeyTurn`] in the log, and every replica holds
+//!    back other writes of those keys for a moment.
+//!
+//! Both only save work. Whether a commit is applied depends on its reads alone.
+
+use crate::error::{Error, ErrorKind, ErrorOutcome};
+use crate::runtime::{self, lock};
+use crate::store::{
+    Deadline, ReadConsistency, Snapshot, Store, Write, WriteRequest, WriteResult, unexpected,
+};
+use crate::txn::{self, Commit, KeyTurn, Read};
+use crate::types::{KeyRange, Revision};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::OwnedMutexGuard;
+use tokio::time::Instant;
+
+/// How long a transaction waits in a queue that does not advance. The task at its head may not be
+/// polled at all.
+const QUEUE_STALL_MAX: Duration = Duration::from_secs(1);
+/// The length of a turn, in attempts. Writes that are in flight when it begins may still make the
+/// first attempt conflict.
+const TURN_ATTEMPTS: u32 = 4;
+/// The shortest turn.
+const TURN_MIN: Duration = Duration::from_millis(100);
+/// How long a transaction conflicts before it takes a turn, which costs two more writes.
+const TURN_AFTER: Duration = Duration::from_millis(50);
+/// A commit that takes longer than this, and than its closure, has probably waited for a turn.
+const COMMIT_TIME: Duration = Duration::from_millis(100);
+
+/// The queues of this process's transactions, one for each key that is contended now.
+#[derive(Debug, Default)]
+pub(crate) struct Contention {
+    queues: Mutex<BTreeMap<Bytes, Arc<KeyQueue>>>,
+}
+
+#[derive(Debug, Default)]
+struct KeyQueue {
+    /// Held by the transaction at the head. Tokio's mutex is fair, so its waiters are the queue.
+    head: Arc<tokio::sync::Mutex<()>>,
+    /// How many transactions have reached the head. Tells a slow queue from a stalled one.
+    served: AtomicU64,
+}
+
+/// A transaction's membership in a [`KeyQueue`]. The last one to be dropped removes the queue.
+struct Queued<'a> {
+    contention: &'a Contention,
+    key: Bytes,
+    /// `None` only while this is dropped.
+    queue: Option<Arc<KeyQueue>>,
+    /// `None` while the transaction waits, and after it has given up on a stalled queue.
+    head: Option<OwnedMutexGuard<()>>,
+}
+
+impl Contention {
+    /// Returns the first of `reads` whose key has a queue, and that overlaps what is `written`.
+    fn find_queued<'a>(&self, reads: &'a [Read], written: &[KeyRange]) -> Option<&'a Read> {
+        let queues = lock(&self.queues);
+        reads.iter().find(|read| queues.contains_key(&first_key(read)) && is_written(read, written))
+    }
+
+    /// Enters the queue of `key`, and waits until it reaches the head or the queue stalls.
+    async fn wait(&self, key: Bytes) -> Queued<'_> {
+        // `queued` is created before the wait, so that a cancelled wait cleans up, too.
+        let queue = lock(&self.queues).entry(key.clone()).or_default().clone();
+        let mut queued = Queued { contention: self, key, queue: Some(queue), head: None };
+        let queue = queued.queue.as_ref().expect("it is taken only when this is dropped");
+
+        // The same future is polled across timeouts: a new one would start at the end of the queue.
+        let mut reaching_head = std::pin::pin!(queue.head.clone().lock_owned());
+        loop {
+            let served_before = queue.served.load(Ordering::Relaxed);
+            if let Ok(head) = tokio::time::timeout(QUEUE_STALL_MAX, &mut reaching_head).await {
+                queue.served.fetch_add(1, Ordering::Relaxed);
+                queued.head = Some(head);
+                return queued;
+            }
+
+            let has_stalled = queue.served.load(Ordering::Relaxed) == served_before;
+            if has_stalled {
+                return queued;
+            }
+        }
+    }
+}
+
+impl Drop for Queued<'_> {
+    fn drop(&mut self) {
+        // References are dropped and counted under the lock, so exactly one is the last.
+        let mut queues = lock(&self.contention.queues);
+        drop(self.queue.take());
+        if queues.get(&self.key).is_some_and(|queue| Arc::strong_count(queue) == 1) {
+            queues.remove(&self.key);
+        }
+    }
+}
+
+/// The attempts of one transaction.
+pub(super) struct Attempts<'a> {
+    store: &'a Store,
+    deadline: Deadline,
+    /// When the current attempt began.
+    begun: Instant,
+    conflicts: Option<Conflicts>,
+    /// A transaction enters at most one queue. So it never blocks one queue while it waits in
+    /// another, and queues cannot deadlock.
+    queued: Option<Queued<'a>>,
+    /// The turn that was announced last. Dropping the attempts ends it.
+    turn: Option<KeyTurn>,
+    /// Cleared when a turn is denied for lack of a permission.
+    may_take_turns: bool,
+}
+
+/// The conflicts that a transaction has had so far.
+struct Conflicts {
+    first_at: Instant,
+    last_key: Bytes,
+}
+
+/// The result of [`Attempts::commit`].
+pub(super) enum CommitResult {
+    /// The commit is applied, and the store had this revision afterwards.
+    Applied(Revision),
+    /// Nothing is applied, and it is time for the next attempt.
+    Retry,
+}
+
+impl<'a> Attempts<'a> {
+    pub(super) fn new(store: &'a Store) -> Self {
+        Self {
+            store,
+            deadline: Deadline::after(store.timeout),
+            begun: runtime::now(),
+            conflicts: None,
+            queued: None,
+            turn: None,
+            may_take_turns: true,
+        }
+    }
+
+    /// Begins an attempt, and returns its snapshot.
+    pub(super) async fn begin(&mut self) -> Result<Snapshot, Error> {
+        self.begun = runtime::now();
+        self.store_until_deadline()?.snapshot().await
+    }
+
+    /// Tries to commit the current attempt. After a conflict, waits until the next attempt is due.
+    pub(super) async fn commit(&mut self, commit: Commit) -> Result<CommitResult, Error> {
+        let written = txn::written_ranges(&commit.writes);
+        let closure_time = self.begun.elapsed();
+
+        // Do not overtake the transactions that already wait for one of these keys.
+        if self.queued.is_none()
+            && let Some(read) = self.store.backend.contention().find_queued(&commit.reads, &written)
+        {
+            self.wait_in_queue(read, closure_time).await?;
+            return Ok(CommitResult::Retry);
+        }
+
+        let reads = commit.reads.clone();
+        let store = self.store_until_deadline()?;
+        let turn = self.turn.as_ref().map(|turn| turn.id);
+        let request = WriteRequest { turn, ..store.request(Write::Commit(commit), 0) };
+        let sent = store.send(request).await;
+
+        // Estimate how long an attempt takes, without the time spent waiting for others' turns.
+        let commit_time_max = closure_time.max(COMMIT_TIME);
+        let attempt_time = self.begun.elapsed().min(closure_time + commit_time_max);
+
+        match sent {
+            Ok(WriteResult::Committed(revision)) => return Ok(CommitResult::Applied(revision)),
+            Ok(WriteResult::Conflict(at)) if (at as usize) < reads.len() => {
+                let stale = &reads[at as usize];
+                if self.queued.is_none() && is_written(stale, &written) {
+                    self.wait_in_queue(stale, attempt_time).await?;
+                } else {
+                    let rewritten = rewritten_ranges(&reads, &written);
+                    self.take_turn_or_back_off(stale, rewritten, attempt_time).await?;
+                }
+            }
+            Ok(other) => return Err(unexpected(&other)),
+            // A concurrent call has used the idempotency key. The next attempt finds its result.
+            Err(Error::IdempotencyMismatch) => self.back_off().await?,
+            Err(Error::Overloaded { retry_after }) => self.pause(retry_after, attempt_time).await?,
+            Err(error) => return Err(error),
+        }
+        Ok(CommitResult::Retry)
+    }
+
+    /// Pauses for a random time, up to the length of the last attempt.
+    pub(super) async fn back_off(&self) -> Result<(), Error> {
+        let attempt_time = self.begun.elapsed();
+        self.pause(runtime::jitter(attempt_time), attempt_time).await
+    }
+
+    /// Pauses for `time`, but for at most a quarter of the time that is left.
+    async fn pause(&self, time: Duration, attempt_time: Duration) -> Result<(), Error> {
+        tokio::time::sleep(time.min(self.deadline.left() / 4)).await;
+        self.check_time_for(attempt_time)
+    }
+
+    /// Records a conflict on `read`, and returns how long ago the first conflict was.
+    fn record_conflict(&mut self, read: &Read) -> Duration {
+        let first_at = match &self.conflicts {
+            Some(conflicts) => conflicts.first_at,
+            None => runtime::now(),
+        };
+        self.conflicts = Some(Conflicts { first_at, last_key: first_key(read) });
+        first_at.elapsed()
+    }
+
+    /// Waits behind the transactions of this process that have conflicted on `read` earlier.
+    async fn wait_in_queue(&mut self, read: &Read, attempt_time: Duration) -> Result<(), Error> {
+        self.record_conflict(read);
+
+        let waiting = self.store.backend.contention().wait(first_key(read));
+        let queued = tokio::time::timeout(self.deadline.left(), waiting).await;
+        self.queued = Some(queued.map_err(|_| self.timeout_error())?);
+        self.check_time_for(attempt_time)
+    }
+
+    /// Handles a conflict that queueing cannot solve. Once conflicts have lasted for
+    /// [`TURN_AFTER`], takes a turn on the `stale` read and the `rewritten` ranges. Until then, or
+    /// if that fails, backs off.
+    async fn take_turn_or_back_off(
+        &mut self,
+        stale: &Read,
+        rewritten: Vec<KeyRange>,
+        attempt_time: Duration,
+    ) -> Result<(), Error> {
+        let contended_for = self.record_conflict(stale);
+        if contended_for >= TURN_AFTER {
+            let mut ranges = rewritten;
+            ranges.push(stale.range());
+            if self.take_turn(ranges, attempt_time).await {
+                return self.check_time_for(attempt_time);
+            }
+        }
+
+        self.pause(runtime::jitter(attempt_time), attempt_time).await
+    }
+
+    /// Announces a turn on `ranges`, and waits for it to begin. Returns whether that has succeeded.
+    ///
+    /// A turn has few ranges. The last of `ranges` has the highest priority, and the ranges of the
+    /// previous turn have the lowest.
+    async fn take_turn(&mut self, ranges: Vec<KeyRange>, attempt_time: Duration) -> bool {
+        let Ok(store) = self.store_until_deadline() else { return false };
+        if !self.may_take_turns {
+            return false;
+        }
+
+        let turn = self.turn.get_or_insert_with(|| KeyTurn {
+            id: runtime::random_u128() as u64,
+            ranges: Vec::new(),
+            millis: 0,
+        });
+        for range in ranges {
+            turn.ranges.retain(|known| *known != range);
+            turn.ranges.insert(0, range);
+        }
+        turn.ranges.truncate(KeyTurn::RANGES_MAX);
+
+        // A turn keeps its position among the others if it has the same ranges in the same order.
+        turn.ranges.sort_by_key(start_of);
+
+        let length = (TURN_ATTEMPTS * attempt_time).clamp(TURN_MIN, KeyTurn::TIME_MAX);
+        turn.millis = length.as_millis() as u64;
+
+        let taken = store.for_inner_calls().write(Write::Turn(turn.clone())).await;
+        let is_denied = taken.as_ref().is_err_and(|error| error.kind() == ErrorKind::Denied);
+        self.may_take_turns = !is_denied;
+        taken.is_ok()
+    }
+
+    /// Returns a linearizable handle whose timeout is the time that is left.
+    fn store_until_deadline(&self) -> Result<Store, Error> {
+        self.deadline.check().map_err(|_| self.timeout_error())?;
+
+        let timeout = self.deadline.left();
+        Ok(Store { consistency: ReadConsistency::Linearizable, timeout, ..self.store.clone() })
+    }
+
+    /// Fails unless another attempt fits well before the deadline. Giving up now is better than a
+    /// commit that the deadline cuts off, whose outcome would be unknown.
+    fn check_time_for(&self, attempt_time: Duration) -> Result<(), Error> {
+        if self.deadline.left() < 2 * attempt_time { Err(self.timeout_error()) } else { Ok(()) }
+    }
+
+    /// Returns the error for a transaction that has run out of time.
+    fn timeout_error(&self) -> Error {
+        let waited = self.store.timeout.saturating_sub(self.deadline.left());
+        match &self.conflicts {
+            Some(conflicts) => Error::Contended { key: conflicts.last_key.clone(), waited },
+            None => Error::Timeout { waited, outcome: ErrorOutcome::NotApplied },
+        }
+    }
+}
+
+impl Drop for Attempts<'_> {
+    fn drop(&mut self) {
+        let Some(KeyTurn { id, .. }) = self.turn else { return };
+
+        // End the turn in the background. If that fails, the turn expires by itself.
+        let store = self.store.for_inner_calls();
+        let end = Write::Turn(KeyTurn { id, ranges: Vec::new(), millis: 0 });
+        drop(self.store.runtime().spawn(async move { drop(store.write(end).await) }));
+    }
+}
+
+/// Returns the ranges that a transaction has both read and written, as many as fit into a turn.
+fn rewritten_ranges(reads: &[Read], written: &[KeyRange]) -> Vec<KeyRange> {
+    let rewritten = reads.iter().filter(|read| is_written(read, written));
+    rewritten.take(KeyTurn::RANGES_MAX).map(Read::range).collect()
+}
+
+/// Reports whether `read` overlaps any of the `written` ranges.
+fn is_written(read: &Read, written: &[KeyRange]) -> bool {
+    let range = read.range();
+    written.iter().any(|written| written.overlaps(&range))
+}
+
+/// Returns the key of a read, or the start of its range.
+fn first_key(read: &Read) -> Bytes {
+    match read {
+        Read::Key { key, .. } => key.clone(),
+        Read::Range { range, .. } => start_of(range),
+    }
+}
+
+fn start_of(range: &KeyRange) -> Bytes {
+    match &range.start {
+        Bound::Included(key) | Bound::Excluded(key) => key.clone(),
+        Bound::Unbounded => Bytes::new(),
+    }
+}
