@@ -1,6 +1,15 @@
 //! The [`Backend`] of a replica in this process.
 //!
-//! A read waits until the replica is as fresh as it must be, and takes a [`LocalSnapshot`]. A write becomes a command.
+//! A write becomes a command in the log (`write.rs`). A read waits until the replica is as fresh as
+//! the read's consistency requires, and then reads a [`LocalSnapshot`]:
+//!
+//! * A linearizable read waits for a read index, and until that is applied.
+//! * A read of at least a revision waits for that revision only.
+//! * A local read does not wait.
+//!
+//! The caller's thread reads only what is in memory. Anything that may block on the disk runs on
+//! one of three thread pools, so that short reads never wait behind long ones: lookups of a few
+//! rows, the bounded steps of queries (`scan.rs`), and long scans.
 
 mod query;
 mod scan;
@@ -25,9 +34,9 @@ use crate::runtime::{self, TaskRuntime};
 use crate::status::calls::CallKind;
 use crate::storage::Space;
 use crate::store::{
-    Backend, Contention, Counted, Deadline, KeyValueStream, KeyVersion, LeaseStatus, Listing, Page,
-    RangeRead, ReadConsistency, Reading, Restore, Skipped, Undo, WatchStart, Watcher, WriteRequest,
-    WriteResult, unexpected,
+    Backend, Contention, Counted, Deadline, KeyValueStream, KeyVersion, LeaseOp, LeaseStatus,
+    Listing, Page, PlannedUndo, RangeRead, ReadConsistency, Reading, Undo, WatchStart, Watcher,
+    WriteRequest, WriteResult, unexpected,
 };
 use crate::types::{KeyRange, KeyValue, LeaseId, Revision, key_bytes};
 use crate::watch::Interest;
@@ -49,9 +58,10 @@ pub(crate) type Authorize = dyn Fn() -> Authorization + Send + Sync;
 /// A replica as a backend.
 pub(crate) struct Local {
     handle: Arc<Handle>,
-    /// The view of a [`Snapshot`](crate::Snapshot). It serves the reads of its revision, and of earlier ones.
+    /// The view of a [`Snapshot`](crate::Snapshot). Serves the reads of its revision, and of
+    /// earlier ones.
     pinned: Option<View>,
-    /// `None`: its writes are trusted.
+    /// Set for the backend of a server's client. `None` for the host process, which is trusted.
     authorize: Option<Arc<Authorize>>,
 }
 
@@ -75,7 +85,7 @@ impl Local {
         self.authorize.as_ref().map_or(Authorization::TRUSTED, |authorize| authorize())
     }
 
-    /// Makes a call, and counts it if it is the host's own and not that of a server's client.
+    /// Makes a call, and records it in the metrics unless it comes from a server's client.
     ///
     /// Takes a function, because a future as an argument would double the size of this one.
     async fn counted<T, F>(&self, kind: CallKind, call: impl FnOnce() -> F) -> Result<T>
@@ -90,8 +100,10 @@ impl Local {
         result
     }
 
-    /// Lets the host's own writes wait where those of a server's clients are rejected: the host
-    /// bounds them itself. Reduces `timeout` by the wait.
+    /// Admits a write of the host process, and reduces `timeout` by the time that this took.
+    ///
+    /// Too many writes of the host wait here, where those of a server's clients would be rejected
+    /// by the limiter. Waiting is safe because the host bounds its own calls.
     async fn admit_own(&self, timeout: &mut Duration) -> Result<Option<SemaphorePermit<'_>>> {
         if self.authorize.is_some() {
             return Ok(None);
@@ -110,18 +122,21 @@ impl Local {
         {
             return LocalSnapshot::of(view.clone(), at);
         }
+
         let (replica, left) = self.replica_for(reading).await?;
-        match (reading.at, reading.consistency) {
-            (Some(at), _) => {
-                return LocalSnapshot::of(Box::pin(view_of(&replica, at, left)).await?, at);
-            }
-            (None, ReadConsistency::Linearizable) => drop(replica.linearize(left).await?),
-            (None, ReadConsistency::AtLeast(revision)) => {
-                await_revision(&replica, revision, left).await?;
-            }
-            (None, ReadConsistency::Local) => {}
+        if let Some(at) = reading.at {
+            let view = Box::pin(view_with(&replica, at, left)).await?;
+            return LocalSnapshot::of(view, at);
         }
-        replica.fault().map_or_else(|| Ok(LocalSnapshot::new(replica.reader().held_view())), Err)
+
+        match reading.consistency {
+            ReadConsistency::Linearizable => {
+                replica.linearize(left).await?;
+            }
+            ReadConsistency::AtLeast(revision) => await_revision(&replica, revision, left).await?,
+            ReadConsistency::Local => {}
+        }
+        Ok(LocalSnapshot::new(newest_view(&replica)?))
     }
 
     /// Runs a long read on a thread that may block.
@@ -153,7 +168,9 @@ impl Local {
         if let Some(found) = snapshot.cached(key) {
             return found;
         }
-        let (snapshot, key) = (snapshot.clone(), key_bytes(key));
+
+        let snapshot = snapshot.clone();
+        let key = key_bytes(key);
         self.lookup(deadline, move || snapshot.get(key)).await
     }
 
@@ -167,8 +184,8 @@ impl Local {
         self.scan(move || read(&snapshot.pinned()?)).await
     }
 
-    /// Returns the replica, and the rest of `timeout`. If the replica is still joining, waits for it up to
-    /// `join_timeout`.
+    /// Returns the replica, and what is left of `timeout`. If the replica is still joining, waits
+    /// for it up to `join_timeout`.
     async fn replica(
         &self,
         join_timeout: Duration,
@@ -181,7 +198,8 @@ impl Local {
     /// Like [`replica`](Self::replica). A local read does not wait for it to join.
     async fn replica_for(&self, reading: Reading) -> Result<(Arc<Replica>, Duration)> {
         let is_local = reading.at.is_none() && reading.consistency == ReadConsistency::Local;
-        self.replica(if is_local { Duration::ZERO } else { reading.timeout }, reading.timeout).await
+        let join_timeout = if is_local { Duration::ZERO } else { reading.timeout };
+        self.replica(join_timeout, reading.timeout).await
     }
 
     /// Reads the keys of up to `limit` rows of leases.
@@ -192,15 +210,22 @@ impl Local {
         limit: usize,
     ) -> Result<Vec<Bytes>> {
         self.read(reading, move |snapshot| {
-            let (start, end) = (start.as_ref().map(AsRef::as_ref), end.as_ref().map(AsRef::as_ref));
+            let start = start.as_ref().map(AsRef::as_ref);
+            let end = end.as_ref().map(AsRef::as_ref);
+
             let view = snapshot.view()?;
-            let rows = view.rows(Space::Sessions, start, end)?;
-            rows.take(limit).map(|row| Ok(row?.0)).collect()
+            let rows = view.rows(Space::Sessions, start, end)?.take(limit);
+            let keys = rows.map(|row| {
+                let (key, _) = row?;
+                Ok(key)
+            });
+            keys.collect()
         })
         .await
     }
 
-    /// Waits until a watch can start with the changes of `from`. Returns the first revision to deliver.
+    /// Waits until a watch can start with the changes of `from`. Returns the first revision to
+    /// deliver.
     async fn watch_start(
         &self,
         replica: &Replica,
@@ -208,30 +233,48 @@ impl Local {
         from: Revision,
         timeout: Duration,
     ) -> Result<Revision> {
-        let view = view_of(replica, Revision(from.0.saturating_sub(1)), timeout).await?.get();
-        let (newest, oldest) = (view.revision(), view.compacted_revision());
+        let previous = Revision(from.0.saturating_sub(1));
+        let view = view_with(replica, previous, timeout).await?.get();
+        let newest = view.revision();
         if from > newest.next() {
             return Err(Error::FutureRevision { requested: from, newest });
         }
-        if from > view.swept_revision().max(view.requested_compaction()) {
+
+        let has_all_changes = from > view.swept_revision().max(view.requested_compaction());
+        if has_all_changes {
             return Ok(from);
         }
+
+        // Some changes may be gone. The watch can still start if none of them was in its range,
+        // and finding that out may read the whole range.
+        let oldest = view.compacted_revision();
         let first = self.scan(move || view.resume_watch(&range, from)).await?;
         first.ok_or(Error::Compacted { requested: from, oldest })
     }
 }
 
-/// Returns a view that has `revision`, or else one as fresh as a linearizable read.
-async fn view_of(replica: &Replica, revision: Revision, timeout: Duration) -> Result<HeldView> {
+/// Returns the newest view, unless the replica has stopped.
+fn newest_view(replica: &Replica) -> Result<HeldView> {
+    match replica.fault() {
+        Some(fault) => Err(fault),
+        None => Ok(replica.reader().held_view()),
+    }
+}
+
+/// Returns a view that has `revision`, if that revision exists.
+async fn view_with(replica: &Replica, revision: Revision, timeout: Duration) -> Result<HeldView> {
+    // Either this replica is behind, or the revision is in the future. In that case waiting for it
+    // would time out, but a view as fresh as a linearizable read proves that it does not exist.
     if replica.reader().view().revision() < revision {
         tokio::select! {
             reached = await_revision(replica, revision, timeout) => reached?,
             linearized = replica.linearize(timeout) => linearized.map(drop)?,
         }
     }
-    replica.fault().map_or_else(|| Ok(replica.reader().held_view()), Err)
+    newest_view(replica)
 }
 
+/// Waits until the replica has applied `revision`.
 async fn await_revision(replica: &Replica, revision: Revision, timeout: Duration) -> Result<()> {
     let mut applied = replica.reader().applied();
     let reached = async {
@@ -242,8 +285,9 @@ async fn await_revision(replica: &Replica, revision: Revision, timeout: Duration
         }
         Ok(())
     };
-    let late = Error::Timeout { waited: timeout, outcome: ErrorOutcome::NotApplied };
-    tokio::time::timeout(timeout, reached).await.unwrap_or(Err(late))
+
+    let timed_out = Error::Timeout { waited: timeout, outcome: ErrorOutcome::NotApplied };
+    tokio::time::timeout(timeout, reached).await.unwrap_or(Err(timed_out))
 }
 
 #[async_trait]
@@ -270,19 +314,24 @@ impl Backend for Local {
     }
 
     fn trusted(&self) -> Option<Arc<dyn Backend>> {
-        self.authorize.as_ref()?;
+        let is_already_trusted = self.authorize.is_none();
+        if is_already_trusted {
+            return None;
+        }
         Some(Arc::new(Self::new(self.handle.clone())))
     }
 
     async fn compact(&self, reading: Reading, revision: Revision) -> Result<()> {
         let view = self.snapshot(reading).await?.view()?;
-        let (newest, oldest) = (view.revision(), view.compacted_revision());
+        let newest = view.revision();
+        let oldest = view.compacted_revision();
         if revision > newest {
             return Err(Error::FutureRevision { requested: revision, newest });
         }
         if revision <= view.requested_compaction() {
             return Err(Error::Compacted { requested: revision, oldest });
         }
+
         let compact = Compact { upto: revision, is_requested: true };
         match self.propose(compact.into(), reading.timeout).await? {
             Outcome::Compacted(_) => Ok(()),
@@ -302,8 +351,10 @@ impl Backend for Local {
 
     async fn get(&self, reading: Reading, key: &[u8]) -> Result<Option<KeyValue>> {
         let deadline = Deadline::after(reading.timeout);
-        let get =
-            || async move { self.read_key(&self.snapshot(reading).await?, key, deadline).await };
+        let get = || async move {
+            let snapshot = self.snapshot(reading).await?;
+            self.read_key(&snapshot, key, deadline).await
+        };
         self.counted(CallKind::Read, get).await
     }
 
@@ -335,16 +386,21 @@ impl Backend for Local {
             WatchStart::From(from) => {
                 self.watch_start(&replica, interest.range.clone(), from, timeout).await?
             }
-            _ => self.snapshot(Reading { timeout, ..reading }).await?.revision().next(),
+            // The initial state needs no revision, but must be as fresh as a read, too.
+            WatchStart::NextChange | WatchStart::InitialState => {
+                self.snapshot(Reading { timeout, ..reading }).await?.revision().next()
+            }
         };
+
         let hub = self.handle.hub()?;
         let feed = if start == WatchStart::InitialState {
             Feed::with_initial_state(&hub, interest, replica.reader().held_view())?
         } else {
             Feed::from(&hub, interest, next)?
         };
-        let (progress, runtime) = (feed.progress_requester(), self.runtime().clone());
-        Ok(Watcher { events: feed.boxed(), progress, runtime })
+
+        let progress = feed.progress_requester();
+        Ok(Watcher { events: feed.boxed(), progress, runtime: self.runtime().clone() })
     }
 
     async fn history(
@@ -365,17 +421,9 @@ impl Backend for Local {
         self.read(reading, |snapshot| snapshot.time_of(snapshot.revision())).await
     }
 
-    async fn plan_undo(
-        &self,
-        reading: Reading,
-        undo: Undo,
-    ) -> Result<(Revision, Vec<Restore>, Vec<Skipped>)> {
+    async fn plan_undo(&self, reading: Reading, undo: Undo) -> Result<PlannedUndo> {
         let deadline = Deadline::after(reading.timeout);
-        self.read(reading, move |snapshot| {
-            let (restore, skipped) = undo::plan(snapshot, &undo, deadline)?;
-            Ok((snapshot.revision(), restore, skipped))
-        })
-        .await
+        self.read(reading, move |snapshot| undo::plan(snapshot, &undo, deadline)).await
     }
 
     async fn committed(
@@ -387,7 +435,9 @@ impl Backend for Local {
         let at = self.pinned.as_ref().map(View::revision);
         let deadline = Deadline::after(reading.timeout);
         let snapshot = self.snapshot(Reading { at, ..reading }).await?;
-        let (user, key) = (user.map(str::to_owned), key.clone());
+
+        let user = user.map(str::to_owned);
+        let key = key.clone();
         self.lookup(deadline, move || snapshot.committed(user.as_deref(), &key)).await
     }
 
@@ -395,14 +445,17 @@ impl Backend for Local {
         &self,
         timeout: Duration,
         ids: &[LeaseId],
-        renew: bool,
+        op: LeaseOp,
     ) -> Result<Vec<Option<LeaseStatus>>> {
         let (replica, left) = self.replica(timeout, timeout).await?;
+
+        let renew = op == LeaseOp::KeepAlive;
         let calls = ids.chunks(CALL_QUERIES_MAX).map(|ids| {
             let queries = ids.iter().map(|&lease| LeaseQuery { lease, renew });
             replica.lease_client().ask(queries.collect(), left)
         });
         let times = try_join_all(calls).await?.into_iter().flatten();
+
         let statuses = ids.iter().zip(times).map(|(&id, times)| {
             times.map(|LeaseTimes { ttl_millis, remaining_millis }| LeaseStatus {
                 id,

@@ -1,6 +1,6 @@
 //! Reads ranges of this replica: pages, folders, counts and streams.
 
-use super::scan::{Capacity, Collector, Folder, KeyValues, Scan, StepEnd};
+use super::scan::{Capacity, Collected, Collector, Folder, KeyValues, Scan, StepEnd};
 use super::{Local, LocalSnapshot};
 use crate::error::Error;
 use crate::runtime::{self, ScanPool};
@@ -12,74 +12,71 @@ use futures_util::stream;
 use tokio::task::JoinHandle;
 
 impl Local {
+    /// Reads one page, which is grouped by `delimiter` unless that is empty.
     pub(super) async fn read_listing(
         &self,
         reading: Reading,
         read: &RangeRead,
         delimiter: Bytes,
     ) -> Result<Listing, Error> {
-        let started = self.start_query(reading, read, &delimiter).await?;
-        let (revision, keys_only) = (started.snapshot.revision(), read.keys_only);
-        let capacity = Capacity { items: read.limit, bytes: read.bytes_max };
-        let (items, children) = (Vec::new(), Vec::new());
+        let query = self.start_query(reading, read, &delimiter).await?;
         if delimiter.is_empty() {
-            let collector = KeyValues { items, capacity, keys_only };
-            let (KeyValues { items, .. }, more) = started.collect(collector).await?;
-            let last = items.last().filter(|_| more);
-            let next = last.map(|last| started.cursor(CursorPosition::Key(last.key.clone())));
-            return Ok(Listing { items, children, next, revision });
+            query.read_page(read).await
+        } else {
+            query.read_folder(read, delimiter).await
         }
-        let prefix = read.range.as_prefix().unwrap_or_default();
-        let folder = Folder { prefix, delimiter, items, children, last: None, capacity, keys_only };
-        let (Folder { items, children, last, .. }, more) = started.collect(folder).await?;
-        let next = last.filter(|_| more).map(|last| started.cursor(last));
-        Ok(Listing { items, children, next, revision })
     }
 
+    /// Counts the keys of a range, in steps between which the deadline is checked.
     pub(super) async fn read_count(
         &self,
         reading: Reading,
         read: &RangeRead,
     ) -> Result<Counted, Error> {
-        let started = self.start_query(reading, read, &[]).await?;
-        let revision = started.snapshot.revision();
-        let Some(rest) = &started.rest else { return Ok(Counted { count: 0, revision }) };
+        let query = self.start_query(reading, read, &[]).await?;
+        let revision = query.snapshot.revision();
+        let Some(rest) = &query.rest else { return Ok(Counted { count: 0, revision }) };
 
-        let mut counter = started.snapshot.counter(rest)?;
+        let mut counter = query.snapshot.counter(rest)?;
         loop {
-            started.deadline.check()?;
+            query.deadline.check()?;
 
+            // The counter moves to the pool's thread for one step, and back.
             let count;
-            (count, counter) = started.threads.run(move || (counter.step(), counter)).await;
+            (count, counter) = query.threads.run(move || (counter.step(), counter)).await;
             if let Some(count) = count? {
                 return Ok(Counted { count, revision });
             }
         }
     }
 
-    /// While the reader takes the key-values of one chunk, a thread that may block reads the next one. So at most two
-    /// chunks are in memory, each of about 1,000 key-values or 1 MiB.
+    /// Streams a range in chunks of about 1,000 key-values or 1 MiB.
+    ///
+    /// While the caller consumes one chunk, a thread that may block reads the next. So at most two
+    /// chunks are in memory.
     pub(super) async fn read_stream(
         &self,
         reading: Reading,
         read: &RangeRead,
     ) -> Result<KeyValueStream, Error> {
-        let (started, keys_only) = (self.start_query(reading, read, &[]).await?, read.keys_only);
-        let threads = started.threads.clone();
-        let first = started.scan()?.map(|scan| read_chunk(threads.clone(), scan, keys_only));
+        let query = self.start_query(reading, read, &[]).await?;
+        let keys_only = read.keys_only;
+        let threads = query.threads.clone();
+        let first = query.scan()?.map(|scan| prefetch_chunk(threads.clone(), scan, keys_only));
 
-        let chunks = stream::try_unfold((first, threads), move |(reading, threads)| async move {
-            let Some(reading) = reading else { return Ok(None) };
-            let (key_values, rest) = match reading.await {
+        let chunks = stream::try_unfold((first, threads), move |(prefetch, threads)| async move {
+            let Some(prefetch) = prefetch else { return Ok(None) };
+            let Chunk { key_values, rest } = match prefetch.await {
                 Ok(chunk) => chunk?,
                 Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
                 // The runtime, or the node of a simulation, shuts down.
                 Err(_) => return Err(Error::ShutDown),
             };
-            let next = rest.map(|rest| read_chunk(threads.clone(), rest, keys_only));
+
+            let next = rest.map(|rest| prefetch_chunk(threads.clone(), rest, keys_only));
             Ok(Some((key_values, (next, threads))))
         });
-        Ok(KeyValueStream::new(started.snapshot.revision(), chunks, self.handle.runtime().clone()))
+        Ok(KeyValueStream::new(query.snapshot.revision(), chunks, self.handle.runtime().clone()))
     }
 
     /// Takes the snapshot, and determines the part of the range that is left to read.
@@ -92,21 +89,31 @@ impl Local {
         let RangeRead { range, reverse, keys_only, cursor, .. } = read;
         let deadline = Deadline::after(reading.timeout);
         let (replica, timeout) = self.replica_for(reading).await?;
+
+        // A cursor must belong to this query. It decides both the revision and where to continue.
         let cluster = replica.peers().myself().cluster_id;
-        let query = fingerprint(range, *reverse, *keys_only, delimiter);
+        let fingerprint = fingerprint(range, *reverse, *keys_only, delimiter);
         let (at, rest) = match cursor {
             None => (reading.at, Some(range.clone())),
             Some(cursor) => {
-                cursor.check(cluster, query, range)?;
+                cursor.check(cluster, fingerprint, range)?;
                 if reading.at.is_some_and(|at| at != cursor.revision) {
                     return Err(bad_cursor("issued for another revision"));
                 }
-                (Some(cursor.revision), cursor.place.rest(range, *reverse))
+                (Some(cursor.revision), cursor.position.rest(range, *reverse))
             }
         };
+
         let snapshot = self.snapshot(Reading { at, timeout, ..reading }).await?;
-        let threads = self.handle.steps.clone();
-        Ok(StartedQuery { snapshot, rest, reverse: *reverse, cluster, query, threads, deadline })
+        Ok(StartedQuery {
+            snapshot,
+            rest,
+            reverse: *reverse,
+            cluster,
+            fingerprint,
+            threads: self.handle.steps.clone(),
+            deadline,
+        })
     }
 }
 
@@ -117,46 +124,90 @@ struct StartedQuery {
     rest: Option<KeyRange>,
     reverse: bool,
     cluster: ClusterId,
-    query: u64,
+    fingerprint: u64,
     threads: ScanPool,
     deadline: Deadline,
 }
 
 impl StartedQuery {
-    fn scan(&self) -> Result<Option<Scan>, Error> {
-        self.rest.clone().map(|rest| self.snapshot.scan(rest, self.reverse)).transpose()
+    /// Reads a page of key-values, without children.
+    async fn read_page(&self, read: &RangeRead) -> Result<Listing, Error> {
+        let capacity = Capacity { items: read.limit, bytes: read.bytes_max };
+        let page = KeyValues { items: Vec::new(), capacity, keys_only: read.keys_only };
+        let Collected { collector: KeyValues { items, .. }, has_more } = self.collect(page).await?;
+
+        let next = match items.last() {
+            Some(last) if has_more => Some(self.cursor(CursorPosition::Key(last.key.clone()))),
+            _ => None,
+        };
+        Ok(Listing { items, children: Vec::new(), next, revision: self.snapshot.revision() })
     }
 
-    /// Reads until `collector` is full or the range ends; returns it, and whether there are more key-values.
-    async fn collect<C: Collector>(&self, collector: C) -> Result<(C, bool), Error> {
+    /// Reads a page in which the keys that contain `delimiter` are grouped into children.
+    async fn read_folder(&self, read: &RangeRead, delimiter: Bytes) -> Result<Listing, Error> {
+        let folder = Folder {
+            prefix: read.range.as_prefix().unwrap_or_default(),
+            delimiter,
+            items: Vec::new(),
+            children: Vec::new(),
+            last: None,
+            capacity: Capacity { items: read.limit, bytes: read.bytes_max },
+            keys_only: read.keys_only,
+        };
+        let Collected { collector, has_more } = self.collect(folder).await?;
+        let Folder { items, children, last, .. } = collector;
+
+        let next = match last {
+            Some(last) if has_more => Some(self.cursor(last)),
+            _ => None,
+        };
+        Ok(Listing { items, children, next, revision: self.snapshot.revision() })
+    }
+
+    /// Returns a scan of the rest of the range, or `None` if nothing is left.
+    fn scan(&self) -> Result<Option<Scan>, Error> {
+        let Some(rest) = &self.rest else { return Ok(None) };
+        self.snapshot.scan(rest.clone(), self.reverse).map(Some)
+    }
+
+    /// Reads until `collector` is full or the range ends.
+    async fn collect<C: Collector>(&self, collector: C) -> Result<Collected<C>, Error> {
         match self.scan()? {
             Some(scan) => scan.collect(collector, &self.threads, self.deadline).await,
-            None => Ok((collector, false)),
+            None => Ok(Collected { collector, has_more: false }),
         }
     }
 
-    /// Returns the cursor of the next page when this one ended at `place`.
-    fn cursor(&self, place: CursorPosition) -> Cursor {
-        let Self { cluster, query, .. } = *self;
-        Cursor { cluster, query, revision: self.snapshot.revision(), place }
+    /// Returns the cursor for the page that follows `position`.
+    fn cursor(&self, position: CursorPosition) -> Cursor {
+        let revision = self.snapshot.revision();
+        Cursor { cluster: self.cluster, query: self.fingerprint, revision, position }
     }
 }
 
-/// Key-values, and the scan that continues after them.
-type Chunk = (Vec<KeyValue>, Option<Scan>);
+/// One step of a stream.
+struct Chunk {
+    key_values: Vec<KeyValue>,
+    /// The scan that continues after them; `None` at the end of the range.
+    rest: Option<Scan>,
+}
 
-/// Starts to read a chunk, before the stream is polled for it.
-fn read_chunk(
+/// Reads the next chunk in a task of its own, so that it starts before the stream is polled.
+fn prefetch_chunk(
     threads: ScanPool,
     mut scan: Scan,
     keys_only: bool,
 ) -> JoinHandle<Result<Chunk, Error>> {
     let read = move || {
+        // The budget of the step bounds the chunk.
         let capacity = Capacity { items: usize::MAX, bytes: usize::MAX };
         let mut collector = KeyValues { items: Vec::new(), capacity, keys_only };
-        let step = scan.step(&mut collector)?;
-        let rest = (step == StepEnd::More).then_some(scan);
-        Ok((collector.items, rest))
+
+        let rest = match scan.step(&mut collector)? {
+            StepEnd::More => Some(scan),
+            StepEnd::Full | StepEnd::End => None,
+        };
+        Ok(Chunk { key_values: collector.items, rest })
     };
     runtime::spawn(async move { threads.run(read).await })
 }

@@ -1,8 +1,9 @@
 //! Scans: read ranges in bounded steps.
 //!
-//! A range may be huge, and most of its keys may be absent at the requested revision. So it is read in
-//! steps of a bounded number of rows and bytes, each on a thread that may block. Between steps the
-//! deadline is checked, and other tasks run. A [`Collector`] decides what becomes of the key-values.
+//! A range may be huge, and most of its keys may be absent at the requested revision. So it is read
+//! in steps of a bounded number of rows and bytes, each on a thread that may block. Between steps
+//! the deadline is checked, and other scans run. A [`Collector`] decides what becomes of the
+//! key-values.
 
 use crate::error::Error;
 use crate::machine::rows::Version;
@@ -21,7 +22,7 @@ const STEP_BYTES: usize = 1 << 20;
 
 /// Receives the key-values of a scan.
 pub(super) trait Collector: Send + 'static {
-    /// Reports whether it reads no values.
+    /// Reports whether the collector needs no values, which then do not count towards a step.
     fn keys_only(&self) -> bool;
 
     /// Takes a key of `view`, and returns how to continue.
@@ -58,73 +59,124 @@ pub(super) struct Scan {
     pub(super) reverse: bool,
 }
 
+/// What a step has read so far.
+#[derive(Default)]
+struct StepUsage {
+    rows: usize,
+    bytes: usize,
+}
+
+impl StepUsage {
+    fn is_over_budget(&self) -> bool {
+        self.rows >= STEP_ROWS || self.bytes >= STEP_BYTES
+    }
+}
+
+/// Why a walk over consecutive keys has ended.
+enum WalkEnd {
+    /// The scan continues after this position.
+    At(CursorPosition),
+    CollectorFull,
+    EndOfRange,
+}
+
+/// The result of [`Scan::collect`].
+pub(super) struct Collected<C> {
+    pub(super) collector: C,
+    /// Whether the range has key-values for which the collector had no capacity.
+    pub(super) has_more: bool,
+}
+
 impl Scan {
     /// Reads the next step. Blocks on the disk.
     pub(super) fn step(&mut self, collector: &mut impl Collector) -> storage::Result<StepEnd> {
-        let keys_only = collector.keys_only();
-        let mut rows = 0;
-        let mut bytes = 0;
+        let mut usage = StepUsage::default();
 
+        // Each skipped prefix ends one walk. The next one begins after it, on the same budget.
         loop {
-            let mut spent = false;
-            let mut left_at = None;
-            for found in self.view.walk(&self.rest, self.at, self.reverse)? {
-                let (key, version) = found?;
-                rows += 1;
-                bytes +=
-                    version.as_ref().map_or(key.len(), |version| size(&key, version, keys_only));
-                spent = rows >= STEP_ROWS || bytes >= STEP_BYTES;
-                let last = spent.then(|| CursorPosition::Key(key.clone()));
+            let position = match self.walk(collector, &mut usage)? {
+                WalkEnd::At(position) => position,
+                WalkEnd::CollectorFull => return Ok(StepEnd::Full),
+                WalkEnd::EndOfRange => return Ok(StepEnd::End),
+            };
 
-                let flow = match &version {
-                    Some(version) => collector.take(&self.view, key, version)?,
-                    None => Flow::Continue,
-                };
-                left_at = match flow {
-                    Flow::Continue => last,
-                    Flow::Skip(prefix) => Some(CursorPosition::Child(prefix)),
-                    Flow::Full => return Ok(StepEnd::Full),
-                };
-                if left_at.is_some() {
-                    break;
-                }
-            }
-            let rest = left_at.and_then(|place| place.rest(&self.rest, self.reverse));
-            let Some(rest) = rest else { return Ok(StepEnd::End) };
+            let Some(rest) = position.rest(&self.rest, self.reverse) else {
+                return Ok(StepEnd::End);
+            };
             self.rest = rest;
-            if spent {
+            if usage.is_over_budget() {
                 return Ok(StepEnd::More);
             }
         }
     }
 
-    /// Reads until `collector` is full or the range ends; returns it, and whether there are more key-values.
+    /// Passes consecutive keys to `collector`, until it interrupts or the budget is used up.
+    fn walk(
+        &self,
+        collector: &mut impl Collector,
+        usage: &mut StepUsage,
+    ) -> storage::Result<WalkEnd> {
+        let keys_only = collector.keys_only();
+
+        for found in self.view.walk(&self.rest, self.at, self.reverse)? {
+            // A key without a version is absent at this revision, but its row still takes time.
+            let (key, version) = found?;
+            usage.rows += 1;
+            usage.bytes += match &version {
+                Some(version) => size(&key, version, keys_only),
+                None => key.len(),
+            };
+
+            // The collector consumes the key. Copy it only if the scan must resume after it.
+            let last_key = if usage.is_over_budget() { Some(key.clone()) } else { None };
+
+            if let Some(version) = &version {
+                match collector.take(&self.view, key, version)? {
+                    Flow::Continue => {}
+                    Flow::Skip(prefix) => return Ok(WalkEnd::At(CursorPosition::Child(prefix))),
+                    Flow::Full => return Ok(WalkEnd::CollectorFull),
+                }
+            }
+            if let Some(last_key) = last_key {
+                return Ok(WalkEnd::At(CursorPosition::Key(last_key)));
+            }
+        }
+        Ok(WalkEnd::EndOfRange)
+    }
+
+    /// Reads until `collector` is full or the range ends.
     ///
     /// Cancel safe: the current step ends by itself.
     pub(super) async fn collect<C: Collector>(
-        mut self,
+        self,
         mut collector: C,
         threads: &ScanPool,
         deadline: Deadline,
-    ) -> Result<(C, bool), Error> {
-        let mut step = StepEnd::More;
-        while step == StepEnd::More {
+    ) -> Result<Collected<C>, Error> {
+        let mut scan = self;
+        loop {
             deadline.check()?;
-            let mut scan = self;
-            (self, collector, step) = threads
-                .run(move || {
-                    let step = scan.step(&mut collector)?;
-                    Ok::<_, Error>((scan, collector, step))
-                })
-                .await?;
+
+            // The scan and the collector move to the pool's thread for one step, and back.
+            let step = move || {
+                let end = scan.step(&mut collector)?;
+                Ok::<_, Error>((scan, collector, end))
+            };
+            let end;
+            (scan, collector, end) = threads.run(step).await?;
+
+            if end != StepEnd::More {
+                return Ok(Collected { collector, has_more: end == StepEnd::Full });
+            }
         }
-        Ok((collector, step == StepEnd::Full))
     }
 }
 
 /// Collects keys with the lengths of their values.
 #[derive(Default)]
-pub(super) struct ValueSizes(pub(super) VecDeque<(Bytes, usize)>);
+pub(super) struct ValueSizes {
+    pub(super) found: VecDeque<(Bytes, usize)>,
+}
 
 impl Collector for ValueSizes {
     fn keys_only(&self) -> bool {
@@ -132,7 +184,7 @@ impl Collector for ValueSizes {
     }
 
     fn take(&mut self, _: &View, key: Bytes, version: &Version) -> storage::Result<Flow> {
-        self.0.push_back((key, version.value.size()));
+        self.found.push_back((key, version.value.size()));
         Ok(Flow::Continue)
     }
 }
@@ -145,11 +197,13 @@ pub(super) struct Capacity {
 }
 
 impl Capacity {
-    /// Reserves one item of `bytes`. The first one fits whatever its size.
+    /// Reserves one item of `bytes`, and returns whether it fits. The first item may have any size.
     fn reserve(&mut self, bytes: usize, is_first: bool) -> bool {
-        if self.items == 0 || (bytes > self.bytes && !is_first) {
+        let bytes_fit = is_first || bytes <= self.bytes;
+        if self.items == 0 || !bytes_fit {
             return false;
         }
+
         self.items -= 1;
         self.bytes = self.bytes.saturating_sub(bytes);
         true
@@ -184,9 +238,11 @@ impl Collector for KeyValues {
     }
 
     fn take(&mut self, view: &View, key: Bytes, version: &Version) -> storage::Result<Flow> {
-        if !self.capacity.reserve(size(&key, version, self.keys_only), self.items.is_empty()) {
+        let bytes = size(&key, version, self.keys_only);
+        if !self.capacity.reserve(bytes, self.items.is_empty()) {
             return Ok(Flow::Full);
         }
+
         self.items.push(key_value(view, key, version, self.keys_only)?);
         Ok(Flow::Continue)
     }
@@ -209,18 +265,17 @@ pub(super) struct Folder {
 impl Folder {
     /// Returns the length of the child's prefix in `key`; `None` when the key is directly in the
     /// folder.
-    fn child(&self, key: &[u8]) -> Option<usize> {
-        let (begin, len) = (self.prefix.len(), self.delimiter.len());
-        let rest = key.get(begin..)?;
-        let found = rest.windows(len).position(|window| window == self.delimiter)?;
-        Some(begin + found + len)
+    fn child_prefix_len(&self, key: &[u8]) -> Option<usize> {
+        let name = key.get(self.prefix.len()..)?;
+        let at = name.windows(self.delimiter.len()).position(|window| window == self.delimiter)?;
+        Some(self.prefix.len() + at + self.delimiter.len())
     }
 
     /// Counts a key of the child with `prefix`.
     fn take_in_child(&mut self, prefix: &[u8]) -> Flow {
-        // The keys of a child are adjacent.
-        let is_last = matches!(&self.last, Some(CursorPosition::Child(last)) if last == prefix);
-        if !is_last {
+        // The keys of a child are adjacent, so the child is either the last entry or a new one.
+        let is_known = matches!(&self.last, Some(CursorPosition::Child(last)) if last == prefix);
+        if !is_known {
             if !self.capacity.reserve(prefix.len(), self.last.is_none()) {
                 return Flow::Full;
             }
@@ -245,13 +300,15 @@ impl Collector for Folder {
     }
 
     fn take(&mut self, view: &View, key: Bytes, version: &Version) -> storage::Result<Flow> {
-        if let Some(len) = self.child(&key) {
+        if let Some(len) = self.child_prefix_len(&key) {
             return Ok(self.take_in_child(&key[..len]));
         }
 
-        if !self.capacity.reserve(size(&key, version, self.keys_only), self.last.is_none()) {
+        let bytes = size(&key, version, self.keys_only);
+        if !self.capacity.reserve(bytes, self.last.is_none()) {
             return Ok(Flow::Full);
         }
+
         self.last = Some(CursorPosition::Key(key.clone()));
         self.items.push(key_value(view, key, version, self.keys_only)?);
         Ok(Flow::Continue)

@@ -1,8 +1,8 @@
 //! Snapshots of this replica, with reads that block.
 //!
-//! A snapshot is a view of the state, and the revision at which it is read: the view's own, or an older
-//! one that is not compacted. Writes never affect it. Compaction does only if it is held for so
-//! long that it loses its view ([`HeldView`]).
+//! A snapshot is a view of the state, and the revision at which it is read: the view's own, or an
+//! older one that is not compacted. Writes never affect a snapshot. Compaction does only if the
+//! snapshot is held for so long that it loses its view ([`HeldView`]).
 
 use super::scan::{Capacity, KeyValues, Scan, StepEnd, ValueSizes};
 use crate::error::{Error, check_len};
@@ -11,7 +11,7 @@ use crate::machine::{leases, places};
 use crate::migration::MigrationState;
 use crate::mvcc::{HeldView, KeyCounter, View};
 use crate::storage::Space;
-use crate::store::{KeyVersion, PAGE_BYTES_MAX, Page};
+use crate::store::{KeyVersion, PAGE_BYTES_MAX, Page, history_end};
 use crate::types::{KeyRange, KeyValue, LeaseId, LogIndex, Revision, key_bytes};
 use bytes::Bytes;
 use std::fmt;
@@ -30,16 +30,16 @@ pub struct PageOptions {
     pub keys_only: bool,
 }
 
-/// This replica's store at one revision. Created by [`Cluster::snapshot`](crate::Cluster::snapshot) and
-/// [`Cluster::snapshot_at`](crate::Cluster::snapshot_at).
+/// This replica's store at one revision. Created by [`Cluster::snapshot`](crate::Cluster::snapshot)
+/// and [`Cluster::snapshot_at`](crate::Cluster::snapshot_at).
 ///
 /// It holds memory and disk space until it is dropped, but all snapshots together hold only about a
 /// third of [`Config::memory_bytes`](crate::Config::memory_bytes). Beyond that, or while the disk
 /// is nearly full, they read the history instead, and their reads fail with [`Error::Compacted`]
 /// once their revision is compacted.
 ///
-/// Its reads may block on the disk: run short ones in
-/// [`Cluster::lookup`](crate::Cluster::lookup), and longer ones in [`Cluster::scan`](crate::Cluster::scan).
+/// Its reads may block on the disk: run short ones in [`Cluster::lookup`](crate::Cluster::lookup),
+/// and longer ones in [`Cluster::scan`](crate::Cluster::scan).
 #[derive(Clone)]
 pub struct LocalSnapshot {
     view: HeldView,
@@ -54,6 +54,7 @@ impl fmt::Debug for LocalSnapshot {
 }
 
 impl LocalSnapshot {
+    /// Reads `view` at its newest revision.
     pub(super) fn new(view: HeldView) -> Self {
         let current = view.get();
         Self { view, at: current.revision(), applied_index: current.position().index }
@@ -66,7 +67,7 @@ impl LocalSnapshot {
         Ok(Self { view, at, applied_index })
     }
 
-    /// Returns a view that has its revision. The next call may return a newer one.
+    /// Returns a view that has the snapshot's revision. The next call may return a newer view.
     pub(super) fn view(&self) -> Result<View, Error> {
         self.view.readable_at(self.at)
     }
@@ -88,16 +89,17 @@ impl LocalSnapshot {
         self.applied_index
     }
 
-    /// Reports whether `lease` belongs to the [user](crate::Store::as_user) `name`: the user has
-    /// created it, or a migration has and it has no keys. Leases have no history: this is the newest
-    /// state of the snapshot.
+    /// Reports whether `lease` belongs to the [user](crate::Store::as_user) `name`: either the user
+    /// has created it, or a migration has and it has no keys. Leases have no history: this reads
+    /// the newest state of the snapshot.
     ///
     /// # Errors
     /// [`Error::LeaseNotFound`].
     pub fn owns_lease(&self, name: &str, lease: LeaseId) -> Result<bool, Error> {
         let view = self.view()?;
         let row = view.row(Space::Sessions, &leases::row_key(lease))?;
-        let owner = leases::LeaseRow::decode(&row.ok_or(Error::LeaseNotFound { lease })?)?.owner;
+        let row = row.ok_or(Error::LeaseNotFound { lease })?;
+        let owner = leases::LeaseRow::decode(&row)?.owner;
         if owner != leases::SHARED {
             return Ok(owner == name.as_bytes());
         }
@@ -105,7 +107,8 @@ impl LocalSnapshot {
         let (start, end) = leases::key_rows_after(lease, None);
         let start = start.as_ref().map(AsRef::as_ref);
         let end = end.as_ref().map(AsRef::as_ref);
-        Ok(view.rows(Space::Sessions, start, end)?.next().transpose()?.is_none())
+        let first_key = view.rows(Space::Sessions, start, end)?.next().transpose()?;
+        Ok(first_key.is_none())
     }
 
     /// Returns the last migration, as of the newest state of the snapshot.
@@ -116,8 +119,8 @@ impl LocalSnapshot {
         Ok(self.view()?.moment.metadata.migration)
     }
 
-    /// Reads the places in the queue of the lock or the election `name`, without their values,
-    /// first come first. The index of places has no history: this is the newest state of the
+    /// Reads the places in the queue of the lock or the election `name`, oldest first and without
+    /// their values. The index of places has no history: this reads the newest state of the
     /// snapshot.
     ///
     /// # Errors
@@ -135,9 +138,13 @@ impl LocalSnapshot {
         let mut bytes = 0;
 
         for row in view.rows(Space::Sessions, start, end)? {
-            let key = [name, &row?.0[prefix.len()..]].concat();
+            // The index has only the part of each key that follows the name.
+            let (row_key, _) = row?;
+            let key = [name, &row_key[prefix.len()..]].concat();
             bytes += size_of::<KeyValue>() + key.len();
             check_len("queue", bytes, PAGE_BYTES_MAX)?;
+
+            // Unlike a get, a page can leave the value unread.
             items.extend(newest.page(&KeyRange::key(key), options)?);
         }
 
@@ -158,12 +165,14 @@ impl LocalSnapshot {
     /// # Errors
     /// If the row is corrupt.
     pub fn cached(&self, key: impl AsRef<[u8]>) -> Option<Result<Option<KeyValue>, Error>> {
-        Some(self.view.get().cached_at(key.as_ref(), self.at)?.map_err(Error::from))
+        let found = self.view.get().cached_at(key.as_ref(), self.at)?;
+        Some(found.map_err(Error::from))
     }
 
     /// Reads the first key-values of `range`. May block on the disk.
     ///
-    /// For the next page, exclude the last key and those before it from the range. An empty page is the end.
+    /// For the next page, exclude the last key and those before it from the range. An empty page is
+    /// the end.
     ///
     /// # Errors
     /// If the state cannot be read from the disk.
@@ -177,8 +186,8 @@ impl LocalSnapshot {
         Ok(page.items)
     }
 
-    /// Reads the keys of `range` in order, each with the length of its value in bytes. Large values are not
-    /// read. May block on the disk.
+    /// Reads the keys of `range` in order, each with the length of its value in bytes. Large values
+    /// are not read. May block on the disk.
     ///
     /// # Errors
     /// If the state cannot be read from the disk.
@@ -191,14 +200,14 @@ impl LocalSnapshot {
         let mut has_more = true;
 
         Ok(std::iter::from_fn(move || {
-            while sizes.0.is_empty() && has_more {
+            while sizes.found.is_empty() && has_more {
                 let step = scan.step(&mut sizes);
                 has_more = matches!(step, Ok(StepEnd::More));
                 if let Err(error) = step {
                     return Some(Err(error.into()));
                 }
             }
-            sizes.0.pop_front().map(Ok)
+            sizes.found.pop_front().map(Ok)
         }))
     }
 
@@ -224,11 +233,11 @@ impl LocalSnapshot {
         Ok(KeyCounter::new(self.view()?, range, self.at))
     }
 
-    /// Reads the versions of `key` that are older than `below` (all of them when `None`), newest first,
-    /// at most `versions_max` of them. May block on the disk.
+    /// Reads up to `versions_max` versions of `key`, newest first. With `below`, reads only the
+    /// versions that are older than that revision. May block on the disk.
     ///
-    /// The history has the versions since the compacted revision, and the one that was current there. A
-    /// snapshot of an earlier revision has no later versions.
+    /// The history has the versions since the compacted revision, and the one that was current at
+    /// that revision. A snapshot never returns versions that are newer than itself.
     ///
     /// # Errors
     /// If the state cannot be read from the disk.
@@ -238,28 +247,28 @@ impl LocalSnapshot {
         below: Option<Revision>,
         versions_max: usize,
     ) -> Result<Vec<KeyVersion>, Error> {
-        let later = self.at.next();
-        let below = below.map_or(later, |below| below.min(later));
+        let below = history_end(self.at, below);
         let key = key_bytes(key.as_ref());
-
         let view = self.view()?;
-        let versions = view.history(&key, Some(below))?.take(versions_max);
-        versions
-            .map(|found| {
-                let (revision, version) = found?;
-                let key_value = version.map(|version| view.key_value(key.clone(), &version));
-                let key_value = key_value.transpose()?;
 
-                let header = view.header(revision)?;
-                let time = header.as_ref().map(Header::time);
-                let user = header.and_then(|header| header.author);
-                Ok(KeyVersion { revision, key_value, user, time })
-            })
-            .collect()
+        let mut versions = Vec::new();
+        for found in view.history(&key, Some(below))?.take(versions_max) {
+            let (revision, version) = found?;
+            let key_value = match version {
+                Some(version) => Some(view.key_value(key.clone(), &version)?),
+                None => None,
+            };
+
+            let header = view.header(revision)?;
+            let time = header.as_ref().map(Header::time);
+            let user = header.and_then(|header| header.author);
+            versions.push(KeyVersion { revision, key_value, user, time });
+        }
+        Ok(versions)
     }
 
-    /// Returns [when](crate::Store::revision_at) `revision` was made; `None` if it is not in the history. May block on
-    /// the disk.
+    /// Returns [when](crate::Store::revision_at) `revision` was made, or `None` if it is not in the
+    /// history. May block on the disk.
     ///
     /// # Errors
     /// If the state cannot be read from the disk.
@@ -271,7 +280,8 @@ impl LocalSnapshot {
         Ok(header.as_ref().map(Header::time))
     }
 
-    /// Returns the last revision of this snapshot that was made at or before `time`. May block on the disk.
+    /// Returns the last revision of this snapshot that was made at or before `time`. May block on
+    /// the disk.
     ///
     /// # Errors
     /// [`Error::Compacted`] if that revision is compacted.
@@ -279,11 +289,13 @@ impl LocalSnapshot {
         let millis = time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
         let view = self.view()?;
         let found = view.revision_at(millis.try_into().unwrap_or(u64::MAX))?;
+
         let oldest = view.compacted_revision();
         match found {
             Some(revision) if revision >= oldest => Ok(revision.min(self.at)),
             _ => {
-                Err(Error::Compacted { requested: found.unwrap_or(Revision(oldest.0 - 1)), oldest })
+                let requested = found.unwrap_or(Revision(oldest.0 - 1));
+                Err(Error::Compacted { requested, oldest })
             }
         }
     }
@@ -321,11 +333,15 @@ mod tests {
             let snapshot = LocalSnapshot::of(view.clone(), Revision(revision));
             snapshot.map(|snapshot| snapshot.revision().0)
         };
-        let (requested, oldest) = (Revision(2), Revision(3));
+
+        let requested = Revision(2);
+        let oldest = Revision(3);
         assert_eq!(at(2), Err(Error::Compacted { requested, oldest }));
         assert_eq!(at(3), Ok(3));
         assert_eq!(at(7), Ok(7));
-        let (requested, newest) = (Revision(8), Revision(7));
+
+        let requested = Revision(8);
+        let newest = Revision(7);
         assert_eq!(at(8), Err(Error::FutureRevision { requested, newest }));
     }
 }

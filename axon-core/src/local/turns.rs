@@ -8,8 +8,8 @@ use crate::types::KeyRange;
 use std::time::Duration;
 
 impl Local {
-    /// Waits for the running turns of others on the keys of `write`. Returns what is left of
-    /// `timeout`: at least half of it, because no write must fail for a turn.
+    /// Waits for the running turns on the keys of `write`, except for the writer's `own`. Returns
+    /// what is left of `timeout`: at least half of it, because a turn must not make a write fail.
     pub(super) async fn yield_to_turns(
         &self,
         write: &Write,
@@ -35,6 +35,7 @@ impl Local {
         turn: &KeyTurn,
         deadline: Deadline,
     ) -> Result<(), Error> {
+        // Without ranges, this has ended a turn.
         if turn.ranges.is_empty() {
             return Ok(());
         }

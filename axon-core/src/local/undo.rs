@@ -1,4 +1,10 @@
 //! Plans an undo from the history.
+//!
+//! The selected changes of each key form *runs*: changes that follow each other with no unselected
+//! change in between. Undoing a key's last run restores the version before that run.
+//!
+//! Runs that share a revision are linked into a *group*, so that no revision is undone in part. If
+//! an unselected change has followed any run of a group, the whole group is skipped.
 
 use super::LocalSnapshot;
 use crate::error::Error;
@@ -7,20 +13,21 @@ use crate::machine::rows::KeyChange;
 use crate::mvcc::View;
 use crate::storage::Space;
 use crate::store::undo::{Start, StepSize};
-use crate::store::{Deadline, Restore, SkipReason, Skipped, UNDO_BYTES_MAX, Undo};
+use crate::store::{Deadline, PlannedUndo, Restore, SkipReason, Skipped, UNDO_BYTES_MAX, Undo};
 use crate::types::{KeyValue, LeaseId, Revision, key_bytes};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
-/// See [`UNDO_BYTES_MAX`].
+/// What each run counts towards [`UNDO_BYTES_MAX`], besides the length of its key.
 const KEY_OVERHEAD_BYTES: usize = 100;
 
-/// Consecutive changes of a key that are selected.
+/// Consecutive changes of a key that are all selected.
 struct Run {
     first: Revision,
     last: Revision,
-    /// Its number in the [`Groups`].
+    /// The run's number in the [`Groups`].
     number: usize,
 }
 
@@ -30,46 +37,54 @@ struct SelectedChanges {
     /// The last run of each key.
     runs: BTreeMap<Bytes, Run>,
     groups: Groups,
-    /// The numbers of the runs that cannot be undone, because another change has followed.
+    /// The numbers of earlier runs, which cannot be undone because an unselected change followed.
     overwritten: Vec<usize>,
+    /// The memory of all runs, as [`UNDO_BYTES_MAX`] counts it.
+    bytes: usize,
 }
 
-/// The sets of runs that revisions link, as a disjoint-set forest: the parent of each run.
+/// The groups of runs, as a disjoint-set forest (union-find).
 #[derive(Default)]
-struct Groups(Vec<usize>);
+struct Groups {
+    /// The parent of each run. A root is its own parent, and stands for its group.
+    parents: Vec<usize>,
+}
 
 impl Groups {
     /// Adds a run in a group of its own, and returns its number.
     fn add(&mut self) -> usize {
-        self.0.push(self.0.len());
-        self.0.len() - 1
+        let run = self.parents.len();
+        self.parents.push(run);
+        run
     }
 
     /// Returns the number that stands for the group of `run`.
     fn find(&mut self, mut run: usize) -> usize {
-        while self.0[run] != run {
+        while self.parents[run] != run {
             // Path halving keeps the trees flat.
-            self.0[run] = self.0[self.0[run]];
-            run = self.0[run];
+            let grandparent = self.parents[self.parents[run]];
+            self.parents[run] = grandparent;
+            run = grandparent;
         }
         run
     }
 
+    /// Merges the groups of two runs.
     fn link(&mut self, one: usize, other: usize) {
         let root = self.find(other);
-        self.0[root] = self.find(one);
+        self.parents[root] = self.find(one);
     }
 }
 
-/// Returns the keys to restore, and those to skip. Blocks on the disk.
+/// Determines which keys `undo` restores, and which it skips. Blocks on the disk.
 pub(super) fn plan(
     snapshot: &LocalSnapshot,
     undo: &Undo,
     deadline: Deadline,
-) -> Result<(Vec<Restore>, Vec<Skipped>), Error> {
+) -> Result<PlannedUndo, Error> {
     let view = snapshot.view()?;
-    let SelectedChanges { runs, mut groups, overwritten } = selected(snapshot, undo, deadline)?;
-    let mut blocked: BTreeSet<usize> =
+    let SelectedChanges { runs, mut groups, overwritten, .. } = select(snapshot, undo, deadline)?;
+    let mut blocked_groups: BTreeSet<usize> =
         overwritten.into_iter().map(|run| groups.find(run)).collect();
 
     let mut restore = Vec::new();
@@ -81,14 +96,16 @@ pub(super) fn plan(
         let to = Revision(run.first.0 - 1);
         let old = view.get_at(&key, to)?;
         let current = snapshot.get(&key)?;
-        let reason = obstacle(&view, &key, run.last, old.as_ref(), current.as_ref())?;
+        let reason = skip_reason(&view, &key, run.last, old.as_ref(), current.as_ref())?;
 
-        // Even if the key has its old value again: the later change has built on this one.
+        // A later change blocks the group even if it has brought back the old value, because it
+        // has built on the selected one.
         if matches!(reason, Some(SkipReason::Changed { .. })) {
-            blocked.insert(group);
+            blocked_groups.insert(group);
         }
 
-        if old.as_ref().map(content) == current.as_ref().map(content) {
+        let is_already_restored = old.as_ref().map(content) == current.as_ref().map(content);
+        if is_already_restored {
             continue;
         }
         if let Some(reason) = reason {
@@ -103,10 +120,11 @@ pub(super) fn plan(
         restore.push(Restore { key, to, deletes: old.is_none(), attaches, bytes, group });
     }
 
-    skip_incomplete_groups(&mut restore, &mut skipped, &blocked);
-    Ok((restore, skipped))
+    skip_incomplete_groups(&mut restore, &mut skipped, &blocked_groups);
+    Ok(PlannedUndo { revision: snapshot.revision(), restore, skipped })
 }
 
+/// Returns what an undo restores of a key: its value and its lease.
 fn content(key_value: &KeyValue) -> (&Bytes, Option<LeaseId>) {
     (&key_value.value, key_value.lease)
 }
@@ -136,8 +154,8 @@ fn skip_incomplete_groups(
     skipped.sort_by(|one, other| one.key.cmp(&other.key));
 }
 
-/// Reads the selected changes from the history.
-fn selected(
+/// Reads the changes that `undo` selects from the history.
+fn select(
     snapshot: &LocalSnapshot,
     undo: &Undo,
     deadline: Deadline,
@@ -152,15 +170,19 @@ fn selected(
     let first = match undo.start {
         Start::Revision(revision) => revision,
         Start::Time(time) => {
+            // Times are in milliseconds, and the changes at `time` itself are selected.
             let before = time.checked_sub(Duration::from_millis(1)).unwrap_or(time);
             snapshot.revision_at(before)?.next()
         }
     };
-    check_readable(&view, Revision(first.0.saturating_sub(1)))?;
+
+    // The state to return to must not be compacted. A start in the future just selects nothing.
+    let before_first = Revision(first.0.saturating_sub(1));
+    LocalSnapshot::of(view.clone(), before_first.min(newest))?;
 
     let mut selected = SelectedChanges::default();
-    let mut bytes = 0;
-    for changed in view.changes(first)?.take(until.0.saturating_sub(first.0 - 1) as usize) {
+    let revisions = until.0.saturating_sub(first.0 - 1) as usize;
+    for changed in view.changes(first)?.take(revisions) {
         deadline.check()?;
 
         let (revision, mut changes) = changed?;
@@ -168,25 +190,20 @@ fn selected(
         if changes.is_empty() {
             continue;
         }
-        if undo.user.is_some()
-            && view.header(revision)?.and_then(|header| header.author) != undo.user
-        {
+        if undo.user.is_some() && author_of(&view, revision)? != undo.user {
             continue;
         }
 
-        let mut linked_to = None;
+        // Link all runs of this revision to its first one.
+        let mut first_run = None;
         for change in changes {
-            let runs_before = selected.groups.0.len();
             let run = selected.add(&view, &change, revision)?;
-            if selected.groups.0.len() > runs_before {
-                bytes += change.key.len() + KEY_OVERHEAD_BYTES;
-            }
             if !undo.is_partial {
-                selected.groups.link(*linked_to.get_or_insert(run), run);
+                selected.groups.link(*first_run.get_or_insert(run), run);
             }
         }
 
-        if bytes > UNDO_BYTES_MAX {
+        if selected.bytes > UNDO_BYTES_MAX {
             return Err(Error::TooMany {
                 what: "bytes of keys to undo".into(),
                 limit: UNDO_BYTES_MAX as u64,
@@ -199,44 +216,66 @@ fn selected(
 impl SelectedChanges {
     /// Adds a change of `revision`, and returns the number of its run.
     fn add(&mut self, view: &View, change: &KeyChange, revision: Revision) -> Result<usize, Error> {
-        if let Some(known) = self.runs.get_mut(&change.key) {
+        if let Some(run) = self.runs.get_mut(&change.key) {
+            // A change that creates the key has no previous version, but may follow a delete.
             let previous = match change.previous {
                 Some(previous) => Some(previous),
                 None => last_change(view, &change.key, Some(revision))?,
             };
-            if previous == Some(known.last) {
-                known.last = revision;
-                return Ok(known.number);
+
+            let continues_run = previous == Some(run.last);
+            if continues_run {
+                run.last = revision;
+                return Ok(run.number);
             }
-            self.overwritten.push(known.number);
+            self.overwritten.push(run.number);
         }
 
         let number = self.groups.add();
         self.runs.insert(key_bytes(&change.key), Run { first: revision, last: revision, number });
+        self.bytes += change.key.len() + KEY_OVERHEAD_BYTES;
         Ok(number)
     }
 }
 
-/// Returns why `key` cannot be restored from `current` to `old`. It must not have changed after `until`.
-fn obstacle(
+/// Returns why `key` cannot be restored from `current` to `old`, or `None` if it can.
+fn skip_reason(
     view: &View,
     key: &Bytes,
-    until: Revision,
+    last_selected: Revision,
     old: Option<&KeyValue>,
     current: Option<&KeyValue>,
 ) -> Result<Option<SkipReason>, Error> {
-    if let Some(revision) = last_change(view, key, None)?.filter(|last| *last > until) {
-        let user = view.header(revision)?.and_then(|header| header.author);
+    if let Some(revision) = last_change(view, key, None)?
+        && revision > last_selected
+    {
+        let user = author_of(view, revision)?;
         return Ok(Some(SkipReason::Changed { revision, user }));
     }
+
     if old.into_iter().chain(current).any(KeyValue::is_place) {
         return Ok(Some(SkipReason::Lock));
     }
 
-    let Some(lease) = old.and_then(|old| old.lease) else { return Ok(None) };
-    let row = view.row(Space::Sessions, &leases::row_key(lease))?;
-    let row = row.as_ref().map(LeaseRow::decode).transpose()?;
-    Ok(row.is_none_or(|row| row.is_ending()).then_some(SkipReason::LeaseEnded))
+    if let Some(lease) = old.and_then(|old| old.lease)
+        && has_ended(view, lease)?
+    {
+        return Ok(Some(SkipReason::LeaseEnded));
+    }
+    Ok(None)
+}
+
+/// Reports whether `lease` is gone, or is being removed.
+fn has_ended(view: &View, lease: LeaseId) -> Result<bool, Error> {
+    match view.row(Space::Sessions, &leases::row_key(lease))? {
+        Some(row) => Ok(LeaseRow::decode(&row)?.is_ending()),
+        None => Ok(true),
+    }
+}
+
+/// Returns the user who made `revision`, if known.
+fn author_of(view: &View, revision: Revision) -> Result<Option<Arc<str>>, Error> {
+    Ok(view.header(revision)?.and_then(|header| header.author))
 }
 
 /// Returns the last revision below `below` that stored or removed `key`.
@@ -245,10 +284,6 @@ fn last_change(
     key: &[u8],
     below: Option<Revision>,
 ) -> Result<Option<Revision>, Error> {
-    Ok(view.history(key, below)?.next().transpose()?.map(|(revision, _)| revision))
-}
-
-fn check_readable(view: &View, requested: Revision) -> Result<(), Error> {
-    let oldest = view.compacted_revision();
-    if requested < oldest { Err(Error::Compacted { requested, oldest }) } else { Ok(()) }
+    let last = view.history(key, below)?.next().transpose()?;
+    Ok(last.map(|(revision, _)| revision))
 }

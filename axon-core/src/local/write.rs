@@ -1,8 +1,16 @@
 //! Turns writes into commands, and their outcomes into results.
 //!
-//! What no attempt could have passed is rejected here, before anything is proposed. The outcome of
-//! a transaction may lack the values that it read; this replica reads them then, at the revision
-//! that the outcome names.
+//! A write passes these steps:
+//!
+//! 1. It waits for the turns that other transactions have on its keys (`turns.rs`).
+//! 2. It becomes a [`Command`], wrapped with its idempotency key and its authorization.
+//! 3. It is checked against the size limits. Only what no attempt could have passed is rejected
+//!    here; the current limits are enforced at apply.
+//! 4. It gets an allowance for its cost, and waits until the limiter admits that much.
+//! 5. It gets a request id, unless a client has provided one, and is proposed. The id lets the
+//!    state machine apply it once, however often the proposer retries.
+//! 6. Its [`Outcome`] becomes a [`WriteResult`]. The outcome of a transaction may lack the values
+//!    that it has read. This replica then reads them, at the revision that the outcome names.
 
 use super::{Local, LocalSnapshot};
 use crate::access::{Author, Authorization, NAME_BYTES_MAX};
@@ -23,7 +31,7 @@ use crate::store::{
     Deadline, Deleted, DeletedRange, IDEMPOTENCY_KEY_BYTES_MAX, OpResult, RESULT_BYTES_MAX,
     TxnResult, Write, WriteRequest, WriteResult, Written, unexpected,
 };
-use crate::txn::{KeyLease, Op, Txn};
+use crate::txn::{KeyLease, KeyTurn, Op, Txn};
 use crate::types::{KeyValue, Limits, RequestId, Revision, SessionId};
 use bytes::Bytes;
 use std::net::IpAddr;
@@ -34,20 +42,45 @@ use xxhash_rust::xxh3::xxh3_128;
 /// Keys that one step of a range delete removes.
 const DELETE_STEP_KEYS: u64 = 1_000;
 
+/// What [`stored_key`] adds to a user's name and an idempotency key: two lengths, and the step.
+const STORED_KEY_OVERHEAD_BYTES: usize = 2 + size_of::<u32>();
+
 const _: () = assert!(
-    IDEMPOTENCY_KEY_BYTES_MAX + 6 + NAME_BYTES_MAX <= STORED_KEY_BYTES_MAX,
+    STORED_KEY_OVERHEAD_BYTES + NAME_BYTES_MAX + IDEMPOTENCY_KEY_BYTES_MAX <= STORED_KEY_BYTES_MAX,
     "see `stored_key`"
 );
 const _: () = assert!(RESULT_BYTES_MAX + 16 <= MEMO_BYTES_MAX, "a memo has a header");
 
-/// A write under an idempotency key, which may have been applied before.
-struct Repetition {
+/// What it takes to look up whether a write under an idempotency key was applied before.
+struct IdempotencyLookup {
     key: Bytes,
     fingerprint: u128,
     authorization: Authorization,
 }
 
+/// What remains to be done for a write once its outcome is known.
+enum FollowUp {
+    Nothing,
+    /// Match the outcomes with the operations of this transaction.
+    CompleteTxn(Txn),
+    /// Wait until this turn begins.
+    AwaitTurn(KeyTurn),
+}
+
+impl FollowUp {
+    fn of(write: &Write) -> Self {
+        match write {
+            Write::Txn(txn) => Self::CompleteTxn(txn.clone()),
+            Write::Turn(turn) => Self::AwaitTurn(turn.clone()),
+            _ => Self::Nothing,
+        }
+    }
+}
+
 impl Local {
+    /// Applies a write once, if `authorization` still holds at its position in the log.
+    ///
+    /// The futures of rare steps are boxed, here and below, to keep that of a plain put small.
     pub(crate) async fn apply(
         &self,
         request: WriteRequest,
@@ -57,59 +90,63 @@ impl Local {
         let timeout = self.yield_to_turns(&write, turn, timeout).await;
         let deadline = Deadline::after(timeout);
 
-        let txn = if let Write::Txn(txn) = &write { Some(txn.clone()) } else { None };
-        let announced = if let Write::Turn(turn) = &write { Some(turn.clone()) } else { None };
-        let mut command = command(write);
+        let follow_up = FollowUp::of(&write);
+        let mut command = command_for(write);
 
-        let mut once = None;
+        // The fingerprint lets the state machine tell a repeated write from another one that
+        // reuses the key.
+        let mut lookup = None;
         if let Some((key, step)) = idempotency_key {
             let key = stored_key(user.as_deref(), &key, step);
             let fingerprint = xxh3_128(&codec::encode(&command));
-            once = Some(Repetition {
-                key: key.clone(),
-                fingerprint,
-                authorization: authorization.clone(),
-            });
+            let authorization = authorization.clone();
+            lookup = Some(IdempotencyLookup { key: key.clone(), fingerprint, authorization });
             command = Idempotent { key, fingerprint, command: Box::new(command) }.into();
         }
+
+        // A trusted caller may write in the name of any user: see `Store::as_user`.
         if let Some(user) = &user
             && authorization.author == Author::Trusted
         {
             authorization.author = Author::Delegate { name: (**user).into() };
         }
+        let command = authorized(command, authorization);
 
         let tenant = Tenant::of(user, address);
-        let command = authorized(command, authorization);
-        let outcome = match (self.propose_as(tenant, command, id, timeout).await, once) {
-            (Err(Error::DiskFull), Some(repetition)) => {
-                let earlier = Box::pin(self.earlier_outcome(repetition, timeout)).await?;
+        let outcome = match (self.propose_as(tenant, command, id, timeout).await, lookup) {
+            // `DiskFull` would claim that the write is not applied, but an earlier call with the
+            // same idempotency key may have applied it.
+            (Err(Error::DiskFull), Some(lookup)) => {
+                let earlier = Box::pin(self.earlier_outcome(lookup, timeout)).await?;
                 earlier.ok_or(Error::DiskFull)?
             }
             (outcome, _) => outcome?,
         };
 
-        if let (Outcome::Done, Some(turn)) = (&outcome, announced) {
-            Box::pin(self.wait_for_turn(&turn, deadline)).await?;
-            return Ok(WriteResult::Turn);
-        }
-
-        match (outcome, txn) {
-            (Outcome::Txn(outcome), Some(txn)) => {
-                Box::pin(self.complete(txn, outcome, timeout)).await.map(WriteResult::Txn)
+        match (outcome, follow_up) {
+            (Outcome::Done, FollowUp::AwaitTurn(turn)) => {
+                Box::pin(self.wait_for_turn(&turn, deadline)).await?;
+                Ok(WriteResult::Turn)
             }
-            (outcome, _) => result(outcome),
+            (Outcome::Txn(outcome), FollowUp::CompleteTxn(txn)) => {
+                let result = Box::pin(self.complete_txn(txn, outcome, timeout)).await?;
+                Ok(WriteResult::Txn(result))
+            }
+            (outcome, _) => result_of(outcome),
         }
     }
 
     /// Returns the outcome of an earlier attempt, for a write that cannot enter the log.
     async fn earlier_outcome(
         &self,
-        repetition: Repetition,
+        lookup: IdempotencyLookup,
         timeout: Duration,
     ) -> Result<Option<Outcome>, Error> {
-        let Repetition { key, fingerprint, authorization } = repetition;
+        let IdempotencyLookup { key, fingerprint, authorization } = lookup;
         let replica = self.handle.replica()?;
         replica.linearize(timeout).await?;
+
+        // A caller that has lost its permission must not learn the outcome either.
         if replica.reader().access().check_authorization(&authorization).is_err() {
             return Ok(None);
         }
@@ -155,14 +192,14 @@ impl Local {
             return Ok(());
         }
 
-        match result(outcome)? {
+        match result_of(outcome)? {
             WriteResult::Rejected(error) => Err(error),
             other => Err(unexpected(&other)),
         }
     }
 
-    /// Applies `command` once, at the expense of `tenant`: as the request `id` of a client, or else
-    /// in this replica's session.
+    /// Applies `command` once, and charges its cost to `tenant`. The command is the request `id` of
+    /// a client, or else gets the next id in this replica's session.
     pub(crate) async fn propose_as(
         &self,
         tenant: Tenant,
@@ -170,7 +207,7 @@ impl Local {
         id: Option<RequestId>,
         timeout: Duration,
     ) -> Result<Outcome, Error> {
-        let timeout = self.check(&command, timeout).await?;
+        let timeout = self.check_limits(&command, timeout).await?;
         let (replica, timeout) = self.replica(timeout, timeout).await?;
         replica.check_split_brain()?;
 
@@ -202,20 +239,22 @@ impl Local {
                 }
                 _ => return Ok(outcome),
             };
+
             let Some(higher) = limiter::next_allowance(exceeded) else { return Ok(outcome) };
             command.allowance = higher;
         }
     }
 
     /// Rejects a command that no attempt could have passed. Returns what is left of `timeout`.
-    async fn check(&self, command: &Command, timeout: Duration) -> Result<Duration, Error> {
+    async fn check_limits(&self, command: &Command, timeout: Duration) -> Result<Duration, Error> {
         let error = match command.check(&self.highest_limits()) {
             Ok(()) => return Ok(timeout),
             Err(error @ Error::TooLarge { .. }) => error,
             Err(error) => return Err(error),
         };
 
-        // The limit may have been raised, and this replica may not know yet.
+        // The limit may have been raised without this replica knowing yet. Catch up if possible,
+        // and check again.
         let deadline = Deadline::after(timeout);
         let Ok(replica) = self.handle.replica() else { return Err(error) };
         let _ = Box::pin(replica.linearize(timeout)).await;
@@ -243,11 +282,15 @@ impl Local {
         let _in_flight = session.admit(timeout).await?;
         let timeout = deadline.left();
 
+        // An expired session is replaced, once.
         for _ in 0..2 {
             let ticket = session.ticket(1, timeout, || open_session(replica, timeout)).await?;
             command.request = Some(ticket.id);
+
             match replica.propose_admitted(command, Some(permit.clone()), timeout).await {
+                // The command was sent once and not applied, so a new id cannot duplicate it.
                 Ok(Outcome::Expired) => session.forget(ticket.id.session),
+                // The proposer has retried, and an earlier attempt may have been applied.
                 Err(Error::RequestExpired) => {
                     session.forget(ticket.id.session);
                     break;
@@ -259,7 +302,7 @@ impl Local {
     }
 
     /// Converts the outcome of `txn` to its result, and reads the values that the outcome lacks.
-    async fn complete(
+    async fn complete_txn(
         &self,
         txn: Txn,
         outcome: TxnOutcome,
@@ -267,15 +310,18 @@ impl Local {
     ) -> Result<TxnResult, Error> {
         let TxnOutcome { succeeded, revision, results } = outcome;
         let ops = if succeeded { txn.then } else { txn.or_else };
+
         let Some(latest) = latest_read(&results) else {
-            let results = match_up(&ops, results, &mut |_, _| Ok(None))?;
+            let results = op_results(&ops, results, &mut |_, _| Ok(None))?;
             return Ok(TxnResult { succeeded, revision, results });
         };
+
+        // A follower may get the outcome before it has applied the revisions to read.
         let reading = async {
             let replica = self.handle.replica()?;
             super::await_revision(&replica, latest, timeout).await?;
             let view = replica.reader().view();
-            self.scan(move || match_up(&ops, results, &mut bounded_reads(view))).await
+            self.scan(move || op_results(&ops, results, &mut bounded_reads(view))).await
         };
         let results = reading.await.map_err(|error| error.after_write(revision))?;
         Ok(TxnResult { succeeded, revision, results })
@@ -283,8 +329,9 @@ impl Local {
 }
 
 impl LocalSnapshot {
-    /// Returns the revision and the memo of the [`Commit`](crate::serve::Commit) that has used the idempotency `key` of
-    /// `user`. Keys have no history: this is the newest state of the snapshot.
+    /// Returns the revision and the memo of the [`Commit`](crate::serve::Commit) that has used the
+    /// idempotency `key` of `user`. Idempotency keys have no history: this reads the newest state
+    /// of the snapshot.
     ///
     /// # Errors
     /// [`Error::IdempotencyMismatch`] if another kind of write has used the key.
@@ -307,8 +354,10 @@ impl LocalSnapshot {
     }
 }
 
+/// Opens a new session for the writes of this replica.
 async fn open_session(replica: &Replica, timeout: Duration) -> Result<SessionId, Error> {
-    // Every write needs a session, so none comes before the settings.
+    // Seed the cluster's settings if nobody has yet. Every write needs a session, so no write
+    // comes before them.
     if replica.reader().settings().is_none() {
         replica.bootstrap(timeout).await?;
     }
@@ -319,7 +368,8 @@ async fn open_session(replica: &Replica, timeout: Duration) -> Result<SessionId,
     }
 }
 
-fn command(write: Write) -> Command {
+/// Returns the command for `write`. A put with a lease becomes a transaction of one operation.
+fn command_for(write: Write) -> Command {
     match write {
         Write::Put { key, value, lease: KeyLease::None } => Put { key, value }.into(),
         Write::Put { key, value, lease } => {
@@ -336,7 +386,7 @@ fn command(write: Write) -> Command {
     }
 }
 
-/// Makes `command` depend on `authorization`.
+/// Wraps `command`, so that the state machine checks `authorization` when it applies it.
 fn authorized(command: Command, authorization: Authorization) -> Command {
     if authorization.author == Author::Trusted {
         return command;
@@ -344,15 +394,16 @@ fn authorized(command: Command, authorization: Authorization) -> Command {
     Authorized { authorization, command: Box::new(command) }.into()
 }
 
-/// Converts the outcome of any write but a transaction.
-fn result(outcome: Outcome) -> Result<WriteResult, Error> {
+/// Converts the outcome of any write but a transaction or a turn.
+fn result_of(outcome: Outcome) -> Result<WriteResult, Error> {
     Ok(match outcome {
         Outcome::Put(PutOutcome { revision, previous }) => {
             WriteResult::Put(Written { revision, previous })
         }
+        // A put with a lease: see `command_for`.
         Outcome::Txn(TxnOutcome { revision, results, .. }) => match results[..] {
             [OpOutcome::Put { previous, .. }] => WriteResult::Put(Written { revision, previous }),
-            _ => return Err(mismatched()),
+            _ => return Err(reused_request_id()),
         },
         Outcome::Deleted(DeleteOutcome { revision, previous }) => {
             WriteResult::Deleted(Deleted { revision, existed: previous.is_some() })
@@ -365,25 +416,28 @@ fn result(outcome: Outcome) -> Result<WriteResult, Error> {
         Outcome::Conflict(read) => WriteResult::Conflict(read),
         Outcome::LeaseGranted(lease) => WriteResult::LeaseGranted(lease),
         Outcome::Expired => WriteResult::SessionExpired,
-        Outcome::KeyReused => WriteResult::Rejected(Error::IdempotencyMismatch),
-        Outcome::OverBudget(_) => {
-            WriteResult::Rejected(Error::TooCostly { limit: Sizes::current().cost_max })
-        }
-        Outcome::Refused(reason) => WriteResult::Rejected(Error::Refused { reason }),
-        Outcome::LeaseExists(lease) => WriteResult::Rejected(Error::LeaseExists { lease }),
-        Outcome::LeaseNotFound(lease) => WriteResult::Rejected(Error::LeaseNotFound { lease }),
+        other => WriteResult::Rejected(rejection_of(other)?),
+    })
+}
+
+/// Returns why the state machine has rejected a write. Fails if `outcome` is not a rejection.
+fn rejection_of(outcome: Outcome) -> Result<Error, Error> {
+    Ok(match outcome {
+        Outcome::KeyReused => Error::IdempotencyMismatch,
+        Outcome::OverBudget(_) => Error::TooCostly { limit: Sizes::current().cost_max },
+        Outcome::Refused(reason) => Error::Refused { reason },
+        Outcome::LeaseExists(lease) => Error::LeaseExists { lease },
+        Outcome::LeaseNotFound(lease) => Error::LeaseNotFound { lease },
         Outcome::TooLarge(TooLarge { what, limit, got }) => {
-            let error =
-                Error::TooLarge { what: what.into(), limit: limit as usize, got: got as usize };
-            WriteResult::Rejected(error)
+            Error::TooLarge { what: what.into(), limit: limit as usize, got: got as usize }
         }
         Outcome::QuotaExceeded(QuotaExceeded { prefix, what, limit }) => {
-            WriteResult::Rejected(Error::QuotaExceeded { prefix, what: what.into(), limit })
+            Error::QuotaExceeded { prefix, what: what.into(), limit }
         }
-        Outcome::Migrating => WriteResult::Rejected(Error::Migrating),
-        Outcome::KeyNotFound => WriteResult::Rejected(Error::KeyNotFound),
-        Outcome::NotANumber => WriteResult::Rejected(Error::NotANumber),
-        Outcome::Overflow => WriteResult::Rejected(Error::Overflow),
+        Outcome::Migrating => Error::Migrating,
+        Outcome::KeyNotFound => Error::KeyNotFound,
+        Outcome::NotANumber => Error::NotANumber,
+        Outcome::Overflow => Error::Overflow,
         other => return Err(unexpected(&other)),
     })
 }
@@ -391,7 +445,8 @@ fn result(outcome: Outcome) -> Result<WriteResult, Error> {
 /// Returns the idempotency key of a step as the state machine stores it.
 fn stored_key(user: Option<&str>, key: &[u8], step: u32) -> Bytes {
     let user = user.unwrap_or_default();
-    // With their lengths, no two sets of parts are equal.
+
+    // The lengths keep the user "ab" with the key "c" apart from the user "a" with the key "bc".
     let lengths = [user.len() as u8, key.len() as u8];
     [&lengths, user.as_bytes(), key, &step.to_be_bytes()].concat().into()
 }
@@ -406,24 +461,28 @@ fn latest_read(results: &[OpOutcome]) -> Option<Revision> {
     revisions.max()
 }
 
+/// Reads a key at a revision.
 type ReadAt<'a> = &'a mut dyn FnMut(&Bytes, Revision) -> Result<Option<KeyValue>, Error>;
 
-/// Returns a function that reads keys at revisions, up to what a command may return. A repeated request
-/// id gets the outcome of its first transaction, which may have paid for other keys.
+/// Returns a function that reads keys at revisions, up to the bytes that a command may return.
+///
+/// The state machine has checked that bound, but perhaps for other keys: a reused request id gets
+/// the outcome of the first transaction that had it.
 fn bounded_reads(view: View) -> impl FnMut(&Bytes, Revision) -> Result<Option<KeyValue>, Error> {
     let mut bytes = 0;
     move |key, at| {
         let found = LocalSnapshot::of(view.clone(), at)?.get(key)?;
         bytes += found.as_ref().map_or(0, |found| found.value.len());
-        if bytes > RETURNED_BYTES_MAX { Err(mismatched()) } else { Ok(found) }
+        if bytes > RETURNED_BYTES_MAX { Err(reused_request_id()) } else { Ok(found) }
     }
 }
 
 /// Combines the operations of a branch with their outcomes.
-fn match_up(ops: &[Op], outcomes: Vec<OpOutcome>, read: ReadAt) -> Result<Vec<OpResult>, Error> {
+fn op_results(ops: &[Op], outcomes: Vec<OpOutcome>, read: ReadAt) -> Result<Vec<OpResult>, Error> {
     if ops.len() != outcomes.len() {
-        return Err(mismatched());
+        return Err(reused_request_id());
     }
+
     let results = ops.iter().zip(outcomes).map(|(op, outcome)| {
         Ok(match (op, outcome) {
             (Op::Get { .. }, OpOutcome::Got(found)) => OpResult::Get(found),
@@ -440,15 +499,15 @@ fn match_up(ops: &[Op], outcomes: Vec<OpOutcome>, read: ReadAt) -> Result<Vec<Op
             }
             (Op::Txn(inner), OpOutcome::Txn { succeeded, results }) => {
                 let ops = if succeeded { &inner.then } else { &inner.or_else };
-                OpResult::Txn { succeeded, results: match_up(ops, results, read)? }
+                OpResult::Txn { succeeded, results: op_results(ops, results, read)? }
             }
-            _ => return Err(mismatched()),
+            _ => return Err(reused_request_id()),
         })
     });
     results.collect()
 }
 
-/// Returns the error for the outcome of another write.
-fn mismatched() -> Error {
+/// Returns the error for an outcome that does not fit its write, and so belongs to another one.
+fn reused_request_id() -> Error {
     Error::Refused { reason: "this sequence number was used for another request".into() }
 }
