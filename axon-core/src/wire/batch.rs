@@ -1,10 +1,11 @@
-//! The lines of `POST /v1/batch`: a [`Call`] in the request, and an [`Answer`] to it in the response.
+//! The lines of `POST /v1/batch`: a [`Call`] in the request, and an [`Answer`] to it in the
+//! response.
 
 use super::kv::{self, Envelope};
 use super::problem::ProblemDocument;
 use super::strict::{Convert, Strict, items};
 use super::text::{Encoding, Text, decode, encode};
-use super::txn::{KeyRequest, OpRequest, PutOpRequest, RangeRequest, TxnAnswer, TxnRequest};
+use super::txn::{KeyRequest, OpRequest, PutOp, PutOpRequest, RangeRequest, TxnAnswer, TxnRequest};
 use crate::error::Error;
 use crate::store::{Deleted, DeletedRange, ReadConsistency, Write, WriteResult, Written};
 use crate::txn::{Commit, KeyTurn, Op, Read};
@@ -30,7 +31,8 @@ pub struct Call {
     pub consistency: ReadConsistency,
     /// The revision that a read sees.
     pub at: Option<Revision>,
-    /// The number of a write. Its session is the one that the client was given, not the id in the cluster.
+    /// The number of a write. Its session is the one that the client was given, not the id in the
+    /// cluster.
     pub id: Option<RequestId>,
     /// The idempotency key of a write, and which of its steps this is.
     pub idempotency_key: Option<(Bytes, u32)>,
@@ -57,11 +59,10 @@ pub enum Action {
 
 impl Call {
     pub(crate) fn new(action: Action) -> Self {
-        let consistency = ReadConsistency::default();
         Self {
             action,
             timeout: None,
-            consistency,
+            consistency: ReadConsistency::default(),
             at: None,
             id: None,
             idempotency_key: None,
@@ -72,7 +73,7 @@ impl Call {
     /// Parses a line.
     pub fn parse(line: &[u8]) -> Result<Self, String> {
         let parsed = serde_json::from_slice::<Strict<CallRequest>>(line);
-        parsed.map(|call| call.0).map_err(|error| error.to_string())
+        parsed.map(|Strict(call)| call).map_err(|error| error.to_string())
     }
 
     /// Encodes it as a line, without the newline.
@@ -91,10 +92,12 @@ impl Call {
 pub struct CallRequest {
     /// What to do.
     op: ActionRequest,
-    /// How long it may take, in milliseconds: at most a minute. Default: the node's request timeout.
+    /// How long it may take, in milliseconds: at most a minute. Default: the node's request
+    /// timeout.
     #[serde(skip_serializing_if = "Option::is_none")]
     timeout_ms: Option<u64>,
-    /// For a read: sees this revision or a later one, without contacting the leader. By default a read is linearizable.
+    /// For a read: sees this revision or a later one, without contacting the leader. By default a
+    /// read is linearizable.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u64>)]
     min_revision: Option<Revision>,
@@ -109,7 +112,8 @@ pub struct CallRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<KeyRequest>)]
     idempotency: Option<Strict<KeyRequest>>,
-    /// With `idempotency`: which step of a `delete_step` or a `revoke` this is. Default 0, the first.
+    /// With `idempotency`: which step of a `delete_step` or a `revoke` this is. Default 0, the
+    /// first.
     #[serde(skip_serializing_if = "Option::is_none")]
     step: Option<u32>,
     /// For a write: the `id` of its own `turn`, for which it does not wait.
@@ -123,10 +127,29 @@ pub struct CallRequest {
 struct IdRequest {
     /// What `POST /v1/sessions` has returned.
     session: String,
-    /// From 1, and never used for another write. A `txn` takes a number for each of its operations, and names the first.
+    /// From 1, and never used for another write. A `txn` takes a number for each of its operations,
+    /// and names the first.
     sequence: u64,
-    /// The lowest number whose result the client still needs: less than 4,096 before each number that it takes.
+    /// The lowest number whose result the client still needs: less than 1,024 before each number
+    /// that it takes.
     lowest: u64,
+}
+
+impl IdRequest {
+    fn of(id: RequestId) -> Self {
+        let session = format!("{:x}", id.session.0);
+        Self { session, sequence: id.sequence, lowest: id.lowest_unacknowledged }
+    }
+
+    fn into_id(self) -> Result<RequestId, String> {
+        let session =
+            u64::from_str_radix(&self.session, 16).map_err(|_| "`session` is malformed")?;
+        Ok(RequestId {
+            session: SessionId(session),
+            sequence: self.sequence,
+            lowest_unacknowledged: self.lowest,
+        })
+    }
 }
 
 /// An object with one member, named after the call.
@@ -169,7 +192,8 @@ enum ActionRequest {
     DeleteStep(Strict<RangeRequest>),
     /// Creates a lease. By default the cluster chooses its id.
     Grant { ttl_ms: u64, id: Option<String> },
-    /// Revokes a lease, and deletes its keys, or the first of them if they are thousands or very long.
+    /// Revokes a lease, and deletes its keys, or the first of them if they are thousands or very
+    /// long.
     Revoke { id: String },
     /// Renews a lease for its TTL.
     KeepAlive { id: String },
@@ -182,60 +206,50 @@ impl Convert for CallRequest {
 
     fn convert(self) -> Result<Call, String> {
         let action = Action::try_from(self.op)?;
-        let (writes, looks_up) = (matches!(action, Action::Write(_)), action == Action::Committed);
-        let reads = looks_up || matches!(action, Action::Get(_) | Action::Snapshot);
-        let reads_newest = matches!(action, Action::Places(_));
-        let misplaced = [
-            (
-                "min_revision",
-                self.min_revision.is_some()
-                    && (!(reads || reads_newest) || self.revision.is_some()),
-            ),
-            ("revision", self.revision.is_some() && !reads),
-            ("id", self.id.is_some() && !writes),
-            ("turn", self.turn.is_some() && !writes),
-            ("idempotency", self.idempotency.is_some() && !writes && !looks_up),
-            ("step", self.step.is_some() && self.idempotency.is_none()),
-        ];
-        if let Some((name, _)) = misplaced.iter().find(|(_, is_misplaced)| *is_misplaced) {
-            return Err(format!("`{name}` does not apply to this call"));
-        }
-        let id = self.id.map(|IdRequest { session, sequence, lowest }| {
-            let session = u64::from_str_radix(&session, 16).map_err(|_| "`session` is malformed");
-            session.map(|it| RequestId {
-                session: SessionId(it),
-                sequence,
-                lowest_unacknowledged: lowest,
-            })
-        });
+
+        // A member that has no meaning for the action is an error, rather than being ignored.
+        let is_write = matches!(action, Action::Write(_));
+        let takes_revision =
+            matches!(action, Action::Get(_) | Action::Snapshot | Action::Committed);
+        let is_read = takes_revision || matches!(action, Action::Places(_));
+        let takes_min_revision = is_read && self.revision.is_none();
+        let takes_idempotency = is_write || action == Action::Committed;
+
+        check_member("min_revision", self.min_revision.as_ref(), takes_min_revision)?;
+        check_member("revision", self.revision.as_ref(), takes_revision)?;
+        check_member("id", self.id.as_ref(), is_write)?;
+        check_member("turn", self.turn.as_ref(), is_write)?;
+        check_member("idempotency", self.idempotency.as_ref(), takes_idempotency)?;
+        check_member("step", self.step.as_ref(), self.idempotency.is_some())?;
+
+        let step = self.step.unwrap_or_default();
         Ok(Call {
             action,
             timeout: self.timeout_ms.map(Duration::from_millis),
             consistency: self.min_revision.map(ReadConsistency::AtLeast).unwrap_or_default(),
             at: self.revision,
-            id: id.transpose()?,
-            idempotency_key: self.idempotency.map(|key| (key.0, self.step.unwrap_or_default())),
+            id: self.id.map(IdRequest::into_id).transpose()?,
+            idempotency_key: self.idempotency.map(|Strict(key)| (key, step)),
             turn: self.turn,
         })
     }
 
     fn of(call: &Call) -> Self {
         let min_revision = match call.consistency {
+            // For a read of one revision, the consistency does not matter.
+            _ if call.at.is_some() => None,
             ReadConsistency::Linearizable => None,
             ReadConsistency::AtLeast(revision) => Some(revision),
             ReadConsistency::Local => Some(Revision(0)),
         };
         let (idempotency, step) = call.idempotency_key.clone().unzip();
+
         Self {
             op: call.action.clone().into(),
             timeout_ms: call.timeout.map(|timeout| timeout.as_millis() as u64),
-            min_revision: min_revision.filter(|_| call.at.is_none()),
+            min_revision,
             revision: call.at,
-            id: call.id.map(|id| IdRequest {
-                session: format!("{:x}", id.session.0),
-                sequence: id.sequence,
-                lowest: id.lowest_unacknowledged,
-            }),
+            id: call.id.map(IdRequest::of),
             idempotency: idempotency.map(Strict),
             step,
             turn: call.turn,
@@ -243,33 +257,43 @@ impl Convert for CallRequest {
     }
 }
 
+/// Fails if the member `name` has a `value` although it is not allowed.
+fn check_member<T>(name: &str, value: Option<&T>, is_allowed: bool) -> Result<(), String> {
+    if value.is_some() && !is_allowed {
+        return Err(format!("`{name}` does not apply to this call"));
+    }
+    Ok(())
+}
+
 impl TryFrom<ActionRequest> for Action {
     type Error = String;
 
     fn try_from(request: ActionRequest) -> Result<Self, String> {
-        Ok(Self::Write(match request {
-            ActionRequest::Get(Strict(key)) => return Ok(Self::Get(key)),
-            ActionRequest::Snapshot {} => return Ok(Self::Snapshot),
-            ActionRequest::Places(Strict(name)) => return Ok(Self::Places(name)),
-            ActionRequest::Committed {} => return Ok(Self::Committed),
-            ActionRequest::KeepAlive { id } => return Ok(Self::Lease(id.parse()?, true)),
-            ActionRequest::Lease { id } => return Ok(Self::Lease(id.parse()?, false)),
-            ActionRequest::Put(Strict((key, value, lease))) => {
-                Write::Put { key, value: value.ok_or("`keep_value` needs a `txn`")?, lease }
+        Ok(match request {
+            ActionRequest::Get(Strict(key)) => Self::Get(key),
+            ActionRequest::Snapshot {} => Self::Snapshot,
+            ActionRequest::Places(Strict(name)) => Self::Places(name),
+            ActionRequest::Committed {} => Self::Committed,
+            ActionRequest::KeepAlive { id } => Self::Lease(id.parse()?, true),
+            ActionRequest::Lease { id } => Self::Lease(id.parse()?, false),
+            ActionRequest::Put(Strict(PutOp { key, value, lease })) => {
+                let value = value.ok_or("`keep_value` needs a `txn`")?;
+                Self::Write(Write::Put { key, value, lease })
             }
-            ActionRequest::Delete(Strict(key)) => Write::Delete { key },
-            ActionRequest::Txn(Strict(txn)) => Write::Txn(txn),
-            ActionRequest::Commit(Strict(commit)) => Write::Commit(commit),
-            ActionRequest::Turn { id, ranges, time_ms: millis } => {
+            ActionRequest::Delete(Strict(key)) => Self::Write(Write::Delete { key }),
+            ActionRequest::Txn(Strict(txn)) => Self::Write(Write::Txn(txn)),
+            ActionRequest::Commit(Strict(commit)) => Self::Write(Write::Commit(commit)),
+            ActionRequest::Turn { id, ranges, time_ms } => {
                 let ranges = ranges.into_iter().map(|Strict(range)| range).collect();
-                Write::Turn(KeyTurn { id, ranges, millis })
+                Self::Write(Write::Turn(KeyTurn { id, ranges, millis: time_ms }))
             }
-            ActionRequest::DeleteStep(Strict(range)) => Write::DeleteStep(range),
-            ActionRequest::Grant { ttl_ms: ttl_millis, id } => {
-                Write::GrantLease { id: id.map(|id| id.parse()).transpose()?, ttl_millis }
+            ActionRequest::DeleteStep(Strict(range)) => Self::Write(Write::DeleteStep(range)),
+            ActionRequest::Grant { ttl_ms, id } => {
+                let id = id.map(|id| id.parse()).transpose()?;
+                Self::Write(Write::GrantLease { id, ttl_millis: ttl_ms })
             }
-            ActionRequest::Revoke { id } => Write::RevokeLease(id.parse()?),
-        }))
+            ActionRequest::Revoke { id } => Self::Write(Write::RevokeLease(id.parse()?)),
+        })
     }
 }
 
@@ -283,7 +307,9 @@ impl From<Action> for ActionRequest {
             Action::Lease(id, true) => Self::KeepAlive { id: id.to_string() },
             Action::Lease(id, false) => Self::Lease { id: id.to_string() },
             Action::Write(write) => match write {
-                Write::Put { key, value, lease } => Self::Put(Strict((key, Some(value), lease))),
+                Write::Put { key, value, lease } => {
+                    Self::Put(Strict(PutOp { key, value: Some(value), lease }))
+                }
                 Write::Delete { key } => Self::Delete(Strict(key)),
                 Write::Txn(txn) => Self::Txn(Strict(txn)),
                 Write::Commit(commit) => Self::Commit(Strict(commit)),
@@ -345,10 +371,12 @@ impl Convert for CommitRequest {
             ReadRequest::Absent(Strict(key)) => Read::Key { key, existed: false },
             ReadRequest::Range { keys: Strict(range), count } => Read::Range { range, keys: count },
         });
+
         let writes: Vec<Op> = self.writes.into_iter().map(Op::from).collect();
         if writes.iter().any(|op| matches!(op, Op::Get { .. } | Op::Txn(_))) {
             return Err("`writes` may only put, add and delete".into());
         }
+
         let memo = decode("memo", self.memo.into(), self.encoding)?;
         Ok(Commit { revision: self.revision, reads: reads.collect(), writes, memo })
     }
@@ -361,6 +389,7 @@ impl Convert for CommitRequest {
         });
         let writes = commit.writes.iter().map(OpRequest::from).collect();
         let (memo, encoding) = encode(&commit.memo);
+
         Self { revision: commit.revision, reads: reads.collect(), writes, memo, encoding }
     }
 }
@@ -418,7 +447,8 @@ pub enum Reply<'a> {
     Lease { ttl_ms: u64, remaining_ms: u64 },
     /// The cluster has rejected the write. That also holds for earlier attempts with its `id`.
     Rejected(ProblemDocument<'a>),
-    /// The session has expired: open another one. This attempt changed nothing; an earlier one may have.
+    /// The session has expired: open another one. This attempt changed nothing; an earlier one may
+    /// have.
     SessionExpired {},
     /// This attempt has failed. Its `outcome` says nothing about earlier ones.
     Error(ProblemDocument<'a>),

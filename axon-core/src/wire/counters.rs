@@ -17,7 +17,8 @@ pub struct Counters {
     pub log_bytes: u64,
 }
 
-/// A cumulative histogram: the number of requests up to each bound, in microseconds. The last bound is 2^64 - 1.
+/// A cumulative histogram: the number of requests up to each bound, in microseconds. The last bound
+/// is 2^64 - 1.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(value_type = BTreeMap<String, u64>)]
 pub struct Latencies(pub BTreeMap<u64, u64>);
@@ -36,7 +37,8 @@ impl Latencies {
         for (bucket, count) in counts.iter().enumerate() {
             total += count;
             let is_last = bucket + 1 == counts.len();
-            latencies.insert(if is_last { UNBOUNDED } else { 1 << bucket }, total);
+            let bound = if is_last { UNBOUNDED } else { 1 << bucket };
+            latencies.insert(bound, total);
         }
         Self(latencies)
     }
@@ -50,11 +52,13 @@ impl Latencies {
     /// Returns the requests since `before`, or all if the node was restarted in between.
     #[must_use]
     pub fn since(&self, before: &Self) -> Self {
-        let then = |bound: &u64| before.0.get(bound).copied().unwrap_or_default();
-        if self.0.iter().any(|(bound, count)| *count < then(bound)) {
+        let earlier = |bound: &u64| before.0.get(bound).copied().unwrap_or_default();
+
+        let has_restarted = self.0.iter().any(|(bound, count)| *count < earlier(bound));
+        if has_restarted {
             return self.clone();
         }
-        Self(self.0.iter().map(|(bound, count)| (*bound, count - then(bound))).collect())
+        Self(self.0.iter().map(|(bound, count)| (*bound, count - earlier(bound))).collect())
     }
 
     /// Adds the requests of another node.
@@ -64,24 +68,34 @@ impl Latencies {
         }
     }
 
-    /// Returns the quantile `share` in milliseconds, interpolated within its bucket. In the last bucket,
-    /// which has no upper bound, it is the lower bound.
+    /// Returns the quantile `share` in milliseconds, interpolated within its bucket. In the last
+    /// bucket, which has no upper bound, it is the lower bound.
     #[must_use]
     pub fn quantile(&self, share: f64) -> Option<f64> {
-        let total = Some(self.count()).filter(|total| *total > 0)?;
+        let total = self.count();
+        if total == 0 {
+            return None;
+        }
         let rank = share * total as f64;
-        let (mut lower, mut below) = (0, 0);
-        for (bound, count) in &self.0 {
-            if *count as f64 >= rank {
-                if *bound == UNBOUNDED {
+
+        // Find the first bucket whose cumulative count reaches the rank.
+        let mut lower_bound = 0;
+        let mut count_below = 0;
+        for (&upper_bound, &count) in &self.0 {
+            if count as f64 >= rank {
+                if upper_bound == UNBOUNDED {
                     break;
                 }
-                let inside = (rank - below as f64) / (count - below).max(1) as f64;
-                return Some((lower as f64 + inside * (bound - lower) as f64) / 1e3);
+
+                let count_inside = (count - count_below).max(1);
+                let fraction = (rank - count_below as f64) / count_inside as f64;
+                let micros = lower_bound as f64 + fraction * (upper_bound - lower_bound) as f64;
+                return Some(micros / 1e3);
             }
-            (lower, below) = (*bound, *count);
+            lower_bound = upper_bound;
+            count_below = count;
         }
-        Some(lower as f64 / 1e3)
+        Some(lower_bound as f64 / 1e3)
     }
 }
 

@@ -84,6 +84,7 @@ impl<'a> Envelope<'a> {
             }
             Values::Omitted => (None, None),
         };
+
         Self {
             key_encoding: key.encoding(),
             key,
@@ -106,7 +107,7 @@ impl<'a> Envelope<'a> {
         self.value_bytes
     }
 
-    /// Converts it back. An omitted value is empty.
+    /// Converts the envelope back to a key-value. An omitted value is empty.
     pub fn into_key_value(self) -> Result<KeyValue, String> {
         let value = self.value.map(|value| value.decode("value", self.encoding)).transpose()?;
         Ok(KeyValue {
@@ -247,13 +248,13 @@ impl<'a> From<&'a Child> for Folder<'a> {
             key_encoding: prefix.encoding(),
             prefix,
             count: child.count,
-            more: (child.count >= Child::COUNT_MAX).then_some(true),
+            more: if child.count >= Child::COUNT_MAX { Some(true) } else { None },
         }
     }
 }
 
 impl Folder<'_> {
-    /// Converts it back.
+    /// Converts the folder back to the child of a listing.
     pub fn into_child(self) -> Result<Child, String> {
         Ok(Child { prefix: self.prefix.decode("prefix", self.key_encoding)?, count: self.count })
     }
@@ -284,7 +285,9 @@ impl<'a> HistoryEntry<'a> {
     /// Converts a version of `key`.
     #[must_use]
     pub fn new(key: &'a [u8], version: &'a KeyVersion) -> Self {
-        let (user, time) = (version.user.as_deref().map(Cow::from), version.time.map(millis));
+        let user = version.user.as_deref().map(Cow::from);
+        let time = version.time.map(millis);
+
         match &version.key_value {
             Some(key_value) => Self::Present(Envelope { user, time, ..Envelope::new(key_value) }),
             None => Self::Deleted(Tombstone {
@@ -298,15 +301,21 @@ impl<'a> HistoryEntry<'a> {
         }
     }
 
-    /// Converts it back.
+    /// Converts the entry back to a version.
     pub fn into_version(self) -> Result<KeyVersion, String> {
-        let (revision, user, millis, key_value) = match self {
-            Self::Present(mut it) => {
-                (it.mod_revision, it.user.take(), it.time, Some(it.into_key_value()?))
-            }
-            Self::Deleted(it) => (it.mod_revision, it.user, it.time, None),
-        };
-        let (user, time) = (user.map(Into::into), millis.map(time));
-        Ok(KeyVersion { revision: Revision(revision), key_value, user, time })
+        Ok(match self {
+            Self::Present(mut envelope) => KeyVersion {
+                revision: Revision(envelope.mod_revision),
+                user: envelope.user.take().map(Into::into),
+                time: envelope.time.map(time),
+                key_value: Some(envelope.into_key_value()?),
+            },
+            Self::Deleted(tombstone) => KeyVersion {
+                revision: Revision(tombstone.mod_revision),
+                user: tombstone.user.map(Into::into),
+                time: tombstone.time.map(time),
+                key_value: None,
+            },
+        })
     }
 }

@@ -28,15 +28,22 @@ pub struct Lease<'a> {
 pub struct Key<'a> {
     /// The key.
     #[schema(value_type = String)]
-    pub(crate) key: Text<'a>,
+    key: Text<'a>,
     /// The encoding of `key` if it is not text.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    pub(crate) key_encoding: Option<Encoding>,
+    key_encoding: Option<Encoding>,
     /// For a place in the queue of a lock or an election: how many bytes of the key are its name.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     queue_bytes: Option<usize>,
+}
+
+impl Key<'_> {
+    /// Decodes the key.
+    pub(crate) fn into_bytes(self) -> Result<Bytes, String> {
+        self.key.decode("key", self.key_encoding)
+    }
 }
 
 impl<'a> Lease<'a> {

@@ -1,8 +1,9 @@
-//! The JSON types of `/v1` that both a server and a [`client`](crate::client) use. They describe themselves for
-//! `/openapi.json`.
+//! The JSON types of `/v1` that both a server and a [`client`](crate::client) use. Their schemas
+//! and doc comments become a part of `/openapi.json`.
 //!
-//! The names and the order of the fields are part of the API. Responses borrow their data, so that they are encoded
-//! once. A conversion that fails returns a description of what is malformed.
+//! The names and the order of the fields are part of the API. Responses borrow their data, so that
+//! it is not copied before it is encoded. A conversion that fails returns a description of what is
+//! malformed.
 
 pub mod batch;
 pub mod counters;
@@ -19,7 +20,8 @@ pub mod watch;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// The request header with the id of the cluster that the client expects. A node of another one rejects the request.
+/// The request header with the id of the cluster that the client expects. A node of another cluster
+/// rejects the request.
 pub const CLUSTER_ID: &str = "x-axon-cluster-id";
 /// The media type of JSON documents that are separated by newlines.
 pub const NDJSON: &str = "application/x-ndjson";
@@ -29,7 +31,8 @@ pub const NDJSON: &str = "application/x-ndjson";
 pub struct Endpoints {
     /// The id of the cluster, for `X-Axon-Cluster-Id`.
     pub cluster_id: String,
-    /// The id of the first cluster that it descends from, through restores; its own if there is none.
+    /// The id of the first cluster that it descends from, through restores; its own if there is
+    /// none.
     pub ancestor_id: String,
     /// The address of the node that answers.
     pub address: String,

@@ -35,19 +35,24 @@ pub struct ProblemDocument<'a> {
 }
 
 impl ProblemDocument<'_> {
-    /// Returns the error that the node had, as far as the document tells. It has the document's outcome.
+    /// Reconstructs the node's error, as far as the document allows. The error has the document's
+    /// outcome.
     #[must_use]
     pub fn into_error(self) -> Error {
-        let error = self.known_error().unwrap_or_else(|| self.other_error());
+        let error = self.known_error().unwrap_or_else(|| self.generic_error());
         if self.outcome == NOT_APPLIED { error } else { error.after_attempt() }
     }
 
+    /// Returns the variant of [`Error`] for the code, or `None` if there is none or a detail is
+    /// missing.
     fn known_error(&self) -> Option<Error> {
+        // `into_error` changes the outcome if it is unknown.
         let outcome = ErrorOutcome::NotApplied;
         let reason = || self.detail("reason").unwrap_or_else(|| self.error.to_string());
         let lease = || self.detail::<String>("lease")?.parse().ok();
         let millis = |name| self.detail(name).map(Duration::from_millis);
-        let cause = || Box::new(self.other_error());
+        let cause = || Box::new(self.generic_error());
+
         Some(match &*self.code {
             "no_leader" => Error::NoLeader { outcome },
             "no_quorum" => Error::NoQuorum {
@@ -96,22 +101,28 @@ impl ProblemDocument<'_> {
         })
     }
 
-    /// Returns the error among those that share a code whose description the document has.
+    /// Identifies an error that shares its code with others: builds each candidate that the details
+    /// allow, and returns the one whose message is that of the document.
     fn error_with_shared_code(&self) -> Option<Error> {
-        let mut errors = vec![Error::EmptyKey, Error::InvalidTtl, Error::KeyNotFound];
-        errors.extend(self.detail("reason").map(|reason| Error::Refused { reason }));
-        errors.extend(self.detail("member").map(|member| Error::UnknownMember { member }));
-        errors.extend(self.detail("limit").map(|limit| Error::TooCostly { limit }));
-        if let (Some(what), Some(limit)) = (self.detail::<Cow<str>>("what"), self.detail("limit")) {
-            errors.push(match self.detail("got") {
+        let mut candidates = vec![Error::EmptyKey, Error::InvalidTtl, Error::KeyNotFound];
+        candidates.extend(self.detail("reason").map(|reason| Error::Refused { reason }));
+        candidates.extend(self.detail("member").map(|member| Error::UnknownMember { member }));
+        candidates.extend(self.detail("limit").map(|limit| Error::TooCostly { limit }));
+
+        if let Some(what) = self.detail::<Cow<str>>("what")
+            && let Some(limit) = self.detail("limit")
+        {
+            candidates.push(match self.detail("got") {
                 Some(got) => Error::TooLarge { what, limit: limit as usize, got },
                 None => Error::TooMany { what, limit },
             });
         }
-        errors.into_iter().find(|error| error.to_string() == self.error)
+
+        candidates.into_iter().find(|candidate| candidate.to_string() == self.error)
     }
 
-    fn other_error(&self) -> Error {
+    /// Returns the error for a code without a variant of its own. The status decides its kind.
+    fn generic_error(&self) -> Error {
         let kind = match self.status {
             404 => ErrorKind::NotFound,
             409 | 412 => ErrorKind::Conflict,
@@ -127,6 +138,7 @@ impl ProblemDocument<'_> {
         self.detail::<Text>(name)?.decode(name, encoding).ok()
     }
 
+    /// Returns a detail, or `None` if it is missing or not a `T`.
     fn detail<T: DeserializeOwned>(&self, name: &str) -> Option<T> {
         T::deserialize(self.details.get(name)?).ok()
     }

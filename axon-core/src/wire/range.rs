@@ -7,8 +7,8 @@ use std::ops::Bound;
 /// The lowest key.
 const FIRST: Bytes = Bytes::from_static(&[0]);
 
-/// Returns the range of keys that begin with `prefix`, or of those from `start` to before `end`. A missing or
-/// empty bound is no limit.
+/// Returns the range of keys that begin with `prefix`, or of those from `start` to before `end`. A
+/// missing or empty bound is no limit.
 ///
 /// # Errors
 /// The parameter at fault and a description, if they do not form a range.
@@ -17,14 +17,18 @@ pub fn range(
     start: Option<Bytes>,
     end: Option<Bytes>,
 ) -> Result<KeyRange, (&'static str, &'static str)> {
-    let given = |text: Option<Bytes>| text.filter(|text| !text.is_empty());
-    let (start, end) = (given(start), given(end));
-    if prefix.is_some() && (start.is_some() || end.is_some()) {
+    let non_empty = |text: Option<Bytes>| text.filter(|text| !text.is_empty());
+    let start = non_empty(start);
+    let end = non_empty(end);
+
+    let has_bounds = start.is_some() || end.is_some();
+    if prefix.is_some() && has_bounds {
         return Err(("prefix", "`prefix` cannot be combined with `start` and `end`"));
     }
-    if let Some(prefix) = given(prefix) {
+    if let Some(prefix) = non_empty(prefix) {
         return Ok(KeyRange::prefix(prefix));
     }
+
     if let (Some(start), Some(end)) = (&start, &end)
         && start >= end
     {
@@ -36,15 +40,18 @@ pub fn range(
     })
 }
 
-/// Returns a `start` and an `end` for which [`range`] selects the keys of `keys`. They are never both empty.
+/// The inverse of [`range`]: returns a `start` and an `end` that select `keys`. They are never both
+/// empty.
 pub(crate) fn bounds(keys: &KeyRange) -> (Bytes, Bytes) {
     let start = match &keys.start {
         Bound::Included(start) if !start.is_empty() => start.clone(),
-        Bound::Excluded(start) => after(start),
+        Bound::Excluded(start) => successor(start),
         _ => FIRST,
     };
+
     match exclusive(&keys.end) {
-        // No key is before the first one.
+        // `range` would reject these bounds. Express the empty range as the keys before the
+        // lowest one.
         Some(end) if end <= start => (Bytes::new(), FIRST),
         end => (start, end.unwrap_or_default()),
     }
@@ -53,14 +60,16 @@ pub(crate) fn bounds(keys: &KeyRange) -> (Bytes, Bytes) {
 /// Returns the first key that is beyond `end`, if there is one.
 pub(super) fn exclusive(end: &Bound<Bytes>) -> Option<Bytes> {
     match end {
-        Bound::Included(end) => Some(after(end)),
+        Bound::Included(end) => Some(successor(end)),
+        // An empty `end` would mean no limit.
         Bound::Excluded(end) if end.is_empty() => Some(FIRST),
         Bound::Excluded(end) => Some(end.clone()),
         Bound::Unbounded => None,
     }
 }
 
-fn after(key: &[u8]) -> Bytes {
+/// Returns the lowest key that is greater than `key`.
+fn successor(key: &[u8]) -> Bytes {
     [key, &[0]].concat().into()
 }
 

@@ -11,13 +11,15 @@ use std::marker::PhantomData;
 pub(super) trait Convert {
     type Output;
 
+    /// Validates the object, and converts it.
     fn convert(self) -> Result<Self::Output, String>;
 
     /// Returns the object that converts to `output`, or to something with the same effect.
     fn of(output: &Self::Output) -> Self;
 }
 
-/// A value whose JSON is that of `T`. Accepts only objects, while serde also accepts arrays for structs.
+/// A value whose JSON is that of `T`. Accepts only objects, while serde also accepts arrays for
+/// structs.
 pub(super) struct Strict<T: Convert>(pub(super) T::Output);
 
 impl<T: Convert + Serialize> Serialize for Strict<T> {
@@ -68,6 +70,8 @@ where
                 let Some(item) = list.next_element()? else { return Ok(items) };
                 items.push(item);
             }
+
+            // The rest must be consumed, but takes no memory.
             while list.next_element::<IgnoredAny>()?.is_some() {}
             Ok(items)
         }

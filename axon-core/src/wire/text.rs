@@ -1,7 +1,7 @@
 //! Bytes in JSON: as text if they are UTF-8 and not mostly control characters, otherwise in base64.
 //!
-//! A client can send back what it received. So a member `encoding` (for a value) or `key_encoding` (for a key
-//! or prefix) accompanies the string if and only if it is base64.
+//! A member `encoding` (for a value) or `key_encoding` (for a key or prefix) accompanies the string
+//! if and only if it is base64. So a client can send back what it has received.
 
 use base64::Engine;
 use base64::display::Base64Display;
@@ -89,13 +89,15 @@ impl Serialize for Text<'_> {
 fn escape_bytes(text: &[u8]) -> usize {
     let of_byte = |byte: &u8| match byte {
         b'"' | b'\\' | b'\n' | b'\r' | b'\t' => 1,
+        // Other control characters are written as `\u00XX`.
         ..b' ' => 5,
         _ => 0,
     };
     text.iter().map(of_byte).sum()
 }
 
-/// Encodes `bytes` as a JSON string in a request. Text is in base64 too if its escapes would take more space.
+/// Encodes `bytes` as a JSON string in a request. Text is in base64, too, if its escapes would add
+/// more than the third that base64 does.
 pub(super) fn encode(bytes: &[u8]) -> (String, Option<Encoding>) {
     match std::str::from_utf8(bytes) {
         Ok(text) if escape_bytes(bytes) <= bytes.len() / 3 => (text.to_owned(), None),
@@ -103,11 +105,24 @@ pub(super) fn encode(bytes: &[u8]) -> (String, Option<Encoding>) {
     }
 }
 
-/// Encodes two keys that share one encoding.
-pub(super) fn encode_both(one: &[u8], other: &[u8]) -> (String, String, Option<Encoding>) {
-    match (std::str::from_utf8(one), std::str::from_utf8(other)) {
-        (Ok(one), Ok(other)) => (one.to_owned(), other.to_owned(), None),
-        _ => (STANDARD.encode(one), STANDARD.encode(other), Some(Encoding::Base64)),
+/// The start and the end of a range as JSON strings, which share one encoding.
+pub(super) struct EncodedBounds {
+    pub(super) start: String,
+    pub(super) end: String,
+    pub(super) encoding: Option<Encoding>,
+}
+
+/// Encodes the bounds of a range: as text if both are UTF-8, and otherwise in base64.
+pub(super) fn encode_bounds(start: &[u8], end: &[u8]) -> EncodedBounds {
+    match (std::str::from_utf8(start), std::str::from_utf8(end)) {
+        (Ok(start), Ok(end)) => {
+            EncodedBounds { start: start.to_owned(), end: end.to_owned(), encoding: None }
+        }
+        _ => EncodedBounds {
+            start: STANDARD.encode(start),
+            end: STANDARD.encode(end),
+            encoding: Some(Encoding::Base64),
+        },
     }
 }
 

@@ -1,14 +1,14 @@
 //! Transactions: the request and the response of `POST /v1/txn`.
 //!
-//! Requests are parsed strictly into the library's types. An unknown, missing or malformed member is an error with
-//! its position, such as `success[1].put.key`. A list is parsed only up to one item more than a transaction
-//! may have, which is enough for the store to reject it. So a body of brackets does not need a hundred times its
-//! size in memory.
+//! Requests are parsed strictly into the library's types. An unknown, missing or malformed member
+//! is an error with its position, such as `success[1].put.key`. A list is parsed only up to one
+//! item more than a transaction may have, which is enough for the store to reject it. So a body of
+//! brackets does not need a hundred times its size in memory.
 
 use super::kv::{Envelope, key_lease};
 use super::range::{self, bounds, exclusive};
 use super::strict::{Convert, Strict, items};
-use super::text::{Encoding, decode, encode, encode_both};
+use super::text::{EncodedBounds, Encoding, decode, encode, encode_bounds};
 use crate::store::{OpResult, TxnResult};
 use crate::txn::{Compare, KeyLease, Op, Relation, Target, Txn};
 use crate::types::{KeyRange, LeaseId, Revision};
@@ -44,6 +44,8 @@ pub fn parse(body: &[u8]) -> Result<Txn, Fault> {
         reason: error.inner().to_string(),
         in_compare: error.inner().is_data() && is_in_compare(error.path()),
     })?;
+
+    // Nothing may follow the document.
     json.end().map_err(|error| Fault {
         place: ".".into(),
         reason: error.to_string(),
@@ -52,15 +54,18 @@ pub fn parse(body: &[u8]) -> Result<Txn, Fault> {
     Ok(txn)
 }
 
-/// Reports whether `path` leads through the `compare` of a transaction, not through an operation's member of
-/// that name.
+/// Reports whether `path` leads through the `compare` of a transaction, not through an operation's
+/// member of that name.
 fn is_in_compare(path: &Path) -> bool {
-    let mut of_txn = true;
-    path.iter().any(|segment| {
-        let found = of_txn && matches!(segment, Segment::Map { key } if key == "compare");
-        of_txn = matches!(segment, Segment::Enum { variant } if variant == "txn");
-        found
-    })
+    // The path starts in the outermost transaction.
+    let mut parent_is_txn = true;
+    for segment in path {
+        if parent_is_txn && matches!(segment, Segment::Map { key } if key == "compare") {
+            return true;
+        }
+        parent_is_txn = matches!(segment, Segment::Enum { variant } if variant == "txn");
+    }
+    false
 }
 
 /// The body of `POST /v1/txn`, or a nested transaction.
@@ -88,7 +93,7 @@ impl Convert for TxnRequest {
     fn convert(self) -> Result<Txn, String> {
         let ops = |list: Vec<OpRequest>| list.into_iter().map(Op::from).collect();
         Ok(Txn {
-            when: self.compare.into_iter().map(|compare| compare.0).collect(),
+            when: self.compare.into_iter().map(|Strict(compare)| compare).collect(),
             then: ops(self.success),
             or_else: ops(self.failure),
         })
@@ -101,13 +106,15 @@ impl Convert for TxnRequest {
     }
 }
 
-/// A condition on one key, or on each key of a range. The member named by `target` has the expected value.
+/// A condition on one key, or on each key of a range. The member named by `target` has the expected
+/// value.
 #[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct CompareRequest {
     /// The key.
     key: String,
-    /// Compares each key from `key` to before this one; if empty, to the last key. Without such keys, an absent one.
+    /// Compares each key from `key` to before this one; if empty, to the last key. Without such
+    /// keys, an absent one.
     #[serde(skip_serializing_if = "Option::is_none")]
     end: Option<String>,
     /// The encoding of `key` and `end`.
@@ -168,34 +175,19 @@ impl Convert for CompareRequest {
     type Output = Compare;
 
     fn convert(self) -> Result<Compare, String> {
-        let given = [
-            (TargetRequest::Version, "version", self.version.is_some()),
-            (TargetRequest::CreateRevision, "create_revision", self.create_revision.is_some()),
-            (TargetRequest::ModRevision, "mod_revision", self.mod_revision.is_some()),
-            (TargetRequest::Value, "value", self.value.is_some()),
-            (TargetRequest::Lease, "lease", self.lease.is_some()),
-        ];
-        for (target, name, is_given) in given {
-            match (target == self.target, is_given) {
-                (true, false) => return Err(format!("target `{name}` needs the member `{name}`")),
-                (false, true) => return Err(format!("`{name}` does not match `target`")),
-                _ => {}
-            }
-        }
-        if self.encoding.is_some() && self.value.is_none() {
-            return Err("`encoding` needs a `value`".into());
-        }
+        self.check_members()?;
+
         let value =
             self.value.map(|text| decode("value", text.into(), self.encoding)).transpose()?;
-        let lease = self.lease.map(|id| (id != "0").then(|| id.parse::<LeaseId>()).transpose());
         let target = match self.target {
             TargetRequest::Version => self.version.map(Target::Version),
             TargetRequest::CreateRevision => self.create_revision.map(Target::CreateRevision),
             TargetRequest::ModRevision => self.mod_revision.map(Target::ModRevision),
             TargetRequest::Value => value.map(Target::Value),
-            TargetRequest::Lease => lease.transpose()?.map(Target::Lease),
+            TargetRequest::Lease => self.lease.as_deref().map(lease_target).transpose()?,
         };
         let mut target = target.expect("the member that `target` names is present");
+
         let key = decode("key", self.key.into(), self.key_encoding)?;
         if let Some(end) = self.end {
             let end = decode("end", end.into(), self.key_encoding)?;
@@ -210,12 +202,13 @@ impl Convert for CompareRequest {
             Target::Each { end, .. } => Some(exclusive(end).unwrap_or_default()),
             _ => None,
         };
-        let (key, text, key_encoding) =
-            encode_both(&compare.key, end.as_deref().unwrap_or_default());
+        let encoded = encode_bounds(&compare.key, end.as_deref().unwrap_or_default());
+
+        // The target is a placeholder until the expected value is set.
         let mut request = Self {
-            key,
-            end: end.map(|_| text),
-            key_encoding,
+            key: encoded.start,
+            end: if end.is_some() { Some(encoded.end) } else { None },
+            key_encoding: encoded.encoding,
             target: TargetRequest::Version,
             op: compare.relation,
             version: None,
@@ -225,14 +218,45 @@ impl Convert for CompareRequest {
             encoding: None,
             lease: None,
         };
-        request.target = request.set(&compare.target);
+        request.target = request.set_expected(&compare.target);
         request
     }
 }
 
+/// Parses the expected lease of a compare, where `0` stands for none.
+fn lease_target(id: &str) -> Result<Target, String> {
+    let lease = if id == "0" { None } else { Some(id.parse()?) };
+    Ok(Target::Lease(lease))
+}
+
 impl CompareRequest {
-    /// Sets the expected value, and returns its name.
-    fn set(&mut self, target: &Target) -> TargetRequest {
+    /// Checks that the expected value is in the member that `target` names, and in no other.
+    fn check_members(&self) -> Result<(), String> {
+        let members = [
+            (TargetRequest::Version, "version", self.version.is_some()),
+            (TargetRequest::CreateRevision, "create_revision", self.create_revision.is_some()),
+            (TargetRequest::ModRevision, "mod_revision", self.mod_revision.is_some()),
+            (TargetRequest::Value, "value", self.value.is_some()),
+            (TargetRequest::Lease, "lease", self.lease.is_some()),
+        ];
+        for (target, name, is_given) in members {
+            let is_named = target == self.target;
+            if is_named && !is_given {
+                return Err(format!("target `{name}` needs the member `{name}`"));
+            }
+            if is_given && !is_named {
+                return Err(format!("`{name}` does not match `target`"));
+            }
+        }
+
+        if self.encoding.is_some() && self.value.is_none() {
+            return Err("`encoding` needs a `value`".into());
+        }
+        Ok(())
+    }
+
+    /// Sets the member with the expected value, and returns the `target` that names it.
+    fn set_expected(&mut self, target: &Target) -> TargetRequest {
         match target {
             Target::Version(version) => {
                 self.version = Some(*version);
@@ -248,14 +272,15 @@ impl CompareRequest {
             }
             Target::Value(value) => {
                 let (value, encoding) = encode(value);
-                (self.value, self.encoding) = (Some(value), encoding);
+                self.value = Some(value);
+                self.encoding = encoding;
                 TargetRequest::Value
             }
             Target::Lease(lease) => {
                 self.lease = Some(lease.unwrap_or(LeaseId(0)).to_string());
                 TargetRequest::Lease
             }
-            Target::Each { target, .. } => self.set(target),
+            Target::Each { target, .. } => self.set_expected(target),
         }
     }
 }
@@ -282,8 +307,12 @@ impl From<OpRequest> for Op {
     fn from(request: OpRequest) -> Self {
         match request {
             OpRequest::Get(Strict(key)) => Self::get(key),
-            OpRequest::Put(Strict((key, Some(value), KeyLease::None))) => Self::Put { key, value },
-            OpRequest::Put(Strict((key, value, lease))) => Self::PutLeased { key, value, lease },
+            OpRequest::Put(Strict(PutOp { key, value: Some(value), lease: KeyLease::None })) => {
+                Self::Put { key, value }
+            }
+            OpRequest::Put(Strict(PutOp { key, value, lease })) => {
+                Self::PutLeased { key, value, lease }
+            }
             OpRequest::Add(Strict((key, amount))) => Self::Add { key, amount },
             OpRequest::Delete(Strict(key)) => Self::delete(key),
             OpRequest::DeleteRange(Strict(range)) => Self::delete_range(range),
@@ -296,8 +325,10 @@ impl From<&Op> for OpRequest {
     fn from(op: &Op) -> Self {
         match op.clone() {
             Op::Get { key } => Self::Get(Strict(key)),
-            Op::Put { key, value } => Self::Put(Strict((key, Some(value), KeyLease::None))),
-            Op::PutLeased { key, value, lease } => Self::Put(Strict((key, value, lease))),
+            Op::Put { key, value } => {
+                Self::Put(Strict(PutOp { key, value: Some(value), lease: KeyLease::None }))
+            }
+            Op::PutLeased { key, value, lease } => Self::Put(Strict(PutOp { key, value, lease })),
             Op::Add { key, amount } => Self::Add(Strict((key, amount))),
             Op::Delete { key } => Self::Delete(Strict(key)),
             Op::DeleteRange { range } => Self::DeleteRange(Strict(range)),
@@ -348,17 +379,26 @@ pub(super) struct PutOpRequest {
     /// The encoding of `value`.
     #[serde(skip_serializing_if = "Option::is_none")]
     encoding: Option<Encoding>,
-    /// Attaches the key to this lease, which deletes it on expiry; `keep` keeps the lease that it has. So does
-    /// `keep_existing`, but the transaction fails if the key is absent.
+    /// Attaches the key to this lease, which deletes it on expiry; `keep` keeps the lease that it
+    /// has. So does `keep_existing`, but the transaction fails if the key is absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     lease: Option<String>,
-    /// Deletes the key after this many milliseconds, at least 1,000, unless it is stored again before.
+    /// Deletes the key after this many milliseconds, at least 1,000, unless it is stored again
+    /// before.
     #[serde(skip_serializing_if = "Option::is_none")]
     ttl_ms: Option<u64>,
 }
 
+/// What a [`PutOpRequest`] converts to.
+pub(super) struct PutOp {
+    pub(super) key: Bytes,
+    /// `None` keeps the current value.
+    pub(super) value: Option<Bytes>,
+    pub(super) lease: KeyLease,
+}
+
 impl Convert for PutOpRequest {
-    type Output = (Bytes, Option<Bytes>, KeyLease);
+    type Output = PutOp;
 
     fn convert(self) -> Result<Self::Output, String> {
         let key = decode("key", self.key.into(), self.key_encoding)?;
@@ -368,6 +408,7 @@ impl Convert for PutOpRequest {
             (None, false) => return Err("missing field `value`".into()),
             (Some(_), true) => return Err("`value` cannot be combined with `keep_value`".into()),
         };
+
         let lease = match (self.lease.as_deref(), self.ttl_ms) {
             (None, None) => KeyLease::None,
             (None, Some(ttl_millis)) => KeyLease::New { ttl_millis },
@@ -375,20 +416,24 @@ impl Convert for PutOpRequest {
             (Some(lease), None) => key_lease(lease)?,
             (Some(_), Some(_)) => return Err("`ttl_ms` cannot be combined with `lease`".into()),
         };
-        Ok((key, value, lease))
+        Ok(PutOp { key, value, lease })
     }
 
-    fn of((key, value, lease): &Self::Output) -> Self {
-        let (key, key_encoding) = encode(key);
-        let (value, encoding) = value.as_deref().map(encode).unzip();
-        let (lease, ttl_ms) = match *lease {
+    fn of(put: &PutOp) -> Self {
+        let (key, key_encoding) = encode(&put.key);
+        let (value, encoding) = match put.value.as_deref().map(encode) {
+            Some((value, encoding)) => (Some(value), encoding),
+            None => (None, None),
+        };
+        let keep_value = value.is_none();
+
+        let (lease, ttl_ms) = match put.lease {
             KeyLease::None => (None, None),
             KeyLease::Keep => (Some("keep".into()), None),
             KeyLease::KeepExisting => (Some("keep_existing".into()), None),
             KeyLease::Attached(lease) => (Some(lease.to_string()), None),
             KeyLease::New { ttl_millis } => (None, Some(ttl_millis)),
         };
-        let (keep_value, encoding) = (value.is_none(), encoding.flatten());
         Self { key, key_encoding, value, keep_value, encoding, lease, ttl_ms }
     }
 }
@@ -445,9 +490,11 @@ impl Convert for RangeRequest {
         let decoded = |name, text: Option<String>| {
             text.map(|text| decode(name, Cow::Owned(text), encoding)).transpose()
         };
-        let (prefix, start) = (decoded("prefix", self.prefix)?, decoded("start", self.start)?);
-        let range = range::range(prefix, start, decoded("end", self.end)?);
-        let range = range.map_err(|(_, reason)| reason)?;
+        let prefix = decoded("prefix", self.prefix)?;
+        let start = decoded("start", self.start)?;
+        let end = decoded("end", self.end)?;
+
+        let range = range::range(prefix, start, end).map_err(|(_, reason)| reason)?;
         if range == KeyRange::all() {
             let reason = "a transaction cannot delete every key; use DELETE /v1/kv?confirm=all";
             return Err(reason.into());
@@ -457,8 +504,8 @@ impl Convert for RangeRequest {
 
     fn of(range: &KeyRange) -> Self {
         let (start, end) = bounds(range);
-        let (start, end, key_encoding) = encode_both(&start, &end);
-        Self { prefix: None, start: Some(start), end: Some(end), key_encoding }
+        let EncodedBounds { start, end, encoding } = encode_bounds(&start, &end);
+        Self { prefix: None, start: Some(start), end: Some(end), key_encoding: encoding }
     }
 }
 
@@ -512,13 +559,14 @@ fn inner_results() -> Array {
 
 impl<'a> From<&'a TxnResult> for TxnAnswer<'a> {
     fn from(result: &'a TxnResult) -> Self {
-        let (succeeded, revision) = (result.succeeded, result.revision.0);
-        Self { succeeded, revision, results: answers(&result.results, revision) }
+        let revision = result.revision.0;
+        Self { succeeded: result.succeeded, revision, results: answers(&result.results, revision) }
     }
 }
 
+/// Converts the results of a branch, whose puts all have the revision `mod_revision`.
 fn answers(results: &[OpResult], mod_revision: u64) -> Vec<OpAnswer<'_>> {
-    let answer = results.iter().map(|result| match *result {
+    let answers = results.iter().map(|result| match *result {
         OpResult::Get(ref found) => OpAnswer::Get { kv: found.as_ref().map(Envelope::new) },
         OpResult::Put { version, previous } => {
             OpAnswer::Put { mod_revision, version, previous_revision: previous }
@@ -530,11 +578,11 @@ fn answers(results: &[OpResult], mod_revision: u64) -> Vec<OpAnswer<'_>> {
             OpAnswer::Txn { succeeded, results: answers(results, mod_revision) }
         }
     });
-    answer.collect()
+    answers.collect()
 }
 
 impl TxnAnswer<'_> {
-    /// Converts it back.
+    /// Converts the response back to the result of the transaction.
     pub fn into_result(self) -> Result<TxnResult, String> {
         let Self { succeeded, revision, results } = self;
         Ok(TxnResult { succeeded, revision: Revision(revision), results: into_results(results)? })

@@ -1,7 +1,7 @@
 //! The response of `/v1/undo`.
 
 use super::text::{Encoding, Text};
-use crate::store::{Restore, SkipReason, Skipped, UndoPlan};
+use crate::store::{PlannedUndo, Restore, SkipReason, Skipped, UndoPlan};
 use crate::types::Revision;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -10,8 +10,8 @@ use utoipa::ToSchema;
 /// What an undo would do, or has done.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Undo<'a> {
-    /// The revision at which it was planned: pass it as `until` to apply this plan. After it is applied, the revision of
-    /// the store.
+    /// The revision at which it was planned: pass it as `until` to apply this plan. After it is
+    /// applied, the revision of the store.
     revision: u64,
     /// The number of keys to restore.
     restore_count: usize,
@@ -57,8 +57,9 @@ struct SkippedKey<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     key_encoding: Option<Encoding>,
-    /// `changed` by a later write that is not undone, `linked` to such a key by a revision, in a group that is
-    /// `too_large` for one transaction, `lease_ended`, or part of a `lock` or an election.
+    /// `changed` by a later write that is not undone, `linked` to such a key by a revision, in a
+    /// group that is `too_large` for one transaction, `lease_ended`, or part of a `lock` or an
+    /// election.
     reason: Cow<'a, str>,
     /// For `changed`: the revision of the last change.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -83,28 +84,44 @@ impl<'a> Undo<'a> {
         }
     }
 
-    /// Converts it back, to its revision and its lists.
-    pub(crate) fn into_parts(self) -> Result<(Revision, Vec<Restore>, Vec<Skipped>), String> {
-        let restore = self.restore.into_iter().map(|it| {
-            let (key, to) = (it.key.decode("key", it.key_encoding)?, Revision(it.to));
-            let attaches = it.attaches.map(|lease| lease.parse()).transpose()?;
-            Ok(Restore { key, to, deletes: it.deletes, attaches, bytes: it.bytes, group: it.group })
-        });
-        let skipped = self.skipped.into_iter().map(|it| {
-            let reason = match (&*it.reason, it.mod_revision.map(Revision)) {
-                ("changed", Some(revision)) => {
-                    SkipReason::Changed { revision, user: it.user.map(Into::into) }
-                }
-                ("linked", _) => SkipReason::Linked,
-                ("too_large", _) => SkipReason::TooLarge,
-                ("lease_ended", _) => SkipReason::LeaseEnded,
-                ("lock", _) => SkipReason::Lock,
-                (other, _) => return Err(format!("unknown reason `{other}`")),
-            };
-            Ok(Skipped { key: it.key.decode("key", it.key_encoding)?, reason })
-        });
-        let restore = restore.collect::<Result<_, String>>()?;
-        Ok((Revision(self.revision), restore, skipped.collect::<Result<_, _>>()?))
+    /// Converts the response back to a plan.
+    pub(crate) fn into_planned(self) -> Result<PlannedUndo, String> {
+        let restore = self.restore.into_iter().map(RestoredKey::into_restore);
+        let skipped = self.skipped.into_iter().map(SkippedKey::into_skipped);
+        Ok(PlannedUndo {
+            revision: Revision(self.revision),
+            restore: restore.collect::<Result<_, _>>()?,
+            skipped: skipped.collect::<Result<_, _>>()?,
+        })
+    }
+}
+
+impl RestoredKey<'_> {
+    fn into_restore(self) -> Result<Restore, String> {
+        Ok(Restore {
+            key: self.key.decode("key", self.key_encoding)?,
+            to: Revision(self.to),
+            deletes: self.deletes,
+            attaches: self.attaches.map(|lease| lease.parse()).transpose()?,
+            bytes: self.bytes,
+            group: self.group,
+        })
+    }
+}
+
+impl SkippedKey<'_> {
+    fn into_skipped(self) -> Result<Skipped, String> {
+        let reason = match (&*self.reason, self.mod_revision.map(Revision)) {
+            ("changed", Some(revision)) => {
+                SkipReason::Changed { revision, user: self.user.map(Into::into) }
+            }
+            ("linked", _) => SkipReason::Linked,
+            ("too_large", _) => SkipReason::TooLarge,
+            ("lease_ended", _) => SkipReason::LeaseEnded,
+            ("lock", _) => SkipReason::Lock,
+            (other, _) => return Err(format!("unknown reason `{other}`")),
+        };
+        Ok(Skipped { key: self.key.decode("key", self.key_encoding)?, reason })
     }
 }
 
@@ -125,15 +142,20 @@ impl<'a> From<&'a Restore> for RestoredKey<'a> {
 
 impl<'a> From<&'a Skipped> for SkippedKey<'a> {
     fn from(skipped: &'a Skipped) -> Self {
-        let (reason, mod_revision, user) = match &skipped.reason {
-            SkipReason::Changed { revision, user } => {
-                ("changed", Some(revision.0), user.as_deref().map(Cow::from))
-            }
-            SkipReason::Linked => ("linked", None, None),
-            SkipReason::TooLarge => ("too_large", None, None),
-            SkipReason::LeaseEnded => ("lease_ended", None, None),
-            SkipReason::Lock => ("lock", None, None),
+        let reason = match skipped.reason {
+            SkipReason::Changed { .. } => "changed",
+            SkipReason::Linked => "linked",
+            SkipReason::TooLarge => "too_large",
+            SkipReason::LeaseEnded => "lease_ended",
+            SkipReason::Lock => "lock",
         };
+        let (mod_revision, user) = match &skipped.reason {
+            SkipReason::Changed { revision, user } => {
+                (Some(revision.0), user.as_deref().map(Cow::from))
+            }
+            _ => (None, None),
+        };
+
         let key = Text::new(&skipped.key);
         Self { key_encoding: key.encoding(), key, reason: reason.into(), mod_revision, user }
     }

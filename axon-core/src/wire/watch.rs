@@ -1,7 +1,7 @@
 //! The events of `GET /v1/watch`.
 //!
-//! An event may have many changes, so a server encodes each [`Change`] separately. A client decodes an
-//! [`EventLine`]; [`ServerSentEvent`] only describes the other format.
+//! An event may have many changes, so a server encodes each [`Change`] separately. A client decodes
+//! an [`EventLine`]. [`ServerSentEvent`] exists only to describe the other format in the schema.
 
 use super::kv::{self, Envelope};
 use super::problem::ProblemDocument;
@@ -22,7 +22,8 @@ pub enum Change<'a> {
         /// The new key-value.
         #[serde(flatten)]
         key_value: Envelope<'a>,
-        /// With `previous=true`: the previous key-value, unless the key is new or the key-value was compacted.
+        /// With `previous=true`: the previous key-value, unless the key is new or the key-value was
+        /// compacted.
         #[serde(skip_serializing_if = "Option::is_none")]
         #[schema(nullable = false)]
         previous: Option<Envelope<'a>>,
@@ -67,6 +68,7 @@ impl Change<'_> {
     fn into_change(self) -> Result<WatchChange, String> {
         let convert =
             |previous: Option<Envelope>| previous.map(Envelope::into_key_value).transpose();
+
         Ok(match self {
             Self::Put { key_value, previous } => WatchChange::Put {
                 key_value: key_value.into_key_value()?,
@@ -81,7 +83,8 @@ impl Change<'_> {
     }
 }
 
-/// An event as a line of NDJSON. In a server-sent event, `type` becomes `event` and the rest `data`.
+/// An event as a line of NDJSON. In a server-sent event, `type` becomes `event` and the rest
+/// `data`.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(tag = "type", rename_all = "lowercase")]
 pub enum EventLine<'a> {
@@ -93,7 +96,8 @@ pub enum EventLine<'a> {
         #[serde(skip_serializing_if = "Option::is_none")]
         #[schema(nullable = false)]
         user: Option<Cow<'a, str>>,
-        /// With `time=true`: when they were made, in milliseconds since 1970. The initial state has none.
+        /// With `time=true`: when they were made, in milliseconds since 1970. The initial state has
+        /// none.
         #[serde(skip_serializing_if = "Option::is_none")]
         #[schema(nullable = false)]
         time: Option<u64>,
@@ -135,7 +139,8 @@ impl<'a> From<&'a WatchEvent> for EventLine<'a> {
 }
 
 impl EventLine<'_> {
-    /// Converts it back: to an event, or to the error that ends the watch.
+    /// Converts the line back to an event, or to the error that ends the watch. The outer error
+    /// means that the line is malformed.
     pub fn into_event(self) -> Result<Result<WatchEvent, Error>, String> {
         Ok(match self {
             Self::Change { revision, user, time, changes } => Ok(WatchEvent::Batch {
