@@ -1,13 +1,16 @@
 //! Sends the calls for one node in batches, as a replica's proposer does with commands.
 //!
-//! One task takes all waiting calls as one request. While a few requests have no response yet, the next one grows. The
-//! node answers each call as soon as it is done, so a slow one holds up no other.
+//! One task takes all waiting calls as one request. While a few requests have no response yet, the
+//! next one waits, and so grows. The node answers each call as soon as it is done, so a slow call
+//! holds up no other.
 //!
-//! Callers have the deadlines: a request ends when all its callers have their results, or are gone.
+//! Requests have no deadline of their own: one ends when all its callers have their results, or
+//! have given up.
 
-use super::http::{Activity, Connections, Request, upload_time};
+use super::endpoint::Endpoint;
+use super::http::{Activity, Body, Connections, Request, upload_time};
 use super::link::Link;
-use crate::error::{Error, Stage};
+use crate::error::{Error, Stage, check_len};
 use crate::runtime;
 use crate::wire::batch::{Answer, BODY_BYTES_MAX, CALLS_MAX, Call, Reply};
 use bytes::Bytes;
@@ -15,63 +18,84 @@ use hyper::Method;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Interval, sleep, timeout};
 
 /// Bytes of calls in one request, unless a single call is larger.
 const BATCH_BYTES_MAX: usize = 1 << 20;
-/// Requests without a response that the next one waits for.
-const SLOTS: usize = 2;
-/// How long the next request waits for one of them: the node may be far away.
-const SLOT_TIME: Duration = Duration::from_millis(20);
-/// Requests in flight, each on a connection of its own.
-const REQUESTS_MAX: usize = 32;
-/// Further requests, and the time between them. Together they outlast a
-/// [turn](crate::txn::KeyTurn), whose held writes may keep all the others open.
-const SPARE_REQUESTS: usize = 16;
-const SPARE_INTERVAL: Duration = Duration::from_millis(125);
-/// When the node is asked whether it is there, while a large request may still be on its way, and
-/// how long it has to answer.
-const PROBE_AFTER: Duration = Duration::from_secs(1);
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Further callers wait for room in the queue.
+/// The most calls in the queue. Further callers wait for room.
 const QUEUE_CALLS: usize = 4 * CALLS_MAX;
 
-/// A call that waits for its reply.
+/// A request holds a slot until its response begins. While all slots are taken, calls accumulate
+/// for the next batch.
+const SLOTS: usize = 2;
+/// The longest that a request holds its slot, so that batches to a distant node overlap. Also the
+/// interval at which a request checks on its callers.
+const SLOT_TIME: Duration = Duration::from_millis(20);
+
+/// The most requests in flight, each on a connection of its own.
+const REQUESTS_MAX: usize = 32;
+/// Further requests that may start, one every [`SPARE_INTERVAL`]. Writes that wait for a
+/// [turn](crate::txn::KeyTurn) may keep all the other requests open, and these last as long as the
+/// longest turn.
+const SPARE_REQUESTS: usize = 16;
+const SPARE_INTERVAL: Duration = Duration::from_millis(125);
+
+/// How long a large upload goes without a response before the node is probed.
+const PROBE_AFTER: Duration = Duration::from_secs(1);
+/// How long the node has to answer that probe.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A caller that waits for its reply.
 #[derive(Debug)]
 struct Caller {
     reply: oneshot::Sender<Result<Reply<'static>, Error>>,
     activity: Activity,
 }
 
-/// The queue of calls for one node, each as a line. Its task ends with it.
+/// A call that waits for a batch.
 #[derive(Debug)]
-pub(super) struct Batcher(mpsc::Sender<(Vec<u8>, Caller)>);
+struct QueuedCall {
+    /// The encoded call, without a newline.
+    line: Vec<u8>,
+    caller: Caller,
+}
+
+/// The calls of one request.
+#[derive(Default)]
+struct Batch {
+    body: Vec<u8>,
+    /// The caller of each line of the body; `None` once it has its reply.
+    callers: Vec<Option<Caller>>,
+}
+
+/// The queue of calls for one node. Dropping it ends the task that sends them.
+#[derive(Debug)]
+pub(super) struct Batcher {
+    queue: mpsc::Sender<QueuedCall>,
+}
 
 impl Batcher {
     pub(super) fn start(link: Arc<Link>, connections: Arc<Connections>) -> Self {
         let (queue, waiting) = mpsc::channel(QUEUE_CALLS);
         runtime::spawn(dispatch(link, connections, waiting));
-        Self(queue)
+        Self { queue }
     }
 
-    /// Sends `call` once. Not cancel safe: it may be on its way.
+    /// Sends `call` once. Not cancel safe: the call may already be on its way.
     pub(super) async fn call(
         &self,
         call: &Call,
         activity: Activity,
     ) -> Result<Reply<'static>, Error> {
         let line = call.encode();
-        if line.len() >= BODY_BYTES_MAX {
-            return Err(Error::TooLarge {
-                what: "request".into(),
-                limit: BODY_BYTES_MAX,
-                got: line.len() + 1,
-            });
-        }
+        let bytes_with_newline = line.len() + 1;
+        check_len("request", bytes_with_newline, BODY_BYTES_MAX)?;
 
-        // The tasks end early only with their runtime.
+        // The other ends of both channels are dropped early only if the runtime shuts down.
         let (reply, replied) = oneshot::channel();
-        self.0.send((line, Caller { reply, activity })).await.map_err(|_| Error::ShutDown)?;
+        let queued = QueuedCall { line, caller: Caller { reply, activity } };
+        self.queue.send(queued).await.map_err(|_| Error::ShutDown)?;
+
         match replied.await.map_err(|_| Error::ShutDown)?? {
             Reply::Error(problem) => Err(problem.into_error()),
             reply => Ok(reply),
@@ -79,54 +103,32 @@ impl Batcher {
     }
 }
 
+/// Forms batches from the `waiting` calls, and sends each in a task of its own.
 async fn dispatch(
     link: Arc<Link>,
     connections: Arc<Connections>,
-    mut waiting: mpsc::Receiver<(Vec<u8>, Caller)>,
+    mut waiting: mpsc::Receiver<QueuedCall>,
 ) {
     let requests = Arc::new(Semaphore::new(REQUESTS_MAX));
     let spare_requests = Arc::new(Semaphore::new(SPARE_REQUESTS));
     let slots = Arc::new(Semaphore::new(SLOTS));
-    let mut next = None;
 
+    // The first call of the next batch, if it is already out of the queue.
+    let mut next = None;
     loop {
         if next.is_none() {
-            next = waiting.recv().await;
-        }
-        if next.is_none() {
-            return;
+            let Some(call) = waiting.recv().await else { return };
+            next = Some(call);
         }
 
-        let spare = async {
-            sleep(SPARE_INTERVAL).await;
-            spare_requests.clone().acquire_owned().await
-        };
-        let request = tokio::select! {
-            biased;
-            request = requests.clone().acquire_owned() => request,
-            request = spare => request,
-        };
-        let request = request.expect("they stay open");
+        let request = acquire_request(&requests, &spare_requests).await;
         let slot = slots.clone().acquire_owned().await.expect("it stays open");
 
-        // The runtime runs a woken task right after the one that woke it. This lets the other callers that are ready
-        // share the batch.
+        // The runtime runs a woken task right after the one that woke it. Yield, so that the other
+        // callers that are ready can join this batch.
         tokio::task::yield_now().await;
 
-        let mut body = Vec::new();
-        let mut callers = Vec::new();
-        while let Some((line, caller)) = next.take().or_else(|| waiting.try_recv().ok()) {
-            let is_full = callers.len() == CALLS_MAX || body.len() + line.len() > BATCH_BYTES_MAX;
-            if is_full && !callers.is_empty() {
-                next = Some((line, caller));
-                break;
-            }
-            if !caller.reply.is_closed() {
-                body.extend_from_slice(&line);
-                body.push(b'\n');
-                callers.push(Some(caller));
-            }
-        }
+        let Batch { body, mut callers } = take_batch(&mut next, &mut waiting);
         if callers.is_empty() {
             continue;
         }
@@ -144,7 +146,45 @@ async fn dispatch(
     }
 }
 
-/// Sends one batch, and takes the callers that get a result out of `callers`.
+/// Waits for the permit to start a request. Takes a spare one only after a delay.
+async fn acquire_request(
+    requests: &Arc<Semaphore>,
+    spare_requests: &Arc<Semaphore>,
+) -> OwnedSemaphorePermit {
+    let spare = async {
+        sleep(SPARE_INTERVAL).await;
+        spare_requests.clone().acquire_owned().await
+    };
+    let permit = tokio::select! {
+        biased;
+        permit = requests.clone().acquire_owned() => permit,
+        permit = spare => permit,
+    };
+    permit.expect("they stay open")
+}
+
+/// Takes `next` and as many `waiting` calls as fit into a batch, except those whose callers have
+/// given up. Leaves the first call that does not fit in `next`.
+fn take_batch(next: &mut Option<QueuedCall>, waiting: &mut mpsc::Receiver<QueuedCall>) -> Batch {
+    let mut batch = Batch::default();
+    while let Some(call) = next.take().or_else(|| waiting.try_recv().ok()) {
+        let bytes = batch.body.len() + call.line.len();
+        let is_full = batch.callers.len() == CALLS_MAX || bytes > BATCH_BYTES_MAX;
+        if is_full && !batch.callers.is_empty() {
+            *next = Some(call);
+            break;
+        }
+
+        if !call.caller.reply.is_closed() {
+            batch.body.extend_from_slice(&call.line);
+            batch.body.push(b'\n');
+            batch.callers.push(Some(call.caller));
+        }
+    }
+    batch
+}
+
+/// Sends one batch, and takes each caller that gets its reply out of `callers`.
 async fn send(
     link: &Link,
     connections: &Connections,
@@ -152,52 +192,67 @@ async fn send(
     callers: &mut [Option<Caller>],
     slot: OwnedSemaphorePermit,
 ) -> Result<(), Error> {
+    // Keep the callers from failing over while the upload may still be in progress.
     let upload_time = upload_time(body.len());
     for caller in callers.iter().flatten() {
         caller.activity.record_upload(upload_time);
     }
 
-    // Sockets do not tell a slow upload from one to a node that is gone.
-    let mut may_be_uploading = upload_time > PROBE_AFTER;
+    // A socket does not tell a slow upload from one to a node that is gone, so a probe does.
+    let mut needs_probe = upload_time > PROBE_AFTER;
     let mut probe = std::pin::pin!(is_silent(link, connections));
 
     let request = Request::to(Method::POST, "/v1/batch", body.into()).ndjson();
-    let mut check = tokio::time::interval_at(runtime::now() + SLOT_TIME, SLOT_TIME);
+    let mut ticks = tokio::time::interval_at(runtime::now() + SLOT_TIME, SLOT_TIME);
     let mut slot = Some(slot);
     let mut sending = std::pin::pin!(link.send(connections, &request));
 
+    // Wait for the response to begin. The first tick releases the slot.
     let mut answers = loop {
         tokio::select! {
             biased;
             sent = &mut sending => break sent?,
-            is_silent = &mut probe, if may_be_uploading => {
-                may_be_uploading = false;
+            is_silent = &mut probe, if needs_probe => {
+                needs_probe = false;
                 if is_silent {
-                    callers.iter().flatten().for_each(|caller| caller.activity.clear());
+                    for caller in callers.iter().flatten() {
+                        caller.activity.clear();
+                    }
                 }
             }
-            _ = check.tick() => drop(slot.take()),
+            _ = ticks.tick() => drop(slot.take()),
         }
-        if are_gone(callers) {
+
+        if nobody_waits(callers) {
             return Ok(());
         }
     };
     drop(slot);
 
-    let endpoint = &connections.endpoint;
-    let mut received = None;
+    deliver_answers(&connections.endpoint, &mut answers, callers, &mut ticks).await
+}
+
+/// Passes each line of the response to its caller, as it arrives.
+async fn deliver_answers(
+    endpoint: &Endpoint,
+    answers: &mut Body,
+    callers: &mut [Option<Caller>],
+    ticks: &mut Interval,
+) -> Result<(), Error> {
+    // Read to the end even after the last answer, so that the connection can be used again.
+    let mut last_received = None;
     loop {
         let answer = tokio::select! {
             biased;
             answer = answers.line(None) => answer?,
-            _ = check.tick() => {
-                if are_gone(callers) {
+            _ = ticks.tick() => {
+                if nobody_waits(callers) {
                     return Ok(());
                 }
 
-                // Their answers are behind the one that is arriving.
-                if received != answers.activity.last() {
-                    received = answers.activity.last();
+                // A long answer is progress for all callers, because theirs come after it.
+                if last_received != answers.activity.last() {
+                    last_received = answers.activity.last();
                     for caller in callers.iter().flatten() {
                         caller.activity.record_download();
                     }
@@ -205,21 +260,22 @@ async fn send(
                 continue;
             }
         };
-
-        // It is read to its end, so that the connection can be used again.
         let Some(Answer { index, result }) = answer else { break };
-        let caller = callers.get_mut(index).and_then(Option::take);
-        let _ = caller.ok_or_else(|| endpoint.malformed("unknown index"))?.reply.send(Ok(result));
+
+        let Some(caller) = callers.get_mut(index).and_then(Option::take) else {
+            return Err(endpoint.malformed("unknown index"));
+        };
+        let _ = caller.reply.send(Ok(result));
     }
 
-    if are_gone(callers) {
+    if nobody_waits(callers) {
         Ok(())
     } else {
         Err(endpoint.failed(Stage::Http, "the response is truncated"))
     }
 }
 
-/// Reports whether the node fails to answer a small request, after [`PROBE_AFTER`].
+/// Waits for [`PROBE_AFTER`], and then reports whether a small request to the node times out.
 async fn is_silent(link: &Link, connections: &Connections) -> bool {
     sleep(PROBE_AFTER).await;
 
@@ -227,6 +283,7 @@ async fn is_silent(link: &Link, connections: &Connections) -> bool {
     timeout(PROBE_TIMEOUT, Box::pin(link.send(connections, &request))).await.is_err()
 }
 
-fn are_gone(callers: &[Option<Caller>]) -> bool {
+/// Reports whether each caller has its reply, or has given up.
+fn nobody_waits(callers: &[Option<Caller>]) -> bool {
     callers.iter().flatten().all(|caller| caller.reply.is_closed())
 }

@@ -2,9 +2,9 @@
 
 use super::Client;
 use super::endpoint::{Endpoint, invalid};
-use super::failover::Nodes;
+use super::failover::{Mode, Nodes};
 use super::http::Connectors;
-use super::link::{Credentials, Link};
+use super::link::{Credentials, Link, Login};
 use super::remote::Remote;
 use crate::error::Error;
 use crate::runtime::{self, TaskRuntime};
@@ -26,16 +26,19 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 impl Store {
     /// Connects to a cluster of `axon-server`s. Await the returned request.
     ///
-    /// An endpoint is `HOST:PORT`, `http://HOST:PORT` or `https://HOST:PORT`; the port is 9000 by default. Without a
-    /// scheme, it uses HTTPS unless the host is this machine and no [CA](Connect::ca) is set. One endpoint that answers is
-    /// enough: the client learns the others, and uses HTTPS for those on other machines.
+    /// An endpoint is `HOST:PORT`, `http://HOST:PORT` or `https://HOST:PORT`; the port is 9000 by
+    /// default. Without a scheme, the client uses HTTPS unless the host is this machine and no
+    /// [CA](Connect::ca) is set. One endpoint that answers is enough: the client learns the others,
+    /// and uses HTTPS for those on other machines.
     ///
-    /// The client has a thread of its own, so its calls work in any runtime, or [without one](crate::block_on).
+    /// The client has a thread of its own, so its calls work in any runtime, or
+    /// [without one](crate::block_on).
     ///
     /// # Errors
-    /// Each endpoint is tried once, unless the request [waits](Connect::wait_for_cluster). If none works, the error is that of the first one that answers, or else of the first:
-    /// [`Error::Unreachable`], [`Error::Unauthenticated`], [`Error::OtherCluster`], [`Error::NotReady`]. [`Error::Config`]
-    /// for a malformed endpoint, token or certificate.
+    /// Each endpoint is tried once, unless the request [waits](Connect::wait_for_cluster). If none
+    /// works, the error is that of an endpoint that has answered, or else of the first to fail:
+    /// [`Error::Unreachable`], [`Error::Unauthenticated`], [`Error::OtherCluster`] or
+    /// [`Error::NotReady`]. [`Error::Config`] for a malformed endpoint, token or certificate.
     ///
     /// ```no_run
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -55,7 +58,7 @@ impl Store {
             cluster_id: None,
             follows_restores: false,
             wait: Duration::ZERO,
-            discovers: true,
+            mode: Mode::Discover,
             timeout: TIMEOUT_DEFAULT,
         }
     }
@@ -67,14 +70,20 @@ impl Store {
 pub struct Connect {
     endpoints: Vec<String>,
     ca: Option<Vec<u8>>,
-    /// A certificate chain and its key.
-    identity: Option<(Vec<u8>, Vec<u8>)>,
+    identity: Option<ClientCertificate>,
     credentials: Credentials,
     cluster_id: Option<ClusterId>,
     follows_restores: bool,
     wait: Duration,
-    discovers: bool,
+    mode: Mode,
     timeout: Duration,
+}
+
+/// A certificate chain and its private key, both in PEM.
+#[derive(Clone)]
+struct ClientCertificate {
+    chain: Vec<u8>,
+    key: Vec<u8>,
 }
 
 impl fmt::Debug for Connect {
@@ -84,14 +93,16 @@ impl fmt::Debug for Connect {
 }
 
 impl Connect {
-    /// Trusts only the CAs in the PEM bundle `pem`, which `axon-server ca` prints. By default, those of the system.
+    /// Trusts only the CAs in the PEM bundle `pem`, which `axon-server ca` prints. By default the
+    /// client trusts those of the system.
     pub fn ca(self, pem: impl Into<Vec<u8>>) -> Self {
         Self { ca: Some(pem.into()), ..self }
     }
 
     /// Authenticates with a client certificate: its chain and its private key, in PEM.
     pub fn identity(self, certificate: impl Into<Vec<u8>>, key: impl Into<Vec<u8>>) -> Self {
-        Self { identity: Some((certificate.into(), key.into())), ..self }
+        let identity = ClientCertificate { chain: certificate.into(), key: key.into() };
+        Self { identity: Some(identity), ..self }
     }
 
     /// Authenticates with a token.
@@ -102,39 +113,42 @@ impl Connect {
 
     /// Signs in with a password, and again whenever that session has ended.
     pub fn password(mut self, user: impl Into<String>, password: impl Into<String>) -> Self {
-        self.credentials.password = Some((user.into(), password.into()));
+        self.credentials.login = Some(Login { user: user.into(), password: password.into() });
         self
     }
 
-    /// Connects only to the cluster `id`. By default the client stays with the one that answers first.
+    /// Connects only to the cluster `id`. By default the client stays with the cluster that answers
+    /// first.
     pub fn cluster_id(self, id: ClusterId) -> Self {
         Self { cluster_id: Some(id), ..self }
     }
 
-    /// Goes on when the cluster was restored or recovered. By default all calls then fail with
+    /// Continues after the cluster was restored or recovered. By default all calls then fail with
     /// [`Error::OtherCluster`], because the new cluster may lack writes that this client has seen.
     ///
-    /// The client follows to a cluster at its endpoints that [descends](crate::Cluster::ancestor) from
-    /// the same one, and whose history begins after every revision that it has seen. A copy that
-    /// was restored for tests is such a cluster, too, so keep it at other addresses. Live views
-    /// read their range again, watches get a [`Resync`](crate::WatchEvent::Resync), and all leases
-    /// and locks are lost.
+    /// The client switches to a cluster at its endpoints that [descends](crate::Cluster::ancestor)
+    /// from the same one, and whose history begins after every revision that the client has seen. A
+    /// copy that was restored for tests is such a cluster, too, so keep it at other addresses. Live
+    /// views read their range again, watches get a [`Resync`](crate::WatchEvent::Resync), and all
+    /// leases and locks are lost.
     pub fn follow_restores(self) -> Self {
         Self { follows_restores: true, ..self }
     }
 
-    /// Tries again for up to `limit` while no node is reachable or ready, as when the cluster starts
-    /// after this process. Wrong credentials still fail at once.
+    /// Tries again for up to `limit` while no node is reachable or ready, as when the cluster
+    /// starts after this process. Wrong credentials still fail at once.
     pub fn wait_for_cluster(self, limit: Duration) -> Self {
         Self { wait: limit, ..self }
     }
 
-    /// Uses only the given endpoints, not the addresses that members advertise: for a proxy or a load balancer.
+    /// Uses only the given endpoints, not the addresses that members advertise. Use this behind a
+    /// proxy or a load balancer.
     pub fn without_discovery(self) -> Self {
-        Self { discovers: false, ..self }
+        Self { mode: Mode::GivenEndpoints, ..self }
     }
 
-    /// Sets how long connecting may take, and each call [by default](Store::with_timeout). Default 5 s.
+    /// Sets how long connecting may take, and each call [by default](Store::with_timeout).
+    /// Default 5 s.
     pub fn timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
     }
@@ -154,6 +168,7 @@ impl Connect {
         Ok(Client { remote, nodes, timeout: self.timeout })
     }
 
+    /// Connects to the endpoints, and retries for as long as the caller wants to wait.
     async fn find_nodes(&self) -> Result<Arc<Nodes>, Error> {
         let wants_tls = self.ca.is_some() || self.identity.is_some();
         let endpoints = self.endpoints.iter().map(|text| Endpoint::parse(text, wants_tls));
@@ -170,7 +185,7 @@ impl Connect {
         let begun = runtime::now();
         loop {
             let connecting =
-                Nodes::connect(link.clone(), endpoints.clone(), self.discovers, self.timeout);
+                Nodes::connect(link.clone(), endpoints.clone(), self.mode, self.timeout);
             match connecting.await {
                 Err(error) if error.is_retryable() && begun.elapsed() < self.wait => {
                     tokio::time::sleep(RETRY_INTERVAL).await;
@@ -197,19 +212,21 @@ impl Connect {
             .expect("the provider supports the default versions")
             .with_root_certificates(roots);
 
-        let Some((chain, key)) = &self.identity else { return Ok(builder.with_no_client_auth()) };
-        let key = PrivateKeyDer::from_pem_slice(key);
-        let key =
-            key.map_err(|error| invalid("identity", format!("invalid private key: {error}")))?;
-        let config = builder.with_client_auth_cert(certificates("identity", chain)?, key);
+        let Some(identity) = &self.identity else { return Ok(builder.with_no_client_auth()) };
+        let key = PrivateKeyDer::from_pem_slice(&identity.key)
+            .map_err(|error| invalid("identity", format!("invalid private key: {error}")))?;
+        let chain = certificates("identity", &identity.chain)?;
+        let config = builder.with_client_auth_cert(chain, key);
         config.map_err(|error| invalid("identity", error.to_string()))
     }
 }
 
+/// Parses a PEM bundle with at least one certificate. Errors name `setting`.
 fn certificates(setting: &'static str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> {
     match CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>() {
         Ok(found) if found.is_empty() => Err(invalid(setting, "no PEM certificate found")),
-        found => found.map_err(|error| invalid(setting, error.to_string())),
+        Ok(found) => Ok(found),
+        Err(error) => Err(invalid(setting, error.to_string())),
     }
 }
 

@@ -10,6 +10,7 @@ use std::net::IpAddr;
 
 const PORT_DEFAULT: u16 = 9000;
 
+/// Returns the error for an invalid setting of the client.
 pub(super) fn invalid(setting: &'static str, reason: impl Into<String>) -> Error {
     ConfigError { setting, reason: reason.into() }.into()
 }
@@ -22,7 +23,7 @@ pub(super) struct Endpoint {
 }
 
 impl Endpoint {
-    /// Parses an endpoint. Without a scheme, one on this machine has no TLS unless that is wanted.
+    /// Parses an endpoint. Without a scheme it has TLS, unless it is local and TLS is not wanted.
     pub(super) fn parse(text: &str, wants_tls: bool) -> Result<Self, Error> {
         let expected = "HOST:PORT, http://HOST:PORT or https://HOST:PORT";
         Self::try_parse(text, wants_tls)
@@ -31,8 +32,9 @@ impl Endpoint {
 
     fn try_parse(text: &str, wants_tls: bool) -> Option<Self> {
         let uri: Uri = text.trim().trim_end_matches('/').parse().ok()?;
-        let is_plain = uri.path().len() <= 1 && uri.query().is_none() && !text.contains('@');
-        if !is_plain {
+        let is_only_an_address =
+            uri.path().len() <= 1 && uri.query().is_none() && !text.contains('@');
+        if !is_only_an_address {
             return None;
         }
 
@@ -55,8 +57,9 @@ impl Endpoint {
 
     /// Returns the endpoint of the member that advertises `address`.
     ///
-    /// It has TLS if this one has, or if it is on another machine: credentials cross the network in
-    /// plain text only to an endpoint that the user has `given` with `http://`.
+    /// The result has TLS if this endpoint has, or if the member is on another machine. So
+    /// credentials cross the network in plain text only to an endpoint that the user has `given`
+    /// with `http://`.
     pub(super) fn sibling(&self, address: &str, given: &[Self]) -> Result<Self, Error> {
         if address.contains('/') {
             return Err(invalid("endpoint", format!("{address:?} is not HOST:PORT")));
@@ -76,10 +79,12 @@ impl Endpoint {
         self.scheme == Scheme::HTTPS
     }
 
+    /// Returns the error for a request to this endpoint that has failed at `stage`.
     pub(super) fn failed(&self, stage: Stage, reason: impl Display) -> Error {
         Error::Unreachable { endpoint: self.to_string(), stage, reason: reason.to_string() }
     }
 
+    /// Returns the error for a response that cannot be understood.
     pub(super) fn malformed(&self, reason: impl Display) -> Error {
         self.failed(Stage::Http, format_args!("malformed response: {reason}"))
     }
@@ -89,14 +94,17 @@ impl Endpoint {
         let causes: Vec<_> = std::iter::successors(error.source(), |cause| (*cause).source())
             .map(ToString::to_string)
             .collect();
-        // The connector tells its stages apart only in words.
+
+        // hyper's connector distinguishes its stages only in the text of its errors.
         let stage = match causes.first() {
             _ if !error.is_connect() => Stage::Http,
             Some(first) if first.starts_with("dns") => Stage::Dns,
             Some(first) if first.starts_with("tcp") || !self.is_https() => Stage::Tcp,
             _ => Stage::Tls,
         };
-        self.failed(stage, causes.last().cloned().unwrap_or_else(|| error.to_string()))
+
+        let root_cause = causes.last().cloned().unwrap_or_else(|| error.to_string());
+        self.failed(stage, root_cause)
     }
 }
 

@@ -1,10 +1,11 @@
 //! The nodes of a cluster, and which one gets the next attempt of a call.
 //!
-//! * Reads go to the first node of the list, which begins as the given endpoints. Writes go to the leader, once it has
-//!   answered this client at its advertised address.
+//! * Reads go to the first node of the list, which begins as the given endpoints. Writes go to the
+//!   leader, once it has answered this client at its advertised address.
 //! * A node that fails moves to the end of the list, and the call is sent to the next one. Its
 //!   connections are not used again: behind a load balancer, new ones may lead to another node.
-//! * So is a call that transfers nothing for a while. Its first attempt goes on: a slow node cannot be told from a dead one.
+//! * A call that transfers nothing for a while is *hedged*: it is sent to the next node as well.
+//!   The first attempt continues, because a slow node cannot be told from a dead one.
 //! * An error has the outcome `NotApplied` only if that is known of every attempt.
 
 use super::batch::Batcher;
@@ -23,18 +24,25 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// How long an attempt may be silent before the next one begins, unless half of the timeout is less. It doubles.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// How long an attempt may be silent before it is hedged, unless half of the timeout is less. The
+/// delay doubles with each further attempt.
+const HEDGE_DELAY: Duration = Duration::from_secs(2);
 /// How often a call checks whether its transfer still counts as activity.
 const ACTIVITY_INTERVAL: Duration = Duration::from_millis(250);
 /// The pause after all nodes have failed. It grows with each round.
 const PAUSE: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
-/// Without discovery an endpoint may be a load balancer. So a round has at least this many attempts.
+/// The fewest attempts in a round without discovery, where one endpoint may be a load balancer for
+/// several nodes.
 const BALANCED_ATTEMPTS: usize = 8;
-/// How often a client that is in use asks for the members and the leader, and how soon after a failure.
+/// The pause before the next endpoint is asked as well, while connecting.
+const CONNECT_STAGGER: Duration = Duration::from_millis(250);
+/// How often a client that is in use asks for the members and the leader.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+/// How soon it asks after a failure.
 const REFRESH_AFTER_FAILURE: Duration = Duration::from_secs(1);
+/// How long a node has to answer that.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longer than any call, and short enough that clocks do not overflow.
 const TIMEOUT_MAX: Duration = Duration::from_hours(24 * 365);
 
@@ -49,12 +57,21 @@ pub(super) enum Effect {
     Each,
 }
 
-/// An endpoint with its connections and the queue of its calls, until one of them fails.
+/// An endpoint with its connections and the queue of its calls. Replaced when a call to it fails.
 #[derive(Debug)]
 pub(super) struct Node {
     pub(super) endpoint: Arc<Endpoint>,
     pub(super) batcher: Batcher,
     connections: Arc<Connections>,
+}
+
+impl Node {
+    fn new(link: &Arc<Link>, endpoint: Endpoint) -> Arc<Self> {
+        let endpoint = Arc::new(endpoint);
+        let connections = Arc::new(Connections::new(&link.connectors, endpoint.clone()));
+        let batcher = Batcher::start(link.clone(), connections.clone());
+        Arc::new(Self { endpoint, batcher, connections })
+    }
 }
 
 /// One attempt of a call.
@@ -72,8 +89,18 @@ pub(super) struct Nodes {
     /// The endpoints that the user has named. They stay in the list, members or not.
     given: Vec<Endpoint>,
     state: Mutex<State>,
-    /// Whether calls are retried.
-    retries: bool,
+    mode: Mode,
+}
+
+/// Which nodes may get a call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    /// The given endpoints, and the members that they report.
+    Discover,
+    /// Only the given endpoints.
+    GivenEndpoints,
+    /// One member, and calls are not retried.
+    SingleMember,
 }
 
 #[derive(Debug)]
@@ -82,83 +109,102 @@ struct State {
     list: VecDeque<Arc<Node>>,
     leader: Option<Arc<Node>>,
     /// When to ask for the members again; `None` without discovery.
-    refresh: Option<Instant>,
+    refresh_at: Option<Instant>,
 }
 
 impl Nodes {
-    fn new(link: Arc<Link>, endpoints: Vec<Endpoint>, discovers: bool, retries: bool) -> Arc<Self> {
-        let list = endpoints.iter().map(|endpoint| node(&link, endpoint.clone())).collect();
-        let state = State { list, leader: None, refresh: discovers.then(runtime::now) };
-        Arc::new(Self { link, given: endpoints, state: Mutex::new(state), retries })
+    fn new(link: Arc<Link>, endpoints: Vec<Endpoint>, mode: Mode) -> Arc<Self> {
+        let list = endpoints.iter().map(|endpoint| Node::new(&link, endpoint.clone())).collect();
+        let refresh_at = if mode == Mode::Discover { Some(runtime::now()) } else { None };
+        let state = State { list, leader: None, refresh_at };
+        Arc::new(Self { link, given: endpoints, state: Mutex::new(state), mode })
     }
 
-    /// Asks `endpoints` for their cluster, in their order and without waiting long for any, and pins the first answer.
+    /// Asks `endpoints` for their cluster, and pins the cluster of the first one that answers.
     pub(super) async fn connect(
         link: Arc<Link>,
         endpoints: Vec<Endpoint>,
-        discovers: bool,
+        mode: Mode,
         limit: Duration,
     ) -> Result<Arc<Self>, Error> {
-        const STAGGER: Duration = Duration::from_millis(250);
+        let nodes = Self::new(link, endpoints, mode);
+        let (node, found) = nodes.ask_any(limit).await?;
+        nodes.link.pin(&node.connections, &found)?;
+        nodes.prefer(&node);
 
-        let nodes = Self::new(link, endpoints, discovers, true);
-        let mut untried = lock(&nodes.state).list.clone();
+        // If another node leads, the refresh stays due, so that the first call looks for it.
+        if mode == Mode::Discover {
+            let unconfirmed_leader = nodes.update_members(&node, &found);
+            if unconfirmed_leader.is_none() {
+                lock(&nodes.state).refresh_at = Some(runtime::now() + REFRESH_INTERVAL);
+            }
+        }
+        Ok(nodes)
+    }
+
+    /// Asks the nodes in their order, and returns the first answer. Starts the next request as soon
+    /// as one has failed, or after [`CONNECT_STAGGER`].
+    async fn ask_any(&self, limit: Duration) -> Result<(Arc<Node>, Endpoints), Error> {
+        let mut untried = lock(&self.state).list.clone();
         let mut asking = FuturesUnordered::new();
         let mut error = None;
 
-        let (node, found) = loop {
-            asking.extend(untried.pop_front().map(|node| nodes.ask(node, limit)));
-            match timeout(STAGGER, asking.next()).await {
-                Ok(Some(Ok(answered))) => break answered,
-                Ok(Some(Err(failed))) => error = Some(more_telling(error, failed)),
-                Ok(None) => return Err(error.expect("each endpoint has failed")),
-                Err(_) => {}
+        loop {
+            if let Some(node) = untried.pop_front() {
+                asking.push(self.ask(node, limit));
             }
-        };
-        drop(asking);
 
-        nodes.link.pin(&node.connections, &found)?;
-        nodes.prefer(&node);
-        if discovers && nodes.learn(&node, &found).is_none() {
-            lock(&nodes.state).refresh = Some(runtime::now() + REFRESH_INTERVAL);
+            let Ok(finished) = timeout(CONNECT_STAGGER, asking.next()).await else { continue };
+            match finished {
+                Some(Ok(answered)) => return Ok(answered),
+                Some(Err(failed)) => error = Some(more_informative(error, failed)),
+                None => return Err(error.expect("each endpoint has failed")),
+            }
         }
-        Ok(nodes)
     }
 
     /// Returns a list of only the member at `address`, whose calls are not retried.
     pub(super) fn only(&self, address: &str) -> Result<Arc<Self>, Error> {
         let endpoint = self.choose(Effect::None).endpoint.sibling(address, &self.given)?;
-        Ok(Self::new(self.link.clone(), vec![endpoint], false, false))
+        Ok(Self::new(self.link.clone(), vec![endpoint], Mode::SingleMember))
     }
 
     /// Returns the node for the next attempt.
     pub(super) fn choose(&self, effect: Effect) -> Arc<Node> {
         let state = lock(&self.state);
-        state.leader.as_ref().filter(|_| effect != Effect::None).unwrap_or(&state.list[0]).clone()
+        match &state.leader {
+            Some(leader) if effect != Effect::None => leader.clone(),
+            _ => state.list[0].clone(),
+        }
     }
 
-    /// Lets the next attempts use another node than `failed`, and later ones new connections to it.
+    /// Directs the next attempts away from `failed`, and gives its endpoint new connections.
     pub(super) fn avoid(&self, failed: &Arc<Node>) {
         let mut state = lock(&self.state);
         state.leader.take_if(|leader| Arc::ptr_eq(leader, failed));
-        state.refresh = state.refresh.map(|due| due.min(runtime::now() + REFRESH_AFTER_FAILURE));
+        if let Some(due) = state.refresh_at {
+            state.refresh_at = Some(due.min(runtime::now() + REFRESH_AFTER_FAILURE));
+        }
 
-        // Of all calls that fail together, only the first one finds it.
-        let Some(at) = state.list.iter().position(|known| Arc::ptr_eq(known, failed)) else {
-            return;
-        };
-        state.list[at] = node(&self.link, (*failed.endpoint).clone());
+        // Of all calls that fail together, only the first still finds the node in the list. So the
+        // list rotates once.
+        let Some(at) = state.position_of(failed) else { return };
+        state.list[at] = Node::new(&self.link, (*failed.endpoint).clone());
         if at == 0 {
             state.list.rotate_left(1);
         }
     }
 
+    /// Makes `node` the first of the list.
     fn prefer(&self, node: &Arc<Node>) {
-        let list = &mut lock(&self.state).list;
-        list.rotate_left(list.iter().position(|known| Arc::ptr_eq(known, node)).unwrap_or(0));
+        let mut state = lock(&self.state);
+        if let Some(at) = state.position_of(node) {
+            state.list.rotate_left(at);
+        }
     }
 
-    /// Calls `attempt` until one succeeds or another one is pointless.
+    /// Calls `attempt` with one node after another, until it succeeds, fails permanently, or
+    /// `limit` has passed.
     pub(super) async fn retry<T, F: Future<Output = Result<T, Error>>>(
         self: &Arc<Self>,
         effect: Effect,
@@ -168,72 +214,80 @@ impl Nodes {
         let begun = runtime::now();
         self.refresh_if_due(begun);
 
-        let limit = limit.min(TIMEOUT_MAX);
-        let deadline = begun + limit;
-        // An attempt that the deadline cuts off would have an unknown outcome.
-        let last_start = deadline - limit / 8;
-
+        let schedule = Schedule::new(begun, limit);
         let activity = Activity::default();
         let start = |node: Arc<Node>, now: Instant| {
-            // The node gives up first, because it can tell why, and whether a write was applied.
-            let timeout = (deadline - now).mul_f32(0.9);
+            let timeout = schedule.attempt_timeout(now);
             let attempt =
                 attempt(CallAttempt { node: node.clone(), timeout, activity: activity.clone() });
-            async move { (attempt.await, node) }
+            async move {
+                match attempt.await {
+                    Ok(value) => CallEvent::Success(value),
+                    Err(error) => CallEvent::Failure { node, error },
+                }
+            }
         };
 
-        let hedges = self.retries && effect != Effect::Each;
-        let mut patience = if hedges { PATIENCE.min(limit / 2) } else { limit };
-        let mut latest = self.choose(effect);
-        let mut running = FuturesUnordered::from_iter([start(latest.clone(), begun)]);
-        let mut timer = std::pin::pin!(sleep_until(begun + patience));
+        // One timer starts all later attempts: after the pause that follows a failure, or after
+        // the hedge delay. Without hedging, that delay lasts until the deadline.
+        let hedges = self.mode != Mode::SingleMember && effect != Effect::Each;
+        let mut hedge_delay =
+            if hedges { HEDGE_DELAY.min(schedule.limit / 2) } else { schedule.limit };
+        let mut latest_node = self.choose(effect);
+        let mut running = FuturesUnordered::from_iter([start(latest_node.clone(), begun)]);
+        let mut timer = std::pin::pin!(sleep_until(begun + hedge_delay));
         let mut failures = Failures::default();
 
         loop {
-            let wait = tokio::select! {
+            let event = tokio::select! {
                 biased;
-                Some((result, node)) = running.next() => match result {
-                    Ok(value) => return failures.end(Ok(value), effect, running.len()),
-                    Err(error) => {
-                        activity.clear();
-                        match self.after_failure(&node, error, effect, &mut failures) {
-                            Some(pause) if runtime::now() + pause < last_start => pause,
-                            Some(_) if !running.is_empty() => limit,
-                            _ => break,
-                        }
+                Some(finished) = running.next() => finished,
+                () = &mut timer => CallEvent::Timer,
+            };
+
+            let wait = match event {
+                CallEvent::Success(value) => {
+                    return failures.finish(Ok(value), effect, running.len());
+                }
+                CallEvent::Failure { node, error } => {
+                    activity.clear();
+                    match self.after_failure(&node, error, effect, &mut failures) {
+                        Some(pause) if schedule.may_start_at(runtime::now() + pause) => pause,
+                        // It is too late for another attempt, but a running one may still succeed.
+                        Some(_) if !running.is_empty() => schedule.limit,
+                        _ => break,
                     }
-                },
-                () = &mut timer => {
+                }
+                CallEvent::Timer => {
                     let now = runtime::now();
-                    let silent_at = activity.last().map_or(now, |last| last + patience);
-                    if now < silent_at && now < deadline {
-                        timer.as_mut().reset(deadline.min(silent_at).min(now + ACTIVITY_INTERVAL));
+                    if let Some(later) = schedule.postpone_hedge(&activity, hedge_delay, now) {
+                        timer.as_mut().reset(later);
                         continue;
                     }
 
+                    // An attempt that is still running has been silent for too long.
                     if !running.is_empty() {
-                        self.avoid(&latest);
+                        self.avoid(&latest_node);
                     }
-                    if now >= deadline || now >= last_start && running.is_empty() {
+
+                    if schedule.may_start_at(now) {
+                        latest_node = self.choose(effect);
+                        running.push(start(latest_node.clone(), now));
+                        hedge_delay = (hedge_delay * 2).min(schedule.limit);
+                    } else if now >= schedule.deadline || running.is_empty() {
                         break;
                     }
-                    if now < last_start {
-                        latest = self.choose(effect);
-                        running.push(start(latest.clone(), now));
-                        patience = (patience * 2).min(limit);
-                    }
-                    patience
+                    hedge_delay
                 }
             };
-            timer.as_mut().reset(deadline.min(runtime::now() + wait));
+            timer.as_mut().reset(schedule.deadline.min(runtime::now() + wait));
         }
 
-        let late = Error::Timeout { waited: limit, outcome: ErrorOutcome::NotApplied };
-        let error = failures.error.take().unwrap_or(late);
-        failures.end(Err(error), effect, running.len())
+        let error = failures.error.take().unwrap_or(schedule.timeout_error());
+        failures.finish(Err(error), effect, running.len())
     }
 
-    /// Records a failed attempt. Returns the pause before the next one; `None` if that is pointless.
+    /// Records a failed attempt. Returns the pause before the next one, or `None` to give up.
     fn after_failure(
         &self,
         node: &Arc<Node>,
@@ -241,51 +295,57 @@ impl Nodes {
         effect: Effect,
         failures: &mut Failures,
     ) -> Option<Duration> {
+        // A request that has failed at the stage of HTTP may have reached the node.
         let may_have_applied = error.outcome() == ErrorOutcome::Unknown
             || matches!(error, Error::Unreachable { stage: Stage::Http, .. });
         failures.may_have_applied |= may_have_applied;
+
+        // Keep only the cause. `Failures::finish` sets the outcome, for all attempts together.
         let error = match error {
             Error::Indeterminate { cause } => *cause,
             error => error,
         };
-        let is_of_node =
+
+        let another_node_may_help =
             error.kind() == ErrorKind::Unavailable || matches!(error, Error::OtherCluster { .. });
-        if !self.retries || !is_of_node || may_have_applied && effect == Effect::Each {
+        let may_apply_twice = may_have_applied && effect == Effect::Each;
+        let may_retry = self.mode != Mode::SingleMember && !may_apply_twice;
+        if !may_retry || !another_node_may_help {
             failures.error = Some(error);
             return None;
         }
+
+        // An overloaded node works, and says when to come back.
         if let Error::Overloaded { retry_after } = error {
             failures.error = Some(error);
             return Some(retry_after / 2 + runtime::jitter(retry_after));
         }
+
         self.avoid(node);
-        let error = failures.error.insert(more_telling(failures.error.clone(), error));
+        let error = more_informative(failures.error.take(), error);
+        let is_lasting = outlasts_a_call(&error);
+        failures.error = Some(error);
         failures.count += 1;
+
+        // Try each node once without a pause. Only then back off, or give up.
         let round = self.attempts_in_round();
         if !failures.count.is_multiple_of(round) {
             return Some(Duration::ZERO);
         }
-
-        // These last longer than a call should wait.
-        let lasts = matches!(
-            error,
-            Error::NoQuorum { .. }
-                | Error::DiskFull
-                | Error::Migrating
-                | Error::UpgradeNeeded { .. }
-                | Error::OtherCluster { .. }
-        );
-        (!lasts).then(|| PAUSE_MAX.min(PAUSE * (failures.count / round)))
+        if is_lasting {
+            return None;
+        }
+        let rounds = failures.count / round;
+        Some(PAUSE_MAX.min(PAUSE * rounds))
     }
 
     /// Returns how many attempts it takes until all nodes have probably had one.
     fn attempts_in_round(&self) -> u32 {
-        let state = lock(&self.state);
-        let at_least = if state.refresh.is_some() { 1 } else { BALANCED_ATTEMPTS };
-        state.list.len().max(at_least) as u32
+        let at_least = if self.mode == Mode::Discover { 1 } else { BALANCED_ATTEMPTS };
+        lock(&self.state).list.len().max(at_least) as u32
     }
 
-    /// Sends `request`, and returns its whole body.
+    /// Sends `request`, and returns the whole body of the response.
     pub(super) async fn fetch(
         self: &Arc<Self>,
         request: &Request,
@@ -296,7 +356,7 @@ impl Nodes {
         self.retry(effect, limit, attempt).await.result
     }
 
-    /// Sends a `GET`, and returns the node that answers with its body.
+    /// Sends a `GET`, and returns the node that answers, with the unread body of its response.
     pub(super) async fn open(
         self: &Arc<Self>,
         request: &Request,
@@ -308,6 +368,7 @@ impl Nodes {
         self.retry(Effect::None, limit, attempt).await.result
     }
 
+    /// Sends `request` to the node of `attempt`. Reading the body counts as the attempt's activity.
     pub(super) async fn send(
         &self,
         attempt: &CallAttempt,
@@ -318,70 +379,141 @@ impl Nodes {
         Ok(body)
     }
 
+    /// Asks `node` for its cluster, the members and the leader.
     async fn ask(&self, node: Arc<Node>, limit: Duration) -> Result<(Arc<Node>, Endpoints), Error> {
         let request = Request::to(Method::GET, "/v1/endpoints", Bytes::new());
         let asking = async { self.link.send(&node.connections, &request).await?.json().await };
-        let silent = || format!("no response within {} ms", limit.as_millis());
-        let found = timeout(limit, asking).await;
-        let found = found.map_err(|_| node.endpoint.failed(Stage::Http, silent()))??;
-        Ok((node, found))
+
+        let Ok(found) = timeout(limit, asking).await else {
+            let reason = format!("no response within {} ms", limit.as_millis());
+            return Err(node.endpoint.failed(Stage::Http, reason));
+        };
+        Ok((node, found?))
     }
 
+    /// Starts a refresh in the background, if one is due.
     fn refresh_if_due(self: &Arc<Self>, now: Instant) {
         let mut state = lock(&self.state);
-        if state.refresh.is_none_or(|due| now < due) {
+        if state.refresh_at.is_none_or(|due| now < due) {
             return;
         }
-        state.refresh = Some(now + REFRESH_INTERVAL);
-        let (nodes, first) = (self.clone(), state.list[0].clone());
+        state.refresh_at = Some(now + REFRESH_INTERVAL);
+        let first = state.list[0].clone();
         drop(state);
-        // After an error, the client goes on with what it knows.
-        runtime::spawn(async move {
-            let (node, found) = nodes.ask(first, PATIENCE).await.ok()?;
-            let (leader, _) = nodes.ask(nodes.learn(&node, &found)?, PATIENCE).await.ok()?;
-            lock(&nodes.state).set_leader(leader);
-            Some(())
-        });
+
+        let nodes = self.clone();
+        runtime::spawn(async move { nodes.refresh(first).await });
     }
 
-    /// Updates the list with what `node` has reported. Returns the leader, if it has yet to answer.
-    fn learn(&self, node: &Arc<Node>, found: &Endpoints) -> Option<Arc<Node>> {
-        let sibling = |address: &String| node.endpoint.sibling(address, &self.given).ok();
-        let members: Vec<Endpoint> = found.members.iter().filter_map(sibling).collect();
+    /// Learns the members and the leader from `node`. After an error, the client continues with
+    /// what it knows.
+    async fn refresh(&self, node: Arc<Node>) {
+        let Ok((node, found)) = self.ask(node, REFRESH_TIMEOUT).await else { return };
+        let Some(leader) = self.update_members(&node, &found) else { return };
+
+        // The leader's advertised address may not be reachable from here, so try it first.
+        if let Ok((leader, _)) = self.ask(leader, REFRESH_TIMEOUT).await {
+            lock(&self.state).set_leader(leader);
+        }
+    }
+
+    /// Updates the list with what `node` has reported. Returns the leader if it is a new one that
+    /// has yet to answer this client.
+    fn update_members(&self, node: &Arc<Node>, found: &Endpoints) -> Option<Arc<Node>> {
+        let endpoint_of = |address: &String| node.endpoint.sibling(address, &self.given).ok();
+        let members: Vec<Endpoint> = found.members.iter().filter_map(endpoint_of).collect();
+
         let mut state = lock(&self.state);
         state.list.retain(|known| {
             self.given.contains(&known.endpoint) || members.contains(&known.endpoint)
         });
         for member in members {
             if state.list.iter().all(|known| *known.endpoint != member) {
-                state.list.push_back(self::node(&self.link, member));
+                state.list.push_back(Node::new(&self.link, member));
             }
         }
-        if found.leader.as_ref() == Some(&found.address) {
+
+        let has_answered_as_leader = found.leader.as_ref() == Some(&found.address);
+        if has_answered_as_leader {
             state.set_leader(node.clone());
             return None;
         }
-        let leader = found.leader.as_ref().and_then(sibling);
-        state.leader.take_if(|known| Some(&*known.endpoint) != leader.as_ref());
-        let leader = leader.filter(|_| state.leader.is_none())?;
-        state.list.iter().find(|known| *known.endpoint == leader).cloned()
+
+        // Forget the known leader, unless it is the reported one.
+        let reported = found.leader.as_ref().and_then(endpoint_of);
+        state.leader.take_if(|known| Some(&*known.endpoint) != reported.as_ref());
+        if state.leader.is_some() {
+            return None;
+        }
+
+        let reported = reported?;
+        state.list.iter().find(|known| *known.endpoint == reported).cloned()
     }
 }
 
 impl State {
+    /// Returns the position of `node` in the list, or `None` if it was replaced or removed.
+    fn position_of(&self, node: &Arc<Node>) -> Option<usize> {
+        self.list.iter().position(|known| Arc::ptr_eq(known, node))
+    }
+
     /// Sends writes to `leader`, unless its connections have failed meanwhile.
     fn set_leader(&mut self, leader: Arc<Node>) {
-        if self.list.iter().any(|known| Arc::ptr_eq(known, &leader)) {
+        if self.position_of(&leader).is_some() {
             self.leader = Some(leader);
         }
     }
 }
 
-fn node(link: &Arc<Link>, endpoint: Endpoint) -> Arc<Node> {
-    let endpoint = Arc::new(endpoint);
-    let connections = Arc::new(Connections::new(&link.connectors, endpoint.clone()));
-    let batcher = Batcher::start(link.clone(), connections.clone());
-    Arc::new(Node { endpoint, batcher, connections })
+/// What wakes a call that has attempts running or pending.
+enum CallEvent<T> {
+    Success(T),
+    Failure { node: Arc<Node>, error: Error },
+    Timer,
+}
+
+/// The time limits of a call.
+struct Schedule {
+    limit: Duration,
+    deadline: Instant,
+    /// No attempt starts from this time on. The deadline would probably cut it off, and leave its
+    /// outcome unknown.
+    last_start: Instant,
+}
+
+impl Schedule {
+    fn new(begun: Instant, limit: Duration) -> Self {
+        let limit = limit.min(TIMEOUT_MAX);
+        let deadline = begun + limit;
+        Self { limit, deadline, last_start: deadline - limit / 8 }
+    }
+
+    fn may_start_at(&self, time: Instant) -> bool {
+        time < self.last_start
+    }
+
+    /// Returns how long a node may take for an attempt that starts `now`. The node gives up before
+    /// the client does, because it can tell why, and whether a write was applied.
+    fn attempt_timeout(&self, now: Instant) -> Duration {
+        (self.deadline - now).mul_f32(0.9)
+    }
+
+    /// Returns when to check again if the call has transferred data within the last `hedge_delay`.
+    /// Returns `None` if it is silent, or has reached its deadline.
+    fn postpone_hedge(
+        &self,
+        activity: &Activity,
+        hedge_delay: Duration,
+        now: Instant,
+    ) -> Option<Instant> {
+        let silent_at = activity.last()? + hedge_delay;
+        let due = silent_at.min(self.deadline);
+        if now < due { Some(due.min(now + ACTIVITY_INTERVAL)) } else { None }
+    }
+
+    fn timeout_error(&self) -> Error {
+        Error::Timeout { waited: self.limit, outcome: ErrorOutcome::NotApplied }
+    }
 }
 
 /// The end of a call.
@@ -394,28 +526,47 @@ pub(super) struct Retried<T> {
 /// The failed attempts of a call.
 #[derive(Default)]
 struct Failures {
+    /// The error to report if no later attempt succeeds.
     error: Option<Error>,
-    /// Those that were the fault of a node.
+    /// The number of failures that made the client avoid a node.
     count: u32,
+    /// Whether any of the attempts may have been applied.
     may_have_applied: bool,
 }
 
 impl Failures {
     /// Ends the call with `result`, while `unanswered` attempts are still on their way.
-    fn end<T>(self, result: Result<T, Error>, effect: Effect, unanswered: usize) -> Retried<T> {
+    fn finish<T>(self, result: Result<T, Error>, effect: Effect, unanswered: usize) -> Retried<T> {
         let was_repeated = self.may_have_applied || unanswered > 0;
-        let is_unknown = was_repeated && effect != Effect::None;
-        let result = result.map_err(|error| if is_unknown { error.after_attempt() } else { error });
+        let result = match result {
+            Err(error) if was_repeated && effect != Effect::None => Err(error.after_attempt()),
+            result => result,
+        };
         Retried { result, was_repeated }
     }
 }
 
-/// Returns the error to report: the latest answer of a node, or else the first failure to reach one.
-fn more_telling(earlier: Option<Error>, later: Error) -> Error {
-    let rank = |error: &Error| match error {
-        Error::Unreachable { .. } => 0,
-        Error::OtherCluster { .. } => 1,
-        _ => 2,
+/// Reports whether the cause of `error` usually lasts longer than a call should wait.
+fn outlasts_a_call(error: &Error) -> bool {
+    matches!(
+        error,
+        Error::NoQuorum { .. }
+            | Error::DiskFull
+            | Error::Migrating
+            | Error::UpgradeNeeded { .. }
+            | Error::OtherCluster { .. }
+    )
+}
+
+/// Returns the error to report: the latest answer of a node of this cluster, or else the first
+/// answer of another cluster, or else the first failure to reach a node.
+fn more_informative(earlier: Option<Error>, later: Error) -> Error {
+    let Some(earlier) = earlier else { return later };
+
+    let keeps_earlier = match later {
+        Error::Unreachable { .. } => true,
+        Error::OtherCluster { .. } => !matches!(earlier, Error::Unreachable { .. }),
+        _ => false,
     };
-    earlier.filter(|earlier| rank(&later) < 2 && rank(earlier) >= rank(&later)).unwrap_or(later)
+    if keeps_earlier { earlier } else { later }
 }

@@ -20,14 +20,15 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Shorter than a server keeps an idle connection, so that a request rarely meets its end.
+/// Shorter than a server keeps an idle connection, so that a request rarely races with its close.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 const IDLE_CONNECTIONS_MAX: usize = 32;
 /// What a watch that is not polled may buffer. The window of the connection is the largest that
 /// HTTP/2 allows, so that thousands of those do not hold up the others.
 const STREAM_WINDOW_BYTES: u32 = 256 << 10;
 const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
-/// The slowest upload that counts as progress, in bytes a second. Sockets hide the real one.
+/// The slowest upload that counts as progress, in bytes a second. Socket buffers hide the real
+/// rate.
 const UPLOAD_RATE_MIN: f64 = 65_536.0;
 /// The longest body or line: more than the largest revision takes as JSON.
 const DOCUMENT_BYTES_MAX: usize = 2 << 30;
@@ -41,9 +42,9 @@ pub(super) struct Request {
     pub(super) method: Method,
     target: PathAndQuery,
     body: Bytes,
-    /// That of the body, and the one that is expected.
+    /// The media type of the body, or of the expected response if there is no body.
     media_type: &'static str,
-    /// Whether its response does not end.
+    /// Whether this is a watch, whose response does not end.
     is_watch: bool,
 }
 
@@ -74,15 +75,18 @@ pub(super) fn upload_time(bytes: usize) -> Duration {
     Duration::from_secs_f64(bytes as f64 / UPLOAD_RATE_MIN)
 }
 
-/// Until when an attempt is known to transfer data, so that it is not mistaken for a lost one.
+/// The time until which a call is known to transfer data. It keeps a slow transfer from being
+/// mistaken for a silent node. Clones share that time.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Activity(Arc<Mutex<Option<Instant>>>);
 
 impl Activity {
+    /// Records an upload that begins now, and may take `time`.
     pub(super) fn record_upload(&self, time: Duration) {
         *lock(&self.0) = Some(runtime::now() + time);
     }
 
+    /// Records that data has just arrived.
     pub(super) fn record_download(&self) {
         *lock(&self.0) = Some(runtime::now());
     }
@@ -91,6 +95,7 @@ impl Activity {
         *lock(&self.0) = None;
     }
 
+    /// Returns the end of the last activity, which is in the future during an upload.
     pub(super) fn last(&self) -> Option<Instant> {
         *lock(&self.0)
     }
@@ -139,7 +144,8 @@ impl Connections {
             .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX)
             .build(connectors.http1.clone());
 
-        // To the pool, a connection is idle while no watch begins on it.
+        // No idle timeout: to the pool a connection is idle while no new watch begins on it, even
+        // if others are running.
         let watches = legacy::Client::builder(TokioExecutor::new())
             .pool_idle_timeout(None)
             .http2_only(true)
@@ -173,6 +179,7 @@ impl Connections {
         Ok((status, body))
     }
 
+    /// Tries HTTP/2, and falls back to HTTP/1.1. If only that works, later watches use it at once.
     async fn send_watch(
         &self,
         request: &Request,
@@ -199,8 +206,9 @@ impl Connections {
         *sent.uri_mut() = self.endpoint.uri(request.target.clone());
         *sent.headers_mut() = headers.clone();
 
-        let name = if request.body.is_empty() { ACCEPT } else { CONTENT_TYPE };
-        sent.headers_mut().insert(name, HeaderValue::from_static(request.media_type));
+        let header = if request.body.is_empty() { ACCEPT } else { CONTENT_TYPE };
+        sent.headers_mut().insert(header, HeaderValue::from_static(request.media_type));
+
         pool.request(sent).await.map_err(|error| self.endpoint.unanswered(&error))
     }
 }
@@ -217,6 +225,7 @@ pub(super) struct Body {
 }
 
 impl Body {
+    /// Returns the next part; `None` at the end.
     async fn part(&mut self) -> Result<Option<Bytes>, Error> {
         while let Some(frame) = self.incoming.frame().await {
             let frame = frame.map_err(|error| self.endpoint.failed(Stage::Http, error))?;
@@ -228,54 +237,65 @@ impl Body {
         Ok(None)
     }
 
-    /// Returns the next part; `None` at the end.
+    /// Like [`part`](Self::part), but fails after `limit`.
     pub(super) async fn part_within(&mut self, limit: Duration) -> Result<Option<Bytes>, Error> {
         let part = tokio::time::timeout(limit, self.part()).await;
         part.map_err(|_| self.endpoint.failed(Stage::Http, "the response has stalled"))?
     }
 
-    /// Adds `part` to the buffer, and reports whether there was one.
-    fn append(&mut self, part: Option<Bytes>) -> Result<bool, Error> {
-        let Some(part) = part else { return Ok(false) };
+    /// Adds `part` to the buffer, unless that would grow too large.
+    fn append(&mut self, part: &[u8]) -> Result<(), Error> {
         if self.buffer.len() + part.len() > DOCUMENT_BYTES_MAX {
             return Err(self.endpoint.malformed("too long"));
         }
-        self.buffer.extend_from_slice(&part);
-        Ok(true)
+        self.buffer.extend_from_slice(part);
+        Ok(())
     }
 
+    /// Reads the rest of the body.
     pub(super) async fn bytes(&mut self) -> Result<Bytes, Error> {
-        loop {
-            let part = self.part().await?;
-            if !self.append(part)? {
-                return Ok(self.buffer.split().freeze());
-            }
+        while let Some(part) = self.part().await? {
+            self.append(&part)?;
         }
+        Ok(self.buffer.split().freeze())
     }
 
+    /// Reads the whole body as one JSON document.
     pub(super) async fn json<T: DeserializeOwned>(mut self) -> Result<T, Error> {
-        serde_json::from_slice(&self.bytes().await?).map_err(|error| self.endpoint.malformed(error))
+        let bytes = self.bytes().await?;
+        serde_json::from_slice(&bytes).map_err(|error| self.endpoint.malformed(error))
     }
 
-    /// Returns the next document of NDJSON; `None` at the end. The node may be silent for `silence`, if that is given.
+    /// Returns the next document of NDJSON; `None` at the end. With `silence_max`, fails if nothing
+    /// arrives for that long.
     pub(super) async fn line<T: DeserializeOwned>(
         &mut self,
-        silence: Option<Duration>,
+        silence_max: Option<Duration>,
     ) -> Result<Option<T>, Error> {
         loop {
-            if let Some(at) = memchr::memchr(b'\n', &self.buffer[self.searched..]) {
-                let line = self.buffer.split_to(std::mem::take(&mut self.searched) + at + 1);
+            if let Some(line) = self.take_line() {
                 let parsed = serde_json::from_slice(&line);
                 return parsed.map(Some).map_err(|error| self.endpoint.malformed(error));
             }
-            self.searched = self.buffer.len();
-            let part = match silence {
-                Some(silence) => self.part_within(silence).await?,
+
+            let part = match silence_max {
+                Some(limit) => self.part_within(limit).await?,
                 None => self.part().await?,
             };
-            if !self.append(part)? {
-                return Ok(None);
-            }
+            let Some(part) = part else { return Ok(None) };
+            self.append(&part)?;
         }
+    }
+
+    /// Takes the first line out of the buffer, if it is complete.
+    fn take_line(&mut self) -> Option<BytesMut> {
+        let Some(offset) = memchr::memchr(b'\n', &self.buffer[self.searched..]) else {
+            self.searched = self.buffer.len();
+            return None;
+        };
+
+        let line = self.buffer.split_to(self.searched + offset + 1);
+        self.searched = 0;
+        Some(line)
     }
 }

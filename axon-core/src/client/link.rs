@@ -19,24 +19,32 @@ use tokio::sync::Notify;
 #[derive(Clone, Default)]
 pub(super) struct Credentials {
     pub(super) token: Option<String>,
-    /// A user and its password.
-    pub(super) password: Option<(String, String)>,
+    pub(super) login: Option<Login>,
+}
+
+/// What a client signs in with, to get a token.
+#[derive(Clone)]
+pub(super) struct Login {
+    pub(super) user: String,
+    pub(super) password: String,
 }
 
 /// The link of a client to its cluster, through any node.
 pub(super) struct Link {
     pub(super) connectors: Connectors,
+    /// The header with the current token.
     authorization: Mutex<Option<HeaderValue>>,
     /// The request that signs in. Locked while it is sent.
     login: Option<tokio::sync::Mutex<Request>>,
+    /// The cluster that requests name; `None` until the first answer, unless the user has set it.
     cluster_id: Mutex<Option<ClusterId>>,
-    /// What a restored cluster has in common with that one.
+    /// The first cluster that this one descends from. A restored cluster has the same ancestor.
     ancestor_id: Mutex<Option<String>>,
     follows_restores: bool,
-    /// Notified when it has followed one.
+    /// Notified when the client has switched to a restored cluster.
     pub(super) followed: Notify,
     /// The highest revision that this client has read or written.
-    seen: AtomicU64,
+    highest_seen: AtomicU64,
 }
 
 opaque_debug!(Link);
@@ -48,9 +56,9 @@ impl Link {
         cluster_id: Option<ClusterId>,
         follows_restores: bool,
     ) -> Result<Self, Error> {
-        let login = credentials.password.as_ref().map(|(user, password)| {
+        let login = credentials.login.as_ref().map(|Login { user, password }| {
             let body = serde_json::json!({ "user": user, "password": password }).to_string();
-            Request::to(Method::POST, "/v1/login", body.into()).into()
+            tokio::sync::Mutex::new(Request::to(Method::POST, "/v1/login", body.into()))
         });
 
         Ok(Self {
@@ -61,7 +69,7 @@ impl Link {
             ancestor_id: Mutex::new(cluster_id.map(|id| id.to_string())),
             follows_restores,
             followed: Notify::new(),
-            seen: AtomicU64::new(0),
+            highest_seen: AtomicU64::new(0),
         })
     }
 
@@ -74,22 +82,25 @@ impl Link {
         let id = found.cluster_id.parse().map_err(|reason| to.endpoint.malformed(reason))?;
         *lock(&self.cluster_id) = Some(id);
         *lock(&self.ancestor_id) = Some(found.ancestor_id.clone());
-        self.saw(Revision(found.revision));
+        self.observe(Revision(found.revision));
         Ok(())
     }
 
-    pub(super) fn seen(&self) -> Revision {
-        Revision(self.seen.load(Ordering::Relaxed))
+    /// Returns the highest revision that this client has read or written.
+    pub(super) fn highest_seen(&self) -> Revision {
+        Revision(self.highest_seen.load(Ordering::Relaxed))
     }
 
-    /// Records a revision of the cluster, and returns it.
-    pub(super) fn saw(&self, revision: Revision) -> Revision {
-        self.seen.fetch_max(revision.0, Ordering::Relaxed);
+    /// Records that the client has seen `revision`, and returns it.
+    pub(super) fn observe(&self, revision: Revision) -> Revision {
+        self.highest_seen.fetch_max(revision.0, Ordering::Relaxed);
         revision
     }
 
-    /// Sends `request` so that it takes effect at most once. Returns the body of a successful
-    /// response.
+    /// Sends `request` to one node, and returns the body of a successful response.
+    ///
+    /// The request is repeated only after the node has rejected its token or its cluster id. So it
+    /// takes effect at most once.
     pub(super) async fn send(&self, to: &Connections, request: &Request) -> Result<Body, Error> {
         let expected = self.cluster_id();
         match self.send_signed_in(to, request, expected).await {
@@ -106,9 +117,10 @@ impl Link {
         let request = Request::to(Method::GET, "/v1/endpoints", Bytes::new());
         let found: Endpoints = self.send_signed_in(to, &request, None).await?.json().await?;
 
+        // A restored cluster starts above all revisions of the old one. A related cluster that does
+        // not is the old one, to which the client must not go back.
         let is_related = lock(&self.ancestor_id).as_ref() == Some(&found.ancestor_id);
-        // Otherwise it is a node of the cluster before the restore.
-        let is_later = Revision(found.compacted_revision) > self.seen();
+        let is_later = Revision(found.compacted_revision) > self.highest_seen();
 
         if is_related && is_later {
             self.pin(to, &found)?;
@@ -122,32 +134,33 @@ impl Link {
         Ok(())
     }
 
-    /// Sends `request`, after signing in if that is needed.
+    /// Sends `request`. If its token is rejected and there is a password, signs in and repeats it.
     async fn send_signed_in(
         &self,
         to: &Connections,
         request: &Request,
         cluster_id: Option<ClusterId>,
     ) -> Result<Body, Error> {
-        let shown = lock(&self.authorization).clone();
-        let sent = send_as(to, request, cluster_id, shown.clone()).await;
+        let first_token = lock(&self.authorization).clone();
+        let sent = send_as(to, request, cluster_id, first_token.clone()).await;
         let (Err(Error::Unauthenticated { .. }), Some(login)) = (&sent, &self.login) else {
             return sent;
         };
 
-        // Another request may sign in while this one waits.
+        // Sign in, unless another request has done so while this one was waiting for the lock.
         let login = login.lock().await;
-        if *lock(&self.authorization) == shown {
+        if *lock(&self.authorization) == first_token {
             let token = Box::pin(sign_in(to, &login, cluster_id)).await?;
             *lock(&self.authorization) = Some(token);
         }
         drop(login);
 
-        let shown = lock(&self.authorization).clone();
-        Box::pin(send_as(to, request, cluster_id, shown)).await
+        let new_token = lock(&self.authorization).clone();
+        Box::pin(send_as(to, request, cluster_id, new_token)).await
     }
 }
 
+/// Sends `login`, and returns the header with the new token.
 async fn sign_in(
     to: &Connections,
     login: &Request,
@@ -162,6 +175,7 @@ async fn sign_in(
     bearer(&token)
 }
 
+/// Sends `request` once with these headers, and converts an unsuccessful response to an error.
 async fn send_as(
     to: &Connections,
     request: &Request,
@@ -169,7 +183,9 @@ async fn send_as(
     authorization: Option<HeaderValue>,
 ) -> Result<Body, Error> {
     let mut headers = HeaderMap::new();
-    headers.extend(authorization.map(|token| (AUTHORIZATION, token)));
+    if let Some(token) = authorization {
+        headers.insert(AUTHORIZATION, token);
+    }
     if let Some(id) = cluster_id {
         headers.insert(CLUSTER_ID, id.to_string().parse().expect("digits are a valid header"));
     }
@@ -188,6 +204,7 @@ async fn send_as(
     })
 }
 
+/// Returns the `Authorization` header for `token`.
 fn bearer(token: &str) -> Result<HeaderValue, Error> {
     let header = HeaderValue::try_from(format!("Bearer {}", token.trim()));
     let mut header = header.map_err(|_| invalid("token", "must be printable ASCII characters"))?;

@@ -1,15 +1,29 @@
 //! A client of a cluster of `axon-server`s: [`Store::connect`].
 //!
-//! It speaks `/v1`, so permissions, budgets and the audit log apply as to any other client.
+//! The client speaks `/v1`, so permissions, budgets and the audit log apply as to any other client.
 //!
-//! * **Batches.** Gets, writes and keepalives that wait at the same time go out as one request (`batch.rs`). Nothing waits
-//!   to fill one.
-//! * **Watches** share one HTTP/2 connection. Behind a proxy without HTTP/2, each takes its own.
-//! * **Failover.** A call that fails, or gets no answer, is sent to another node until its timeout (`failover.rs`). The
-//!   client learns the members, and sends writes to the leader.
-//! * **Exactly once.** Writes are numbered in a replicated session, so that sending them again is safe. If their outcome
-//!   stays unknown, the error [says so](Error::outcome).
-//! * **One cluster.** Each request names the cluster that the client has connected to. A node of another one rejects it.
+//! * **Batches.** Gets, writes and keepalives that wait for the same node go out as one
+//!   `POST /v1/batch` (`batch.rs`). Nothing waits to fill a batch. The server authorizes each call,
+//!   and the gets of a batch share one read index.
+//! * **Watches** share one HTTP/2 connection (`http.rs`). Behind a proxy without HTTP/2, each takes
+//!   its own.
+//! * **Failover.** A call that fails, or gets no answer, is sent to another node until its timeout
+//!   (`failover.rs`). The client learns the members, and sends writes to the leader.
+//! * **Exactly once.** Writes are numbered in a replicated session that is bound to the client's
+//!   user, so sending them again is safe. If the outcome of a write stays unknown, the error
+//!   [says so](Error::outcome).
+//! * **One cluster.** Each request names the cluster that the client has connected to. A node of
+//!   another cluster rejects it (`link.rs`).
+//!
+//! # Design
+//!
+//! * Calls use `/v1` over HTTP/1.1. The peer port is for trusted processes only, and etcd's gRPC
+//!   API cannot report the outcome of a failed write. Batches need few connections, so they do not
+//!   need HTTP/2, and every proxy passes them.
+//! * Writes use a session instead of an idempotency key each. At 10,000 writes a second, such keys
+//!   would evict those of the applications within 100 s.
+//! * The client is a feature of this crate instead of a crate below it, because [`Store`] and its
+//!   errors would otherwise need public constructors for the replica.
 
 mod batch;
 mod connect;
@@ -35,12 +49,12 @@ use remote::Remote;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A connection to a cluster, for its [`Store`] and for the other routes of `/v1`. Created by [`Connect::client`]. Cheap
-/// to clone.
+/// A connection to a cluster, for its [`Store`] and for the other routes of `/v1`. Created by
+/// [`Connect::client`]. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Client {
     remote: Arc<Remote>,
-    /// The nodes that get its requests.
+    /// The nodes that get the requests of this handle: all of them, or one [member](Self::member).
     nodes: Arc<Nodes>,
     timeout: Duration,
 }
@@ -71,7 +85,8 @@ impl Client {
         Self { timeout, ..self.clone() }
     }
 
-    /// Returns a handle that sends each [request](Self::request) once, to the member with the API address `address`.
+    /// Returns a handle that sends each [request](Self::request) once, to the member with the API
+    /// address `address`.
     ///
     /// # Errors
     /// [`Error::Config`] if that is not `HOST:PORT`.
@@ -82,10 +97,11 @@ impl Client {
 
     /// Sends a request to `target`, a path with its query, and returns the body of the response.
     ///
-    /// A `GET` is retried like a read of the store. Any other request is retried only while it is known to have had no
-    /// effect.
+    /// A `GET` is retried like a read of the store. Any other request is retried only while it is
+    /// known to have had no effect.
     ///
-    /// Not cancel safe, except for a `GET`: if the future is dropped, the request may still take effect.
+    /// Not cancel safe, except for a `GET`: if the future is dropped, the request may still take
+    /// effect.
     ///
     /// # Errors
     /// What the node reports; [`Error::Unreachable`], [`Error::Timeout`].
@@ -100,7 +116,8 @@ impl Client {
         self.remote.runtime.run(self.nodes.fetch(&request, self.timeout)).await
     }
 
-    /// Sends a `GET` to `target`, and returns the body as it arrives. The timeout applies to each of its parts.
+    /// Sends a `GET` to `target`, and returns the body as it arrives. The timeout applies to each
+    /// of its parts.
     ///
     /// Cancel safe.
     ///
@@ -111,8 +128,10 @@ impl Client {
         target: &str,
     ) -> Result<BoxStream<'static, Result<Bytes, Error>>, Error> {
         let request = Request::new("GET", target, Bytes::new())?;
-        let (runtime, timeout) = (self.remote.runtime.clone(), self.timeout);
+        let runtime = self.remote.runtime.clone();
+        let timeout = self.timeout;
         let (_, body) = runtime.run(self.nodes.open(&request, timeout)).await?;
+
         let parts = stream::try_unfold((body, runtime), move |(mut body, runtime)| async move {
             let part = runtime.run(body.part_within(timeout)).await?;
             Ok(part.map(|part| (part, (body, runtime))))

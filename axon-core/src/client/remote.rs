@@ -1,7 +1,10 @@
 //! The [`Backend`] of a client.
 //!
-//! Gets, writes and keepalives are calls in batches. What may be large has a route of its own, with the node's budget for
-//! it: pages, histories, plans and watches.
+//! Gets, writes and keepalives are calls in batches. Whatever may be large has a route of its own,
+//! so that the node's budget for that route applies: pages, histories, undo plans and watches.
+//!
+//! Each read passes a function that converts the response. It runs within the attempt, so a
+//! malformed response counts as a failure of that node, and the next one is tried.
 
 use super::failover::{CallAttempt, Effect, Nodes, Retried};
 use super::http::Request;
@@ -12,9 +15,9 @@ use crate::runtime::TaskRuntime;
 use crate::session::Session;
 use crate::store::undo::Start;
 use crate::store::{
-    Backend, Contention, Counted, Deadline, KeyValueStream, KeyVersion, LeaseStatus, Listing, Page,
-    RangeRead, ReadConsistency, Reading, Restore, Skipped, Undo, WatchStart, Watcher, Write,
-    WriteRequest, WriteResult,
+    Backend, Contention, Counted, Deadline, KeyValueStream, KeyVersion, LeaseOp, LeaseStatus,
+    Listing, Page, PlannedUndo, RangeRead, ReadConsistency, Reading, Undo, WatchStart, Watcher,
+    Write, WriteRequest, WriteResult,
 };
 use crate::types::{KeyValue, LeaseId, Revision, SessionId, key_bytes};
 use crate::watch::{Interest, WatchEvent};
@@ -33,14 +36,18 @@ use std::time::{Duration, SystemTime};
 
 type Result<T> = std::result::Result<T, Error>;
 
+/// The result of converting a response. The error says what is malformed.
+type Converted<T> = std::result::Result<T, String>;
+
 /// Key-values in a page of a stream.
 const STREAM_PAGE_ITEMS: usize = 5_000;
-/// Its bytes. Each page must arrive within the timeout, also over a slow link.
+/// Bytes in a page of a stream. Each page must arrive within the timeout, even over a slow link.
 const STREAM_PAGE_BYTES: usize = 1 << 20;
-/// The most versions, and the most leases, in a response.
+/// The most versions in a response.
 const VERSIONS_MAX: usize = 1_000;
+/// The most leases in a response.
 const LEASES_MAX: usize = 200;
-/// Three characters for each byte of such a key fit into a URL. Nodes have their own, lower limit.
+/// The longest key that fits into a URL, at three characters a byte. Nodes enforce their own limit.
 const URL_KEY_BYTES_MAX: usize = 16 << 10;
 
 /// A connection to a cluster as a backend.
@@ -62,16 +69,21 @@ impl Remote {
         Self { nodes, session: Session::default(), contention: Contention::default(), runtime }
     }
 
-    fn saw(&self, revision: Revision) -> Revision {
-        self.nodes.link.saw(revision)
+    /// Records that the client has seen `revision`, and returns it.
+    fn observe(&self, revision: Revision) -> Revision {
+        self.nodes.link.observe(revision)
     }
 
-    /// Returns the lowest revision that `reading` may see, unless it is linearizable or of one revision.
+    /// Returns the lowest revision that `reading` may see, or `None` if it is linearizable or reads
+    /// one revision.
     fn min_revision(&self, reading: Reading) -> Option<Revision> {
-        // No local read sees less than this client has read or written.
-        let seen = self.nodes.link.seen();
+        if reading.at.is_some() {
+            return None;
+        }
+
+        // A read never sees less than this client has read or written, even after a failover.
+        let seen = self.nodes.link.highest_seen();
         match reading.consistency {
-            _ if reading.at.is_some() => None,
             ReadConsistency::Linearizable => None,
             ReadConsistency::AtLeast(revision) => Some(revision.max(seen)),
             ReadConsistency::Local => Some(seen),
@@ -83,7 +95,7 @@ impl Remote {
         &self,
         call: &Call,
         timeout: Duration,
-        convert: impl Fn(Reply<'static>) -> std::result::Result<T, String>,
+        convert: impl Fn(Reply<'static>) -> Converted<T>,
     ) -> Retried<T> {
         let effect = if call.id.is_some() { Effect::Once } else { Effect::None };
         let convert = &convert;
@@ -97,17 +109,20 @@ impl Remote {
         self.nodes.retry(effect, timeout, attempt).await
     }
 
+    /// Returns the call for `action`, as fresh as `reading` requires.
     fn read_call(&self, reading: Reading, action: Action) -> Call {
         let consistency = self.min_revision(reading).map(ReadConsistency::AtLeast);
         Call { consistency: consistency.unwrap_or_default(), at: reading.at, ..Call::new(action) }
     }
 
+    /// Returns the revision that `reading` sees.
     async fn revision(&self, reading: Reading) -> Result<Revision> {
         let convert = |reply| match reply {
-            Reply::Snapshot { revision } => Ok(self.saw(Revision(revision))),
+            Reply::Snapshot { revision } => Ok(self.observe(Revision(revision))),
             _ => Err("not a revision".into()),
         };
-        self.call(&self.read_call(reading, Action::Snapshot), reading.timeout, convert).await.result
+        let call = self.read_call(reading, Action::Snapshot);
+        self.call(&call, reading.timeout, convert).await.result
     }
 
     /// Sends a request that may be repeated, and returns what `convert` makes of the response.
@@ -115,9 +130,10 @@ impl Remote {
         &self,
         request: Request,
         timeout: Duration,
-        convert: impl Fn(D) -> std::result::Result<T, String>,
+        convert: impl Fn(D) -> Converted<T>,
     ) -> Result<T> {
-        let (request, convert) = (&request, &convert);
+        let request = &request;
+        let convert = &convert;
         let attempt = |attempt: CallAttempt| async move {
             let document = self.nodes.send(&attempt, request).await?.json().await?;
             convert(document).map_err(|reason| attempt.node.endpoint.malformed(reason))
@@ -125,18 +141,46 @@ impl Remote {
         self.nodes.retry(Effect::None, timeout, attempt).await.result
     }
 
-    fn fresh(&self, path: impl Display, reading: Reading) -> Target {
+    /// Returns the target for `path`, as fresh as `reading` requires.
+    fn read_target(&self, path: impl Display, reading: Reading) -> Target {
         let target = Target::new(path).with_some("revision", reading.at);
         target.with_some("min_revision", self.min_revision(reading))
     }
 
+    /// Applies `op` to one lease, and returns its status: `None` if it has ended.
+    async fn lease_status(
+        &self,
+        id: LeaseId,
+        op: LeaseOp,
+        timeout: Duration,
+    ) -> Result<Option<LeaseStatus>> {
+        let convert = |reply| {
+            let Reply::Lease { ttl_ms, remaining_ms } = reply else {
+                return Err("not a lease".into());
+            };
+            let ttl = Duration::from_millis(ttl_ms);
+            let remaining = Duration::from_millis(remaining_ms);
+            Ok(Some(LeaseStatus { id, ttl, remaining }))
+        };
+
+        let renew = op == LeaseOp::KeepAlive;
+        let call = Call::new(Action::Lease(id, renew));
+        match self.call(&call, timeout, convert).await.result {
+            Err(Error::LeaseNotFound { .. }) => Ok(None),
+            status => status,
+        }
+    }
+
+    /// Opens a session for the writes of this client.
     async fn open_session(&self, timeout: Duration) -> Result<SessionId> {
         let convert = |NewSession { session }| {
             u64::from_str_radix(&session, 16).map(SessionId).map_err(|error| error.to_string())
         };
         let request = Request::to(Method::POST, "/v1/sessions", Bytes::new());
+
         self.fetch(request, timeout, convert).await.map_err(|mut error| {
-            // The write that needs the session was not sent.
+            // The caller gets this error for its write, which was not sent. Whether a session was
+            // opened does not matter to it.
             if let Error::NoLeader { outcome }
             | Error::NoQuorum { outcome, .. }
             | Error::Timeout { outcome, .. } = &mut error
@@ -148,6 +192,7 @@ impl Remote {
     }
 }
 
+/// Returns the revision that the store had after a write, if the result has it.
 fn revision_of(result: &WriteResult) -> Option<Revision> {
     match result {
         WriteResult::Put(written) => Some(written.revision),
@@ -159,10 +204,7 @@ fn revision_of(result: &WriteResult) -> Option<Revision> {
     }
 }
 
-fn all<D, T>(
-    documents: Vec<D>,
-    convert: impl Fn(D) -> std::result::Result<T, String>,
-) -> std::result::Result<Vec<T>, String> {
+fn convert_all<D, T>(documents: Vec<D>, convert: impl Fn(D) -> Converted<T>) -> Converted<Vec<T>> {
     documents.into_iter().map(convert).collect()
 }
 
@@ -186,38 +228,51 @@ impl Backend for Remote {
 
     async fn write(&self, request: WriteRequest) -> Result<WriteResult> {
         let WriteRequest { write, idempotency_key, turn, timeout, .. } = request;
-        let numbers = if let Write::Txn(txn) = &write { txn.operations().max(1) } else { 1 };
-        let revokes = matches!(write, Write::RevokeLease(_));
+        let sequence_numbers = match &write {
+            Write::Txn(txn) => txn.operations().max(1) as u64,
+            _ => 1,
+        };
+        let is_revoke = matches!(write, Write::RevokeLease(_));
         let mut call = Call { idempotency_key, turn, ..Call::new(Action::Write(write)) };
 
         let deadline = Deadline::after(timeout);
         let _permit = self.session.admit(timeout).await?;
 
+        // An expired session is replaced, once.
         for _ in 0..2 {
             let open = || self.open_session(deadline.left());
-            let ticket = self.session.ticket(numbers as u64, deadline.left(), open).await?;
+            let ticket = self.session.ticket(sequence_numbers, deadline.left(), open).await?;
             deadline.check()?;
+
             call.id = Some(ticket.id);
             let Retried { result, was_repeated } =
                 self.call(&call, deadline.left(), Reply::into_written).await;
+
             match result {
-                Ok(WriteResult::SessionExpired) if !was_repeated => {}
+                // No attempt was applied, so a new id cannot duplicate the write.
+                Ok(WriteResult::SessionExpired) if !was_repeated => {
+                    self.session.forget(ticket.id.session);
+                }
+                // An earlier attempt may have been applied, and its outcome is gone.
                 Ok(WriteResult::SessionExpired) | Err(Error::RequestExpired) => {
                     self.session.forget(ticket.id.session);
                     break;
                 }
-                // A node cannot authorize the repetition of a revoke that was applied. The lease is gone either way.
+                Ok(result) => {
+                    if let Some(revision) = revision_of(&result) {
+                        self.observe(revision);
+                    }
+                    return Ok(result);
+                }
+                // A node cannot authorize the repetition of a revoke that was applied. The lease
+                // is gone either way, so the outcome is not in doubt.
                 Err(Error::Indeterminate { cause })
-                    if revokes && matches!(*cause, Error::LeaseNotFound { .. }) =>
+                    if is_revoke && matches!(*cause, Error::LeaseNotFound { .. }) =>
                 {
                     return Err(*cause);
                 }
-                result => {
-                    result.as_ref().ok().and_then(revision_of).map(|it| self.saw(it));
-                    return result;
-                }
+                Err(error) => return Err(error),
             }
-            self.session.forget(ticket.id.session);
         }
         Err(Error::RequestExpired)
     }
@@ -228,13 +283,14 @@ impl Backend for Remote {
     }
 
     async fn pin(self: Arc<Self>, reading: Reading) -> Result<(Revision, Arc<dyn Backend>)> {
+        // Nodes hold nothing for a client. Each later read names the revision instead.
         Ok((self.revision(reading).await?, self))
     }
 
     async fn get(&self, reading: Reading, key: &[u8]) -> Result<Option<KeyValue>> {
         let convert = |reply| {
             let Reply::Get { kv, revision } = reply else { return Err("not a key-value".into()) };
-            self.saw(Revision(revision));
+            self.observe(Revision(revision));
             kv.map(Envelope::into_key_value).transpose()
         };
         let call = self.read_call(reading, Action::Get(key_bytes(key)));
@@ -242,19 +298,24 @@ impl Backend for Remote {
     }
 
     async fn list(&self, reading: Reading, read: &RangeRead, delimiter: Bytes) -> Result<Listing> {
-        let target = self.fresh("/v1/kv", reading).with_range(&read.range);
-        let target = (target.with("limit", read.limit).with("limit_bytes", read.bytes_max))
+        let delimiter = if delimiter.is_empty() { None } else { Some(encoded(&delimiter)) };
+        let target = self
+            .read_target("/v1/kv", reading)
+            .with_range(&read.range)
+            .with("limit", read.limit)
+            .with("limit_bytes", read.bytes_max)
             .with("reverse", read.reverse)
             .with("keys_only", read.keys_only)
             .with_some("cursor", read.cursor.as_ref())
-            .with_some("delimiter", (!delimiter.is_empty()).then(|| encoded(&delimiter)));
+            .with_some("delimiter", delimiter);
+
         let convert = |page: kv::Page| {
             let next = page.next.map(|next| next.parse()).transpose();
             Ok(Listing {
-                items: all(page.items, Envelope::into_key_value)?,
-                children: all(page.prefixes.unwrap_or_default(), Folder::into_child)?,
+                items: convert_all(page.items, Envelope::into_key_value)?,
+                children: convert_all(page.prefixes.unwrap_or_default(), Folder::into_child)?,
                 next: next.map_err(|error: Error| error.to_string())?,
-                revision: self.saw(page.revision),
+                revision: self.observe(page.revision),
             })
         };
         self.fetch(target.request("GET")?, reading.timeout, convert).await
@@ -263,8 +324,8 @@ impl Backend for Remote {
     async fn places(&self, reading: Reading, name: Bytes) -> Result<Page> {
         let convert = |reply| {
             let Reply::Places { items, revision } = reply else { return Err("not a queue".into()) };
-            let items = all(items, Envelope::into_key_value)?;
-            Ok(Page { items, next: None, revision: self.saw(Revision(revision)) })
+            let items = convert_all(items, Envelope::into_key_value)?;
+            Ok(Page { items, next: None, revision: self.observe(Revision(revision)) })
         };
         let call = self.read_call(reading, Action::Places(name));
         self.call(&call, reading.timeout, convert).await.result
@@ -272,28 +333,37 @@ impl Backend for Remote {
 
     async fn count(&self, mut reading: Reading, read: &RangeRead) -> Result<Counted> {
         let mut range = read.range.clone();
+
+        // Only a node can check a cursor. Let it do so for a page of one key, and then count the
+        // rest of the range at that page's revision.
         if let Some(cursor) = &read.cursor {
-            // The node checks the cursor.
             let first = RangeRead { limit: 1, ..read.clone() };
             let revision = self.list(reading, &first, Bytes::new()).await?.revision;
-            let Some(rest) = cursor.place.rest(&range, read.reverse) else {
+            let Some(rest) = cursor.position.rest(&range, read.reverse) else {
                 return Ok(Counted { count: 0, revision });
             };
-            (range, reading.at) = (rest, Some(revision));
+            range = rest;
+            reading.at = Some(revision);
         }
-        let target = self.fresh("/v1/kv", reading).with_range(&range).with("count_only", true);
+
+        let target =
+            self.read_target("/v1/kv", reading).with_range(&range).with("count_only", true);
         let convert = |page: kv::Page| {
-            Ok(Counted { count: page.count.ok_or("no count")?, revision: self.saw(page.revision) })
+            let count = page.count.ok_or("no count")?;
+            Ok(Counted { count, revision: self.observe(page.revision) })
         };
         self.fetch(target.request("GET")?, reading.timeout, convert).await
     }
 
     async fn stream(self: Arc<Self>, reading: Reading, read: RangeRead) -> Result<KeyValueStream> {
+        // The first page is read now, because it decides the revision. Cursors carry that on.
         let read = RangeRead { limit: STREAM_PAGE_ITEMS, bytes_max: STREAM_PAGE_BYTES, ..read };
         let Listing { items, next, revision, .. } = self.list(reading, &read, Bytes::new()).await?;
+
         let runtime = self.runtime.clone();
-        let rest = stream::try_unfold(next, move |cursor| {
-            let (remote, read) = (self.clone(), RangeRead { cursor, ..read.clone() });
+        let later_pages = stream::try_unfold(next, move |cursor| {
+            let remote = self.clone();
+            let read = RangeRead { cursor, ..read.clone() };
             async move {
                 if read.cursor.is_none() {
                     return Ok(None);
@@ -302,7 +372,9 @@ impl Backend for Remote {
                 Ok(Some((page.items, page.next)))
             }
         });
-        Ok(KeyValueStream::new(revision, stream::iter([Ok(items)]).chain(rest), runtime))
+
+        let pages = stream::iter([Ok(items)]).chain(later_pages);
+        Ok(KeyValueStream::new(revision, pages, runtime))
     }
 
     async fn watch(
@@ -316,18 +388,21 @@ impl Backend for Remote {
             WatchStart::From(from) => Some(from),
             WatchStart::InitialState => None,
         };
+
         let mut subscription =
             Subscription::new(self.nodes.clone(), interest, next, reading.timeout);
         match subscription.open().await {
-            // The first event says what was missed.
+            // The caller has not asked for this revision. It gets a `Resync` as the first event.
             Err(Error::Compacted { .. }) if start == WatchStart::NextChange => {}
             opened => opened?,
         }
-        let (progress, runtime) = (subscription.progress.clone(), self.runtime.clone());
+
+        let progress = subscription.progress.clone();
+        let runtime = self.runtime.clone();
         let events = stream::try_unfold((subscription, self), |(mut subscription, remote)| async {
             let event = subscription.next().await?;
             if let WatchEvent::Batch { revision, .. } | WatchEvent::Progress(revision) = event {
-                remote.saw(revision);
+                remote.observe(revision);
             }
             Ok(Some((event, (subscription, remote))))
         });
@@ -343,13 +418,17 @@ impl Backend for Remote {
     ) -> Result<Vec<KeyVersion>> {
         let target = Target::new(format_args!("/v1/history/{}", encoded(&key)));
         let target = target.with_some("min_revision", reading.at);
-        let (mut versions, mut below) = (Vec::new(), Some(below));
+
+        let mut versions = Vec::new();
+        let mut below = Some(below);
         while below.is_some() && versions.len() < limit {
-            let target = target.clone().with_some("before", below);
-            let target = target.with("limit", VERSIONS_MAX.min(limit - versions.len()));
+            let page_limit = VERSIONS_MAX.min(limit - versions.len());
+            let target = target.clone().with_some("before", below).with("limit", page_limit);
             let convert = |page: kv::History| {
-                Ok((all(page.versions, HistoryEntry::into_version)?, page.next))
+                let versions = convert_all(page.versions, HistoryEntry::into_version)?;
+                Ok((versions, page.next))
             };
+
             let (page, next) = self.fetch(target.request("GET")?, reading.timeout, convert).await?;
             versions.extend(page);
             below = next;
@@ -358,31 +437,31 @@ impl Backend for Remote {
     }
 
     async fn revision_at(&self, reading: Reading, time: SystemTime) -> Result<Revision> {
-        let target = self.fresh("/v1/revision", reading).with("time", time_parameter(time));
+        let target = self.read_target("/v1/revision", reading).with("time", time_parameter(time));
         let convert = |found: kv::RevisionTime| Ok(found.revision);
         self.fetch(target.request("GET")?, reading.timeout, convert).await
     }
 
     async fn time(&self, reading: Reading) -> Result<Option<SystemTime>> {
+        let target = self.read_target("/v1/revision", reading);
         let convert = |found: kv::RevisionTime| Ok(found.time.map(kv::time));
-        self.fetch(self.fresh("/v1/revision", reading).request("GET")?, reading.timeout, convert)
-            .await
+        self.fetch(target.request("GET")?, reading.timeout, convert).await
     }
 
-    async fn plan_undo(
-        &self,
-        reading: Reading,
-        undo: Undo,
-    ) -> Result<(Revision, Vec<Restore>, Vec<Skipped>)> {
+    async fn plan_undo(&self, reading: Reading, undo: Undo) -> Result<PlannedUndo> {
         let target = match undo.start {
             Start::Revision(revision) => Target::new("/v1/undo").with("revision", revision),
             Start::Time(time) => Target::new("/v1/undo").with("since", time_parameter(time)),
         };
-        let target = (target.with_some("until", undo.until).with_range(&undo.range))
+
+        // By default the response lists only the first keys, but applying the plan needs all.
+        let target = target
+            .with_some("until", undo.until)
+            .with_range(&undo.range)
             .with_some("user", undo.user.as_ref().map(|user| encoded(user.as_bytes())))
             .with("partial", undo.is_partial)
             .with("limit", u32::MAX);
-        self.fetch(target.request("GET")?, reading.timeout, wire::undo::Undo::into_parts).await
+        self.fetch(target.request("GET")?, reading.timeout, wire::undo::Undo::into_planned).await
     }
 
     async fn committed(
@@ -395,8 +474,11 @@ impl Backend for Remote {
             let Reply::Committed { revision, memo, encoding } = reply else {
                 return Err("not a commit".into());
             };
-            Ok(revision.map(Revision).zip(Some(memo.decode("memo", encoding)?)))
+            let memo = memo.decode("memo", encoding)?;
+            Ok(revision.map(|revision| (Revision(revision), memo)))
         };
+
+        // The node looks the key up for the user of the client's credentials.
         let call = Call { idempotency_key: Some((key.clone(), 0)), ..Call::new(Action::Committed) };
         self.call(&call, reading.timeout, convert).await.result
     }
@@ -405,22 +487,11 @@ impl Backend for Remote {
         &self,
         timeout: Duration,
         ids: &[LeaseId],
-        renew: bool,
+        op: LeaseOp,
     ) -> Result<Vec<Option<LeaseStatus>>> {
-        let ask = |&id| async move {
-            let convert = |reply| {
-                let Reply::Lease { ttl_ms, remaining_ms } = reply else {
-                    return Err("not a lease".into());
-                };
-                let [ttl, remaining] = [ttl_ms, remaining_ms].map(Duration::from_millis);
-                Ok(Some(LeaseStatus { id, ttl, remaining }))
-            };
-            match self.call(&Call::new(Action::Lease(id, renew)), timeout, convert).await.result {
-                Err(Error::LeaseNotFound { .. }) => Ok(None),
-                status => status,
-            }
-        };
-        try_join_all(ids.iter().map(ask).collect::<Vec<_>>()).await
+        // The calls run concurrently, so they share batches.
+        let calls: Vec<_> = ids.iter().map(|&id| self.lease_status(id, op, timeout)).collect();
+        try_join_all(calls).await
     }
 
     async fn lease_ids(
@@ -429,17 +500,23 @@ impl Backend for Remote {
         after: Option<LeaseId>,
         limit: usize,
     ) -> Result<Vec<LeaseId>> {
-        let (mut ids, mut more) = (Vec::new(), true);
-        while more && ids.len() < limit {
+        let mut ids = Vec::<LeaseId>::new();
+        while ids.len() < limit {
+            let after = ids.last().copied().or(after);
+            let page_limit = LEASES_MAX.min(limit - ids.len());
             let target =
-                Target::new("/v1/leases").with_some("after", ids.last().or(after.as_ref()));
-            let target = target.with("limit", LEASES_MAX.min(limit - ids.len()));
+                Target::new("/v1/leases").with_some("after", after).with("limit", page_limit);
             let convert = |page: wire::lease::Leases| {
-                Ok((all(page.leases, |lease| lease.id.parse::<LeaseId>())?, page.next.is_some()))
+                let ids = convert_all(page.leases, |lease| lease.id.parse::<LeaseId>())?;
+                Ok((ids, page.next.is_some()))
             };
-            let page;
-            (page, more) = self.fetch(target.request("GET")?, reading.timeout, convert).await?;
+
+            let (page, has_more) =
+                self.fetch(target.request("GET")?, reading.timeout, convert).await?;
             ids.extend(page);
+            if !has_more {
+                break;
+            }
         }
         Ok(ids)
     }
@@ -451,27 +528,39 @@ impl Backend for Remote {
         after: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Bytes>> {
-        let (mut keys, mut more) = (Vec::<Bytes>::new(), true);
-        while more && keys.len() < limit {
+        let mut keys = Vec::<Bytes>::new();
+        while keys.len() < limit {
             let after = keys.last().map(AsRef::as_ref).or(after).map(encoded);
             let target = Target::new(format_args!("/v1/leases/{id}")).with_some("after", after);
             let convert = |lease: wire::lease::Lease| {
-                Ok((all(lease.keys, |it| it.key.decode("key", it.key_encoding))?, lease.more))
+                let keys = convert_all(lease.keys, wire::lease::Key::into_bytes)?;
+                Ok((keys, lease.more))
             };
-            let page;
-            (page, more) = match self.fetch(target.request("GET")?, reading.timeout, convert).await
-            {
+
+            let fetched = self.fetch(target.request("GET")?, reading.timeout, convert).await;
+            let (page, has_more) = match fetched {
+                // As on a replica, an unknown lease has no keys.
                 Err(Error::LeaseNotFound { .. }) => break,
                 fetched => fetched?,
             };
             keys.extend(page);
+            if !has_more {
+                break;
+            }
         }
+
         keys.truncate(limit);
         Ok(keys)
     }
 }
 
-/// A node takes a small number of milliseconds for seconds by mistake, and rejects it. No revision is that old.
+/// Converts `time` to milliseconds for a query.
+///
+/// A node rejects a small number other than 0, because it is probably in seconds by mistake. No
+/// revision is that old, so 0 selects the same.
 fn time_parameter(time: SystemTime) -> u64 {
-    Some(kv::millis(time)).filter(|millis| *millis >= 100_000_000_000).unwrap_or(0)
+    const MILLIS_MIN: u64 = 100_000_000_000;
+
+    let millis = kv::millis(time);
+    if millis >= MILLIS_MIN { millis } else { 0 }
 }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use std::fmt::{Display, Write};
 
-/// A path with its query.
+/// A path with its query. Values are inserted as they are: pass keys through [`encoded`].
 #[derive(Clone)]
 pub(super) struct Target(String);
 
@@ -22,14 +22,20 @@ impl Target {
         self
     }
 
+    /// Adds the parameter if it has a value.
     pub(super) fn with_some(self, name: &str, value: Option<impl Display>) -> Self {
-        value.into_iter().fold(self, |target, value| target.with(name, value))
+        match value {
+            Some(value) => self.with(name, value),
+            None => self,
+        }
     }
 
+    /// Adds `range`, as a `prefix` if it is one, and otherwise as `start` and `end`.
     pub(super) fn with_range(self, range: &KeyRange) -> Self {
         if let Some(prefix) = range.as_prefix() {
             return self.with("prefix", encoded(&prefix));
         }
+
         let (start, end) = bounds(range);
         self.with("start", encoded(&start)).with("end", encoded(&end))
     }
@@ -39,6 +45,7 @@ impl Target {
     }
 }
 
+/// Percent-encodes `bytes` for a path or a query.
 pub(super) fn encoded(bytes: &[u8]) -> impl Display {
     percent_encode(bytes, NON_ALPHANUMERIC)
 }

@@ -1,7 +1,10 @@
 //! A watch that resumes on another node.
 //!
-//! It knows the next revision that it must deliver, and asks for that whenever it connects. So it misses no change and
-//! repeats none. Nodes send progress every few seconds: a silent connection is a dead one.
+//! The watch knows the next revision that it must deliver, and asks for that whenever it connects.
+//! So it misses no change and repeats none.
+//!
+//! Nodes are asked for progress every few seconds at least, so a silent connection is a dead one.
+//! If the caller wants progress less often, the surplus events are dropped here.
 
 use super::failover::{Node, Nodes};
 use super::http::Body;
@@ -18,10 +21,12 @@ use tokio::time::Instant;
 /// The bounds of the interval at which a node sends progress.
 const PROGRESS_MIN: Duration = Duration::from_millis(100);
 const PROGRESS_MAX: Duration = Duration::from_secs(2);
+/// How long a connection may be silent before it counts as dead.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
-/// The pause before it connects again.
+/// The shortest pause before the watch connects again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
+/// The state of a watch, which outlives its connections.
 pub(super) struct Subscription {
     nodes: Arc<Nodes>,
     interest: Interest,
@@ -30,8 +35,8 @@ pub(super) struct Subscription {
     connection: Option<(Arc<Node>, Body)>,
     /// The next revision to deliver; `None` until the end of the initial state.
     next: Option<Revision>,
-    /// When it delivered its last event.
-    delivered: Instant,
+    /// When the last event was delivered, or else when the watch was created.
+    delivered_at: Instant,
     has_delivered: bool,
 }
 
@@ -42,57 +47,92 @@ impl Subscription {
         next: Option<Revision>,
         timeout: Duration,
     ) -> Self {
-        let (progress, connection, has_delivered) = Default::default();
-        let delivered = runtime::now();
-        Self { nodes, interest, timeout, progress, connection, next, delivered, has_delivered }
+        Self {
+            nodes,
+            interest,
+            timeout,
+            progress: ProgressRequester::default(),
+            connection: None,
+            next,
+            delivered_at: runtime::now(),
+            has_delivered: false,
+        }
     }
 
     /// Connects to a node.
     pub(super) async fn open(&mut self) -> Result<(), Error> {
         let Interest { range, with_previous, progress_interval, .. } = &self.interest;
-        let progress = progress_interval.clamp(&PROGRESS_MIN, &PROGRESS_MAX).as_millis();
-        // No change has the revision 0 or 1.
+        let progress_ms = progress_interval.clamp(&PROGRESS_MIN, &PROGRESS_MAX).as_millis();
+        // No change has the revision 0 or 1, so a watch from either gets the same events.
         let from = self.next.map(|next| next.max(Revision::INITIAL));
-        let target = (Target::new("/v1/watch").with_range(range).with_some("from", from))
+
+        let target = Target::new("/v1/watch")
+            .with_range(range)
+            .with_some("from", from)
             .with("initial", from.is_none())
             .with("previous", with_previous)
             .with("user", true)
             .with("time", true)
-            .with("progress_ms", progress);
+            .with("progress_ms", progress_ms);
         let request = target.request("GET")?.watch();
+
         self.connection = Some(self.nodes.open(&request, self.timeout).await?);
         Ok(())
     }
 
-    /// Returns the next event.
+    /// Returns the next event for the caller.
     pub(super) async fn next(&mut self) -> Result<WatchEvent, Error> {
         loop {
             let event = self.receive().await?;
-            let is_initial = self.next.is_none();
-            let (last, is_due) = match event {
-                WatchEvent::Batch { revision, .. } => ((!is_initial).then_some(revision), true),
-                WatchEvent::Resync { to, .. } => (Some(to), true),
-                WatchEvent::Progress(revision) => {
-                    let interval = self.interest.progress_interval;
-                    let is_due = interval <= PROGRESS_MAX
-                        || self.delivered.elapsed() + PROGRESS_MAX > interval;
-                    (Some(revision), self.progress.take() || is_due || is_initial)
-                }
+            let is_wanted = match event {
+                WatchEvent::Progress(_) => self.wants_progress(),
+                WatchEvent::Batch { .. } | WatchEvent::Resync { .. } => true,
             };
-            self.next = self.next.max(last.map(Revision::next));
-            if is_due {
-                (self.delivered, self.has_delivered) = (runtime::now(), true);
+            self.advance_past(&event);
+
+            if is_wanted {
+                self.delivered_at = runtime::now();
+                self.has_delivered = true;
                 return Ok(event);
             }
         }
     }
 
-    /// Returns the next event of any node, unless they all fail for the timeout.
+    fn is_in_initial_state(&self) -> bool {
+        self.next.is_none()
+    }
+
+    /// Decides whether to deliver a progress event that has just arrived. Takes the caller's
+    /// request for one.
+    fn wants_progress(&self) -> bool {
+        // The node's next event may take `PROGRESS_MAX`. Deliver this one if that would be late.
+        let interval = self.interest.progress_interval;
+        let is_due =
+            interval <= PROGRESS_MAX || self.delivered_at.elapsed() + PROGRESS_MAX > interval;
+
+        let is_requested = self.progress.take();
+        let ends_initial_state = self.is_in_initial_state();
+        is_requested || is_due || ends_initial_state
+    }
+
+    /// Moves the revision at which the watch would resume past `event`.
+    fn advance_past(&mut self, event: &WatchEvent) {
+        let last = match *event {
+            // More batches of the same revision may follow.
+            WatchEvent::Batch { .. } if self.is_in_initial_state() => return,
+            WatchEvent::Batch { revision, .. } | WatchEvent::Progress(revision) => revision,
+            WatchEvent::Resync { to, .. } => to,
+        };
+        self.next = self.next.max(Some(last.next()));
+    }
+
+    /// Returns the next event from a node. Reconnects after errors, for as long as the timeout.
     async fn receive(&mut self) -> Result<WatchEvent, Error> {
-        let mut interrupted = None;
+        let mut first_failure = None;
         loop {
             let Some((node, body)) = &mut self.connection else {
                 match (self.open().await, self.next) {
+                    // The history has moved on while the watch was not connected.
                     (Err(Error::Compacted { oldest, .. }), Some(from)) => {
                         return Ok(WatchEvent::Resync { from, to: oldest.max(from) });
                     }
@@ -100,13 +140,9 @@ impl Subscription {
                 }
                 continue;
             };
-            let error = match body.line::<EventLine>(Some(SILENCE_MAX)).await {
-                Ok(Some(line)) => match line.into_event() {
-                    Ok(Ok(event)) => return Ok(event),
-                    Ok(Err(error)) => error,
-                    Err(reason) => node.endpoint.malformed(reason),
-                },
-                Ok(None) => node.endpoint.failed(Stage::Http, "the watch has ended"),
+
+            let error = match read_event(node, body).await {
+                Ok(event) => return Ok(event),
                 Err(error) => error,
             };
             if error.is_retryable() {
@@ -114,15 +150,29 @@ impl Subscription {
             }
             self.connection = None;
 
-            // Another node would send the initial state of another revision.
-            let is_torn = self.next.is_none() && self.has_delivered;
-            let since = *interrupted.get_or_insert_with(runtime::now);
             // With a password, the next request signs in again.
-            let may_pass = error.is_retryable() || matches!(error, Error::Unauthenticated { .. });
-            if !may_pass || is_torn || since.elapsed() >= self.timeout {
+            let is_transient =
+                error.is_retryable() || matches!(error, Error::Unauthenticated { .. });
+            // A partial initial state cannot be resumed: a new one may have another revision.
+            let has_partial_state = self.is_in_initial_state() && self.has_delivered;
+            let failing_since = *first_failure.get_or_insert_with(runtime::now);
+            if !is_transient || has_partial_state || failing_since.elapsed() >= self.timeout {
                 return Err(error);
             }
+
             tokio::time::sleep(RETRY_INTERVAL + runtime::jitter(RETRY_INTERVAL)).await;
         }
+    }
+}
+
+/// Reads the next event from the response of `node`. Any end of the response is an error.
+async fn read_event(node: &Node, body: &mut Body) -> Result<WatchEvent, Error> {
+    let Some(line) = body.line::<EventLine>(Some(SILENCE_MAX)).await? else {
+        return Err(node.endpoint.failed(Stage::Http, "the watch has ended"));
+    };
+
+    match line.into_event() {
+        Ok(event_or_error) => event_or_error,
+        Err(reason) => Err(node.endpoint.malformed(reason)),
     }
 }
