@@ -16,6 +16,7 @@ mod accounts;
 mod amendment;
 mod author;
 mod invitations;
+mod needed;
 mod permission;
 mod tokens;
 

@@ -10,6 +10,7 @@ mod builder;
 #[cfg(feature = "tcp")]
 mod certificates;
 mod hosts;
+mod lease_access;
 mod migrate;
 mod observe;
 mod seen_nodes;

@@ -151,10 +151,7 @@ pub(super) fn authorize(context: &Context<'_>, lease: LeaseId) -> abort::Result<
 
     let Some(user) = context.restricted_author()? else { return Ok(()) };
     let is_unclaimed = row.owner == SHARED && !has_keys(context.rows, lease)?;
-    if is_unclaimed || may_write_keys(context, user, lease)? {
-        return Ok(());
-    }
-    Err(Rejection::Forbidden.into())
+    if is_unclaimed { Ok(()) } else { authorize_keys(context, user, lease) }
 }
 
 fn has_keys(store: &MeteredRows, lease: LeaseId) -> abort::Result<bool> {
@@ -162,23 +159,18 @@ fn has_keys(store: &MeteredRows, lease: LeaseId) -> abort::Result<bool> {
     Ok(store.scan(Space::Sessions, &start, &end)?.next().transpose()?.is_some())
 }
 
-/// Reports whether `lease` has keys, and `user` may write all of them.
-fn may_write_keys(context: &Context<'_>, user: &str, lease: LeaseId) -> abort::Result<bool> {
+/// Rejects the command unless the permissions of `user` let it use `lease`, which it does not own.
+fn authorize_keys(context: &Context<'_>, user: &str, lease: LeaseId) -> abort::Result<()> {
     let check_cost = KEY_PERMISSION_COST * context.access.permissions(user).count() as u64;
     let (start, end) = key_rows_after(lease, None);
-    let mut has_keys = false;
-
-    for found in context.rows.scan(Space::Sessions, &start, &end)? {
+    let keys = context.rows.scan(Space::Sessions, &start, &end)?.map(|found| {
         context.rows.charge(check_cost)?;
+        Ok(leased_key(found?.0)?)
+    });
 
-        let (row_key, _) = found?;
-        let key = leased_key(row_key)?;
-        if !context.access.allows(user, &Permission::Write(KeyRange::key(key))) {
-            return Ok(false);
-        }
-        has_keys = true;
-    }
-    Ok(has_keys)
+    Permission::require_for_foreign_lease(keys, |needed| {
+        if context.access.allows(user, &needed) { Ok(()) } else { Err(Rejection::Forbidden.into()) }
+    })
 }
 
 /// Reports whether the cluster may choose, or have chosen, the id `lease`.

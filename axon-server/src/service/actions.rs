@@ -8,62 +8,36 @@ use crate::net::Client;
 use crate::wire;
 use crate::wire::problem::{Code, Problem};
 use axon_core::access::{Author, Edit, NewToken, Permission, reason};
-use axon_core::limits::LEASE_LIMIT_MAX;
 use axon_core::limits::RETURNED_BYTES_MAX;
 use axon_core::migration::Step;
 use axon_core::settings::Change;
-use axon_core::{Error, KeyRange, LeaseId, Op, ReadConsistency, Txn};
+use axon_core::{Error, KeyRange, LeaseId, Op, Txn};
 use bytes::Bytes;
+use std::sync::Arc;
 
 /// How long a user stays signed in.
 const SESSION_SECONDS: u64 = 12 * 3600;
 
 impl Call {
-    /// Checks that the caller may keep `lease` alive: as its owner, or because it may write all its
-    /// keys. Its id is no secret. Writes that use a lease are checked when they are applied.
-    pub(crate) async fn authorize_lease(&self, lease: LeaseId) -> Result<(), Problem> {
-        // The local read spares the owner a round trip to the leader.
-        if self.caller.name().is_none()
-            || self.owns(ReadConsistency::Local, lease).await == Ok(true)
-        {
-            return Ok(());
-        }
-        Box::pin(async {
-            if self.owns(ReadConsistency::Linearizable, lease).await?
-                || self.authorize_attached(lease).await?
-            {
-                return Ok(());
-            }
-            self.authorize_write(KeyRange::all()).await
-        })
-        .await
+    /// Checks that the caller may keep `lease` alive. Knowing the id is not enough: it is no secret.
+    pub(crate) async fn authorize_lease(self: &Arc<Self>, lease: LeaseId) -> Result<(), Problem> {
+        let Some(user) = self.caller.name() else { return Ok(()) };
+        self.cluster.authorize_lease(user, lease, self.permission_check()).await
     }
 
     /// Checks that the caller may write all keys of `lease`, which a revocation deletes.
-    pub(crate) async fn authorize_revoke(&self, lease: LeaseId) -> Result<(), Problem> {
-        if self.caller.name().is_some() {
-            self.authorize_attached(lease).await?;
+    pub(crate) async fn authorize_revoke(self: &Arc<Self>, lease: LeaseId) -> Result<(), Problem> {
+        if self.caller.name().is_none() {
+            return Ok(());
         }
-        Ok(())
+        self.cluster.authorize_revoke(lease, self.permission_check()).await
     }
 
-    /// Checks that the caller may write the keys attached to `lease`. Returns whether there are any.
-    async fn authorize_attached(&self, lease: LeaseId) -> Result<bool, Problem> {
-        let leases = self.store.leases();
-        let mut keys = leases.keys(lease, None, LEASE_LIMIT_MAX).await?;
-        let has_keys = !keys.is_empty();
-        while let Some(last) = keys.last().cloned() {
-            self.authorize_keys(Permission::Write, &keys).await?;
-            keys = leases.keys(lease, Some(&last), LEASE_LIMIT_MAX).await?;
-        }
-        Ok(has_keys)
-    }
-
-    async fn owns(&self, consistency: ReadConsistency, lease: LeaseId) -> Result<bool, Error> {
-        let Some(name) = self.caller.name().cloned() else { return Ok(false) };
-
-        let snapshot = self.cluster.snapshot(consistency).await?;
-        self.cluster.lookup(move || snapshot.owns_lease(&name, lease)).await
+    /// Returns a function that checks one permission of the caller. It does not catch up before it
+    /// refuses, as [`authorize`](Self::authorize) does: core has just done so.
+    fn permission_check(self: &Arc<Self>) -> impl Fn(Permission) -> Result<(), Problem> + use<> {
+        let call = self.clone();
+        move |needed| call.check_permissions(&[needed]).map_err(|problem| call.refuse(problem))
     }
 
     /// Checks that the caller has `permission` for each of `keys`.

@@ -168,14 +168,21 @@ impl Call {
     /// A refusal is up to date: the replica first catches up, if there is a leader. So a new permission is valid on
     /// every node at once.
     pub(crate) async fn authorize(&self, needed: &[Permission]) -> Result<(), Problem> {
+        if self.check_permissions(needed).is_ok() {
+            return Ok(());
+        }
+
+        let _ = Box::pin(self.latest_snapshot()).await;
+        self.check_permissions(needed).map_err(|problem| self.refuse(problem))
+    }
+
+    /// Checks `needed` against the permissions that the replica knows now. The first key that a
+    /// request is checked for also determines its prefix in the usage.
+    pub(super) fn check_permissions(&self, needed: &[Permission]) -> Result<(), Problem> {
         if let Some(Permission::Read(keys) | Permission::Write(keys)) = needed.first() {
             self.notes().prefix.get_or_insert_with(|| first_segment(keys).into());
         }
-        if self.caller.check(&self.cluster, needed).is_ok() {
-            return Ok(());
-        }
-        let _ = Box::pin(self.latest_snapshot()).await;
-        self.caller.check(&self.cluster, needed).map_err(|problem| self.refuse(problem))
+        self.caller.check(&self.cluster, needed)
     }
 
     pub(crate) fn check_key_len(&self, key: &[u8]) -> Result<(), Error> {

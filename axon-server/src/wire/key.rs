@@ -7,7 +7,6 @@
 pub use axon_core::wire::range::range;
 
 use crate::wire::problem::Problem;
-use axon_core::KeyRange;
 use percent_encoding::percent_decode;
 use std::borrow::Cow;
 
@@ -54,15 +53,11 @@ pub fn text(path: &str) -> Result<Cow<'_, str>, Problem> {
     }
 }
 
-/// Returns the keys that are the places in the queue of the lock or the election `name`.
-pub(crate) fn places(name: &[u8]) -> KeyRange {
-    KeyRange::prefix([name, b"/"].concat())
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
+    use axon_core::KeyRange;
     use bytes::Bytes;
     use proptest::prelude::*;
 

@@ -13,7 +13,6 @@ use super::messages::{
 use super::proto::Record;
 use super::status::Status;
 use super::txn::{self, ENTRIES_MAX};
-use crate::wire::key::places;
 use axon_core::KeyRange;
 use axon_core::access::Permission::{self, Read, Write};
 use bytes::Bytes;
@@ -147,7 +146,7 @@ impl Outline {
 
 impl Needs for LockRequest {
     fn needed(&self) -> Vec<Permission> {
-        vec![Write(places(&self.name))]
+        vec![Permission::write_queue(&self.name)]
     }
 }
 
@@ -159,24 +158,24 @@ impl Needs for UnlockRequest {
 
 impl Needs for CampaignRequest {
     fn needed(&self) -> Vec<Permission> {
-        vec![Write(places(&self.name))]
+        vec![Permission::write_queue(&self.name)]
     }
 }
 
 impl Needs for ProclaimRequest {
     fn needed(&self) -> Vec<Permission> {
-        self.leader.iter().map(|leader| Write(places(&leader.name))).collect()
+        self.leader.iter().map(|leader| Permission::write_queue(&leader.name)).collect()
     }
 }
 
 impl Needs for ResignRequest {
     fn needed(&self) -> Vec<Permission> {
-        self.leader.iter().map(|leader| Write(places(&leader.name))).collect()
+        self.leader.iter().map(|leader| Permission::write_queue(&leader.name)).collect()
     }
 }
 
 impl Needs for LeaderRequest {
     fn needed(&self) -> Vec<Permission> {
-        vec![Read(places(&self.name))]
+        vec![Permission::read_queue(&self.name)]
     }
 }

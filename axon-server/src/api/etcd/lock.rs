@@ -30,7 +30,7 @@ pub(crate) async fn unlock(
 }
 
 /// Returns the client's lease, or a new one.
-pub(super) async fn session(call: &Call, lease: i64) -> Result<Lease, Status> {
+pub(super) async fn session(call: &Arc<Call>, lease: i64) -> Result<Lease, Status> {
     let id = match convert::lease(lease) {
         Some(id) => call.authorize_lease(id).await.map(|()| id)?,
         None => call.store.leases().grant(None, TTL).await?,

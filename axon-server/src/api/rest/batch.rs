@@ -19,9 +19,9 @@ use crate::wire::text::Text;
 use crate::wire::{self, count_values};
 use axon_core::access::Permission;
 use axon_core::limits::{IDEMPOTENCY_KEY_BYTES_MAX, PAGE_BYTES_MAX};
-use axon_core::serve::{Read, RequestId, SessionId, Write, WriteRequest, WriteResult};
+use axon_core::serve::{RequestId, SessionId, Write, WriteRequest, WriteResult};
 use axon_core::{
-    Error, ErrorOutcome, KeyRange, KeyValue, LeaseId, LocalSnapshot, ReadConsistency, Revision, Txn,
+    Error, ErrorOutcome, KeyRange, KeyValue, LeaseId, LocalSnapshot, ReadConsistency, Revision,
 };
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
@@ -435,23 +435,8 @@ impl Batch {
 fn needed(action: &Action) -> Vec<Permission> {
     match action {
         Action::Get(key) => vec![Permission::Read(KeyRange::key(key))],
-        Action::Write(Write::Put { key, .. } | Write::Delete { key }) => {
-            vec![Permission::Write(KeyRange::key(key))]
-        }
-        Action::Places(name) => vec![Permission::Read(wire::key::places(name))],
-        Action::Write(Write::Turn(turn)) => {
-            turn.ranges.iter().cloned().map(Permission::Write).collect()
-        }
-        Action::Write(Write::DeleteStep(range)) => vec![Permission::Write(range.clone())],
-        Action::Write(Write::Txn(txn)) => txn::needed(txn),
-        Action::Write(Write::Commit(commit)) => {
-            let mut needed = txn::needed(&Txn { then: commit.writes.clone(), ..Txn::default() });
-            needed.extend(commit.reads.iter().map(Read::range).map(Permission::Read));
-            needed
-        }
-        Action::Write(Write::GrantLease { .. } | Write::RevokeLease(_))
-        | Action::Snapshot
-        | Action::Committed
-        | Action::Lease(..) => Vec::new(),
+        Action::Places(name) => vec![Permission::read_queue(name)],
+        Action::Write(write) => write.needed_permissions(),
+        Action::Snapshot | Action::Committed | Action::Lease(..) => Vec::new(),
     }
 }

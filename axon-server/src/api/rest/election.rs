@@ -8,10 +8,11 @@ use super::watch::{EVENT_STREAM, KEEP_ALIVE};
 use super::{Answer, Request};
 use super::{json, parameter, receive_json, with_revision};
 use crate::service::Call;
-use crate::wire::key::{self, places};
+use crate::wire::key;
 use crate::wire::problem::{Code, Problem};
 use crate::wire::{self, lease};
 use axon_core::KeyValue;
+use axon_core::access::Permission;
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderValue, Response};
@@ -44,7 +45,7 @@ const ENVELOPE_BYTES_MAX: usize = 1 << 10;
 pub(crate) async fn get(call: Arc<Call>, request: Request) -> Answer {
     let name = key::bytes(parameter(&call, &request))?.into_owned();
     Params::parse(request.uri().query())?.finish()?;
-    call.authorize_read(places(&name)).await?;
+    call.authorize(&[Permission::read_queue(&name)]).await?;
     let election = call.store.election(name);
     if conditions::accepts(request.headers(), EVENT_STREAM, "application/json") {
         let events = stream::unfold(election.observe(), async |mut leaders| {
@@ -95,7 +96,7 @@ fn error_event(problem: &Problem) -> Vec<u8> {
 pub(crate) async fn campaign(call: Arc<Call>, request: Request) -> Answer {
     let name = key::bytes(parameter(&call, &request))?.into_owned();
     Params::parse(request.uri().query())?.finish()?;
-    call.authorize_write(places(&name)).await?;
+    call.authorize(&[Permission::write_queue(&name)]).await?;
     let (value, times) = receive(&call, request, lease::CampaignRequest::parse).await?;
     let election = call.store.election(name).ttl(times.ttl);
     let leadership = call.wait(election.campaign_within(value, times.wait)).await?;
@@ -122,7 +123,7 @@ pub(crate) async fn campaign(call: Arc<Call>, request: Request) -> Answer {
 pub(crate) async fn proclaim(call: Arc<Call>, request: Request) -> Answer {
     let name = key::bytes(parameter(&call, &request))?.into_owned();
     let token = token(&request)?;
-    call.authorize_write(places(&name)).await?;
+    call.authorize(&[Permission::write_queue(&name)]).await?;
     let value = receive(&call, request, lease::ProclaimRequest::parse).await?;
     let revision = call.store.election(name).proclaim(token, value).await?;
     Ok(with_revision(revision, json(&wire::Success::PLAIN)))
@@ -140,7 +141,7 @@ pub(crate) async fn proclaim(call: Arc<Call>, request: Request) -> Answer {
 pub(crate) async fn resign(call: Arc<Call>, request: Request) -> Answer {
     let name = key::bytes(parameter(&call, &request))?.into_owned();
     let token = token(&request)?;
-    call.authorize_write(places(&name)).await?;
+    call.authorize(&[Permission::write_queue(&name)]).await?;
     call.store.election(name).withdraw(token).await?;
     Ok(json(&wire::Success::PLAIN))
 }

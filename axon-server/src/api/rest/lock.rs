@@ -8,10 +8,11 @@ use super::params::{Params, invalid};
 use super::{Answer, Request};
 use super::{json, parameter, receive_json};
 use crate::service::Call;
-use crate::wire::key::{self, places};
+use crate::wire::key;
 use crate::wire::lease;
 use crate::wire::problem::{Code, Problem};
 use axon_core::Revision;
+use axon_core::access::Permission;
 use std::sync::Arc;
 
 problems! {
@@ -29,7 +30,7 @@ problems! {
 pub(crate) async fn get(call: Arc<Call>, request: Request) -> Answer {
     let name = key::bytes(parameter(&call, &request))?.into_owned();
     Params::parse(request.uri().query())?.finish()?;
-    call.authorize_read(places(&name)).await?;
+    call.authorize(&[Permission::read_queue(&name)]).await?;
     call.reserve_page().await?;
     let places = call.store.lock_queue(name).await?;
     let mut places = places.iter().map(lease::Place::of_lock);
@@ -52,7 +53,7 @@ pub(crate) async fn get(call: Arc<Call>, request: Request) -> Answer {
 pub(crate) async fn acquire(call: Arc<Call>, request: Request) -> Answer {
     let name = key::bytes(parameter(&call, &request))?.into_owned();
     Params::parse(request.uri().query())?.finish()?;
-    call.authorize_write(places(&name)).await?;
+    call.authorize(&[Permission::write_queue(&name)]).await?;
     let parse = lease::LockRequest::parse;
     let times = receive_json(&call, request, BODY_BYTES_MAX, parse).await?;
     let guard = call.wait(call.store.lock_within(name, times.wait).ttl(times.ttl)).await?;
@@ -77,7 +78,7 @@ pub(crate) async fn acquire(call: Arc<Call>, request: Request) -> Answer {
 pub(crate) async fn release(call: Arc<Call>, request: Request) -> Answer {
     let name = key::bytes(parameter(&call, &request))?.into_owned();
     let token = token(&request)?;
-    call.authorize_write(places(&name)).await?;
+    call.authorize(&[Permission::write_queue(&name)]).await?;
     call.store.unlock(name, token).await?;
     Ok(json(&crate::wire::Success::PLAIN))
 }

@@ -8,10 +8,6 @@ use super::{json, require_json, with_revision};
 use crate::service::Call;
 use crate::wire::problem::{Code, Problem};
 use crate::wire::{self, txn};
-use axon_core::access::Permission;
-use axon_core::{Compare, KeyRange, Op, Target, Txn};
-use bytes::Bytes;
-use std::ops::Bound;
 use std::sync::Arc;
 
 problems! {
@@ -47,7 +43,7 @@ pub(crate) async fn transact(call: Arc<Call>, request: Request) -> Answer {
     let received = call.receive(request.into_body(), body_limit(&call)).await?;
     wire::check_complexity(received.bytes())?;
     let txn = txn::parse(received.bytes()).map_err(malformed)?;
-    call.authorize(&needed(&txn)).await?;
+    call.authorize(&txn.needed_permissions()).await?;
     call.reserve_for(&txn, 0).await?;
 
     let transaction = store.txn().when(txn.when).then(txn.then).or_else(txn.or_else);
@@ -58,32 +54,6 @@ pub(crate) async fn transact(call: Arc<Call>, request: Request) -> Answer {
 /// Returns the size of a complete command in base64, unless that is too much of a small budget.
 pub(super) fn body_limit(call: &Call) -> usize {
     wire::batch::BODY_BYTES_MAX.min(call.options.client_memory_bytes / 16)
-}
-
-/// Returns what a transaction needs, whichever branches are chosen: a compare reads its keys.
-pub(super) fn needed(txn: &Txn) -> Vec<Permission> {
-    let read = |key: &Bytes| Permission::Read(KeyRange::key(key));
-    let compared = |Compare { key, target, .. }: &Compare| match target {
-        Target::Each { end, .. } => {
-            Permission::Read(KeyRange { start: Bound::Included(key.clone()), end: end.clone() })
-        }
-        _ => read(key),
-    };
-    let mut needed: Vec<_> = txn.when.iter().map(compared).collect();
-    for op in txn.then.iter().chain(&txn.or_else) {
-        match op {
-            Op::Get { key } => needed.push(read(key)),
-            Op::Put { key, .. } | Op::PutLeased { key, .. } | Op::Delete { key } => {
-                needed.push(Permission::Write(KeyRange::key(key)));
-            }
-            Op::Add { key, .. } => {
-                needed.extend([Permission::Write(KeyRange::key(key)), read(key)]);
-            }
-            Op::DeleteRange { range } => needed.push(Permission::Write(range.clone())),
-            Op::Txn(inner) => needed.extend(self::needed(inner)),
-        }
-    }
-    needed
 }
 
 fn malformed(fault: txn::Fault) -> Problem {
