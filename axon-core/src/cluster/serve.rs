@@ -5,8 +5,10 @@ use super::Cluster;
 use crate::access::{Author, Authorization};
 use crate::error::Error;
 use crate::local::LocalSnapshot;
-use crate::machine::commands::OpenClientSession;
+use crate::machine::commands::{OpenClientSession, check_bound_len};
+use crate::sizes::RETURNED_BYTES_MAX;
 use crate::store::{Deadline, ReadConsistency, Reading, WriteRequest, WriteResult};
+use crate::txn::{Op, Txn};
 use crate::types::{KeyValue, Limits, Revision, SessionId};
 use std::net::IpAddr;
 use std::time::Duration;
@@ -127,6 +129,22 @@ impl Cluster {
         self.local.highest_limits()
     }
 
+    /// Checks that a bound of a range with `bytes` is no longer than the successor of the longest
+    /// key. Each page of a read copies its bounds.
+    ///
+    /// # Errors
+    /// [`Error::TooLarge`].
+    pub fn check_bound_len(&self, bytes: usize) -> Result<(), Error> {
+        check_bound_len(bytes, &self.highest_limits())
+    }
+
+    /// Returns how many bytes of values `txn` can return at most.
+    #[must_use]
+    pub fn returned_bytes_max(&self, txn: &Txn) -> usize {
+        let value_bytes = self.highest_limits().value_bytes_max;
+        gets_max(txn).saturating_mul(value_bytes).min(RETURNED_BYTES_MAX)
+    }
+
     /// Applies one write, if `authorization` holds at its place in the log. If it has an id, it is
     /// applied once, whichever replicas it is sent to and however often.
     ///
@@ -142,4 +160,15 @@ impl Cluster {
     ) -> Result<WriteResult, Error> {
         self.inner.runtime.run(self.local.apply(request, authorization)).await
     }
+}
+
+/// Returns how many values `txn` can return at most, whichever branches it takes.
+fn gets_max(txn: &Txn) -> usize {
+    let of_op = |op: &Op| match op {
+        Op::Get { .. } => 1,
+        Op::Txn(inner) => gets_max(inner),
+        _ => 0,
+    };
+    let of_branch = |ops: &[Op]| ops.iter().map(of_op).sum::<usize>();
+    of_branch(&txn.then).max(of_branch(&txn.or_else))
 }

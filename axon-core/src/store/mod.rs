@@ -496,7 +496,11 @@ impl Store {
         }
     }
 
-    fn check_key(&self, key: &[u8]) -> Result<(), Error> {
+    /// Checks that `key` could be stored, as [`get`](Self::get) does.
+    ///
+    /// # Errors
+    /// [`Error::EmptyKey`], [`Error::TooLarge`].
+    pub fn check_key(&self, key: &[u8]) -> Result<(), Error> {
         if key.is_empty() {
             return Err(Error::EmptyKey);
         }

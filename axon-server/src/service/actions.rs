@@ -8,10 +8,9 @@ use crate::net::Client;
 use crate::wire;
 use crate::wire::problem::{Code, Problem};
 use axon_core::access::{Author, Edit, NewToken, Permission, reason};
-use axon_core::limits::RETURNED_BYTES_MAX;
 use axon_core::migration::Step;
 use axon_core::settings::Change;
-use axon_core::{Error, KeyRange, LeaseId, Op, Txn};
+use axon_core::{Error, KeyRange, LeaseId, Txn};
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -50,15 +49,9 @@ impl Call {
         self.authorize(&needed).await
     }
 
-    /// Returns the bytes of the values that `txn` may return.
-    pub(crate) fn returned_bytes(&self, txn: &Txn) -> usize {
-        let value_bytes = self.cluster.highest_limits().value_bytes_max;
-        count_gets(txn).saturating_mul(value_bytes).min(RETURNED_BYTES_MAX)
-    }
-
     /// Reserves memory for the values that `txn` may return, and `more_bytes`.
     pub(crate) async fn reserve_for(&self, txn: &Txn, more_bytes: usize) -> Result<(), Problem> {
-        match self.returned_bytes(txn) + more_bytes {
+        match self.cluster.returned_bytes_max(txn) + more_bytes {
             0 => Ok(()),
             bytes => self.reserve(bytes).await,
         }
@@ -171,15 +164,4 @@ impl Call {
             Err(error) => Err(error.into()),
         }
     }
-}
-
-/// Returns how many values `txn` may return.
-fn count_gets(txn: &Txn) -> usize {
-    let of_op = |op: &Op| match op {
-        Op::Get { .. } => 1,
-        Op::Txn(inner) => count_gets(inner),
-        _ => 0,
-    };
-    let of_branch = |ops: &[Op]| ops.iter().map(of_op).sum::<usize>();
-    of_branch(&txn.then).max(of_branch(&txn.or_else))
 }

@@ -185,14 +185,6 @@ impl Call {
         self.caller.check(&self.cluster, needed)
     }
 
-    pub(crate) fn check_key_len(&self, key: &[u8]) -> Result<(), Error> {
-        let limit = self.cluster.highest_limits().key_bytes_max;
-        if key.len() > limit {
-            return Err(Error::TooLarge { what: "key".into(), limit, got: key.len() });
-        }
-        Ok(())
-    }
-
     pub(crate) async fn authorize_read(&self, keys: KeyRange) -> Result<(), Problem> {
         self.authorize(&[Permission::Read(keys)]).await
     }

@@ -281,9 +281,13 @@ pub(crate) fn check_key_value(key: &[u8], value: &[u8], limits: &Limits) -> Chec
 /// Checks a bound of a range. Scans copy and compare it, which the meter does not count.
 fn check_bound(bound: &Bound<Bytes>, limits: &Limits) -> Checked {
     let (Bound::Included(key) | Bound::Excluded(key)) = bound else { return Ok(()) };
+    check_bound_len(key.len(), limits)
+}
 
+/// Checks the length of a bound of a range.
+pub(crate) fn check_bound_len(bytes: usize, limits: &Limits) -> Checked {
     // The successor of the longest key has one more byte.
-    check_len("bound of a range", key.len(), limits.key_bytes_max + 1)
+    check_len("bound of a range", bytes, limits.key_bytes_max + 1)
 }
 
 /// Checks both bounds of a range.

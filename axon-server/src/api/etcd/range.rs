@@ -7,7 +7,7 @@ use super::messages::{RangeRequest, RangeResponse, ResponseHeader, SortOrder, So
 use super::reply::{Field, Lister, Reply};
 use super::status::Status;
 use crate::service::Call;
-use axon_core::{Error, KeyValue, LocalSnapshot, Revision};
+use axon_core::{KeyValue, LocalSnapshot, Revision};
 use prost::Message;
 use std::sync::Arc;
 
@@ -24,22 +24,12 @@ pub(crate) async fn range(call: Arc<Call>, request: RangeRequest) -> Result<Repl
     }
     // Boxed: reads of one key stay small.
     Box::pin(async {
-        check_bound(&call, request.bound_bytes())?;
+        call.cluster.check_bound_len(request.bound_bytes())?;
         call.reserve_page().await?;
         let (snapshot, newest) = snapshot(&call, &request).await?;
         request.list(&mut Lister::new(&call, 0), snapshot.into(), header(&call, newest)).await
     })
     .await
-}
-
-/// Rejects a range with a bound of `bytes` if that is longer than the successor of any key. Each
-/// page copies it.
-pub(super) fn check_bound(call: &Call, bytes: usize) -> Result<(), Error> {
-    let limit = call.cluster.highest_limits().key_bytes_max + 1;
-    if bytes > limit {
-        return Err(Error::TooLarge { what: "bound of a range".into(), limit, got: bytes });
-    }
-    Ok(())
 }
 
 /// Returns the snapshot that `request` reads, and the revision of the store.

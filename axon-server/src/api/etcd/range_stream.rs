@@ -6,7 +6,7 @@ use super::listing::Listing;
 use super::messages::{
     KeyValue, RangeRequest, RangeResponse, RangeStreamResponse, SortOrder, SortTarget,
 };
-use super::range::{check_bound, snapshot};
+use super::range::snapshot;
 use super::requests::Requests;
 use super::status::{Code, Status};
 use crate::service::Call;
@@ -52,7 +52,7 @@ impl Download {
             let error = "RangeStream does not support revision filters";
             return Err(Status::new(Code::Unimplemented, error));
         }
-        check_bound(&call, request.bound_bytes())?;
+        call.cluster.check_bound_len(request.bound_bytes())?;
         call.authorize(&request.needed()).await?;
 
         let (snapshot, newest) = snapshot(&call, &request).await?;

@@ -12,7 +12,6 @@ use super::messages::{
     Compare, CompareResult, CompareTarget, DeleteRangeRequest, DeleteRangeResponse, PutRequest,
     PutResponse, RangeRequest, RequestOp, ResponseHeader, TxnRequest, TxnResponse,
 };
-use super::range::check_bound;
 use super::reply::{Field, Lister, Reply};
 use super::status::{Code, Status, mismatched};
 use crate::net::{Permit, receive};
@@ -57,7 +56,7 @@ async fn commit<'a>(
     request: &TxnRequest,
 ) -> Result<(Reader<'a>, bool, Results), Status> {
     let (txn, plan) = plan(request)?;
-    check_bound(call, plan.bound_bytes)?;
+    call.cluster.check_bound_len(plan.bound_bytes)?;
 
     let mut memory = call.body_permit();
     receive::charge(&mut memory, plan.entries * ENTRY_BYTES)?;

@@ -326,10 +326,7 @@ impl Batch {
         snapshot: LocalSnapshot,
         key: Bytes,
     ) -> Result<Line, Problem> {
-        if key.is_empty() {
-            return Err(Error::EmptyKey.into());
-        }
-        self.call.check_key_len(&key)?;
+        self.call.store.check_key(&key)?;
         let revision = snapshot.revision();
         let batch = self.clone();
         let if_small = move |found: Option<KeyValue>| {
@@ -403,7 +400,7 @@ impl Batch {
         let returned_bytes = match &request.write {
             Write::Txn(txn) => {
                 txn.check()?;
-                call.returned_bytes(txn)
+                call.cluster.returned_bytes_max(txn)
             }
             _ => 0,
         };

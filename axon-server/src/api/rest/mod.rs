@@ -87,7 +87,7 @@ fn with_revision(revision: Revision, mut response: Response<Body>) -> Response<B
 /// Returns the key in the path of `request`. One over the limit is rejected before waiting for anything.
 fn path_key<'a>(call: &Call, request: &'a Request) -> Result<Cow<'a, [u8]>, Problem> {
     let key = key::bytes(parameter(call, request))?;
-    call.check_key_len(&key)?;
+    call.store.check_key(&key)?;
     Ok(key)
 }
 
