@@ -9,7 +9,7 @@ use crate::machine::commands::{OpenClientSession, check_bound_len};
 use crate::sizes::RETURNED_BYTES_MAX;
 use crate::store::{Deadline, ReadConsistency, Reading, WriteRequest, WriteResult};
 use crate::txn::{Op, Txn};
-use crate::types::{KeyValue, Limits, Revision, SessionId};
+use crate::types::{KeyValue, Limits, Revision, SessionId, key_bytes};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -46,7 +46,12 @@ impl Cluster {
         self.inner.runtime.run(self.local.snapshot(reading)).await
     }
 
-    /// Reads `key` from `snapshot` without blocking this thread.
+    /// Reads `key` from `snapshot` without blocking this thread. Unlike
+    /// [`Store::get`](crate::Store::get), it lets the caller know the revision that was read.
+    ///
+    /// Only a few such reads go to the disk at a time, and each counts until its result is taken.
+    /// Otherwise values would pile up in memory: threads read them faster than a busy server takes
+    /// them.
     ///
     /// Cancel safe.
     ///
@@ -57,7 +62,21 @@ impl Cluster {
         snapshot: &LocalSnapshot,
         key: &[u8],
     ) -> Result<Option<KeyValue>, Error> {
-        self.inner.runtime.run(self.local.read_key(snapshot, key, self.deadline())).await
+        if let Some(found) = snapshot.cached(key) {
+            return found;
+        }
+
+        let reading = async {
+            let deadline = Deadline::after(self.request_timeout());
+            let waiting = tokio::time::timeout(deadline.left(), self.inner.server_reads.acquire());
+            let _permit = waiting.await.map_err(|_| deadline.error())?;
+
+            let snapshot = snapshot.clone();
+            let key = key_bytes(key);
+            self.local.lookup(deadline, move || snapshot.get(key)).await
+        };
+        // Boxed, because most reads do not get here.
+        Box::pin(self.inner.runtime.run(reading)).await
     }
 
     /// Runs `read`, which reads a few rows of a [`LocalSnapshot`], on a thread that may block. It

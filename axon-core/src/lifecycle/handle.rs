@@ -19,7 +19,7 @@ use crate::types::SessionId;
 use futures_util::future::BoxFuture;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Semaphore, oneshot, watch};
 
 /// The number of threads of a replica's own runtime.
 const RUNTIME_THREADS: usize = 2;
@@ -27,6 +27,8 @@ const RUNTIME_THREADS: usize = 2;
 const SCAN_THREADS: usize = 8;
 /// Threads that read single rows for callers, who must not wait behind scans.
 const LOOKUP_THREADS: usize = 8;
+/// The most values that are read from the disk for a server, and that it has not taken yet.
+const SERVER_READS_MAX: usize = 16;
 /// Threads that read the short steps of pages, counts and streams.
 const STEP_THREADS: usize = 8;
 /// The host's own writes in flight: no more than the limiter takes from one tenant.
@@ -40,6 +42,8 @@ pub(crate) struct Handle {
     scans: ScanPool,
     pub(crate) lookups: ScanPool,
     pub(crate) steps: ScanPool,
+    /// Bounds the disk reads of [`Cluster::read_key`](crate::Cluster::read_key).
+    pub(crate) server_reads: Semaphore,
     pub(crate) own_writes: InFlight,
     pub(crate) contention: Contention,
     pub(crate) host: Host,
@@ -90,6 +94,7 @@ impl Handle {
                 scans: ScanPool::new(SCAN_THREADS),
                 lookups: ScanPool::new(LOOKUP_THREADS),
                 steps: ScanPool::new(STEP_THREADS),
+                server_reads: Semaphore::new(SERVER_READS_MAX),
                 own_writes: InFlight::new(OWN_WRITES_MAX),
                 contention: Contention::default(),
                 host: Host::default(),

@@ -10,8 +10,7 @@ use crate::net::stream_permits::StreamPermits;
 use crate::net::{Budget, Connections, Throttle};
 use axon_core::access::Authorization;
 use axon_core::{
-    Cluster, ClusterId, Error, ErrorOutcome, KeyValue, LocalSnapshot, NodeId, ReadConsistency,
-    Revision, Store,
+    Cluster, ClusterId, Error, LocalSnapshot, NodeId, ReadConsistency, Revision, Store,
 };
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -31,8 +30,6 @@ const BACKUPS_MAX: usize = 8;
 const DOWNLOAD_BYTES: usize = 8 << 20;
 /// The most threads for the later steps of ranges: half of those that the replica has for scans.
 const RANGE_THREADS_MAX: usize = 4;
-/// Values that are read from the disk, and not yet charged to a budget.
-const LOOKUPS_MAX: usize = 16;
 /// How long a local read waits for a revision that is committed.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 /// How old an [`Origin`] may be.
@@ -50,7 +47,6 @@ pub(crate) struct Node {
     pub(super) downloads: StreamPermits,
     /// For [`continue_scan`](Self::continue_scan).
     range_threads: Semaphore,
-    lookups: Semaphore,
     pub(crate) passwords: Passwords,
     pub(crate) metrics: Metrics,
     pub(crate) usage: Usage,
@@ -129,7 +125,6 @@ impl Node {
             monitor,
             backups: StreamPermits::new(BACKUPS_MAX),
             downloads: StreamPermits::new((memory.responses.capacity() / DOWNLOAD_BYTES).max(2)),
-            lookups: Semaphore::new(LOOKUPS_MAX),
             range_threads: Semaphore::new(cores.min(RANGE_THREADS_MAX)),
             passwords: Passwords::default(),
             metrics: Metrics::new(),
@@ -184,24 +179,6 @@ impl Node {
     ) -> T {
         let _turn = self.range_threads.acquire().await;
         self.cluster.scan(step).await
-    }
-
-    /// Like [`Cluster::read_key`], for a few requests at a time: threads read values faster than a busy runtime takes them.
-    pub(crate) async fn read_key(
-        &self,
-        snapshot: &LocalSnapshot,
-        key: &[u8],
-    ) -> Result<Option<KeyValue>, Error> {
-        if let Some(found) = snapshot.cached(key) {
-            return found;
-        }
-        let reading = async {
-            let _turn = self.lookups.acquire().await;
-            self.cluster.read_key(snapshot, key).await
-        };
-        let waited = self.cluster.request_timeout();
-        let late = Error::Timeout { waited, outcome: ErrorOutcome::NotApplied };
-        Box::pin(tokio::time::timeout(waited, reading)).await.unwrap_or(Err(late))
     }
 
     /// Returns a snapshot of what this node has applied.

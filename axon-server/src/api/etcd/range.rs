@@ -16,7 +16,7 @@ pub(crate) async fn range(call: Arc<Call>, request: RangeRequest) -> Result<Repl
     request.check()?;
     if request.range_end.is_empty() {
         let (snapshot, newest) = snapshot(&call, &request).await?;
-        let found = call.read_key(&snapshot, &request.key).await?;
+        let found = call.cluster.read_key(&snapshot, &request.key).await?;
         let response = request.respond(found, header(&call, newest));
         if call.try_reserve(response.encoded_len()) {
             return Ok(Reply::of(Format::of(&call), &response));

@@ -49,7 +49,7 @@ pub(crate) async fn get_text(call: Arc<Call>, request: Request) -> Answer {
     call.authorize_read(KeyRange::key(key)).await?;
     let snapshot = call.latest_snapshot().await?;
     let revision = snapshot.revision();
-    let response = match call.read_key(&snapshot, key.as_bytes()).await? {
+    let response = match call.cluster.read_key(&snapshot, key.as_bytes()).await? {
         Some(key_value) => encode_pair(&call, snapshot, key_value, encode).await?,
         None => Problem::new(Code::NotFound, "the key does not exist").into_response(),
     };

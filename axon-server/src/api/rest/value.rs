@@ -65,7 +65,7 @@ pub(crate) async fn get(call: Arc<Call>, request: Request) -> Answer {
     call.authorize_read(KeyRange::key(key)).await?;
     let snapshot = freshness.snapshot(&call).await?;
     let (revision, applied_index) = (snapshot.revision(), snapshot.applied_index());
-    let found = call.read_key(&snapshot, key).await?;
+    let found = call.cluster.read_key(&snapshot, key).await?;
     let current = found.as_ref().map(|key_value| key_value.mod_revision);
     let mut response = match (conditions::evaluate(request.headers(), current)?, found) {
         (Precondition::Failed, _) => precondition_failed(current).into_response(),
