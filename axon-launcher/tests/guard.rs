@@ -240,10 +240,13 @@ fn own_paths() -> Vec<String> {
     let files = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/src/http/api")).unwrap();
     let source: String =
         files.filter_map(|file| fs::read_to_string(file.unwrap().path()).ok()).collect();
-    let source = source + include_str!("../../axon-server/src/api/dashboard/mod.rs");
+    // The launcher shares all routes below `/api` with the nodes, except that for reports.
+    let of_nodes = axon_server::routes().iter().map(|route| route.paths[0].as_str());
+    let shared = of_nodes.filter(|pattern| !pattern.starts_with("/api/v1/reports"));
     let patterns = source
         .split(".route(")
         .filter_map(|rest| rest.trim_start().strip_prefix('"')?.split('"').next())
+        .chain(shared)
         .filter(|pattern| pattern.starts_with("/api"));
     let actions =
         ["start", "stop", "restart", "kill", "promote", "transfer", "replace", "decommission"];

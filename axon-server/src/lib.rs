@@ -29,10 +29,10 @@ pub mod net;
 mod service;
 pub mod wire;
 
-#[cfg(feature = "dashboard")]
-pub use api::dashboard;
 pub use api::etcd::messages as etcd;
 pub use api::rest::params;
+#[cfg(feature = "dashboard")]
+pub use api::{dashboard, monitor_router};
 pub use api::{routes, routes_at};
 pub use auth::guard::{FORWARDED_FOR, Hosts, Token, bearer, random_digits};
 pub use embed::router;

@@ -7,6 +7,9 @@ pub(crate) mod etcd;
 pub(crate) mod rest;
 mod table;
 
+#[cfg(feature = "dashboard")]
+pub use table::monitor_router;
+
 use crate::net::RequestBody;
 use crate::service::{Access, Api, Call, Class, Route, Router, Rules};
 use crate::wire::problem::{Code, Problem};

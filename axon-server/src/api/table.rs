@@ -163,7 +163,7 @@ fn cluster_routes() -> Vec<Route> {
     }
 }
 
-/// The dashboard's own routes. `monitor` is the handler of those that the launcher serves as well.
+/// The dashboard's routes: its pages, the reports for the launcher, and those of the monitor.
 #[cfg(feature = "dashboard")]
 pub(super) fn dashboard() -> Vec<Route> {
     macro_rules! dashboard {
@@ -173,30 +173,58 @@ pub(super) fn dashboard() -> Vec<Route> {
             })),*]
         };
     }
-    dashboard! {
+
+    let mut routes = dashboard! {
         GET "/" "/ui" => redirect: Public, Read;
         GET "/ui/{*path}" => page: Public, Read;
-
-        GET "/api/v1/stream" => monitor: Monitor, Read, Waits;
-        GET "/api/v1/cluster" => monitor: Monitor, Read;
-        GET "/api/v1/nodes" => monitor: Monitor, Read;
-        GET "/api/v1/nodes/{id}" => monitor: Monitor, Read;
-        GET "/api/v1/nodes/{id}/plan" => monitor: Operator, Read;
-        GET "/api/v1/events" => monitor: Monitor, Read;
-        GET "/api/v1/metrics" => monitor: Monitor, Read;
-        GET "/api/v1/incidents" => monitor: Monitor, Read;
-        // It changes nothing in the cluster, and must work without a quorum.
-        POST "/api/v1/incidents/{id}/acknowledge" => monitor: Operator, Read;
-        GET "/api/v1/alerts" => monitor: Operator, Read;
-        PUT "/api/v1/alerts" => monitor: Operator, Admin, "put_alerts";
-        POST "/api/v1/alerts/test" => monitor: Operator, Admin, "test_alerts";
         POST "/api/v1/reports/{id}" => report: Operator, Admin;
-    }
+    };
+    routes.extend(monitor_routes());
+    routes
 }
 
 #[cfg(not(feature = "dashboard"))]
 pub(super) fn dashboard() -> Vec<Route> {
     Vec::new()
+}
+
+/// Declares routes that both a node and the launcher serve. Their handlers are axum's.
+#[cfg(feature = "dashboard")]
+macro_rules! monitor {
+    ($($method:ident $path:literal => $module:ident :: $handler:ident: $($rule:tt),+;)*) => {
+        fn monitor_routes() -> Vec<Route> {
+            vec![$(Route::new(&rest::API, Method::$method, vec![$path.into()], rules!($($rule),+), |call, request| {
+                dashboard::call_monitor(call, request, dashboard::$module::$handler).map(rest::respond).boxed()
+            })),*]
+        }
+
+        /// Returns the routes of a monitor, for a server that has one but is not a node.
+        ///
+        /// Each request must carry an `Arc<Monitor>` and its [`Actor`](dashboard::request::Actor)
+        /// as extensions. The router checks no permission: [`routes_at`](crate::routes_at) says
+        /// who may use each route.
+        pub fn monitor_router() -> axum::Router {
+            use axum::routing::{MethodFilter, on};
+            axum::Router::new()$(.route($path, on(MethodFilter::$method, dashboard::$module::$handler)))*
+        }
+    };
+}
+
+#[cfg(feature = "dashboard")]
+monitor! {
+    GET "/api/v1/stream" => stream::follow: Monitor, Read, Waits;
+    GET "/api/v1/cluster" => handlers::cluster: Monitor, Read;
+    GET "/api/v1/nodes" => handlers::nodes: Monitor, Read;
+    GET "/api/v1/nodes/{id}" => handlers::node: Monitor, Read;
+    GET "/api/v1/nodes/{id}/plan" => handlers::plan: Operator, Read;
+    GET "/api/v1/events" => events::list: Monitor, Read;
+    GET "/api/v1/metrics" => handlers::metrics: Monitor, Read;
+    GET "/api/v1/incidents" => handlers::incidents: Monitor, Read;
+    // It changes nothing in the cluster, and must work without a quorum.
+    POST "/api/v1/incidents/{id}/acknowledge" => handlers::acknowledge: Operator, Read;
+    GET "/api/v1/alerts" => handlers::settings: Operator, Read;
+    PUT "/api/v1/alerts" => handlers::set_settings: Operator, Admin, "put_alerts";
+    POST "/api/v1/alerts/test" => handlers::test_alert: Operator, Admin, "test_alerts";
 }
 
 #[allow(clippy::too_many_lines, reason = "a table")]

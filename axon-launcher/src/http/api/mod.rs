@@ -21,7 +21,7 @@ use std::sync::Arc;
 /// Creates the router for all requests to the launcher.
 pub fn router(launcher: &Launcher, ui: Ui) -> Router {
     let Launcher { guard, actions, .. } = launcher;
-    dashboard::routes()
+    axon_server::monitor_router()
         .merge(control::routes(actions.clone()))
         .merge(logs::routes(actions.clone()))
         .merge(nodes::routes(actions.clone()))

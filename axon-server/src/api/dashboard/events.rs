@@ -17,7 +17,7 @@ use serde_json::json;
 const LIMIT: usize = 100;
 const LIMIT_MAX: usize = 1_000;
 
-pub(super) async fn list(
+pub(crate) async fn list(
     monitor: Shared,
     RawQuery(query): RawQuery,
     headers: HeaderMap,

@@ -18,21 +18,21 @@ use std::time::{Duration, SystemTime};
 pub(super) type Shared = Extension<Arc<Monitor>>;
 type Answer<T> = Result<Json<T>, Problem>;
 
-pub(super) async fn cluster(monitor: Shared) -> Json<Cluster> {
+pub(crate) async fn cluster(monitor: Shared) -> Json<Cluster> {
     Json(monitor.state().0)
 }
 
-pub(super) async fn nodes(monitor: Shared) -> Json<Vec<Node>> {
+pub(crate) async fn nodes(monitor: Shared) -> Json<Vec<Node>> {
     Json(monitor.state().1)
 }
 
-pub(super) async fn node(monitor: Shared, Id(name): Id<String>) -> Answer<Node> {
+pub(crate) async fn node(monitor: Shared, Id(name): Id<String>) -> Answer<Node> {
     let node = monitor.state().1.into_iter().find(|node| node.id == name);
     node.map(Json).ok_or_else(|| unknown_node(&name))
 }
 
 /// Returns what an action that needs no launcher would do.
-pub(super) async fn plan(
+pub(crate) async fn plan(
     monitor: Shared,
     Id(name): Id<String>,
     RawQuery(query): RawQuery,
@@ -55,7 +55,7 @@ fn unknown_node(name: &str) -> Problem {
     Problem::new(Code::NotFound, "there is no such node")
 }
 
-pub(super) async fn metrics(monitor: Shared, RawQuery(query): RawQuery) -> Answer<MetricsPage> {
+pub(crate) async fn metrics(monitor: Shared, RawQuery(query): RawQuery) -> Answer<MetricsPage> {
     let mut params = Params::parse(query.as_deref())?;
     let since =
         params.time("since")?.unwrap_or_else(|| SystemTime::now() - Duration::from_hours(1));
@@ -64,11 +64,11 @@ pub(super) async fn metrics(monitor: Shared, RawQuery(query): RawQuery) -> Answe
     Ok(Json(monitor.metrics(millis(since), until)))
 }
 
-pub(super) async fn incidents(monitor: Shared) -> Json<Vec<Incident>> {
+pub(crate) async fn incidents(monitor: Shared) -> Json<Vec<Incident>> {
     Json(monitor.incidents())
 }
 
-pub(super) async fn acknowledge(
+pub(crate) async fn acknowledge(
     monitor: Shared,
     Id(id): Id<u64>,
     Actor(actor): Actor,
@@ -77,11 +77,11 @@ pub(super) async fn acknowledge(
     monitor.acknowledge(id, &actor).map(Json).ok_or_else(unknown)
 }
 
-pub(super) async fn settings(monitor: Shared) -> Json<AlertSettings> {
+pub(crate) async fn settings(monitor: Shared) -> Json<AlertSettings> {
     Json(monitor.settings())
 }
 
-pub(super) async fn set_settings(
+pub(crate) async fn set_settings(
     monitor: Shared,
     Actor(actor): Actor,
     received: Result<Bytes, BytesRejection>,
@@ -92,7 +92,7 @@ pub(super) async fn set_settings(
 }
 
 /// Sends a test message to the webhook, and responds when it was accepted.
-pub(super) async fn test_alert(monitor: Shared) -> Answer<Value> {
+pub(crate) async fn test_alert(monitor: Shared) -> Answer<Value> {
     let error = match monitor.test_alert().await {
         Some(true) => return Ok(Json(json!({ "delivered": true }))),
         Some(false) => {

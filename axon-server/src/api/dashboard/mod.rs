@@ -1,12 +1,13 @@
 //! The dashboard: its pages at `/ui`, and the routes of `/api/v1` in front of a [`Monitor`].
 //!
-//! The launcher serves the same [`routes`] for a monitor of its own.
+//! The launcher serves the same routes for a monitor of its own, with
+//! [`monitor_router`](crate::monitor_router).
 
-mod events;
-mod handlers;
+pub(super) mod events;
+pub(super) mod handlers;
 pub mod request;
 pub mod sse;
-mod stream;
+pub(super) mod stream;
 
 pub use events::{accepts_lines, as_lines};
 
@@ -16,64 +17,52 @@ use crate::wire::key;
 use crate::wire::problem::{Code, Problem};
 use axon_dashboard::Monitor;
 use axon_dashboard::ui::Ui;
-use axum::Router;
 use axum::body::Body;
 use axum::extract::NestedPath;
+use axum::handler::Handler;
 use axum::http::Request;
 use axum::response::{IntoResponse, Redirect, Response};
-use axum::routing::{get, post};
 use futures_util::{StreamExt, TryStreamExt};
-use request::{Actor, BODY_BYTES_MAX};
+use request::{Actor, BODY_BYTES_MAX, EncodedId};
 use std::future::ready;
-use std::sync::{Arc, LazyLock};
-use tower::ServiceExt;
+use std::sync::Arc;
 
 /// The largest query of a monitor: all its incidents.
 const QUERY_BYTES_MAX: usize = 1 << 20;
 
 type Answer = Result<Response, Problem>;
 
-/// Returns the routes of a monitor. Each request must carry an `Arc<Monitor>` and its [`Actor`] as
-/// extensions. The routes check no permission: [`routes_at`](crate::routes_at) says who may use
-/// each.
-pub fn routes() -> Router {
-    Router::new()
-        .route("/api/v1/stream", get(stream::follow))
-        .route("/api/v1/cluster", get(handlers::cluster))
-        .route("/api/v1/nodes", get(handlers::nodes))
-        .route("/api/v1/nodes/{id}", get(handlers::node))
-        .route("/api/v1/nodes/{id}/plan", get(handlers::plan))
-        .route("/api/v1/events", get(events::list))
-        .route("/api/v1/metrics", get(handlers::metrics))
-        .route("/api/v1/incidents", get(handlers::incidents))
-        .route("/api/v1/incidents/{id}/acknowledge", post(handlers::acknowledge))
-        .route("/api/v1/alerts", get(handlers::settings).put(handlers::set_settings))
-        .route("/api/v1/alerts/test", post(handlers::test_alert))
-}
-
 fn enabled(call: &Call) -> Result<Arc<Monitor>, Problem> {
     let disabled = || Problem::new(Code::NotFound, "the dashboard is disabled on this node");
     call.monitor.clone().ok_or_else(disabled)
 }
 
-/// Passes a request on to [`routes`].
-pub(super) async fn monitor(call: Arc<Call>, request: Request<RequestBody>) -> Answer {
-    static ROUTES: LazyLock<Router> = LazyLock::new(routes);
+/// Serves a route of the monitor: gives `handler` what its extractors look for, and applies the
+/// budgets.
+pub(super) async fn call_monitor<T>(
+    call: Arc<Call>,
+    request: Request<RequestBody>,
+    handler: impl Handler<T, ()>,
+) -> Answer {
     let (mut head, body) = request.into_parts();
-    // Those of a host's router would be taken for the parameters of the path.
+
+    // The extensions of a host's router, such as its body limit, are not meant for the handler.
     head.extensions.clear();
     head.extensions.insert(enabled(&call)?);
     head.extensions.insert(Actor::of(call.caller.name().map(|name| &**name)));
+    if let Some(id) = call.route.parameters(head.uri.path()).next() {
+        head.extensions.insert(EncodedId(id.to_owned()));
+    }
 
     let body = Body::from(call.receive(body, BODY_BYTES_MAX).await?.bytes().to_vec());
+    let request = Request::from_parts(head, body);
     if !call.route.waits {
         call.reserve_page().await?;
+        return Ok(handler.call(request, ()).await);
     }
-    let Ok(response) = ROUTES.clone().oneshot(Request::from_parts(head, body)).await;
-    if !call.route.waits {
-        return Ok(response);
-    }
-    // The page reconnects, and learns the reason then.
+
+    // A stream ends without an error. The page reconnects, and learns the reason then.
+    let response = handler.call(request, ()).await;
     Ok(response.map(|body| {
         let parts = body.into_data_stream().map_err(|_| Problem::panicked());
         let parts = call.guard(parts).filter_map(|part| ready(part.ok()));

@@ -5,6 +5,7 @@ use axum::extract::rejection::BytesRejection;
 use axum::extract::{FromRequestParts, RawPathParams};
 use axum::http::request::Parts;
 use bytes::Bytes;
+use percent_encoding::percent_decode_str;
 use serde::de::DeserializeOwned;
 use std::convert::Infallible;
 use std::str::FromStr;
@@ -16,14 +17,27 @@ pub const BODY_BYTES_MAX: usize = 8 << 10;
 #[derive(Debug)]
 pub struct Id<T>(pub T);
 
+/// The parameter `id` of a path, still percent-encoded. An extension of a request that a node has
+/// routed, where the launcher's requests have the parameters of axum's router.
+#[derive(Clone)]
+pub(super) struct EncodedId(pub(super) String);
+
 impl<S: Send + Sync, T: FromStr<Err: ToString>> FromRequestParts<S> for Id<T> {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
+        let parse = |id: &str| {
+            id.parse().map(Self).map_err(|error: T::Err| Problem::bad_request(error.to_string()))
+        };
+
+        if let Some(EncodedId(encoded)) = parts.extensions.get::<EncodedId>() {
+            let id = percent_decode_str(encoded).decode_utf8();
+            return parse(&id.map_err(|_| Problem::bad_request("Invalid UTF-8 in `id`"))?);
+        }
+
         let params = RawPathParams::from_request_parts(parts, state).await;
         let params = params.map_err(|error| Problem::bad_request(error.body_text()))?;
-        let id = params.iter().next().map_or("", |(_, first)| first);
-        id.parse().map(Self).map_err(|error: T::Err| Problem::bad_request(error.to_string()))
+        parse(params.iter().next().map_or("", |(_, first)| first))
     }
 }
 

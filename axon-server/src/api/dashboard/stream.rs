@@ -15,7 +15,7 @@ use axum::response::sse::Event;
 use futures_util::{StreamExt, stream};
 use std::sync::Arc;
 
-pub(super) async fn follow(
+pub(crate) async fn follow(
     Extension(monitor): Shared,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
