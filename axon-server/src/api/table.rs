@@ -53,12 +53,13 @@ fn described(description: openapi::OpenApi, rules: Rules, handler: Handler) -> R
     route
 }
 
-/// The method in gRPC, its paths below `/v3/` and `/v3beta/` in the JSON gateway, and the kind of call.
+/// Declares methods of etcd's API. A line has the method in gRPC, its paths below `/v3/` and
+/// `/v3beta/` in the JSON gateway, and the kind of call, which is a function of [`etcd::rpc`].
 macro_rules! etcd {
-    ($($method:literal $($path:literal)* => $kind:ident $module:ident :: $handler:ident: $($rule:tt),+;)*) => {
+    ($api:ident; $($method:literal $($path:literal)* => $kind:ident $module:ident :: $handler:ident: $($rule:tt),+;)*) => {
         vec![$({
             let paths = vec![concat!("/", $method).into(), $(concat!("/v3/", $path).into(), concat!("/v3beta/", $path).into()),*];
-            Route::new(&etcd::API, Method::POST, paths, rules!($($rule),+), |call, request| {
+            Route::new(&etcd::$api, Method::POST, paths, rules!($($rule),+), |call, request| {
                 etcd::rpc::$kind(call, request, etcd::$module::$handler).boxed()
             })
         }),*]
@@ -227,16 +228,19 @@ monitor! {
     POST "/api/v1/alerts/test" => handlers::test_alert: Operator, Admin, "test_alerts";
 }
 
-#[allow(clippy::too_many_lines, reason = "a table")]
 pub(super) fn etcd() -> Vec<Route> {
+    [etcd_data_routes(), etcd_watch_routes(), etcd_cluster_routes()].into_iter().flatten().collect()
+}
+
+fn etcd_data_routes() -> Vec<Route> {
     etcd! {
+        API;
         "etcdserverpb.KV/Range" "kv/range" => unary range::range: Keys, Read;
         "etcdserverpb.KV/RangeStream" => stream range_stream::range: Keys, Read;
         "etcdserverpb.KV/Put" "kv/put" => unary kv::put: Keys, Write;
         "etcdserverpb.KV/DeleteRange" "kv/deleterange" => unary kv::delete_range: Keys, Write;
         "etcdserverpb.KV/Txn" "kv/txn" => unary txn::txn: Keys, Write;
         "etcdserverpb.KV/Compact" "kv/compaction" => unary kv::compact: Operator, Admin, "compact";
-        "etcdserverpb.Watch/Watch" "watch" => stream watch::watch: Keys, Read, Waits;
 
         "etcdserverpb.Lease/LeaseGrant" "lease/grant" => unary lease::grant: User, Write;
         "etcdserverpb.Lease/LeaseRevoke" "lease/revoke" "kv/lease/revoke" => unary lease::revoke: Keys, Write;
@@ -252,7 +256,19 @@ pub(super) fn etcd() -> Vec<Route> {
         "v3electionpb.Election/Leader" "election/leader" => unary election::leader: Keys, Read;
         "v3electionpb.Election/Observe" "election/observe" => stream election::observe: Keys, Read, Waits;
         "v3electionpb.Election/Resign" "election/resign" => unary election::resign: Keys, Write;
+    }
+}
 
+fn etcd_watch_routes() -> Vec<Route> {
+    etcd! {
+        WATCH_API;
+        "etcdserverpb.Watch/Watch" "watch" => stream watch::watch: Keys, Read, Waits;
+    }
+}
+
+fn etcd_cluster_routes() -> Vec<Route> {
+    etcd! {
+        API;
         // Clients find the nodes by the list of members.
         "etcdserverpb.Cluster/MemberList" "cluster/member/list" => unary cluster::list: User, Read;
         "etcdserverpb.Cluster/MemberRemove" "cluster/member/remove"

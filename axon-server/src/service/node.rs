@@ -155,6 +155,7 @@ impl Node {
     }
 
     /// Ends streams and idle connections, and saves the dashboard's history.
+    #[cfg_attr(not(feature = "dashboard"), allow(clippy::unused_async, reason = "for the monitor"))]
     pub(crate) async fn drain(&self) {
         self.draining.send_replace(true);
         #[cfg(feature = "dashboard")]

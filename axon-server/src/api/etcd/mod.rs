@@ -36,18 +36,12 @@ use status::{Code, Status};
 
 pub(super) const API: Api = Api { has_grpc: true, refuse };
 
+/// Like [`API`], for the `Watch` service, which reports an invalid token in its own way.
+pub(super) const WATCH_API: Api = Api { refuse: watch::refuse, ..API };
+
 /// Answers a call that does not reach its handler.
 fn refuse(call: &Call, problem: Problem) -> Response<Body> {
-    let status = Status::from(problem);
-    let format = Format::of(call);
-
-    // Some clients sign in again only if the response to their watch says why, and give up after
-    // any other error than `Unavailable`.
-    if status == Status::BAD_TOKEN && call.route.label == watch::METHOD {
-        let rejection = watch::rejection(status.to_string());
-        return format.fail_after(&rejection, &Status::ACCESS_CHANGED);
-    }
-    format.fail(&status)
+    Format::of(call).fail(&problem.into())
 }
 
 /// Answers a call of a method that does not exist.

@@ -6,6 +6,7 @@
 mod feeds;
 
 use super::convert::{self, header, revision};
+use super::format::Format;
 use super::messages::{
     Event, EventType, KeyValue, WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse,
 };
@@ -13,7 +14,10 @@ use super::requests::Requests;
 use super::status::Status;
 use crate::net::Permit;
 use crate::service::Call;
+use crate::wire::problem::Problem;
 use axon_core::{Error, KeyRange, ProgressRequester, Revision, WatchChange, WatchEvent};
+use axum::body::Body;
+use axum::http::Response;
 use bytes::Bytes;
 use feeds::{Feeds, Step};
 use futures_util::stream::{self, AbortHandle};
@@ -42,8 +46,18 @@ const UNAVAILABLE_PAUSE: Duration = Duration::from_millis(500);
 /// The id in responses that belong to no watch.
 const NO_WATCH: i64 = -1;
 
-/// The path of its only method.
-pub(super) const METHOD: &str = "/etcdserverpb.Watch/Watch";
+/// Answers a call that does not reach [`watch`].
+pub(super) fn refuse(call: &Call, problem: Problem) -> Response<Body> {
+    let status = Status::from(problem);
+    let format = Format::of(call);
+
+    // Some clients sign in again only if the response to their watch says why, and give up after
+    // any other error than `Unavailable`.
+    if status == Status::BAD_TOKEN {
+        return format.fail_after(&rejection(status.to_string()), &Status::ACCESS_CHANGED);
+    }
+    format.fail(&status)
+}
 
 /// Serves a stream of watches.
 pub(crate) fn watch(
@@ -363,7 +377,7 @@ impl Session {
 }
 
 /// Returns the response to a request for a watch that is not created.
-pub(super) fn rejection(cancel_reason: String) -> WatchResponse {
+fn rejection(cancel_reason: String) -> WatchResponse {
     WatchResponse {
         watch_id: NO_WATCH,
         created: true,
