@@ -1,4 +1,4 @@
-//! All routes as a part of a host's axum router.
+//! Serves all routes inside the axum router of a host application.
 
 use crate::api;
 use crate::net::Connection;
@@ -11,15 +11,21 @@ use axum::response::{IntoResponse, Response};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-/// Returns Axon's HTTP API, `/metrics` and the dashboard for `cluster`, to be nested into a host's router with
-/// [`nest_service`](Router::nest_service).
+/// Returns Axon's HTTP API, `/metrics` and the dashboard for `cluster`, to be nested into a host's
+/// router with [`nest_service`](Router::nest_service).
 ///
-/// Clients need [`Options::token`] or the token of a user. If the host's own middleware decides who may reach the router,
-/// set [`Options::insecure`] instead. The name is that of `cluster`. Connections, their timeouts
-/// and TLS are the host's; with [`ConnectInfo`], budgets and logs know the addresses of clients.
+/// Clients need [`Options::token`] or the token of a user. If the host's own middleware decides who
+/// may reach the router, set [`Options::insecure`] instead. [`Options::name`] is replaced by the
+/// name of `cluster`.
 ///
-/// Streams end when `shutdown` completes, so that a graceful shutdown of the host can finish. Until then, or until it stops,
-/// the router keeps the replica alive. Must be called within a tokio runtime.
+/// The host manages connections, their timeouts and TLS. If it provides [`ConnectInfo`], budgets
+/// and logs know the addresses of clients.
+///
+/// Streams end when `shutdown` completes, so that a graceful shutdown of the host can finish. Until
+/// then, the router keeps the replica alive.
+///
+/// # Panics
+/// If called outside of a tokio runtime.
 pub fn router(
     cluster: &Cluster,
     mut options: Options,
@@ -30,6 +36,7 @@ pub fn router(
 
     let node = Node::new(cluster.clone(), options, api::router());
     let service = Arc::new(Service::new(node.clone(), false));
+
     tokio::spawn(async move {
         tokio::select! {
             () = node.run_until(shutdown) => {}
@@ -37,19 +44,26 @@ pub fn router(
         }
         node.drain().await;
     });
+
     Router::new().fallback(respond).with_state(service)
 }
 
 async fn respond(State(service): State<Arc<Service>>, request: Request) -> Response {
     let peer = request.extensions().get::<ConnectInfo<SocketAddr>>();
     let address = peer.map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.ip().to_canonical());
-    // To the budgets, each request is a connection.
+
+    // The host's connections are unknown here, so the budgets treat each request as one.
     let connection = Connection::new(service.node.connections.clone(), address);
-    match service.begin(request.map(Into::into), &connection) {
-        Ok(response) => tokio::select! {
-            response = response => response,
-            () = connection.closed() => Problem::overloaded("too many requests are in flight").outcome_unknown().into_response(),
-        },
-        Err(refusal) => *refusal,
+    let responding = match service.begin(request.map(Into::into), &connection) {
+        Ok(responding) => responding,
+        Err(refusal) => return *refusal,
+    };
+
+    tokio::select! {
+        response = responding => response,
+        // A budget has evicted the request, whose write may be under way.
+        () = connection.closed() => {
+            Problem::overloaded("too many requests are in flight").outcome_unknown().into_response()
+        }
     }
 }

@@ -23,7 +23,7 @@ impl Permission {
     /// Passes to `require` each permission that it takes to use another user's lease with `keys`:
     /// to write each key, or all keys if the lease has none. Stops at the first error.
     ///
-    /// Commands apply this rule at their place in the log, and keepalives on a snapshot.
+    /// Commands apply this rule at their place in the log, and keepalives on their replica.
     pub(crate) fn require_for_foreign_lease<E>(
         keys: impl Iterator<Item = Result<Bytes, E>>,
         mut require: impl FnMut(Self) -> Result<(), E>,

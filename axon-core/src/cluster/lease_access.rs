@@ -1,14 +1,15 @@
 //! Tells a server which permissions its client needs for a lease.
 //!
-//! They depend on the keys of the lease, which may be too many to return. So each permission is
-//! passed to a function of the server, which checks it.
+//! They depend on the keys of the lease, which may be too many to return. So the permissions
+//! are passed to a function of the server a page at a time, which checks them.
 
 use super::Cluster;
 use crate::access::Permission;
 use crate::error::Error;
 use crate::local::LocalSnapshot;
-use crate::store::ReadConsistency;
+use crate::store::{LEASE_LIMIT_MAX, ReadConsistency};
 use crate::types::{KeyRange, LeaseId};
+use bytes::Bytes;
 use std::sync::Arc;
 
 impl Cluster {
@@ -17,17 +18,17 @@ impl Cluster {
     ///
     /// The [owner](crate::LocalSnapshot::owns_lease) needs no permission. Any other user must be
     /// allowed to write each key of the lease, or all keys if it has none. `require` is called with
-    /// these permissions, on a thread that may block.
+    /// these permissions, each time after the replica has caught up.
     ///
     /// Cancel safe.
     ///
     /// # Errors
     /// The first error of `require`; [`Error::LeaseNotFound`]; and as [`snapshot`](Self::snapshot).
-    pub async fn authorize_lease<E: From<Error> + Send + 'static>(
+    pub async fn authorize_lease<E: From<Error>>(
         &self,
         user: &Arc<str>,
         lease: LeaseId,
-        require: impl FnMut(Permission) -> Result<(), E> + Send + 'static,
+        mut require: impl FnMut(&[Permission]) -> Result<(), E>,
     ) -> Result<(), E> {
         let is_owner_in = |snapshot: LocalSnapshot| {
             let user = user.clone();
@@ -44,43 +45,64 @@ impl Cluster {
         // Boxed, because most keepalives do not get here.
         Box::pin(async {
             let snapshot = self.snapshot(ReadConsistency::Linearizable).await?;
-            if is_owner_in(snapshot.clone()).await? {
+            if is_owner_in(snapshot).await? {
                 return Ok(());
             }
 
-            let check = move || {
-                snapshot.with_leased_keys(lease, |keys| {
-                    Permission::require_for_foreign_lease(keys, require)
-                })
+            let check = move |keys: Vec<Bytes>| -> Result<(), E> {
+                let mut needed = Vec::new();
+                Permission::require_for_foreign_lease(keys.into_iter().map(Ok), |permission| {
+                    needed.push(permission);
+                    Ok::<(), E>(())
+                })?;
+                require(&needed)
             };
-            self.scan(check).await
+            self.visit_leased_keys(lease, check).await
         })
         .await
     }
 
     /// Checks that a user may revoke `lease`, which deletes its keys. Even its owner must be
-    /// allowed to write each of them. `require` is called with these permissions, on a thread that
-    /// may block.
+    /// allowed to write each of them. `require` is called with these permissions, each time after
+    /// the replica has caught up.
     ///
     /// Cancel safe.
     ///
     /// # Errors
     /// The first error of `require`; and as [`snapshot`](Self::snapshot).
-    pub async fn authorize_revoke<E: From<Error> + Send + 'static>(
+    pub async fn authorize_revoke<E: From<Error>>(
         &self,
         lease: LeaseId,
-        mut require: impl FnMut(Permission) -> Result<(), E> + Send + 'static,
+        mut require: impl FnMut(&[Permission]) -> Result<(), E>,
     ) -> Result<(), E> {
-        let snapshot = self.snapshot(ReadConsistency::Linearizable).await?;
-
-        let check = move || {
-            snapshot.with_leased_keys(lease, |keys| {
-                for key in keys {
-                    require(Permission::Write(KeyRange::key(key?)))?;
-                }
-                Ok(())
-            })
+        let check = move |keys: Vec<Bytes>| {
+            let needed: Vec<_> = keys.iter().map(KeyRange::key).map(Permission::Write).collect();
+            require(&needed)
         };
-        self.scan(check).await
+        self.visit_leased_keys(lease, check).await
+    }
+
+    /// Calls `visit` with each page of the keys of `lease`, or with one empty page if it has none.
+    ///
+    /// A lease may have any number of keys. A single scan of them all would keep its thread from
+    /// other readers, even after the caller has gone.
+    async fn visit_leased_keys<E: From<Error>>(
+        &self,
+        lease: LeaseId,
+        mut visit: impl FnMut(Vec<Bytes>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let leases = self.store().leases();
+        let mut keys = leases.keys(lease, None, LEASE_LIMIT_MAX).await?;
+
+        loop {
+            let last = keys.last().cloned();
+            visit(keys)?;
+
+            let Some(last) = last else { return Ok(()) };
+            keys = leases.keys(lease, Some(&last), LEASE_LIMIT_MAX).await?;
+            if keys.is_empty() {
+                return Ok(());
+            }
+        }
     }
 }

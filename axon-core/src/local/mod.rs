@@ -11,7 +11,6 @@
 //! one of three thread pools, so that short reads never wait behind long ones: lookups of a few
 //! rows, the bounded steps of queries (`scan.rs`), and long scans.
 
-mod leased_keys;
 mod query;
 mod scan;
 mod snapshot;

@@ -1,4 +1,5 @@
-//! What several APIs do under the same rules: use a lease, sign in, and change users.
+//! The actions that several APIs share: signing in, and changing users, settings or a migration in
+//! the name of the caller.
 
 use super::Call;
 use crate::auth::caller::unix_seconds;
@@ -7,56 +8,15 @@ use crate::auth::passwords;
 use crate::net::Client;
 use crate::wire;
 use crate::wire::problem::{Code, Problem};
-use axon_core::access::{Author, Edit, NewToken, Permission, reason};
+use axon_core::Error;
+use axon_core::access::{Author, Edit, NewToken, reason};
 use axon_core::migration::Step;
 use axon_core::settings::Change;
-use axon_core::{Error, KeyRange, LeaseId, Txn};
-use bytes::Bytes;
-use std::sync::Arc;
 
 /// How long a user stays signed in.
 const SESSION_SECONDS: u64 = 12 * 3600;
 
 impl Call {
-    /// Checks that the caller may keep `lease` alive. Knowing the id is not enough: it is no secret.
-    pub(crate) async fn authorize_lease(self: &Arc<Self>, lease: LeaseId) -> Result<(), Problem> {
-        let Some(user) = self.caller.name() else { return Ok(()) };
-        self.cluster.authorize_lease(user, lease, self.permission_check()).await
-    }
-
-    /// Checks that the caller may write all keys of `lease`, which a revocation deletes.
-    pub(crate) async fn authorize_revoke(self: &Arc<Self>, lease: LeaseId) -> Result<(), Problem> {
-        if self.caller.name().is_none() {
-            return Ok(());
-        }
-        self.cluster.authorize_revoke(lease, self.permission_check()).await
-    }
-
-    /// Returns a function that checks one permission of the caller. It does not catch up before it
-    /// refuses, as [`authorize`](Self::authorize) does: core has just done so.
-    fn permission_check(self: &Arc<Self>) -> impl Fn(Permission) -> Result<(), Problem> + use<> {
-        let call = self.clone();
-        move |needed| call.check_permissions(&[needed]).map_err(|problem| call.refuse(problem))
-    }
-
-    /// Checks that the caller has `permission` for each of `keys`.
-    pub(crate) async fn authorize_keys(
-        &self,
-        permission: fn(KeyRange) -> Permission,
-        keys: &[Bytes],
-    ) -> Result<(), Problem> {
-        let needed: Vec<_> = keys.iter().map(|key| permission(KeyRange::key(key))).collect();
-        self.authorize(&needed).await
-    }
-
-    /// Reserves memory for the values that `txn` may return, and `more_bytes`.
-    pub(crate) async fn reserve_for(&self, txn: &Txn, more_bytes: usize) -> Result<(), Problem> {
-        match self.cluster.returned_bytes_max(txn) + more_bytes {
-            0 => Ok(()),
-            bytes => self.reserve(bytes).await,
-        }
-    }
-
     /// Changes settings and quotas in the name of the caller.
     pub(crate) async fn change_settings(&self, changes: Vec<Change>) -> Result<(), Problem> {
         let authorization = self.caller.authorization(&self.cluster, self.caller.used());
@@ -76,21 +36,26 @@ impl Call {
         self.edit_access_as(self.caller.author(), edit).await
     }
 
-    /// The message of a rejected edit is its [`reason`].
+    /// Applies `edit` in the name of `author`. If core refuses it, the message of the problem is
+    /// the [`reason`].
     async fn edit_access_as(&self, author: Author, edit: Edit) -> Result<(), Problem> {
-        self.cluster.edit_access_as(author, edit).await.map_err(|error| {
-            let Error::Refused { reason } = error else { return error.into() };
-            let code = match &*reason {
-                reason::NO_USER | reason::NO_ROLE | reason::NO_TOKEN => Code::NotFound,
-                reason::NOT_AUTHORIZED | reason::SELF_RENEWAL => Code::Forbidden,
-                reason::INVITATION_USED => Code::Conflict,
-                _ => Code::BadRequest,
-            };
-            self.refuse(Problem::new(code, reason))
-        })
+        let reason = match self.cluster.edit_access_as(author, edit).await {
+            Ok(()) => return Ok(()),
+            Err(Error::Refused { reason }) => reason,
+            Err(error) => return Err(error.into()),
+        };
+
+        let code = match &*reason {
+            reason::NO_USER | reason::NO_ROLE | reason::NO_TOKEN => Code::NotFound,
+            reason::NOT_AUTHORIZED | reason::SELF_RENEWAL => Code::Forbidden,
+            reason::INVITATION_USED => Code::Conflict,
+            _ => Code::BadRequest,
+        };
+        Err(self.refuse(Problem::new(code, reason)))
     }
 
-    /// Creates a token of `user` that is valid for `seconds`, and returns its text.
+    /// Creates a token of `user` that is valid for `seconds`, and returns its text. A token
+    /// without a `name` is a session.
     pub(crate) async fn create_token(
         &self,
         author: Author,
@@ -100,9 +65,11 @@ impl Call {
     ) -> Result<wire::access::NewToken, Problem> {
         let token = format!("axon_{}", random_digits());
         let digest = Token::digest(token.as_bytes()).expect("it is short enough");
+
         let created = unix_seconds();
         let edit = Edit::AddToken(NewToken { digest, user, name, created, seconds });
         self.edit_access_as(author, edit).await?;
+
         Ok(wire::access::NewToken { token, expires: (created + seconds) * 1000 })
     }
 
@@ -112,7 +79,7 @@ impl Call {
         user: String,
         password: String,
     ) -> Result<wire::access::NewToken, Problem> {
-        // A user who was just created on another node can sign in here.
+        // Catch up, so that a user who was just created on another node can sign in here.
         self.latest_snapshot().await?;
 
         let mut hash = self.verify_password(&user, &password).await?;
@@ -121,17 +88,19 @@ impl Call {
         }
 
         self.acts_on(&user);
-        // If there are too many connections, the next request is told.
+
+        // If there are too many connections, the client learns that from its next request.
         let _ = self.connection.admit(&Client::User((*user).into()));
 
         let author = Author::Password { name: user.clone(), hash };
         self.create_token(author, user, None, SESSION_SECONDS).await
     }
 
-    /// Returns the stored hash of the password of `user`, if that is `password`.
+    /// Returns the stored hash of the password of `user`, if `password` matches it.
     async fn verify_password(&self, user: &str, password: &str) -> Result<String, Problem> {
         let turn = self.passwords.turn(self.address, user).await?;
-        // After its wait it is the oldest stranger, and would be the next one to lose its connection.
+
+        // After the wait, this may be the oldest connection of a stranger, which is evicted first.
         self.connection.renew();
 
         let known = self.cluster.access()?.users.get(user).map(|user| user.password.clone());
@@ -142,7 +111,8 @@ impl Call {
         matched.ok_or_else(|| self.refuse_as(name, unauthorized("invalid user name or password")))
     }
 
-    /// Replaces the `imported` hash that `password` has matched. Returns the one that is stored now.
+    /// Replaces the hash that was `imported` from etcd, and that `password` has matched, by one of
+    /// Axon's own. Returns the hash that is stored now.
     async fn rehash(
         &self,
         user: &str,

@@ -1,6 +1,7 @@
-//! A request from its arrival to the head of its response.
+//! Takes a request from its arrival to the head of its response, and records it.
 
-use super::call::too_many_responses;
+use super::budgets::too_many_responses;
+use super::call::{Arrival, CallState};
 use super::metrics::GrpcCall;
 use super::request_id::{REQUEST_ID, RequestIds, chosen_id};
 use super::{Access, Call, Class, Node};
@@ -13,26 +14,29 @@ use axon_core::wire::CLUSTER_ID;
 use axon_core::{ClusterId, Trace};
 use axum::body::{Body, HttpBody};
 use axum::http::header::{CONNECTION, CONTENT_TYPE, ORIGIN};
-use axum::http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Version};
+use axum::http::{
+    HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Version,
+};
 use futures_util::FutureExt;
 use http_body_util::BodyExt;
 use std::any::Any;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 const SERVED_BY: HeaderName = HeaderName::from_static("x-axon-served-by");
-/// With `no`, nginx forwards each part of a response at once, instead of filling its buffer first.
+/// With the value `no`, nginx forwards each part of a response at once, instead of buffering it.
 const BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 /// The most headers of a request: hyper's limit for HTTP/1.1.
 const HEADERS_MAX: usize = 100;
-/// What a header takes besides its name and its value.
+/// The memory that a header takes besides its name and its value.
 const HEADER_BYTES: usize = 128;
-/// The status of a request whose client has gone before it was answered, as nginx writes it.
+/// The status that is recorded if the client goes away before the response, as in nginx.
 const CANCELLED: u16 = 499;
 
-/// An extension of a response that reports an error with the status 200, as gRPC does: the status that it stands for.
+/// An extension of a response that reports an error with the HTTP status 200, as gRPC does. Holds
+/// the status that metrics and logs record instead.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Failed(pub(crate) StatusCode);
 
@@ -45,74 +49,97 @@ pub(crate) struct Service {
 }
 
 impl Service {
-    /// `local`: whether only this machine can connect.
-    pub(crate) fn new(node: Arc<Node>, local: bool) -> Self {
+    /// Creates the service of `node`. `is_loopback` says whether only this machine can connect.
+    pub(crate) fn new(node: Arc<Node>, is_loopback: bool) -> Self {
         let options = &node.options;
-        let hosts = Hosts::of_node(options.token.is_some(), local, options.public_hosts.clone());
+        let has_token = options.token.is_some();
+        let hosts = Hosts::of_node(has_token, is_loopback, options.public_hosts.clone());
         let served_by = HeaderValue::from_str(&options.name)
             .unwrap_or_else(|_| HeaderValue::from_static("unnamed"));
+
         Self { node, hosts, served_by, ids: RequestIds::new() }
     }
 
-    /// Admits `request` and returns what answers it, or refuses it. Does not wait, so that requests beyond the budgets
-    /// never pile up.
+    /// Admits `request` and returns the future of its response, or returns the response that
+    /// refuses it.
+    ///
+    /// Never waits, so that requests beyond the budgets cannot pile up.
     pub(crate) fn begin(
         &self,
         request: Request<RequestBody>,
         connection: &Connection,
     ) -> Result<impl Future<Output = Response<Body>> + use<>, Box<Response<Body>>> {
         tracing::trace!(target: "axon_steps", "request received");
-        let (node, headers) = (&self.node, request.headers());
-        let route = node.router.find(request.method(), request.uri().path());
-        let media_type = headers.get(CONTENT_TYPE).map_or(&[][..], HeaderValue::as_bytes);
-        let is_grpc = route.api.has_grpc && media_type.starts_with(b"application/grpc");
-        // gRPC clients name hosts that only they know. A browser sends `Origin` with every POST.
-        let is_browser =
-            !is_grpc || request.version() != Version::HTTP_2 || headers.contains_key(ORIGIN);
-        let checked = if is_browser { self.hosts.check(&request) } else { Ok(()) };
-        let caller = node.authenticator.identify(&request).unwrap_or(Caller::Stranger);
-        let address = node.authenticator.address(headers, connection.address());
-        let is_encrypted = request.extensions().get::<Encrypted>().is_some();
-        let call = Call::new(
-            node.clone(),
-            route,
-            caller,
-            address,
-            is_grpc,
-            is_encrypted,
-            connection.clone(),
-        );
-        if route.audit.is_some() {
-            call.acts_on(route.parameters(request.uri().path()).collect::<Vec<_>>().join("/"));
-        }
-        let trace = chosen_id(headers);
+        let call = self.new_call(&request, connection);
+
+        // Only requests that may come from a browser have their host checked, because gRPC clients
+        // name hosts that only they know. A browser sends `Origin` with every POST.
+        let is_native_grpc = call.is_grpc && request.version() == Version::HTTP_2;
+        let may_be_browser = !is_native_grpc || request.headers().contains_key(ORIGIN);
+
+        let trace = chosen_id(request.headers());
         let id = match trace {
-            Some(_) => headers.get(REQUEST_ID).cloned(),
-            None => is_browser.then(|| self.ids.generate()),
+            Some(_) => request.headers().get(REQUEST_ID).cloned(),
+            None if may_be_browser => Some(self.ids.generate()),
+            None => None,
         };
-        node.metrics.running.inc();
+
+        // From here on the request is recorded, even if it is refused.
+        self.node.metrics.running.inc();
         let exchange = Exchange {
             grpc: GrpcCall::start(&call),
             call: Arc::new(call),
             method: request.method().clone(),
             begun: Instant::now(),
             id,
-            served_by: is_browser.then(|| self.served_by.clone()),
+            served_by: may_be_browser.then(|| self.served_by.clone()),
             answered: None,
         };
+
         let call = &exchange.call;
-        let checked = checked.map_err(|problem| call.refuse(problem));
-        match checked.and_then(|()| call.admit(head_bytes(&request)?)) {
-            Ok(()) => {
-                request.body().charge_unread(|| call.body_permit());
-                Ok(exchange.run(request, trace))
-            }
-            Err(problem) => {
-                let refusal = (route.api.refuse)(call, problem);
-                Err(Box::new(exchange.finish(refusal)))
-            }
+        let host_checked = if may_be_browser { self.hosts.check(&request) } else { Ok(()) };
+        let admitted = match host_checked {
+            Ok(()) => admit(call, &request),
+            Err(problem) => Err(call.refuse(problem)),
+        };
+        if let Err(problem) = admitted {
+            let refusal = exchange.refusal(problem);
+            return Err(Box::new(exchange.finish(refusal)));
         }
+
+        request.body().charge_unread(|| call.body_permit());
+        Ok(exchange.run(request, trace))
     }
+
+    /// Finds the route of `request`, and identifies its caller.
+    fn new_call(&self, request: &Request<RequestBody>, connection: &Connection) -> Call {
+        let node = &self.node;
+        let headers = request.headers();
+        let path = request.uri().path();
+
+        let route = node.router.find(request.method(), path);
+        let media_type = headers.get(CONTENT_TYPE).map_or(&[][..], HeaderValue::as_bytes);
+
+        // A stranger gets a second chance in `identify_again`, which reports the error.
+        let caller = node.authenticator.identify(request).unwrap_or(Caller::Stranger);
+        let arrival = Arrival {
+            address: node.authenticator.address(headers, connection.address()),
+            is_grpc: route.api.has_grpc && media_type.starts_with(b"application/grpc"),
+            is_encrypted: request.extensions().get::<Encrypted>().is_some(),
+            connection: connection.clone(),
+        };
+        let call = Call::new(node.clone(), route, caller, arrival);
+
+        if route.audit.is_some() {
+            call.acts_on(route.parameters(path).collect::<Vec<_>>().join("/"));
+        }
+        call
+    }
+}
+
+/// Charges `request` to the budgets of `call`.
+fn admit(call: &Call, request: &Request<RequestBody>) -> Result<(), Problem> {
+    call.admit(head_bytes(request)?)
 }
 
 /// Returns the memory that the head of `request` takes.
@@ -122,6 +149,7 @@ fn head_bytes<B>(request: &Request<B>) -> Result<usize, Problem> {
         let problem = Problem::new(Code::HeadersTooLarge, "the request has too many headers");
         return Err(problem.detail("limit", HEADERS_MAX));
     }
+
     let target = request.uri().path_and_query().map_or(0, |target| target.as_str().len());
     let host = request.uri().authority().map_or(0, |host| host.as_str().len());
     let sizes =
@@ -129,47 +157,73 @@ fn head_bytes<B>(request: &Request<B>) -> Result<usize, Problem> {
     Ok(target + host + sizes.sum::<usize>())
 }
 
-/// A request that is not answered yet. It is recorded when this is dropped, so also if its client has gone.
+/// A request that is not answered yet.
+///
+/// It is recorded when this is dropped, so also if the client goes away first.
 struct Exchange {
     call: Arc<Call>,
     grpc: Option<GrpcCall>,
     method: Method,
     begun: Instant,
-    /// A response to gRPC only returns the id that its client chose.
+    /// The request id. A gRPC call has one only if its client chose it.
     id: Option<HeaderValue>,
-    /// `None` for gRPC: no browser reads its response, which names its member.
+    /// `None` for gRPC, whose messages name the member, and whose responses no browser reads.
     served_by: Option<HeaderValue>,
-    /// The status of the response, and its size as far as it is known.
-    answered: Option<(StatusCode, u64)>,
+    /// `None` until the head of the response is ready.
+    answered: Option<Answered>,
+}
+
+/// What is recorded about a response.
+#[derive(Clone, Copy)]
+struct Answered {
+    status: StatusCode,
+    /// The size of the body, as far as it is known in advance: 0 for a stream.
+    sent_bytes: u64,
+}
+
+impl Answered {
+    fn cancelled() -> Self {
+        let status = StatusCode::from_u16(CANCELLED).expect("it has three digits");
+        Self { status, sent_bytes: 0 }
+    }
 }
 
 impl Exchange {
+    /// Serves `request`, and turns an error or a panic into a response.
     async fn run(mut self, request: Request<RequestBody>, trace: Option<Trace>) -> Response<Body> {
         let served = {
             let serving = pin!(self.serve(request));
             let serving = AssertUnwindSafe(serving).catch_unwind();
-            // Only an id that the client chose is sent to other nodes: nobody searches their logs for a generated
-            // one.
+
+            // Only an id that the client chose is sent to other nodes: nobody searches their logs
+            // for a generated one.
             match trace {
                 Some(trace) => trace.scope(serving).await,
                 None => serving.await,
             }
         };
-        let served = served.unwrap_or_else(|panic| {
-            let message = panic_message(panic.as_ref());
-            tracing::error!(request_id = self.id(), message, "a request panicked");
-            Err(Problem::panicked())
-        });
-        let response =
-            served.unwrap_or_else(|problem| (self.call.route.api.refuse)(&self.call, problem));
+
+        let response = match served {
+            Ok(Ok(response)) => response,
+            Ok(Err(problem)) => self.refusal(problem),
+            Err(panic) => {
+                let message = panic_message(panic.as_ref());
+                tracing::error!(request_id = self.id(), message, "a request panicked");
+                self.refusal(Problem::panicked())
+            }
+        };
         self.finish(response)
     }
 
+    /// Authorizes `request`, runs its handler, and checks that the response may be sent.
     async fn serve(&mut self, request: Request<RequestBody>) -> Result<Response<Body>, Problem> {
         let route = self.call.route;
+
+        // This comes first: the token of a client of another cluster would be unknown here.
         if let Some(expected) = request.headers().get(CLUSTER_ID) {
             check_cluster(&self.call, expected)?;
         }
+
         if route.access != Access::Public {
             if self.call.caller.is_stranger() {
                 self.call = Box::pin(identify_again(&self.call, &request)).await?;
@@ -178,56 +232,53 @@ impl Exchange {
             }
             self.call.authorize(&route.access.needed()).await?;
         }
+
         let call = &self.call;
         let response = (route.handler)(call.clone(), request).await;
-        let bytes = response.body().size_hint().lower() as usize;
+
+        // The replica may have applied a revocation together with the data that was read.
         if route.class == Class::Read && route.access != Access::Public {
-            // This replica may have learned of the end of a permission only together with the data.
             call.recheck()?;
         }
-        if let Some(reserved) = &mut call.notes().reserved {
+
+        let bytes = response.body().size_hint().lower() as usize;
+        if let Some(reserved) = &mut call.state().reserved {
             reserved.force(bytes);
             return Ok(response);
         }
+        // Only a read can still be refused. The result of a write must reach its client.
         if route.class == Class::Read && !call.try_reserve(bytes) {
             return Err(too_many_responses());
         }
         Ok(response)
     }
 
+    /// Encodes `problem` in the format of the route's API.
+    fn refusal(&self, problem: Problem) -> Response<Body> {
+        (self.call.route.api.refuse)(&self.call, problem)
+    }
+
     /// Adds the common headers, and makes the body subject to the budgets.
     fn finish(mut self, mut response: Response<Body>) -> Response<Body> {
-        let call = self.call.clone();
-        let failed = response.extensions().get::<Failed>();
-        let bytes = response.body().size_hint().lower();
-        self.answered = Some((failed.map_or(response.status(), |failed| failed.0), bytes));
-        let headers = response.headers_mut();
-        headers.extend(self.id.clone().map(|id| (REQUEST_ID, id)));
-        if let Some(name) = self.served_by.take() {
-            headers.insert(SERVED_BY, name);
-            add_security_headers(headers);
-            if call.route.waits {
-                headers.insert(BUFFERING, HeaderValue::from_static("no"));
-            }
-        }
-        if !call.caller.is_stranger() && !call.connection.is_admitted() {
-            // Otherwise its client would keep it, and be rejected even when there is room again.
-            headers.insert(CONNECTION, HeaderValue::from_static("close"));
-        }
+        let status = match response.extensions().get::<Failed>() {
+            Some(Failed(status)) => *status,
+            None => response.status(),
+        };
+        let sent_bytes = response.body().size_hint().lower();
+        self.answered = Some(Answered { status, sent_bytes });
+
+        self.add_headers(response.headers_mut());
         tracing::trace!(target: "axon_steps", "response ready");
-        let is_stream = bytes == 0 && !call.notes().has_calls;
+
+        let call = self.call.clone();
+        let is_stream = sent_bytes == 0 && !call.state().is_batch;
         let charge = move |data: bytes::Bytes| {
             if is_stream {
-                // A download ends with its permission. Other streams say why: see `Call::guard`.
-                if !call.route.waits && call.recheck().is_err() {
-                    return Err(axum::Error::new("the client's permission was revoked"));
-                }
-                call.record_download(data.len()).map_err(axum::Error::new)?;
-                let load = Load { sent_bytes: data.len() as u64, ..Load::default() };
-                call.usage.add(&call, call.notes().prefix.as_deref(), load);
+                record_streamed(&call, data.len())?;
             }
-            Ok(call.charge(data))
+            Ok::<_, axum::Error>(call.charge(data))
         };
+
         let Some(mut grpc) = self.grpc.take() else {
             return response.map(|body| Body::new(map_data(body, charge)));
         };
@@ -239,59 +290,76 @@ impl Exchange {
         response.map(|body| Body::new(map_data(body, charge).map_frame(observe)))
     }
 
+    fn add_headers(&mut self, headers: &mut HeaderMap) {
+        let call = &self.call;
+        if let Some(id) = &self.id {
+            headers.insert(REQUEST_ID, id.clone());
+        }
+
+        if let Some(name) = self.served_by.take() {
+            headers.insert(SERVED_BY, name);
+            add_security_headers(headers);
+            if call.route.waits {
+                headers.insert(BUFFERING, HeaderValue::from_static("no"));
+            }
+        }
+
+        // Otherwise the client would keep a connection beyond the limit, and be rejected even when
+        // there is room again.
+        if !call.caller.is_stranger() && !call.connection.is_admitted() {
+            headers.insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+    }
+
     fn id(&self) -> Option<&str> {
         self.id.as_ref().and_then(|id| id.to_str().ok())
     }
-}
 
-impl Drop for Exchange {
-    fn drop(&mut self) {
-        let (call, elapsed) = (&self.call, self.begun.elapsed());
-        let cancelled = || (StatusCode::from_u16(CANCELLED).expect("it has three digits"), 0);
-        let (status, sent_bytes) = self.answered.unwrap_or_else(cancelled);
-        call.metrics.running.dec();
-        call.metrics.observe(call.route, &self.method, status, elapsed);
-
-        let (mut notes, status) = (call.notes(), status.as_u16());
-        notes.is_recorded = true;
-        let received_bytes = notes.received_bytes;
-        if !notes.has_calls {
-            let load = Load::of_request(status, received_bytes, sent_bytes);
-            call.usage.add(call, notes.prefix.as_deref(), load);
+    /// Writes the request to the audit log, unless it is there as refused already.
+    fn audit(&self, state: &CallState, status: u16) {
+        let call = &self.call;
+        if state.is_refused {
+            return;
         }
 
         // Only the state machine refuses a write without `Call::refuse`.
-        let is_denied = matches!(status, 401 | 403) && call.route.class == Class::Write;
-        if is_denied && !notes.is_refused {
-            call.audit
-                .refused(call.entry(), "the write was not authorized at its place in the log");
+        if matches!(status, 401 | 403) && call.route.class == Class::Write {
+            let reason = "the write was not authorized at its place in the log";
+            call.audit.refused(call.audit_entry(), reason);
         }
 
-        // What a stranger did not achieve is a refusal, or nothing.
-        let counts = !notes.is_refused && (status < 400 || !call.caller.is_stranger());
-        if let Some(action) = call.route.audit.filter(|_| counts) {
-            call.audit.record(call.entry(), action, &notes.object, status);
+        // Anybody could fill the log with the failed requests of strangers.
+        let is_failed_stranger = status >= 400 && call.caller.is_stranger();
+        if let Some(action) = call.route.audit
+            && !is_failed_stranger
+        {
+            call.audit.record(call.audit_entry(), action, &state.object, status);
         }
-        let is_slow = elapsed >= call.options.slow_request && !call.route.waits;
-        let omitted = is_slow.then(|| call.slow.admit(call.caller.name().cloned())).flatten();
+    }
+
+    /// Writes the request to the log of slow requests and to the access log, where these apply.
+    fn log(&self, state: &CallState, answered: Answered, elapsed: Duration) {
+        let call = &self.call;
         macro_rules! log {
             ($level:ident, $target:literal, $($more:tt)*) => {
                 tracing::$level!(
                     target: $target,
-                    user = call.entry().user,
+                    user = call.user(),
                     address = %call.address,
                     route = call.route.name,
-                    prefix = notes.prefix.as_ref().map(|it| it.escape_ascii().to_string()),
-                    status,
+                    prefix = state.prefix.as_ref().map(|prefix| prefix.escape_ascii().to_string()),
+                    status = answered.status.as_u16(),
                     millis = elapsed.as_millis() as u64,
-                    received_bytes,
-                    sent_bytes,
+                    received_bytes = state.received_bytes,
+                    sent_bytes = answered.sent_bytes,
                     request_id = self.id(),
                     $($more)*
                 )
             };
         }
-        if let Some(omitted) = omitted {
+
+        let is_slow = elapsed >= call.options.slow_request && !call.route.waits;
+        if is_slow && let Some(omitted) = call.slow_log.admit(call.caller.name().cloned()) {
             log!(warn, "axon_slow", omitted, "slow request");
         }
         if call.options.access_log {
@@ -300,43 +368,74 @@ impl Drop for Exchange {
     }
 }
 
-/// Rejects a request for another cluster. That comes first: its token would be unknown here as well.
+impl Drop for Exchange {
+    fn drop(&mut self) {
+        let call = &self.call;
+        let elapsed = self.begun.elapsed();
+        let answered = self.answered.unwrap_or_else(Answered::cancelled);
+        let status = answered.status.as_u16();
+
+        call.metrics.running.dec();
+        call.metrics.observe(call.route, &self.method, answered.status, elapsed);
+
+        let mut state = call.state();
+        state.is_recorded = true;
+        if !state.is_batch {
+            let load = Load::of_request(status, state.received_bytes, answered.sent_bytes);
+            call.usage.add(call, state.prefix.as_deref(), load);
+        }
+
+        self.audit(&state, status);
+        self.log(&state, answered, elapsed);
+    }
+}
+
+/// Counts `bytes` of a streamed response before they are sent. An error breaks the response off.
+fn record_streamed(call: &Call, bytes: usize) -> Result<(), axum::Error> {
+    // A download ends with its permission. Streams that wait report the reason themselves: see
+    // `Call::guard`.
+    if !call.route.waits && call.recheck().is_err() {
+        return Err(axum::Error::new("the client's permission was revoked"));
+    }
+    call.record_download(bytes).map_err(axum::Error::new)?;
+
+    let load = Load { sent_bytes: bytes as u64, ..Load::default() };
+    call.usage.add(call, call.state().prefix.as_deref(), load);
+    Ok(())
+}
+
+/// Rejects a request that is meant for another cluster.
 fn check_cluster(call: &Call, expected: &HeaderValue) -> Result<(), Problem> {
     let expected = expected.to_str().unwrap_or_default().parse::<ClusterId>();
     let expected = expected.map_err(Problem::bad_request)?;
+
+    // The cached id is much cheaper than the status, but may be from before the replica joined.
     if call.origin().cluster_id == expected || call.cluster.status()?.cluster_id == expected {
         return Ok(());
     }
-    Err(Problem::new(
-        Code::OtherCluster,
-        format!("this node is not a member of cluster {expected}"),
-    ))
+
+    let error = format!("this node is not a member of cluster {expected}");
+    Err(Problem::new(Code::OtherCluster, error))
 }
 
-/// Identifies a stranger once more, after the replica has caught up: its token may be new, or the replica may be.
+/// Identifies a stranger once more, after the replica has caught up: the token may be new, or the
+/// replica may have just started. Returns the call that replaces `call`.
 async fn identify_again(call: &Call, request: &Request<RequestBody>) -> Result<Arc<Call>, Problem> {
-    let caller = match call.authenticator.identify(request) {
-        Err(problem) if problem.message() == MISSING => Err(problem),
-        _ => {
-            let caught_up = call.latest_snapshot().await;
-            let caller = call.authenticator.identify(request);
-            caller.and_then(|caller| Ok(caught_up.map(|_| caller)?))
-        }
-    };
-    let caller = caller.map_err(|problem| call.refuse(problem))?;
-    let Call { node, route, address, is_grpc, is_encrypted, connection, .. } = call;
-    let known = Call::new(
-        node.clone(),
-        route,
-        caller,
-        *address,
-        *is_grpc,
-        *is_encrypted,
-        connection.clone(),
-    );
-    known.acts_on(std::mem::take(&mut call.notes().object));
-    known.admit(head_bytes(request)?)?;
-    Ok(Arc::new(known))
+    // Catching up does not help a request without any credentials.
+    if let Err(problem) = call.authenticator.identify(request)
+        && problem.message() == MISSING
+    {
+        return Err(call.refuse(problem));
+    }
+
+    // Invalid credentials are reported even if the replica could not catch up.
+    let caught_up = call.latest_snapshot().await;
+    let caller = call.authenticator.identify(request).map_err(|problem| call.refuse(problem))?;
+    caught_up.map_err(|error| call.refuse(error.into()))?;
+
+    let identified = call.with_caller(caller);
+    admit(&identified, request)?;
+    Ok(Arc::new(identified))
 }
 
 fn panic_message(panic: &(dyn Any + Send)) -> &str {

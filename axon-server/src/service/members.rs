@@ -1,4 +1,7 @@
-//! What a node asks the servers of other members, through the connections between their replicas.
+//! Asks the servers of other members for their status, usage and reports.
+//!
+//! The questions travel over the connections between the replicas, not over HTTP: peers are
+//! already authenticated, and an embedded replica has no known URL.
 
 use super::Node;
 use crate::wire;
@@ -15,7 +18,7 @@ use std::sync::{Arc, Weak};
 pub(crate) enum Question {
     Status,
     Members,
-    /// With the prefixes that `user` may read; with all for a client that may do everything.
+    /// The usage, with only the prefixes that `user` may read. `None` sees all of them.
     Usage {
         user: Option<Arc<str>>,
     },
@@ -24,7 +27,7 @@ pub(crate) enum Question {
 }
 
 impl Node {
-    /// Returns the answer of the member `name`; by default, of this node.
+    /// Returns the answer of the member `name`, or of this node if `name` is `None`.
     pub(crate) async fn ask(
         &self,
         name: Option<&str>,
@@ -33,14 +36,17 @@ impl Node {
         let Some(name) = name.filter(|name| *name != self.cluster.config().name) else {
             return Ok(self.answer(question)?);
         };
+
         validate_name(name)
             .map_err(|_| Problem::bad_request("`node` must be the name of a member"))?;
-        let member = self.cluster.members()?.into_iter().rfind(|it| it.member.name == name);
+        let member = self.cluster.members()?.into_iter().rfind(|status| status.member.name == name);
         let member = member.ok_or_else(|| Error::UnknownMember { member: name.into() })?;
+
         // Otherwise each request would wait for its deadline.
         if !member.alive {
             return Err(Error::NotReady { reason: format!("{name} is unreachable") }.into());
         }
+
         Ok(self.cluster.ask_host(member.id, wire::encode(&question)).await?)
     }
 
@@ -56,11 +62,12 @@ impl Node {
             }
             Question::Usage { user } => {
                 let access = cluster.access()?;
-                // A prefix is a part of a key, or all of it.
-                wire::encode(&self.usage.report(|prefix| {
+                let is_visible = |prefix: &[u8]| {
+                    // A prefix reveals a part of a key, or all of it.
                     let needed = Permission::Read(KeyRange::key(prefix));
                     user.as_ref().is_none_or(|user| access.allows(user, &needed))
-                }))
+                };
+                wire::encode(&self.usage.report(is_visible))
             }
             #[cfg(feature = "dashboard")]
             Question::Report(query) => {

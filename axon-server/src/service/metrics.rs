@@ -1,10 +1,11 @@
 //! The metrics of a node, in Prometheus' text format.
 //!
-//! A series of requests appears with its first request. Times are in seconds and sizes in bytes, as Prometheus
-//! recommends.
+//! A series of requests appears with its first request. Times are in seconds and sizes in bytes, as
+//! Prometheus recommends.
 //!
-//! To count something in the server, add a field to [`Metrics`] and update it through `call.metrics`. To report a
-//! current value, add a line to [`families`]. The library's measurements appear without any change here.
+//! To count something in the server, add a field to [`Metrics`] and update it through
+//! `call.metrics`. To report a current value, add a line to [`families`]. The library's
+//! measurements appear without any change here.
 
 mod etcd;
 
@@ -42,11 +43,18 @@ pub(crate) static DROPPED_LOG_LINES: AtomicU64 = AtomicU64::new(0);
 pub(crate) struct Metrics {
     registry: Registry,
     durations: HistogramVec,
-    /// The requests for keys, as [`Counters`] has them: reads, writes and errors.
-    of_keys: [Mutex<status::Histogram>; 3],
+    key_requests: KeyRequests,
     grpc: etcd::Grpc,
     pub(super) running: IntGauge,
     pub(super) connections_refused: IntCounter,
+}
+
+/// The latencies of the requests for keys in microseconds, as [`Counters`] groups them.
+#[derive(Default)]
+struct KeyRequests {
+    reads: Mutex<status::Histogram>,
+    writes: Mutex<status::Histogram>,
+    errors: Mutex<status::Histogram>,
 }
 
 /// Adds `metric` to `registry`, and returns it.
@@ -64,11 +72,13 @@ impl Metrics {
         let registry = Registry::new();
         let counter = |name: &str, help: &str| register(&registry, IntCounter::new(name, help));
         let gauge = |name: &str, help: &str| register(&registry, IntGauge::new(name, help));
+
         let help = "Latency from request head to response head.";
         let latency =
             HistogramOpts::new("axon_http_request_duration_seconds", help).buckets(BOUNDS.into());
+
         Self {
-            of_keys: Default::default(),
+            key_requests: KeyRequests::default(),
             durations: register(
                 &registry,
                 HistogramVec::new(latency, &["method", "route", "status"]),
@@ -93,37 +103,38 @@ impl Metrics {
     ) {
         // A client can make up any number of methods.
         let is_known = *method == route.method || method == Method::HEAD;
-        let labels =
-            [if is_known { method.as_str() } else { "other" }, &route.label, status.as_str()];
+        let method = if is_known { method.as_str() } else { "other" };
+        let labels = [method, &route.label, status.as_str()];
         self.durations.with_label_values(&labels).observe(elapsed.as_secs_f64());
-        // A client that cannot open a session or get a lease does not send its write.
+
+        // A client that cannot open a session or get a lease does not send its write, so these
+        // failures count as well.
         let is_failed_write = route.class == Class::Write && status.is_server_error();
-        if !route.waits
-            && (is_failed_write || matches!(route.access, Access::Keys | Access::ReadAll))
-        {
+        let is_for_keys = matches!(route.access, Access::Keys | Access::ReadAll);
+        if !route.waits && (is_for_keys || is_failed_write) {
             self.observe_keys(route.class, status, elapsed);
         }
     }
 
     /// Counts a request for keys, or a call of a batch, in the [`Counters`].
     pub(super) fn observe_keys(&self, class: Class, status: StatusCode, elapsed: Duration) {
-        let [reads, writes, errors] = &self.of_keys;
-        let of_keys = match class {
+        let KeyRequests { reads, writes, errors } = &self.key_requests;
+        let latencies = match class {
             Class::Read | Class::Write if status.is_server_error() => errors,
             Class::Read => reads,
             Class::Write if status.is_success() => writes,
             _ => return,
         };
-        of_keys.lock().record(elapsed.as_micros() as u64);
+        latencies.lock().record(elapsed.as_micros() as u64);
     }
 
-    /// Counts bytes of the body of a request.
-    pub(super) fn count_received(&self, is_grpc: bool, bytes: usize) {
-        if is_grpc {
-            self.grpc.received_bytes.inc_by(bytes as u64);
-        }
+    /// Counts bytes of the body of a gRPC call.
+    pub(super) fn count_grpc_received(&self, bytes: usize) {
+        self.grpc.received_bytes.inc_by(bytes as u64);
     }
 
+    /// Returns the registered metrics, and a counter of requests that is derived from their
+    /// latencies.
     fn collect(&self) -> Vec<MetricFamily> {
         let durations = self.durations.collect();
         let counts = durations.iter().flat_map(MetricFamily::get_metric).map(|series| {
@@ -131,21 +142,22 @@ impl Metrics {
             count.set_counter(counter(series.get_histogram().get_sample_count() as f64));
             count
         });
+
         let mut total = family(
             "axon_http_requests_total",
             "Requests completed; status 499 if the client cancelled.",
             MetricType::COUNTER,
         );
         total.set_metric(counts.collect());
+
         [vec![total], self.registry.gather()].concat()
     }
 }
 
-/// Returns the requests for keys in a few numbers. Those of a process that embeds the server are
-/// among them.
+/// Sums up the requests for keys, including the calls of a process that embeds the server.
 pub(crate) fn counters(node: &Node) -> Counters {
     let replica = node.cluster.metrics();
-    let [reads, writes, errors] = &node.metrics.of_keys;
+    let KeyRequests { reads, writes, errors } = &node.metrics.key_requests;
 
     let sum = |served: &Mutex<status::Histogram>, own: &status::Histogram| {
         let mut latencies = Latencies::of_micros(served.lock().counts());
@@ -169,28 +181,39 @@ pub(crate) fn page(node: &Node) -> String {
 
 /// Returns all metrics that have a value.
 fn families(node: &Node) -> Vec<MetricFamily> {
-    let mut page = Page(Vec::new());
+    let mut page = Page::default();
+
     let ready = f64::from(node.readiness().is_ok());
     page.gauge("axon_ready", "1 if linearizable reads can be served.", ready);
-    node.cluster.metrics().measurements().into_iter().for_each(|measurement| page.add(measurement));
-    page.0.extend(node.metrics.collect());
-    page.clients(node);
-    page.add(Measurement {
-        name: "axon_logging_dropped_lines_total",
-        help: "Log lines dropped because standard error was closed, or was not read.",
-        labels: Vec::new(),
-        value: MeasuredValue::Counter(DROPPED_LOG_LINES.load(Ordering::Relaxed) as f64),
-    });
+    for measurement in node.cluster.metrics().measurements() {
+        page.add(measurement);
+    }
+
+    page.families.extend(node.metrics.collect());
+    page.budgets(node);
+    page.tls(node);
+    page.counter(
+        "axon_logging_dropped_lines_total",
+        "Log lines dropped because standard error was closed, or was not read.",
+        DROPPED_LOG_LINES.load(Ordering::Relaxed) as f64,
+    );
     page.process();
+
+    // Last, because most of these are copies of the above.
     page.etcd(node);
-    page.0.retain(|family| !family.get_metric().is_empty());
-    page.0
+
+    page.families.retain(|family| !family.get_metric().is_empty());
+    page.families
 }
 
-struct Page(Vec<MetricFamily>);
+/// The metrics that one scrape returns.
+#[derive(Default)]
+struct Page {
+    families: Vec<MetricFamily>,
+}
 
 impl Page {
-    /// Adds a series. Those of one metric must follow each other.
+    /// Adds a series. The series of one metric must be added one after another.
     fn add(&mut self, Measurement { name, help, labels, value }: Measurement) {
         let labels = labels.into_iter().map(|(name, value)| {
             let mut label = LabelPair::default();
@@ -199,6 +222,7 @@ impl Page {
             label
         });
         let mut metric = Metric::from_label(labels.collect());
+
         let kind = match value {
             MeasuredValue::Counter(value) => {
                 metric.set_counter(counter(value));
@@ -215,27 +239,31 @@ impl Page {
                 MetricType::HISTOGRAM
             }
         };
-        if self.0.last().is_none_or(|last| last.name() != name) {
-            self.0.push(family(name, help, kind));
+
+        if self.families.last().is_none_or(|last| last.name() != name) {
+            self.families.push(family(name, help, kind));
         }
-        self.0.last_mut().expect("there is one now").mut_metric().push(metric);
+        self.families.last_mut().expect("there is one now").mut_metric().push(metric);
     }
 
     fn gauge(&mut self, name: &'static str, help: &'static str, value: f64) {
-        self.add(Measurement {
-            name,
-            help,
-            labels: Vec::new(),
-            value: MeasuredValue::Gauge(value),
-        });
+        let value = MeasuredValue::Gauge(value);
+        self.add(Measurement { name, help, labels: Vec::new(), value });
     }
 
-    /// Adds the budgets, and what concerns TLS.
-    fn clients(&mut self, node: &Node) {
+    fn counter(&mut self, name: &'static str, help: &'static str, value: f64) {
+        let value = MeasuredValue::Counter(value);
+        self.add(Measurement { name, help, labels: Vec::new(), value });
+    }
+
+    /// Adds the budgets of connections and memory.
+    fn budgets(&mut self, node: &Node) {
         type Figure = fn(&Budget) -> MeasuredValue;
-        let (memory, connections) = (&node.memory, &node.connections);
+        let Node { memory, connections, .. } = node;
+
         let open = connections.admitted.statistics().0 + connections.strangers.statistics().0;
         self.gauge("axon_http_connections", "Open client connections.", open as f64);
+
         let budgets = [
             ("connections", &connections.admitted),
             ("stranger_connections", &connections.strangers),
@@ -260,46 +288,56 @@ impl Page {
                 |budget| MeasuredValue::Counter(budget.statistics().1 as f64),
             ),
         ];
+
         for (name, help, figure) in figures {
             for (label, budget) in budgets {
                 let labels = vec![("budget", label.into())];
                 self.add(Measurement { name, help, labels, value: figure(budget) });
             }
         }
+    }
+
+    /// Adds the failed handshakes and the expiry of the certificate, if the node uses TLS.
+    fn tls(&mut self, node: &Node) {
         let Some(tls) = &node.options.tls else { return };
+
         for (reason, count) in tls.failures() {
-            let (name, help) =
-                ("axon_tls_handshake_failures_total", "Failed TLS handshakes with clients.");
-            let (labels, value) =
-                (vec![("reason", reason.into())], MeasuredValue::Counter(count as f64));
-            self.add(Measurement { name, help, labels, value });
+            self.add(Measurement {
+                name: "axon_tls_handshake_failures_total",
+                help: "Failed TLS handshakes with clients.",
+                labels: vec![("reason", reason.into())],
+                value: MeasuredValue::Counter(count as f64),
+            });
         }
+
         if let Some(expires) = tls.expires() {
             let help = "Expiry of the API's certificate, as a Unix timestamp.";
             self.gauge("axon_tls_certificate_expiry_seconds", help, expires as f64);
         }
     }
 
-    /// Adds metrics of this process from `/proc`. Other systems than Linux do not have them.
+    /// Adds metrics of this process from `/proc`. They exist only on Linux.
     fn process(&mut self) {
         if let Ok(stat) = Stat::from_file("/proc/self/stat") {
             let seconds = |ticks: u64| ticks as f64 / clock_ticks_per_second() as f64;
-            let value = MeasuredValue::Counter(seconds(stat.utime + stat.stime));
-            let (name, help) = ("process_cpu_seconds_total", "User and system CPU time.");
-            self.add(Measurement { name, help, labels: Vec::new(), value });
+            let cpu = seconds(stat.utime + stat.stime);
+            self.counter("process_cpu_seconds_total", "User and system CPU time.", cpu);
             if let Some(boot) = boot_time() {
                 let start = boot + seconds(stat.starttime);
                 self.gauge("process_start_time_seconds", "Start time, as a Unix timestamp.", start);
             }
+
             self.gauge("process_threads", "Threads.", stat.num_threads as f64);
             let resident = stat.rss as f64 * page_size() as f64;
             self.gauge("process_resident_memory_bytes", "Resident memory.", resident);
             self.gauge("process_virtual_memory_bytes", "Virtual memory.", stat.vsize as f64);
         }
+
         if let Ok(open) = std::fs::read_dir("/proc/self/fd") {
             // One of them is this directory.
             let open = open.count().saturating_sub(1);
             self.gauge("process_open_fds", "Open file descriptors.", open as f64);
+
             let limit =
                 getrlimit(Resource::Nofile).current.map_or(f64::INFINITY, |limit| limit as f64);
             self.gauge("process_max_fds", "Maximum number of open file descriptors.", limit);
@@ -327,19 +365,24 @@ fn counter(value: f64) -> Counter {
     counter
 }
 
-/// Converts a histogram of core, whose bounds are the powers of two. Its last bucket has none.
+/// Converts a histogram of core, whose upper bounds are the powers of two.
 fn histogram(values: &status::Histogram, per_unit: f64) -> Histogram {
-    let mut count = 0;
-    let buckets =
-        values.counts().iter().zip(0..status::Histogram::BUCKETS - 1).map(|(more, exponent)| {
-            count += more;
-            let mut bucket = Bucket::default();
-            bucket.set_upper_bound((1_u64 << exponent) as f64 / per_unit);
-            bucket.set_cumulative_count(count);
-            bucket
-        });
+    // The last bucket has no upper bound. Prometheus derives it from the total count.
+    let bounded = values.counts().iter().take(status::Histogram::BUCKETS - 1);
+
+    let mut buckets = Vec::new();
+    let mut cumulative_count = 0;
+    for (exponent, count) in bounded.enumerate() {
+        cumulative_count += count;
+
+        let mut bucket = Bucket::default();
+        bucket.set_upper_bound((1_u64 << exponent) as f64 / per_unit);
+        bucket.set_cumulative_count(cumulative_count);
+        buckets.push(bucket);
+    }
+
     let mut histogram = Histogram::default();
-    histogram.set_bucket(buckets.collect());
+    histogram.set_bucket(buckets);
     histogram.set_sample_count(values.counts().iter().sum());
     histogram.set_sample_sum(values.sum() as f64 / per_unit);
     histogram

@@ -1,17 +1,23 @@
-//! The one path of every request, on every API.
+//! The path that every request takes, in every API.
 //!
-//! A line of the table in [`api`](crate::api) is a [`Route`]. [`Service::begin`] finds it and applies its rules; the
-//! handler gets a [`Call`]. In this order, a request is:
+//! Each line of the table in [`api`](crate::api) is a [`Route`]. [`Service::begin`] finds the route
+//! of a request and applies its rules; the handler gets a [`Call`]. In this order, a request is:
 //!
 //! 1. rejected if a page of another site has sent it;
-//! 2. identified, and charged to the budgets of its client, or else to those of strangers;
-//! 3. authorized for the [`Access`] of its route, by a replica that is current if the request changes anything;
-//! 4. handled, and if it only reads, authorized again;
-//! 5. counted in the metrics and the usage, and logged: also if it was refused, cancelled, or has panicked.
+//! 2. identified, and charged to the budgets of its client. A caller who needs credentials and has
+//!    no valid ones is a *stranger*; strangers share a small budget of their own;
+//! 3. authorized for the [`Access`] of its route, by a replica that is up to date if the request
+//!    changes anything;
+//! 4. handled, and authorized again if it only reads;
+//! 5. counted in the metrics and the usage, and logged. This happens also if it was refused or
+//!    cancelled, or if its handler has panicked.
 //!
-//! Its response is charged to its client until that has read it.
+//! The response stays charged to the client until the client has read it.
+//!
+//! Nothing here decides what a command means or needs. That is left to core.
 
 mod actions;
+mod budgets;
 mod call;
 mod exchange;
 mod members;
@@ -20,11 +26,12 @@ pub(crate) mod metrics;
 mod monitor;
 mod node;
 mod options;
+mod permissions;
 mod request_id;
 mod route;
 mod usage;
 
-pub(crate) use call::Call;
+pub(crate) use call::{BatchedCall, Call};
 pub(crate) use exchange::{Failed, Service};
 pub(crate) use members::Question;
 pub(crate) use node::Node;

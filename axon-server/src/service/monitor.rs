@@ -1,4 +1,4 @@
-//! The dashboard's monitor of a node.
+//! Opens the dashboard's monitor for a node, and gives it the reports of the members.
 
 use super::members::Question;
 use super::{Node, Options};
@@ -10,18 +10,25 @@ use std::sync::{Arc, Weak};
 
 /// Opens the monitor of `node`, unless the dashboard is disabled.
 pub(super) fn open(cluster: &Cluster, options: &Options, node: Weak<Node>) -> Option<Arc<Monitor>> {
+    if !options.dashboard {
+        return None;
+    }
+
     let config = cluster.config();
-    let directory =
-        config.data_dir.as_ref().filter(|_| !config.in_memory).map(|path| path.join("dashboard"));
-    options.dashboard.then(|| {
-        let events = Monitor::open_events(directory.as_deref());
-        Arc::new(Monitor::new(Members { name: config.name.clone(), node }, events, directory))
-    })
+    let directory = match &config.data_dir {
+        Some(data_dir) if !config.in_memory => Some(data_dir.join("dashboard")),
+        _ => None,
+    };
+
+    let events = Monitor::open_events(directory.as_deref());
+    let members = Members { name: config.name.clone(), node };
+    Some(Arc::new(Monitor::new(members, events, directory)))
 }
 
 /// The members, as the node `name` reaches them.
 struct Members {
     name: String,
+    /// Weak, because the node owns the monitor.
     node: Weak<Node>,
 }
 
@@ -32,8 +39,9 @@ impl Source for Members {
 
     fn ask<'a>(&'a self, name: &'a str, query: Query) -> BoxFuture<'a, Option<Report>> {
         Box::pin(async move {
-            let report = self.node.upgrade()?.ask(Some(name), Question::Report(query.into())).await;
-            serde_json::from_slice(&report.ok()?).ok()
+            let node = self.node.upgrade()?;
+            let report = node.ask(Some(name), Question::Report(query.into())).await.ok()?;
+            serde_json::from_slice(&report).ok()
         })
     }
 }

@@ -1,4 +1,4 @@
-//! What all requests share: the replica, the options, the budgets and the counters.
+//! The state that all requests share: the replica, the options, the budgets and the counters.
 
 use super::metrics::Metrics;
 use super::usage::Usage;
@@ -22,26 +22,30 @@ use tokio::time::Instant;
 
 /// The memory for everything that strangers send and get.
 const STRANGERS_BYTES: usize = 16 << 20;
-/// More memory for requests, or for responses, would only make queues longer.
+/// The largest budget for requests, responses or events. More would only make queues longer.
 const IN_FLIGHT_BYTES_MAX: usize = 256 << 20;
 /// The most backups and hashes of the whole store at once.
 const BACKUPS_MAX: usize = 8;
-/// The most memory that a download takes. As many may run at once as would fit into the budget of responses.
+/// The most memory that a download takes. As many downloads may run at once as would fit into the
+/// budget of responses.
 const DOWNLOAD_BYTES: usize = 8 << 20;
-/// The most threads for the later steps of ranges: half of those that the replica has for scans.
+/// The most threads for the later steps of ranges. The replica's other scan threads stay free for
+/// first steps and short reads.
 const RANGE_THREADS_MAX: usize = 4;
-/// How long a local read waits for a revision that is committed.
+/// How long a local read waits for the replica to apply a revision that a response has reported.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
-/// How old an [`Origin`] may be.
+/// How long an [`Origin`] is cached.
 const ORIGIN_AGE_MAX: Duration = Duration::from_millis(100);
 
 /// The state of one server.
 pub(crate) struct Node {
     pub(crate) cluster: Cluster,
-    /// Reads return what this node has applied. For everything else a [`Call`](super::Call) has a store.
+    /// A store for reads of what this replica has applied. Everything else uses the store of a
+    /// [`Call`](super::Call).
     pub(crate) local: Store,
     pub(crate) options: Options,
     pub(crate) router: &'static Router,
+    /// For backups, and for hashes of the whole store.
     pub(crate) backups: StreamPermits,
     /// For [downloads](super::Call::start_download).
     pub(super) downloads: StreamPermits,
@@ -59,26 +63,42 @@ pub(crate) struct Node {
     pub(super) memory: Memory,
     pub(super) authenticator: Authenticator,
     pub(super) audit: Audit,
-    /// The lines about slow requests, by user.
-    pub(super) slow: Throttle<Option<Arc<str>>>,
-    /// Whether the replica has caught up with its cluster since this server began.
+    /// Throttles the log lines about slow requests, for each user.
+    pub(super) slow_log: Throttle<Option<Arc<str>>>,
+    /// Whether the replica has caught up with its cluster since this server started.
     pub(super) was_current: AtomicBool,
     /// The highest revision that a response has reported.
     reported: AtomicU64,
-    origin: Mutex<(Option<Instant>, Origin)>,
+    origin: Mutex<CachedOrigin>,
 }
 
-/// The budgets of memory, in bytes. They are separate, so that a client's watches do not hold up its writes and lists.
+/// The budgets of memory, in bytes. They are separate, so that a client's watches do not hold up
+/// its writes and lists.
 pub(super) struct Memory {
+    /// Everything that strangers send and receive.
     pub(super) strangers: Budget,
     /// Heads and bodies of requests.
     pub(super) requests: Budget,
     /// Responses, from when they are built until the client has read them.
     pub(super) responses: Budget,
-    /// What watches have read, until the client has read it.
+    /// The events that watches have read, until the client has read them.
     pub(super) events: Budget,
     /// Requests that [wait](super::Route::waits).
     pub(super) streams: Budget,
+}
+
+impl Memory {
+    /// Divides [`Options::client_memory_bytes`]. One quarter is left for connections.
+    fn new(client_memory_bytes: usize) -> Self {
+        let quarter = client_memory_bytes / 4;
+        Self {
+            strangers: Budget::new(STRANGERS_BYTES),
+            requests: Budget::new(quarter.min(IN_FLIGHT_BYTES_MAX)),
+            responses: Budget::new((quarter / 2).min(IN_FLIGHT_BYTES_MAX)),
+            events: Budget::new((quarter / 2).min(IN_FLIGHT_BYTES_MAX)),
+            streams: Budget::new(quarter),
+        }
+    }
 }
 
 /// The replica that a response comes from.
@@ -88,6 +108,12 @@ pub(crate) struct Origin {
     pub(crate) node_id: NodeId,
     pub(crate) term: u64,
     pub(crate) revision: Revision,
+}
+
+#[derive(Default)]
+struct CachedOrigin {
+    origin: Origin,
+    read_at: Option<Instant>,
 }
 
 impl Node {
@@ -104,16 +130,13 @@ impl Node {
         #[cfg(feature = "dashboard")]
         let monitor = super::monitor::open(&cluster, &options, node.clone());
         cluster.respond_to_hosts(move |request| super::members::respond(&node, request));
-        let quarter = options.client_memory_bytes / 4;
-        let memory = Memory {
-            strangers: Budget::new(STRANGERS_BYTES),
-            requests: Budget::new(quarter.min(IN_FLIGHT_BYTES_MAX)),
-            responses: Budget::new((quarter / 2).min(IN_FLIGHT_BYTES_MAX)),
-            events: Budget::new((quarter / 2).min(IN_FLIGHT_BYTES_MAX)),
-            streams: Budget::new(quarter),
-        };
-        let (owner, launcher) = (options.token.clone(), options.launcher_token.clone());
+
+        let memory = Memory::new(options.client_memory_bytes);
+        let downloads_max = (memory.responses.capacity() / DOWNLOAD_BYTES).max(2);
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let owner = options.token.clone();
+        let launcher = options.launcher_token.clone();
+
         Self {
             // Not `Cluster::store`, whose calls count as the host's own.
             local: cluster
@@ -124,7 +147,7 @@ impl Node {
             #[cfg(feature = "dashboard")]
             monitor,
             backups: StreamPermits::new(BACKUPS_MAX),
-            downloads: StreamPermits::new((memory.responses.capacity() / DOWNLOAD_BYTES).max(2)),
+            downloads: StreamPermits::new(downloads_max),
             range_threads: Semaphore::new(cores.min(RANGE_THREADS_MAX)),
             passwords: Passwords::default(),
             metrics: Metrics::new(),
@@ -133,7 +156,7 @@ impl Node {
             draining: Sender::new(false),
             memory,
             audit: Audit::default(),
-            slow: Throttle::default(),
+            slow_log: Throttle::default(),
             was_current: AtomicBool::new(false),
             reported: AtomicU64::new(0),
             origin: Mutex::default(),
@@ -142,7 +165,7 @@ impl Node {
         }
     }
 
-    /// Waits for `shutdown`, while it keeps the dashboard up to date.
+    /// Runs the dashboard's monitor, if there is one, until `shutdown` completes.
     pub(crate) async fn run_until(&self, shutdown: impl Future<Output = ()>) {
         #[cfg(feature = "dashboard")]
         if let Some(monitor) = &self.monitor {
@@ -172,13 +195,15 @@ impl Node {
         self.cluster.readiness()
     }
 
-    /// Like [`Cluster::scan`], for a step of a range after its first one. With more such steps than cores, they would end no
-    /// sooner, but each write would wait for the CPU.
+    /// Like [`Cluster::scan`], for the steps of a range after the first one.
+    ///
+    /// No more of them run at once than there are cores. More would not finish sooner, but each
+    /// write would wait for the CPU.
     pub(crate) async fn continue_scan<T: Send + 'static>(
         &self,
         step: impl FnOnce() -> T + Send + 'static,
     ) -> T {
-        let _turn = self.range_threads.acquire().await;
+        let _permit = self.range_threads.acquire().await;
         self.cluster.scan(step).await
     }
 
@@ -192,40 +217,45 @@ impl Node {
         self.cluster.snapshot(ReadConsistency::Linearizable).await
     }
 
-    /// Records that a response reports `revision`. A follower answers a write before it has applied it.
-    pub(crate) fn report(&self, revision: Revision) {
+    /// Records that a response reports `revision`. The replica may not have applied that revision
+    /// yet: a follower answers a write as soon as the leader does.
+    pub(crate) fn record_reported(&self, revision: Revision) {
         self.reported.fetch_max(revision.0, Ordering::Relaxed);
     }
 
-    /// Returns a local snapshot that has every revision that was [reported](Self::report), unless the replica does not get
-    /// there in time: it may be cut off.
+    /// Returns a local snapshot that has every [reported](Self::record_reported) revision. If the
+    /// replica does not apply them in time, as in a partition, returns an older snapshot.
     pub(crate) async fn reported_snapshot(&self) -> Result<LocalSnapshot, Error> {
         let reported = Revision(self.reported.load(Ordering::Relaxed));
         let snapshot = self.local_snapshot().await?;
         if snapshot.revision() >= reported {
             return Ok(snapshot);
         }
-        let later = self.cluster.snapshot(ReadConsistency::AtLeast(reported));
-        let later = Box::pin(tokio::time::timeout(APPLY_TIMEOUT, later)).await;
-        Ok(later.ok().and_then(Result::ok).unwrap_or(snapshot))
+
+        let waiting = self.cluster.snapshot(ReadConsistency::AtLeast(reported));
+        match Box::pin(tokio::time::timeout(APPLY_TIMEOUT, waiting)).await {
+            Ok(Ok(later)) => Ok(later),
+            _ => Ok(snapshot),
+        }
     }
 
-    /// Returns the replica as it was a moment ago. Much cheaper than its status.
+    /// Returns the ids, the term and the revision of the replica as of a moment ago. Much cheaper
+    /// than [`Cluster::status`].
     pub(crate) fn origin(&self) -> Origin {
-        let (read, origin) = &mut *self.origin.lock();
-        // Without a status, the replica has stopped: the old values are the best.
-        if read.is_none_or(|read| read.elapsed() > ORIGIN_AGE_MAX)
-            && let Ok(status) = self.cluster.status()
-        {
-            *read = Some(Instant::now());
-            *origin = Origin {
+        let mut cached = self.origin.lock();
+        let is_stale = cached.read_at.is_none_or(|read_at| read_at.elapsed() > ORIGIN_AGE_MAX);
+
+        // A replica that has stopped has no status. Its last values are then the best there are.
+        if is_stale && let Ok(status) = self.cluster.status() {
+            cached.read_at = Some(Instant::now());
+            cached.origin = Origin {
                 cluster_id: status.cluster_id,
                 node_id: status.node_id,
                 term: status.term,
                 revision: status.revision,
             };
         }
-        *origin
+        cached.origin
     }
 }
 

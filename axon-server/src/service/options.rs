@@ -13,28 +13,30 @@ use std::time::Duration;
 pub struct Options {
     /// The replica's name, returned in `X-Axon-Served-By`.
     pub name: String,
-    /// Maximum number of open connections. On further ones only health checks and monitoring are answered, the rest
-    /// gets 503. Default 10,000, or fewer if the process may not open that many files; some are reserved for the
-    /// replica.
+    /// Maximum number of open connections. On further ones only health checks and monitoring are
+    /// answered; other requests get 503. Default 10,000, or fewer if the process may not open that
+    /// many files, some of which are reserved for the replica.
     pub connections_max: usize,
-    /// The memory that clients can make the node hold, in bytes: a quarter each for requests, for responses and events,
-    /// and for streams, and one that is meant for connections. Default 2 GiB.
+    /// The memory that clients can make the node hold, in bytes: a quarter each for requests, for
+    /// responses and events, for streams, and for connections. Default 2 GiB.
     pub client_memory_bytes: usize,
-    /// The node's own token, which allows everything. Without it and without users, everybody may do everything.
-    /// Default none.
+    /// The node's own token, which allows everything. Without this token and without users,
+    /// everybody may do everything. Default none.
     pub token: Option<Token>,
-    /// The token of the launcher that manages the node, which allows everything as well. Clients need no token
-    /// because of it. Default none.
+    /// The token of the launcher that manages the node, which allows everything as well. Setting it
+    /// does not make other clients need a token. Default none.
     pub launcher_token: Option<Token>,
     /// Encrypts connections. Default none.
     pub tls: Option<Arc<Tls>>,
-    /// The networks whose clients are served without TLS, as those on this machine are. Default none.
+    /// The networks whose clients are served without TLS, like those on this machine. Default none.
     pub plaintext_clients: Vec<IpNet>,
     /// The shortest new password, in characters. Default 8.
     pub password_length_min: NonZeroUsize,
-    /// The hosts by which clients reach the node. `Host` may name them as well as this machine.
+    /// The host names by which clients reach the node. The `Host` header may name them, besides
+    /// this machine.
     pub public_hosts: Vec<String>,
-    /// How long a client may take to send a request head, between two requests, and to read a response.
+    /// How long a client may take to send a request head, to send its next request, and to read a
+    /// response.
     pub timeouts: Timeouts,
     /// How long the body of a request may take to arrive. Default 30 s.
     pub body_timeout: Duration,
@@ -42,10 +44,11 @@ pub struct Options {
     pub slow_request: Duration,
     /// Whether every request is logged. Default no.
     pub access_log: bool,
-    /// Whether the node serves the dashboard at `/ui`, keeps its history in the data directory, and sends alerts. Default
-    /// yes. Needs the feature `dashboard`.
+    /// Whether the node serves the dashboard at `/ui`, keeps its history in the data directory, and
+    /// sends alerts. Default yes. Needs the feature `dashboard`.
     pub dashboard: bool,
-    /// Whether a [`router`](crate::router) without a token serves everybody while there are no users. Default no.
+    /// Whether a [`router`](crate::router) without a token serves everybody while there are no
+    /// users. Default no.
     pub insecure: bool,
     /// How long a shutdown waits for requests in flight. Default 1 s.
     pub shutdown_grace: Duration,
@@ -75,10 +78,11 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Keeps a node without a token from serving everybody, unless it is [`insecure`](Self::insecure).
+    /// Keeps a node without a token from serving everybody, unless it is
+    /// [`insecure`](Self::insecure).
     pub(crate) fn require_credentials(&mut self) {
         if self.token.is_none() && !self.insecure {
-            // Nobody has this one, so only users and clients with a certificate are served.
+            // Nobody knows this token, so only users and clients with a certificate are served.
             self.token = Token::new(&random_digits());
         }
     }

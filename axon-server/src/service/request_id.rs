@@ -22,18 +22,21 @@ impl RequestIds {
 
     pub(super) fn generate(&self) -> HeaderValue {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
+
         let mut text = String::with_capacity(33);
         write!(text, "{:016x}-{number:x}", self.prefix).expect("writing to a string succeeds");
+
         let id = HeaderValue::from_maybe_shared(Bytes::from(text));
         id.expect("hexadecimal digits are a valid header")
     }
 }
 
-/// Returns the id that the client chose, if it is short and of harmless characters: it is written to logs.
+/// Returns the id that the client chose, if it is short and safe to write to logs.
 pub(super) fn chosen_id(headers: &HeaderMap) -> Option<Trace> {
-    let harmless = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_.:/+=@".contains(byte);
-    let id = headers.get(REQUEST_ID)?.to_str().ok();
-    Trace::new(id.filter(|id| id.as_bytes().iter().all(harmless))?)
+    let id = headers.get(REQUEST_ID)?.to_str().ok()?;
+
+    let is_safe = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.:/+=@".contains(&byte);
+    if id.bytes().all(is_safe) { Trace::new(id) } else { None }
 }
 
 #[cfg(test)]

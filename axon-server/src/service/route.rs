@@ -1,4 +1,4 @@
-//! What a line of the table of routes says, and how a request finds its line.
+//! A route with its rules, and the router that finds the route of a request.
 
 use super::Call;
 use crate::net::RequestBody;
@@ -35,7 +35,7 @@ pub enum Access {
 }
 
 impl Access {
-    /// Returns who that is for a request of `class`, in words.
+    /// Describes who may send a request of `class`, for the `OpenAPI` document.
     pub(crate) const fn who(self, class: Class) -> &'static str {
         match self {
             Self::Public => "anyone, without authentication",
@@ -70,13 +70,15 @@ impl Access {
 /// What a request does. That decides when it is authorized.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Class {
-    /// Changes nothing. So it is authorized again afterwards, and may be refused for the size of its response.
+    /// Changes nothing. So it is authorized again afterwards, and may be refused for the size of
+    /// its response.
     Read,
-    /// Changes keys or leases. A node that is behind catches up before it authorizes it.
+    /// Changes keys or leases. A node that is behind catches up before it authorizes the request.
     Write,
     /// Carries reads and writes. Its handler treats each as a request of that class.
     Mixed,
-    /// Changes the cluster or its users, or copies all of it. A node always catches up before it authorizes it.
+    /// Changes the cluster or its users, or copies the whole store. A node always catches up before
+    /// it authorizes a user for such a request.
     Admin,
 }
 
@@ -87,14 +89,16 @@ pub(crate) type Handler = fn(Arc<Call>, Request<RequestBody>) -> BoxFuture<'stat
 pub struct Route {
     /// The method. `GET` includes `HEAD`.
     pub method: Method,
-    /// Its path, then any others that mean the same. `{name}` is one segment, and `{*name}` the rest of the path.
+    /// The path, followed by its aliases. `{name}` matches one segment, and `{*name}` the rest of
+    /// the path.
     pub paths: Vec<String>,
     /// Who may send it.
     pub access: Access,
     /// What it does.
     pub class: Class,
-    /// Whether it lasts as long as the client wants: a stream, or a place in a queue. Such requests have a budget of
-    /// their own, and are never logged as slow. Their handlers use `Call::guard` or `Call::wait`.
+    /// Whether a request lasts as long as the client wants, as a stream or a wait for a lock does.
+    /// Such requests have a budget of their own, and are never logged as slow. Their handlers use
+    /// `Call::guard` or `Call::wait`.
     pub waits: bool,
     /// The action in the audit log, if it is recorded there.
     pub audit: Option<&'static str>,
@@ -150,16 +154,17 @@ impl Route {
         }
     }
 
-    /// Returns the parameters in `path`, which must be this route's, still percent-encoded.
+    /// Returns the parameters in `path`, still percent-encoded. `path` must match this route.
     pub(crate) fn parameters<'a>(&'static self, path: &'a str) -> impl Iterator<Item = &'a str> {
         let mut rest = path;
         self.paths[0].split('/').filter_map(move |pattern| {
             if pattern.starts_with("{*") {
                 return Some(rest);
             }
-            let segment;
-            (segment, rest) = rest.split_once('/').unwrap_or((rest, ""));
-            pattern.starts_with('{').then_some(segment)
+
+            let (segment, after) = rest.split_once('/').unwrap_or((rest, ""));
+            rest = after;
+            if pattern.starts_with('{') { Some(segment) } else { None }
         })
     }
 }
@@ -171,6 +176,9 @@ impl fmt::Debug for Route {
 }
 
 /// Finds routes by their paths.
+///
+/// It matches paths as axum does, but returns the route instead of calling it. So a request can be
+/// refused by the rules of its route before anything runs for it.
 pub(crate) struct Router {
     pub(crate) routes: &'static [Route],
     paths: matchit::Router<Vec<&'static Route>>,
@@ -181,17 +189,23 @@ pub(crate) struct Router {
 impl Router {
     pub(crate) fn new(routes: &'static [Route], fallback: Route) -> Self {
         let mut by_path: BTreeMap<&str, Vec<&Route>> = BTreeMap::new();
+        let mut add = |path: &'static str, route: &'static Route| {
+            let known = by_path.entry(path).or_default();
+            assert!(known.iter().all(|other| other.method != route.method), "{path} is repeated");
+            known.push(route);
+        };
+
         for route in routes {
             for path in &route.paths {
-                // The rest of a path may be empty. The handler has the better error for that.
-                let empty = path.split_once("{*").map(|(before, _)| before);
-                for path in empty.into_iter().chain([&**path]) {
-                    let known = by_path.entry(path).or_default();
-                    assert!(known.iter().all(|it| it.method != route.method), "{path} is repeated");
-                    known.push(route);
+                // `{*name}` does not match an empty rest, but the handler has a better error for
+                // that than "no such path".
+                if let Some((without_rest, _)) = path.split_once("{*") {
+                    add(without_rest, route);
                 }
+                add(path, route);
             }
         }
+
         let mut paths = matchit::Router::new();
         for (path, routes) in by_path {
             paths.insert(path, routes).expect("no two paths of the table match the same request");
@@ -204,8 +218,10 @@ impl Router {
         self.paths.at(path).map_or(&[], |found| found.value)
     }
 
+    /// Returns the route of a request, or else the fallback.
     pub(super) fn find(&'static self, method: &Method, path: &str) -> &'static Route {
         let method = if method == Method::HEAD { &Method::GET } else { method };
-        self.at(path).iter().find(|route| route.method == method).map_or(&self.fallback, |it| *it)
+        let found = self.at(path).iter().copied().find(|route| route.method == method);
+        found.unwrap_or(&self.fallback)
     }
 }

@@ -49,7 +49,7 @@ pub(super) async fn call_monitor<T>(
     // The extensions of a host's router, such as its body limit, are not meant for the handler.
     head.extensions.clear();
     head.extensions.insert(enabled(&call)?);
-    head.extensions.insert(Actor::of(call.caller.name().map(|name| &**name)));
+    head.extensions.insert(Actor::of(call.user()));
     if let Some(id) = call.route.parameters(head.uri.path()).next() {
         head.extensions.insert(EncodedId(id.to_owned()));
     }

@@ -20,7 +20,7 @@ pub(super) fn requested(revision: i64) -> Option<Revision> {
 /// Returns the header of a response that shows `at`.
 #[allow(clippy::unnecessary_wraps, reason = "the fields of messages are optional")]
 pub(super) fn header(call: &Call, at: Revision) -> Option<ResponseHeader> {
-    call.report(at);
+    call.record_reported(at);
     let origin = call.origin();
     Some(ResponseHeader {
         cluster_id: origin.cluster_id.0 as u64,

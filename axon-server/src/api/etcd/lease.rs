@@ -10,7 +10,6 @@ use super::requests::Requests;
 use super::status::Status;
 use crate::service::{Call, Class};
 use crate::wire::problem;
-use axon_core::access::Permission;
 use axon_core::limits::{LEASE_LIMIT_MAX, PAGE_BYTES_MAX};
 use axon_core::{Error, LeaseId};
 use bytes::Bytes;
@@ -122,7 +121,7 @@ async fn all_keys(call: &Call, lease: LeaseId) -> Result<Vec<Bytes>, Status> {
             call.reserve(reserved).await?;
         }
         let page = leases.keys(lease, keys.last().map(AsRef::as_ref), LEASE_LIMIT_MAX).await?;
-        call.authorize_keys(Permission::Read, &page).await?;
+        call.authorize_read_each(&page).await?;
         bytes += page.iter().map(|key| size_of::<Bytes>() + key.len()).sum::<usize>();
         let is_last = page.len() < LEASE_LIMIT_MAX;
         keys.extend(page);

@@ -11,7 +11,7 @@ use super::openapi::responses::{BODY, QUORUM, REPLICA, WRITE, problems};
 use super::params::Params;
 use super::{Answer, NDJSON, Request, conditions, json, txn};
 use crate::net::{Client, Permit, receive};
-use crate::service::{Call, Class};
+use crate::service::{BatchedCall, Call, Class};
 use crate::wire::batch::{self, Action, CALLS_MAX, NewSession, Reply};
 use crate::wire::kv::Envelope;
 use crate::wire::problem::Problem;
@@ -104,7 +104,7 @@ pub(crate) async fn batch(call: Arc<Call>, request: Request) -> Answer {
     let parsed_bytes: usize = long.map(|line| line.len() + count_values(line) * VALUE_BYTES).sum();
     let mut memory = call.body_permit();
     receive::charge(&mut memory, lines.len() * CALL_BYTES + parsed_bytes)?;
-    call.begin_calls();
+    call.begin_batch();
 
     let batch = Arc::new(Batch::new(call, memory));
     let start = |(index, line): (usize, &&[u8])| {
@@ -237,8 +237,15 @@ impl Batch {
         };
         let line =
             line.unwrap_or_else(|problem| Line::new(index, Reply::Error(problem.to_document())));
-        let bytes = (received_bytes as u64, line.bytes.len() as u64);
-        self.call.count_call(class, needed.first(), (line.status, self.begun.elapsed()), bytes);
+
+        self.call.count_batched(BatchedCall {
+            class,
+            needed: &needed,
+            status: line.status,
+            elapsed: self.begun.elapsed(),
+            received_bytes: received_bytes as u64,
+            sent_bytes: line.bytes.len() as u64,
+        });
         line
     }
 

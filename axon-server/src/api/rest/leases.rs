@@ -11,7 +11,6 @@ use crate::service::Call;
 use crate::wire::problem::{Code, Problem};
 use crate::wire::{kv, lease};
 use axon_core::LeaseId;
-use axon_core::access::Permission;
 use axum::http::StatusCode;
 use futures_util::future::try_join_all;
 use std::sync::Arc;
@@ -98,7 +97,7 @@ pub(crate) async fn lease(call: Arc<Call>, request: Request) -> Answer {
     let leases = call.store.leases();
     let status = leases.get(id).await?;
     let keys = leases.keys(id, after.as_deref(), KEYS_MAX + 1).await?;
-    call.authorize_keys(Permission::Read, &keys).await?;
+    call.authorize_read_each(&keys).await?;
     Ok(json(&lease::Lease::new(&status, &keys, KEYS_MAX)))
 }
 

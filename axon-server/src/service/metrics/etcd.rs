@@ -10,7 +10,7 @@ use prometheus::{HistogramOpts, HistogramVec, IntCounter, IntCounterVec, Opts, R
 use std::sync::Arc;
 use std::time::Instant;
 
-/// etcd's names, each with Axon's.
+/// etcd's name of a metric, and Axon's name of the same one.
 const ALIASES: [(&str, &str); 15] = [
     ("etcd_debugging_mvcc_compact_revision", "axon_compacted_revision"),
     ("etcd_debugging_mvcc_current_revision", "axon_revision"),
@@ -50,37 +50,47 @@ const CODES: [&str; 17] = [
     "Unauthenticated",
 ];
 
+/// The code of a call that ends without a status.
+const CANCELED: &str = CODES[1];
+
 impl Page {
-    /// Adds etcd's metrics. Axon's own must be on the page.
+    /// Adds etcd's metrics. Axon's own must be on the page already.
     pub(super) fn etcd(&mut self, node: &Node) {
         for (alias, name) in ALIASES {
-            let Some(mut family) = self.0.iter().find(|it| it.name() == name).cloned() else {
-                continue;
-            };
-            family.set_name(alias.into());
-            family.set_help(format!("The same as `{name}`."));
-            self.0.push(family);
+            self.alias(alias, name);
         }
-        let mut info = |name, help, label, value| {
-            let labels = vec![(label, value)];
-            self.add(Measurement { name, help, labels, value: MeasuredValue::Gauge(1.0) });
-        };
+
         let help = "The version of etcd whose API is served.";
-        info("etcd_server_version", help, "server_version", ETCD_VERSION.into());
+        self.info("etcd_server_version", help, "server_version", ETCD_VERSION.into());
+
         let Ok(status) = node.cluster.status() else { return };
         let id = format!("{:x}", status.node_id.0);
-        info("etcd_server_id", "The id of this member, in hexadecimal.", "server_id", id);
-        self.gauge(
-            "etcd_server_has_leader",
-            "1 if a leader is known.",
-            status.leader.is_some().into(),
-        );
+        self.info("etcd_server_id", "The id of this member, in hexadecimal.", "server_id", id);
+
+        let has_leader = status.leader.is_some();
+        self.gauge("etcd_server_has_leader", "1 if a leader is known.", has_leader.into());
         let is_learner = status.learners.contains(&status.node_id);
         self.gauge("etcd_server_is_learner", "1 if this member is a learner.", is_learner.into());
     }
+
+    /// Adds a copy of the metric `name` as `alias`, if the page has that metric.
+    fn alias(&mut self, alias: &str, name: &str) {
+        let original = self.families.iter().find(|family| family.name() == name);
+        let Some(mut copy) = original.cloned() else { return };
+
+        copy.set_name(alias.into());
+        copy.set_help(format!("The same as `{name}`."));
+        self.families.push(copy);
+    }
+
+    /// Adds a gauge that is always 1, and carries `text` in its `label`.
+    fn info(&mut self, name: &'static str, help: &'static str, label: &'static str, text: String) {
+        let labels = vec![(label, text)];
+        self.add(Measurement { name, help, labels, value: MeasuredValue::Gauge(1.0) });
+    }
 }
 
-/// Counts the calls of gRPC.
+/// The metrics of gRPC calls.
 pub(super) struct Grpc {
     started: IntCounterVec,
     handled: IntCounterVec,
@@ -91,17 +101,21 @@ pub(super) struct Grpc {
 
 impl Grpc {
     pub(super) fn new(registry: &Registry) -> Self {
-        let labels @ [method @ .., _] = &["grpc_type", "grpc_service", "grpc_method", "grpc_code"];
+        let with_code = &["grpc_type", "grpc_service", "grpc_method", "grpc_code"];
+        let method = &with_code[..3];
+
         let counters = |name: &str, help: &str, labels: &[&str]| {
             register(registry, IntCounterVec::new(Opts::new(name, help), labels))
         };
         let counter = |name: &str, help: &str| register(registry, IntCounter::new(name, help));
+
         let help = "Latency of gRPC calls, up to the end of the response.";
         let latency =
             HistogramOpts::new("grpc_server_handling_seconds", help).buckets(BOUNDS.into());
+
         Self {
             started: counters("grpc_server_started_total", "gRPC calls started.", method),
-            handled: counters("grpc_server_handled_total", "gRPC calls completed.", labels),
+            handled: counters("grpc_server_handled_total", "gRPC calls completed.", with_code),
             durations: register(registry, HistogramVec::new(latency, method)),
             received_bytes: counter(
                 "etcd_network_client_grpc_received_bytes_total",
@@ -115,19 +129,26 @@ impl Grpc {
     }
 }
 
-/// A call of gRPC. It is counted as completed when this is dropped: as cancelled unless its response had a status.
+/// A running gRPC call. It is counted as completed when this is dropped.
 pub(crate) struct GrpcCall {
     node: Arc<Node>,
-    /// The type, the service, the method and the code.
-    labels: [&'static str; 4],
+    /// Whether the call is unary or a stream.
+    kind: &'static str,
+    service: &'static str,
+    method: &'static str,
+    /// The name of the status code; [`CANCELED`] until the response has had one.
+    code: &'static str,
     begun: Instant,
 }
 
 impl GrpcCall {
-    /// Counts `call` as started, if it is one of a known method.
+    /// Counts `call` as started, if it is a gRPC call of a known method.
     pub(crate) fn start(call: &Call) -> Option<Self> {
-        let path = call.route.label.strip_prefix('/').filter(|_| call.is_grpc)?;
-        let (service, method) = path.split_once('/')?;
+        if !call.is_grpc {
+            return None;
+        }
+
+        let (service, method) = call.route.label.strip_prefix('/')?.split_once('/')?;
         Some(Self::new(call.node.clone(), service, method))
     }
 
@@ -137,16 +158,17 @@ impl GrpcCall {
             (_, "RangeStream" | "Snapshot" | "Observe" | "Watch") => "server_stream",
             _ => "unary",
         };
+
         node.metrics.grpc.started.with_label_values(&[kind, service, method]).inc();
-        let labels = [kind, service, method, CODES[1]];
-        Self { node, labels, begun: Instant::now() }
+        Self { node, kind, service, method, code: CANCELED, begun: Instant::now() }
     }
 
     /// Takes the status from the headers or the trailers of the response, if they have it.
     pub(crate) fn observe_status(&mut self, headers: &HeaderMap) {
-        let number = headers.get("grpc-status").and_then(|it| it.to_str().ok()?.parse().ok());
-        if let Some(code) = number.and_then(|number: usize| CODES.get(number)) {
-            self.labels[3] = code;
+        let status = headers.get("grpc-status");
+        let number = status.and_then(|status| status.to_str().ok()?.parse::<usize>().ok());
+        if let Some(code) = number.and_then(|number| CODES.get(number)) {
+            self.code = code;
         }
     }
 
@@ -162,10 +184,11 @@ impl GrpcCall {
 
 impl Drop for GrpcCall {
     fn drop(&mut self) {
+        let Self { kind, service, method, code, .. } = *self;
         let grpc = &self.node.metrics.grpc;
-        grpc.handled.with_label_values(&self.labels).inc();
-        grpc.durations
-            .with_label_values(&self.labels[..3])
-            .observe(self.begun.elapsed().as_secs_f64());
+        grpc.handled.with_label_values(&[kind, service, method, code]).inc();
+
+        let seconds = self.begun.elapsed().as_secs_f64();
+        grpc.durations.with_label_values(&[kind, service, method]).observe(seconds);
     }
 }

@@ -39,21 +39,25 @@ fn config(directory: &Path, name: &str, origin: Origin) -> Config {
     config
 }
 
-/// Starts two replicas. Returns them once the first is the leader, has heard from the second, and has scrubbed its state.
+/// Starts two replicas. Returns them once the first is the leader, has heard from the second, and
+/// has scrubbed its state.
 async fn leader_and_peer(directory: &Path) -> (Cluster, Cluster) {
     let first = || Cluster::builder().config(config(directory, "n1", Origin::Init(None)));
     first().create_cluster().await.unwrap();
     let archive = Archive::open(directory.join("archive").to_str().unwrap(), Encryption::Plaintext);
     let leader = first().archive(archive.unwrap()).start().await.unwrap();
+
     let address = until("the leader has an address", async || {
         let address = leader.members().ok()?.pop()?.member.peer_address;
         (!address.is_empty() && !address.ends_with(":0")).then_some(address)
     })
     .await;
+
     let mut joining = config(directory, "n2", Origin::Join(vec![address]));
     // A learner cannot take over the leadership.
     joining.promotion = axon_core::config::Promotion::Never;
     let peer = Cluster::builder().config(joining).start().await.unwrap();
+
     until("every metric has a value", async || {
         let status = leader.status().ok()?;
         status.integrity.scrubbed_age.and(status.disk).and(status.quorum_ack_age)?;
@@ -68,7 +72,8 @@ async fn leader_and_peer(directory: &Path) -> (Cluster, Cluster) {
 
 fn tls() -> Arc<Tls> {
     let issued = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
-    let (certificate, key) = (issued.cert.der().to_vec(), issued.signing_key.serialize_der());
+    let certificate = issued.cert.der().to_vec();
+    let key = issued.signing_key.serialize_der();
     Arc::new(
         Tls::new(&Certificates::Invited { certificate, key: Base64(key) }, None, TlsVersion::V1_3)
             .unwrap(),
@@ -76,7 +81,8 @@ fn tls() -> Arc<Tls> {
 }
 
 fn row(family: &MetricFamily) -> String {
-    let labels = family.get_metric()[0].get_label().iter().map(|it| format!("`{}`", it.name()));
+    let labels =
+        family.get_metric()[0].get_label().iter().map(|label| format!("`{}`", label.name()));
     let labels = labels.collect::<Vec<_>>().join(", ");
     let kind = format!("{:?}", family.get_field_type()).to_lowercase();
     format!("| `{}` | {kind} | {labels} | {} |\n", family.name(), family.help())

@@ -1,0 +1,247 @@
+//! Charges the memory of a request to its client.
+//!
+//! * The head and the body are charged as they arrive. Beyond the client's share, the request is
+//!   refused.
+//! * A handler [reserves](Call::reserve) memory before it builds a large response, and waits for
+//!   it if necessary. It gives up its earlier reservation first, so two requests cannot wait for
+//!   each other.
+//! * A response that is too large for that is a [download](Call::start_download): it is read from a
+//!   snapshot while it is sent.
+//! * A watch reads ahead only within its client's [share](Call::watch_budget).
+//! * Strangers have one small budget for everything, and stricter limits.
+
+use super::{Access, Call, Class, Route};
+use crate::net::receive::{self, Received, in_time};
+use crate::net::{Account, Budget, Client, Permit, RequestBody};
+use crate::wire::problem::Problem;
+use axon_core::limits::PAGE_BYTES_MAX;
+use axon_core::{Error, Reservation, Txn, WatchBudget};
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// The memory that a running request takes besides its head and its body.
+const REQUEST_BYTES: usize = 16 << 10;
+/// The largest body of a stranger: a password, or a request to join.
+const STRANGER_BODY_BYTES_MAX: usize = 8 << 10;
+/// How long the body of a stranger may take to arrive.
+const STRANGER_BODY_TIMEOUT: Duration = Duration::from_secs(5);
+/// The shortest timeout of a wait for memory or for a download permit.
+const WAIT_TIMEOUT_MIN: Duration = Duration::from_secs(5);
+/// A response up to this size is never refused.
+const SMALL_RESPONSE_BYTES: usize = 16 << 10;
+
+/// Permits.
+impl Call {
+    /// Returns the client whose share of the budgets the request uses.
+    pub(crate) fn client(&self) -> &Client {
+        &self.client
+    }
+
+    fn account(&self) -> Account {
+        self.connection.account(self.client.clone())
+    }
+
+    fn permit(&self, budget: &Budget) -> Permit {
+        let budget = if self.caller.is_stranger() { &self.memory.strangers } else { budget };
+        budget.permit(self.account())
+    }
+
+    /// Returns an empty permit for what a stream keeps while it lasts.
+    pub(crate) fn stream_permit(&self) -> Permit {
+        self.permit(&self.memory.streams)
+    }
+
+    /// Returns an empty permit for the body of the request.
+    pub(crate) fn body_permit(&self) -> Permit {
+        self.permit(&self.memory.requests)
+    }
+
+    /// Returns an empty permit for parts of the response.
+    pub(crate) fn response_permit(&self) -> Permit {
+        self.permit(&self.memory.responses)
+    }
+
+    /// Returns the budget for a watch. When the client's share is used up, the watch pauses until
+    /// the client has read the events of its other watches.
+    pub(crate) fn watch_budget(&self) -> Arc<dyn WatchBudget> {
+        Arc::new(ClientShare { budget: self.memory.events.clone(), account: self.account() })
+    }
+}
+
+/// The request.
+impl Call {
+    /// Charges the connection and the request itself, whose head takes `head_bytes`.
+    pub(super) fn admit(&self, head_bytes: usize) -> Result<(), Problem> {
+        let Route { access, class, waits, .. } = *self.route;
+
+        // Health checks and monitoring must reach a node that is at its limits.
+        let is_short_read = class == Class::Read && !waits;
+        let is_monitoring = is_short_read && matches!(access, Access::Public | Access::Monitor);
+
+        if !self.caller.is_stranger()
+            && let Err(problem) = self.connection.admit(&self.client)
+            && !is_monitoring
+        {
+            self.metrics.connections_refused.inc();
+            return Err(problem);
+        }
+
+        let bytes = REQUEST_BYTES + head_bytes;
+        let mut head = if waits { self.stream_permit() } else { self.body_permit() };
+        let mut is_charged = head.try_resize(bytes);
+        if !is_charged && is_monitoring {
+            head = self.memory.strangers.permit(self.account());
+            is_charged = head.try_resize(bytes);
+        }
+        self.state().head = Some(head);
+
+        if !is_charged {
+            return Err(Problem::overloaded("this client has too many requests in flight"));
+        }
+        Ok(())
+    }
+
+    /// Returns the largest body that the caller may send to a route that accepts `limit` bytes.
+    pub(crate) fn body_limit(&self, limit: usize) -> usize {
+        if self.caller.is_stranger() { limit.min(STRANGER_BODY_BYTES_MAX) } else { limit }
+    }
+
+    /// Reads `body`, which may have up to `limit` bytes.
+    pub(crate) async fn receive(
+        &self,
+        body: RequestBody,
+        limit: usize,
+    ) -> Result<Received, Problem> {
+        let receiving = receive::receive(body, self.body_limit(limit), self.body_permit());
+        let received = self.await_body(receiving).await??;
+        self.count_received(received.bytes().len());
+        Ok(received)
+    }
+
+    /// Runs `reading`, which reads the body of the request, with the timeout for bodies.
+    pub(crate) async fn await_body<T>(
+        &self,
+        reading: impl Future<Output = T>,
+    ) -> Result<T, Problem> {
+        let mut limit = self.options.body_timeout;
+        if self.caller.is_stranger() {
+            limit = limit.min(STRANGER_BODY_TIMEOUT);
+        }
+        let read = in_time(limit, reading).await?;
+
+        // The client decides how long its body takes, and may have lost a permission meanwhile.
+        self.recheck()?;
+        Ok(read)
+    }
+}
+
+/// The response.
+impl Call {
+    /// Returns how long a request waits for memory or for a download permit: longer than it takes
+    /// to disconnect the clients that hold them and do not read.
+    fn wait_timeout(&self) -> Duration {
+        (2 * self.options.timeouts.stall).max(WAIT_TIMEOUT_MIN)
+    }
+
+    /// Reserves `bytes` to build the response in, replacing any earlier reservation. Waits while
+    /// the client's other requests use up its share.
+    ///
+    /// What the response does not need is released when the handler returns.
+    pub(crate) async fn reserve(&self, bytes: usize) -> Result<(), Problem> {
+        let mut permit = self.take_reserved();
+        let waited = Box::pin(timeout(self.wait_timeout(), permit.acquire(bytes))).await;
+        self.state().reserved = Some(permit);
+        waited.map_err(|_| too_many_responses())
+    }
+
+    /// Reserves memory for a page. A scan that takes as long as a page is limited in the same way.
+    pub(crate) async fn reserve_page(&self) -> Result<(), Problem> {
+        self.reserve(PAGE_BYTES_MAX).await
+    }
+
+    /// Reserves memory for the values that `txn` may return, and `more_bytes`.
+    pub(crate) async fn reserve_for(&self, txn: &Txn, more_bytes: usize) -> Result<(), Problem> {
+        match self.cluster.returned_bytes_max(txn) + more_bytes {
+            0 => Ok(()),
+            bytes => self.reserve(bytes).await,
+        }
+    }
+
+    /// Like [`reserve`](Self::reserve), for one of several parts of a response. Each part has a
+    /// permit of its own.
+    pub(crate) async fn reserve_part(&self, bytes: usize) -> Result<Permit, Problem> {
+        let mut permit = self.response_permit();
+        let waited = Box::pin(timeout(self.wait_timeout(), permit.acquire(bytes))).await;
+        waited.map_err(|_| too_many_responses())?;
+        Ok(permit)
+    }
+
+    /// Reserves `bytes` for a response that is already built, without waiting. Returns whether the
+    /// response may be sent.
+    pub(crate) fn try_reserve(&self, bytes: usize) -> bool {
+        if bytes <= SMALL_RESPONSE_BYTES {
+            return true;
+        }
+        self.state().reserved.get_or_insert_with(|| self.response_permit()).try_resize(bytes)
+    }
+
+    /// Waits for a permit to send a download: a response that is read from a snapshot while it is
+    /// sent. The reservation shrinks to `held_bytes` first.
+    pub(crate) async fn start_download(&self, held_bytes: usize) -> Result<(), Problem> {
+        if self.state().download.is_some() {
+            return Ok(());
+        }
+        if let Some(reserved) = &mut self.state().reserved {
+            reserved.force(held_bytes);
+        }
+
+        let waited = timeout(self.wait_timeout(), self.downloads.wait(&self.client)).await;
+        let permit = waited.map_err(|_| too_many_responses())?;
+        self.state().download = Some(permit);
+        Ok(())
+    }
+
+    /// Counts the progress of the response, if it is a download. Fails if the download has lost its
+    /// permit to another one.
+    pub(crate) fn record_download(&self, bytes: usize) -> Result<(), Error> {
+        self.state().download.as_ref().map_or(Ok(()), |permit| permit.record(bytes))
+    }
+
+    /// Charges `data` of the response until the client has read it.
+    pub(super) fn charge(&self, data: Bytes) -> Bytes {
+        self.take_reserved().attach(data)
+    }
+
+    /// Takes the reservation for the response, or returns an empty permit.
+    fn take_reserved(&self) -> Permit {
+        let reserved = self.state().reserved.take();
+        reserved.unwrap_or_else(|| self.response_permit())
+    }
+}
+
+/// A client's share of a budget.
+#[derive(Debug)]
+struct ClientShare {
+    budget: Budget,
+    account: Account,
+}
+
+impl WatchBudget for ClientShare {
+    fn reserve(&self, bytes: usize) -> BoxFuture<'static, Reservation> {
+        let mut permit = self.budget.permit(self.account.clone());
+        Box::pin(async move {
+            permit.acquire(bytes).await;
+
+            // The reservation only shrinks. A revision that is larger than the share is sent all
+            // the same, because the watch could never get past it otherwise.
+            Box::new(move |bytes: usize| permit.force(bytes.min(permit.amount()))) as Reservation
+        })
+    }
+}
+
+pub(super) fn too_many_responses() -> Problem {
+    Problem::overloaded("this client has too many large responses in flight; retry shortly")
+}
