@@ -1,4 +1,7 @@
 //! Users, roles and tokens, and signing in.
+//!
+//! Creating a user here switches permissions on, so that nobody ends up with an open cluster by
+//! mistake. In etcd's API that is a separate step.
 
 use super::openapi::responses::{QUORUM, REPLICA, WRITE, problems};
 use super::params::Params;
@@ -17,6 +20,8 @@ use std::sync::Arc;
 
 /// The largest body: a role with many long keys.
 const BODY_BYTES_MAX: usize = 1 << 20;
+/// The value of `user` that lists the tokens of all users.
+const ALL_USERS: &str = "*";
 const DAY_SECONDS: u64 = 24 * 3600;
 const TOKEN_DAYS_DEFAULT: u64 = 90;
 const TOKEN_DAYS_MAX: u64 = 3650;
@@ -39,8 +44,9 @@ pub(crate) async fn users(call: Arc<Call>, _: Request) -> Answer {
 
 /// Creates or changes a user.
 ///
-/// The first user must have a password and a role with the permission `admin`. From then on, every request
-/// needs a token, except health checks, signing in and joining. Changing the password ends the sessions of the user.
+/// The first user must have a password and a role with the permission `admin`. From then on, every
+/// request needs a token, except health checks, signing in and joining. Changing the password ends
+/// the sessions of the user.
 #[utoipa::path(
     put, path = "/v1/users/{name}", tag = "access", operation_id = "put_user",
     params(("name" = String, Path, description = "Up to 64 letters, digits, `-`, `_`, `.` and `@`.")),
@@ -48,32 +54,35 @@ pub(crate) async fn users(call: Arc<Call>, _: Request) -> Answer {
     responses((status = 200, description = "The user exists.", body = Success), EditProblems),
 )]
 pub(crate) async fn put_user(call: Arc<Call>, request: Request) -> Answer {
-    let name = key::text(parameter(&call, &request))?.into_owned();
+    let name = path_name(&call, &request)?;
     let expected = r#"{"password":"...","roles":["..."]}"#;
     let request: UserRequest = receive(&call, request, expected).await?;
+
+    // An absent member keeps the password, and `null` removes it.
     let password = match request.password {
         None => PasswordChange::Keep,
         Some(None) => PasswordChange::Replace(None),
         Some(Some(password)) => {
-            let hash = call.passwords.hash(password, call.options.password_length_min.get());
-            let hash = hash.await.map_err(Problem::bad_request)?;
-            PasswordChange::Replace(Some(hash))
+            let length_min = call.options.password_length_min.get();
+            let hash = call.passwords.hash(password, length_min).await;
+            PasswordChange::Replace(Some(hash.map_err(Problem::bad_request)?))
         }
     };
-    let edit = Edit::SetUser { name, password, roles: request.roles };
-    apply(&call, edit).await
+
+    apply(&call, Edit::SetUser { name, password, roles: request.roles }).await
 }
 
 /// Removes a user with all tokens.
 ///
-/// The last administrator can only be removed as the last user. Then permissions are no longer checked.
+/// The last administrator can only be removed as the last user. Then permissions are no longer
+/// checked.
 #[utoipa::path(
     delete, path = "/v1/users/{name}", tag = "access", operation_id = "delete_user",
     params(("name" = String, Path, description = "The name of the user.")),
     responses((status = 200, description = "The user is removed.", body = Success), EditProblems),
 )]
 pub(crate) async fn delete_user(call: Arc<Call>, request: Request) -> Answer {
-    let name = key::text(parameter(&call, &request))?.into_owned();
+    let name = path_name(&call, &request)?;
     apply(&call, Edit::RemoveUser(name)).await
 }
 
@@ -94,20 +103,23 @@ pub(crate) async fn roles(call: Arc<Call>, _: Request) -> Answer {
     responses((status = 200, description = "The role exists.", body = Success), EditProblems),
 )]
 pub(crate) async fn put_role(call: Arc<Call>, request: Request) -> Answer {
-    let name = key::text(parameter(&call, &request))?.into_owned();
-    let expected = r#"{"permissions":[{"allow":"read","prefix":"..."}]}"#;
+    let name = path_name(&call, &request)?;
     require_json(request.headers())?;
+
     let received = call.receive(request.into_body(), BODY_BYTES_MAX).await?;
+    let expected = r#"{"permissions":[{"allow":"read","prefix":"..."}]}"#;
     let request: RoleRequest<'_> =
         wire::parse_object(received.bytes(), expected).map_err(Problem::bad_request)?;
-    let permissions = request.permissions.into_iter().enumerate().map(|(at, permission)| {
-        permission.permission().map_err(|reason| {
+
+    let mut permissions = Vec::new();
+    for (at, document) in request.permissions.into_iter().enumerate() {
+        let permission = document.permission().map_err(|reason| {
             Problem::bad_request(format!("the permission {at} is malformed: {reason}"))
-        })
-    });
-    let permissions = permissions.collect::<Result<_, _>>()?;
-    let edit = Edit::SetRole { name, permissions };
-    apply(&call, edit).await
+        })?;
+        permissions.push(permission);
+    }
+
+    apply(&call, Edit::SetRole { name, permissions }).await
 }
 
 /// Removes a role, also from its users.
@@ -117,7 +129,7 @@ pub(crate) async fn put_role(call: Arc<Call>, request: Request) -> Answer {
     responses((status = 200, description = "The role is removed.", body = Success), EditProblems),
 )]
 pub(crate) async fn delete_role(call: Arc<Call>, request: Request) -> Answer {
-    let name = key::text(parameter(&call, &request))?.into_owned();
+    let name = path_name(&call, &request)?;
     apply(&call, Edit::RemoveRole(name)).await
 }
 
@@ -131,17 +143,23 @@ pub(crate) async fn tokens(call: Arc<Call>, request: Request) -> Answer {
     let mut params = Params::parse(request.uri().query())?;
     let user = params.text("user")?;
     params.finish()?;
-    let user = user.or_else(|| call.caller.name().is_none().then(|| "*".into()));
+
+    // A caller who is not a user has no tokens, and sees those of all users by default.
+    let user = match user {
+        None if call.user().is_none() => Some(ALL_USERS.to_owned()),
+        user => user,
+    };
     let user = user_or_self(&call, user).await?;
+
     let access = latest_access(&call).await?;
-    let tokens = access.tokens.iter().filter(|(_, token)| user == "*" || token.user == user);
+    let tokens = access.tokens.iter().filter(|(_, token)| user == ALL_USERS || token.user == user);
     Ok(json(&Tokens::new(tokens)))
 }
 
 /// Creates a token for the caller, or as an administrator for another user.
 ///
-/// To rotate a token, create another one with the same name: the previous one stays valid for an hour.
-/// A request with a named token or a client certificate cannot create one for the same user.
+/// To rotate a token, create another one with the same name: the previous one stays valid for an
+/// hour. A request with a named token or a client certificate cannot create one for the same user.
 #[utoipa::path(
     post, path = "/v1/tokens", tag = "access", operation_id = "create_token",
     request_body = TokenRequest,
@@ -150,14 +168,17 @@ pub(crate) async fn tokens(call: Arc<Call>, request: Request) -> Answer {
 pub(crate) async fn create_token(call: Arc<Call>, request: Request) -> Answer {
     let request: TokenRequest = receive(&call, request, r#"{"name":"..."}"#).await?;
     let user = user_or_self(&call, request.user).await?;
+
     let days = request.expires_in_days.unwrap_or(TOKEN_DAYS_DEFAULT);
     if !(1..=TOKEN_DAYS_MAX).contains(&days) {
         let reason = format!("`expires_in_days` must be a number from 1 to {TOKEN_DAYS_MAX}");
         return Err(Problem::bad_request(reason));
     }
+
     call.acts_on(format!("{user}/{}", request.name));
-    let (author, name) = (call.caller.author(), Some(request.name));
-    Ok(json(&call.create_token(author, user, name, days * DAY_SECONDS).await?))
+    let author = call.caller.author();
+    let token = call.create_token(author, user, Some(request.name), days * DAY_SECONDS).await?;
+    Ok(json(&token))
 }
 
 /// Removes the tokens with a name.
@@ -172,7 +193,9 @@ pub(crate) async fn create_token(call: Arc<Call>, request: Request) -> Answer {
 pub(crate) async fn delete_token(call: Arc<Call>, request: Request) -> Answer {
     let mut names = call.route.parameters(request.uri().path()).map(key::text);
     let mut next = || names.next().expect("the path has two").map(Cow::into_owned);
-    let (user, name) = (next()?, next()?);
+    let user = next()?;
+    let name = next()?;
+
     let user = user_or_self(&call, Some(user)).await?;
     apply(&call, Edit::RemoveToken { user, name }).await
 }
@@ -209,15 +232,22 @@ pub(crate) async fn logout(call: Arc<Call>, _: Request) -> Answer {
 )]
 pub(crate) async fn me(call: Arc<Call>, _: Request) -> Answer {
     let access = call.cluster.access()?;
-    let permissions = call.caller.name().into_iter().flat_map(|name| access.permissions(name));
+    let permissions = call.user().into_iter().flat_map(|name| access.permissions(name));
+
     Ok(json(&Me {
-        user: call.caller.name().map(|name| Cow::Borrowed(&**name)),
-        unrestricted: call.caller.name().is_none(),
+        user: call.user().map(Cow::Borrowed),
+        unrestricted: call.user().is_none(),
         enforced: access.is_enforced(),
         permissions: permissions.map(PermissionDocument::new).collect(),
     }))
 }
 
+/// Returns the name of the user or the role in the path.
+fn path_name(call: &Call, request: &Request) -> Result<String, Problem> {
+    Ok(key::text(parameter(call, request))?.into_owned())
+}
+
+/// Receives a JSON object. `expected` shows its shape in the error.
 async fn receive<T: DeserializeOwned>(
     call: &Call,
     request: Request,
@@ -226,10 +256,12 @@ async fn receive<T: DeserializeOwned>(
     receive_json(call, request, BODY_BYTES_MAX, |body| wire::parse_object(body, expected)).await
 }
 
-/// Returns the user whose tokens are meant: `user`, which only an administrator may choose, or the caller.
+/// Returns the user whose tokens are meant: `user`, or by default the caller. Only an administrator
+/// may name another user.
 async fn user_or_self(call: &Call, user: Option<String>) -> Result<String, Problem> {
     let missing = || Problem::bad_request("`user` is missing: the request is not from a user");
-    let user = user.or_else(|| call.caller.name().map(ToString::to_string)).ok_or_else(missing)?;
+    let user = user.or_else(|| call.user().map(str::to_owned)).ok_or_else(missing)?;
+
     if !call.caller.is(&user) {
         call.authorize(&[Permission::Admin]).await?;
     }

@@ -1,15 +1,18 @@
-//! `POST /v1/batch`: many calls in one request, and the sessions in which its writes are applied once.
+//! `POST /v1/batch`: many calls in one request, and the sessions in which its writes are applied
+//! once. The Rust client sends its gets, writes and keepalives this way.
 //!
-//! * Each call is authorized, charged and counted like a request, and has its own deadline and result.
+//! * Each call is authorized, charged and counted like a request, and has its own deadline and
+//!   result.
 //! * Calls run concurrently. Linearizable reads share one snapshot, and so one `ReadIndex` round.
-//! * Results are sent as they become ready. Calls that are not done with the first ones go on in a task, because a client
-//!   that does not read must not keep them waiting in a queue that others share.
-//! * The id of a session is a hash of its user and of the number that the client was given. So no user can name the
-//!   session of another.
+//! * Results are sent as they become ready. The calls that are still running after the first
+//!   results go on in a task: a client that does not read must not keep them waiting in a queue
+//!   that other clients share.
+//! * The id of a session is a hash of its user and of the number that the client was given. So no
+//!   user can name the session of another.
 
 use super::openapi::responses::{BODY, QUORUM, REPLICA, WRITE, problems};
 use super::params::Params;
-use super::{Answer, NDJSON, Request, conditions, json, txn};
+use super::{Answer, NDJSON, Request, SMALL_VALUE_BYTES_MAX, conditions, json, txn, typed};
 use crate::net::{Client, Permit, receive};
 use crate::service::{BatchedCall, Call, Class};
 use crate::wire::batch::{self, Action, CALLS_MAX, NewSession, Reply};
@@ -24,8 +27,7 @@ use axon_core::{
     Error, ErrorOutcome, KeyRange, KeyValue, LeaseId, LocalSnapshot, ReadConsistency, Revision,
 };
 use axum::body::Body;
-use axum::http::header::CONTENT_TYPE;
-use axum::http::{HeaderValue, Response, StatusCode};
+use axum::http::StatusCode;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, Shared};
 use futures_util::stream::{self, FuturesUnordered};
@@ -37,24 +39,27 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 
+/// The longest timeout that a call can ask for.
 const TIMEOUT_MAX: Duration = Duration::from_mins(1);
-/// What a running call takes, if its line is [short](SHORT_LINE_BYTES).
+/// The memory of a running call, including a [short](SHORT_LINE_BYTES) line and a result of up to
+/// this size.
 const CALL_BYTES: usize = 8 << 10;
 const SHORT_LINE_BYTES: usize = 1 << 10;
-/// What each JSON value of a longer line takes once it is parsed.
+/// The memory of each JSON value of a longer line, once it is parsed.
 const VALUE_BYTES: usize = 100;
-/// The largest value that is read without a reservation of memory, and the most that a request reads in that way.
-const IN_PLACE_VALUE_BYTES: usize = 64 << 10;
-const IN_PLACE_BYTES: usize = 1 << 20;
+/// How many bytes of small values a batch reads without a reservation of memory.
+const UNRESERVED_BYTES_MAX: usize = 1 << 20;
 
 problems! {
     BatchProblems = BODY, REPLICA;
     SessionProblems = WRITE, QUORUM;
 }
 
-/// Opens a session, in which each write of a batch is applied once, whichever nodes it is sent to and however often.
+/// Opens a session, in which each write of a batch is applied once, whichever nodes it is sent to
+/// and however often.
 ///
-/// Only its user can use it. It may expire after an hour without a write, or earlier if there are very many.
+/// Only its user can use it. It may expire after an hour without a write, or earlier if there are
+/// very many.
 #[utoipa::path(
     post, path = "/v1/sessions", tag = "data",
     responses((status = 200, description = "The session is open.", body = NewSession), SessionProblems),
@@ -71,17 +76,19 @@ pub(crate) async fn open_session(call: Arc<Call>, _: Request) -> Answer {
     Ok(json(&NewSession { session: format!("{number:x}") }))
 }
 
+/// Returns the cluster's id of the session that the caller knows as `number`.
 fn session_id(call: &Call, number: u64) -> SessionId {
-    let user = call.caller.name().map_or("", |name| name);
+    let user = call.user().unwrap_or_default();
     let digest = Sha256::new().chain_update(number.to_be_bytes()).chain_update(user).finalize();
     SessionId::of_client(u64::from_be_bytes(*digest.first_chunk().expect("it has 32 bytes")))
 }
 
 /// Runs up to 1,024 calls, one per line, at much less cost than as many requests.
 ///
-/// The calls are independent: they are not atomic, and run in any order. Each has its own permission check, deadline and
-/// result. The response has a line for each, in the order in which they end. If it is cut off, the outcome of the missing
-/// writes is unknown: send them again with the same `id`.
+/// The calls are independent: they are not atomic, and run in any order. Each has its own
+/// permission check, deadline and result. The response has a line for each, in the order in which
+/// they end. If it is cut off, the outcome of the missing writes is unknown: send them again with
+/// the same `id`.
 #[utoipa::path(
     post, path = "/v1/batch", tag = "data",
     request_body(content = batch::CallRequest, content_type = "application/x-ndjson",
@@ -94,60 +101,71 @@ fn session_id(call: &Call, number: u64) -> SessionId {
 pub(crate) async fn batch(call: Arc<Call>, request: Request) -> Answer {
     Params::parse(request.uri().query())?.finish()?;
     conditions::reject_conditions(request.headers())?;
-    if request.headers().contains_key(conditions::IDEMPOTENCY_KEY) {
-        let error = "a batch takes no `Idempotency-Key`: give each write its `idempotency`";
-        return Err(Problem::bad_request(error).detail("header", "Idempotency-Key"));
-    }
+    let error = "a batch takes no `Idempotency-Key`: give each write its `idempotency`";
+    conditions::reject_idempotency_key(request.headers(), error)?;
+
     let received = call.receive(request.into_body(), txn::body_limit(&call)).await?;
-    let lines = split(received.bytes())?;
-    let long = lines.iter().filter(|line| line.len() > SHORT_LINE_BYTES);
-    let parsed_bytes: usize = long.map(|line| line.len() + count_values(line) * VALUE_BYTES).sum();
+    let lines = split_lines(received.bytes())?;
     let mut memory = call.body_permit();
-    receive::charge(&mut memory, lines.len() * CALL_BYTES + parsed_bytes)?;
+    receive::charge(&mut memory, lines.iter().copied().map(call_bytes).sum())?;
     call.begin_batch();
 
     let batch = Arc::new(Batch::new(call, memory));
-    let start = |(index, line): (usize, &&[u8])| {
-        batch.clone().answer(index, batch::Call::parse(line), line.len())
-    };
-    let calls = lines.len();
-    let running: FuturesUnordered<_> = lines.iter().enumerate().map(start).collect();
+    let running = FuturesUnordered::new();
+    for (index, line) in lines.into_iter().enumerate() {
+        running.push(batch.clone().answer(index, batch::Call::parse(line), line.len()));
+    }
     drop(received);
+
+    let calls = running.len();
     let mut ready = running.ready_chunks(CALLS_MAX);
     let first = ready.next().await.expect("there is a call");
-    let body = if first.len() == calls && first.iter().all(|line| line.memory.is_none()) {
-        Body::from(frames(first).next().expect("there is a line"))
-    } else {
-        let frames = stream::iter([first]).chain(in_task(ready)).map(frames).flat_map(stream::iter);
-        Body::from_stream(frames.map(Ok::<_, Infallible>))
-    };
-    let mut response = Response::new(body);
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(NDJSON));
-    Ok(response)
+
+    // If all results are ready together and small, the response needs neither a task nor a stream.
+    if first.len() == calls && first.iter().all(|line| line.memory.is_none()) {
+        let only = frames(first).next().expect("there is a line");
+        return Ok(typed(NDJSON, Body::from(only)));
+    }
+
+    let frames = stream::iter([first]).chain(in_task(ready)).map(frames).flat_map(stream::iter);
+    Ok(typed(NDJSON, Body::from_stream(frames.map(Ok::<_, Infallible>))))
 }
 
-fn split(body: &[u8]) -> Result<Vec<&[u8]>, Problem> {
-    let (body, mut start) = (body.trim_ascii_end(), 0);
+/// Splits `body` into its lines: at least one, and at most [`CALLS_MAX`].
+fn split_lines(body: &[u8]) -> Result<Vec<&[u8]>, Problem> {
+    let body = body.trim_ascii_end();
     if body.is_empty() {
         return Err(Problem::bad_request("the body must have a call on each line"));
     }
-    let ends = memchr::memchr_iter(b'\n', body).chain([body.len()]).take(CALLS_MAX + 1);
-    let lines: Vec<_> =
-        ends.map(|end| &body[std::mem::replace(&mut start, end + 1)..end]).collect();
-    if lines.len() > CALLS_MAX {
-        return Err(
-            Error::TooMany { what: "calls in a batch".into(), limit: CALLS_MAX as u64 }.into()
-        );
+
+    let mut lines = Vec::new();
+    let mut start = 0;
+    for end in memchr::memchr_iter(b'\n', body).chain([body.len()]) {
+        if lines.len() == CALLS_MAX {
+            let limit = CALLS_MAX as u64;
+            return Err(Error::TooMany { what: "calls in a batch".into(), limit }.into());
+        }
+        lines.push(&body[start..end]);
+        start = end + 1;
     }
     Ok(lines)
+}
+
+/// Returns the memory that the call in `line` takes while it runs.
+fn call_bytes(line: &[u8]) -> usize {
+    if line.len() <= SHORT_LINE_BYTES {
+        return CALL_BYTES;
+    }
+    CALL_BYTES + line.len() + count_values(line) * VALUE_BYTES
 }
 
 /// Polls `items` in a task, until the returned stream is dropped.
 fn in_task<T: Send + 'static>(
     mut items: impl Stream<Item = T> + Send + Unpin + 'static,
 ) -> impl Stream<Item = T> {
-    // The number of calls bounds it, and large lines carry their part of the budget.
+    // The number of calls bounds the channel, and large lines carry their own permits.
     let (sender, mut receiver) = mpsc::unbounded_channel();
+
     tokio::spawn(async move {
         let forward = async {
             while let Some(item) = items.next().await {
@@ -159,6 +177,7 @@ fn in_task<T: Send + 'static>(
             () = sender.closed() => {}
         }
     });
+
     stream::poll_fn(move |context| receiver.poll_recv(context))
 }
 
@@ -166,7 +185,7 @@ fn in_task<T: Send + 'static>(
 struct Line {
     bytes: Vec<u8>,
     status: StatusCode,
-    /// Only a line that may be large has it.
+    /// The permit of a line that is larger than [`CALL_BYTES`].
     memory: Option<Permit>,
 }
 
@@ -176,6 +195,7 @@ impl Line {
             Reply::Error(problem) | Reply::Rejected(problem) => problem.status.try_into().ok(),
             _ => None,
         };
+
         let mut bytes = Vec::with_capacity(512);
         wire::append(&mut bytes, &batch::Answer { index, result });
         bytes.push(b'\n');
@@ -186,21 +206,26 @@ impl Line {
         Self::new(index, Reply::Get { kv: found.map(Envelope::new), revision: revision.0 })
     }
 
-    /// Keeps as much of `memory` as it needs, if it is large.
-    fn charged(self, memory: Option<Permit>) -> Self {
-        let mut memory = memory.filter(|_| self.bytes.len() > CALL_BYTES);
-        if let Some(memory) = &mut memory {
-            memory.force(self.bytes.len());
+    /// Keeps as much of `memory` as the line needs, if the line is large.
+    fn charged(self, mut memory: Permit) -> Self {
+        if self.bytes.len() <= CALL_BYTES {
+            return self;
         }
-        Self { memory, ..self }
+
+        memory.force(self.bytes.len());
+        Self { memory: Some(memory), ..self }
     }
 }
 
-/// Joins the small lines. Each large one stays charged until it is taken: then the connection is charged for it.
+/// Returns one frame with all small `lines`, and one for each large line.
+///
+/// A large line stays charged until its frame is taken. From then on, the frame is charged.
 fn frames(lines: Vec<Line>) -> impl Iterator<Item = Bytes> {
-    let (large, small): (Vec<_>, Vec<_>) = lines.into_iter().partition(|it| it.memory.is_some());
+    let (large, small): (Vec<_>, Vec<_>) =
+        lines.into_iter().partition(|line| line.memory.is_some());
+
     let small: Vec<&[u8]> = small.iter().map(|line| &line.bytes[..]).collect();
-    let joined = (!small.is_empty()).then(|| small.concat());
+    let joined = if small.is_empty() { None } else { Some(small.concat()) };
     joined.into_iter().chain(large.into_iter().map(|line| line.bytes)).map(Bytes::from)
 }
 
@@ -208,10 +233,10 @@ fn frames(lines: Vec<Line>) -> impl Iterator<Item = Bytes> {
 struct Batch {
     call: Arc<Call>,
     begun: Instant,
-    /// Taken when the first linearizable read needs it.
+    /// The snapshot of all linearizable reads. It is taken when the first one needs it.
     latest: Shared<BoxFuture<'static, Result<LocalSnapshot, Error>>>,
     /// Bytes of values that were read without a reservation.
-    in_place: AtomicUsize,
+    unreserved_bytes: AtomicUsize,
     _memory: Permit,
 }
 
@@ -219,18 +244,20 @@ impl Batch {
     fn new(call: Arc<Call>, memory: Permit) -> Self {
         let node = call.clone();
         let latest = async move { node.latest_snapshot().await }.boxed().shared();
-        Self { call, begun: Instant::now(), latest, in_place: 0.into(), _memory: memory }
+        let unreserved_bytes = AtomicUsize::new(0);
+        Self { call, begun: Instant::now(), latest, unreserved_bytes, _memory: memory }
     }
 
+    /// Runs the call in line `index`, counts it, and returns its result or its error.
     async fn answer(
         self: Arc<Self>,
         index: usize,
         parsed: Result<batch::Call, String>,
         received_bytes: usize,
     ) -> Line {
-        let is_write = matches!(&parsed, Ok(it) if matches!(it.action, Action::Write(_) | Action::Lease(_, true)));
-        let class = if is_write { Class::Write } else { Class::Read };
+        let class = parsed.as_ref().map_or(Class::Read, |parsed| class_of(&parsed.action));
         let needed = parsed.as_ref().map(|parsed| needed(&parsed.action)).unwrap_or_default();
+
         let line = match parsed {
             Ok(parsed) => self.run(index, parsed, class, &needed).await,
             Err(reason) => Err(Problem::bad_request(format!("the call is malformed: {reason}"))),
@@ -249,6 +276,7 @@ impl Batch {
         line
     }
 
+    /// Authorizes a call of `class` for the permissions `needed`, and runs it.
     async fn run(
         self: &Arc<Self>,
         index: usize,
@@ -258,16 +286,22 @@ impl Batch {
     ) -> Result<Line, Problem> {
         let batch::Call { action, timeout, consistency, at, id, idempotency_key, turn } = parsed;
         let call = &self.call;
-        let timeout = timeout.map_or(call.cluster.request_timeout(), |it| it.min(TIMEOUT_MAX));
+
+        let timeout = match timeout {
+            Some(timeout) => timeout.min(TIMEOUT_MAX),
+            None => call.cluster.request_timeout(),
+        };
         if let Some((key, _)) = &idempotency_key
             && !(1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&key.len())
         {
             return Err(Problem::bad_request("an idempotency key must have 1 to 128 bytes"));
         }
+
         if class == Class::Write {
             call.catch_up(class).await?;
         }
         call.authorize(needed).await?;
+
         let line = match action {
             Action::Write(write) => {
                 let id = id.map(|id| RequestId { session: session_id(call, id.session.0), ..id });
@@ -295,19 +329,17 @@ impl Batch {
             Action::Committed => {
                 let missing = || Problem::bad_request("`committed` needs `idempotency`");
                 let (key, _) = idempotency_key.ok_or_else(missing)?;
-                let user = call.caller.name().cloned();
                 let snapshot = self.snapshot(consistency, at, timeout).await?;
-                let read = move || snapshot.committed(user.as_deref(), &key);
-                let found = call.cluster.lookup(read).await?;
-                let memo = Text::new(found.as_ref().map_or(&[], |(_, memo)| memo));
-                let revision = found.as_ref().map(|(revision, _)| revision.0);
-                Line::new(index, Reply::Committed { revision, encoding: memo.encoding(), memo })
+                self.committed(index, snapshot, key).await?
             }
         };
-        // This replica may have learned of the end of a permission only together with the data.
-        call.recheck().map(|()| line)
+
+        // The replica may have applied a revocation together with the data that was read.
+        call.recheck()?;
+        Ok(line)
     }
 
+    /// Returns the snapshot that a read sees: at the revision `at`, or else with `consistency`.
     async fn snapshot(
         &self,
         consistency: ReadConsistency,
@@ -322,11 +354,13 @@ impl Batch {
                 (None, _) => Box::pin(cluster.snapshot(consistency)).await,
             }
         };
+
         let late = Error::Timeout { waited, outcome: ErrorOutcome::NotApplied };
         tokio::time::timeout(waited, taking).await.unwrap_or(Err(late))
     }
 
-    /// Small values need no reservation, up to a sum. Anything else is treated like a page.
+    /// Reads `key`. Small values need no reservation, up to [`UNRESERVED_BYTES_MAX`] for the whole
+    /// batch. Any other value is treated like a page.
     async fn get(
         self: &Arc<Self>,
         index: usize,
@@ -335,31 +369,66 @@ impl Batch {
     ) -> Result<Line, Problem> {
         self.call.store.check_key(&key)?;
         let revision = snapshot.revision();
-        let batch = self.clone();
-        let if_small = move |found: Option<KeyValue>| {
-            let bytes = found.as_ref().map_or(0, |found| found.value.len());
-            let fits = batch.in_place.fetch_add(bytes, Ordering::Relaxed) < IN_PLACE_BYTES;
-            (fits && bytes <= IN_PLACE_VALUE_BYTES)
-                .then(|| Line::of_get(index, found.as_ref(), revision))
-        };
-        let line = if let Some(found) = snapshot.cached(&key) {
-            if_small(found?)
+
+        let small = if let Some(found) = snapshot.cached(&key) {
+            self.encode_if_small(index, found?.as_ref(), revision)
         } else {
-            let (batch, snapshot, key) = (self.clone(), snapshot.clone(), key.clone());
+            let batch = self.clone();
+            let snapshot = snapshot.clone();
+            let key = key.clone();
+
+            // Encoded on the thread that reads it, so that a large value is dropped at once.
             let read = move || {
-                let has_room = batch.in_place.load(Ordering::Relaxed) < IN_PLACE_BYTES;
-                if has_room { snapshot.get(key).map(if_small) } else { Ok(None) }
+                if batch.unreserved_bytes.load(Ordering::Relaxed) >= UNRESERVED_BYTES_MAX {
+                    return Ok(None);
+                }
+                Ok(batch.encode_if_small(index, snapshot.get(key)?.as_ref(), revision))
             };
             Box::pin(self.call.cluster.lookup(read)).await?
         };
-        if let Some(line) = line {
+        if let Some(line) = small {
             return Ok(line);
         }
+
         let memory = self.call.reserve_part(PAGE_BYTES_MAX).await?;
-        let read = move || snapshot.get(&key).map(|it| Line::of_get(index, it.as_ref(), revision));
-        Ok(Box::pin(self.call.cluster.scan(read)).await?.charged(Some(memory)))
+        let read =
+            move || snapshot.get(&key).map(|found| Line::of_get(index, found.as_ref(), revision));
+        Ok(Box::pin(self.call.cluster.scan(read)).await?.charged(memory))
     }
 
+    /// Encodes the result of a get, unless it needs a reservation.
+    fn encode_if_small(
+        &self,
+        index: usize,
+        found: Option<&KeyValue>,
+        revision: Revision,
+    ) -> Option<Line> {
+        let bytes = found.map_or(0, |found| found.value.len());
+        let bytes_before = self.unreserved_bytes.fetch_add(bytes, Ordering::Relaxed);
+
+        if bytes_before >= UNRESERVED_BYTES_MAX || bytes > SMALL_VALUE_BYTES_MAX {
+            return None;
+        }
+        Some(Line::of_get(index, found, revision))
+    }
+
+    /// Looks up the commit that has used the caller's idempotency `key`.
+    async fn committed(
+        &self,
+        index: usize,
+        snapshot: LocalSnapshot,
+        key: Bytes,
+    ) -> Result<Line, Problem> {
+        let user = self.call.caller.name().cloned();
+        let read = move || snapshot.committed(user.as_deref(), &key);
+        let found = self.call.cluster.lookup(read).await?;
+
+        let memo = Text::new(found.as_ref().map_or(&[], |(_, memo)| memo));
+        let revision = found.as_ref().map(|(revision, _)| revision.0);
+        Ok(Line::new(index, Reply::Committed { revision, encoding: memo.encoding(), memo }))
+    }
+
+    /// Reads the queue of the lock or the election `name`.
     async fn places(
         &self,
         index: usize,
@@ -367,14 +436,16 @@ impl Batch {
         name: Bytes,
     ) -> Result<Line, Problem> {
         let memory = self.call.reserve_part(PAGE_BYTES_MAX).await?;
+
         let read = move || {
             let page = snapshot.places(&name)?;
             let items = page.items.iter().map(Envelope::new).collect();
             Ok::<_, Error>(Line::new(index, Reply::Places { items, revision: page.revision.0 }))
         };
-        Ok(self.call.cluster.scan(read).await?.charged(Some(memory)))
+        Ok(self.call.cluster.scan(read).await?.charged(memory))
     }
 
+    /// Returns the times of a lease, after keeping it alive if `renew` is set.
     async fn lease(
         &self,
         index: usize,
@@ -389,10 +460,13 @@ impl Batch {
         } else {
             leases.get(id).await?
         };
-        let [ttl_ms, remaining_ms] = [status.ttl, status.remaining].map(|it| it.as_millis() as u64);
+
+        let ttl_ms = status.ttl.as_millis() as u64;
+        let remaining_ms = status.remaining.as_millis() as u64;
         Ok(Line::new(index, Reply::Lease { ttl_ms, remaining_ms }))
     }
 
+    /// Applies a write that was authorized for the permissions `needed`.
     async fn write(
         &self,
         index: usize,
@@ -416,14 +490,15 @@ impl Batch {
             bytes => Some(call.reserve_part(bytes).await?),
         };
 
-        // It may have waited for memory.
+        // The timeout counts from the start of the batch, and the call may have waited for memory.
         let waited = request.timeout;
         request.timeout = waited.saturating_sub(self.begun.elapsed());
         if request.timeout.is_zero() {
             return Err(Error::Timeout { waited, outcome: ErrorOutcome::NotApplied }.into());
         }
 
-        // The keys of a lease are known only to the check above.
+        // A write carries only its own permissions into the log, not those of the whole batch. But
+        // those of a revocation are known only from `authorize_revoke`, which has recorded them.
         let is_revocation = matches!(request.write, Write::RevokeLease(_));
         let needed = if is_revocation { call.caller.used() } else { needed.to_vec() };
         let authorization = call.caller.authorization(&call.cluster, needed);
@@ -431,7 +506,20 @@ impl Batch {
         let written = call.cluster.write(request, authorization).await;
         let result: WriteResult = written.map_err(|error| call.refuse(error.into()))?;
         let reply = Reply::of(&result, |error| Problem::from(error.clone()).to_document());
-        Ok(Line::new(index, reply).charged(memory))
+
+        let line = Line::new(index, reply);
+        Ok(match memory {
+            Some(memory) => line.charged(memory),
+            None => line,
+        })
+    }
+}
+
+/// Returns how a call is authorized and counted. A keepalive is a write.
+fn class_of(action: &Action) -> Class {
+    match action {
+        Action::Write(_) | Action::Lease(_, true) => Class::Write,
+        _ => Class::Read,
     }
 }
 

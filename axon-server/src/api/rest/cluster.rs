@@ -37,6 +37,7 @@ pub(super) async fn ask(call: &Call, request: Request, question: Question) -> An
     let mut params = Params::parse(request.uri().query())?;
     let NodeParam { node } = NodeParam { node: params.text("node")? };
     params.finish()?;
+
     Ok(json_document(call.ask(node.as_deref(), question).await?))
 }
 
@@ -56,15 +57,22 @@ pub(crate) async fn status(call: Arc<Call>, request: Request) -> Answer {
     responses((status = 200, description = "The addresses of the members' APIs.", body = Endpoints), StatusProblems),
 )]
 pub(crate) async fn endpoints(call: Arc<Call>, _: Request) -> Answer {
-    let (status, mut members) = (call.cluster.status()?, call.cluster.members()?);
-    members.retain(|it| !it.member.address.is_empty());
-    let address = |id| members.iter().find(|it| it.id == id).map(|it| it.member.address.clone());
+    let status = call.cluster.status()?;
+
+    // An embedded replica has no API, and so no address.
+    let mut members = call.cluster.members()?;
+    members.retain(|listed| !listed.member.address.is_empty());
+    let address = |id| {
+        let listed = members.iter().find(|listed| listed.id == id)?;
+        Some(listed.member.address.clone())
+    };
+
     Ok(json(&Endpoints {
         cluster_id: status.cluster_id.to_string(),
         ancestor_id: call.cluster.ancestor()?.unwrap_or(status.cluster_id).to_string(),
         address: address(status.node_id).unwrap_or_default(),
         leader: status.leader.and_then(|leader| address(leader.id)),
-        members: members.iter().map(|it| it.member.address.clone()).collect(),
+        members: members.iter().map(|listed| listed.member.address.clone()).collect(),
         revision: status.revision.0,
         compacted_revision: status.compacted_revision.0,
     }))
@@ -88,7 +96,9 @@ pub(crate) async fn members(call: Arc<Call>, request: Request) -> Answer {
 )]
 pub(crate) async fn promote(call: Arc<Call>, request: Request) -> Answer {
     let member = parameter(&call, &request).to_owned();
-    call.cluster.promote(member_id(&call, &member).await?).await?;
+    let id = member_id(&call, &member).await?;
+
+    call.cluster.promote(id).await?;
     Ok(json(&wire::Success::PLAIN))
 }
 
@@ -102,7 +112,9 @@ pub(crate) async fn promote(call: Arc<Call>, request: Request) -> Answer {
 )]
 pub(crate) async fn remove(call: Arc<Call>, request: Request) -> Answer {
     let member = parameter(&call, &request).to_owned();
-    call.cluster.remove(member_id(&call, &member).await?).await?;
+    let id = member_id(&call, &member).await?;
+
+    call.cluster.remove(id).await?;
     Ok(json(&wire::Success::PLAIN))
 }
 
@@ -115,6 +127,7 @@ pub(crate) async fn remove(call: Arc<Call>, request: Request) -> Answer {
 pub(crate) async fn transfer(call: Arc<Call>, request: Request) -> Answer {
     let received = call.receive(request.into_body(), BODY_BYTES_MAX).await?;
     let request = wire::TransferRequest::parse(received.bytes()).map_err(Problem::bad_request)?;
+
     let leader = call.cluster.transfer_leadership(request.to).await?;
     call.acts_on(leader.to_string());
     Ok(json(&wire::Success { leader: Some(leader), ..wire::Success::PLAIN }))
@@ -130,7 +143,8 @@ pub(crate) async fn upgrade_status(call: Arc<Call>, _: Request) -> Answer {
     Ok(json(&wire::Upgrade { current, target, obstacles }))
 }
 
-/// Raises the cluster version to the newest one that the members support. No member can go back afterwards.
+/// Raises the cluster version to the newest one that the members support. No member can go back
+/// afterwards.
 #[utoipa::path(
     post, path = "/v1/upgrade", tag = "cluster",
     responses((status = 200, description = "The upgrade is finished.", body = wire::Upgrade), UpgradeProblems),
@@ -141,30 +155,38 @@ pub(crate) async fn finish_upgrade(call: Arc<Call>, request: Request) -> Answer 
     upgrade_status(call, request).await
 }
 
-/// Returns the id of the member in the path.
+/// Returns the id of `member`, which is `id:` and an id, an id alone, or a name.
 async fn member_id(call: &Call, member: &str) -> Result<NodeId, Problem> {
     if let Some(id) = member.strip_prefix("id:").and_then(|id| parse_digits(id.as_bytes())) {
         return Ok(NodeId(id));
     }
-
-    if let Some(id) = parse_digits(member.as_bytes()).map(NodeId) {
-        let members = call.cluster.members()?;
-        let named = members.iter().find(|it| it.member.name == member && it.id != id);
-        return match (named, members.iter().find(|it| it.id == id)) {
-            (None, _) => Ok(id),
-            (Some(named), None) => Ok(named.id),
-            (Some(named), Some(numbered)) => Err(Problem::new(
-                Code::Conflict,
-                format!(
-                    "{member} is the name of id {named}, and the id of {numbered}: use id:{named} \
-                     or id:{id}",
-                    named = named.id,
-                    numbered = numbered.member.name
-                ),
-            )),
-        };
+    if let Some(number) = parse_digits(member.as_bytes()) {
+        return resolve_number(call, member, NodeId(number));
     }
+
     let error = "a member is an id or a name; GET /v1/members lists them";
     validate_name(member).map_err(|_| Problem::bad_request(error))?;
     Ok(call.cluster.member_id(member).await?)
+}
+
+/// Resolves a `member` that reads as the number `id`. A name may consist of digits as well, so the
+/// number is rejected if it could mean two members.
+fn resolve_number(call: &Call, member: &str, id: NodeId) -> Result<NodeId, Problem> {
+    let members = call.cluster.members()?;
+    let by_name = members.iter().find(|listed| listed.member.name == member && listed.id != id);
+    let by_id = members.iter().find(|listed| listed.id == id);
+
+    match (by_name, by_id) {
+        (None, _) => Ok(id),
+        (Some(by_name), None) => Ok(by_name.id),
+        (Some(by_name), Some(by_id)) => {
+            let error = format!(
+                "{member} is the name of id {named}, and the id of {numbered}: use id:{named} or \
+                 id:{id}",
+                named = by_name.id,
+                numbered = by_id.member.name
+            );
+            Err(Problem::new(Code::Conflict, error))
+        }
+    }
 }

@@ -1,9 +1,11 @@
 //! Request headers that change the response: entity tags, `Idempotency-Key` and `Accept`.
 //!
-//! The entity tag of a key is the revision of its last change in quotes, in every media type, so a tag from
-//! one representation works in a write of the other. Reads support all conditions of RFC 9110. A write
-//! compares one revision of one key, so it supports `If-Match` with one tag or `*`, and `If-None-Match: *`.
-//! Any other condition is rejected: ignoring it would do a write that the client wanted to prevent.
+//! The entity tag of a key is the revision of its last change, in quotes. It is the same in every
+//! media type, so a tag from one representation works in a write of the other.
+//!
+//! Reads support all conditions of RFC 9110. A write compares one revision of one key, so it
+//! supports `If-Match` with one tag or `*`, and `If-None-Match: *`. Any other condition is
+//! rejected: ignoring it would do a write that the client wanted to prevent.
 
 use super::params::parse_digits;
 use crate::wire::problem::Problem;
@@ -14,7 +16,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use bytes::Bytes;
 use std::borrow::Cow;
 
-pub(super) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 /// Returns the entity tag of a key that was last changed by `revision`.
 pub(crate) fn etag(revision: Revision) -> HeaderValue {
@@ -26,8 +28,24 @@ pub(crate) fn etag(revision: Revision) -> HeaderValue {
 enum Tags {
     /// `*`
     Any,
-    /// Entity tags, and whether each is weak.
-    Listed(Vec<(bool, Vec<u8>)>),
+    Listed(Vec<Tag>),
+}
+
+/// An entity tag.
+#[derive(Debug, PartialEq, Eq)]
+struct Tag {
+    /// Whether it has the prefix `W/`.
+    is_weak: bool,
+    /// The text between its quotes.
+    opaque: Vec<u8>,
+}
+
+/// How entity tags are compared (RFC 9110, 8.8.3.2).
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Comparison {
+    /// A weak tag never matches.
+    Strong,
+    Weak,
 }
 
 impl Tags {
@@ -39,56 +57,65 @@ impl Tags {
             [line] if line.trim_ascii() == b"*" => return Ok(Some(Self::Any)),
             _ => {}
         }
+
         let mut listed = Vec::new();
         for line in lines {
-            parse_tags(line, &mut listed).ok_or_else(|| {
+            let tags = parse_list(line).ok_or_else(|| {
                 invalid(name, "must be `*` or a comma-separated list of quoted entity tags")
             })?;
+            listed.extend(tags);
         }
         Ok(Some(Self::Listed(listed)))
     }
 
-    /// Reports whether they match a key that was last changed by `current`. With `strong`, weak tags never
-    /// match.
-    fn match_key(&self, current: Option<Revision>, strong: bool) -> bool {
+    /// Reports whether they match a key that was last changed by `current`. An absent key matches
+    /// nothing.
+    fn match_key(&self, current: Option<Revision>, comparison: Comparison) -> bool {
         let Some(current) = current else { return false };
-        match self {
-            Self::Any => true,
-            Self::Listed(tags) => {
-                let digits = current.to_string();
-                let same =
-                    |(weak, tag): &(bool, Vec<u8>)| !(strong && *weak) && *tag == digits.as_bytes();
-                tags.iter().any(same)
-            }
-        }
+        let Self::Listed(tags) = self else { return true };
+
+        let digits = current.to_string();
+        let mut comparable =
+            tags.iter().filter(|tag| comparison == Comparison::Weak || !tag.is_weak);
+        comparable.any(|tag| tag.opaque == digits.as_bytes())
     }
 }
 
-/// Appends the tags of `line` to `tags`. Returns `None` if it is not a list of tags.
-fn parse_tags(line: &[u8], tags: &mut Vec<(bool, Vec<u8>)>) -> Option<()> {
+/// Parses a comma-separated list of at least one entity tag.
+fn parse_list(line: &[u8]) -> Option<Vec<Tag>> {
+    let mut tags = Vec::new();
     let mut rest = line.trim_ascii();
-    let before = tags.len();
+
     loop {
         // Lists may have empty elements (RFC 9110, 5.6.1.2).
         while let Some(after) = rest.strip_prefix(b",") {
             rest = after.trim_ascii_start();
         }
         if rest.is_empty() {
-            return (tags.len() > before).then_some(());
+            return if tags.is_empty() { None } else { Some(tags) };
         }
-        let weak = rest.starts_with(b"W/");
-        let opened = rest.strip_prefix(b"W/").unwrap_or(rest).strip_prefix(b"\"")?;
-        let end = opened.iter().position(|byte| *byte == b'"')?;
-        let opaque = |byte: &u8| matches!(byte, 0x21 | 0x23..=0x7e | 0x80..);
-        if !opened[..end].iter().all(opaque) {
-            return None;
-        }
-        tags.push((weak, opened[..end].to_vec()));
-        rest = opened[end + 1..].trim_ascii_start();
+
+        let (tag, after) = parse_tag(rest)?;
+        tags.push(tag);
+
+        rest = after.trim_ascii_start();
         if !rest.is_empty() && !rest.starts_with(b",") {
             return None;
         }
     }
+}
+
+/// Parses the entity tag at the start of `text`. Returns it and the text after it.
+fn parse_tag(text: &[u8]) -> Option<(Tag, &[u8])> {
+    let is_weak = text.starts_with(b"W/");
+    let opened = text.strip_prefix(b"W/").unwrap_or(text).strip_prefix(b"\"")?;
+    let end = opened.iter().position(|byte| *byte == b'"')?;
+
+    let opaque = &opened[..end];
+    if !opaque.iter().all(|byte| matches!(byte, 0x21 | 0x23..=0x7e | 0x80..)) {
+        return None;
+    }
+    Some((Tag { is_weak, opaque: opaque.to_vec() }, &opened[end + 1..]))
 }
 
 fn invalid(name: &HeaderName, reason: &str) -> Problem {
@@ -108,18 +135,22 @@ pub(crate) enum Precondition {
     Failed,
 }
 
-/// Evaluates the conditions of a read of a key that was last changed by `current`, in the order of RFC 9110.
+/// Evaluates the conditions of a read of a key that was last changed by `current`, in the order of
+/// RFC 9110.
 pub(crate) fn evaluate(
     headers: &HeaderMap,
     current: Option<Revision>,
 ) -> Result<Precondition, Problem> {
     let expected = Tags::parse(headers, &IF_MATCH)?;
-    if expected.is_some_and(|tags| !tags.match_key(current, true)) {
+    if expected.is_some_and(|tags| !tags.match_key(current, Comparison::Strong)) {
         return Ok(Precondition::Failed);
     }
+
     let known = Tags::parse(headers, &IF_NONE_MATCH)?;
-    let known = known.is_some_and(|tags| tags.match_key(current, false));
-    Ok(if known { Precondition::NotModified } else { Precondition::Met })
+    if known.is_some_and(|tags| tags.match_key(current, Comparison::Weak)) {
+        return Ok(Precondition::NotModified);
+    }
+    Ok(Precondition::Met)
 }
 
 /// Returns the condition of a write of `key`, if it has one.
@@ -129,6 +160,7 @@ pub(crate) fn compare_of_write(
 ) -> Result<Option<Compare>, Problem> {
     let expected = Tags::parse(headers, &IF_MATCH)?;
     let unexpected = Tags::parse(headers, &IF_NONE_MATCH)?;
+
     match (expected, unexpected) {
         (None, None) => Ok(None),
         (Some(_), Some(_)) => Err(invalid(&IF_NONE_MATCH, "cannot be combined with `If-Match`")),
@@ -139,7 +171,7 @@ pub(crate) fn compare_of_write(
         (Some(Tags::Any), None) => Ok(Some(Compare::present(key.clone()))),
         (Some(Tags::Listed(tags)), None) => {
             let revision = match &tags[..] {
-                [(false, tag)] => revision(tag),
+                [Tag { is_weak: false, opaque }] => revision(opaque),
                 _ => None,
             };
             let revision = revision.ok_or_else(|| {
@@ -153,9 +185,13 @@ pub(crate) fn compare_of_write(
     }
 }
 
-/// Parses an entity tag that [`etag`] can return. 0 is not one: a compare would take it for an absent key.
-fn revision(tag: &[u8]) -> Option<Revision> {
-    parse_digits(tag).filter(|_| !tag.starts_with(b"0")).map(Revision)
+/// Parses an entity tag that [`etag`] can return.
+fn revision(opaque: &[u8]) -> Option<Revision> {
+    // This also rejects 0, which a compare would take for an absent key.
+    if opaque.starts_with(b"0") {
+        return None;
+    }
+    parse_digits(opaque).map(Revision)
 }
 
 /// Rejects conditions on a route that does not support them.
@@ -168,6 +204,17 @@ pub(crate) fn reject_conditions(headers: &HeaderMap) -> Result<(), Problem> {
     }
 }
 
+/// Rejects `Idempotency-Key` on a route that does not support it. `error` says what to do instead.
+pub(crate) fn reject_idempotency_key(
+    headers: &HeaderMap,
+    error: &'static str,
+) -> Result<(), Problem> {
+    if headers.contains_key(IDEMPOTENCY_KEY) {
+        return Err(Problem::bad_request(error).detail("header", "Idempotency-Key"));
+    }
+    Ok(())
+}
+
 /// Returns `store`, with the idempotency key of the request if it has one.
 pub(crate) fn idempotent<'a>(
     store: &'a Store,
@@ -175,36 +222,46 @@ pub(crate) fn idempotent<'a>(
 ) -> Result<Cow<'a, Store>, Problem> {
     let mut keys = headers.get_all(IDEMPOTENCY_KEY).iter();
     let Some(key) = keys.next() else { return Ok(Cow::Borrowed(store)) };
-    let valid = (1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&key.len())
-        && key.as_bytes().iter().all(u8::is_ascii_graphic)
-        && keys.next().is_none();
-    if !valid {
-        return Err(Problem::bad_request(format!(
-            "`Idempotency-Key` must occur once and have 1 to {IDEMPOTENCY_KEY_BYTES_MAX} printable ASCII \
-             characters"
-        ))
-        .detail("header", "Idempotency-Key"));
+
+    let is_valid = (1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&key.len())
+        && key.as_bytes().iter().all(u8::is_ascii_graphic);
+    let is_repeated = keys.next().is_some();
+    if !is_valid || is_repeated {
+        let error = format!(
+            "`Idempotency-Key` must occur once and have 1 to {IDEMPOTENCY_KEY_BYTES_MAX} printable \
+             ASCII characters"
+        );
+        return Err(Problem::bad_request(error).detail("header", "Idempotency-Key"));
     }
+
     Ok(Cow::Owned(store.with_idempotency_key(Bytes::copy_from_slice(key.as_bytes()))?))
 }
 
 /// Reports whether `Accept` names `media_type` explicitly, with at least the weight of `default`.
 pub(crate) fn accepts(headers: &HeaderMap, media_type: &str, default: &str) -> bool {
-    let quality = |wanted: &str| {
-        let lines = headers.get_all(ACCEPT).iter().filter_map(|line| line.to_str().ok());
-        let named = lines.flat_map(|line| line.split(',')).filter_map(|range| {
-            let mut parts = range.split(';').map(str::trim);
-            let named = parts.next().is_some_and(|name| name.eq_ignore_ascii_case(wanted));
-            let weight = parts.find_map(|part| {
-                let (name, value) = part.split_once('=')?;
-                name.trim().eq_ignore_ascii_case("q").then_some(value.trim())
-            });
-            named.then(|| weight.map_or(1.0, |weight| weight.parse::<f32>().unwrap_or(0.0)))
-        });
-        named.fold(0.0, f32::max)
-    };
-    let wanted = quality(media_type);
-    wanted > 0.0 && wanted >= quality(default)
+    let wanted = weight(headers, media_type);
+    wanted > 0.0 && wanted >= weight(headers, default)
+}
+
+/// Returns the highest weight that `Accept` gives to `media_type`; 0 if it does not name it.
+fn weight(headers: &HeaderMap, media_type: &str) -> f32 {
+    let lines = headers.get_all(ACCEPT).iter().filter_map(|line| line.to_str().ok());
+    let ranges = lines.flat_map(|line| line.split(','));
+    ranges.map(|range| weight_in_range(range, media_type)).fold(0.0, f32::max)
+}
+
+/// Like [`weight`], for one element of `Accept`, such as `application/json;q=0.5`.
+fn weight_in_range(range: &str, media_type: &str) -> f32 {
+    let mut parts = range.split(';').map(str::trim);
+    if !parts.next().is_some_and(|name| name.eq_ignore_ascii_case(media_type)) {
+        return 0.0;
+    }
+
+    let mut parameters = parts.filter_map(|part| part.split_once('='));
+    match parameters.find(|(name, _)| name.trim().eq_ignore_ascii_case("q")) {
+        Some((_, weight)) => weight.trim().parse().unwrap_or(0.0),
+        None => 1.0,
+    }
 }
 
 #[cfg(test)]
@@ -243,12 +300,14 @@ mod tests {
             assert_eq!(read(IF_NONE_MATCH, line, current), Some(none_match), "{line}");
             assert_eq!(read(IF_MATCH, line, current), Some(matched), "{line}");
         }
+
         let both = headers(&[(IF_NONE_MATCH, "\"17\""), (IF_MATCH, "\"16\"")]);
         assert_eq!(
             evaluate(&both, Some(Revision(17))).unwrap(),
             Failed,
             "If-Match takes precedence"
         );
+
         let lines = headers(&[(IF_NONE_MATCH, "\"16\""), (IF_NONE_MATCH, "\"17\"")]);
         assert_eq!(evaluate(&lines, Some(Revision(17))).unwrap(), NotModified);
     }
@@ -271,6 +330,7 @@ mod tests {
         assert_eq!(write(&[(IF_MATCH, "*")]), Some(Some(Compare::present("k"))));
         let at = Compare::mod_revision("k", Relation::Equal, Revision(17));
         assert_eq!(write(&[(IF_MATCH, " \"17\" ")]), Some(Some(at)));
+
         let tags =
             ["W/\"17\"", "\"1\", \"2\"", "\"x\"", "\"0\"", "\"017\"", "\"\"", "17", "\"-1\""];
         for line in tags {
@@ -279,6 +339,7 @@ mod tests {
         assert_eq!(write(&[(IF_NONE_MATCH, "\"17\"")]), None);
         assert_eq!(write(&[(IF_MATCH, "*"), (IF_NONE_MATCH, "*")]), None);
         assert_eq!(write(&[(IF_MATCH, "\"1\""), (IF_MATCH, "\"2\"")]), None);
+
         assert!(reject_conditions(&headers(&[(IF_MATCH, "*")])).is_err());
         assert!(reject_conditions(&headers(&[])).is_ok());
     }

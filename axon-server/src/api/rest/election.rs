@@ -1,21 +1,18 @@
-//! Elections.
+//! Elections: campaign, proclaim, resign, and read or observe the leader.
 
 use super::conditions;
-use super::lock::token;
+use super::lock::{queue_name, token};
 use super::openapi::responses::{BODY, QUORUM, WRITE, problems};
 use super::params::Params;
-use super::watch::{EVENT_STREAM, KEEP_ALIVE};
-use super::{Answer, Request};
-use super::{json, parameter, receive_json, with_revision};
+use super::watch::{EVENT_STREAM, KEEP_ALIVE, KEEP_ALIVE_COMMENT};
+use super::{Answer, Request, json, json_value_limit, receive_json, typed, with_revision};
 use crate::service::Call;
-use crate::wire::key;
 use crate::wire::problem::{Code, Problem};
 use crate::wire::{self, lease};
-use axon_core::KeyValue;
 use axon_core::access::Permission;
+use axon_core::{Election, KeyValue};
 use axum::body::Body;
-use axum::http::header::CONTENT_TYPE;
-use axum::http::{HeaderValue, Response};
+use axum::http::Response;
 use futures_util::{StreamExt, stream};
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -28,11 +25,8 @@ problems! {
     ResignProblems = [Code::NotHeld], WRITE, QUORUM;
 }
 
-/// The largest body of a request with a value, besides the value.
-const ENVELOPE_BYTES_MAX: usize = 1 << 10;
-
-/// Returns the leader and the other candidates; with `Accept: text/event-stream` the leader, and then each new
-/// one, as `leader` events, until an `error` event.
+/// Returns the leader and the other candidates; with `Accept: text/event-stream` the leader, and
+/// then each new one, as `leader` events, until an `error` event.
 #[utoipa::path(
     get, path = "/v1/elections/{*name}", tag = "coordination", operation_id = "get_election",
     params(("name" = String, Path, min_length = 1, description = "Any bytes, percent-encoded; may contain slashes.")),
@@ -43,37 +37,46 @@ const ENVELOPE_BYTES_MAX: usize = 1 << 10;
     ),
 )]
 pub(crate) async fn get(call: Arc<Call>, request: Request) -> Answer {
-    let name = key::bytes(parameter(&call, &request))?.into_owned();
+    let name = queue_name(&call, &request)?;
     Params::parse(request.uri().query())?.finish()?;
     call.authorize(&[Permission::read_queue(&name)]).await?;
+
     let election = call.store.election(name);
     if conditions::accepts(request.headers(), EVENT_STREAM, "application/json") {
-        let events = stream::unfold(election.observe(), async |mut leaders| {
-            let event = match timeout(KEEP_ALIVE, leaders.next()).await {
-                Ok(leader) => leader?.map(|leader| event(leader.as_ref())).map_err(Problem::from),
-                Err(_) => Ok(b":\n\n".to_vec()),
-            };
-            Some((event, leaders))
-        });
-        // An error is the last event, so that the client connects to another node.
-        let events = call.guard(events).map(|event| event.unwrap_or_else(|it| error_event(&it)));
-        let events = events.map(Ok::<_, Infallible>);
-        let mut response = Response::new(Body::from_stream(events));
-        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(EVENT_STREAM));
-        return Ok(response);
+        return Ok(observe(call, &election));
     }
+
     call.reserve_page().await?;
     let candidates = election.candidates().await?;
     call.recheck()?;
+
     let mut places = candidates.iter().map(lease::Place::of_election);
     let leader = places.next();
     Ok(json(&lease::Election { leader, candidates: Some(places.collect()) }))
 }
 
+/// Streams the leaders of `election` as server-sent events.
+fn observe(call: Arc<Call>, election: &Election) -> Response<Body> {
+    let events = stream::unfold(election.observe(), async |mut leaders| {
+        let event = match timeout(KEEP_ALIVE, leaders.next()).await {
+            Ok(Some(Ok(leader))) => Ok(leader_event(leader.as_ref())),
+            Ok(Some(Err(error))) => Err(Problem::from(error)),
+            Ok(None) => return None,
+            Err(_) => Ok(KEEP_ALIVE_COMMENT.to_vec()),
+        };
+        Some((event, leaders))
+    });
+
+    // An error is the last event, so that the client connects to another node.
+    let events = call.guard(events).map(|event| event.unwrap_or_else(|error| error_event(&error)));
+    typed(EVENT_STREAM, Body::from_stream(events.map(Ok::<_, Infallible>)))
+}
+
 /// Encodes a leader as a server-sent event.
-fn event(leader: Option<&KeyValue>) -> Vec<u8> {
-    let mut event = b"event: leader\ndata: ".to_vec();
+fn leader_event(leader: Option<&KeyValue>) -> Vec<u8> {
     let leader = leader.map(lease::Place::of_election);
+
+    let mut event = b"event: leader\ndata: ".to_vec();
     wire::append(&mut event, &lease::Election { leader, candidates: None });
     event.extend_from_slice(b"\n\n");
     event
@@ -85,8 +88,8 @@ fn error_event(problem: &Problem) -> Vec<u8> {
 
 /// Campaigns for leadership, waiting in a fair queue.
 ///
-/// The leader's `token` fences its writes: it increases with each leader. Keep `lease` alive for as long as you
-/// lead.
+/// The leader's `token` fences its writes: it increases with each leader. Keep `lease` alive for as
+/// long as you lead.
 #[utoipa::path(
     post, path = "/v1/elections/{*name}", tag = "coordination", operation_id = "campaign",
     params(("name" = String, Path, min_length = 1, description = "Any bytes, percent-encoded; may contain slashes.")),
@@ -94,14 +97,17 @@ fn error_event(problem: &Problem) -> Vec<u8> {
     responses((status = 200, description = "The client is the leader.", body = lease::Acquired), CampaignProblems),
 )]
 pub(crate) async fn campaign(call: Arc<Call>, request: Request) -> Answer {
-    let name = key::bytes(parameter(&call, &request))?.into_owned();
+    let name = queue_name(&call, &request)?;
     Params::parse(request.uri().query())?.finish()?;
     call.authorize(&[Permission::write_queue(&name)]).await?;
+
     let (value, times) = receive(&call, request, lease::CampaignRequest::parse).await?;
     let election = call.store.election(name).ttl(times.ttl);
     let leadership = call.wait(election.campaign_within(value, times.wait)).await?;
-    // From here on the client keeps the lease alive: it gets the full time.
+
+    // From here on the client keeps the lease alive, so it starts with the full time to live.
     call.store.leases().keep_alive(leadership.lease().id()).await?;
+
     let token = leadership.token();
     Ok(json(&lease::Acquired { token, lease: leadership.detach().to_string() }))
 }
@@ -121,9 +127,10 @@ pub(crate) async fn campaign(call: Arc<Call>, request: Request) -> Answer {
     ),
 )]
 pub(crate) async fn proclaim(call: Arc<Call>, request: Request) -> Answer {
-    let name = key::bytes(parameter(&call, &request))?.into_owned();
+    let name = queue_name(&call, &request)?;
     let token = token(&request)?;
     call.authorize(&[Permission::write_queue(&name)]).await?;
+
     let value = receive(&call, request, lease::ProclaimRequest::parse).await?;
     let revision = call.store.election(name).proclaim(token, value).await?;
     Ok(with_revision(revision, json(&wire::Success::PLAIN)))
@@ -139,9 +146,10 @@ pub(crate) async fn proclaim(call: Arc<Call>, request: Request) -> Answer {
     responses((status = 200, description = "The candidate has left the election.", body = wire::Success), ResignProblems),
 )]
 pub(crate) async fn resign(call: Arc<Call>, request: Request) -> Answer {
-    let name = key::bytes(parameter(&call, &request))?.into_owned();
+    let name = queue_name(&call, &request)?;
     let token = token(&request)?;
     call.authorize(&[Permission::write_queue(&name)]).await?;
+
     call.store.election(name).withdraw(token).await?;
     Ok(json(&wire::Success::PLAIN))
 }
@@ -152,7 +160,5 @@ async fn receive<T>(
     request: Request,
     parse: fn(&[u8]) -> Result<T, String>,
 ) -> Result<T, Problem> {
-    // JSON may write each byte as `\u0001`.
-    let limit = call.cluster.highest_limits().value_bytes_max * 6 + ENVELOPE_BYTES_MAX;
-    receive_json(call, request, limit, parse).await
+    receive_json(call, request, json_value_limit(call), parse).await
 }

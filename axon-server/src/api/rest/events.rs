@@ -1,9 +1,8 @@
 //! The event log of this node.
 
-use super::json;
 use super::openapi::responses::{REPLICA, problems};
 use super::params::Params;
-use super::{Answer, Request};
+use super::{Answer, Request, json};
 use crate::service::Call;
 use crate::wire;
 use std::sync::Arc;
@@ -12,10 +11,11 @@ problems! {
     EventsProblems = REPLICA;
 }
 
-/// Returns the events of this node since its start, such as elections, membership changes and disk errors.
+/// Returns the events of this node since its start, such as elections, membership changes and disk
+/// errors.
 ///
-/// The latest 1,024 events are kept in memory. To poll, pass the last `seq` as `after`; start again at 0 when
-/// `boot` changes.
+/// The latest 1,024 events are kept in memory. To poll, pass the last `seq` as `after`; start again
+/// at 0 when `boot` changes.
 #[utoipa::path(
     get, path = "/v1/events", tag = "cluster", operation_id = "events",
     params(("after" = Option<u64>, Query, description = "Returns events after this `seq`. Default 0: all stored events.")),
@@ -25,6 +25,7 @@ pub(crate) async fn events(call: Arc<Call>, request: Request) -> Answer {
     let mut params = Params::parse(request.uri().query())?;
     let after = params.number("after")?.unwrap_or(0);
     params.finish()?;
+
     let (events, boot) = call.cluster.events(after)?;
     Ok(json(&wire::Events::new(boot, &events)))
 }

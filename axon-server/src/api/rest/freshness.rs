@@ -13,8 +13,8 @@ use utoipa::{IntoParams, ToSchema};
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct Freshness {
-    /// `linearizable` (the default; sees all acknowledged writes) or `local` (reads what this node has
-    /// applied, which may be stale; works without a leader).
+    /// `linearizable` (the default; sees all acknowledged writes) or `local` (reads what this
+    /// node has applied, which may be stale; works without a leader).
     #[param(inline)]
     consistency: Option<Consistency>,
     /// Reads this revision or a later one from this node, without contacting the leader.
@@ -38,6 +38,7 @@ impl Freshness {
     pub(super) fn take(params: &mut Params<'_>) -> Result<Self, Problem> {
         let revision = params.revision("revision")?;
         let freshness = Self { revision, ..Self::take_current(params)? };
+
         if revision.is_some() && freshness.min_revision.is_some() {
             return Err(invalid("min_revision", "cannot be combined with `revision`"));
         }
@@ -49,6 +50,7 @@ impl Freshness {
         let choices = [("linearizable", Consistency::Linearizable), ("local", Consistency::Local)];
         let consistency = params.choice("consistency", &choices)?;
         let min_revision = params.revision("min_revision")?;
+
         if min_revision.is_some() && consistency == Some(Consistency::Linearizable) {
             let reason = "cannot be combined with `consistency=linearizable`";
             return Err(invalid("min_revision", reason));
@@ -56,7 +58,7 @@ impl Freshness {
         Ok(Self { consistency, min_revision, revision: None })
     }
 
-    /// Returns its consistency; `revision` is not considered.
+    /// Returns the consistency of a read without a `revision`.
     pub(super) fn consistency(&self) -> ReadConsistency {
         match (self.min_revision, self.consistency) {
             (Some(revision), _) => ReadConsistency::AtLeast(revision),
@@ -65,6 +67,7 @@ impl Freshness {
         }
     }
 
+    /// Takes the snapshot that the read sees.
     pub(super) async fn snapshot(&self, call: &Call) -> Result<LocalSnapshot, Error> {
         match self.revision {
             Some(revision) => call.cluster.snapshot_at(revision).await,
@@ -72,15 +75,15 @@ impl Freshness {
         }
     }
 
-    /// Adds the revision to `response`, and for a local read what this node has applied.
+    /// Adds the `revision` that was read to `response`, and for a local read the `applied_index`.
     pub(super) fn add_headers(
         &self,
         revision: Revision,
         applied_index: LogIndex,
         mut response: Response<Body>,
     ) -> Response<Body> {
-        let local = self.consistency == Some(Consistency::Local) || self.min_revision.is_some();
-        if local {
+        let is_local = self.consistency == Some(Consistency::Local) || self.min_revision.is_some();
+        if is_local {
             response.headers_mut().insert(APPLIED_INDEX, HeaderValue::from(applied_index.0));
         }
         with_revision(revision, response)
@@ -98,6 +101,7 @@ mod tests {
             let mut params = Params::parse(Some(query)).unwrap();
             Freshness::take(&mut params).is_ok() && params.finish().is_ok()
         };
+
         for valid in [
             "",
             "consistency=local",
@@ -108,6 +112,7 @@ mod tests {
         ] {
             assert!(take(valid), "{valid}");
         }
+
         for invalid in [
             "consistency=",
             "consistency=stale",

@@ -1,9 +1,8 @@
 //! Health, metrics and version, for supervisors, load balancers and monitoring.
 
 use super::cluster::{NodeParam, ask};
-use super::json;
 use super::openapi::responses::{Problems, QUORUM, REPLICA, problems};
-use super::{Answer, Request};
+use super::{Answer, Request, json, typed};
 use crate::service::metrics;
 use crate::service::{Call, Question};
 use crate::wire::counters::Counters;
@@ -11,8 +10,6 @@ use crate::wire::problem::{Code, Problem};
 use crate::wire::usage::Usage;
 use crate::wire::{self, Check, EtcdHealth, Health, Version};
 use axum::body::Body;
-use axum::http::header::CONTENT_TYPE;
-use axum::http::{HeaderValue, Response};
 use std::sync::Arc;
 
 problems! {
@@ -39,9 +36,11 @@ pub(crate) async fn livez(_: Arc<Call>, _: Request) -> Answer {
 )]
 pub(crate) async fn readyz(call: Arc<Call>, request: Request) -> Answer {
     let readiness = call.readiness();
-    let named = |pair: &str| pair.split('=').next() == Some("verbose");
-    let verbose = request.uri().query().is_some_and(|query| query.split('&').any(named));
-    let checks = if verbose { checks(&call) } else { Vec::new() };
+
+    let mut pairs = request.uri().query().unwrap_or_default().split('&');
+    let is_verbose = pairs.any(|pair| pair.split('=').next() == Some("verbose"));
+    let checks = if is_verbose { checks(&call) } else { Vec::new() };
+
     match readiness {
         Ok(()) => Ok(json(&Health { status: "ok", checks })),
         Err(error) if checks.is_empty() => Err(error.into()),
@@ -66,31 +65,43 @@ pub(crate) async fn health(call: Arc<Call>, request: Request) -> Answer {
     Ok(json(&EtcdHealth { health: "true" }))
 }
 
+/// Lists what the readiness of this node depends on.
 fn checks(call: &Call) -> Vec<Check> {
-    let check = |name, result: Result<String, String>| Check {
-        name,
-        ok: result.is_ok(),
-        message: result.unwrap_or_else(|reason| reason),
-    };
-    let draining = *call.draining.borrow();
-    let serving = if draining { Err("shutting down".into()) } else { Ok("accepting".into()) };
-    let replica = call.cluster.readiness();
-    let replica = replica.map(|()| "caught up".into()).map_err(|error| error.to_string());
-    let mut checks = vec![check("server", serving), check("replica", replica)];
-    match call.cluster.status() {
-        Err(error) => checks.push(check("membership", Err(error.to_string()))),
-        Ok(status) => {
-            let leader = match &status.leader {
-                Some(leader) => Ok(format!("{} (id {})", leader.name, leader.id)),
-                None => Err("unknown".into()),
-            };
-            checks.push(check("leader", leader));
-            checks.push(check("membership", Ok(status.membership.as_str().into())));
-            let (applied, committed) = (status.applied_index, status.committed_index);
-            checks.push(check("applied", Ok(format!("{applied} of {committed} committed"))));
-            checks.push(check("fault", status.halted.map_or_else(|| Ok("none".into()), Err)));
+    let passed = |name, message: &str| Check { name, ok: true, message: message.into() };
+    let failed = |name, message: &str| Check { name, ok: false, message: message.into() };
+    let mut checks = Vec::new();
+
+    let is_draining = *call.draining.borrow();
+    checks.push(if is_draining {
+        failed("server", "shutting down")
+    } else {
+        passed("server", "accepting")
+    });
+    checks.push(match call.cluster.readiness() {
+        Ok(()) => passed("replica", "caught up"),
+        Err(error) => failed("replica", &error.to_string()),
+    });
+
+    let status = match call.cluster.status() {
+        Ok(status) => status,
+        Err(error) => {
+            checks.push(failed("membership", &error.to_string()));
+            return checks;
         }
-    }
+    };
+
+    checks.push(match &status.leader {
+        Some(leader) => passed("leader", &format!("{} (id {})", leader.name, leader.id)),
+        None => failed("leader", "unknown"),
+    });
+    checks.push(passed("membership", status.membership.as_str()));
+
+    let progress = format!("{} of {} committed", status.applied_index, status.committed_index);
+    checks.push(passed("applied", &progress));
+    checks.push(match &status.halted {
+        Some(cause) => failed("fault", cause),
+        None => passed("fault", "none"),
+    });
     checks
 }
 
@@ -103,10 +114,7 @@ fn checks(call: &Call) -> Vec<Check> {
     ),
 )]
 pub(crate) async fn metrics(call: Arc<Call>, _: Request) -> Answer {
-    let mut response = Response::new(Body::from(metrics::page(&call)));
-    let media_type = HeaderValue::from_static(metrics::MEDIA_TYPE);
-    response.headers_mut().insert(CONTENT_TYPE, media_type);
-    Ok(response)
+    Ok(typed(metrics::MEDIA_TYPE, Body::from(metrics::page(&call))))
 }
 
 /// Returns the totals of this node that a dashboard needs, since its start.

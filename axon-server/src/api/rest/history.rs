@@ -3,8 +3,7 @@
 use super::freshness::{Consistency, Freshness};
 use super::openapi::responses::{QUORUM, WRITE, problems};
 use super::params::{Params, invalid};
-use super::{Answer, Request};
-use super::{json, json_document, path_key};
+use super::{Answer, Request, json, json_document, path_key};
 use crate::service::Call;
 use crate::wire::problem::Code;
 use crate::wire::{self, kv};
@@ -49,17 +48,20 @@ pub(crate) async fn history(call: Arc<Call>, request: Request) -> Answer {
     let before = params.revision("before")?;
     let freshness = Freshness::take_current(&mut params)?;
     params.finish()?;
+
     call.authorize_read(KeyRange::key(&key)).await?;
     call.reserve_page().await?;
     let snapshot = freshness.snapshot(&call).await?;
-    let (revision, applied_index) = (snapshot.revision(), snapshot.applied_index());
-    // A response exceeds the size of a page by at most one step, which is another page if the values are as
-    // large as possible.
-    let step =
-        (PAGE_BYTES_MAX / call.cluster.highest_limits().value_bytes_max.max(1)).clamp(1, limit);
-    let read = move || read(&snapshot, &key, before, limit, step);
-    let document = call.cluster.scan(read);
-    let response = json_document(document.await?);
+    let revision = snapshot.revision();
+    let applied_index = snapshot.applied_index();
+
+    // A step has as many versions as fit into a page if their values are as large as possible. So a
+    // response exceeds the size of a page by at most another page.
+    let value_bytes_max = call.cluster.highest_limits().value_bytes_max.max(1);
+    let step = (PAGE_BYTES_MAX / value_bytes_max).clamp(1, limit);
+
+    let read = move || read_versions(&snapshot, &key, before, limit, step);
+    let response = json_document(call.cluster.scan(read).await?);
     Ok(freshness.add_headers(revision, applied_index, response))
 }
 
@@ -79,18 +81,21 @@ pub(crate) async fn history(call: Arc<Call>, request: Request) -> Answer {
 )]
 pub(crate) async fn revision(call: Arc<Call>, request: Request) -> Answer {
     let mut params = Params::parse(request.uri().query())?;
-    let (time, freshness) = (params.time("time")?, Freshness::take(&mut params)?);
+    let time = params.time("time")?;
+    let freshness = Freshness::take(&mut params)?;
     params.finish()?;
     if time.is_some() && freshness.revision.is_some() {
         return Err(invalid("time", "cannot be combined with `revision`"));
     }
+
     let snapshot = freshness.snapshot(&call).await?;
     let read = move || {
-        let revision = time.map_or(Ok(snapshot.revision()), |time| snapshot.revision_at(time))?;
-        Ok::<_, Error>(kv::RevisionTime {
-            revision,
-            time: snapshot.time_of(revision)?.map(kv::millis),
-        })
+        let revision = match time {
+            Some(time) => snapshot.revision_at(time)?,
+            None => snapshot.revision(),
+        };
+        let time = snapshot.time_of(revision)?.map(kv::millis);
+        Ok::<_, Error>(kv::RevisionTime { revision, time })
     };
     Ok(json(&call.cluster.scan(read).await?))
 }
@@ -105,13 +110,15 @@ pub(crate) async fn compact(call: Arc<Call>, request: Request) -> Answer {
     let mut params = Params::parse(request.uri().query())?;
     let revision = params.revision("revision")?.ok_or_else(|| invalid("revision", "is missing"))?;
     params.finish()?;
+
     call.acts_on(revision.to_string());
     call.store.compact(revision).await?;
     Ok(json(&wire::Success::PLAIN))
 }
 
-/// Reads up to `limit` versions, `step` at a time, until they have the size of a page.
-fn read(
+/// Reads up to `limit` versions of `key`, `step` at a time, until they have the size of a page.
+/// Returns the encoded response. Blocks on the disk.
+fn read_versions(
     snapshot: &LocalSnapshot,
     key: &Bytes,
     before: Option<Revision>,
@@ -121,6 +128,7 @@ fn read(
     let mut below = before;
     let mut versions: Vec<KeyVersion> = Vec::new();
     let mut bytes = 0;
+
     while versions.len() < limit && bytes < PAGE_BYTES_MAX {
         let read = snapshot.history(key, below, step.min(limit - versions.len()))?;
         let Some(last) = read.last() else {
@@ -128,13 +136,17 @@ fn read(
             break;
         };
         below = Some(last.revision);
+
         let values = read.iter().filter_map(|version| version.key_value.as_ref());
         bytes += values.map(|key_value| key_value.key.len() + key_value.value.len()).sum::<usize>();
         versions.extend(read);
     }
+
+    // The response has a `next` only if there is an older version.
     if below.is_some() && snapshot.history(key, below, 1)?.is_empty() {
         below = None;
     }
+
     let versions = versions.iter().map(|version| kv::HistoryEntry::new(key, version));
     Ok(wire::encode(&kv::History { versions: versions.collect(), next: below }))
 }

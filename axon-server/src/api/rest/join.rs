@@ -1,8 +1,8 @@
-//! Invitations, and certificates for invited nodes. Only nodes that have the cluster's secret make them.
+//! Invitations, and certificates for invited nodes. Only a node that has the cluster's secret can
+//! issue them.
 
 use super::openapi::responses::{QUORUM, problems};
-use super::{Answer, Request};
-use super::{json, parameter};
+use super::{Answer, Request, json, parameter};
 use crate::auth::caller::unix_seconds;
 use crate::auth::credentials::{SigningRequest, canonical_host};
 use crate::auth::invitation::{self, Invitation, VALID_FOR};
@@ -24,7 +24,8 @@ problems! {
     JoinProblems = [Code::NotFound, Code::Conflict, Code::TooLarge, Code::UpgradeNeeded, Code::DiskFull], QUORUM;
 }
 
-/// Creates an invitation for one node to join through this node. It is single-use and expires after an hour.
+/// Creates an invitation for one node to join through this node. It is single-use and expires after
+/// an hour.
 #[utoipa::path(
     post, path = "/v1/invitations", tag = "cluster",
     request_body(content = Option<InvitationRequest>, example = json!({"host": "10.0.0.7"})),
@@ -33,12 +34,15 @@ problems! {
 pub(crate) async fn invite(call: Arc<Call>, request: Request) -> Answer {
     let InvitationRequest { host } = receive(&call, request, r#"{"host":"..."}"#).await?;
     let host = host.as_deref().map(canonical_host);
-    let (secret, own) = (secret(&call)?, call.cluster.status()?.node_id);
-    let own = call.cluster.members()?.into_iter().find(|member| member.id == own);
-    let addresses = own
-        .and_then(|own| own.member.address.parse().ok().zip(own.member.peer_address.parse().ok()));
-    let (api, peer) = addresses
-        .ok_or_else(|| Problem::new(Code::Conflict, "this node has no address in the cluster"))?;
+    let secret = secret(&call)?;
+
+    let own_id = call.cluster.status()?.node_id;
+    let no_address = || Problem::new(Code::Conflict, "this node has no address in the cluster");
+    let own = call.cluster.members()?.into_iter().find(|listed| listed.id == own_id);
+    let own = own.ok_or_else(no_address)?.member;
+    let api = own.address.parse().map_err(|_| no_address())?;
+    let peer = own.peer_address.parse().map_err(|_| no_address())?;
+
     let invitation = Invitation::new(&secret, api, peer, host.as_deref(), VALID_FOR);
     let (id, expires) = invitation.id_and_expiry();
     call.acts_on(id.to_string());
@@ -82,19 +86,25 @@ pub(crate) async fn list(call: Arc<Call>, _: Request) -> Answer {
     responses((status = 200, description = "The invitation is no longer valid.", body = Success), JoinProblems),
 )]
 pub(crate) async fn revoke(call: Arc<Call>, request: Request) -> Answer {
-    let digits = parameter(&call, &request);
-    let is_valid = digits.len() == 32 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
-    let (true, Ok(id)) = (is_valid, u128::from_str_radix(digits, 16)) else {
-        return Err(Problem::bad_request("an invitation id must have 32 hexadecimal digits"));
-    };
+    let id = parse_invitation_id(parameter(&call, &request))
+        .ok_or_else(|| Problem::bad_request("an invitation id must have 32 hexadecimal digits"))?;
 
-    call.edit_access(Edit::CloseInvitation(InvitationId(id))).await?;
+    call.edit_access(Edit::CloseInvitation(id)).await?;
     Ok(json(&Success::PLAIN))
+}
+
+fn parse_invitation_id(digits: &str) -> Option<InvitationId> {
+    // `from_str_radix` would accept fewer digits, and a sign.
+    if digits.len() != 32 || !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+        return None;
+    }
+    u128::from_str_radix(digits, 16).ok().map(InvitationId)
 }
 
 /// Issues certificates for an invited node.
 ///
-/// `axon-server run --join-token` sends this request. It needs no token: the single-use invitation authenticates it.
+/// `axon-server run --join-token` sends this request. It needs no token: the single-use invitation
+/// authenticates it.
 #[utoipa::path(
     post, path = "/v1/join", tag = "cluster", request_body = JoinRequest,
     responses((status = 200, description = "The certificates.", body = NodeCertificates), JoinProblems),
@@ -102,12 +112,15 @@ pub(crate) async fn revoke(call: Arc<Call>, request: Request) -> Answer {
 pub(crate) async fn join(call: Arc<Call>, request: Request) -> Answer {
     let expected = r#"{"code":"...","public_key":"...","host":"..."}"#;
     let JoinRequest { code, public_key, host } = receive(&call, request, expected).await?;
+
     let refuse = |reason: &'static str| call.refuse(Problem::new(Code::Forbidden, reason));
     let secret = secret(&call)?;
     let host = canonical_host(&host);
     let id = invitation::verify(&secret, &code.0, &host, call.address).map_err(refuse)?;
     let request = SigningRequest::new(&public_key.0, &host).map_err(Problem::bad_request)?;
 
+    // The invitation is used up before anything is issued, so that only one of two concurrent
+    // requests succeeds.
     match call.cluster.edit_access(Edit::CloseInvitation(id)).await {
         Err(Error::Refused { reason }) if reason == reason::INVITATION_USED => {
             return Err(refuse(reason::INVITATION_USED));
@@ -122,7 +135,8 @@ pub(crate) async fn join(call: Arc<Call>, request: Request) -> Answer {
 
 /// Renews the certificates of an invited node that is still a member.
 ///
-/// Invited nodes send this request automatically. It needs no token: certificates are useless without their key.
+/// Invited nodes send this request automatically. It needs no token: certificates are useless
+/// without their key.
 #[utoipa::path(
     post, path = "/v1/renew", tag = "cluster", request_body = RenewRequest,
     responses((status = 200, description = "The certificates.", body = NodeCertificates), JoinProblems),
@@ -130,15 +144,17 @@ pub(crate) async fn join(call: Arc<Call>, request: Request) -> Answer {
 pub(crate) async fn renew(call: Arc<Call>, request: Request) -> Answer {
     let RenewRequest { certificate } = receive(&call, request, r#"{"certificate":"..."}"#).await?;
     let secret = secret(&call)?;
+
     let old = Certificate::from_bytes(&certificate.0);
     let old = old.ok_or_else(|| Problem::bad_request("the certificate is malformed"))?;
+
     let new = call.cluster.renew_certificate(&secret, &old).await?;
     let request =
         SigningRequest::new(new.public_key(), new.host()).map_err(Problem::bad_request)?;
     Ok(json(&request.sign(&secret, &new)))
 }
 
-/// An empty body is an empty object.
+/// Receives a JSON object. `expected` shows its shape in the error. An empty body counts as `{}`.
 async fn receive<T: DeserializeOwned>(
     call: &Call,
     request: Request,
@@ -149,6 +165,7 @@ async fn receive<T: DeserializeOwned>(
     wire::parse_object(body, expected).map_err(Problem::bad_request)
 }
 
+/// Returns the cluster's secret, which an invited node does not have.
 fn secret(call: &Call) -> Result<Secret, Problem> {
     let secret = call.options.tls.as_ref().and_then(|tls| tls.secret());
     secret.ok_or_else(|| {

@@ -1,14 +1,16 @@
 //! The simple routes under `/kv`: text keys and values, in JSON.
 //!
-//! A key that is not UTF-8 is rejected (400), and so is the read of a value that is not (406): `/v1/kv`
-//! serves them. The query is ignored. `Idempotency-Key` works as under `/v1`. `X-Axon-Revision` is the
-//! revision that a write created, or the one that a read saw, even if the key does not exist.
+//! A key that is not UTF-8 is rejected (400), and so is the read of a value that is not (406):
+//! `/v1/kv` serves them. The query is ignored. `Idempotency-Key` and `X-Axon-Revision` work as
+//! under `/v1`.
 
-use super::chunks::{Chunks, Encoder};
+use super::chunks::{Chunks, Encoder, Order};
 use super::conditions;
 use super::openapi::responses::{BODY, QUORUM, REPLICA, WRITE, problems};
-use super::{APPLIED_INDEX, encode_pair, json, parameter, path_key, require_json, with_revision};
-use super::{Answer, Request};
+use super::{
+    APPLIED_INDEX, Answer, Request, encode_key_value, json, json_value_limit, parameter, path_key,
+    require_json, with_revision,
+};
 use crate::service::Call;
 use crate::wire;
 use crate::wire::key;
@@ -44,25 +46,35 @@ problems! {
     ),
 )]
 pub(crate) async fn get_text(call: Arc<Call>, request: Request) -> Answer {
+    // Only for its check of the length.
     path_key(&call, &request)?;
     let key = &*key::text(parameter(&call, &request))?;
     call.authorize_read(KeyRange::key(key)).await?;
+
     let snapshot = call.latest_snapshot().await?;
     let revision = snapshot.revision();
+
     let response = match call.cluster.read_key(&snapshot, key.as_bytes()).await? {
-        Some(key_value) => encode_pair(&call, snapshot, key_value, encode).await?,
+        Some(key_value) => encode_key_value(&call, snapshot, key_value, encode).await?,
         None => Problem::new(Code::NotFound, "the key does not exist").into_response(),
     };
     Ok(with_revision(revision, response))
 }
 
 fn encode(key_value: &KeyValue) -> Response<Body> {
-    if let (Ok(key), Ok(value)) = (str::from_utf8(&key_value.key), str::from_utf8(&key_value.value))
-    {
-        return json(&wire::Pair { key, value });
+    if let Some(pair) = as_text(key_value) {
+        return json(&pair);
     }
+
     let error = "the value is not UTF-8 text; GET /v1/kv/{key} returns its bytes";
     Problem::new(Code::NotAcceptable, error).into_response()
+}
+
+/// Returns the key and the value as text, if both are UTF-8.
+fn as_text(key_value: &KeyValue) -> Option<wire::Pair<'_>> {
+    let key = str::from_utf8(&key_value.key).ok()?;
+    let value = str::from_utf8(&key_value.value).ok()?;
+    Some(wire::Pair { key, value })
 }
 
 /// Stores a value.
@@ -84,14 +96,14 @@ pub(crate) async fn put_text(call: Arc<Call>, request: Request) -> Answer {
     require_json(request.headers())?;
     call.authorize_write(KeyRange::key(&key)).await?;
     let store = conditions::idempotent(&call.store, request.headers())?;
-    // JSON may write each byte of a value as `\u0001`.
-    let limit = call.cluster.highest_limits().value_bytes_max * 6 + 1024;
-    let received = call.receive(request.into_body(), limit).await?;
+
+    let received = call.receive(request.into_body(), json_value_limit(&call)).await?;
     let parsed = wire::PutRequest::parse(received.bytes()).map_err(Problem::bad_request)?;
     let value = match parsed.value {
         Cow::Borrowed(text) => received.keep(text.as_bytes()),
         Cow::Owned(text) => Bytes::from(text),
     };
+
     let written = store.put(key, value).await?;
     let success = wire::Success { revision: Some(written.revision), ..wire::Success::PLAIN };
     Ok(with_revision(written.revision, json(&success)))
@@ -111,14 +123,15 @@ pub(crate) async fn delete_text(call: Arc<Call>, request: Request) -> Answer {
     let key = Bytes::from(key::text(parameter(&call, &request))?.into_owned());
     call.authorize_write(KeyRange::key(&key)).await?;
     let store = conditions::idempotent(&call.store, request.headers())?;
+
     let deleted = store.delete(key).await?;
     Ok(with_revision(deleted.revision, json(&wire::Success::PLAIN)))
 }
 
 /// Reads all text keys and values from this node.
 ///
-/// The response is one flat object, streamed in bounded memory. It shows what this node has applied,
-/// which may lag behind acknowledged writes.
+/// The response is one flat object, streamed in bounded memory. It shows what this node has
+/// applied, which may lag behind acknowledged writes.
 #[utoipa::path(
     get, path = "/kv", tag = "simple",
     responses(
@@ -135,17 +148,21 @@ pub(crate) async fn delete_text(call: Arc<Call>, request: Request) -> Answer {
 pub(crate) async fn list_text(call: Arc<Call>, _: Request) -> Answer {
     call.reserve_page().await?;
     let snapshot = call.local_snapshot().await?;
-    let (applied_index, revision) = (snapshot.applied_index(), snapshot.revision());
-    let object = FlatObject { empty: true, skipped: 0 };
-    let (first, chunks) =
-        Chunks::new(snapshot, KeyRange::all(), false, object).first(&call).await?;
-    // Of a response with several chunks, the number of skipped keys is known only at the end. Then it is a
-    // trailer, for clients that send `TE: trailers`.
-    let (name, value) = if chunks.finished {
+    let revision = snapshot.revision();
+    let applied_index = snapshot.applied_index();
+
+    let object = FlatObject { is_empty: true, skipped: 0 };
+    let chunks = Chunks::new(snapshot, KeyRange::all(), Order::Ascending, object);
+    let (first, chunks) = chunks.first(&call).await?;
+
+    // In a response with several chunks, the number of skipped keys is known only at the end. Then
+    // it is a trailer, for clients that send `TE: trailers`.
+    let (name, value) = if chunks.is_finished {
         (SKIPPED, HeaderValue::from(chunks.encoder.skipped))
     } else {
         (TRAILER, HeaderValue::from_static("x-axon-skipped"))
     };
+
     let mut response = chunks.into_response(first, &call).await?;
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
@@ -156,7 +173,8 @@ pub(crate) async fn list_text(call: Arc<Call>, _: Request) -> Answer {
 
 /// Encodes key-values as the members of one JSON object.
 struct FlatObject {
-    empty: bool,
+    is_empty: bool,
+    /// The key-values that were left out, because they are not text.
     skipped: u64,
 }
 
@@ -166,14 +184,16 @@ impl Encoder for FlatObject {
     }
 
     fn append(&mut self, key_value: &KeyValue, chunk: &mut Vec<u8>) {
-        let text = (std::str::from_utf8(&key_value.key), std::str::from_utf8(&key_value.value));
-        let (Ok(key), Ok(value)) = text else {
+        let Some(wire::Pair { key, value }) = as_text(key_value) else {
             self.skipped += 1;
             return;
         };
-        if !std::mem::replace(&mut self.empty, false) {
+
+        if !self.is_empty {
             chunk.push(b',');
         }
+        self.is_empty = false;
+
         wire::append(chunk, &key);
         chunk.push(b':');
         wire::append(chunk, &value);

@@ -1,12 +1,12 @@
 //! Leases: grant, keep alive, revoke, list.
 //!
-//! Every user may create a lease, and then owns it. See [`Call::authorize_lease`] for who else may use it.
+//! Every user may create a lease, and then owns it. See
+//! [`Cluster::authorize_lease`](axon_core::Cluster::authorize_lease) for who else may use it.
 
 use super::conditions;
 use super::openapi::responses::{BODY, IDEMPOTENT, QUORUM, WRITE, problems};
 use super::params::Params;
-use super::{Answer, Request};
-use super::{json, parameter, receive_json, with_revision};
+use super::{Answer, Request, json, parameter, receive_json, with_revision};
 use crate::service::Call;
 use crate::wire::problem::{Code, Problem};
 use crate::wire::{kv, lease};
@@ -17,11 +17,11 @@ use std::sync::Arc;
 
 /// The largest body of a request.
 pub(super) const BODY_BYTES_MAX: usize = 4 << 10;
-/// Leases of a page.
+/// The most leases in a page.
 const LIMIT_MAX: usize = 200;
-/// Keys of each lease in a list.
+/// The most keys that a page shows of each lease.
 const LISTED_KEYS_MAX: usize = 10;
-/// Keys of a single lease.
+/// The most keys in the response for a single lease.
 const KEYS_MAX: usize = 500;
 
 problems! {
@@ -33,8 +33,8 @@ problems! {
 
 /// Creates a lease.
 ///
-/// The lease expires, and its keys are deleted, if it is not renewed within its TTL. It never expires early,
-/// whichever nodes fail.
+/// The lease expires, and its keys are deleted, if it is not renewed within its TTL. It never
+/// expires early, whichever nodes fail.
 #[utoipa::path(
     post, path = "/v1/leases", tag = "coordination", operation_id = "grant_lease",
     params(
@@ -48,6 +48,7 @@ pub(crate) async fn grant(call: Arc<Call>, request: Request) -> Answer {
     let (id, ttl) =
         receive_json(&call, request, BODY_BYTES_MAX, lease::GrantRequest::parse).await?;
     let id = store.leases().grant(id, ttl).await?;
+
     let mut response = json(&lease::Granted { id: id.to_string(), ttl: ttl.as_secs() });
     *response.status_mut() = StatusCode::CREATED;
     Ok(response)
@@ -67,13 +68,18 @@ pub(crate) async fn list(call: Arc<Call>, request: Request) -> Answer {
     let limit = params.count("limit", LIMIT_MAX)?.unwrap_or(LIMIT_MAX);
     let after = params.lease("after")?;
     params.finish()?;
+
     call.reserve_page().await?;
-    let leases = call.store.leases();
-    let found = leases.list(after, limit).await?;
+    let found = call.store.leases().list(after, limit).await?;
+
+    // One key more than is shown tells whether a lease has further keys.
     let local = call.local.leases();
     let keys = found.iter().map(|status| local.keys(status.id, None, LISTED_KEYS_MAX + 1));
     let keys = try_join_all(keys).await?;
-    let next = found.last().filter(|_| found.len() == limit).map(|last| last.id.to_string());
+
+    let is_full = found.len() == limit;
+    let next = if is_full { found.last().map(|last| last.id.to_string()) } else { None };
+
     let leases = found.iter().zip(&keys);
     let leases = leases.map(|(status, keys)| lease::Lease::new(status, keys, LISTED_KEYS_MAX));
     Ok(json(&lease::Leases { leases: leases.collect(), next }))
@@ -93,10 +99,12 @@ pub(crate) async fn lease(call: Arc<Call>, request: Request) -> Answer {
     let mut params = Params::parse(request.uri().query())?;
     let after = params.bytes("after")?;
     params.finish()?;
+
     call.reserve_page().await?;
     let leases = call.store.leases();
     let status = leases.get(id).await?;
     let keys = leases.keys(id, after.as_deref(), KEYS_MAX + 1).await?;
+
     call.authorize_read_each(&keys).await?;
     Ok(json(&lease::Lease::new(&status, &keys, KEYS_MAX)))
 }
@@ -110,6 +118,7 @@ pub(crate) async fn lease(call: Arc<Call>, request: Request) -> Answer {
 pub(crate) async fn keep_alive(call: Arc<Call>, request: Request) -> Answer {
     let id = lease_id(&call, &request)?;
     call.authorize_lease(id).await?;
+
     let status = call.store.leases().keep_alive(id).await?;
     Ok(json(&lease::KeptAlive { ttl: status.ttl.as_secs() }))
 }
@@ -127,6 +136,7 @@ pub(crate) async fn keep_alive(call: Arc<Call>, request: Request) -> Answer {
 pub(crate) async fn revoke(call: Arc<Call>, request: Request) -> Answer {
     let id = lease_id(&call, &request)?;
     call.authorize_revoke(id).await?;
+
     let revoked = call.store.leases().revoke(id).await?;
     let document = kv::Delete { deleted: revoked.deleted, revision: revoked.revision };
     Ok(with_revision(revoked.revision, json(&document)))

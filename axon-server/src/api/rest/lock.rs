@@ -5,8 +5,7 @@
 use super::leases::BODY_BYTES_MAX;
 use super::openapi::responses::{BODY, QUORUM, WRITE, problems};
 use super::params::{Params, invalid};
-use super::{Answer, Request};
-use super::{json, parameter, receive_json};
+use super::{Answer, Request, json, parameter, receive_json};
 use crate::service::Call;
 use crate::wire::key;
 use crate::wire::lease;
@@ -28,19 +27,22 @@ problems! {
     responses((status = 200, description = "The lock, free or held.", body = lease::Lock<'_>), GetProblems),
 )]
 pub(crate) async fn get(call: Arc<Call>, request: Request) -> Answer {
-    let name = key::bytes(parameter(&call, &request))?.into_owned();
+    let name = queue_name(&call, &request)?;
     Params::parse(request.uri().query())?.finish()?;
     call.authorize(&[Permission::read_queue(&name)]).await?;
+
     call.reserve_page().await?;
     let places = call.store.lock_queue(name).await?;
+
     let mut places = places.iter().map(lease::Place::of_lock);
-    Ok(json(&lease::Lock { holder: places.next(), queue: places.collect() }))
+    let holder = places.next();
+    Ok(json(&lease::Lock { holder, queue: places.collect() }))
 }
 
 /// Acquires a lock, or waits for it in a fair queue.
 ///
-/// The protected resource must check the fencing `token`, which increases with each holder. Keep `lease` alive for as
-/// long as you need the lock.
+/// The protected resource must check the fencing `token`, which increases with each holder. Keep
+/// `lease` alive for as long as you need the lock.
 #[utoipa::path(
     post, path = "/v1/locks/{*name}", tag = "coordination", operation_id = "acquire_lock",
     params(("name" = String, Path, min_length = 1, description = "Any bytes, percent-encoded; may contain slashes.")),
@@ -51,14 +53,16 @@ pub(crate) async fn get(call: Arc<Call>, request: Request) -> Answer {
     ),
 )]
 pub(crate) async fn acquire(call: Arc<Call>, request: Request) -> Answer {
-    let name = key::bytes(parameter(&call, &request))?.into_owned();
+    let name = queue_name(&call, &request)?;
     Params::parse(request.uri().query())?.finish()?;
     call.authorize(&[Permission::write_queue(&name)]).await?;
-    let parse = lease::LockRequest::parse;
-    let times = receive_json(&call, request, BODY_BYTES_MAX, parse).await?;
+
+    let times = receive_json(&call, request, BODY_BYTES_MAX, lease::LockRequest::parse).await?;
     let guard = call.wait(call.store.lock_within(name, times.wait).ttl(times.ttl)).await?;
-    // From here on the client keeps the lease alive: it gets the full time.
+
+    // From here on the client keeps the lease alive, so it starts with the full time to live.
     call.store.leases().keep_alive(guard.lease().id()).await?;
+
     let token = guard.token();
     Ok(json(&lease::Acquired { token, lease: guard.detach().to_string() }))
 }
@@ -76,17 +80,24 @@ pub(crate) async fn acquire(call: Arc<Call>, request: Request) -> Answer {
     ),
 )]
 pub(crate) async fn release(call: Arc<Call>, request: Request) -> Answer {
-    let name = key::bytes(parameter(&call, &request))?.into_owned();
+    let name = queue_name(&call, &request)?;
     let token = token(&request)?;
     call.authorize(&[Permission::write_queue(&name)]).await?;
+
     call.store.unlock(name, token).await?;
     Ok(json(&crate::wire::Success::PLAIN))
 }
 
-/// Parses the parameter `token`, the only one.
+/// Returns the name of the lock or the election in the path.
+pub(super) fn queue_name(call: &Call, request: &Request) -> Result<Vec<u8>, Problem> {
+    Ok(key::bytes(parameter(call, request))?.into_owned())
+}
+
+/// Parses a query whose only parameter is `token`.
 pub(super) fn token(request: &Request) -> Result<Revision, Problem> {
     let mut params = Params::parse(request.uri().query())?;
     let token = params.revision("token")?;
     params.finish()?;
+
     token.ok_or_else(|| invalid("token", "is missing: use the token that the POST returned"))
 }

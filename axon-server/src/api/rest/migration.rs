@@ -10,7 +10,7 @@ use axon_core::migration::Step;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 
-/// The JSON values of a step: enough for the largest revision, and for all users and roles.
+/// The most JSON values in a step: enough for the largest revision, and for all users and roles.
 const VALUES_MAX: usize = 500_000;
 
 problems! {
@@ -31,7 +31,8 @@ pub(crate) async fn status(call: Arc<Call>, _: Request) -> Answer {
 
 /// Makes the cluster follow another store.
 ///
-/// Until the migration is finished, other writes fail with 503 and `migrating`, and no lease expires.
+/// Until the migration is finished, other writes fail with 503 and `migrating`, and no lease
+/// expires.
 #[utoipa::path(
     post, path = "/v1/migration/begin", tag = "migration", operation_id = "begin_migration",
     request_body(content = Begin, example = json!({"source": {"id": "cdf818194e3a8c32", "base": 70}, "revision": 1})),
@@ -96,6 +97,7 @@ where
         }
         wire::parse_object::<Document>(body, "a step")?.try_into()
     };
+
     let step = receive_json(call, request, body_limit(call), parse).await?;
 
     call.migrate(step).await?;

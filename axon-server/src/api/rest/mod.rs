@@ -1,9 +1,12 @@
-//! Axon's own API. Each handler translates a request into a call of core, and the result into a response.
+//! Axon's own API. A handler parses a request, authorizes it, calls core, and encodes the result.
 //!
-//! * Under `/v1`, keys are any bytes and values are raw bodies. Unknown parameters and unsupported headers are rejected,
-//!   not ignored.
-//! * `X-Axon-Revision` is the revision that a write created, or the one that a read saw, even if the key does not exist.
+//! * Under `/v1`, keys are any bytes and values are raw bodies. Unknown parameters and unsupported
+//!   headers are rejected, not ignored.
+//! * `X-Axon-Revision` is the revision that a write created, or the one that a read saw, even if
+//!   the key does not exist.
 //! * Caches must not store a response, or must revalidate it.
+//!
+//! The doc comment of a handler is its description in the [`openapi`] document.
 
 pub(crate) mod access;
 pub(crate) mod backup;
@@ -49,12 +52,15 @@ use std::borrow::Cow;
 const APPLIED_INDEX: HeaderName = HeaderName::from_static("x-axon-applied-index");
 const REVISION: HeaderName = HeaderName::from_static("x-axon-revision");
 
+/// The largest value that is encoded on the thread of its request, without a reservation of memory.
+const SMALL_VALUE_BYTES_MAX: usize = 64 << 10;
+
 pub(super) const API: Api = Api { has_grpc: false, refuse: |_, problem| respond(Err(problem)) };
 
 type Request = axum::http::Request<RequestBody>;
 type Answer = Result<Response<Body>, Problem>;
 
-/// Completes the result of a handler.
+/// Turns the result of a handler into a response, which is not cached unless the handler says so.
 pub(super) fn respond(answer: Answer) -> Response<Body> {
     let mut response = answer.unwrap_or_else(Problem::into_response);
     response.headers_mut().entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
@@ -73,8 +79,13 @@ fn json(value: &impl Serialize) -> Response<Body> {
 
 /// Responds with an encoded JSON document.
 fn json_document(document: Bytes) -> Response<Body> {
-    let mut response = Response::new(Body::from(document));
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    typed("application/json", Body::from(document))
+}
+
+/// Responds with `body`, whose content type is `media_type`.
+fn typed(media_type: &'static str, body: Body) -> Response<Body> {
+    let mut response = Response::new(body);
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
     response
 }
 
@@ -84,30 +95,45 @@ fn with_revision(revision: Revision, mut response: Response<Body>) -> Response<B
     response
 }
 
-/// Returns the key in the path of `request`. One over the limit is rejected before waiting for anything.
+/// Returns the key in the path of `request`. A key that is too long is rejected here, before the
+/// request waits for anything.
 fn path_key<'a>(call: &Call, request: &'a Request) -> Result<Cow<'a, [u8]>, Problem> {
     let key = key::bytes(parameter(call, request))?;
     call.store.check_key(&key)?;
     Ok(key)
 }
 
-/// Responds with `key_value` of `snapshot` in JSON. That takes long for a large value, which is treated like a page.
-async fn encode_pair(
+/// Responds with `key_value`, which was read from `snapshot`, as `encode` writes it.
+///
+/// Encoding a large value in JSON takes long, so that is treated like a page: it needs a
+/// reservation, and runs on a thread that may block.
+async fn encode_key_value(
     call: &Call,
     snapshot: LocalSnapshot,
     key_value: KeyValue,
     encode: fn(&KeyValue) -> Response<Body>,
 ) -> Answer {
-    const IN_PLACE_BYTES_MAX: usize = 64 << 10;
-    if key_value.value.len() <= IN_PLACE_BYTES_MAX {
+    if key_value.value.len() <= SMALL_VALUE_BYTES_MAX {
         return Ok(encode(&key_value));
     }
-    // Whoever waits for memory must hold none.
+
+    // A request must hold no memory while it waits for some, so the value is read again afterwards.
     let key = key_value.key.to_vec();
     drop(key_value);
     call.reserve_page().await?;
+
     let read = move || snapshot.get(&key)?.as_ref().map(encode).ok_or(Error::KeyNotFound);
     Ok(Box::pin(call.cluster.scan(read)).await?)
+}
+
+/// Returns the size of a JSON body with the largest value.
+fn json_value_limit(call: &Call) -> usize {
+    /// JSON may write each byte as `\u0001`.
+    const ESCAPED_BYTES: usize = 6;
+    /// The rest of the body.
+    const ENVELOPE_BYTES: usize = 1 << 10;
+
+    call.cluster.highest_limits().value_bytes_max * ESCAPED_BYTES + ENVELOPE_BYTES
 }
 
 /// Rejects a body with another media type than JSON. A missing `Content-Type` is accepted.
@@ -115,18 +141,21 @@ fn require_json(headers: &HeaderMap) -> Result<(), Problem> {
     let Some(declared) = headers.get(CONTENT_TYPE) else { return Ok(()) };
     let media_type = declared.as_bytes().split(|byte| *byte == b';').next().unwrap_or_default();
     let media_type = media_type.trim_ascii();
-    if media_type.eq_ignore_ascii_case(b"application/json")
-        || media_type.to_ascii_lowercase().ends_with(b"+json")
-    {
+
+    let is_json = media_type.eq_ignore_ascii_case(b"application/json")
+        || media_type.to_ascii_lowercase().ends_with(b"+json");
+    if is_json {
         return Ok(());
     }
+
     Err(Problem::new(
         Code::UnsupportedMediaType,
         "the body must be JSON: send `Content-Type: application/json`",
     ))
 }
 
-/// Receives a JSON body of at most `limit` bytes and parses it. Its memory is free again afterwards.
+/// Receives a JSON body of at most `limit` bytes and parses it. The body's memory is released when
+/// this returns.
 async fn receive_json<T>(
     call: &Call,
     request: Request,
@@ -149,6 +178,7 @@ mod tests {
             headers.insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
             require_json(&headers).is_ok()
         };
+
         assert!(require_json(&HeaderMap::new()).is_ok());
         for json in ["application/json", "Application/JSON; charset=utf-8", "application/x+json"] {
             assert!(is_accepted(json), "{json}");

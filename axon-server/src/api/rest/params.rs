@@ -1,11 +1,11 @@
 //! Parses the query of a request, strictly.
 //!
-//! Names and values are form-urlencoded, as client libraries write them: a `+` is a space, a plus sign is
-//! `%2B`, and `%` with two digits is any byte, so that a parameter can hold any key. (In a path a `+` is a
-//! plus sign.)
+//! Names and values are form-urlencoded, as client libraries write them: a `+` is a space, a plus
+//! sign is `%2B`, and `%` with two digits is any byte, so that a parameter can hold any key. (In a
+//! path, a `+` is a plus sign.)
 //!
-//! A parameter that is unknown, repeated or malformed is rejected, and the error names it. Ignoring it could
-//! change the meaning of a request, for example delete more keys than intended.
+//! A parameter that is unknown, repeated or malformed is rejected, and the error names it. Ignoring
+//! it could change the meaning of a request, for example delete more keys than intended.
 
 use crate::wire::key;
 use crate::wire::problem::Problem;
@@ -17,45 +17,63 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 /// More than any route has.
 const PARAMETERS_MAX: usize = 32;
 
-/// A decoded name or value.
-type Text<'a> = Cow<'a, [u8]>;
-
-/// The names and values of the parameters that the route has not taken yet.
+/// The parameters of a query that the handler has not taken yet.
 #[derive(Debug)]
-pub struct Params<'a>(Vec<(Text<'a>, Text<'a>)>);
+pub struct Params<'a> {
+    remaining: Vec<Param<'a>>,
+}
+
+/// A decoded parameter.
+#[derive(Debug)]
+struct Param<'a> {
+    name: Cow<'a, [u8]>,
+    value: Cow<'a, [u8]>,
+}
+
+impl<'a> Param<'a> {
+    /// Decodes `name=value`. Without a `=`, the value is empty.
+    fn parse(pair: &'a str) -> Result<Self, Problem> {
+        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+
+        let name = decode(name).map_err(|at| {
+            Problem::bad_request(format!(
+                "the name of a parameter has an invalid percent-encoding at byte {at}"
+            ))
+        })?;
+        let value = decode(value).map_err(|at| {
+            invalid(&printable(&name), &format!("has an invalid percent-encoding at byte {at}"))
+        })?;
+        Ok(Self { name, value })
+    }
+}
 
 impl<'a> Params<'a> {
     /// Decodes a query.
     pub fn parse(query: Option<&'a str>) -> Result<Self, Problem> {
-        let mut params = Vec::new();
+        let mut remaining = Vec::new();
         for pair in query.unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
-            if params.len() == PARAMETERS_MAX {
-                return Err(Problem::bad_request("the query has too many parameters")
-                    .detail("limit", PARAMETERS_MAX));
+            if remaining.len() == PARAMETERS_MAX {
+                let problem = Problem::bad_request("the query has too many parameters");
+                return Err(problem.detail("limit", PARAMETERS_MAX));
             }
-            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            let name = decoded(name).map_err(|at| {
-                Problem::bad_request(format!(
-                    "the name of a parameter has an invalid percent-encoding at byte {at}"
-                ))
-            })?;
-            let value = decoded(value).map_err(|at| {
-                invalid(&printable(&name), &format!("has an invalid percent-encoding at byte {at}"))
-            })?;
-            params.push((name, value));
+            remaining.push(Param::parse(pair)?);
         }
-        Ok(Self(params))
+        Ok(Self { remaining })
     }
 
     /// Takes the parameter `name` as bytes.
     pub fn bytes(&mut self, name: &str) -> Result<Option<Bytes>, Problem> {
-        let position = |params: &Self| params.0.iter().position(|(it, _)| **it == *name.as_bytes());
-        let Some(at) = position(self) else { return Ok(None) };
-        let (_, value) = self.0.swap_remove(at);
-        if position(self).is_some() {
+        let Some(at) = self.position(name) else { return Ok(None) };
+        let taken = self.remaining.swap_remove(at);
+
+        if self.position(name).is_some() {
             return Err(invalid(name, "occurs more than once"));
         }
-        Ok(Some(Bytes::from(value.into_owned())))
+        Ok(Some(Bytes::from(taken.value.into_owned())))
+    }
+
+    fn position(&self, name: &str) -> Option<usize> {
+        self.remaining.iter().position(|param| *param.name == *name.as_bytes())
     }
 
     /// Takes the parameter `name` as text; `None` if it is missing or empty.
@@ -86,16 +104,15 @@ impl<'a> Params<'a> {
     /// Takes the parameter `name` as a time: milliseconds since 1970, or RFC 3339 in UTC.
     pub fn time(&mut self, name: &str) -> Result<Option<SystemTime>, Problem> {
         let parse = |text: &str| match parse_digits(text.as_bytes()) {
-            // These are seconds, by mistake: as milliseconds, they would select the whole history.
+            // Such a small number is in seconds, by mistake. As milliseconds, it would select the
+            // whole history.
             Some(1..100_000_000_000) => Err(()),
             Some(millis) => UNIX_EPOCH.checked_add(Duration::from_millis(millis)).ok_or(()),
             None => humantime::parse_rfc3339(text).map_err(drop),
         };
-        self.parsed(
-            name,
-            parse,
-            "milliseconds since 1970, or a UTC time such as 2030-01-31T14:05:00Z",
-        )
+
+        let expected = "milliseconds since 1970, or a UTC time such as 2030-01-31T14:05:00Z";
+        self.parsed(name, parse, expected)
     }
 
     /// Takes the parameter `name` and parses it; `expected` describes the valid values.
@@ -113,8 +130,10 @@ impl<'a> Params<'a> {
     /// Takes the parameter `name` as a number in `1..=max`.
     pub fn count(&mut self, name: &str, max: usize) -> Result<Option<usize>, Problem> {
         let Some(number) = self.number(name)? else { return Ok(None) };
-        let number = usize::try_from(number).ok().filter(|number| (1..=max).contains(number));
-        number.map(Some).ok_or_else(|| invalid(name, &format!("must be a number from 1 to {max}")))
+        match usize::try_from(number) {
+            Ok(number) if (1..=max).contains(&number) => Ok(Some(number)),
+            _ => Err(invalid(name, &format!("must be a number from 1 to {max}"))),
+        }
     }
 
     /// Takes the parameter `name` as `true` or `false`; false if it is missing.
@@ -129,19 +148,19 @@ impl<'a> Params<'a> {
         choices: &[(&str, T)],
     ) -> Result<Option<T>, Problem> {
         let Some(value) = self.bytes(name)? else { return Ok(None) };
-        let chosen = choices.iter().find(|(text, _)| *text.as_bytes() == *value);
-        let Some((_, choice)) = chosen else {
-            let texts: Vec<_> = choices.iter().map(|(text, _)| format!("`{text}`")).collect();
-            return Err(invalid(name, &format!("must be {}", texts.join(" or "))));
-        };
-        Ok(Some(*choice))
+        if let Some((_, choice)) = choices.iter().find(|(text, _)| *text.as_bytes() == *value) {
+            return Ok(Some(*choice));
+        }
+
+        let texts: Vec<_> = choices.iter().map(|(text, _)| format!("`{text}`")).collect();
+        Err(invalid(name, &format!("must be {}", texts.join(" or "))))
     }
 
     /// Rejects parameters that were not taken.
     pub fn finish(self) -> Result<(), Problem> {
-        match self.0.first() {
+        match self.remaining.first() {
             None => Ok(()),
-            Some((name, _)) => {
+            Some(Param { name, .. }) => {
                 Err(invalid(&printable(name), "is unknown for this path and method"))
             }
         }
@@ -150,8 +169,10 @@ impl<'a> Params<'a> {
 
 /// Parses a number that consists of decimal digits: `parse` would accept a plus sign.
 pub(crate) fn parse_digits(text: &[u8]) -> Option<u64> {
-    let digits = std::str::from_utf8(text).ok().filter(|_| text.iter().all(u8::is_ascii_digit))?;
-    digits.parse().ok()
+    if !text.iter().all(u8::is_ascii_digit) {
+        return None;
+    }
+    std::str::from_utf8(text).ok()?.parse().ok()
 }
 
 /// Creates the error "the parameter `name` `reason`".
@@ -159,10 +180,12 @@ pub(crate) fn invalid(name: &str, reason: &str) -> Problem {
     Problem::bad_request(format!("the parameter `{name}` {reason}")).detail("parameter", name)
 }
 
-fn decoded(text: &str) -> Result<Cow<'_, [u8]>, usize> {
+/// Decodes a name or a value. The error is the position of an invalid `%`.
+fn decode(text: &str) -> Result<Cow<'_, [u8]>, usize> {
     if !text.contains('+') {
         return key::decode(text.as_bytes());
     }
+
     let spaced = text.replace('+', " ");
     key::decode(spaced.as_bytes()).map(|bytes| Cow::Owned(bytes.into_owned()))
 }
@@ -211,12 +234,15 @@ mod tests {
             assert!(!number(query), "{query}");
         }
         assert!(params("n=1&n=1").number("n").is_err());
+
         assert!(params("n=0").count("n", 10).is_err() && params("n=11").count("n", 10).is_err());
         assert_eq!(params("n=10").count("n", 10).unwrap(), Some(10));
+
         assert!(params("f=true").flag("f").unwrap() && !params("").flag("f").unwrap());
         for query in ["f", "f=", "f=1", "f=True", "f=yes"] {
             assert!(params(query).flag("f").is_err(), "{query}");
         }
+
         let unknown = params("x%FF=1").finish().unwrap_err();
         assert!(format!("{unknown:?}").contains("`x\u{fffd}`"), "{unknown:?}");
         assert!(Params::parse(Some("a=%")).is_err() && Params::parse(Some("%4=a")).is_err());

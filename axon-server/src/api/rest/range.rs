@@ -1,12 +1,11 @@
 //! Ranges of keys: pages, counts, folders, NDJSON streams and deletes.
 
-use super::chunks::{Chunks, Encoder};
+use super::chunks::{Chunks, Encoder, Order};
 use super::conditions;
 use super::freshness::Freshness;
 use super::openapi::responses::{IDEMPOTENT, QUORUM, WRITE, problems};
 use super::params::{Params, invalid};
-use super::{Answer, Request};
-use super::{NDJSON, json, json_document, with_revision};
+use super::{Answer, NDJSON, Request, json, json_document, with_revision};
 use crate::service::Call;
 use crate::wire::key;
 use crate::wire::problem::{Code, Problem};
@@ -26,9 +25,9 @@ problems! {
 
 /// Lists the keys of a range.
 ///
-/// All pages show the revision of the first page. With `count_only` the response has only their number,
-/// with `delimiter` it groups them into folders. With `Accept: application/x-ndjson` it streams all
-/// key-values, one envelope per line.
+/// All pages show the revision of the first page. With `count_only` the response has only their
+/// number, with `delimiter` it groups them into folders. With `Accept: application/x-ndjson` it
+/// streams all key-values, one envelope per line.
 #[utoipa::path(
     get, path = "/v1/kv", tag = "data", operation_id = "list",
     params(RangeParams, ListParams, Freshness),
@@ -45,6 +44,7 @@ problems! {
 pub(crate) async fn list(call: Arc<Call>, request: Request) -> Answer {
     let params = ListParams::parse(request.uri().query())?;
     call.authorize_read(params.keys.range()?).await?;
+
     let mut response = if conditions::accepts(request.headers(), NDJSON, "application/json") {
         ndjson(&call, params).await?
     } else if params.count_only {
@@ -52,6 +52,7 @@ pub(crate) async fn list(call: Arc<Call>, request: Request) -> Answer {
     } else {
         page(&call, params).await?
     };
+
     response.headers_mut().insert(VARY, HeaderValue::from_static("accept"));
     Ok(response)
 }
@@ -86,8 +87,9 @@ impl RangeParams {
         [&self.prefix, &self.start, &self.end].into_iter().any(Option::is_some)
     }
 
+    /// Reports whether `start` or `end` restricts the range.
     fn has_bounds(&self) -> bool {
-        [&self.start, &self.end].into_iter().flatten().any(|end| !end.is_empty())
+        [&self.start, &self.end].into_iter().flatten().any(|bound| !bound.is_empty())
     }
 
     pub(crate) fn range(&self) -> Result<KeyRange, Problem> {
@@ -103,10 +105,12 @@ impl RangeParams {
 struct ListParams {
     #[param(ignore)]
     keys: RangeParams,
-    /// The maximum number of items in a page: 1 to 10,000, default 100. A page of large items has fewer.
+    /// The maximum number of items in a page: 1 to 10,000, default 100. A page of large items has
+    /// fewer.
     #[param(minimum = 1, maximum = 10_000)]
     limit: Option<usize>,
-    /// Ends a page before its keys and values exceed this many bytes, but not before its first item. At most 4 MiB.
+    /// Ends a page before its keys and values exceed this many bytes, but not before its first
+    /// item. At most 4 MiB.
     limit_bytes: Option<usize>,
     /// The start of the page: `next` of the previous page.
     #[param(value_type = Option<String>)]
@@ -136,7 +140,7 @@ impl ListParams {
             keys: RangeParams::take(&mut params)?,
             limit: params.count("limit", LIMIT_MAX)?,
             limit_bytes: params.number("limit_bytes")?.map(|bytes| bytes as usize),
-            cursor: params.bytes("cursor")?.map(|text| cursor(&text)).transpose()?,
+            cursor: params.bytes("cursor")?.map(|text| parse_cursor(&text)).transpose()?,
             reverse: params.flag("reverse")?,
             keys_only: params.flag("keys_only")?,
             count_only: params.flag("count_only")?,
@@ -145,29 +149,37 @@ impl ListParams {
             freshness: Freshness::take(&mut params)?,
         };
         params.finish()?;
-        if parsed.preview.is_some() && parsed.keys_only {
+
+        parsed.reject_conflicts()?;
+        Ok(parsed)
+    }
+
+    /// Rejects parameters that cannot be combined.
+    fn reject_conflicts(&self) -> Result<(), Problem> {
+        if self.preview.is_some() && self.keys_only {
             return Err(invalid("preview", "cannot be combined with `keys_only`"));
         }
-        if parsed.delimiter.as_ref().is_some_and(Bytes::is_empty) {
+
+        if self.delimiter.as_ref().is_some_and(Bytes::is_empty) {
             return Err(invalid("delimiter", "must not be empty"));
         }
-        if parsed.delimiter.is_some() && parsed.keys.has_bounds() {
-            return Err(invalid(
-                "delimiter",
-                "can be combined with `prefix`, not with `start` and `end`",
-            ));
+        if self.delimiter.is_some() && self.keys.has_bounds() {
+            let reason = "can be combined with `prefix`, not with `start` and `end`";
+            return Err(invalid("delimiter", reason));
         }
-        if parsed.count_only {
+
+        if self.count_only {
             let reason = "cannot be combined with `count_only`";
-            parsed.reject_paging(reason)?;
-            let other = [
-                ("reverse", parsed.reverse),
-                ("keys_only", parsed.keys_only),
-                ("preview", parsed.preview.is_some()),
+            self.reject_paging(reason)?;
+
+            let about_items = [
+                ("reverse", self.reverse),
+                ("keys_only", self.keys_only),
+                ("preview", self.preview.is_some()),
             ];
-            reject_given(&other, reason)?;
+            reject_given(&about_items, reason)?;
         }
-        Ok(parsed)
+        Ok(())
     }
 
     /// Rejects parameters that only pages support.
@@ -209,16 +221,20 @@ impl ListParams {
         if self.reverse {
             query = query.reverse();
         }
-        Ok(if self.keys_only { query.keys_only() } else { query })
+        if self.keys_only {
+            query = query.keys_only();
+        }
+        Ok(query)
     }
 }
 
-fn cursor(text: &[u8]) -> Result<Cursor, Problem> {
+fn parse_cursor(text: &[u8]) -> Result<Cursor, Problem> {
     let not_text = "the cursor is not valid UTF-8: restart the listing without a cursor";
     let text = std::str::from_utf8(text).map_err(|_| Problem::new(Code::BadCursor, not_text))?;
     Ok(text.parse()?)
 }
 
+/// Rejects the first parameter that is given. Each has its name, and whether it is given.
 fn reject_given(given: &[(&str, bool)], reason: &str) -> Result<(), Problem> {
     match given.iter().find(|(_, is_given)| *is_given) {
         None => Ok(()),
@@ -226,40 +242,47 @@ fn reject_given(given: &[(&str, bool)], reason: &str) -> Result<(), Problem> {
     }
 }
 
+/// Responds with one page of key-values, and of folders if there is a delimiter.
 async fn page(call: &Call, params: ListParams) -> Answer {
     let values = params.values();
     let query = params.query(call)?;
     call.reserve_page().await?;
-    let (items, children, next, revision) = match params.delimiter {
+
+    let (items, folders, next, revision) = match params.delimiter {
         None => {
             let page = query.page().await?;
             (page.items, None, page.next, page.revision)
         }
         Some(delimiter) => {
-            let page = query.list(delimiter).await?;
-            (page.items, Some(page.children), page.next, page.revision)
+            let listing = query.list(delimiter).await?;
+            (listing.items, Some(listing.children), listing.next, listing.revision)
         }
     };
+
     // Encoding megabytes would block the runtime like a slow disk.
-    let document = call.cluster.scan(move || {
+    let encode = move || {
         wire::encode(&kv::Page {
             items: items.iter().map(|key_value| kv::Envelope::with(key_value, values)).collect(),
-            prefixes: children.as_ref().map(|all| all.iter().map(kv::Folder::from).collect()),
+            prefixes: folders.as_ref().map(|all| all.iter().map(kv::Folder::from).collect()),
             next: next.map(|cursor| cursor.to_string()),
             revision,
             count: None,
         })
-    });
-    let response = json_document(document.await);
+    };
+    let response = json_document(call.cluster.scan(encode).await);
+
     let applied_index = call.local_snapshot().await?.applied_index();
     Ok(params.freshness.add_headers(revision, applied_index, response))
 }
 
+/// Responds with the number of keys.
 async fn count(call: &Call, params: ListParams) -> Answer {
     let query = params.query(call)?;
+
     // A count needs little memory but reads as much as many pages, so it is limited like a page.
     call.reserve_page().await?;
     let Counted { count, revision, .. } = query.count().await?;
+
     let applied_index = call.local_snapshot().await?.applied_index();
     let page = kv::Page { items: vec![], prefixes: None, next: None, revision, count: Some(count) };
     Ok(params.freshness.add_headers(revision, applied_index, json(&page)))
@@ -271,26 +294,33 @@ async fn ndjson(call: &Arc<Call>, params: ListParams) -> Answer {
     params.reject_paging(reason)?;
     reject_given(&[("count_only", params.count_only)], reason)?;
     let range = params.keys.range()?;
+
     call.reserve_page().await?;
     let snapshot = params.freshness.snapshot(call).await?;
-    let (revision, applied_index) = (snapshot.revision(), snapshot.applied_index());
-    let chunks = Chunks::new(snapshot, range, params.reverse, NdJson(params.values()));
+    let revision = snapshot.revision();
+    let applied_index = snapshot.applied_index();
+
+    let order = if params.reverse { Order::Descending } else { Order::Ascending };
+    let chunks = Chunks::new(snapshot, range, order, NdJson { values: params.values() });
     let (first, chunks) = chunks.first(call).await?;
+
     let mut response = chunks.into_response(first, call).await?;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(NDJSON));
     Ok(params.freshness.add_headers(revision, applied_index, response))
 }
 
 /// Encodes key-values as lines.
-struct NdJson(kv::Values);
+struct NdJson {
+    values: kv::Values,
+}
 
 impl Encoder for NdJson {
     fn keys_only(&self) -> bool {
-        self.0 == kv::Values::Omitted
+        self.values == kv::Values::Omitted
     }
 
     fn append(&mut self, key_value: &KeyValue, chunk: &mut Vec<u8>) {
-        wire::append(chunk, &kv::Envelope::with(key_value, self.0));
+        wire::append(chunk, &kv::Envelope::with(key_value, self.values));
         chunk.push(b'\n');
     }
 }
@@ -304,8 +334,8 @@ enum Confirm {
 
 /// Deletes the keys of a range.
 ///
-/// They are deleted atomically, under one revision. A range with more than about 40,000 short keys may be rejected,
-/// unless `in_steps` is set. The size of the values hardly matters.
+/// They are deleted atomically, under one revision. A range with more than about 40,000 short keys
+/// may be rejected, unless `in_steps` is set. The size of the values hardly matters.
 #[utoipa::path(
     delete, path = "/v1/kv", tag = "data", operation_id = "delete_range",
     params(
@@ -326,24 +356,32 @@ pub(crate) async fn delete(call: Arc<Call>, request: Request) -> Answer {
     let confirm = params.choice("confirm", &[("all", Confirm::All)])?;
     let in_steps = params.flag("in_steps")?;
     params.finish()?;
+
     conditions::reject_conditions(request.headers())?;
     let store = conditions::idempotent(&call.store, request.headers())?;
     let range = keys.range()?;
-    let all = range == KeyRange::all();
-    // Somebody may have forgotten a `prefix`.
-    if all && confirm.is_none() {
-        let reason = "must be `all` to delete every key; to delete some, give `prefix`, or `start` and `end`";
-        return Err(invalid("confirm", reason));
-    }
-    if !all && confirm.is_some() {
-        return Err(invalid("confirm", "is only allowed without `prefix`, `start` and `end`"));
-    }
+    check_confirmation(&range, confirm)?;
     call.authorize_write(range.clone()).await?;
+
     let deleted = if in_steps {
         store.delete_range_in_steps(range).await?
     } else {
         store.delete_range(range).await?
     };
+
     let document = kv::Delete { deleted: deleted.deleted, revision: deleted.revision };
     Ok(with_revision(deleted.revision, json(&document)))
+}
+
+/// Requires `confirm` to delete every key, because the client may have forgotten a `prefix`.
+fn check_confirmation(range: &KeyRange, confirm: Option<Confirm>) -> Result<(), Problem> {
+    let is_all = *range == KeyRange::all();
+    let reason = match confirm {
+        None if is_all => {
+            "must be `all` to delete every key; to delete some, give `prefix`, or `start` and `end`"
+        }
+        Some(Confirm::All) if !is_all => "is only allowed without `prefix`, `start` and `end`",
+        _ => return Ok(()),
+    };
+    Err(invalid("confirm", reason))
 }

@@ -27,6 +27,7 @@ problems! {
     responses((status = 200, description = "The settings.", body = Settings), ReadProblems),
 )]
 pub(crate) async fn settings(call: Arc<Call>, _: Request) -> Answer {
+    // Catches up if that is possible.
     let _ = call.latest_snapshot().await;
     Ok(json(&Settings::from(call.cluster.settings()?)))
 }
@@ -54,6 +55,7 @@ pub(crate) async fn change(call: Arc<Call>, request: Request) -> Answer {
     responses((status = 200, description = "The quotas.", body = Quotas<'_>), ReadProblems),
 )]
 pub(crate) async fn quotas(call: Arc<Call>, _: Request) -> Answer {
+    // Catches up if that is possible.
     let _ = call.latest_snapshot().await;
     let access = call.cluster.access()?;
 
@@ -109,7 +111,7 @@ pub(crate) async fn delete_quota(call: Arc<Call>, request: Request) -> Answer {
     Ok(json(&Success::PLAIN))
 }
 
-/// Returns the prefix in the query. It has no default, which would be the whole store.
+/// Returns the prefix in the query. It is required, because the default would be the whole store.
 fn prefix(request: &Request) -> Result<Bytes, Problem> {
     let mut params = Params::parse(request.uri().query())?;
     let prefix = params.bytes("prefix")?;

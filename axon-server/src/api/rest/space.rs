@@ -24,8 +24,9 @@ problems! {
 
 /// Sums up the keys below a prefix by their next segment, up to a `/`.
 ///
-/// Reads what this node has applied, a bounded part at a time: repeat the request with `cursor` until `next` is null, and
-/// add up the folders. Keys without a further `/` are in the folder that is the prefix itself.
+/// Reads what this node has applied, a bounded part at a time: repeat the request with `cursor`
+/// until `next` is null, and add up the folders. Keys without a further `/` are in the folder that
+/// is the prefix itself.
 #[utoipa::path(
     get, path = "/v1/space", tag = "data",
     params(
@@ -40,53 +41,81 @@ pub(crate) async fn space(call: Arc<Call>, request: Request) -> Answer {
     let decode = |cursor: &str| BASE64_URL_SAFE_NO_PAD.decode(cursor);
     let after = params.parsed("cursor", decode, "`next` of the previous response")?;
     params.finish()?;
+
     let mut range = KeyRange::prefix(&prefix);
     call.authorize_read(range.clone()).await?;
+
+    // A cursor must not lead out of the range that was authorized.
     if let Some(after) = after.filter(|after| after.starts_with(&prefix)) {
         range.start = Bound::Excluded(after.into());
     }
+
     call.reserve_page().await?;
     let snapshot = call.local_snapshot().await?;
     let respond = move || {
-        let (sums, last) = sum(&snapshot, &range, prefix.len())?;
-        let folders = sums.iter().map(|(prefix, keys, bytes)| {
-            let prefix = Text::new(prefix);
-            Folder { key_encoding: prefix.encoding(), prefix, keys: *keys, bytes: *bytes }
-        });
-        let next = last.map(|key| BASE64_URL_SAFE_NO_PAD.encode(key));
-        Ok(json(&Space { folders: folders.collect(), next }))
+        let sums = sum_by_folder(&snapshot, &range, prefix.len())?;
+        let folders = sums.folders.iter().map(FolderSum::document).collect();
+        let next = sums.resume_after.map(|key| BASE64_URL_SAFE_NO_PAD.encode(key));
+        Ok(json(&Space { folders, next }))
     };
     call.continue_scan(respond).await
 }
 
-/// The prefix of each folder with its keys and bytes, and the last key that was counted unless that is the last of all.
-type Sums = (Vec<(Vec<u8>, u64, u64)>, Option<Bytes>);
+/// The sums of the first keys of a range.
+struct Sums {
+    folders: Vec<FolderSum>,
+    /// The last key that was counted, if the range has more.
+    resume_after: Option<Bytes>,
+}
 
-/// Sums up the first keys of `range` by their segment after `depth` bytes.
-fn sum(snapshot: &LocalSnapshot, range: &KeyRange, depth: usize) -> Result<Sums, Error> {
-    let mut sums: Vec<(Vec<u8>, u64, u64)> = Vec::new();
-    let mut last = None;
+struct FolderSum {
+    prefix: Vec<u8>,
+    keys: u64,
+    /// The size of the keys and their values.
+    bytes: u64,
+}
+
+impl FolderSum {
+    fn document(&self) -> Folder<'_> {
+        let prefix = Text::new(&self.prefix);
+        Folder { key_encoding: prefix.encoding(), prefix, keys: self.keys, bytes: self.bytes }
+    }
+}
+
+/// Sums up the first keys of `range` by the segment that follows their common prefix, which has
+/// `prefix_len` bytes. Blocks on the disk.
+fn sum_by_folder(
+    snapshot: &LocalSnapshot,
+    range: &KeyRange,
+    prefix_len: usize,
+) -> Result<Sums, Error> {
+    let mut folders: Vec<FolderSum> = Vec::new();
+    let mut last_key = None;
     let mut key_bytes = 0;
 
     for (counted, found) in snapshot.value_sizes(range)?.enumerate() {
         if counted == KEYS_MAX || key_bytes >= READ_BYTES_MAX {
-            return Ok((sums, last));
+            return Ok(Sums { folders, resume_after: last_key });
         }
         let (key, value_bytes) = found?;
         key_bytes += key.len();
 
-        let length = memchr::memchr(b'/', &key[depth..]).map_or(depth, |at| depth + at + 1);
-        let folder = &key[..length];
+        let prefix = match memchr::memchr(b'/', &key[prefix_len..]) {
+            Some(slash) => &key[..=prefix_len + slash],
+            None => &key[..prefix_len],
+        };
         let bytes = (key.len() + value_bytes) as u64;
-        if let Some((_, keys, sum)) = sums.iter_mut().rfind(|(known, ..)| known == folder) {
-            *keys += 1;
-            *sum += bytes;
-        } else if sums.len() == FOLDERS_MAX {
-            return Ok((sums, last));
+
+        // Keys are in order, so the folder is usually the last one.
+        if let Some(folder) = folders.iter_mut().rfind(|folder| folder.prefix == prefix) {
+            folder.keys += 1;
+            folder.bytes += bytes;
+        } else if folders.len() == FOLDERS_MAX {
+            return Ok(Sums { folders, resume_after: last_key });
         } else {
-            sums.push((folder.to_vec(), 1, bytes));
+            folders.push(FolderSum { prefix: prefix.to_vec(), keys: 1, bytes });
         }
-        last = Some(key);
+        last_key = Some(key);
     }
-    Ok((sums, None))
+    Ok(Sums { folders, resume_after: None })
 }

@@ -3,8 +3,7 @@
 use super::conditions;
 use super::openapi::responses::{BODY, IDEMPOTENT, QUORUM, WRITE, problems};
 use super::params::Params;
-use super::{Answer, Request};
-use super::{json, require_json, with_revision};
+use super::{Answer, Request, json, require_json, with_revision};
 use crate::service::Call;
 use crate::wire::problem::{Code, Problem};
 use crate::wire::{self, txn};
@@ -40,9 +39,11 @@ pub(crate) async fn transact(call: Arc<Call>, request: Request) -> Answer {
     require_json(request.headers())?;
     conditions::reject_conditions(request.headers())?;
     let store = conditions::idempotent(&call.store, request.headers())?;
+
     let received = call.receive(request.into_body(), body_limit(&call)).await?;
     wire::check_complexity(received.bytes())?;
     let txn = txn::parse(received.bytes()).map_err(malformed)?;
+
     call.authorize(&txn.needed_permissions()).await?;
     call.reserve_for(&txn, 0).await?;
 
@@ -51,7 +52,8 @@ pub(crate) async fn transact(call: Arc<Call>, request: Request) -> Answer {
     Ok(with_revision(result.revision, json(&txn::TxnAnswer::from(&result))))
 }
 
-/// Returns the size of a complete command in base64, unless that is too much of a small budget.
+/// Returns the limit for a body that carries commands: the size of the largest command in base64,
+/// or less on a node with little memory for its clients.
 pub(super) fn body_limit(call: &Call) -> usize {
     wire::batch::BODY_BYTES_MAX.min(call.options.client_memory_bytes / 16)
 }

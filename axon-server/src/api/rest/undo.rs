@@ -3,8 +3,7 @@
 use super::conditions;
 use super::openapi::responses::{QUORUM, WRITE, problems};
 use super::params::{Params, invalid};
-use super::{Answer, Request};
-use super::{json, with_revision};
+use super::{Answer, Request, json, with_revision};
 use crate::service::Call;
 use crate::wire;
 use crate::wire::problem::{Code, Problem};
@@ -16,7 +15,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 use utoipa::IntoParams;
 
-/// The keys in each list of a response, by default.
+/// The default for the most keys in each list of a response.
 const LIMIT_DEFAULT: usize = 1_000;
 
 problems! {
@@ -24,6 +23,7 @@ problems! {
     ApplyProblems = [Code::Compacted, Code::FutureRevision, Code::TooLarge, Code::LeaseNotFound], WRITE, QUORUM;
 }
 
+// The query, which selects the changes to undo.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Query)]
 struct Selection {
@@ -33,7 +33,8 @@ struct Selection {
     /// Selects the changes from this time on: milliseconds since 1970, or RFC 3339 in UTC.
     #[param(value_type = Option<String>)]
     since: Option<SystemTime>,
-    /// The last selected revision. With `since`, `POST` requires it: pass the `revision` of the plan.
+    /// The last selected revision. With `since`, `POST` requires it: pass the `revision` of the
+    /// plan.
     #[param(value_type = Option<u64>)]
     until: Option<Revision>,
     /// Selects only the keys with this prefix. The caller needs permission for all of them.
@@ -53,13 +54,16 @@ struct Selection {
 impl Selection {
     fn parse(request: &Request) -> Result<Self, Problem> {
         let mut params = Params::parse(request.uri().query())?;
-        let (revision, until) = (params.revision("revision")?, params.revision("until")?);
-        let (since, prefix) = (params.time("since")?, params.bytes("prefix")?);
-        // An empty name must not select the changes of everybody.
+        let revision = params.revision("revision")?;
+        let until = params.revision("until")?;
+        let since = params.time("since")?;
+        let prefix = params.bytes("prefix")?;
+        // Not `Params::text`: an empty name must not select the changes of everybody.
         let user = params.bytes("user")?.map(|user| String::from_utf8_lossy(&user).into_owned());
         let limit = params.number("limit")?.map_or(LIMIT_DEFAULT, |limit| limit as usize);
         let partial = params.flag("partial")?;
         params.finish()?;
+
         Ok(Self { revision, since, until, prefix, user, partial, limit })
     }
 
@@ -68,7 +72,7 @@ impl Selection {
     }
 
     fn undo(self) -> Result<Undo, Problem> {
-        let undo = match (self.revision, self.since) {
+        let mut undo = match (self.revision, self.since) {
             (Some(revision), None) => Undo::revision(revision),
             (None, Some(time)) => Undo::since(time),
             (Some(_), Some(_)) => {
@@ -76,10 +80,18 @@ impl Selection {
             }
             (None, None) => return Err(invalid("revision", "or `since` is required")),
         };
-        let undo =
-            self.until.into_iter().fold(undo, Undo::until).prefix(self.prefix.unwrap_or_default());
-        let undo = self.user.into_iter().fold(undo, Undo::user);
-        Ok(if self.partial { undo.partial() } else { undo })
+
+        if let Some(until) = self.until {
+            undo = undo.until(until);
+        }
+        undo = undo.prefix(self.prefix.unwrap_or_default());
+        if let Some(user) = self.user {
+            undo = undo.user(user);
+        }
+        if self.partial {
+            undo = undo.partial();
+        }
+        Ok(undo)
     }
 }
 
@@ -92,6 +104,7 @@ impl Selection {
 pub(crate) async fn plan(call: Arc<Call>, request: Request) -> Answer {
     let selection = Selection::parse(&request)?;
     call.authorize_read(selection.range()).await?;
+
     let limit = selection.limit;
     let plan = make_plan(&call, selection).await?;
     Ok(call.cluster.scan(move || json(&wire::undo::Undo::new(&plan, limit))).await)
@@ -99,9 +112,10 @@ pub(crate) async fn plan(call: Arc<Call>, request: Request) -> Answer {
 
 /// Restores keys to what they were before the selected changes.
 ///
-/// Needs `read` and `write`, and permission to use the leases that keys get back. It never overwrites a change
-/// that is not selected, and undoes a revision whole or not at all unless `partial` is set. Up to 512 keys are
-/// restored under one revision. After an error, repeat the request to restore the rest.
+/// Needs `read` and `write`, and permission to use the leases that keys get back. It never
+/// overwrites a change that is not selected, and undoes a revision whole or not at all unless
+/// `partial` is set. Up to 512 keys are restored under one revision. After an error, repeat the
+/// request to restore the rest.
 #[utoipa::path(
     post, path = "/v1/undo", tag = "data", operation_id = "undo",
     params(Selection),
@@ -115,16 +129,16 @@ pub(crate) async fn apply(call: Arc<Call>, request: Request) -> Answer {
     let selection = Selection::parse(&request)?;
     conditions::reject_conditions(request.headers())?;
     call.authorize(&[Read(selection.range()), Write(selection.range())]).await?;
+
+    // Without an end, the selection would include changes that were made after the client saw the
+    // plan.
     if selection.since.is_some() && selection.until.is_none() {
-        return Err(invalid(
-            "until",
-            "is required with `since`: pass the `revision` that GET returns",
-        ));
+        let reason = "is required with `since`: pass the `revision` that GET returns";
+        return Err(invalid("until", reason));
     }
-    if request.headers().contains_key(conditions::IDEMPOTENCY_KEY) {
-        let error = "an undo takes no `Idempotency-Key`: it is safe to repeat without one";
-        return Err(Problem::bad_request(error).detail("header", "Idempotency-Key"));
-    }
+    let error = "an undo takes no `Idempotency-Key`: it is safe to repeat without one";
+    conditions::reject_idempotency_key(request.headers(), error)?;
+
     let limit = selection.limit;
     let plan = make_plan(&call, selection).await?;
     let done = plan.apply().await?;
@@ -135,5 +149,8 @@ async fn make_plan(call: &Call, selection: Selection) -> Result<UndoPlan, Proble
     let undo = selection.undo()?;
     call.reserve(UNDO_BYTES_MAX).await?;
     let plan = call.store.undo(undo).await?;
-    call.recheck().map(|()| plan)
+
+    // The replica may have applied a revocation together with the changes that were read.
+    call.recheck()?;
+    Ok(plan)
 }

@@ -4,18 +4,15 @@ use super::conditions::{self, Precondition};
 use super::freshness::Freshness;
 use super::openapi::responses::{IDEMPOTENT, QUORUM, WRITE, problems};
 use super::params::{Params, invalid};
-use super::{Answer, Request};
-use super::{REVISION, encode_pair, json, path_key, with_revision};
+use super::{Answer, REVISION, Request, encode_key_value, json, path_key, typed, with_revision};
 use crate::service::Call;
 use crate::wire::kv;
 use crate::wire::lease::TTL_SECONDS_MAX;
 use crate::wire::problem::{Code, Problem};
-use axon_core::access::Permission::{Read, Write};
-use axon_core::{Compare, KeyLease, KeyRange, Op, OpResult, Revision, Store, Written};
+use axon_core::{Compare, KeyLease, KeyRange, KeyValue, Op, OpResult, Revision, Store, Written};
 use axum::body::Body;
 use axum::http::header::{
-    CACHE_CONTROL, CONTENT_ENCODING, CONTENT_RANGE, CONTENT_TYPE, ETAG, VARY,
-    X_CONTENT_TYPE_OPTIONS,
+    CACHE_CONTROL, CONTENT_ENCODING, CONTENT_RANGE, ETAG, VARY, X_CONTENT_TYPE_OPTIONS,
 };
 use axum::http::{HeaderMap, HeaderValue, Response, StatusCode};
 use axum::response::IntoResponse;
@@ -63,44 +60,46 @@ pub(crate) async fn get(call: Arc<Call>, request: Request) -> Answer {
     let freshness = Freshness::take(&mut params)?;
     params.finish()?;
     call.authorize_read(KeyRange::key(key)).await?;
+
     let snapshot = freshness.snapshot(&call).await?;
-    let (revision, applied_index) = (snapshot.revision(), snapshot.applied_index());
+    let revision = snapshot.revision();
+    let applied_index = snapshot.applied_index();
     let found = call.cluster.read_key(&snapshot, key).await?;
+
     let current = found.as_ref().map(|key_value| key_value.mod_revision);
     let mut response = match (conditions::evaluate(request.headers(), current)?, found) {
         (Precondition::Failed, _) => precondition_failed(current).into_response(),
-        (Precondition::NotModified, _) => {
-            let mut response = Response::new(Body::empty());
-            *response.status_mut() = StatusCode::NOT_MODIFIED;
-            response
-        }
-        (Precondition::Met, Some(key_value))
-            if conditions::accepts(request.headers(), "application/json", RAW) =>
-        {
-            encode_pair(&call, snapshot, key_value, |key_value| json(&kv::Envelope::new(key_value)))
-                .await?
-        }
-        (Precondition::Met, Some(key_value)) => raw(key_value.value),
+        (Precondition::NotModified, _) => StatusCode::NOT_MODIFIED.into_response(),
         (Precondition::Met, None) => {
             Problem::new(Code::NotFound, "the key does not exist").into_response()
         }
+        (Precondition::Met, Some(key_value)) => {
+            if conditions::accepts(request.headers(), "application/json", RAW) {
+                encode_key_value(&call, snapshot, key_value, envelope).await?
+            } else {
+                raw(key_value.value)
+            }
+        }
     };
-    let headers = response.headers_mut();
+
     if let Some(current) = current {
+        let headers = response.headers_mut();
         headers.insert(ETAG, conditions::etag(current));
-        // Caches may store it but must revalidate it, which costs only a 304.
+        // Caches may store the value but must revalidate it, which costs only a 304.
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
         headers.insert(VARY, HeaderValue::from_static("accept"));
     }
     Ok(freshness.add_headers(revision, applied_index, response))
 }
 
+fn envelope(key_value: &KeyValue) -> Response<Body> {
+    json(&kv::Envelope::new(key_value))
+}
+
 fn raw(value: Bytes) -> Response<Body> {
-    let mut response = Response::new(Body::from(value));
-    let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static(RAW));
+    let mut response = typed(RAW, Body::from(value));
     // A browser must not treat a value as a page with scripts.
-    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     response
 }
 
@@ -134,40 +133,23 @@ fn raw(value: Bytes) -> Response<Body> {
 )]
 pub(crate) async fn put(call: Arc<Call>, request: Request) -> Answer {
     let key = Bytes::from(path_key(&call, &request)?.into_owned());
-    let mut params = Params::parse(request.uri().query())?;
-    let ttl = params.count("ttl", TTL_SECONDS_MAX as usize)?;
-    let lease = params.parsed(
-        "lease",
-        kv::key_lease,
-        "`keep`, or the id of a lease: hexadecimal digits",
-    )?;
-    let lease = match (lease, ttl) {
-        (Some(_), Some(_)) => return Err(invalid("ttl", "cannot be combined with `lease`")),
-        (Some(lease), None) => lease,
-        (None, Some(seconds)) => KeyLease::New { ttl_millis: seconds as u64 * 1_000 },
-        (None, None) => KeyLease::None,
-    };
-    params.finish()?;
+    let lease = parse_lease(request.uri().query())?;
     let condition = conditions::compare_of_write(request.headers(), &key)?;
-    authorize(&call, &key, condition.is_some()).await?;
+    authorize_change(&call, &key, condition.as_ref()).await?;
+
     let store = conditions::idempotent(&call.store, request.headers())?;
     require_complete_value(request.headers())?;
+
     let limit = call.cluster.highest_limits().value_bytes_max;
     let received = call.receive(request.into_body(), limit).await?;
     let value = received.keep(received.bytes());
+
     let written = match condition {
         None => store.put(key, value).key_lease(lease).await?,
-        Some(compare) => {
-            let op = match lease {
-                KeyLease::None => Op::put(key, value),
-                lease => Op::put_leased(key, value, lease),
-            };
-            match Box::pin(conditional(&store, compare, op)).await? {
-                (revision, OpResult::Put { previous, .. }) => Written { revision, previous },
-                (_, other) => unreachable!("{other:?} is not the result of a put"),
-            }
-        }
+        // Boxed, so that the future of a plain put stays small.
+        Some(compare) => Box::pin(put_if(&store, compare, value, lease)).await?,
     };
+
     let mut response =
         json(&kv::Put { revision: written.revision, previous_revision: written.previous });
     if written.previous.is_none() {
@@ -175,6 +157,41 @@ pub(crate) async fn put(call: Arc<Call>, request: Request) -> Answer {
     }
     response.headers_mut().insert(ETAG, conditions::etag(written.revision));
     Ok(with_revision(written.revision, response))
+}
+
+/// Parses the query of a put, which says what lease the key has afterwards.
+fn parse_lease(query: Option<&str>) -> Result<KeyLease, Problem> {
+    let mut params = Params::parse(query)?;
+    let ttl = params.count("ttl", TTL_SECONDS_MAX as usize)?;
+    let expected = "`keep`, or the id of a lease: hexadecimal digits";
+    let lease = params.parsed("lease", kv::key_lease, expected)?;
+
+    let lease = match (lease, ttl) {
+        (Some(_), Some(_)) => return Err(invalid("ttl", "cannot be combined with `lease`")),
+        (Some(lease), None) => lease,
+        (None, Some(seconds)) => KeyLease::New { ttl_millis: seconds as u64 * 1_000 },
+        (None, None) => KeyLease::None,
+    };
+    params.finish()?;
+    Ok(lease)
+}
+
+/// Stores `value` under the key of `compare`, if that holds.
+async fn put_if(
+    store: &Store,
+    compare: Compare,
+    value: Bytes,
+    lease: KeyLease,
+) -> Result<Written, Problem> {
+    let op = match lease {
+        KeyLease::None => Op::put(&compare.key, value),
+        lease => Op::put_leased(&compare.key, value, lease),
+    };
+
+    match apply_if(store, compare, op).await? {
+        (revision, OpResult::Put { previous, .. }) => Ok(Written { revision, previous }),
+        (_, other) => unreachable!("{other:?} is not the result of a put"),
+    }
 }
 
 /// Deletes a key, if it exists.
@@ -196,22 +213,25 @@ pub(crate) async fn delete(call: Arc<Call>, request: Request) -> Answer {
     let key = Bytes::from(path_key(&call, &request)?.into_owned());
     Params::parse(request.uri().query())?.finish()?;
     let condition = conditions::compare_of_write(request.headers(), &key)?;
-    authorize(&call, &key, condition.is_some()).await?;
+    authorize_change(&call, &key, condition.as_ref()).await?;
+
     let store = conditions::idempotent(&call.store, request.headers())?;
     let (revision, existed) = match condition {
         None => store.delete(key).await.map(|deleted| (deleted.revision, deleted.existed))?,
-        Some(compare) => match conditional(&store, compare, Op::delete(key)).await? {
+        Some(compare) => match apply_if(&store, compare, Op::delete(key)).await? {
             (revision, OpResult::Delete { existed }) => (revision, existed),
             (_, other) => unreachable!("{other:?} is not the result of a delete"),
         },
     };
+
     let document = kv::Delete { deleted: existed.into(), revision };
     Ok(with_revision(revision, json(&document)))
 }
 
 /// Adds to the number under a key, atomically.
 ///
-/// The number is decimal text, and 0 if the key is absent. The key keeps its lease. Needs `read` and `write`.
+/// The number is decimal text, and 0 if the key is absent. The key keeps its lease. Needs `read`
+/// and `write`.
 #[utoipa::path(
     post, path = "/v1/add/{*key}", tag = "data", operation_id = "add",
     params(
@@ -230,33 +250,44 @@ pub(crate) async fn add(call: Arc<Call>, request: Request) -> Answer {
     let mut params = Params::parse(request.uri().query())?;
     let amount = params.parsed("amount", str::parse, "a signed 64-bit integer")?;
     params.finish()?;
+
     let amount = amount.ok_or_else(|| invalid("amount", "is missing"))?;
     conditions::reject_conditions(request.headers())?;
-    authorize(&call, &key, true).await?;
+    call.authorize_write(KeyRange::key(&key)).await?;
+    call.authorize_read(KeyRange::key(&key)).await?;
+
     let store = conditions::idempotent(&call.store, request.headers())?;
     let done = store.txn().then([Op::add(key, amount)]).commit().await?;
     let [OpResult::Add { value }] = done.results[..] else { unreachable!("it has one add") };
     Ok(with_revision(done.revision, json(&kv::Added { value, revision: done.revision })))
 }
 
-/// Checks that the caller may change `key`. A condition or an add also reads it.
-async fn authorize(call: &Call, key: &[u8], reads: bool) -> Result<(), Problem> {
-    let read = reads.then(|| Read(KeyRange::key(key)));
-    call.authorize(&[Write(KeyRange::key(key))]).await?;
-    call.authorize(read.as_slice()).await
+/// Checks that the caller may write `key`, and read it if the write has a `condition`.
+async fn authorize_change(
+    call: &Call,
+    key: &[u8],
+    condition: Option<&Compare>,
+) -> Result<(), Problem> {
+    call.authorize_write(KeyRange::key(key)).await?;
+    if condition.is_some() {
+        call.authorize_read(KeyRange::key(key)).await?;
+    }
+    Ok(())
 }
 
-/// Applies `op` if `compare` holds. It is a transaction, which also returns the current revision if it does
-/// not hold.
-async fn conditional(
+/// Applies `op` if `compare` holds. Returns the revision of the store and the result of `op`.
+///
+/// If the compare does not hold, the same transaction reads the key, so that the error can name its
+/// current revision.
+async fn apply_if(
     store: &Store,
     compare: Compare,
     op: Op,
 ) -> Result<(Revision, OpResult), Problem> {
     let read = Op::get(compare.key.clone());
     let mut done = store.txn().when([compare]).then([op]).or_else([read]).commit().await?;
-    let result = done.results.pop().expect("each branch has one operation");
-    match result {
+
+    match done.results.pop().expect("each branch has one operation") {
         OpResult::Get(found) => {
             let current = found.map(|key_value| key_value.mod_revision);
             let revision = HeaderValue::from(done.revision.0);
@@ -266,17 +297,18 @@ async fn conditional(
     }
 }
 
-/// The key does not have the expected revision. `current` is its last change, if it exists.
+/// Returns the error for a key that does not have the expected revision. `current` is the revision
+/// of its last change, if it exists.
 fn precondition_failed(current: Option<Revision>) -> Problem {
-    let problem = |sentence| Problem::new(Code::PreconditionFailed, sentence);
-    match current {
-        None => {
-            problem(String::from("the key does not exist")).detail("current_revision", None::<u64>)
-        }
-        Some(revision) => problem(format!("the key was last changed by revision {revision}"))
-            .detail("current_revision", revision.0)
-            .header(ETAG, conditions::etag(revision)),
-    }
+    let Some(revision) = current else {
+        return Problem::new(Code::PreconditionFailed, "the key does not exist")
+            .detail("current_revision", None::<u64>);
+    };
+
+    let error = format!("the key was last changed by revision {revision}");
+    Problem::new(Code::PreconditionFailed, error)
+        .detail("current_revision", revision.0)
+        .header(ETAG, conditions::etag(revision))
 }
 
 /// Rejects a partial or encoded body, which would be stored as the value.
@@ -287,6 +319,7 @@ fn require_complete_value(headers: &HeaderMap) -> Result<(), Problem> {
         )
         .detail("header", "Content-Range"));
     }
+
     match headers.get(CONTENT_ENCODING) {
         Some(coding) if !coding.as_bytes().eq_ignore_ascii_case(b"identity") => Err(Problem::new(
             Code::UnsupportedMediaType,

@@ -1,33 +1,33 @@
 //! `GET /v1/watch`: changes as server-sent events or NDJSON.
 //!
-//! The response body pulls from the watch: there is no task and no queue between core and the socket. Hyper
-//! polls for a chunk when the socket has accepted the previous one, and only then is the watch polled.
+//! The response body pulls from the watch: there is no task and no queue between core and the
+//! socket. The connection polls for a chunk when the socket has accepted the previous one, and only
+//! then is the watch polled.
 //!
-//! * A client that does not read costs one chunk ([`CHUNK_BYTES`] and one change) and hyper's buffer, until
-//!   the connection's stall timeout ends it. Core tracks how far it is behind.
-//! * A client that resumes after the `id` of the last complete event misses nothing and sees nothing twice.
-//!   The initial state has no ids: if interrupted, it starts again.
-//! * Invalid requests and compacted history are answered with an error status. Later errors are an `error`
-//!   event, which is the last one.
-//! * The stream is never silent for longer than [`KEEP_ALIVE`], or as NDJSON for longer than its progress
-//!   interval, which is bounded too. So a disconnected client is noticed.
-//! * A shutdown ends it immediately, with a retryable `error`, and so do a few seconds without a leader, and the end of
-//!   the client's token or permission.
+//! * A client that does not read costs one chunk ([`CHUNK_BYTES`] and one change) and the
+//!   connection's buffer, until the stall timeout disconnects it. Core tracks how far it is behind.
+//! * A client that resumes after the `id` of the last complete event misses nothing and sees
+//!   nothing twice. The initial state has no ids: if it is interrupted, it starts again.
+//! * Invalid requests and compacted history are answered with an error status. A later error is an
+//!   `error` event, which is the last one.
+//! * The stream is never silent for longer than [`KEEP_ALIVE`], or as NDJSON for longer than its
+//!   progress interval, which is bounded too. So a disconnected client is noticed.
+//! * A shutdown ends the stream immediately, with a retryable `error`. It also ends after a few
+//!   seconds without a leader, and with the client's token or permission.
 
 use super::conditions;
 use super::openapi::responses::{QUORUM, problems};
 use super::params::{Params, invalid, parse_digits};
 use super::range::RangeParams;
-use super::{Answer, Request};
-use super::{NDJSON, with_revision};
+use super::{Answer, NDJSON, Request, typed, with_revision};
 use crate::service::Call;
 use crate::wire;
 use crate::wire::problem::{Code, Problem};
 use crate::wire::watch::{Change, EventLine, ServerSentEvent};
 use axon_core::{Error, KeyRange, Revision, WatchChange, WatchEvent};
 use axum::body::Body;
-use axum::http::header::{CONTENT_TYPE, VARY};
-use axum::http::{HeaderMap, HeaderName, HeaderValue, Response};
+use axum::http::header::VARY;
+use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use futures_util::{FutureExt, Stream, StreamExt, TryStreamExt, stream};
 use std::convert::Infallible;
 use std::io::Write;
@@ -41,9 +41,11 @@ use utoipa::IntoParams;
 const CHUNK_BYTES: usize = 64 << 10;
 /// The interval of comments in a silent stream of server-sent events.
 pub(crate) const KEEP_ALIVE: Duration = Duration::from_secs(15);
+/// A comment in a stream of server-sent events. Clients ignore it.
+pub(crate) const KEEP_ALIVE_COMMENT: &[u8] = b":\n\n";
 /// The longest progress interval that a client can request.
 const PROGRESS_SECONDS_MAX: usize = 60;
-/// The shortest one.
+/// The shortest progress interval that a client can request.
 const PROGRESS_MILLIS_MIN: usize = 100;
 
 pub(crate) const EVENT_STREAM: &str = "text/event-stream";
@@ -56,13 +58,15 @@ problems! {
 
 /// Streams changes, in order and without gaps, until the client disconnects.
 ///
-/// The range is a `prefix`, a `key`, the keys from `start` to before `end`, or everything. The stream starts
-/// with the changes of revision `from`, or with new changes by default. With `initial` it starts with the
-/// existing key-values, as `change` events without an id, up to the first `progress`.
+/// The range is a `prefix`, a `key`, the keys from `start` to before `end`, or everything. The
+/// stream starts with the changes of revision `from`, or with new changes by default. With
+/// `initial` it starts with the existing key-values, as `change` events without an id, up to the
+/// first `progress`.
 ///
-/// Events are `change` (one per revision), `progress`, `resync` (the changes from `from` to `to` were
-/// compacted before they could be sent, or exceed 64 MiB) and `error` (a problem document; the last event). The `id` of an
-/// event is its revision. A client that reconnects with `Last-Event-ID` continues after it.
+/// Events are `change` (one per revision), `progress`, `resync` (the changes from `from` to `to`
+/// were compacted before they could be sent, or exceed 64 MiB) and `error` (a problem document; the
+/// last event). The `id` of an event is its revision. A client that reconnects with `Last-Event-ID`
+/// continues after it.
 #[utoipa::path(
     get, path = "/v1/watch", tag = "data",
     params(
@@ -84,13 +88,11 @@ problems! {
     ),
 )]
 pub(crate) async fn watch(call: Arc<Call>, request: Request) -> Answer {
-    let (format, media_type) = if conditions::accepts(request.headers(), NDJSON, EVENT_STREAM) {
-        (Format::NdJson, NDJSON)
-    } else {
-        (Format::ServerSentEvents, EVENT_STREAM)
-    };
+    let format = Format::accepted_by(request.headers());
     let params = WatchParams::parse(request.uri().query(), last_event_id(request.headers())?)?;
     call.authorize_read(params.range.clone()).await?;
+
+    let progress_interval = params.progress_interval();
     let mut watch = call.store.range(params.range).watch().budget(call.watch_budget());
     if let Some(from) = params.from {
         watch = watch.from(from);
@@ -101,19 +103,20 @@ pub(crate) async fn watch(call: Arc<Call>, request: Request) -> Answer {
     if params.previous {
         watch = watch.with_previous();
     }
-    let millis = params.progress_ms.map(|millis| Duration::from_millis(millis as u64));
-    if let Some(interval) = params.progress.or(millis) {
+    if let Some(interval) = progress_interval {
         watch = watch.progress_interval(interval);
     }
+
     let watcher = watch.start().await?.map_err(Problem::from);
     let revision = call.local_snapshot().await?.revision();
-    let mut feed = Feed::new(call.clone().guard(watcher), format, params.initial);
+
+    let mut feed = Feed::new(call.clone().guard(watcher), format);
+    feed.is_initial_state = params.initial;
     feed.names_users = params.user;
     feed.shows_times = params.time;
-    let mut response = Response::new(Body::from_stream(feed.into_chunks()));
-    let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
-    headers.insert(VARY, HeaderValue::from_static("accept"));
+
+    let mut response = typed(format.media_type(), Body::from_stream(feed.into_chunks()));
+    response.headers_mut().insert(VARY, HeaderValue::from_static("accept"));
     Ok(with_revision(revision, response))
 }
 
@@ -123,14 +126,30 @@ enum Format {
     NdJson,
 }
 
+impl Format {
+    fn accepted_by(headers: &HeaderMap) -> Self {
+        if conditions::accepts(headers, NDJSON, EVENT_STREAM) {
+            Self::NdJson
+        } else {
+            Self::ServerSentEvents
+        }
+    }
+
+    fn media_type(self) -> &'static str {
+        match self {
+            Self::ServerSentEvents => EVENT_STREAM,
+            Self::NdJson => NDJSON,
+        }
+    }
+}
+
 /// Parses `Last-Event-ID`, which a reconnecting client sends.
 fn last_event_id(headers: &HeaderMap) -> Result<Option<Revision>, Problem> {
-    let Some(id) = headers.get(LAST_EVENT_ID).map(HeaderValue::as_bytes) else { return Ok(None) };
-    parse_digits(id).map(|id| Some(Revision(id))).ok_or_else(|| {
-        Problem::bad_request(
-            "`Last-Event-ID` must be a revision: the id of an event of this stream",
-        )
-    })
+    let Some(id) = headers.get(LAST_EVENT_ID) else { return Ok(None) };
+
+    let error = "`Last-Event-ID` must be a revision: the id of an event of this stream";
+    let revision = parse_digits(id.as_bytes()).ok_or_else(|| Problem::bad_request(error))?;
+    Ok(Some(Revision(revision)))
 }
 
 /// The parameters of `GET /v1/watch`.
@@ -166,17 +185,21 @@ pub(crate) struct WatchParams {
 impl WatchParams {
     fn parse(query: Option<&str>, last_event_id: Option<Revision>) -> Result<Self, Problem> {
         let mut params = Params::parse(query)?;
-        let (keys, key) = (RangeParams::take(&mut params)?, params.bytes("key")?);
+        let keys = RangeParams::take(&mut params)?;
+        let key = params.bytes("key")?;
         let from = params.revision("from")?;
         let initial = params.flag("initial")?;
         let previous = params.flag("previous")?;
-        let (user, time) = (params.flag("user")?, params.flag("time")?);
+        let user = params.flag("user")?;
+        let time = params.flag("time")?;
         let progress = params.count("progress", PROGRESS_SECONDS_MAX)?;
         let progress_ms = params.count("progress_ms", PROGRESS_SECONDS_MAX * 1_000)?;
         params.finish()?;
+
         if progress_ms.is_some_and(|millis| millis < PROGRESS_MILLIS_MIN || progress.is_some()) {
             return Err(invalid("progress_ms", "must be at least 100, and excludes `progress`"));
         }
+
         let range = match key {
             None => keys.range()?,
             Some(_) if keys.is_given() => {
@@ -185,12 +208,14 @@ impl WatchParams {
             Some(key) if key.is_empty() => return Err(Error::EmptyKey.into()),
             Some(key) => KeyRange::key(key),
         };
+
         if from == Some(Revision(0)) {
             return Err(invalid("from", "must be at least 1, the first revision"));
         }
         if initial && from.is_some() {
             return Err(invalid("initial", "cannot be combined with `from`"));
         }
+
         let resumed = last_event_id.map(|last| Revision(last.0.saturating_add(1)));
         Ok(Self {
             range,
@@ -204,6 +229,11 @@ impl WatchParams {
             progress_ms,
         })
     }
+
+    /// Returns the interval of `progress` events, in whichever unit the client has given it.
+    fn progress_interval(&self) -> Option<Duration> {
+        self.progress.or(self.progress_ms.map(|millis| Duration::from_millis(millis as u64)))
+    }
 }
 
 /// The events of a watch, encoded in chunks.
@@ -212,132 +242,161 @@ struct Feed<S> {
     events: S,
     format: Format,
     /// Whether the events still belong to the initial state, which has no ids.
-    initial: bool,
+    is_initial_state: bool,
     /// Whether events name the user who made the changes.
     names_users: bool,
+    /// Whether events have the time of the changes.
     shows_times: bool,
-    /// The remaining changes of the current revision, and whether the first of them comes next.
-    changes: Option<(vec::IntoIter<WatchChange>, bool)>,
-    over: bool,
+    /// The event that is partly written. A large revision spans several chunks.
+    open_event: Option<OpenEvent>,
+    /// Whether the `error` event was written.
+    has_ended: bool,
+}
+
+/// A `change` event whose head is written.
+struct OpenEvent {
+    /// The changes that are not written yet.
+    changes: vec::IntoIter<WatchChange>,
+    /// Whether a change was written before them.
+    needs_comma: bool,
 }
 
 impl<S> Feed<S>
 where
     S: Stream<Item = Result<WatchEvent, Problem>> + Unpin,
 {
-    fn new(events: S, format: Format, initial: bool) -> Self {
+    fn new(events: S, format: Format) -> Self {
         Self {
             events,
             format,
-            initial,
+            is_initial_state: false,
             names_users: false,
             shows_times: false,
-            changes: None,
-            over: false,
+            open_event: None,
+            has_ended: false,
         }
     }
 
     fn into_chunks(self) -> impl Stream<Item = Result<Vec<u8>, Infallible>> {
         stream::unfold(self, async |mut feed| {
             let chunk = feed.next_chunk().await;
-            (!chunk.is_empty()).then_some((Ok(chunk), feed))
+            if chunk.is_empty() { None } else { Some((Ok(chunk), feed)) }
         })
     }
 
-    /// Waits for an event; writes it and the events that are available by then. Empty at the end of the
-    /// stream.
+    /// Waits for an event, and writes it together with the events that are ready by then. Returns
+    /// an empty chunk at the end of the stream.
     async fn next_chunk(&mut self) -> Vec<u8> {
         let mut chunk = Vec::new();
-        while chunk.len() < CHUNK_BYTES && !self.over {
-            if self.changes.is_some() {
+        while chunk.len() < CHUNK_BYTES && !self.has_ended {
+            if self.open_event.is_some() {
                 self.write_changes(&mut chunk);
                 continue;
             }
+
             let event = if chunk.is_empty() {
                 tokio::select! {
                     biased;
                     event = self.events.next() => event,
                     // NDJSON has no comments: its progress events keep it alive.
                     () = sleep(KEEP_ALIVE), if self.format == Format::ServerSentEvents => {
-                        return b":\n\n".to_vec();
+                        return KEEP_ALIVE_COMMENT.to_vec();
                     }
                 }
             } else {
                 let Some(event) = self.events.next().now_or_never() else { break };
                 event
             };
+
             // A watch ends only when the replica does.
-            self.begin(event.unwrap_or_else(|| Err(Error::ShutDown.into())), &mut chunk);
+            match event.unwrap_or_else(|| Err(Error::ShutDown.into())) {
+                Ok(event) => self.write_event(event, &mut chunk),
+                Err(problem) => self.write_error(&problem, &mut chunk),
+            }
         }
         chunk
     }
 
-    /// Writes `event`, except for the changes of a batch, which [`write_changes`](Self::write_changes) writes.
-    fn begin(&mut self, event: Result<WatchEvent, Problem>, chunk: &mut Vec<u8>) {
+    /// Writes `event`. The changes of a revision are left to
+    /// [`write_changes`](Self::write_changes).
+    fn write_event(&mut self, event: WatchEvent, chunk: &mut Vec<u8>) {
         match event {
-            Ok(WatchEvent::Batch { revision, changes, user, time }) => {
-                self.head("change", (!self.initial).then_some(revision), chunk);
+            WatchEvent::Batch { revision, changes, user, time } => {
+                let id = if self.is_initial_state { None } else { Some(revision) };
+                self.write_head("change", id, chunk);
                 append(chunk, format_args!(r#""revision":{revision},"#));
-                if let Some(user) = user.filter(|_| self.names_users) {
+
+                if self.names_users
+                    && let Some(user) = user
+                {
                     // A name has no characters to escape.
                     append(chunk, format_args!(r#""user":"{user}","#));
                 }
-                if let Some(time) = time.filter(|_| self.shows_times) {
+                if self.shows_times
+                    && let Some(time) = time
+                {
                     append(chunk, format_args!(r#""time":{},"#, wire::kv::millis(time)));
                 }
+
                 append(chunk, format_args!(r#""changes":["#));
-                self.changes = Some((changes.into_iter(), true));
+                self.open_event =
+                    Some(OpenEvent { changes: changes.into_iter(), needs_comma: false });
             }
-            Ok(WatchEvent::Progress(revision)) => {
-                self.initial = false;
-                self.head("progress", Some(revision), chunk);
+            WatchEvent::Progress(revision) => {
+                self.is_initial_state = false;
+                self.write_head("progress", Some(revision), chunk);
                 append(chunk, format_args!(r#""revision":{revision}"#));
-                self.tail(chunk);
+                self.write_tail(chunk);
             }
-            Ok(WatchEvent::Resync { from, to }) => {
-                self.head("resync", Some(to), chunk);
+            WatchEvent::Resync { from, to } => {
+                self.write_head("resync", Some(to), chunk);
                 append(chunk, format_args!(r#""from":{from},"to":{to}"#));
-                self.tail(chunk);
-            }
-            Err(problem) => {
-                let document = problem.document();
-                self.head("error", None, chunk);
-                match self.format {
-                    Format::ServerSentEvents => {
-                        chunk.extend_from_slice(&document[1..document.len() - 1]);
-                    }
-                    // Nested, because a problem has its own `type`.
-                    Format::NdJson => {
-                        chunk.extend_from_slice(br#""problem":"#);
-                        chunk.extend_from_slice(&document);
-                    }
-                }
-                self.tail(chunk);
-                self.over = true;
+                self.write_tail(chunk);
             }
         }
     }
 
-    /// Writes changes until the chunk is full or the revision complete.
+    /// Writes changes of the open event, until the chunk is full or the event is complete.
     fn write_changes(&mut self, chunk: &mut Vec<u8>) {
-        let Some((changes, first)) = &mut self.changes else { return };
+        let Some(open) = &mut self.open_event else { return };
         while chunk.len() < CHUNK_BYTES
-            && let Some(change) = changes.next()
+            && let Some(change) = open.changes.next()
         {
-            if !std::mem::take(first) {
+            if open.needs_comma {
                 chunk.push(b',');
             }
+            open.needs_comma = true;
             wire::append(chunk, &Change::from(&change));
         }
-        if changes.len() == 0 {
-            self.changes = None;
+
+        if open.changes.len() == 0 {
+            self.open_event = None;
             chunk.push(b']');
-            self.tail(chunk);
+            self.write_tail(chunk);
         }
+    }
+
+    /// Writes the last event of the stream.
+    fn write_error(&mut self, problem: &Problem, chunk: &mut Vec<u8>) {
+        let document = problem.document();
+
+        self.write_head("error", None, chunk);
+        match self.format {
+            // The head and the tail write the braces of the document.
+            Format::ServerSentEvents => chunk.extend_from_slice(&document[1..document.len() - 1]),
+            // Nested, because a problem has its own `type`.
+            Format::NdJson => {
+                chunk.extend_from_slice(br#""problem":"#);
+                chunk.extend_from_slice(&document);
+            }
+        }
+        self.write_tail(chunk);
+
+        self.has_ended = true;
     }
 
     /// Starts an event and the JSON object that is its data.
-    fn head(&self, name: &str, id: Option<Revision>, chunk: &mut Vec<u8>) {
+    fn write_head(&self, name: &str, id: Option<Revision>, chunk: &mut Vec<u8>) {
         match (self.format, id) {
             (Format::NdJson, _) => append(chunk, format_args!(r#"{{"type":"{name}","#)),
             (Format::ServerSentEvents, None) => {
@@ -349,7 +408,8 @@ where
         }
     }
 
-    fn tail(&self, chunk: &mut Vec<u8>) {
+    /// Ends the JSON object and its event.
+    fn write_tail(&self, chunk: &mut Vec<u8>) {
         chunk.extend_from_slice(match self.format {
             Format::ServerSentEvents => b"}\n\n",
             Format::NdJson => b"}\n",

@@ -1,13 +1,12 @@
 //! `GET /openapi.json`: the API's description, generated from the code that serves it.
 //!
-//! JSON types describe themselves (`ToSchema`, in `wire`), and so do parameters (`IntoParams`). The handler of
-//! an operation carries its description. Errors come from [`Code`](crate::wire::problem::Code) (`responses`). Tests
-//! check that:
+//! JSON types describe themselves (`ToSchema`, in `wire`), and so do parameters (`IntoParams`). The
+//! handler of an operation carries its description. Errors come from
+//! [`Code`](crate::wire::problem::Code), through [`responses`].
 //!
-//! * every GET can also be a HEAD;
-//! * the server accepts every example of a body.
-//!
-//! `make fuzz` compares the responses of a running server with this document.
+//! Unlike a document that is written by hand, this one follows the code. Tests check that every GET
+//! can also be a HEAD, and that the server accepts every example of a body. `make fuzz` compares
+//! the responses of a running server with the document.
 
 pub(crate) mod responses;
 
@@ -17,11 +16,11 @@ use crate::wire;
 use bytes::Bytes;
 use responses::Problems;
 use std::sync::{Arc, OnceLock};
+use utoipa::OpenApi;
 use utoipa::openapi::path::{Operation, Parameter, ParameterBuilder, ParameterIn, PathItem};
 use utoipa::openapi::schema::{Object, Type};
 use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityRequirement, SecurityScheme};
-use utoipa::openapi::{self, RefOr, Required};
-use utoipa::{Modify, OpenApi};
+use utoipa::openapi::{self, Components, RefOr, Required};
 
 #[derive(OpenApi)]
 #[openapi(
@@ -52,16 +51,26 @@ fn describe(routes: &[Route]) -> openapi::OpenApi {
         let Some(mut part) = route.description.clone() else { continue };
         let (_, mut item) = part.paths.paths.pop_first().expect("it describes one operation");
         for operation in operations(&mut item) {
-            operation.security = (route.access == Access::Public).then(Vec::new);
-            let text = operation.description.get_or_insert_default();
-            let who = route.access.who(route.class);
-            *text = format!("{text}\n\nAllowed for {who}.").trim_start().into();
+            describe_access(operation, route);
         }
+
+        // Under the label, because `OpenAPI` has no `{*name}`.
         part.paths.paths.insert(route.label.clone(), item);
         api.merge(part);
     }
-    CommonParts.modify(&mut api);
+
+    add_common_parts(&mut api);
     api
+}
+
+/// Adds to `operation` who may send it, as the table says.
+fn describe_access(operation: &mut Operation, route: &Route) {
+    // An empty list overrides the document's requirement of a token.
+    operation.security = if route.access == Access::Public { Some(Vec::new()) } else { None };
+
+    let text = operation.description.get_or_insert_default();
+    let who = route.access.who(route.class);
+    *text = format!("{text}\n\nAllowed for {who}.").trim_start().into();
 }
 
 fn operations(item: &mut PathItem) -> impl Iterator<Item = &mut Operation> {
@@ -76,36 +85,39 @@ fn operations(item: &mut PathItem) -> impl Iterator<Item = &mut Operation> {
 )]
 pub(crate) async fn document(call: Arc<Call>, _: Request) -> Answer {
     static DOCUMENT: OnceLock<Bytes> = OnceLock::new();
-    Ok(json_document(DOCUMENT.get_or_init(|| wire::encode(&describe(call.router.routes))).clone()))
+    let document = DOCUMENT.get_or_init(|| wire::encode(&describe(call.router.routes)));
+    Ok(json_document(document.clone()))
 }
 
 /// Adds what all operations have in common, and the responses that they refer to.
-struct CommonParts;
+fn add_common_parts(api: &mut openapi::OpenApi) {
+    let components = api.components.get_or_insert_default();
+    let bearer = SecurityScheme::Http(Http::new(HttpAuthScheme::Bearer));
+    components.add_security_scheme("token", bearer);
 
-impl Modify for CommonParts {
-    fn modify(&self, api: &mut openapi::OpenApi) {
-        let components = api.components.get_or_insert_default();
-        let bearer = SecurityScheme::Http(Http::new(HttpAuthScheme::Bearer));
-        components.add_security_scheme("token", bearer);
-        // Some nodes have no token.
-        let token = SecurityRequirement::new("token", [""; 0]);
-        api.security = Some(vec![token, SecurityRequirement::default()]);
-        for item in api.paths.paths.values_mut() {
-            for operation in operations(item) {
-                operation.parameters.get_or_insert_default().push(request_id());
-                for response in operation.responses.responses.values_mut() {
-                    match response {
-                        RefOr::T(response) => responses::add_common_headers(response),
-                        RefOr::Ref(reference) => {
-                            let name =
-                                reference.ref_location.rsplit('/').next().unwrap_or_default();
-                            let response = responses::describe(name).into();
-                            components.responses.insert(name.to_owned(), response);
-                        }
-                    }
-                }
+    // The empty requirement makes the token optional: some nodes need none.
+    let token = SecurityRequirement::new("token", [""; 0]);
+    api.security = Some(vec![token, SecurityRequirement::default()]);
+
+    for item in api.paths.paths.values_mut() {
+        for operation in operations(item) {
+            operation.parameters.get_or_insert_default().push(request_id());
+            complete_responses(operation, components);
+        }
+        item.head = item.get.as_ref().map(head_of);
+    }
+}
+
+/// Adds the common headers to the responses of `operation`, and defines its error responses in
+/// `components`.
+fn complete_responses(operation: &mut Operation, components: &mut Components) {
+    for response in operation.responses.responses.values_mut() {
+        match response {
+            RefOr::T(response) => responses::add_common_headers(response),
+            RefOr::Ref(reference) => {
+                let name = reference.ref_location.rsplit('/').next().unwrap_or_default();
+                components.responses.insert(name.to_owned(), responses::describe(name).into());
             }
-            item.head = item.get.as_ref().map(head_of);
         }
     }
 }
@@ -124,6 +136,7 @@ fn request_id() -> Parameter {
 fn head_of(get: &Operation) -> Operation {
     let mut head = get.clone();
     head.operation_id = head.operation_id.map(|id| format!("{id}_head"));
+
     for response in head.responses.responses.values_mut() {
         if let RefOr::T(response) = response {
             response.content.clear();

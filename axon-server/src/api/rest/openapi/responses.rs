@@ -1,7 +1,7 @@
 //! The error responses of operations: which codes each can return, and how they are described.
 //!
-//! A route names its codes with [`problems!`]; those in [`ANY`] are added. The document has one response per
-//! status, so codes with the same status share one.
+//! A route names its codes with [`problems!`]; those in [`ANY`] are added. The document has one
+//! response per status, so codes with the same status share one.
 
 use crate::wire;
 use crate::wire::problem::{Code, MEDIA_TYPE};
@@ -77,22 +77,24 @@ problems! {
 
 /// Returns references to the responses for `codes` and [`ANY`], by status.
 ///
-/// The name of a response lists its status and codes, such as `503.no_leader.no_quorum`; [`describe`] reads
-/// it back.
+/// The name of a response lists its status and codes, such as `503.no_leader.no_quorum`;
+/// [`describe`] reads it back.
 pub(crate) fn references(codes: &[&[Code]]) -> BTreeMap<String, RefOr<Response>> {
-    let mut statuses = BTreeMap::<String, String>::new();
+    let mut names = BTreeMap::<String, String>::new();
     for code in codes.iter().copied().flatten().chain(ANY) {
         let status = code.status().as_str().to_owned();
-        let name = statuses.entry(status.clone()).or_insert(status);
+        let name = names.entry(status.clone()).or_insert(status);
         if !codes_of(name).any(|known| known == *code) {
             name.push('.');
             name.push_str(code.as_str());
         }
     }
+
     let reference = |(status, name): (_, String)| (status, Ref::from_response_name(name).into());
-    statuses.into_iter().map(reference).collect()
+    names.into_iter().map(reference).collect()
 }
 
+/// Returns the codes that the `name` of a response lists.
 fn codes_of(name: &str) -> impl Iterator<Item = Code> {
     let code = |word| Code::ALL.iter().copied().find(|code| code.as_str() == word);
     name.split('.').filter_map(code)
@@ -103,6 +105,7 @@ pub(super) fn describe(name: &str) -> Response {
     let sentence = |code: Code| format!("{} (`{}`)", code.title(), code.as_str());
     let sentences: Vec<_> = codes_of(name).map(sentence).collect();
     let mut response = Response::new(sentences.join(", ") + ".");
+
     let codes = codes_of(name).map(Code::as_str);
     let code = ObjectBuilder::new().schema_type(Type::String).enum_values(Some(codes));
     let schema = AllOfBuilder::new()
@@ -110,6 +113,7 @@ pub(super) fn describe(name: &str) -> Response {
         .item(ObjectBuilder::new().property("code", code));
     let content = Content::new(Some(Schema::from(schema.build())));
     response.content.insert(MEDIA_TYPE.to_owned(), content);
+
     if codes_of(name).any(|code| code == Code::Overloaded) {
         response.headers.insert("Retry-After".into(), header(Type::Integer, "In seconds."));
     }

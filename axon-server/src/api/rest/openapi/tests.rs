@@ -35,6 +35,7 @@ fn every_code_is_described_under_its_status() {
             described.insert(code.as_str());
         }
     }
+
     // No operation returns the first; only the launcher returns the second.
     described.insert(Code::MethodNotAllowed.as_str());
     described.insert(Code::StartFailed.as_str());
@@ -67,6 +68,7 @@ fn every_reference_has_a_target() {
             _ => {}
         }
     }
+
     let document = document();
     assert_eq!(document["openapi"], "3.1.0");
     check(&document, &document);

@@ -35,7 +35,9 @@ fn batch(revision: u64, changes: Vec<WatchChange>) -> Result<WatchEvent, Problem
 
 /// Returns the response body for `events`, after which the replica stops.
 async fn body(format: Format, initial: bool, events: Vec<Result<WatchEvent, Problem>>) -> String {
-    let feed = Feed::new(stream::iter(events), format, initial);
+    let mut feed = Feed::new(stream::iter(events), format);
+    feed.is_initial_state = initial;
+
     let chunks: Vec<_> = feed.into_chunks().map(Result::unwrap).collect().await;
     String::from_utf8(chunks.concat()).unwrap()
 }
@@ -73,6 +75,7 @@ async fn the_initial_state_has_no_ids_before_its_progress() {
         batch(8, vec![put("a", "3", 8)]),
     ];
     let text = body(Format::ServerSentEvents, true, events).await;
+
     let ids: Vec<_> = text
         .split_terminator("\n\n")
         .map(|event| event.lines().find_map(|line| line.strip_prefix("id: ")))
@@ -92,10 +95,12 @@ async fn a_large_revision_is_sent_in_bounded_chunks() {
             let small = |_| batch(4, vec![put("a", vec![b'x'; before], 4)]);
             let mut events: Vec<_> = (0..before).map(small).collect();
             events.push(batch(5, changes.clone()));
-            let feed = Feed::new(stream::iter(events), format, false);
+            let feed = Feed::new(stream::iter(events), format);
             let chunks: Vec<_> = feed.into_chunks().map(Result::unwrap).collect().await;
+
             let change_bytes_max = VALUE_BYTES + 200;
             assert!(chunks.iter().all(|chunk| chunk.len() < CHUNK_BYTES + change_bytes_max));
+
             let text = String::from_utf8(chunks.concat()).unwrap();
             let line = text.lines().find(|line| line.contains(r#""revision":5"#)).unwrap();
             let document = line.strip_prefix("data: ").unwrap_or(line);
@@ -126,18 +131,20 @@ async fn events_are_pulled_only_as_the_client_reads() {
         pulled.fetch_add(1, Ordering::Relaxed);
         batch(revision, vec![put("k", value.clone(), revision)])
     });
-    let mut chunks = Box::pin(Feed::new(events, Format::ServerSentEvents, false).into_chunks());
+    let mut chunks = Box::pin(Feed::new(events, Format::ServerSentEvents).into_chunks());
     assert_eq!(pulled.load(Ordering::Relaxed), 0, "nothing was read yet");
+
     chunks.next().await;
     let first = pulled.load(Ordering::Relaxed);
     assert!(first <= CHUNK_BYTES / (10 << 10) + 1, "{first} events for one chunk");
+
     chunks.next().await;
     assert!(pulled.load(Ordering::Relaxed) <= 2 * first);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_silent_stream_sends_keep_alive_comments() {
-    let feed = Feed::new(stream::pending(), Format::ServerSentEvents, false);
+    let feed = Feed::new(stream::pending(), Format::ServerSentEvents);
     let mut chunks = Box::pin(feed.into_chunks());
     let started = tokio::time::Instant::now();
     for beat in 1..4 {
@@ -154,6 +161,7 @@ fn a_watch_covers_a_key_a_prefix_a_range_or_everything() {
     assert_eq!(range("prefix=a%2F"), KeyRange::prefix("a/"));
     assert_eq!(range("key=a+b"), KeyRange::key("a b"));
     assert!(range("start=a&end=c").contains(b"b") && !range("start=a&end=c").contains(b"c"));
+
     for wrong in [
         "key=",
         "key=a&prefix=a",
@@ -200,7 +208,7 @@ fn last_event_id_takes_precedence_over_the_query() {
 #[tokio::test]
 async fn a_change_names_its_user_on_request() {
     let events = stream::iter(vec![batch(18, vec![put("a", "1", 18)])]);
-    let mut feed = Feed::new(events, Format::NdJson, false);
+    let mut feed = Feed::new(events, Format::NdJson);
     feed.names_users = true;
     let line = String::from_utf8(feed.next_chunk().await).unwrap();
     assert!(
