@@ -1,9 +1,9 @@
-//! Which keys each message of a call accesses.
+//! The permissions that each request message needs for its keys.
 
 use super::convert::range;
 use super::messages::{
     AlarmRequest, AuthenticateRequest, CampaignRequest, ChangePasswordRequest, CompactionRequest,
-    DeleteRangeRequest, Empty, GrantPermissionRequest, GrantRoleRequest, HashKvRequest,
+    Compare, DeleteRangeRequest, Empty, GrantPermissionRequest, GrantRoleRequest, HashKvRequest,
     HealthCheckRequest, LeaderRequest, LeaseGrantRequest, LeaseRequest, LeaseTimeToLiveRequest,
     LockRequest, MemberListRequest, MemberRequest, MoveLeaderRequest, ProclaimRequest, PutRequest,
     RangeRequest, RequestOp, ResignRequest, RevokePermissionRequest, RevokeRoleRequest,
@@ -15,17 +15,17 @@ use super::status::Status;
 use super::txn::{self, ENTRIES_MAX};
 use axon_core::KeyRange;
 use axon_core::access::Permission::{self, Read, Write};
-use bytes::Bytes;
 use prost::Message;
 
-/// A message that requests something.
+/// A request message, with what is checked before its handler runs.
 pub(crate) trait Needs: Record {
     /// Returns the permissions for the keys that it accesses.
     fn needed(&self) -> Vec<Permission>;
 
-    /// Returns why it is invalid. As in etcd, that is reported rather than a missing permission.
-    fn fault(&self) -> Option<Status> {
-        None
+    /// Checks that it is valid. As in etcd, an invalid request is reported as such even if the
+    /// caller also lacks a permission.
+    fn validate(&self) -> Result<(), Status> {
+        Ok(())
     }
 
     /// Rejects an encoded message that would take too much memory once it is decoded.
@@ -34,7 +34,7 @@ pub(crate) trait Needs: Record {
     }
 }
 
-/// Declares messages that access no keys, or whose call checks the keys itself.
+/// Declares messages that access no keys, or whose handler checks the keys itself.
 macro_rules! without_keys {
     ($($name:ty),* $(,)?) => {$(
         impl Needs for $name {
@@ -53,13 +53,14 @@ without_keys! {
     RoleAddRequest, RoleRequest, GrantPermissionRequest, RevokePermissionRequest,
 }
 
-fn key(key: &Bytes) -> KeyRange {
-    KeyRange::key(key)
+/// Returns the permissions to change `keys`. Returning their previous values also reads them.
+fn to_change(keys: KeyRange, returns_previous: bool) -> Vec<Permission> {
+    if returns_previous { vec![Read(keys.clone()), Write(keys)] } else { vec![Write(keys)] }
 }
 
 impl Needs for RangeRequest {
-    fn fault(&self) -> Option<Status> {
-        self.check().err()
+    fn validate(&self) -> Result<(), Status> {
+        self.check()
     }
 
     fn needed(&self) -> Vec<Permission> {
@@ -68,58 +69,57 @@ impl Needs for RangeRequest {
 }
 
 impl Needs for PutRequest {
-    fn fault(&self) -> Option<Status> {
-        self.check().err()
+    fn validate(&self) -> Result<(), Status> {
+        self.check()
     }
 
     fn needed(&self) -> Vec<Permission> {
-        let read = self.prev_kv.then(|| Read(key(&self.key)));
-        read.into_iter().chain([Write(key(&self.key))]).collect()
+        to_change(KeyRange::key(&self.key), self.prev_kv)
     }
 }
 
 impl Needs for DeleteRangeRequest {
     fn needed(&self) -> Vec<Permission> {
-        let range = range(&self.key, &self.range_end);
-        let read = self.prev_kv.then(|| Read(range.clone()));
-        read.into_iter().chain([Write(range)]).collect()
+        to_change(range(&self.key, &self.range_end), self.prev_kv)
     }
 }
 
 impl Needs for TxnRequest {
-    fn fault(&self) -> Option<Status> {
-        txn::plan(self).err()
+    fn validate(&self) -> Result<(), Status> {
+        txn::plan(self).map(drop)
     }
 
-    /// Whichever branch is chosen. A compare reads its keys.
+    /// Covers both branches. A compare reads its keys.
     fn needed(&self) -> Vec<Permission> {
-        let compares = self.compare.iter();
-        let compares = compares.map(|compare| Read(range(&compare.key, &compare.range_end)));
-        let ops = self.success.iter().chain(&self.failure).flat_map(|op| {
+        let compared = |compare: &Compare| Read(range(&compare.key, &compare.range_end));
+        let mut needed: Vec<_> = self.compare.iter().map(compared).collect();
+
+        for op in self.success.iter().chain(&self.failure) {
             let RequestOp { request_range, request_put, request_delete_range, request_txn } = op;
-            let needed = [
-                request_range.as_ref().map(Needs::needed),
-                request_put.as_ref().map(Needs::needed),
-                request_delete_range.as_ref().map(Needs::needed),
-                request_txn.as_ref().map(Needs::needed),
-            ];
-            needed.into_iter().flatten().flatten()
-        });
-        compares.chain(ops).collect()
+            needed.extend(request_range.iter().flat_map(Needs::needed));
+            needed.extend(request_put.iter().flat_map(Needs::needed));
+            needed.extend(request_delete_range.iter().flat_map(Needs::needed));
+            needed.extend(request_txn.iter().flat_map(Needs::needed));
+        }
+        needed
     }
 
     fn check_encoded(message: &[u8]) -> Result<(), Status> {
-        // An entry has at least two bytes.
-        let is_large = message.len() > 2 * ENTRIES_MAX;
-        if is_large && Outline::decode(message).map_err(Status::malformed)?.entries() > ENTRIES_MAX
-        {
+        // An entry has at least two bytes, so a short message cannot have too many.
+        if message.len() <= 2 * ENTRIES_MAX {
+            return Ok(());
+        }
+
+        let outline = Outline::decode(message).map_err(Status::malformed)?;
+        if outline.entries() > ENTRIES_MAX {
             return Err(Status::TOO_MANY_OPERATIONS);
         }
         Ok(())
     }
 }
 
-/// A [`TxnRequest`] without the contents of its entries, which take 400 bytes each even if they are empty.
+/// A [`TxnRequest`] without the contents of its entries. Decoded in full, each would take 400
+/// bytes even if it is empty.
 #[derive(Message)]
 struct Outline {
     #[prost(message, repeated, tag = 1)]
@@ -137,10 +137,11 @@ struct OpOutline {
 }
 
 impl Outline {
+    /// Counts the compares and operations at all levels.
     fn entries(&self) -> usize {
         let ops = self.success.iter().chain(&self.failure);
-        self.compare.len()
-            + ops.map(|op| 1 + op.txn.as_deref().map_or(0, Self::entries)).sum::<usize>()
+        let nested: usize = ops.filter_map(|op| op.txn.as_deref()).map(Self::entries).sum();
+        self.compare.len() + self.success.len() + self.failure.len() + nested
     }
 }
 
@@ -152,7 +153,7 @@ impl Needs for LockRequest {
 
 impl Needs for UnlockRequest {
     fn needed(&self) -> Vec<Permission> {
-        vec![Write(key(&self.key))]
+        vec![Write(KeyRange::key(&self.key))]
     }
 }
 

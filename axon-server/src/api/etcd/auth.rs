@@ -1,7 +1,8 @@
 //! The `Auth` service, on Axon's own users and roles.
 //!
-//! As in etcd, users and roles are prepared first and take effect with `AuthEnable`. The role `root` is created with
-//! all permissions.
+//! As in etcd, users and roles are prepared first and take effect with `AuthEnable`. Adding a user
+//! must not switch permissions on, as it does in Axon's own API, because etcd's tools create `root`
+//! before its role. The role `root` is created with all permissions.
 
 use super::convert::{current_header, latest_header, permissions, range};
 use super::messages::{
@@ -24,12 +25,14 @@ use std::sync::Arc;
 /// The name of etcd's administrator, and of its role.
 pub(crate) const ROOT: &str = "root";
 
+/// The result of a call that changes something, and returns only a header.
 type Done = Result<HeaderResponse, Status>;
 
+/// Reports whether permissions are enforced.
 pub(crate) async fn status(call: Arc<Call>, _: Empty) -> Result<AuthStatusResponse, Status> {
     Ok(AuthStatusResponse {
         header: current_header(&call).await,
-        enabled: current(&call).await?.is_enforced(),
+        enabled: latest_access(&call).await?.is_enforced(),
         auth_revision: 1,
     })
 }
@@ -39,31 +42,35 @@ pub(crate) async fn authenticate(
     call: Arc<Call>,
     request: AuthenticateRequest,
 ) -> Result<AuthenticateResponse, Status> {
-    if !current(&call).await?.is_enforced() {
+    if !latest_access(&call).await?.is_enforced() {
         return Err(Status::AUTH_NOT_ENABLED);
     }
-    let AuthenticateRequest { name, password } = request;
-    let signed_in = call.sign_in(name, password).await;
-    let token = signed_in.map_err(|problem| match problem.code() {
-        problem::Code::Unauthorized => Status::AUTH_FAILED,
-        _ => problem.into(),
-    })?;
-    Ok(AuthenticateResponse { header: current_header(&call).await, token: token.token })
+
+    let session = match call.sign_in(request.name, request.password).await {
+        Ok(session) => session,
+        Err(problem) if problem.code() == problem::Code::Unauthorized => {
+            return Err(Status::AUTH_FAILED);
+        }
+        Err(problem) => return Err(problem.into()),
+    };
+    Ok(AuthenticateResponse { header: current_header(&call).await, token: session.token })
 }
 
 /// Enforces permissions. Any administrator will do; the errors name `root`, as those of etcd do.
 pub(crate) async fn enable(call: Arc<Call>, _: Empty) -> Done {
-    let access = current(&call).await?;
-    if !access.users.keys().any(|user| access.allows(user, &Admin)) {
-        return Err(failed(if access.users.contains_key(ROOT) {
-            "root user does not have root role"
-        } else {
-            "root user does not exist"
-        }));
+    let access = latest_access(&call).await?;
+    let has_administrator = access.users.keys().any(|user| access.allows(user, &Admin));
+    if !has_administrator {
+        let has_root = access.users.contains_key(ROOT);
+        let error =
+            if has_root { "root user does not have root role" } else { "root user does not exist" };
+        return Err(failed_precondition(error));
     }
+
     amend(&call, Amendment::Enforce(true), "").await
 }
 
+/// Stops enforcing permissions. The users and roles stay.
 pub(crate) async fn disable(call: Arc<Call>, _: Empty) -> Done {
     amend(&call, Amendment::Enforce(false), "").await
 }
@@ -73,50 +80,56 @@ pub(crate) async fn add_user(call: Arc<Call>, request: UserAddRequest) -> Done {
     if name.is_empty() {
         return Err(Status::NO_USER);
     }
+
     let password = match options {
         Some(options) if options.no_password => None,
-        _ => Some(hash(&call, password).await?),
+        _ => Some(hash_password(&call, password).await?),
     };
     amend(&call, Amendment::AddUser { name: name.clone(), password }, &name).await
 }
 
 /// Returns the roles of a user, to that user or an administrator.
 pub(crate) async fn user(call: Arc<Call>, request: UserRequest) -> Result<RolesResponse, Status> {
-    let access = current(&call).await?;
+    let access = latest_access(&call).await?;
     if !call.caller.is(&request.name) {
         call.authorize(&[Admin]).await?;
     }
+
     let user = access.users.get(&request.name).ok_or_else(|| refusal(reason::NO_USER))?;
     let roles = user.roles.iter().cloned().collect();
     Ok(RolesResponse { header: current_header(&call).await, roles })
 }
 
 pub(crate) async fn users(call: Arc<Call>, _: Empty) -> Result<UsersResponse, Status> {
-    let users = current(&call).await?.users.keys().cloned().collect();
+    let users = latest_access(&call).await?.users.keys().cloned().collect();
     Ok(UsersResponse { header: current_header(&call).await, users })
 }
 
+/// Removes a user. As in etcd, `root` cannot be removed while permissions are enforced.
 pub(crate) async fn delete_user(call: Arc<Call>, UserRequest { name }: UserRequest) -> Done {
-    if name == ROOT && current(&call).await?.is_enforced() {
+    if name == ROOT && latest_access(&call).await?.is_enforced() {
         return Err(refusal(reason::NO_ADMINISTRATOR));
     }
     amend(&call, Amendment::RemoveUser(name.clone()), &name).await
 }
 
 pub(crate) async fn change_password(call: Arc<Call>, request: ChangePasswordRequest) -> Done {
-    let (user, password) = (request.name.clone(), hash(&call, request.password).await?);
+    let user = request.name.clone();
+    let password = hash_password(&call, request.password).await?;
     amend(&call, Amendment::SetPassword { user, password }, &request.name).await
 }
 
 pub(crate) async fn grant_role(call: Arc<Call>, request: GrantRoleRequest) -> Done {
     let GrantRoleRequest { user, role } = request;
+
     // etcd grants this role even if it was never added.
-    if role == ROOT
-        && let Err(status) = add_role(call.clone(), RoleAddRequest { name: role.clone() }).await
-        && status != refusal(reason::ROLE_EXISTS)
-    {
-        return Err(status);
+    if role == ROOT {
+        match add_role(call.clone(), RoleAddRequest { name: role.clone() }).await {
+            Err(status) if status != refusal(reason::ROLE_EXISTS) => return Err(status),
+            _ => {}
+        }
     }
+
     amend(&call, Amendment::GrantRole { user: user.clone(), role }, &user).await
 }
 
@@ -127,7 +140,7 @@ pub(crate) async fn revoke_role(call: Arc<Call>, request: RevokeRoleRequest) -> 
 
 pub(crate) async fn add_role(call: Arc<Call>, RoleAddRequest { name }: RoleAddRequest) -> Done {
     let permissions = match name.as_str() {
-        "" => return Err(invalid("role name is empty")),
+        "" => return Err(invalid_argument("role name is empty")),
         ROOT => root_permissions(),
         _ => Vec::new(),
     };
@@ -141,29 +154,19 @@ pub(crate) fn root_permissions() -> Vec<Permission> {
 
 /// Returns a role's permissions for keys, to a user with that role or an administrator.
 pub(crate) async fn role(call: Arc<Call>, request: RoleRequest) -> Result<RoleResponse, Status> {
-    let access = current(&call).await?;
-    let caller = call.caller.name().and_then(|name| access.users.get(&**name));
+    let access = latest_access(&call).await?;
+    let caller = call.user().and_then(|name| access.users.get(name));
     if !caller.is_some_and(|user| user.roles.contains(&request.role)) {
         call.authorize(&[Admin]).await?;
     }
+
     let permissions = access.roles.get(&request.role).ok_or_else(|| refusal(reason::NO_ROLE))?;
-    let mut kinds = BTreeMap::new();
-    for (keys, kind) in permissions.iter().filter_map(keys_and_kind) {
-        let known = kinds.entry(keys).or_insert(kind);
-        if *known != kind {
-            *known = PermissionType::READWRITE;
-        }
-    }
-    let perm = kinds.into_iter().map(|((key, range_end), kind)| KeyPermission {
-        perm_type: kind,
-        key,
-        range_end,
-    });
-    Ok(RoleResponse { header: current_header(&call).await, perm: perm.collect() })
+    let perm = key_permissions(permissions);
+    Ok(RoleResponse { header: current_header(&call).await, perm })
 }
 
 pub(crate) async fn roles(call: Arc<Call>, _: Empty) -> Result<RolesResponse, Status> {
-    let roles = current(&call).await?.roles.keys().cloned().collect();
+    let roles = latest_access(&call).await?.roles.keys().cloned().collect();
     Ok(RolesResponse { header: current_header(&call).await, roles })
 }
 
@@ -173,9 +176,9 @@ pub(crate) async fn delete_role(call: Arc<Call>, RoleRequest { role }: RoleReque
 
 /// Sets what a role may do with a range of keys.
 pub(crate) async fn grant_permission(call: Arc<Call>, request: GrantPermissionRequest) -> Done {
-    let granted = request.perm.ok_or_else(|| invalid("permission not given"))?;
+    let granted = request.perm.ok_or_else(|| invalid_argument("permission not given"))?;
     let keys = range(&granted.key, &granted.range_end);
-    let new = permissions(&granted).ok_or_else(|| invalid("unknown permission type"))?;
+    let new = permissions(&granted).ok_or_else(|| invalid_argument("unknown permission type"))?;
     replace_permissions(&call, request.name, keys, new).await
 }
 
@@ -184,6 +187,7 @@ pub(crate) async fn revoke_permission(call: Arc<Call>, request: RevokePermission
     replace_permissions(&call, request.role, keys, Vec::new()).await
 }
 
+/// Replaces what `role` may do with exactly the range `keys` by `new`.
 async fn replace_permissions(
     call: &Call,
     role: String,
@@ -195,47 +199,64 @@ async fn replace_permissions(
     amend(call, amendment, &role).await
 }
 
-/// Returns the `key` and `range_end` of a permission for keys, and its type.
-fn keys_and_kind(permission: &Permission) -> Option<((Bytes, Bytes), i32)> {
-    let (keys, kind) = match permission {
-        Read(keys) => (keys, PermissionType::READ),
-        Write(keys) => (keys, PermissionType::WRITE),
-        Monitor | Operator | Admin => return None,
+/// Converts the permissions for keys, in the order of their ranges. To read and to write the same
+/// range is one permission in etcd.
+fn key_permissions(permissions: &[Permission]) -> Vec<KeyPermission> {
+    let mut types = BTreeMap::new();
+    for permission in permissions {
+        let (keys, perm_type) = match permission {
+            Read(keys) => (keys, PermissionType::READ),
+            Write(keys) => (keys, PermissionType::WRITE),
+            Monitor | Operator | Admin => continue,
+        };
+
+        let known = types.entry(key_and_range_end(keys)).or_insert(perm_type);
+        if *known != perm_type {
+            *known = PermissionType::READWRITE;
+        }
+    }
+
+    let convert = |((key, range_end), perm_type)| KeyPermission { perm_type, key, range_end };
+    types.into_iter().map(convert).collect()
+}
+
+/// Returns `keys` as etcd writes a range: the inverse of [`range`].
+fn key_and_range_end(keys: &KeyRange) -> (Bytes, Bytes) {
+    let successor = |key: &[u8]| Bytes::from([key, &[0]].concat());
+    let unbounded = || Bytes::from_static(&[0]);
+
+    let key = match &keys.start {
+        Bound::Included(start) => start.clone(),
+        Bound::Excluded(start) => successor(start),
+        Bound::Unbounded => unbounded(),
     };
-    let after = |key: &[u8]| Bytes::from([key, &[0]].concat());
-    let start = match &keys.start {
-        Bound::Included(key) => key.clone(),
-        Bound::Excluded(key) => after(key),
-        Bound::Unbounded => after(&[]),
+    let range_end = match &keys.end {
+        // A single key has no end.
+        Bound::Included(end) if *end == key => Bytes::new(),
+        Bound::Included(end) => successor(end),
+        Bound::Excluded(end) => end.clone(),
+        Bound::Unbounded => unbounded(),
     };
-    let end = match &keys.end {
-        Bound::Included(key) if *key == start => Bytes::new(),
-        Bound::Included(key) => after(key),
-        Bound::Excluded(key) => key.clone(),
-        Bound::Unbounded => after(&[]),
-    };
-    Some(((start, end), kind))
+    (key, range_end)
 }
 
 /// Reads the users and roles, linearizably.
-async fn current(call: &Call) -> Result<Arc<Access>, Status> {
+async fn latest_access(call: &Call) -> Result<Arc<Access>, Status> {
     call.latest_snapshot().await?;
     call.recheck()?;
     Ok(call.cluster.access()?)
 }
 
-async fn hash(call: &Call, password: String) -> Result<String, Status> {
-    call.passwords
-        .hash(password, call.options.password_length_min.get())
-        .await
-        .map_err(|reason| invalid(&reason))
+async fn hash_password(call: &Call, password: String) -> Result<String, Status> {
+    let length_min = call.options.password_length_min.get();
+    call.passwords.hash(password, length_min).await.map_err(|reason| invalid_argument(&reason))
 }
 
 async fn amend(call: &Call, amendment: Amendment, object: &str) -> Done {
     edit(call, Edit::Amend(amendment), object).await
 }
 
-/// `object`: the user or the role, for the audit log.
+/// Applies `edit` in the name of the caller. `object` is the user or the role, for the audit log.
 async fn edit(call: &Call, edit: Edit, object: &str) -> Done {
     call.acts_on(object);
     call.edit_access(edit).await.map_err(|problem| match problem.code() {
@@ -248,21 +269,23 @@ async fn edit(call: &Call, edit: Edit, object: &str) -> Done {
 /// Returns etcd's error for a rejected edit.
 fn refusal(reason: &str) -> Status {
     match reason {
-        reason::NO_USER => failed("user name not found"),
-        reason::NO_ROLE => failed("role name not found"),
-        reason::USER_EXISTS => failed("user name already exists"),
-        reason::ROLE_EXISTS => failed("role name already exists"),
-        reason::ROLE_NOT_GRANTED => failed("role is not granted to the user"),
-        reason::PERMISSION_NOT_GRANTED => failed("permission is not granted to the role"),
-        reason::NO_ADMINISTRATOR => invalid("invalid auth management"),
-        other => invalid(other),
+        reason::NO_USER => failed_precondition("user name not found"),
+        reason::NO_ROLE => failed_precondition("role name not found"),
+        reason::USER_EXISTS => failed_precondition("user name already exists"),
+        reason::ROLE_EXISTS => failed_precondition("role name already exists"),
+        reason::ROLE_NOT_GRANTED => failed_precondition("role is not granted to the user"),
+        reason::PERMISSION_NOT_GRANTED => {
+            failed_precondition("permission is not granted to the role")
+        }
+        reason::NO_ADMINISTRATOR => invalid_argument("invalid auth management"),
+        other => invalid_argument(other),
     }
 }
 
-fn failed(text: &str) -> Status {
+fn failed_precondition(text: &str) -> Status {
     Status::new(Code::FailedPrecondition, format!("etcdserver: {text}"))
 }
 
-fn invalid(text: &str) -> Status {
+fn invalid_argument(text: &str) -> Status {
     Status::new(Code::InvalidArgument, format!("etcdserver: {text}"))
 }

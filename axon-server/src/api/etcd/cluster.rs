@@ -1,4 +1,4 @@
-//! The `Cluster` service. Nodes join by themselves, so that members are not added here.
+//! The `Cluster` service. Nodes join by themselves, so members are not added here.
 
 use super::convert::current_header;
 use super::messages::{Member, MemberListRequest, MemberRequest, MembersResponse};
@@ -26,9 +26,11 @@ pub(crate) async fn remove(
     request: MemberRequest,
 ) -> Result<MembersResponse, Status> {
     call.acts_on(request.id.to_string());
-    // Before the removal, which stops this replica if it is the one.
+
+    // Listed before the removal, which stops this replica if it is the one that is removed.
     let mut remaining = members(&call).await?;
     call.cluster.remove(NodeId(request.id)).await?;
+
     remaining.members.retain(|member| member.id != request.id);
     Ok(remaining)
 }
@@ -39,11 +41,13 @@ pub(crate) async fn promote(
     request: MemberRequest,
 ) -> Result<MembersResponse, Status> {
     call.acts_on(request.id.to_string());
+
     let id = NodeId(request.id);
     if call.cluster.status()?.voters.contains(&id) {
         let error = "etcdserver: can only promote a learner member";
         return Err(Status::new(Code::FailedPrecondition, error));
     }
+
     call.cluster.promote(id).await?;
     members(&call).await
 }
@@ -55,7 +59,7 @@ pub(crate) fn joins_by_itself() -> Status {
 }
 
 async fn members(call: &Call) -> Result<MembersResponse, Status> {
-    // It comes from a network of `--plaintext-clients`, and may be unable to use TLS.
+    // Such a client is in a network of `--plaintext-clients`, and may be unable to use TLS.
     let is_plaintext = !call.is_encrypted && !call.address.to_canonical().is_loopback();
 
     let members = call.cluster.members()?.into_iter();
@@ -67,8 +71,9 @@ fn member(status: MemberStatus, is_plaintext: bool) -> Member {
     let MemberStatus { id, member, membership, .. } = status;
     let urls = |address: &str| -> Vec<String> {
         // An embedded replica has no API.
-        (!address.is_empty()).then(|| url(address, is_plaintext)).into_iter().collect()
+        if address.is_empty() { Vec::new() } else { vec![url(address, is_plaintext)] }
     };
+
     Member {
         id: id.0,
         name: member.name,
@@ -78,11 +83,14 @@ fn member(status: MemberStatus, is_plaintext: bool) -> Member {
     }
 }
 
-/// Returns the URL of an address. It has TLS, unless that is on this machine or the client `is_plaintext`.
+/// Returns the URL of an address. It uses TLS, unless the address is on this machine or the client
+/// `is_plaintext`.
 fn url(address: &str, is_plaintext: bool) -> String {
     let is_loopback = |address: SocketAddr| address.ip().is_loopback();
     let is_local = address.starts_with("localhost:") || address.parse().is_ok_and(is_loopback);
-    format!("{}://{address}", if is_local || is_plaintext { "http" } else { "https" })
+
+    let scheme = if is_local || is_plaintext { "http" } else { "https" };
+    format!("{scheme}://{address}")
 }
 
 #[cfg(test)]

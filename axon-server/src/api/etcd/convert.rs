@@ -12,15 +12,16 @@ pub(super) const fn revision(revision: Revision) -> i64 {
     revision.0.cast_signed()
 }
 
-/// Returns the revision of a request; `None` if there is none.
+/// Converts the revision in a request. A number below 1 means that none is requested.
 pub(super) fn requested(revision: i64) -> Option<Revision> {
     u64::try_from(revision).ok().filter(|revision| *revision > 0).map(Revision)
 }
 
-/// Returns the header of a response that shows `at`.
+/// Returns the header of a response that shows the revision `at`.
 #[allow(clippy::unnecessary_wraps, reason = "the fields of messages are optional")]
 pub(super) fn header(call: &Call, at: Revision) -> Option<ResponseHeader> {
     call.record_reported(at);
+
     let origin = call.origin();
     Some(ResponseHeader {
         cluster_id: origin.cluster_id.0 as u64,
@@ -30,9 +31,10 @@ pub(super) fn header(call: &Call, at: Revision) -> Option<ResponseHeader> {
     })
 }
 
-/// Returns the header of an answer from the leader, which this server may not have applied yet. Its
-/// revision has every earlier write, unless the quorum is lost meanwhile: it cannot fail, because it
-/// may follow a write.
+/// Returns the header for a result from the leader, which this replica may not have applied yet.
+///
+/// Its revision includes every earlier write. If the quorum is lost meanwhile, it has the applied
+/// revision instead: the response may be that of a write, so it must not fail.
 pub(super) async fn latest_header(call: &Call) -> Option<ResponseHeader> {
     match call.latest_snapshot().await {
         Ok(snapshot) => header(call, snapshot.revision()),
@@ -40,20 +42,24 @@ pub(super) async fn latest_header(call: &Call) -> Option<ResponseHeader> {
     }
 }
 
-/// Returns the header of an answer from this server's own state, with the revision that it has applied.
+/// Returns the header for a result from this replica, with the revision that it has applied.
 pub(super) async fn current_header(call: &Call) -> Option<ResponseHeader> {
-    let snapshot = call.local_snapshot().await;
-    header(call, snapshot.map_or_else(|_| call.origin().revision, |snapshot| snapshot.revision()))
+    match call.local_snapshot().await {
+        Ok(snapshot) => header(call, snapshot.revision()),
+        Err(_) => header(call, call.origin().revision),
+    }
 }
 
-/// Returns the keys from `key` to before `end`: only `key` if `end` is empty, and all from `key` on if it is a zero byte.
+/// Returns the keys from `key` to before `end`. If `end` is empty, that is only `key`; if it is a
+/// zero byte, all keys from `key` on.
 pub(super) fn range(key: &Bytes, end: &Bytes) -> KeyRange {
-    // It is the smallest key.
-    let all = key[..] == [0];
-    let start = if all { Bound::Unbounded } else { Bound::Included(key.clone()) };
+    let is_smallest_key = key[..] == [0];
+    let start = if is_smallest_key { Bound::Unbounded } else { Bound::Included(key.clone()) };
+
     match &end[..] {
         [] => KeyRange::key(key.clone()),
         [0] => KeyRange { start, end: Bound::Unbounded },
+        // An inverted range is empty.
         _ if end <= key => {
             KeyRange { start: Bound::Included(key.clone()), end: Bound::Excluded(key.clone()) }
         }
@@ -96,9 +102,9 @@ pub(crate) fn permissions(granted: &KeyPermission) -> Option<Vec<Permission>> {
     }
 }
 
-/// Returns the lease of a request; `None` if there is none.
+/// Converts the id of a lease in a request. 0 means none.
 pub(super) fn lease(id: i64) -> Option<LeaseId> {
-    (id != 0).then_some(LeaseId(id.cast_unsigned()))
+    if id == 0 { None } else { Some(LeaseId(id.cast_unsigned())) }
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! The `Election` service. Its elections are those of core, and those of etcd's client libraries.
+//! The `Election` service. Its elections are the same as those of core and of etcd's client
+//! libraries, so candidates of all three can compete.
 
 use super::access::Needs;
 use super::convert::{self, current_header, header, latest_header};
@@ -11,8 +12,7 @@ use super::requests::Requests;
 use super::status::{Code, Status};
 use crate::service::Call;
 use axon_core::{Error, KeyValue, Revision};
-use futures_util::stream::BoxStream;
-use futures_util::{Stream, StreamExt, stream};
+use futures_util::{Stream, TryStreamExt, stream};
 use std::sync::Arc;
 
 /// Waits until the client leads. Its leadership ends with its lease.
@@ -22,11 +22,14 @@ pub(crate) async fn campaign(
 ) -> Result<CampaignResponse, Status> {
     let CampaignRequest { name, lease, value } = request;
     let lease = session(&call, lease).await?;
-    let leadership =
-        call.wait(call.store.election(name.clone()).reentrant(&lease).campaign(value)).await?;
+    let election = call.store.election(name.clone()).reentrant(&lease);
+    let leadership = call.wait(election.campaign(value)).await?;
+
     let rev = convert::revision(leadership.token());
     let key = leadership.key().clone();
+    // From here on only the client's lease holds the leadership.
     let lease = leadership.detach();
+
     let leader = LeaderKey { key, name, rev, lease: lease.0.cast_signed() };
     Ok(CampaignResponse { header: current_header(&call).await, leader: Some(leader) })
 }
@@ -54,6 +57,7 @@ pub(crate) async fn resign(
     Ok(HeaderResponse { header: latest_header(&call).await })
 }
 
+/// Returns the candidate that a request names, and its fencing token.
 fn candidate(leader: Option<LeaderKey>) -> Result<(LeaderKey, Revision), Status> {
     let missing = || Status::new(Code::Unknown, r#""leader" field must be provided"#);
     let leader = leader.ok_or_else(missing)?;
@@ -79,24 +83,25 @@ async fn respond(call: &Call, leader: KeyValue) -> LeaderResponse {
 /// Returns the leader, then each new one, and each new value.
 pub(crate) fn observe(
     call: Arc<Call>,
-    requests: Requests,
+    mut requests: Requests,
 ) -> impl Stream<Item = Result<LeaderResponse, Status>> + Send + 'static {
-    type Leaders = BoxStream<'static, Result<Option<KeyValue>, Error>>;
-    let leaders: Option<Leaders> = None;
-    stream::try_unfold((call, requests, leaders), async |(call, mut requests, leaders)| {
-        let mut leaders = if let Some(leaders) = leaders {
-            leaders
-        } else {
-            let request: LeaderRequest = requests.only().await?;
-            call.authorize(&request.needed()).await?;
-            call.store.election(request.name).observe()
-        };
-        while let Some(leader) = leaders.next().await {
-            if let Some(leader) = leader? {
-                let response = respond(&call, leader).await;
-                return Ok(Some((response, (call, requests, Some(leaders)))));
-            }
-        }
-        Ok::<_, Status>(None)
-    })
+    let start = async move {
+        let request: LeaderRequest = requests.only().await?;
+        call.authorize(&request.needed()).await?;
+
+        let leaders = call.store.election(request.name).observe();
+        let responses =
+            stream::try_unfold((call, requests, leaders), async |(call, requests, mut leaders)| {
+                while let Some(leader) = leaders.try_next().await? {
+                    // etcd has no message for a time without a leader.
+                    if let Some(leader) = leader {
+                        let response = respond(&call, leader).await;
+                        return Ok(Some((response, (call, requests, leaders))));
+                    }
+                }
+                Ok::<_, Status>(None)
+            });
+        Ok::<_, Status>(responses)
+    };
+    stream::once(start).try_flatten()
 }

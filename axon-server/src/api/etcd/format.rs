@@ -21,7 +21,7 @@ const GRPC: &str = "application/grpc";
 const JSON: &str = "application/json";
 const STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
-/// What a header cannot carry, and the escape character.
+/// The characters that a header cannot carry, and the escape character.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 /// The bytes before a message: whether it is compressed, and its length.
 pub(super) const PREFIX_BYTES: usize = 5;
@@ -33,14 +33,15 @@ pub(super) enum Format {
     Json,
 }
 
-/// The answer to a call with one message.
+/// The result of a unary call: a message, or a [`Reply`](super::reply::Reply).
 pub(crate) trait Respond {
     fn respond(self, call: Arc<Call>) -> Response<Body>;
 }
 
 impl<A: Record> Respond for A {
     fn respond(self, call: Arc<Call>) -> Response<Body> {
-        let (format, mut encoded) = (Format::of(&call), Vec::new());
+        let format = Format::of(&call);
+        let mut encoded = Vec::new();
         format.write(&self, &mut encoded);
         format.complete(encoded)
     }
@@ -51,7 +52,7 @@ impl Format {
         if call.is_grpc { Self::Grpc } else { Self::Json }
     }
 
-    /// Encodes a message of a response, with what separates it from the next one.
+    /// Encodes a message; in gRPC, after its prefix.
     fn write(self, message: &impl Record, out: &mut Vec<u8>) {
         match self {
             Self::Grpc => {
@@ -66,10 +67,14 @@ impl Format {
 
     /// Encodes a message of a stream.
     pub(super) fn write_item(self, message: &impl Record, out: &mut Vec<u8>) {
-        let (before, after) = if self == Self::Json { (r#"{"result":"#, "}\n") } else { ("", "") };
-        out.put(before.as_bytes());
-        self.write(message, out);
-        out.put(after.as_bytes());
+        match self {
+            Self::Grpc => self.write(message, out),
+            Self::Json => {
+                out.extend_from_slice(br#"{"result":"#);
+                self.write(message, out);
+                out.extend_from_slice(b"}\n");
+            }
+        }
     }
 
     pub(super) fn response(self, body: Body) -> Response<Body> {
@@ -79,7 +84,8 @@ impl Format {
         response
     }
 
-    /// Returns a buffer for `capacity` of a message of `bytes`, with what precedes that.
+    /// Returns a buffer for the first `capacity` bytes of a message of `bytes`. In gRPC it starts
+    /// with the prefix.
     pub(super) fn begin(self, bytes: usize, capacity: usize) -> Vec<u8> {
         let mut out = Vec::with_capacity(PREFIX_BYTES + capacity);
         if self == Self::Grpc {
@@ -88,7 +94,7 @@ impl Format {
         out
     }
 
-    /// Responds with one message.
+    /// Responds with one message that is `encoded` completely.
     pub(super) fn complete(self, encoded: Vec<u8>) -> Response<Body> {
         let body = Full::new(Bytes::from(encoded));
         self.response(match self {
@@ -107,7 +113,8 @@ impl Format {
         self.response(Body::new(StreamBody::new(frames)))
     }
 
-    /// Returns the frame that ends a response: gRPC reports the status there.
+    /// Returns the frame that ends a stream, with the error `status` if it has failed. A stream in
+    /// JSON needs none if it has succeeded.
     pub(super) fn last_frame(self, status: Option<&Status>) -> Option<Frame<Bytes>> {
         match (self, status) {
             (Self::Grpc, status) => Some(Frame::trailers(trailers(status))),
@@ -116,6 +123,7 @@ impl Format {
                 let http_code = code.http_status().as_u16();
                 let error =
                     json!({"grpc_code": *code as u8, "http_code": http_code, "message": message});
+
                 let mut line = wire::encode(&json!({"error": error})).to_vec();
                 line.push(b'\n');
                 Some(Frame::data(line.into()))
@@ -123,6 +131,7 @@ impl Format {
         }
     }
 
+    /// Responds with an error and no message. In gRPC the status is then in the headers.
     pub(super) fn fail(self, status: &Status) -> Response<Body> {
         match self {
             Self::Grpc => {
@@ -144,14 +153,17 @@ impl Format {
 }
 
 fn put_prefix(bytes: usize, out: &mut Vec<u8>) {
-    out.put_u8(0);
+    const UNCOMPRESSED: u8 = 0;
+    out.put_u8(UNCOMPRESSED);
     out.put_u32(bytes as u32);
 }
 
+/// Returns the trailers of a gRPC response with the error `status`, or of a successful one.
 fn trailers(status: Option<&Status>) -> HeaderMap {
     let mut trailers = HeaderMap::with_capacity(2);
     let code = status.map_or(HeaderValue::from_static("0"), |status| (status.code as u16).into());
     trailers.insert(STATUS, code);
+
     if let Some(status) = status {
         let message = utf8_percent_encode(&status.message, ESCAPED).to_string();
         let message = HeaderValue::try_from(message).expect("all special characters are escaped");

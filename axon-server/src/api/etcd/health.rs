@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
+/// How often a watch checks the health.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Reports whether the server can serve linearizable reads.
@@ -16,13 +17,14 @@ pub(crate) async fn check(
     call: Arc<Call>,
     request: HealthCheckRequest,
 ) -> Result<HealthCheckResponse, Status> {
-    if request.service.is_empty() {
-        return Ok(health(&call));
+    // The empty name stands for the server as a whole.
+    if !request.service.is_empty() {
+        return Err(Status::new(Code::NotFound, "unknown service"));
     }
-    Err(Status::new(Code::NotFound, "unknown service"))
+    Ok(health(&call))
 }
 
-/// Reports the same now, and whenever it changes.
+/// Like [`check`], but reports again whenever the result changes.
 pub(crate) fn watch(
     call: Arc<Call>,
     requests: Requests,
@@ -31,6 +33,7 @@ pub(crate) fn watch(
         if last.is_none() {
             requests.only::<HealthCheckRequest>().await?;
         }
+
         let mut current = health(&call);
         while last.as_ref() == Some(&current) {
             sleep(INTERVAL).await;

@@ -14,20 +14,26 @@ use std::sync::Arc;
 /// Stores a value.
 pub(crate) async fn put(call: Arc<Call>, request: PutRequest) -> Result<Reply, Status> {
     request.check()?;
-    if request.prev_kv || request.ignore_value || request.ignore_lease {
+
+    // A put that depends on the previous key-value is a transaction.
+    let uses_previous = request.prev_kv || request.ignore_value || request.ignore_lease;
+    if uses_previous {
         let op = RequestOp { request_put: Some(request), ..RequestOp::default() };
         return Box::pin(txn::single(&call, op)).await;
     }
+
     let put = call.store.put(request.key, request.value);
     let written = match convert::lease(request.lease) {
         None => put.await?,
         Some(lease) => put.lease(lease).await?,
     };
+
     let response = PutResponse { header: header(&call, written.revision), prev_kv: None };
     Ok(Reply::of(Format::of(&call), &response))
 }
 
 impl PutRequest {
+    /// Rejects what etcd rejects, with its errors.
     pub(super) fn check(&self) -> Result<(), Status> {
         if self.key.is_empty() {
             return Err(Status::EMPTY_KEY);
@@ -57,6 +63,7 @@ pub(crate) async fn compact(
     request: CompactionRequest,
 ) -> Result<HeaderResponse, Status> {
     call.acts_on(request.revision.to_string());
+
     let revision = convert::requested(request.revision).ok_or(Status::COMPACTED)?;
     call.store.compact(revision).await?;
     Ok(HeaderResponse { header: convert::latest_header(&call).await })

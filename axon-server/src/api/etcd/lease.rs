@@ -19,6 +19,8 @@ use std::time::Duration;
 
 /// The shortest time to live: etcd's, with its default election timeout.
 const TTL_SECONDS_MIN: u64 = 2;
+/// The most keepalives of a stream that are answered together.
+const BATCH_MAX: usize = 256;
 
 /// Creates a lease.
 pub(crate) async fn grant(
@@ -28,6 +30,7 @@ pub(crate) async fn grant(
     let seconds = u64::try_from(request.ttl).unwrap_or(0).max(TTL_SECONDS_MIN);
     let id = convert::lease(request.id);
     let id = call.store.leases().grant(id, Duration::from_secs(seconds)).await?;
+
     let header = latest_header(&call).await;
     Ok(LeaseGrantResponse { header, id: id.0.cast_signed(), ttl: seconds.cast_signed() })
 }
@@ -39,44 +42,62 @@ pub(crate) async fn revoke(
 ) -> Result<HeaderResponse, Status> {
     let id = convert::lease(request.id).ok_or(Status::LEASE_NOT_FOUND)?;
     call.authorize_revoke(id).await?;
+
     let revoked = call.store.leases().revoke(id).await?;
     Ok(HeaderResponse { header: header(&call, revoked.revision) })
 }
 
-/// Keeps leases alive, one for each request. A client uses one stream for all its leases, so the requests that have
-/// arrived are answered together.
+/// Keeps leases alive, one for each request. A client uses one stream for all its leases, so the
+/// requests that have arrived are answered together.
 pub(crate) fn keep_alive(
     call: Arc<Call>,
     requests: Requests,
 ) -> impl Stream<Item = Result<LeaseKeepAliveResponse, Status>> + Send + 'static {
-    const BATCH_MAX: usize = 256;
     let batches = stream::try_unfold((call, requests), async |(call, mut requests)| {
-        let Some(LeaseRequest { id }) = requests.next().await? else { return Ok(None) };
-        let mut ids = vec![LeaseId(id.cast_unsigned())];
-        while ids.len() < BATCH_MAX
-            && let Some(Some(LeaseRequest { id })) = requests.next().now_or_never().transpose()?
-        {
-            ids.push(LeaseId(id.cast_unsigned()));
-        }
-        // The replica may have fallen behind since the stream was opened.
-        call.catch_up(Class::Write).await?;
-        for id in &ids {
-            match call.authorize_lease(*id).await {
-                // Its response says so.
-                Err(problem) if problem.code() == problem::Code::LeaseNotFound => {}
-                checked => checked?,
-            }
-        }
-        // Read before: a client that sees this revision knows that the lease existed then.
-        let header = current_header(&call).await;
-        let statuses = call.store.leases().keep_all_alive(&ids).await?;
-        let responses = ids.into_iter().zip(statuses).map(move |(id, status)| {
-            let ttl = status.map_or(0, |status| status.ttl.as_secs().cast_signed());
-            Ok(LeaseKeepAliveResponse { header: header.clone(), id: id.0.cast_signed(), ttl })
-        });
-        Ok::<_, Status>(Some((stream::iter(responses), (call, requests))))
+        let Some(ids) = next_batch(&mut requests).await? else { return Ok(None) };
+        let responses = keep_all_alive(&call, ids).await?;
+        let responses = stream::iter(responses.map(Ok::<_, Status>));
+        Ok::<_, Status>(Some((responses, (call, requests))))
     });
     batches.try_flatten()
+}
+
+/// Waits for a request. Returns its lease, and those of the requests that have arrived after it.
+async fn next_batch(requests: &mut Requests) -> Result<Option<Vec<LeaseId>>, Status> {
+    let Some(LeaseRequest { id }) = requests.next().await? else { return Ok(None) };
+    let mut ids = vec![LeaseId(id.cast_unsigned())];
+
+    while ids.len() < BATCH_MAX {
+        let Some(arrived) = requests.next().now_or_never() else { break };
+        let Some(LeaseRequest { id }) = arrived? else { break };
+        ids.push(LeaseId(id.cast_unsigned()));
+    }
+    Ok(Some(ids))
+}
+
+/// Keeps the leases `ids` alive. The response for a lease that has ended has a TTL of 0.
+async fn keep_all_alive(
+    call: &Arc<Call>,
+    ids: Vec<LeaseId>,
+) -> Result<impl Iterator<Item = LeaseKeepAliveResponse> + use<>, Status> {
+    // The replica may have fallen behind since the stream was opened.
+    call.catch_up(Class::Write).await?;
+    for id in &ids {
+        match call.authorize_lease(*id).await {
+            // A lease that has ended must not end the stream.
+            Err(problem) if problem.code() == problem::Code::LeaseNotFound => {}
+            checked => checked?,
+        }
+    }
+
+    // The header is read first: a client that sees its revision knows that the lease existed then.
+    let header = current_header(call).await;
+    let statuses = call.store.leases().keep_all_alive(&ids).await?;
+
+    Ok(ids.into_iter().zip(statuses).map(move |(id, status)| {
+        let ttl = status.map_or(0, |status| status.ttl.as_secs().cast_signed());
+        LeaseKeepAliveResponse { header: header.clone(), id: id.0.cast_signed(), ttl }
+    }))
 }
 
 /// Returns the remaining time of a lease, and its keys if they are requested.
@@ -84,24 +105,17 @@ pub(crate) async fn time_to_live(
     call: Arc<Call>,
     request: LeaseTimeToLiveRequest,
 ) -> Result<LeaseTimeToLiveResponse, Status> {
-    let LeaseTimeToLiveRequest { id, keys } = request;
-    let found = match convert::lease(id) {
-        Some(lease) => match call.store.leases().get(lease).await {
-            Err(Error::LeaseNotFound { .. }) => None,
-            status => Some(status?),
-        },
-        None => None,
-    };
+    let id = request.id;
+    let found = find(&call, id).await?;
     let header = latest_header(&call).await;
+
+    // As in etcd, an unknown lease is no error.
     let Some(status) = found else {
-        return Ok(LeaseTimeToLiveResponse {
-            header,
-            id,
-            ttl: -1,
-            ..LeaseTimeToLiveResponse::default()
-        });
+        let unknown = LeaseTimeToLiveResponse::default();
+        return Ok(LeaseTimeToLiveResponse { header, id, ttl: -1, ..unknown });
     };
-    let keys = if keys { all_keys(&call, status.id).await? } else { Vec::new() };
+
+    let keys = if request.keys { all_keys(&call, status.id).await? } else { Vec::new() };
     Ok(LeaseTimeToLiveResponse {
         header,
         id,
@@ -111,19 +125,38 @@ pub(crate) async fn time_to_live(
     })
 }
 
+/// Returns the times of the lease `id`, if it exists.
+async fn find(call: &Call, id: i64) -> Result<Option<axon_core::LeaseStatus>, Error> {
+    let Some(lease) = convert::lease(id) else { return Ok(None) };
+    match call.store.leases().get(lease).await {
+        Ok(status) => Ok(Some(status)),
+        Err(Error::LeaseNotFound { .. }) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Reads all keys of `lease`, and checks that the caller may read them.
 async fn all_keys(call: &Call, lease: LeaseId) -> Result<Vec<Bytes>, Status> {
     let leases = call.store.leases();
-    let (mut keys, mut bytes, mut reserved) = (Vec::<Bytes>::new(), 0, 0);
+    let mut keys = Vec::<Bytes>::new();
+    let mut bytes = 0;
+    let mut reserved_bytes = 0;
+
     loop {
-        if bytes >= reserved {
-            // It begins again: while it waits for more memory, it must hold none.
-            (keys, bytes, reserved) = (Vec::new(), 0, PAGE_BYTES_MAX.max(2 * bytes));
-            call.reserve(reserved).await?;
+        // A request must hold no memory while it waits for more. So when the keys outgrow the
+        // reservation, they are dropped, and read again with twice as much.
+        if bytes >= reserved_bytes {
+            reserved_bytes = PAGE_BYTES_MAX.max(2 * bytes);
+            keys = Vec::new();
+            bytes = 0;
+            call.reserve(reserved_bytes).await?;
         }
+
         let page = leases.keys(lease, keys.last().map(AsRef::as_ref), LEASE_LIMIT_MAX).await?;
         call.authorize_read_each(&page).await?;
-        bytes += page.iter().map(|key| size_of::<Bytes>() + key.len()).sum::<usize>();
+
         let is_last = page.len() < LEASE_LIMIT_MAX;
+        bytes += page.iter().map(|key| size_of::<Bytes>() + key.len()).sum::<usize>();
         keys.extend(page);
         if is_last {
             return Ok(keys);
@@ -134,14 +167,18 @@ async fn all_keys(call: &Call, lease: LeaseId) -> Result<Vec<Bytes>, Status> {
 /// Lists the leases.
 pub(crate) async fn leases(call: Arc<Call>, _: Empty) -> Result<LeaseLeasesResponse, Status> {
     call.reserve_page().await?;
-    let (all, mut after) = (call.store.leases(), None);
+
+    let all = call.store.leases();
     let mut leases = Vec::new();
+    let mut after = None;
     loop {
         let page = all.list(after, LEASE_LIMIT_MAX).await?;
         leases.extend(page.iter().map(|status| LeaseStatus { id: status.id.0.cast_signed() }));
-        // Leases that end meanwhile are missing in a page, so that only an empty one is the last.
+
+        // A page lacks the leases that have ended meanwhile, so only an empty page is the last.
         let Some(last) = page.last() else { break };
         after = Some(last.id);
     }
+
     Ok(LeaseLeasesResponse { header: current_header(&call).await, leases })
 }

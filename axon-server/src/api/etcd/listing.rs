@@ -1,7 +1,12 @@
-//! Selects the key-values that a range request asks for, in bounded steps and bounded memory. Blocks on the disk.
+//! Selects the key-values that a range request asks for, in bounded steps and bounded memory.
+//! Everything here blocks on the disk.
 //!
-//! In the order of keys that takes one pass over the range. Any other order takes a pass for every [`SORT_BYTES_MAX`] of
-//! the result: each keeps the first entries after those of the pass before. Equal entries stay in the order of their keys.
+//! A listing in the order of keys takes one pass over the range. Any other order takes a pass for
+//! every [`SORT_BYTES_MAX`] of the result: each pass keeps the first entries that come after those
+//! of the pass before. Equal entries stay in the order of their keys.
+//!
+//! etcd returns the number of keys in the whole range with every page. So a listing that has
+//! reached its limit goes on to count.
 
 use super::convert;
 use super::messages::{KeyValue, RangeRequest, SortOrder, SortTarget};
@@ -27,8 +32,16 @@ pub(super) fn memory(key_value: &KeyValue) -> usize {
 #[derive(Clone)]
 pub(super) struct Source {
     pub(super) snapshot: LocalSnapshot,
-    /// In the middle of a transaction: the keys that it has changed so far, and the store after it.
-    pub(super) changed: Option<(Vec<KeyRange>, LocalSnapshot)>,
+    /// Set for a read in the middle of a transaction. Then `snapshot` is the store before it.
+    pub(super) changed: Option<Changed>,
+}
+
+/// What a transaction has changed before one of its reads.
+#[derive(Clone)]
+pub(super) struct Changed {
+    pub(super) ranges: Vec<KeyRange>,
+    /// The store after the transaction, from which the keys in `ranges` are read.
+    pub(super) after: LocalSnapshot,
 }
 
 impl From<LocalSnapshot> for Source {
@@ -38,7 +51,8 @@ impl From<LocalSnapshot> for Source {
 }
 
 impl Source {
-    /// Reads the next key-values of `rest`, and removes their part from it. `None` is the end.
+    /// Reads the next key-values of `rest`, and shrinks `rest` to what follows them. Returns `None`
+    /// at the end of the range.
     fn page(
         &self,
         rest: &mut KeyRange,
@@ -50,10 +64,15 @@ impl Source {
 
         let mut page = self.snapshot.page(rest, options)?;
         let mut last = page.last().map(|last| last.key.clone());
-        if let Some((ranges, after)) = &self.changed {
+
+        if let Some(Changed { ranges, after }) = &self.changed {
             let after = after.page(rest, options)?;
-            // Both pages are complete up to here.
-            last = last.into_iter().chain(after.last().map(|last| last.key.clone())).min_by(order);
+
+            // Each key comes from one of the two pages, which are both complete only up to the
+            // nearer of their ends.
+            let last_after = after.last().map(|last| last.key.clone());
+            last = last.into_iter().chain(last_after).min_by(order);
+
             let is_changed = |key: &Bytes| ranges.iter().any(|range| range.contains(key));
             page.retain(|found| !is_changed(&found.key));
             page.extend(after.into_iter().filter(|found| is_changed(&found.key)));
@@ -62,7 +81,11 @@ impl Source {
         }
 
         let Some(last) = last else { return Ok(None) };
-        *(if reverse { &mut rest.end } else { &mut rest.start }) = Bound::Excluded(last);
+        if reverse {
+            rest.end = Bound::Excluded(last);
+        } else {
+            rest.start = Bound::Excluded(last);
+        }
         Ok(Some(page.into_iter().map(convert::key_value).collect()))
     }
 }
@@ -74,7 +97,7 @@ pub(super) struct Listing {
     request: RangeRequest,
     /// The part of the range that this pass has not read yet.
     rest: KeyRange,
-    /// The keys that this pass has read.
+    /// How many keys this pass has read.
     seen: usize,
     /// How many more key-values may be returned.
     left: usize,
@@ -94,7 +117,7 @@ impl Listing {
         let is_sorted = request.sort_target != SortTarget::KEY && !request.count_only;
         Self {
             source,
-            rest: convert::range(&request.key, &request.range_end),
+            rest: request.range(),
             seen: 0,
             left: request.items_max(),
             sorter: is_sorted.then(Sorter::default),
@@ -106,14 +129,16 @@ impl Listing {
         }
     }
 
-    /// Reports whether it holds up to [`SORT_BYTES_MAX`] once it has begun.
+    /// Reports whether the listing sorts, and so holds up to [`SORT_BYTES_MAX`] once it has begun.
     pub(super) const fn is_sorted(&self) -> bool {
         self.sorter.is_some()
     }
 
-    /// Returns the next key-values. There may be none although it is not done.
+    /// Returns the next key-values. There may be none although the listing is not done.
     pub(super) fn step(&mut self) -> Result<Vec<KeyValue>, Error> {
-        let (mut found, mut bytes) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut bytes = 0;
+
         while !self.is_done && bytes < STEP_BYTES {
             bytes += match &self.sorter {
                 Some(sorter) if sorter.is_complete => self.take_sorted(&mut found)?,
@@ -121,21 +146,24 @@ impl Listing {
                 _ if self.more && self.source.changed.is_none() => self.count_keys()?,
                 _ => self.read_page(&mut found)?,
             };
+
+            // Beyond the limit, the count is all that the response still needs.
             self.is_done |= self.more && self.count.is_some();
         }
         Ok(found)
     }
 
-    /// Continues to count the range. Returns the bytes that take as long to read.
+    /// Continues to count the range. Returns how many bytes would take as long to read.
     fn count_keys(&mut self) -> Result<usize, Error> {
-        let begin = || {
-            let range = convert::range(&self.request.key, &self.request.range_end);
-            self.source.snapshot.counter(&range)
+        let mut counter = match self.counter.take() {
+            Some(counter) => counter,
+            None => self.source.snapshot.counter(&self.request.range())?,
         };
-        let mut counter = self.counter.take().map_or_else(begin, Ok)?;
 
         self.count = counter.step()?;
-        self.counter = self.count.is_none().then_some(counter);
+        if self.count.is_none() {
+            self.counter = Some(counter);
+        }
         Ok(STEP_BYTES / 4)
     }
 
@@ -154,14 +182,20 @@ impl Listing {
         let bytes = page.iter().map(memory).sum::<usize>();
         for key_value in page {
             self.seen += 1;
+            if !self.request.selects(&key_value) {
+                continue;
+            }
+
             match &mut self.sorter {
-                _ if !self.request.selects(&key_value) => {}
-                Some(_) if self.seen > self.request.sorted_max() => {}
-                Some(sorter) => sorter.add(self.request.rank(key_value), self.left),
+                Some(sorter) if self.seen <= self.request.sorted_max() => {
+                    sorter.add(self.request.entry(key_value), self.left);
+                }
+                Some(_) => {}
                 None => self.select(key_value, found),
             }
         }
-        // In a transaction a page may be empty although it took as long as any.
+
+        // In a transaction, a page may be empty although it took as long to read as a full one.
         Ok(if self.source.changed.is_some() { STEP_BYTES } else { bytes })
     }
 
@@ -187,27 +221,32 @@ impl Listing {
         PageOptions { items_max, bytes_max: STEP_BYTES, reverse, keys_only }
     }
 
-    /// Takes the next entry of a complete pass, or begins another pass. Returns the bytes that it has read.
+    /// Takes the next entry of a complete pass, or begins another pass. Returns the bytes that it
+    /// has read.
     fn take_sorted(&mut self, found: &mut Vec<KeyValue>) -> Result<usize, Error> {
         let sorter = self.sorter.as_mut().expect("the listing is sorted");
         let Some(key) = sorter.pop() else {
+            // Another pass is needed only if this one has left out an entry.
             self.is_done = sorter.cutoff.take().is_none();
             sorter.is_complete = false;
-            (self.rest, self.seen) =
-                (convert::range(&self.request.key, &self.request.range_end), 0);
+            self.rest = self.request.range();
+            self.seen = 0;
             return Ok(0);
         };
 
+        // The sorter has kept only the key, so the key-value is read again.
         let keys_only = self.request.keys_only;
         let options =
             PageOptions { items_max: 1, bytes_max: STEP_BYTES, reverse: false, keys_only };
         let page = self.source.page(&mut KeyRange::key(key), options)?;
         let key_value = page.and_then(|mut page| page.pop()).expect("a snapshot never changes");
+
         let bytes = memory(&key_value);
         self.select(key_value, found);
         Ok(bytes)
     }
 
+    /// Adds `key_value` to the result, unless the limit is reached.
     fn select(&mut self, key_value: KeyValue, found: &mut Vec<KeyValue>) {
         match self.left.checked_sub(1) {
             Some(left) => {
@@ -219,25 +258,45 @@ impl Listing {
     }
 }
 
-/// The place of a key-value in an order other than that of keys. Its key decides between equal ones.
-type Entry = (Rank, Bytes);
-
-/// The number or the value that is sorted by.
+/// The position of a key-value in an order other than that of keys.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Rank {
-    Ascending((i64, Bytes)),
-    Descending(Reverse<(i64, Bytes)>),
+struct Entry {
+    rank: Rank,
+    /// Decides between equal ranks.
+    key: Bytes,
 }
 
-fn entry_bytes((rank, key): &Entry) -> usize {
-    let (Rank::Ascending((_, value)) | Rank::Descending(Reverse((_, value)))) = rank;
-    ENTRY_BYTES + key.len() + value.len()
+/// What a key-value is sorted by, in the requested direction.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    Ascending(SortKey),
+    Descending(Reverse<SortKey>),
+}
+
+/// The sort target of a key-value. All entries of a listing have the same variant.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum SortKey {
+    Number(i64),
+    Value(Bytes),
+}
+
+impl Entry {
+    /// Returns about how much memory it takes, in bytes.
+    fn memory(&self) -> usize {
+        let (Rank::Ascending(sort_key) | Rank::Descending(Reverse(sort_key))) = &self.rank;
+        let value_bytes = match sort_key {
+            SortKey::Number(_) => 0,
+            SortKey::Value(value) => value.len(),
+        };
+        ENTRY_BYTES + self.key.len() + value_bytes
+    }
 }
 
 /// The first entries of a pass.
 #[derive(Clone, Default)]
 struct Sorter {
     entries: BTreeSet<Entry>,
+    /// The memory of `entries`.
     bytes: usize,
     /// The last entry that was returned.
     last: Option<Entry>,
@@ -248,47 +307,62 @@ struct Sorter {
 }
 
 impl Sorter {
-    /// Keeps one entry more than `left`, if they fit.
+    /// Adds `entry` if it belongs to this pass. Keeps the first entries that fit into memory, and
+    /// at most one more than `left`: that one tells whether the limit leaves something out.
     fn add(&mut self, entry: Entry, left: usize) {
-        let is_new = self.last.as_ref().is_none_or(|last| entry > *last);
-        if !is_new || self.cutoff.as_ref().is_some_and(|cutoff| entry >= *cutoff) {
+        let was_returned = self.last.as_ref().is_some_and(|last| entry <= *last);
+        let is_cut_off = self.cutoff.as_ref().is_some_and(|cutoff| entry >= *cutoff);
+        if was_returned || is_cut_off {
             return;
         }
-        self.bytes += entry_bytes(&entry);
+
+        self.bytes += entry.memory();
         self.entries.insert(entry);
+
+        // One entry always stays, so that each pass makes progress.
         while self.entries.len() > 1
             && (self.bytes > SORT_BYTES_MAX || self.entries.len() - 1 > left)
         {
             self.cutoff = self.entries.pop_last();
-            self.bytes -= self.cutoff.as_ref().map_or(0, entry_bytes);
+            self.bytes -= self.cutoff.as_ref().map_or(0, Entry::memory);
         }
     }
 
     /// Removes the first entry, and returns its key.
     fn pop(&mut self) -> Option<Bytes> {
         let first = self.entries.pop_first()?;
-        self.bytes -= entry_bytes(&first);
-        Some(self.last.insert(first).1.clone())
+        self.bytes -= first.memory();
+
+        let key = first.key.clone();
+        self.last = Some(first);
+        Some(key)
     }
 }
 
 impl RangeRequest {
+    fn range(&self) -> KeyRange {
+        convert::range(&self.key, &self.range_end)
+    }
+
     /// Returns how many key-values the response may have.
     pub(super) fn items_max(&self) -> usize {
+        if self.count_only {
+            return 0;
+        }
         match usize::try_from(self.limit) {
-            _ if self.count_only => 0,
             Ok(limit @ 1..) => limit,
             _ => usize::MAX,
         }
     }
 
-    /// Returns how many of the first keys are sorted. Without an order and a filter, etcd limits what it reads, and
-    /// sorts only that.
+    /// Returns how many of the first keys are sorted. Without an order and a filter, etcd limits
+    /// what it reads, and sorts only that.
     fn sorted_max(&self) -> usize {
         let is_limited = self.sort_order == SortOrder::NONE && !self.has_filter();
         if is_limited { self.items_max().saturating_add(1) } else { usize::MAX }
     }
 
+    /// Reports whether the request filters by revisions.
     pub(super) fn has_filter(&self) -> bool {
         [
             self.min_mod_revision,
@@ -298,7 +372,7 @@ impl RangeRequest {
         ] != [0; 4]
     }
 
-    /// Reports whether `key_value` passes the filters.
+    /// Reports whether `key_value` passes the filters. A bound of 0 is none.
     pub(super) fn selects(&self, key_value: &KeyValue) -> bool {
         let within =
             |revision, min, max| (min == 0 || revision >= min) && (max == 0 || revision <= max);
@@ -311,14 +385,17 @@ impl RangeRequest {
         if self.keys_only { KeyValue { value: Bytes::new(), ..key_value } } else { key_value }
     }
 
-    fn rank(&self, key_value: KeyValue) -> Entry {
-        let by = match self.sort_target {
-            SortTarget::VERSION => (key_value.version, Bytes::new()),
-            SortTarget::CREATE => (key_value.create_revision, Bytes::new()),
-            SortTarget::MOD => (key_value.mod_revision, Bytes::new()),
-            _ => (0, key_value.value),
+    fn entry(&self, key_value: KeyValue) -> Entry {
+        let sort_key = match self.sort_target {
+            SortTarget::VERSION => SortKey::Number(key_value.version),
+            SortTarget::CREATE => SortKey::Number(key_value.create_revision),
+            SortTarget::MOD => SortKey::Number(key_value.mod_revision),
+            _ => SortKey::Value(key_value.value),
         };
-        let descends = self.sort_order == SortOrder::DESCEND;
-        (if descends { Rank::Descending(Reverse(by)) } else { Rank::Ascending(by) }, key_value.key)
+        let rank = match self.sort_order {
+            SortOrder::DESCEND => Rank::Descending(Reverse(sort_key)),
+            _ => Rank::Ascending(sort_key),
+        };
+        Entry { rank, key: key_value.key }
     }
 }

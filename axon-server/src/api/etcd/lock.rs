@@ -1,4 +1,7 @@
-//! The `Lock` service. Its locks are those of core, and those of etcd's client libraries.
+//! The `Lock` service. Its locks are the same as those of core and of etcd's client libraries.
+//!
+//! As in etcd, a lease has one place in a queue: locking again with the same lease finds that
+//! place, where Axon's own guards each get one.
 
 use super::convert::{self, current_header, header};
 use super::messages::{HeaderResponse, LockRequest, LockResponse, UnlockRequest};
@@ -11,10 +14,11 @@ use std::time::Duration;
 /// The time to live of a lease that the server creates because the client has none.
 const TTL: Duration = Duration::from_mins(1);
 
-/// Waits for a lock. It ends with the client's lease.
+/// Waits for a lock, which is then held until it is released or its lease ends.
 pub(crate) async fn lock(call: Arc<Call>, request: LockRequest) -> Result<LockResponse, Status> {
     let lease = session(&call, request.lease).await?;
     let guard = call.wait(call.store.lock(request.name.clone()).reentrant(&lease)).await?;
+
     let key = guard.key().clone();
     let _ = guard.detach();
     Ok(LockResponse { header: current_header(&call).await, key })
@@ -29,10 +33,13 @@ pub(crate) async fn unlock(
     Ok(HeaderResponse { header: header(&call, deleted.revision) })
 }
 
-/// Returns the client's lease, or a new one.
+/// Returns the client's `lease`, or a new one if that is 0.
 pub(super) async fn session(call: &Arc<Call>, lease: i64) -> Result<Lease, Status> {
     let id = match convert::lease(lease) {
-        Some(id) => call.authorize_lease(id).await.map(|()| id)?,
+        Some(id) => {
+            call.authorize_lease(id).await?;
+            id
+        }
         None => call.store.leases().grant(None, TTL).await?,
     };
     Ok(call.store.foreign_lease(id).await?)

@@ -15,22 +15,26 @@ use axon_core::backup::{Backup, PADDING_ALIGNMENT};
 use axon_core::status::Membership;
 use axon_core::{Error, KeyRange, LocalSnapshot, NodeId, PageOptions};
 use bytes::Bytes;
-use futures_util::{Stream, stream};
+use futures_util::{Stream, TryStreamExt, stream};
 use prost::Message;
 use sha2::{Digest, Sha256};
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// Key-values hashed at once.
+/// The most key-values that a hash reads at once.
 const PAGE_ITEMS: usize = 1_000;
-/// Bytes of key-values hashed at once.
+/// The most bytes of them.
 const PAGE_BYTES: usize = 1 << 20;
 
 /// Returns the status of this server.
 pub(crate) async fn status(call: Arc<Call>, _: Empty) -> Result<StatusResponse, Status> {
-    let (status, metrics) = (call.cluster.status()?, call.cluster.metrics());
+    let status = call.cluster.status()?;
+    let metrics = call.cluster.metrics();
+
     let mut errors = Vec::new();
-    errors.extend(status.leader.is_none().then(|| "etcdserver: no leader".to_owned()));
+    if status.leader.is_none() {
+        errors.push("etcdserver: no leader".to_owned());
+    }
     errors.extend(status.integrity.corruption);
 
     // The quota of the whole store has the lowest prefix.
@@ -54,16 +58,20 @@ pub(crate) async fn status(call: Arc<Call>, _: Empty) -> Result<StatusResponse, 
     })
 }
 
-/// Lists the alarms of this server: there is one while its disk has too little space. It ends by itself.
+/// Lists the alarms of this server. There is one while its disk is low on space. That alarm ends by
+/// itself, so deactivating it does nothing.
 pub(crate) async fn alarm(call: Arc<Call>, request: AlarmRequest) -> Result<AlarmResponse, Status> {
     if request.action == AlarmAction::ACTIVATE {
         return Err(Status::new(Code::Unimplemented, "etcdserver: alarms cannot be activated"));
     }
+
     let status = call.cluster.status()?;
     let is_low = status.disk.is_some_and(|disk| disk.low);
-    let is_listed = request.action == AlarmAction::GET && is_low;
-    let alarm = AlarmMember { member_id: status.node_id.0, alarm: AlarmType::NOSPACE };
-    let alarms = is_listed.then_some(alarm).into_iter().collect();
+
+    let mut alarms = Vec::new();
+    if request.action == AlarmAction::GET && is_low {
+        alarms.push(AlarmMember { member_id: status.node_id.0, alarm: AlarmType::NOSPACE });
+    }
     Ok(AlarmResponse { header: header(&call, status.revision), alarms })
 }
 
@@ -83,13 +91,16 @@ pub(crate) async fn hash_kv(
     call: Arc<Call>,
     request: HashKvRequest,
 ) -> Result<HashKvResponse, Status> {
+    // It reads the whole store, as a backup does.
     let _permit = call.backups.acquire(call.client())?;
+
     let snapshot = match convert::requested(request.revision) {
         Some(revision) => call.cluster.snapshot_at(revision).await?,
         None => call.local_snapshot().await?,
     };
     let revision = snapshot.revision();
     let hash = call.cluster.scan(move || hash_of(&snapshot)).await?;
+
     Ok(HashKvResponse {
         header: current_header(&call).await,
         hash,
@@ -98,6 +109,7 @@ pub(crate) async fn hash_kv(
     })
 }
 
+/// Returns the first four bytes of the SHA-256 of all key-values. Blocks on the disk.
 fn hash_of(snapshot: &LocalSnapshot) -> Result<u32, Error> {
     let options = PageOptions {
         items_max: PAGE_ITEMS,
@@ -116,6 +128,7 @@ fn hash_of(snapshot: &LocalSnapshot) -> Result<u32, Error> {
             digest.update(convert::key_value(key_value).encode_length_delimited_to_vec());
         }
     }
+
     let digest: [u8; 32] = digest.finalize().into();
     let [a, b, c, d, ..] = digest;
     Ok(u32::from_be_bytes([a, b, c, d]))
@@ -134,58 +147,70 @@ pub(crate) async fn move_leader(
     }
 }
 
-/// Streams a backup for `axon-server restore`, padded and with a digest, as etcd's tools expect a snapshot.
+/// Streams a backup for `axon-server restore`. It is padded and ends with a digest, because etcd's
+/// tools expect that of a snapshot.
 pub(crate) fn snapshot(
     call: Arc<Call>,
     requests: Requests,
 ) -> impl Stream<Item = Result<SnapshotResponse, Status>> + Send + 'static {
-    let saving =
-        Saving { call, requests, backup: None, digest: Sha256::new(), bytes: 0, is_done: false };
-    stream::try_unfold(saving, async |mut saving| {
-        let response = saving.next().await?;
-        Ok::<_, Status>(response.map(|response| (response, saving)))
-    })
+    let responses = |sender| {
+        stream::try_unfold(sender, async |mut sender: SnapshotSender| {
+            let response = sender.next().await?;
+            Ok::<_, Status>(response.map(|response| (response, sender)))
+        })
+    };
+    stream::once(SnapshotSender::start(call, requests)).map_ok(responses).try_flatten()
 }
 
-struct Saving {
+/// A backup that is being sent.
+struct SnapshotSender {
     call: Arc<Call>,
-    requests: Requests,
-    /// `None` before the first part.
-    backup: Option<(Backup, StreamPermit)>,
-    /// Of everything that was sent.
+    backup: Backup,
+    permit: StreamPermit,
+    /// The digest of everything that was sent.
     digest: Sha256,
-    bytes: usize,
+    sent_bytes: usize,
     is_done: bool,
 }
 
-impl Saving {
+impl SnapshotSender {
+    async fn start(call: Arc<Call>, mut requests: Requests) -> Result<Self, Status> {
+        requests.only::<Empty>().await?;
+
+        let permit = call.backups.acquire(call.client())?;
+        let backup = call.cluster.backup().await?;
+        Ok(Self { call, backup, permit, digest: Sha256::new(), sent_bytes: 0, is_done: false })
+    }
+
     async fn next(&mut self) -> Result<Option<SnapshotResponse>, Status> {
         if self.is_done {
             return Ok(None);
         }
-        let (backup, permit) = match &mut self.backup {
-            Some(backup) => backup,
-            none => {
-                self.requests.only::<Empty>().await?;
-                let permit = self.call.backups.acquire(self.call.client())?;
-                none.insert((self.call.cluster.backup().await?, permit))
-            }
-        };
-        let header = header(&self.call, backup.revision());
-        let (remaining_bytes, blob) = if let Some(part) = backup.next().await? {
-            permit.record(part.len())?;
+
+        let header = header(&self.call, self.backup.revision());
+        let blob = if let Some(part) = self.backup.next().await? {
+            self.permit.record(part.len())?;
             self.digest.update(&part);
-            self.bytes += part.len();
-            // The size is not known before the end.
-            (1, part)
+            self.sent_bytes += part.len();
+            part
         } else {
             self.is_done = true;
-            let mut end = vec![0; self.bytes.next_multiple_of(PADDING_ALIGNMENT) - self.bytes];
-            self.digest.update(&end);
-            end.extend(std::mem::take(&mut self.digest).finalize());
-            (0, Bytes::from(end))
+            self.trailer()
         };
+
+        // The size is not known before the end, so this only says whether more follows.
+        let remaining_bytes = u64::from(!self.is_done);
         let version = ETCD_VERSION.to_owned();
         Ok(Some(SnapshotResponse { header, remaining_bytes, blob, version }))
+    }
+
+    /// Returns the padding, followed by the digest of everything including the padding.
+    fn trailer(&mut self) -> Bytes {
+        let padded_bytes = self.sent_bytes.next_multiple_of(PADDING_ALIGNMENT);
+        let mut trailer = vec![0; padded_bytes - self.sent_bytes];
+        self.digest.update(&trailer);
+
+        trailer.extend(std::mem::take(&mut self.digest).finalize());
+        trailer.into()
     }
 }

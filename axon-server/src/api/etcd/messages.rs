@@ -1,7 +1,8 @@
 //! The messages of etcd's API, with the names and numbers of its `rpc.proto`, which documents them.
 //!
-//! They implement `prost::Message`, and with serde the JSON of etcd's gateway. The variants of a union are optional
-//! fields: on the wire they look the same. An enum is an `i32`, so that a number without a name is kept.
+//! They implement `prost::Message`, and with serde the JSON of etcd's gateway. The variants of a
+//! `oneof` are optional fields: on the wire they look the same. An enum is an `i32`, so that a
+//! number without a name is kept.
 
 #![allow(missing_docs, reason = "they mean what they mean in etcd")]
 
@@ -91,14 +92,14 @@ messages! {
         2 deleted: i64,
         3 prev_kvs: Vec<KeyValue>,
     }
-    /// One of these.
+    /// Only one of the fields is set.
     RequestOp {
         1 request_range: Option<RangeRequest>,
         2 request_put: Option<PutRequest>,
         3 request_delete_range: Option<DeleteRangeRequest>,
         4 request_txn: Option<TxnRequest>,
     }
-    /// One of these.
+    /// Only one of the fields is set.
     ResponseOp {
         1 response_range: Option<RangeResponse>,
         2 response_put: Option<PutResponse>,
@@ -131,7 +132,7 @@ messages! {
         2 physical: bool,
     }
 
-    /// One of these.
+    /// Only one of the fields is set.
     WatchRequest {
         1 create_request: Option<WatchCreateRequest>,
         2 cancel_request: Option<WatchCancelRequest>,

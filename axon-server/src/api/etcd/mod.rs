@@ -1,7 +1,14 @@
-//! etcd's v3 API, so that its tools and client libraries work with Axon: gRPC, and its JSON gateway.
+//! etcd's v3 API, so that its tools and client libraries work with Axon: gRPC, and its JSON
+//! gateway.
 //!
-//! A file for each service translates messages into calls of core. [`messages`] has the messages, [`rpc`] the
-//! protocols, [`convert`] what the services share. [`listing`] and [`reply`] answer ranges of any size.
+//! A file for each service translates messages into calls of core. The other files are shared:
+//!
+//! * [`messages`] declares the messages, and [`proto`] derives their encodings.
+//! * [`rpc`] runs a call in either protocol. It reads with [`requests`], authorizes with
+//!   [`access`], and writes with [`format`](mod@format) and [`status`].
+//! * [`convert`] translates between messages and core's types.
+//! * [`listing`] and [`reply`] answer ranges of any size.
+//!
 //! `docs/etcd.md` lists the differences from etcd.
 
 mod access;
@@ -48,6 +55,7 @@ fn refuse(call: &Call, problem: Problem) -> Response<Body> {
 pub(super) fn unknown(call: &Call, path: &str) -> Response<Body> {
     let path = path.trim_start_matches('/');
     let (service, method) = path.rsplit_once('/').unwrap_or((path, ""));
+
     let error = format!("unknown method {method} for service {service}");
     Format::of(call).fail(&Status::new(Code::Unimplemented, error))
 }

@@ -1,26 +1,32 @@
-//! Derives the two encodings of a message from one table of its fields: protocol buffers with prost, and the JSON of
-//! etcd's gateway with serde.
+//! Derives the two encodings of a message from one table of its fields: protocol buffers with
+//! prost, and the JSON of etcd's gateway with serde.
 //!
-//! In JSON, 64-bit numbers are strings, bytes are base64, enums are names, and fields with default values are omitted.
-//! Requests may also use numbers, and base64 that is URL-safe or unpadded. Unknown fields are ignored.
+//! In JSON, 64-bit numbers are strings, bytes are base64, enums are names, and fields with default
+//! values are omitted. Requests may also use numbers, and base64 that is URL-safe or unpadded.
+//! Unknown fields are ignored.
 
 use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 
-/// A message.
+/// A message with both encodings.
 pub(crate) trait Record: prost::Message + Serialize + DeserializeOwned + Default {}
 
 impl<T: prost::Message + Serialize + DeserializeOwned + Default> Record for T {}
 
-/// Declares messages: the tag, the name and the type of each field, and its name in JSON if that differs.
+/// Declares messages: the tag, the name and the type of each field, and its name in JSON if that
+/// differs.
 macro_rules! messages {
     ($($(#[$doc:meta])* $name:ident { $($fields:tt)* })*) => {
         $(message!([$(#[$doc])* $name] [] $($fields)*);)*
     };
 }
 
-/// Declares one message, field by field. `$done` has the fields so far.
+/// Declares one message, field by field. The second argument collects the finished fields.
+///
+/// The last rule takes the tag and the name of the next field. An `@type` rule chooses the
+/// attributes for its type, and `@add` appends the field. When no field is left, the first rule
+/// declares the struct.
 macro_rules! message {
     ([$(#[$doc:meta])* $name:ident] [$($done:tt)*]) => {
         $(#[$doc])*
@@ -103,24 +109,31 @@ pub(super) fn from_json<T: Record>(text: &[u8]) -> Result<T, String> {
     serde_path_to_error::deserialize(value).map_err(|error| error.to_string())
 }
 
-/// Removes the members that are `null`, and writes names as the fields are called: `range_end` for `rangeEnd`.
+/// Removes the members that are `null`, and converts the other names to those of the fields.
 fn normalize(value: Value) -> Value {
-    let snake_case = |name: String| {
-        let mut field = String::new();
-        for (before, letter) in "_".chars().chain(name.chars()).zip(name.chars()) {
-            field.extend((before.is_lowercase() && letter.is_uppercase()).then_some('_'));
-            field.push(letter.to_ascii_lowercase());
-        }
-        field
-    };
     match value {
         Value::Array(items) => items.into_iter().map(normalize).collect(),
         Value::Object(members) => {
             let given = members.into_iter().filter(|(_, value)| !value.is_null());
-            given.map(|(name, value)| (snake_case(name), normalize(value))).collect()
+            given.map(|(name, value)| (snake_case(&name), normalize(value))).collect()
         }
         other => other,
     }
+}
+
+/// Converts `rangeEnd` to `range_end`, and `memberID` to `member_id`.
+fn snake_case(name: &str) -> String {
+    let mut converted = String::new();
+    let mut follows_lowercase = false;
+
+    for letter in name.chars() {
+        if follows_lowercase && letter.is_uppercase() {
+            converted.push('_');
+        }
+        converted.push(letter.to_ascii_lowercase());
+        follows_lowercase = letter.is_lowercase();
+    }
+    converted
 }
 
 pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -140,12 +153,13 @@ pub(super) fn number<'de, T: std::str::FromStr + Copy, D: Deserializer<'de>>(
         other => other.to_string(),
     };
 
-    let known = names.iter().find(|(_, name)| *name == text).map(|(number, _)| *number);
-    known
-        .or_else(|| text.parse().ok())
-        .ok_or_else(|| D::Error::custom(format!("unexpected {value}")))
+    if let Some((number, _)) = names.iter().find(|(_, name)| *name == text) {
+        return Ok(*number);
+    }
+    text.parse().map_err(|_| D::Error::custom(format!("unexpected {value}")))
 }
 
+/// A 64-bit number, as a string.
 pub(super) mod quoted {
     use super::{Deserializer, Serializer};
     use std::fmt::Display;
@@ -162,6 +176,7 @@ pub(super) mod quoted {
     }
 }
 
+/// Bytes, in base64.
 pub(super) mod base64 {
     use super::{Deserialize, Deserializer, Error, Serializer};
     use base64::display::Base64Display;
@@ -190,6 +205,7 @@ pub(super) mod base64 {
     }
 }
 
+/// A list of bytes, each in base64.
 pub(super) mod base64_list {
     use super::{Deserialize, Deserializer, Serializer};
     use crate::wire::Base64;
@@ -246,6 +262,7 @@ mod tests {
         assert_eq!((&request.key[..], &request.range_end[..]), (&b"foo"[..], &[0][..]));
         assert_eq!((request.limit, request.min_mod_revision), (9, 7));
         assert_eq!(request.sort_order, SortOrder::DESCEND);
+
         let encoded = request.encode_to_vec();
         assert_eq!(encoded.len(), request.encoded_len());
         assert_eq!(RangeRequest::decode(&encoded[..]).unwrap(), request);
@@ -264,6 +281,7 @@ mod tests {
         let response = RangeResponse { kvs: vec![key_value], count: 1, ..RangeResponse::default() };
         let known = [0x12, 6, 0x0a, 1, b'k', 0x18, 0xac, 2, 0x20, 1];
         assert_eq!(response.encode_to_vec(), known);
+
         // Skips field 99, and keeps an empty variant of a union.
         let request = WatchRequest::decode(&[0x98, 6, 1, 0x1a, 0][..]).unwrap();
         assert_eq!(
@@ -284,6 +302,7 @@ mod tests {
             let error = read(&text).unwrap_err();
             assert!(error.contains(reason), "{error}");
         }
+
         let mut nested = TxnRequest::default();
         for _ in 0..200 {
             let inner = RequestOp { request_txn: Some(nested), ..RequestOp::default() };

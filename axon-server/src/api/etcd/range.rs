@@ -14,49 +14,62 @@ use std::sync::Arc;
 /// Reads a key or a range.
 pub(crate) async fn range(call: Arc<Call>, request: RangeRequest) -> Result<Reply, Status> {
     request.check()?;
+
+    // A single key needs no listing, unless its value is too large to send without waiting.
     if request.range_end.is_empty() {
-        let (snapshot, newest) = snapshot(&call, &request).await?;
+        let RangeSnapshot { snapshot, newest } = snapshot(&call, &request).await?;
         let found = call.cluster.read_key(&snapshot, &request.key).await?;
+
         let response = request.respond(found, header(&call, newest));
         if call.try_reserve(response.encoded_len()) {
             return Ok(Reply::of(Format::of(&call), &response));
         }
     }
-    // Boxed: reads of one key stay small.
-    Box::pin(async {
-        call.cluster.check_bound_len(request.bound_bytes())?;
-        call.reserve_page().await?;
-        let (snapshot, newest) = snapshot(&call, &request).await?;
-        request.list(&mut Lister::new(&call, 0), snapshot.into(), header(&call, newest)).await
-    })
-    .await
+
+    // Boxed, so that the future of a single key stays small.
+    Box::pin(list_range(&call, &request)).await
 }
 
-/// Returns the snapshot that `request` reads, and the revision of the store.
-pub(super) async fn snapshot(
-    call: &Call,
-    request: &RangeRequest,
-) -> Result<(LocalSnapshot, Revision), Status> {
+async fn list_range(call: &Call, request: &RangeRequest) -> Result<Reply, Status> {
+    call.cluster.check_bound_len(request.bound_bytes())?;
+    call.reserve_page().await?;
+
+    let RangeSnapshot { snapshot, newest } = snapshot(call, request).await?;
+    request.list(&mut Lister::new(call, 0), snapshot.into(), header(call, newest)).await
+}
+
+/// What a range request reads.
+pub(super) struct RangeSnapshot {
+    pub(super) snapshot: LocalSnapshot,
+    /// The revision of the store, which the header reports even if an older one is read.
+    pub(super) newest: Revision,
+}
+
+/// Takes the snapshot that `request` reads.
+pub(super) async fn snapshot(call: &Call, request: &RangeRequest) -> Result<RangeSnapshot, Status> {
     let mut snapshot = if request.serializable {
         call.reported_snapshot().await?
     } else {
         call.latest_snapshot().await?
     };
     let newest = snapshot.revision();
+
     if let Some(revision) = convert::requested(request.revision) {
         snapshot = Box::pin(call.cluster.snapshot_at(revision)).await?;
     }
-    Ok((snapshot, newest))
+    Ok(RangeSnapshot { snapshot, newest })
 }
 
 impl RangeRequest {
+    /// Rejects what etcd rejects, with its errors.
     pub(super) fn check(&self) -> Result<(), Status> {
         if self.key.is_empty() {
             return Err(Status::EMPTY_KEY);
         }
-        let is_known = (0..=SortOrder::DESCEND).contains(&self.sort_order)
+
+        let is_known_sort = (0..=SortOrder::DESCEND).contains(&self.sort_order)
             && (0..=SortTarget::VALUE).contains(&self.sort_target);
-        if is_known { Ok(()) } else { Err(Status::INVALID_SORT) }
+        if is_known_sort { Ok(()) } else { Err(Status::INVALID_SORT) }
     }
 
     /// Returns the length of its longer bound.
@@ -70,10 +83,12 @@ impl RangeRequest {
         found: Option<KeyValue>,
         header: Option<ResponseHeader>,
     ) -> RangeResponse {
+        // The count ignores the filters.
         let count = found.is_some().into();
-        let found = found.map(convert::key_value);
-        let found = found.filter(|found| !self.count_only && self.selects(found));
-        let kvs = found.map(|found| self.project(found)).into_iter().collect();
+        let kvs = match found.map(convert::key_value) {
+            Some(found) if !self.count_only && self.selects(&found) => vec![self.project(found)],
+            _ => Vec::new(),
+        };
         RangeResponse { header, kvs, more: false, count }
     }
 
@@ -88,6 +103,6 @@ impl RangeRequest {
             let count = done.count.unwrap_or_default().cast_signed();
             RangeResponse { header, kvs, more: done.more && !self.count_only, count }
         };
-        lister.list(Listing::new(source, self.clone()), Field(2, "kvs"), respond).await
+        lister.list(Listing::new(source, self.clone()), Field::KVS, respond).await
     }
 }

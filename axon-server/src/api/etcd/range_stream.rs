@@ -6,7 +6,7 @@ use super::listing::Listing;
 use super::messages::{
     KeyValue, RangeRequest, RangeResponse, RangeStreamResponse, SortOrder, SortTarget,
 };
-use super::range::snapshot;
+use super::range::{RangeSnapshot, snapshot};
 use super::requests::Requests;
 use super::status::{Code, Status};
 use crate::service::Call;
@@ -29,11 +29,12 @@ pub(crate) fn range(
 struct Download {
     call: Arc<Call>,
     listing: Listing,
-    /// The revision of the store when it began.
+    /// The revision of the store at the start.
     newest: Revision,
     count_only: bool,
-    /// Whether it counts as a [download](Call::start_download). A range of one part need not.
-    has_turn: bool,
+    /// Whether it has the permit of a [download](Call::start_download). A range of one part needs
+    /// none.
+    has_permit: bool,
 }
 
 impl Download {
@@ -52,13 +53,14 @@ impl Download {
             let error = "RangeStream does not support revision filters";
             return Err(Status::new(Code::Unimplemented, error));
         }
+
         call.cluster.check_bound_len(request.bound_bytes())?;
         call.authorize(&request.needed()).await?;
 
-        let (snapshot, newest) = snapshot(&call, &request).await?;
+        let RangeSnapshot { snapshot, newest } = snapshot(&call, &request).await?;
         let count_only = request.count_only;
         let listing = Listing::new(snapshot.into(), request);
-        Ok(Self { call, listing, newest, count_only, has_turn: false })
+        Ok(Self { call, listing, newest, count_only, has_permit: false })
     }
 
     async fn next_part(mut self) -> Result<Option<(RangeStreamResponse, Self)>, Status> {
@@ -67,11 +69,12 @@ impl Download {
         }
 
         let (mut listing, mut kvs) = self.read().await?;
-        if !listing.is_done && !self.has_turn {
-            // While it waits its turn, it must hold none of the memory that the others need to end.
+        if !listing.is_done && !self.has_permit {
+            // It must hold no memory while it waits for the permit: the running downloads need that
+            // memory to finish. So the part is dropped, and read again.
             drop((listing, kvs));
             self.call.start_download(0).await?;
-            self.has_turn = true;
+            self.has_permit = true;
             (listing, kvs) = self.read().await?;
         }
 
@@ -86,7 +89,7 @@ impl Download {
         Ok(Some((RangeStreamResponse { range_response: Some(part) }, self)))
     }
 
-    /// Returns the next key-values, and the listing after them.
+    /// Returns the next key-values, and the listing after them. `self.listing` stays where it is.
     async fn read(&self) -> Result<(Listing, Vec<KeyValue>), Status> {
         self.call.reserve_page().await?;
 

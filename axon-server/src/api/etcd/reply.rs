@@ -1,12 +1,12 @@
 //! Responses with ranges, which may be larger than memory.
 //!
-//! gRPC announces the length of a message, and so does each message in it. So a large range is read twice from its
-//! snapshot: first to count its bytes, and again while it is sent.
+//! gRPC announces the length of a message, and so does each message inside it. So a large range is
+//! read twice from its snapshot: first to count its bytes, and again while it is sent.
 //!
-//! * A response holds at most [`INLINE_BYTES_MAX`] of ranges in memory, and one chunk. The next chunk is built when the
-//!   client has accepted the previous one.
-//! * A larger one is a [download](Call::start_download): it waits its turn.
-//! * After an error the stream is reset, so that the client notices that the response is incomplete.
+//! * A response holds at most [`INLINE_BYTES_MAX`] of ranges in memory, and one chunk. The next
+//!   chunk is built when the client has accepted the previous one.
+//! * A larger response is a [download](Call::start_download), and waits for a permit.
+//! * After an error the stream is reset, so the client notices that the response is incomplete.
 
 use super::format::{Format, Respond};
 use super::listing::{Listing, memory};
@@ -33,15 +33,33 @@ const CHUNK_BYTES: usize = 256 << 10;
 /// The largest message of gRPC.
 const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
 
-/// A field that holds messages: its tag, which is below 16, and its name in JSON.
+/// A field that holds messages, and that a [`Reply`] encodes by hand.
 #[derive(Clone, Copy)]
-pub(super) struct Field(pub(super) u8, pub(super) &'static str);
+pub(super) struct Field {
+    /// Below 16, so that it takes one byte.
+    tag: u8,
+    /// The name in JSON.
+    name: &'static str,
+}
 
 impl Field {
+    /// `RangeResponse::kvs`.
+    pub(super) const KVS: Self = Self { tag: 2, name: "kvs" };
+    /// `DeleteRangeResponse::prev_kvs`.
+    pub(super) const PREV_KVS: Self = Self { tag: 3, name: "prev_kvs" };
+    /// `TxnResponse::responses`.
+    pub(super) const RESPONSES: Self = Self { tag: 3, name: "responses" };
+
+    // The fields of `ResponseOp`.
+    pub(super) const RESPONSE_RANGE: Self = Self { tag: 1, name: "response_range" };
+    pub(super) const RESPONSE_PUT: Self = Self { tag: 2, name: "response_put" };
+    pub(super) const RESPONSE_DELETE_RANGE: Self = Self { tag: 3, name: "response_delete_range" };
+    pub(super) const RESPONSE_TXN: Self = Self { tag: 4, name: "response_txn" };
+
     /// Appends what precedes a message of `bytes` in protocol buffers.
     fn begin(self, bytes: usize, out: &mut Vec<u8>) {
         const LENGTH_DELIMITED: u8 = 2;
-        out.push(self.0 << 3 | LENGTH_DELIMITED);
+        out.push(self.tag << 3 | LENGTH_DELIMITED);
         encode_length_delimiter(bytes, out).expect("a vector grows");
     }
 }
@@ -56,11 +74,17 @@ pub(crate) struct Reply {
 
 enum Part {
     Encoded(Vec<u8>),
-    /// The items of a repeated field, and whether the first one was sent.
-    KeyValues(Field, Box<Listing>, bool),
+    /// The items of a repeated field, which are read while they are sent.
+    KeyValues {
+        field: Field,
+        listing: Box<Listing>,
+        /// Whether an item was sent, so that the next one needs a comma in JSON.
+        has_begun: bool,
+    },
 }
 
 impl Reply {
+    /// Encodes `message` completely.
     pub(super) fn of(format: Format, message: &impl Record) -> Self {
         let encoded = match format {
             Format::Grpc => message.encode_to_vec(),
@@ -69,12 +93,12 @@ impl Reply {
         Self { format, bytes: encoded.len(), parts: [Part::Encoded(encoded)].into() }
     }
 
-    /// Returns a message whose only `field` is this one.
+    /// Returns a message that has this one in `field`, and nothing else.
     pub(super) fn wrapped(mut self, field: Field) -> Self {
         match self.format {
             Format::Grpc => self.delimit(field),
             Format::Json => {
-                self.parts.push_front(Part::Encoded(format!(r#"{{"{}":"#, field.1).into()));
+                self.parts.push_front(Part::Encoded(format!(r#"{{"{}":"#, field.name).into()));
                 self.push("}");
             }
         }
@@ -83,7 +107,10 @@ impl Reply {
 
     /// Adds the repeated `field`, which the message does not have yet.
     pub(super) fn with(mut self, field: Field, items: Vec<Self>) -> Self {
-        let count = items.len();
+        if items.is_empty() {
+            return self;
+        }
+
         for (at, mut item) in items.into_iter().enumerate() {
             match self.format {
                 Format::Grpc => item.delimit(field),
@@ -93,16 +120,19 @@ impl Reply {
             self.bytes += item.bytes;
             self.parts.append(&mut item.parts);
         }
-        if self.format == Format::Json && count > 0 {
+
+        if self.format == Format::Json {
             self.push("]}");
         }
         self
     }
 
-    /// Like [`with`](Self::with), for the key-values of `listing`, which take `bytes` in protocol buffers.
+    /// Like [`with`](Self::with), for the key-values of `listing`, which take `bytes` in protocol
+    /// buffers.
     fn with_listing(mut self, field: Field, listing: Listing, bytes: usize) -> Self {
-        let part = Part::KeyValues(field, Box::new(listing), false);
+        let part = Part::KeyValues { field, listing: Box::new(listing), has_begun: false };
         self.bytes += bytes;
+
         if self.format == Format::Grpc {
             self.parts.push_back(part);
         } else {
@@ -113,6 +143,7 @@ impl Reply {
         self
     }
 
+    /// Prepends the tag of `field` and the length, in protocol buffers.
     fn delimit(&mut self, field: Field) {
         let mut head = Vec::new();
         field.begin(self.bytes, &mut head);
@@ -120,12 +151,13 @@ impl Reply {
         self.parts.push_front(Part::Encoded(head));
     }
 
-    /// Reopens the JSON object, which has at least a header, for a list.
+    /// Removes the closing brace of the JSON object, and opens the list `field`. The object has at
+    /// least a header, so a comma comes first.
     fn open_list(&mut self, field: Field) {
         if let Some(Part::Encoded(object)) = self.parts.back_mut() {
             object.pop();
         }
-        self.push(&format!(r#","{}":["#, field.1));
+        self.push(&format!(r#","{}":["#, field.name));
     }
 
     fn push(&mut self, text: &str) {
@@ -140,24 +172,39 @@ impl Reply {
         }
     }
 
-    /// Moves one step of the range at its front into `chunk`, and what follows it. Blocks on the disk.
+    /// Moves one step of the range at its front into `chunk`, and the encoded parts that follow the
+    /// range if that was its last step. Blocks on the disk.
     fn take_step(&mut self, chunk: &mut Vec<u8>) -> Result<(), Error> {
-        if let Some(Part::KeyValues(field, listing, has_begun)) = self.parts.front_mut() {
+        if let Some(Part::KeyValues { field, listing, has_begun }) = self.parts.front_mut() {
             for key_value in listing.step()? {
                 if self.format == Format::Grpc {
                     field.begin(key_value.encoded_len(), chunk);
                     key_value.encode(chunk).expect("a vector grows");
                 } else {
-                    chunk.extend(std::mem::replace(has_begun, true).then_some(b','));
+                    if *has_begun {
+                        chunk.push(b',');
+                    }
+                    *has_begun = true;
                     wire::append(chunk, &key_value);
                 }
             }
+
             if listing.is_done {
                 self.parts.pop_front();
             }
         }
+
         self.take_encoded(chunk);
         Ok(())
+    }
+
+    /// Returns the size of the parts that are in memory.
+    fn encoded_bytes(&self) -> usize {
+        let sizes = self.parts.iter().map(|part| match part {
+            Part::Encoded(encoded) => encoded.len(),
+            Part::KeyValues { .. } => 0,
+        });
+        sizes.sum()
     }
 
     /// Continues `chunk` until it is full, or the message is complete.
@@ -173,23 +220,25 @@ impl Reply {
 impl Respond for Reply {
     fn respond(mut self, call: Arc<Call>) -> Response<Body> {
         let format = self.format;
-        let encoded = self.parts.iter().map(|part| match part {
-            Part::Encoded(encoded) => encoded.len(),
-            Part::KeyValues(..) => 0,
-        });
-        let encoded = encoded.sum();
-        let mut first = format.begin(self.bytes, encoded);
+        let encoded_bytes = self.encoded_bytes();
+
+        let mut first = format.begin(self.bytes, encoded_bytes);
         self.take_encoded(&mut first);
         if self.parts.is_empty() {
             return format.complete(first);
         }
+
+        // The encoded parts after a range stay in memory while it is sent.
         let mut memory = call.response_permit();
-        memory.force(encoded);
+        memory.force(encoded_bytes);
+
         let chunks = stream::try_unfold((self, first, call, memory), async |state| {
             let (reply, chunk, call, memory) = state;
             let (reply, chunk) = reply.fill(&call, chunk).await?;
-            let frame = (!chunk.is_empty()).then(|| Frame::data(Bytes::from(chunk)));
-            Ok::<_, Error>(frame.map(|frame| (frame, (reply, Vec::new(), call, memory))))
+            if chunk.is_empty() {
+                return Ok::<_, Error>(None);
+            }
+            Ok(Some((Frame::data(Bytes::from(chunk)), (reply, Vec::new(), call, memory))))
         });
         let frames = chunks.chain(stream::iter(format.last_frame(None).map(Ok)));
         format.response(Body::new(StreamBody::new(frames)))
@@ -208,13 +257,15 @@ pub(super) struct Lister<'a> {
 }
 
 impl<'a> Lister<'a> {
-    /// `held_bytes`: the memory that the response takes besides its ranges.
+    /// Creates a lister for a response that takes `held_bytes` of memory besides its ranges.
     pub(super) const fn new(call: &'a Call, held_bytes: usize) -> Self {
         Self { call, held_bytes, streamed_bytes: 0, has_begun: false }
     }
 
-    /// Returns the message that has the result of `listing` in `field`. `message` builds it from the listing when that is
-    /// done, and from the key-values unless they are streamed.
+    /// Returns a reply that has the result of `listing` in `field`.
+    ///
+    /// `message` builds the message from the finished listing and its key-values. If these are
+    /// streamed, it gets none.
     pub(super) async fn list<M: Record>(
         &mut self,
         mut listing: Listing,
@@ -222,10 +273,13 @@ impl<'a> Lister<'a> {
         message: impl FnOnce(&Listing, Vec<KeyValue>) -> M,
     ) -> Result<Reply, Status> {
         let format = Format::of(self.call);
+
+        // `listing` stays at the start, for the case that the range is read again.
         let mut progress = listing.clone();
         let mut key_values = Vec::new();
         let mut held_bytes = self.held_bytes;
 
+        // A result that stays small is encoded at once.
         while key_values.is_empty() || held_bytes <= INLINE_BYTES_MAX {
             if progress.is_done {
                 self.held_bytes = held_bytes;
@@ -238,7 +292,8 @@ impl<'a> Lister<'a> {
             key_values.extend(found);
         }
 
-        // No budget covers key-values or a sorter while the download waits its turn.
+        // No budget covers the key-values or a sorter while the download waits for its permit, so
+        // both are dropped.
         let mut measured_bytes = field_bytes(&key_values);
         drop(key_values);
         if listing.is_sorted() {
@@ -248,11 +303,14 @@ impl<'a> Lister<'a> {
         self.call.start_download(self.held_bytes).await?;
 
         let (done, bytes) = self.measure(progress, measured_bytes).await?;
+
+        // The second reading need not count again.
         listing.count = done.count;
         Ok(Reply::of(format, &message(&done, Vec::new())).with_listing(field, listing, bytes))
     }
 
-    /// Adds the [length](field_bytes) of the remaining key-values to `bytes`.
+    /// Runs `listing` to its end, and adds the [length](field_bytes) of its remaining key-values to
+    /// `bytes`.
     async fn measure(
         &mut self,
         mut listing: Listing,
@@ -276,6 +334,7 @@ impl<'a> Lister<'a> {
         }
     }
 
+    /// Runs a step of `listing`. The first step of a response does not queue behind long ranges.
     async fn step(&mut self, mut listing: Listing) -> Result<(Listing, Vec<KeyValue>), Error> {
         let step = move || listing.step().map(|found| (listing, found));
         if std::mem::replace(&mut self.has_begun, true) {

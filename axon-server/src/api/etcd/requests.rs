@@ -16,9 +16,10 @@ use serde::de::IgnoredAny;
 use std::io::{self, Read};
 use std::sync::Arc;
 
-/// What a message may have besides a value. With the default limit of values, that makes etcd's 2 MiB.
+/// What a message may have besides a value. With the default limit of values, that makes etcd's
+/// 2 MiB.
 const OVERHEAD_BYTES: usize = 512 << 10;
-/// The largest message is never smaller than this.
+/// The limit of a message is at least this.
 const MESSAGE_BYTES: usize = 2 << 20;
 /// A buffer that has held a larger message is freed.
 const BUFFER_BYTES: usize = 16 << 10;
@@ -31,14 +32,15 @@ pub(crate) struct Requests {
     is_gzip: bool,
     body: RequestBody,
     buffer: BytesMut,
-    /// For the buffer, and the message that was last taken from it.
+    /// Covers the buffer, and the message that was last taken from it.
     permit: Permit,
 }
 
 impl Requests {
     pub(super) fn new(call: Arc<Call>, request: Request<RequestBody>) -> Self {
         let is_gzip = request.headers().get("grpc-encoding").is_some_and(|name| name == "gzip");
-        let (format, permit) = (Format::of(&call), call.body_permit());
+        let format = Format::of(&call);
+        let permit = call.body_permit();
         Self { call, format, is_gzip, body: request.into_body(), buffer: BytesMut::new(), permit }
     }
 
@@ -50,6 +52,8 @@ impl Requests {
                 // Copies the fields: a small value must not keep the whole buffer.
                 return Q::decode(&message[..]).map(Some).map_err(Status::malformed);
             }
+
+            // This releases the previous message.
             receive::charge(&mut self.permit, self.buffer.len())?;
             match self.body.frame().await {
                 Some(frame) => self.add(frame)?,
@@ -59,33 +63,34 @@ impl Requests {
         }
     }
 
-    /// Reads the message of a request that has only one.
+    /// Reads the message of a request that has only one. An empty body is the default message.
     pub(super) async fn only<Q: Needs>(&mut self) -> Result<Q, Status> {
         let call = self.call.clone();
         let reading = async {
             let message = self.next().await?;
+
+            // Whatever follows the message is discarded.
             while let Some(frame) = self.body.frame().await {
                 frame.map_err(|_| Status::CANCELED)?;
             }
             if self.format == Format::Json && !self.buffer.is_empty() {
-                return Err(Status::new(
-                    Code::InvalidArgument,
-                    "trailing characters after the message",
-                ));
+                let error = "trailing characters after the message";
+                return Err(Status::new(Code::InvalidArgument, error));
             }
             Ok(message.unwrap_or_default())
         };
         call.await_body(reading).await?
     }
 
-    /// Waits for the end of the request.
+    /// Reads the whole body of a request in JSON into the buffer.
     pub(super) async fn receive_all(&mut self) -> Result<(), Status> {
         let call = self.call.clone();
         let reading = async {
             while let Some(frame) = self.body.frame().await {
                 self.add(frame)?;
-                self.take_message()?;
+                self.check_json_size()?;
             }
+
             // Otherwise the connection would close after the response.
             self.body = RequestBody::default();
             Ok(())
@@ -93,6 +98,7 @@ impl Requests {
         call.await_body(reading).await?
     }
 
+    /// Charges a frame of the body, and appends it to the buffer.
     fn add(&mut self, frame: io::Result<Frame<Bytes>>) -> Result<(), Status> {
         let frame = frame.map_err(|_| Status::CANCELED)?;
         if let Some(data) = frame.data_ref() {
@@ -103,38 +109,59 @@ impl Requests {
         Ok(())
     }
 
-    /// Takes a complete message from the buffer.
-    fn take_message(&mut self) -> Result<Option<Bytes>, Status> {
-        let limit =
-            MESSAGE_BYTES.max(self.call.cluster.highest_limits().value_bytes_max + OVERHEAD_BYTES);
-        if self.format == Format::Json {
-            // Its messages are taken when the body has ended. Base64 takes a third more.
-            let (bytes, limit) = (self.buffer.len(), self.call.body_limit(limit / 2 * 3));
-            return if bytes > limit { Err(too_large(bytes, limit)) } else { Ok(None) };
+    /// Returns the size of the largest message in protocol buffers.
+    fn message_limit(&self) -> usize {
+        MESSAGE_BYTES.max(self.call.cluster.highest_limits().value_bytes_max + OVERHEAD_BYTES)
+    }
+
+    /// Rejects a body in JSON that has grown too large.
+    fn check_json_size(&self) -> Result<(), Status> {
+        // Base64 takes a third more.
+        let limit = self.call.body_limit(self.message_limit() / 2 * 3);
+        if self.buffer.len() > limit {
+            return Err(too_large(self.buffer.len(), limit));
         }
+        Ok(())
+    }
+
+    /// Takes the next gRPC message from the buffer, if it is complete. Messages in JSON have no
+    /// framing, and are [taken](Self::take_json) when the body has ended.
+    fn take_message(&mut self) -> Result<Option<Bytes>, Status> {
+        if self.format == Format::Json {
+            self.check_json_size()?;
+            return Ok(None);
+        }
+
         let Some(prefix) = self.buffer.first_chunk::<PREFIX_BYTES>() else { return Ok(None) };
-        let [compressed, bytes @ ..] = *prefix;
-        let bytes = u32::from_be_bytes(bytes) as usize;
-        if compressed != 0 && !self.is_gzip {
+        let [flag, length @ ..] = *prefix;
+        let is_compressed = flag != 0;
+        let bytes = u32::from_be_bytes(length) as usize;
+
+        // The prefix suffices to reject a message, before it has arrived.
+        if is_compressed && !self.is_gzip {
             let error = "grpc: compressed messages must use gzip";
             return Err(Status::new(Code::Unimplemented, error));
         }
-        let limit = self.call.body_limit(limit);
+        let limit = self.call.body_limit(self.message_limit());
         if bytes > limit {
             return Err(too_large(bytes, limit));
         }
+
         if self.buffer.len() < PREFIX_BYTES + bytes {
             return Ok(None);
         }
         self.buffer.advance(PREFIX_BYTES);
         let message = self.buffer.split_to(bytes).freeze();
+
+        // A stream must not keep the capacity for its largest message.
         if bytes > BUFFER_BYTES {
-            // A stream must not keep the capacity for its largest message.
             self.buffer = self.buffer[..].into();
         }
-        if compressed == 0 { Ok(Some(message)) } else { self.decompress(&message, limit).map(Some) }
+
+        if is_compressed { self.decompress(&message, limit).map(Some) } else { Ok(Some(message)) }
     }
 
+    /// Decompresses a message that may have up to `limit` bytes afterwards, and charges it.
     fn decompress(&mut self, compressed: &[u8], limit: usize) -> Result<Bytes, Status> {
         let mut message = Vec::new();
         let read = GzDecoder::new(compressed).take(limit as u64 + 1).read_to_end(&mut message);
@@ -142,6 +169,7 @@ impl Requests {
         if message.len() > limit {
             return Err(too_large(message.len(), limit));
         }
+
         receive::charge(&mut self.permit, self.buffer.len() + message.len())?;
         Ok(message.into())
     }
@@ -151,15 +179,20 @@ impl Requests {
         if self.format == Format::Grpc {
             return Err(Status::new(Code::Internal, "grpc: unexpected EOF in message"));
         }
+
+        // A body may have several messages. If the next is malformed, the parser below says why.
         let mut values =
             serde_json::Deserializer::from_slice(&self.buffer).into_iter::<IgnoredAny>();
-        // If it is malformed, the parser below says why.
-        let end =
-            if let Some(Ok(_)) = values.next() { values.byte_offset() } else { self.buffer.len() };
+        let end = match values.next() {
+            Some(Ok(_)) => values.byte_offset(),
+            _ => self.buffer.len(),
+        };
+
         let text = self.buffer.split_to(end);
         if self.buffer.trim_ascii().is_empty() {
             self.buffer = BytesMut::new();
         }
+
         wire::check_complexity(&text)?;
         from_json(&text).map_err(|error| Status::new(Code::InvalidArgument, error))
     }

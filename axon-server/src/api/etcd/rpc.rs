@@ -1,4 +1,8 @@
-//! Calls: over gRPC, and over the JSON gateway, which carries the same messages.
+//! Runs calls over gRPC, and over the JSON gateway, which carries the same messages.
+//!
+//! Each line of the table names one kind of call: [`unary`], [`stream()`] or [`refuse`]. The
+//! framing is implemented here, and not by a gRPC library, so that both protocols share each
+//! handler, and every byte is charged as it arrives.
 //!
 //! A stream produces its next message when the client has read the previous ones.
 
@@ -28,11 +32,13 @@ use tokio::time::sleep;
 const REQUIRE_LEADER: HeaderName = HeaderName::from_static("hasleader");
 /// How often a stream with that header checks for a leader.
 const LEADER_INTERVAL: Duration = Duration::from_secs(1);
-/// How many checks in a row must find no leader to end such a stream. An ordinary election takes less time.
+/// How many checks in a row must find no leader to end such a stream. An ordinary election takes
+/// less time.
 const LEADERLESS_CHECKS: u32 = 4;
 /// The size after which no further message of a stream is added to a frame.
 const FRAME_BYTES: usize = 16 << 10;
-/// A large message of a stream is sent in parts of this size. Each is charged by itself: a watch has reserved the whole.
+/// A large message of a stream is sent in parts of this size. Each is charged by itself: a watch
+/// has reserved the whole.
 const PART_BYTES: usize = 256 << 10;
 
 fn requires_leader(request: &Request<RequestBody>) -> bool {
@@ -49,14 +55,18 @@ pub(crate) async fn unary<Q: Needs, A: Respond, F: Future<Output = Result<A, Sta
     if requires_leader(&request) && !has_leader(&call) {
         return format.fail(&Status::NO_LEADER);
     }
+
     // Holds the request's share of the memory until it is answered.
     let mut requests = Requests::new(call.clone(), request);
     let answering = async {
         let request: Q = requests.only().await?;
-        let authorized = call.authorize(&request.needed()).await;
-        authorized.map_err(|problem| request.fault().unwrap_or_else(|| problem.into()))?;
+        if let Err(problem) = call.authorize(&request.needed()).await {
+            request.validate()?;
+            return Err(problem.into());
+        }
         handle(call.clone(), request).await
     };
+
     match answering.await {
         Ok(message) => message.respond(call),
         Err(status) => format.fail(&status),
@@ -66,7 +76,7 @@ pub(crate) async fn unary<Q: Needs, A: Respond, F: Future<Output = Result<A, Sta
 /// The status that ends a stream early.
 struct Ended(Status);
 
-/// For the reasons of [`Call::guard`].
+/// Converts the reason for which [`Call::guard`] ends a stream.
 impl From<Problem> for Ended {
     fn from(problem: Problem) -> Self {
         match problem.code() {
@@ -76,7 +86,7 @@ impl From<Problem> for Ended {
     }
 }
 
-/// Answers a stream of messages with another one. A body in JSON must arrive first.
+/// Answers a stream of messages with another one.
 pub(crate) async fn stream<A, S>(
     call: Arc<Call>,
     request: Request<RequestBody>,
@@ -86,44 +96,72 @@ where
     A: Record + 'static,
     S: Stream<Item = Result<A, Status>> + Send + 'static,
 {
-    let (format, requires_leader) = (Format::of(&call), requires_leader(&request));
+    let format = Format::of(&call);
+    let requires_leader = requires_leader(&request);
     let mut requests = Requests::new(call.clone(), request);
+
+    // The gateway has no streams of requests: its body must arrive first.
     if format == Format::Json
         && let Err(status) = requests.receive_all().await
     {
         return format.fail(&status);
     }
-    let messages = Box::pin(open(call.clone(), requests).peekable());
-    let data = stream::unfold(messages, move |mut messages| async move {
-        Some((next_data(messages.as_mut(), format).await?, messages))
+
+    let data = encode(open(call.clone(), requests), format);
+
+    // When the leader is lost, the replica may end the stream before `no_leader` below does. The
+    // client gets the same error either way.
+    let node = call.clone();
+    let data = data.map_err(move |status| {
+        let is_unavailable = status.code == Code::Unavailable;
+        let is_leaderless = requires_leader && is_unavailable && !has_leader(&node);
+        Ended(if is_leaderless { Status::NO_LEADER } else { status })
     });
-    let data = data.map_ok(|data| stream::iter(parts(data).map(Ok::<_, Status>))).try_flatten();
+
     let node = call.clone();
     let no_leader = async move {
         if requires_leader { leaderless(|| has_leader(&node)).await } else { pending().await }
     };
-    let node = call.clone();
-    // The replica may end the stream first, for the same reason.
-    let data = data.map_err(move |status| {
-        let is_leaderless =
-            requires_leader && status.code == Code::Unavailable && !has_leader(&node);
-        Ended(if is_leaderless { Status::NO_LEADER } else { status })
+
+    let frames = frames(call.guard(data), no_leader, format);
+    format.response(Body::new(StreamBody::new(frames.map(Ok::<_, Infallible>))))
+}
+
+/// Encodes `messages` into pieces of a good size for a frame.
+fn encode<A: Record>(
+    messages: impl Stream<Item = Result<A, Status>>,
+    format: Format,
+) -> impl Stream<Item = Result<Bytes, Status>> {
+    let messages = Box::pin(messages.peekable());
+    let data = stream::unfold(messages, move |mut messages| async move {
+        let data = next_data(messages.as_mut(), format).await?;
+        Some((data, messages))
     });
-    let running = (call.guard(data), Box::pin(no_leader));
-    let frames = stream::unfold(Some(running), move |running| async move {
+    data.map_ok(|data| stream::iter(parts(data).map(Ok::<_, Status>))).try_flatten()
+}
+
+/// Returns a frame for each piece of `data`, and then the frame with the status. The stream ends
+/// with its first error, or when `no_leader` completes.
+fn frames(
+    data: impl Stream<Item = Result<Bytes, Ended>> + Unpin,
+    no_leader: impl Future<Output = ()>,
+    format: Format,
+) -> impl Stream<Item = Frame<Bytes>> {
+    // The state is `None` after the last frame.
+    stream::unfold(Some((data, Box::pin(no_leader))), move |running| async move {
         let (mut data, mut no_leader) = running?;
         let next = tokio::select! {
             biased;
             () = &mut no_leader => Some(Err(Ended(Status::NO_LEADER))),
             next = data.next() => next,
         };
+
         match next {
             Some(Ok(next)) => Some((Frame::data(next), Some((data, no_leader)))),
             Some(Err(Ended(status))) => Some((format.last_frame(Some(&status))?, None)),
             None => Some((format.last_frame(None)?, None)),
         }
-    });
-    format.response(Body::new(StreamBody::new(frames.map(Ok::<_, Infallible>))))
+    })
 }
 
 /// Answers every call of a method with the same error.
@@ -136,31 +174,40 @@ pub(crate) fn refuse(
     ready(Format::of(&call).fail(&status()))
 }
 
-/// Waits for a message, and encodes it together with those that are ready after it: each frame costs more than a small
-/// message.
+/// Waits for a message, and encodes it together with those that are ready after it: each frame
+/// costs more than a small message.
 async fn next_data<A: Record>(
     mut messages: Pin<&mut stream::Peekable<impl Stream<Item = Result<A, Status>>>>,
     format: Format,
 ) -> Option<Result<Bytes, Status>> {
-    Some(messages.next().await?.map(|first| {
-        let mut data = Vec::new();
-        format.write_item(&first, &mut data);
-        // Some clients of the JSON gateway expect one message in each chunk.
-        while format == Format::Grpc
-            && data.len() < FRAME_BYTES
-            && let Some(Some(Ok(next))) = messages.as_mut().next_if(Result::is_ok).now_or_never()
-        {
-            format.write_item(&next, &mut data);
-        }
-        data.into()
-    }))
+    let mut data = Vec::new();
+    match messages.next().await? {
+        Ok(first) => format.write_item(&first, &mut data),
+        Err(status) => return Some(Err(status)),
+    }
+
+    // Not in JSON, because some clients of the gateway expect one message in each chunk. An error
+    // stays in the stream for the next call.
+    while format == Format::Grpc
+        && data.len() < FRAME_BYTES
+        && let Some(Some(Ok(next))) = messages.as_mut().next_if(Result::is_ok).now_or_never()
+    {
+        format.write_item(&next, &mut data);
+    }
+    Some(Ok(data.into()))
 }
 
+/// Splits `data` into parts of [`PART_BYTES`], except that the last one may have up to twice that.
 fn parts(mut data: Bytes) -> impl Iterator<Item = Bytes> {
     std::iter::from_fn(move || {
-        // Unless the rest is large, it stays with this part: a client may pause as long as it likes before a small one.
+        if data.is_empty() {
+            return None;
+        }
+
+        // A small rest stays with this part: a client may pause as long as it likes before a small
+        // one.
         let bytes = if data.len() < 2 * PART_BYTES { data.len() } else { PART_BYTES };
-        (bytes > 0).then(|| data.split_to(bytes))
+        Some(data.split_to(bytes))
     })
 }
 

@@ -82,17 +82,19 @@ impl Status {
         Code::InvalidArgument,
         "etcdserver: authentication failed, invalid user ID or password",
     );
-    /// The call has no token. Clients without a user would repeat a call after `BAD_TOKEN`, 100 times.
+    /// The call has no token. After `BAD_TOKEN`, a client without a user would repeat the call 100
+    /// times.
     pub(super) const NO_USER: Self =
         Self::known(Code::InvalidArgument, "etcdserver: user name is empty");
-    /// A client library then authenticates again.
+    /// The token is invalid. A client library then authenticates again.
     pub(super) const BAD_TOKEN: Self =
         Self::known(Code::Unauthenticated, "etcdserver: invalid auth token");
     const PERMISSION_DENIED: Self =
         Self::known(Code::PermissionDenied, "etcdserver: permission denied");
     pub(super) const CANCELED: Self = Self::known(Code::Cancelled, "etcdserver: request canceled");
     pub(super) const NO_LEADER: Self = Self::known(Code::Unavailable, "etcdserver: no leader");
-    /// Clients open a stream again only if it ends as unavailable. Then they learn what is still allowed.
+    /// Ends a stream whose caller has lost a permission. Clients open a stream again only if it
+    /// ends as unavailable, and then they learn what is still allowed.
     pub(super) const ACCESS_CHANGED: Self =
         Self::known(Code::Unavailable, "etcdserver: the credentials or permissions have changed");
     const TIMED_OUT: Self = Self::known(Code::Unavailable, "etcdserver: request timed out");
@@ -108,7 +110,8 @@ impl Status {
         Self::new(Code::Internal, format!("grpc: error unmarshalling request: {error}"))
     }
 
-    /// Returns this error for a write that was applied at `revision`. Its code must not look like a refusal.
+    /// Returns this error for a write that was applied at `revision`. Its code must not look like a
+    /// refusal.
     pub(super) fn after_write(self, revision: Revision) -> Self {
         let cause = self.message.trim_start_matches("etcdserver: ");
         let error = format!(
@@ -185,6 +188,7 @@ impl From<Problem> for Status {
         if let Some(error) = problem.cause() {
             return error.clone().into();
         }
+
         // The server's own rejections.
         let code = match problem.code() {
             problem::Code::Unauthorized if problem.message() == MISSING => return Self::NO_USER,

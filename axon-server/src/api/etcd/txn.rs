@@ -1,13 +1,18 @@
 //! Transactions.
 //!
-//! Core's transactions return single keys. Ranges, and the previous values of deleted ranges, are read from the history
-//! after the transaction was applied. For each key that is its state after the transaction if an operation before the
-//! read has changed it, and its state before the transaction otherwise. If that fails, the error says that the
-//! transaction was applied.
+//! Core's transactions return only single keys. So a request takes three steps:
+//!
+//! 1. A [`Plan`] converts it to a transaction of core, without its reads of ranges.
+//! 2. Core applies that transaction.
+//! 3. A [`Responder`] reads the ranges, and the previous values of deleted ranges, from the
+//!    history. It sees a key as it is after the transaction if an operation before the read has
+//!    changed it, and otherwise as it was before the transaction.
+//!
+//! If the last step fails, the error says that the transaction was applied.
 
 use super::convert::{self, header};
 use super::format::Format;
-use super::listing::{Listing, Source};
+use super::listing::{Changed, Listing, Source};
 use super::messages::{
     Compare, CompareResult, CompareTarget, DeleteRangeRequest, DeleteRangeResponse, PutRequest,
     PutResponse, RangeRequest, RequestOp, ResponseHeader, TxnRequest, TxnResponse,
@@ -25,79 +30,102 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::vec;
 
-/// The most compares, and operations of a branch.
+/// The most compares, and the most operations of a branch.
 const OPERATIONS_MAX: usize = 128;
 /// The most compares and operations of a transaction, with those of the transactions in it.
 pub(super) const ENTRIES_MAX: usize = 1024;
 /// The memory of a compare or an operation, in all its forms.
 const ENTRY_BYTES: usize = 1 << 10;
 
+/// The results of core's operations that are not answered yet.
 type Results = vec::IntoIter<OpResult>;
 
 /// Applies a transaction.
 pub(crate) async fn txn(call: Arc<Call>, request: TxnRequest) -> Result<Reply, Status> {
-    let (mut reader, succeeded, results) = commit(&call, &request).await?;
-    let reply = reader.branch(&request, header(&call, reader.after), succeeded, results).await;
-    reply.map_err(|status| reader.failed(status))
+    let Committed { mut responder, succeeded, results } = commit(&call, &request).await?;
+
+    let header = header(&call, responder.after);
+    let reply = responder.branch(&request, header, succeeded, results).await;
+    reply.map_err(|status| responder.failed(status))
 }
 
-/// Applies one operation.
+/// Applies one operation as a transaction, and returns the response of that operation alone.
 pub(super) async fn single(call: &Call, op: RequestOp) -> Result<Reply, Status> {
     let request = TxnRequest { success: vec![op], ..TxnRequest::default() };
-    let (mut reader, _, mut results) = commit(call, &request).await?;
-    reader.single = header(call, reader.after);
-    let reply = reader.op(&request.success[0], &mut results).await;
-    reply.map(|(_, reply)| reply).map_err(|status| reader.failed(status))
+    let Committed { mut responder, mut results, .. } = commit(call, &request).await?;
+
+    responder.full_header = header(call, responder.after);
+    match responder.op(&request.success[0], &mut results).await {
+        Ok((_, reply)) => Ok(reply),
+        Err(status) => Err(responder.failed(status)),
+    }
 }
 
-/// Applies `request`. Returns what builds its response, whether its compares held, and the results of that branch.
-async fn commit<'a>(
-    call: &'a Call,
-    request: &TxnRequest,
-) -> Result<(Reader<'a>, bool, Results), Status> {
+/// A transaction that core has applied.
+struct Committed<'a> {
+    responder: Responder<'a>,
+    /// Whether the compares held.
+    succeeded: bool,
+    /// The results of the branch that was taken.
+    results: Results,
+}
+
+/// Applies `request`, and takes the snapshots that its response needs.
+async fn commit<'a>(call: &'a Call, request: &TxnRequest) -> Result<Committed<'a>, Status> {
     let (txn, plan) = plan(request)?;
     call.cluster.check_bound_len(plan.bound_bytes)?;
 
     let mut memory = call.body_permit();
     receive::charge(&mut memory, plan.entries * ENTRY_BYTES)?;
-    call.reserve_for(&txn, if plan.reads_ranges { PAGE_BYTES_MAX } else { 0 }).await?;
+    let range_bytes = if plan.reads_ranges { PAGE_BYTES_MAX } else { 0 };
+    call.reserve_for(&txn, range_bytes).await?;
+
+    // A revision that cannot be read fails the request before anything is applied.
     let mut snapshots = BTreeMap::new();
     for revision in plan.revisions {
-        // Fails before anything is applied.
         snapshots.insert(revision, Ok(call.cluster.snapshot_at(revision).await?));
     }
 
     let Txn { when, then, or_else } = txn;
     let done = call.store.txn().when(when).then(then).or_else(or_else).commit().await?;
-    let (after, changes_left) = (done.revision, count_changes(&done.results));
-    let before = Revision(after.0 - u64::from(changes_left > 0));
-    // Both at once, before they are compacted. An error counts only if that one is needed.
-    for revision in [before, after].into_iter().filter(|_| plan.reads_ranges) {
-        let snapshot = call.cluster.snapshot_at(revision).await;
-        snapshots.entry(revision).or_insert(snapshot);
+
+    let changes = count_changes(&done.results);
+    let after = done.revision;
+    let before = if changes > 0 { Revision(after.0 - 1) } else { after };
+
+    // Both are taken now, before they can be compacted. An error counts only if a read needs that
+    // snapshot.
+    if plan.reads_ranges {
+        for revision in [before, after] {
+            let snapshot = call.cluster.snapshot_at(revision).await;
+            snapshots.entry(revision).or_insert(snapshot);
+        }
     }
-    let reader = Reader {
+
+    let responder = Responder {
         format: Format::of(call),
         lister: Lister::new(call, count_bytes(&done.results)),
         snapshots,
         before,
         after,
         changed: Vec::new(),
-        changes_left,
-        single: None,
+        changes_left: changes,
+        full_header: None,
         _memory: memory,
     };
-    Ok((reader, done.succeeded, done.results.into_iter()))
+    Ok(Committed { responder, succeeded: done.succeeded, results: done.results.into_iter() })
 }
 
 /// Checks `request`, and converts it.
 pub(super) fn plan(request: &TxnRequest) -> Result<(Txn, Plan), Status> {
     request.check(OPERATIONS_MAX)?;
+
     let mut plan = Plan::default();
     let txn = plan.txn(request)?;
     if plan.entries > ENTRIES_MAX {
         return Err(Status::TOO_MANY_OPERATIONS);
     }
+
     txn.check()?;
     Ok((txn, plan))
 }
@@ -125,27 +153,35 @@ fn count_changes(results: &[OpResult]) -> usize {
 }
 
 impl TxnRequest {
+    /// Rejects what etcd rejects, with its errors. A nested transaction may have only as many
+    /// operations as this one leaves of `operations_max`.
     fn check(&self, operations_max: usize) -> Result<(), Status> {
         let operations = self.compare.len().max(self.success.len()).max(self.failure.len());
         let left = operations_max.checked_sub(operations).ok_or(Status::TOO_MANY_OPERATIONS)?;
         if self.compare.iter().any(|compare| compare.key.is_empty()) {
             return Err(Status::EMPTY_KEY);
         }
-        self.success.iter().chain(&self.failure).try_for_each(|op| match op {
-            RequestOp { request_range: Some(range), .. } => range.check(),
-            RequestOp { request_put: Some(put), .. } => put.check(),
-            RequestOp { request_delete_range: Some(delete), .. } if delete.key.is_empty() => {
-                Err(Status::EMPTY_KEY)
+
+        for op in self.success.iter().chain(&self.failure) {
+            match op {
+                RequestOp { request_range: Some(range), .. } => range.check()?,
+                RequestOp { request_put: Some(put), .. } => put.check()?,
+                RequestOp { request_delete_range: Some(delete), .. } => {
+                    if delete.key.is_empty() {
+                        return Err(Status::EMPTY_KEY);
+                    }
+                }
+                RequestOp { request_txn: Some(inner), .. } => inner.check(left)?,
+                // etcd's error for an empty operation.
+                _ => return Err(Status::KEY_NOT_FOUND),
             }
-            RequestOp { request_delete_range: Some(_), .. } => Ok(()),
-            RequestOp { request_txn: Some(inner), .. } => inner.check(left),
-            _ => Err(Status::KEY_NOT_FOUND),
-        })
+        }
+        Ok(())
     }
 }
 
 impl RangeRequest {
-    /// Reports whether core's transaction reads it.
+    /// Reports whether it reads the current value of one key, which core's transaction can do.
     fn is_get(&self) -> bool {
         self.range_end.is_empty() && convert::requested(self.revision).is_none()
     }
@@ -154,8 +190,9 @@ impl RangeRequest {
 /// Converts a request to a transaction of core, and notes what must be read besides.
 #[derive(Default)]
 pub(super) struct Plan {
-    /// The revisions of ranges that have one.
+    /// The revisions that ranges ask for.
     revisions: BTreeSet<Revision>,
+    /// Whether the response has ranges, which are read from the history.
     reads_ranges: bool,
     /// The length of the longest bound of those ranges.
     bound_bytes: usize,
@@ -166,41 +203,53 @@ pub(super) struct Plan {
 impl Plan {
     fn txn(&mut self, request: &TxnRequest) -> Result<Txn, Status> {
         self.entries += request.compare.len() + request.success.len() + request.failure.len();
+
         let when = request.compare.iter().map(convert_compare).collect::<Result<_, _>>()?;
-        let (mut then, mut or_else) = (Vec::new(), Vec::new());
-        request.success.iter().try_for_each(|op| self.op(op, &mut then))?;
-        request.failure.iter().try_for_each(|op| self.op(op, &mut or_else))?;
+        let then = self.branch(&request.success)?;
+        let or_else = self.branch(&request.failure)?;
         Ok(Txn { when, then, or_else })
     }
 
-    fn op(&mut self, request: &RequestOp, ops: &mut Vec<Op>) -> Result<(), Status> {
-        if let Some(range) = &request.request_range {
-            if range.is_get() {
-                ops.push(Op::get(range.key.clone()));
-            } else {
-                self.revisions.extend(convert::requested(range.revision));
-                self.reads_ranges = true;
-                self.bound_bytes = self.bound_bytes.max(range.bound_bytes());
+    /// Converts the operations of a branch. [`Responder::op`] takes their results in this order.
+    fn branch(&mut self, requests: &[RequestOp]) -> Result<Vec<Op>, Status> {
+        let mut ops = Vec::new();
+        for request in requests {
+            if let Some(range) = &request.request_range {
+                self.range(range, &mut ops);
+            } else if let Some(put) = &request.request_put {
+                if put.prev_kv {
+                    ops.push(Op::get(put.key.clone()));
+                }
+                ops.push(convert_put(put));
+            } else if let Some(delete) = &request.request_delete_range {
+                self.delete(delete, &mut ops);
+            } else if let Some(inner) = &request.request_txn {
+                ops.push(Op::txn(self.txn(inner)?));
             }
-        } else if let Some(put) = &request.request_put {
-            if put.prev_kv {
-                ops.push(Op::get(put.key.clone()));
-            }
-            ops.push(convert_put(put));
-        } else if let Some(delete) = &request.request_delete_range {
-            if !delete.range_end.is_empty() {
-                self.reads_ranges |= delete.prev_kv;
-                ops.push(Op::delete_range(convert::range(&delete.key, &delete.range_end)));
-                return Ok(());
-            }
-            if delete.prev_kv {
-                ops.push(Op::get(delete.key.clone()));
-            }
-            ops.push(Op::delete(delete.key.clone()));
-        } else if let Some(inner) = &request.request_txn {
-            ops.push(Op::txn(self.txn(inner)?));
         }
-        Ok(())
+        Ok(ops)
+    }
+
+    fn range(&mut self, request: &RangeRequest, ops: &mut Vec<Op>) {
+        if request.is_get() {
+            ops.push(Op::get(request.key.clone()));
+        } else {
+            self.revisions.extend(convert::requested(request.revision));
+            self.reads_ranges = true;
+            self.bound_bytes = self.bound_bytes.max(request.bound_bytes());
+        }
+    }
+
+    fn delete(&mut self, request: &DeleteRangeRequest, ops: &mut Vec<Op>) {
+        if request.range_end.is_empty() {
+            if request.prev_kv {
+                ops.push(Op::get(request.key.clone()));
+            }
+            ops.push(Op::delete(request.key.clone()));
+        } else {
+            self.reads_ranges |= request.prev_kv;
+            ops.push(Op::delete_range(convert::range(&request.key, &request.range_end)));
+        }
     }
 }
 
@@ -211,7 +260,8 @@ fn convert_put(put: &PutRequest) -> Op {
         None if put.ignore_value => KeyLease::None,
         None => return Op::put(put.key.clone(), put.value.clone()),
     };
-    let value = (!put.ignore_value).then(|| put.value.clone());
+
+    let value = if put.ignore_value { None } else { Some(put.value.clone()) };
     Op::PutLeased { key: put.key.clone(), value, lease }
 }
 
@@ -228,6 +278,7 @@ fn convert_compare(compare: &Compare) -> Result<axon_core::Compare, Status> {
         CompareResult::NOT_EQUAL => Relation::NotEqual,
         _ => return Err(Status::new(Code::InvalidArgument, "etcdserver: unknown compare result")),
     };
+
     let (target, relation) = match compare.target {
         CompareTarget::VERSION => {
             let (version, relation) = number(compare.version, relation);
@@ -245,6 +296,7 @@ fn convert_compare(compare: &Compare) -> Result<axon_core::Compare, Status> {
         CompareTarget::LEASE => (Target::Lease(convert::lease(compare.lease)), relation),
         _ => return Err(Status::new(Code::InvalidArgument, "etcdserver: unknown compare target")),
     };
+
     let key = compare.key.clone();
     if compare.range_end.is_empty() {
         return Ok(axon_core::Compare { key, target, relation });
@@ -253,7 +305,8 @@ fn convert_compare(compare: &Compare) -> Result<axon_core::Compare, Status> {
     Ok(axon_core::Compare { key, target: Target::Each { end, target: Box::new(target) }, relation })
 }
 
-/// Converts a compare with a number that may be negative.
+/// Converts a compare with a number that may be negative. Core's numbers are unsigned, so a compare
+/// with a negative one holds for every key or for none.
 fn number(value: i64, relation: Relation) -> (u64, Relation) {
     match (u64::try_from(value), relation) {
         (Ok(value), relation) => (value, relation),
@@ -269,7 +322,7 @@ fn revision(value: i64, relation: Relation) -> (Revision, Relation) {
 }
 
 /// Builds the responses to the operations, in their order.
-struct Reader<'a> {
+struct Responder<'a> {
     format: Format,
     lister: Lister<'a>,
     snapshots: BTreeMap<Revision, Result<LocalSnapshot, Error>>,
@@ -281,17 +334,18 @@ struct Reader<'a> {
     changed: Vec<KeyRange>,
     /// How many of the operations that follow change something.
     changes_left: usize,
-    /// The header of an operation that was requested by itself.
-    single: Option<ResponseHeader>,
+    /// The header of an operation that was requested by itself, and not in a transaction.
+    full_header: Option<ResponseHeader>,
     _memory: Permit,
 }
 
-impl Reader<'_> {
+impl Responder<'_> {
     /// Returns the error for a response that cannot be built.
     fn failed(&self, status: Status) -> Status {
         if self.before == self.after { status } else { status.after_write(self.after) }
     }
 
+    /// Returns the response to a transaction, with those to the operations of the branch it took.
     async fn branch(
         &mut self,
         request: &TxnRequest,
@@ -299,13 +353,15 @@ impl Reader<'_> {
         succeeded: bool,
         mut results: Results,
     ) -> Result<Reply, Status> {
+        let ops = if succeeded { &request.success } else { &request.failure };
         let mut responses = Vec::new();
-        for op in if succeeded { &request.success } else { &request.failure } {
+        for op in ops {
             let (field, response) = self.op(op, &mut results).await?;
             responses.push(response.wrapped(field));
         }
+
         let response = TxnResponse { header, succeeded, responses: Vec::new() };
-        Ok(Reply::of(self.format, &response).with(Field(3, "responses"), responses))
+        Ok(Reply::of(self.format, &response).with(Field::RESPONSES, responses))
     }
 
     /// Returns the response to an operation, and its field in `ResponseOp`.
@@ -315,21 +371,17 @@ impl Reader<'_> {
         results: &mut Results,
     ) -> Result<(Field, Reply), Status> {
         if let Some(range) = &request.request_range {
-            Ok((Field(1, "response_range"), self.range(range, results).await?))
+            Ok((Field::RESPONSE_RANGE, self.range(range, results).await?))
         } else if let Some(put) = &request.request_put {
-            let prev_kv = if put.prev_kv { found(results)?.map(convert::key_value) } else { None };
-            let Some(OpResult::Put { .. }) = results.next() else { return Err(mismatched()) };
-            self.record(KeyRange::key(put.key.clone()));
-            let response = PutResponse { header: self.header(), prev_kv };
-            Ok((Field(2, "response_put"), Reply::of(self.format, &response)))
+            Ok((Field::RESPONSE_PUT, self.put(put, results)?))
         } else if let Some(delete) = &request.request_delete_range {
-            Ok((Field(3, "response_delete_range"), self.delete(delete, results).await?))
+            Ok((Field::RESPONSE_DELETE_RANGE, self.delete(delete, results).await?))
         } else if let Some(inner) = &request.request_txn
             && let Some(OpResult::Txn { succeeded, results }) = results.next()
         {
             let header = Some(ResponseHeader::default());
             let branch = Box::pin(self.branch(inner, header, succeeded, results.into_iter()));
-            Ok((Field(4, "response_txn"), branch.await?))
+            Ok((Field::RESPONSE_TXN, branch.await?))
         } else {
             Err(mismatched())
         }
@@ -344,11 +396,21 @@ impl Reader<'_> {
         if request.is_get() {
             return Ok(Reply::of(self.format, &request.respond(found(results)?, header)));
         }
+
         let source = match convert::requested(request.revision) {
             Some(revision) => self.snapshot(revision)?.into(),
             None => self.current()?,
         };
         Box::pin(request.list(&mut self.lister, source, header)).await
+    }
+
+    fn put(&mut self, request: &PutRequest, results: &mut Results) -> Result<Reply, Status> {
+        let previous = if request.prev_kv { found(results)? } else { None };
+        let Some(OpResult::Put { .. }) = results.next() else { return Err(mismatched()) };
+        self.record(KeyRange::key(request.key.clone()));
+
+        let prev_kv = previous.map(convert::key_value);
+        Ok(Reply::of(self.format, &PutResponse { header: self.header(), prev_kv }))
     }
 
     async fn delete(
@@ -357,26 +419,32 @@ impl Reader<'_> {
         results: &mut Results,
     ) -> Result<Reply, Status> {
         let DeleteRangeRequest { key, range_end, prev_kv } = request.clone();
-        let previous = if prev_kv && range_end.is_empty() { found(results)? } else { None };
+        let is_single_key = range_end.is_empty();
+
+        let previous = if prev_kv && is_single_key { found(results)? } else { None };
         let deleted = match results.next() {
             Some(OpResult::Delete { existed }) => i64::from(existed),
             Some(OpResult::DeleteRange { deleted }) => deleted.cast_signed(),
             _ => return Err(mismatched()),
         };
-        let lists = prev_kv && !range_end.is_empty() && deleted > 0;
-        let source = lists.then(|| self.current()).transpose()?;
+
+        // The deleted key-values are read from the store as it was before this operation.
+        let lists_deleted = prev_kv && !is_single_key && deleted > 0;
+        let source = if lists_deleted { Some(self.current()?) } else { None };
         if deleted > 0 {
             self.record(convert::range(&key, &range_end));
         }
+
         let header = self.header();
         let response = |prev_kvs| DeleteRangeResponse { header, deleted, prev_kvs };
         let Some(source) = source else {
             let prev_kvs = previous.into_iter().map(convert::key_value).collect();
             return Ok(Reply::of(self.format, &response(prev_kvs)));
         };
+
         let listing =
             Listing::new(source, RangeRequest { key, range_end, ..RangeRequest::default() });
-        Box::pin(self.lister.list(listing, Field(3, "prev_kvs"), |_, found| response(found))).await
+        Box::pin(self.lister.list(listing, Field::PREV_KVS, |_, found| response(found))).await
     }
 
     /// Records the change of an operation.
@@ -385,11 +453,14 @@ impl Reader<'_> {
         self.changes_left -= 1;
     }
 
-    /// Returns the header of a response to an operation. In a transaction, it has only the revision.
+    /// Returns the header of an operation's response. In a transaction, it has only the revision.
     fn header(&self) -> Option<ResponseHeader> {
-        let revision =
-            convert::revision(if self.changed.is_empty() { self.before } else { self.after });
-        self.single.clone().or(Some(ResponseHeader { revision, ..ResponseHeader::default() }))
+        if self.full_header.is_some() {
+            return self.full_header.clone();
+        }
+
+        let at = if self.changed.is_empty() { self.before } else { self.after };
+        Some(ResponseHeader { revision: convert::revision(at), ..ResponseHeader::default() })
     }
 
     /// Returns the store as the operations so far have left it.
@@ -397,11 +468,15 @@ impl Reader<'_> {
         if self.changes_left == 0 {
             return Ok(self.snapshot(self.after)?.into());
         }
-        let after = (!self.changed.is_empty()).then(|| self.snapshot(self.after)).transpose()?;
-        let changed = after.map(|after| (self.changed.clone(), after));
-        Ok(Source { snapshot: self.snapshot(self.before)?, changed })
+        if self.changed.is_empty() {
+            return Ok(self.snapshot(self.before)?.into());
+        }
+
+        let changed = Changed { ranges: self.changed.clone(), after: self.snapshot(self.after)? };
+        Ok(Source { snapshot: self.snapshot(self.before)?, changed: Some(changed) })
     }
 
+    /// Returns one of the snapshots that [`commit`] has taken.
     fn snapshot(&self, revision: Revision) -> Result<LocalSnapshot, Status> {
         Ok(self.snapshots.get(&revision).ok_or_else(mismatched)?.clone()?)
     }

@@ -15,6 +15,7 @@ pub(super) type Feed = BoxStream<'static, (i64, Result<WatchEvent, Error>)>;
 
 #[derive(Default)]
 pub(super) struct Feeds {
+    /// The feeds whose next event is awaited.
     polled: FuturesUnordered<StreamFuture<Feed>>,
     /// Events beyond the revision of the barrier.
     held: Vec<Received>,
@@ -23,7 +24,7 @@ pub(super) struct Feeds {
     barrier: Option<Barrier>,
 }
 
-/// An event, and the feed of those after it.
+/// An event, and the feed of the events after it. The feed is not polled while the event waits.
 struct Received {
     watch_id: i64,
     event: Result<WatchEvent, Error>,
@@ -99,11 +100,13 @@ impl Feeds {
         }
     }
 
+    /// Waits for the next event of any watch. Cancel safe.
     async fn receive(&mut self) -> Received {
         if let Some(received) = self.released.pop_front() {
             return received;
         }
 
+        // A feed that has ended is dropped.
         while let Some((next, rest)) = self.polled.next().await {
             if let Some((watch_id, event)) = next {
                 return Received { watch_id, event, rest };

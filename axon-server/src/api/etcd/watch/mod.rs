@@ -1,7 +1,8 @@
 //! The `Watch` service: a stream with any number of watches.
 //!
-//! The stream pulls from core's watchers, which have no queue. So a client that does not read costs one batch of events.
-//! If the history is compacted before it has read a change, its watch is cancelled and never skips it.
+//! The stream pulls from core's watchers, which have no queue. So a client that does not read costs
+//! one batch of events. A watch never skips a change: if the history is compacted before the client
+//! has read the change, the watch is cancelled.
 
 mod feeds;
 
@@ -15,7 +16,7 @@ use super::status::Status;
 use crate::net::Permit;
 use crate::service::Call;
 use crate::wire::problem::Problem;
-use axon_core::{Error, KeyRange, ProgressRequester, Revision, WatchChange, WatchEvent};
+use axon_core::{Error, KeyRange, ProgressRequester, Revision, WatchChange, WatchEvent, Watcher};
 use axum::body::Body;
 use axum::http::Response;
 use bytes::Bytes;
@@ -41,7 +42,8 @@ const FRAGMENT_BYTES_MAX: usize = 1 << 20;
 const MERGED_BYTES_MAX: usize = 64 << 10;
 /// The memory of a watch, besides its range.
 const WATCH_BYTES: usize = 8 << 10;
-/// How long a replica that cannot serve a watch waits before it says so. Older clients try again without a pause.
+/// How long a replica that cannot serve a watch waits before it says so. Older clients try again
+/// without a pause.
 const UNAVAILABLE_PAUSE: Duration = Duration::from_millis(500);
 /// The id in responses that belong to no watch.
 const NO_WATCH: i64 = -1;
@@ -87,25 +89,29 @@ struct Session {
     requests: Option<Requests>,
     feeds: Feeds,
     watches: BTreeMap<i64, Watch>,
+    /// The next id for a watch whose client chooses none.
     next_id: i64,
     /// Responses that were not sent yet.
     responses: VecDeque<WatchResponse>,
-    /// Ends the stream after them.
+    /// The error that ends the stream after `responses`.
     error: Option<Status>,
-    /// When a request for progress that is not answered yet moves on to a later revision.
+    /// When the barrier of an unanswered request for progress moves on to a later revision.
     hold_until: Instant,
 }
 
+/// One watch of a stream. Its events are in [`Session::feeds`].
 struct Watch {
     /// Earlier changes are not sent.
     start: Revision,
     progress_notify: bool,
     /// The types of events that are not sent.
     skipped: Vec<i32>,
+    /// Whether a large revision may be split into several responses.
     fragment: bool,
     progress: ProgressRequester,
     /// When the stream last asked for its progress.
     asked_at: Option<Instant>,
+    /// Ends the feed.
     events: AbortHandle,
     _memory: Permit,
 }
@@ -125,6 +131,7 @@ impl Watch {
 }
 
 impl Session {
+    /// Serves requests and events until there is a response to send.
     async fn next(&mut self) -> Result<WatchResponse, Status> {
         loop {
             if let Some(response) = self.responses.pop_front() {
@@ -160,10 +167,10 @@ impl Session {
     fn deliver_ready(&mut self, mut step: Step) {
         let mut bytes = 0;
         loop {
-            // Later changes must not be merged into a response before one of progress.
+            // Any step but a change ends the loop: later changes must not be merged into a response
+            // that precedes it.
             match step {
                 Step::Progress(at) => return self.report_progress(at),
-                // It follows the responses before it.
                 Step::Event(_, Err(error)) => {
                     self.error = Some(error.into());
                     return;
@@ -174,7 +181,8 @@ impl Session {
                 }
                 Step::Event(id, Ok(WatchEvent::Batch { revision, changes, .. })) => {
                     bytes += changes.iter().map(WatchChange::size).sum::<usize>();
-                    self.deliver(id, revision, changes, bytes <= MERGED_BYTES_MAX);
+                    let may_merge = bytes <= MERGED_BYTES_MAX;
+                    self.deliver(id, revision, changes, may_merge);
                 }
             }
 
@@ -200,6 +208,7 @@ impl Session {
         Ok(())
     }
 
+    /// Queues `response`, with a header for the revision `at`.
     fn respond(&mut self, at: Revision, response: WatchResponse) {
         let header = header(&self.call, at);
         self.responses.push_back(WatchResponse { header, ..response });
@@ -210,11 +219,15 @@ impl Session {
         if request.start_revision < 0 {
             return Err(Status::COMPACTED.message.into());
         }
+
+        // An empty key stands for the smallest one, and an end of a zero byte for no end.
         let key = if request.key.is_empty() { &Bytes::from_static(&[0]) } else { &request.key };
         let end = &request.range_end;
-        if !end.is_empty() && end[..] != [0] && end <= key {
+        let has_upper_bound = !end.is_empty() && end[..] != [0];
+        if has_upper_bound && end <= key {
             return Err("mvcc: watcher range is empty".into());
         }
+
         if request.watch_id != 0 && self.watches.contains_key(&request.watch_id) {
             return Err("mvcc: duplicate watch ID provided on the WatchStream".into());
         }
@@ -230,6 +243,8 @@ impl Session {
         Ok((range, memory))
     }
 
+    /// Creates a watch. If that fails, only this watch is rejected, unless the replica cannot serve
+    /// any.
     async fn create(&mut self, request: WatchCreateRequest) -> Result<(), Status> {
         let newest = self.call.reported_snapshot().await?.revision();
         let (range, memory) = match self.admit(&request).await {
@@ -239,18 +254,19 @@ impl Session {
                 return Ok(());
             }
         };
-        let next = newest.next();
-        let start = convert::requested(request.start_revision).unwrap_or(next);
-        let interval = if request.progress_notify { PROGRESS_INTERVAL } else { NEVER };
-        let watch = self.call.local.range(range).watch().budget(self.call.watch_budget());
-        // A watch of the future starts now, and skips what comes before.
-        let mut watch = watch.from(start.min(next)).progress_interval(interval);
-        if request.prev_kv {
-            watch = watch.with_previous();
-        }
-        let (events, compacted) = match watch.start().await {
-            Ok(events) => (Some(events), None),
-            Err(Error::Compacted { oldest, .. }) => (None, Some(oldest)),
+
+        // A watch of a future revision starts now, and skips what comes before that revision.
+        let start = convert::requested(request.start_revision).unwrap_or(newest.next());
+        let from = start.min(newest.next());
+
+        let watcher = match start_watcher(&self.call, range, from, &request).await {
+            Ok(watcher) => watcher,
+            // As in etcd, such a watch is created and then cancelled.
+            Err(Error::Compacted { oldest, .. }) => {
+                let watch_id = self.confirm(request.watch_id, newest);
+                self.cancel(watch_id, newest, revision(oldest));
+                return Ok(());
+            }
             Err(error) if error.is_retryable() => {
                 tokio::time::sleep(UNAVAILABLE_PAUSE).await;
                 return Err(error.into());
@@ -260,15 +276,11 @@ impl Session {
                 return Ok(());
             }
         };
-        let watch_id = self.choose_id(request.watch_id);
-        self.respond(newest, WatchResponse { watch_id, created: true, ..WatchResponse::default() });
-        let Some(events) = events else {
-            self.cancel(watch_id, newest, compacted.map_or(0, revision));
-            return Ok(());
-        };
-        let progress = events.progress_requester();
-        let (events, handle) = stream::abortable(events.map(move |event| (watch_id, event)));
-        self.feeds.add(events.boxed());
+
+        let watch_id = self.confirm(request.watch_id, newest);
+        let progress = watcher.progress_requester();
+        let (feed, events) = stream::abortable(watcher.map(move |event| (watch_id, event)));
+        self.feeds.add(feed.boxed());
 
         let watch = Watch {
             start,
@@ -281,7 +293,7 @@ impl Session {
             fragment: request.fragment,
             progress,
             asked_at: None,
-            events: handle,
+            events,
             _memory: memory,
         };
         self.watches.insert(watch_id, watch);
@@ -293,19 +305,29 @@ impl Session {
         Ok(())
     }
 
-    /// Returns the requested id, or the next free one.
+    /// Tells the client that its watch is created, and returns the id of the watch.
+    fn confirm(&mut self, requested_id: i64, at: Revision) -> i64 {
+        let watch_id = self.choose_id(requested_id);
+        self.respond(at, WatchResponse { watch_id, created: true, ..WatchResponse::default() });
+        watch_id
+    }
+
+    /// Returns the `requested` id, or the next free one if that is 0.
     fn choose_id(&mut self, requested: i64) -> i64 {
         if requested != 0 {
             return requested;
         }
+
         while self.watches.contains_key(&self.next_id) {
             self.next_id += 1;
         }
+        let id = self.next_id;
         self.next_id += 1;
-        self.next_id - 1
+        id
     }
 
-    /// Ends a watch. `compact_revision`: the first revision that a new one can start with, if changes are lost.
+    /// Ends a watch. If it has lost changes, `compact_revision` is the first revision that a new
+    /// watch can start with; otherwise it is 0.
     fn cancel(&mut self, watch_id: i64, at: Revision, compact_revision: i64) {
         if let Some(watch) = self.watches.remove(&watch_id) {
             watch.events.abort();
@@ -331,8 +353,10 @@ impl Session {
         Ok(())
     }
 
+    /// Tells the client that all its watches have sent everything up to `at`.
     fn report_progress(&mut self, at: Revision) {
-        // Without a watch there is nobody to tell. A watch of the future has no progress yet.
+        // Without a watch there is nobody to tell. A watch of a future revision has no progress
+        // yet.
         if self.watches.is_empty() || self.watches.values().any(|watch| watch.start > at.next()) {
             return;
         }
@@ -351,8 +375,9 @@ impl Session {
         }
     }
 
-    /// With `merges`, `changes` are added to the last response of their watch that was not sent yet.
-    fn deliver(&mut self, watch_id: i64, at: Revision, changes: Vec<WatchChange>, merges: bool) {
+    /// Queues the `changes` of the revision `at`. If `may_merge`, they are added to the last queued
+    /// response of their watch, if there is one.
+    fn deliver(&mut self, watch_id: i64, at: Revision, changes: Vec<WatchChange>, may_merge: bool) {
         let Some(watch) = self.watches.get(&watch_id) else { return };
         if at < watch.start {
             return;
@@ -361,7 +386,7 @@ impl Session {
         let events = changes.into_iter().map(convert_change);
         let events: Vec<_> = events.filter(|event| !watch.skipped.contains(&event.kind)).collect();
 
-        if merges
+        if may_merge
             && let Some(last) = self.responses.iter_mut().rfind(|last| last.watch_id == watch_id)
         {
             last.header = header(&self.call, at);
@@ -374,6 +399,23 @@ impl Session {
             self.respond(at, response);
         }
     }
+}
+
+/// Starts core's watcher for `request`, with the changes of the revision `from`.
+async fn start_watcher(
+    call: &Call,
+    range: KeyRange,
+    from: Revision,
+    request: &WatchCreateRequest,
+) -> Result<Watcher, Error> {
+    let interval = if request.progress_notify { PROGRESS_INTERVAL } else { NEVER };
+
+    let watch = call.local.range(range).watch().budget(call.watch_budget());
+    let mut watch = watch.from(from).progress_interval(interval);
+    if request.prev_kv {
+        watch = watch.with_previous();
+    }
+    watch.start().await
 }
 
 /// Returns the response to a request for a watch that is not created.
@@ -402,27 +444,25 @@ fn convert_change(change: WatchChange) -> Event {
     }
 }
 
-/// Distributes the events of a revision over responses of at most `bytes_max`, each with at least one event.
+/// Distributes the events of a revision over responses of at most `bytes_max`, each with at least
+/// one event. All but the last are marked as fragments.
 fn fragments(watch_id: i64, events: Vec<Event>, bytes_max: usize) -> Vec<WatchResponse> {
     let mut responses: Vec<WatchResponse> = Vec::new();
     let mut bytes_left = 0;
+
     for event in events {
         let bytes = event.encoded_len();
-        match responses.last_mut() {
-            Some(last) if bytes <= bytes_left => last.events.push(event),
-            last => {
-                if let Some(last) = last {
-                    last.fragment = true;
-                }
-                responses.push(WatchResponse {
-                    watch_id,
-                    events: vec![event],
-                    ..WatchResponse::default()
-                });
-                bytes_left = bytes_max;
-            }
+        if responses.is_empty() || bytes > bytes_left {
+            responses.push(WatchResponse { watch_id, fragment: true, ..WatchResponse::default() });
+            bytes_left = bytes_max;
         }
+
+        responses.last_mut().expect("there is one now").events.push(event);
         bytes_left = bytes_left.saturating_sub(bytes);
+    }
+
+    if let Some(last) = responses.last_mut() {
+        last.fragment = false;
     }
     responses
 }
@@ -443,6 +483,7 @@ mod tests {
             let parts = responses.iter().map(|response| (response.events.len(), response.fragment));
             parts.collect::<Vec<_>>()
         };
+
         let events = vec![event(100), event(100), event(900), event(100)];
         assert_eq!(parts(events.clone(), 300), [(2, true), (1, true), (1, false)]);
         assert_eq!(parts(events, usize::MAX), [(4, false)]);
