@@ -1,5 +1,5 @@
-//! The table of routes, and the handlers of Axon's API, of etcd's and of the dashboard's. The first two do not know each
-//! other.
+//! The table of routes, and the handlers of three APIs: Axon's own, etcd's and the dashboard's. The
+//! first two do not know each other.
 
 #[cfg(feature = "dashboard")]
 pub mod dashboard;
@@ -11,7 +11,7 @@ mod table;
 pub use table::monitor_router;
 
 use crate::net::RequestBody;
-use crate::service::{Access, Api, Call, Class, Route, Router, Rules};
+use crate::service::{Access, Api, Call, Class, Handler, Route, Router, Rules};
 use crate::wire::problem::{Code, Problem};
 use axum::body::Body;
 use axum::http::{Method, Request, Response};
@@ -34,7 +34,15 @@ pub fn routes_at(path: &str) -> &'static [&'static Route] {
     router().at(path)
 }
 
+/// Returns the router that finds the route of each request.
 pub(crate) fn router() -> &'static Router {
+    static ROUTER: LazyLock<Router> = LazyLock::new(|| Router::new(routes(), fallback()));
+    &ROUTER
+}
+
+/// Returns the route of the requests that match no line of the table.
+fn fallback() -> Route {
+    /// Such a request may be meant for either API.
     const EITHER: Api = Api {
         has_grpc: true,
         refuse: |call, problem| {
@@ -42,33 +50,33 @@ pub(crate) fn router() -> &'static Router {
             (api.refuse)(call, problem)
         },
     };
-    static ROUTER: LazyLock<Router> = LazyLock::new(|| {
-        let rules = Rules { access: Access::Public, class: Class::Read, waits: false, audit: None };
-        let mut other =
-            Route::new(&EITHER, Method::GET, vec!["other".into()], rules, |call, request| {
-                ready(unknown(&call, &request)).boxed()
-            });
-        other.name.clone_from(&other.label);
-        Router::new(routes(), other)
-    });
-    &ROUTER
+
+    let rules = Rules { access: Access::Public, class: Class::Read, waits: false, audit: None };
+    let handler: Handler = |call, request| ready(unknown(&call, &request)).boxed();
+    let mut route = Route::new(&EITHER, Method::GET, vec!["other".into()], rules, handler);
+
+    // It stands for any method, so logs name none.
+    route.name.clone_from(&route.label);
+    route
 }
 
-/// Answers a request that has no route.
+/// Answers a request that has no route: its path is unknown, or does not allow its method.
 fn unknown(call: &Call, request: &Request<RequestBody>) -> Response<Body> {
     let path = request.uri().path();
     let routes = call.router.at(path);
-    if call.is_grpc
-        || routes.is_empty() && ["/v3/", "/v3beta/"].iter().any(|root| path.starts_with(root))
-    {
+
+    let is_gateway = path.starts_with("/v3/") || path.starts_with("/v3beta/");
+    if call.is_grpc || (is_gateway && routes.is_empty()) {
         return etcd::unknown(call, path);
     }
+    if routes.is_empty() {
+        return rest::respond(Err(Problem::new(Code::NotFound, "no such path")));
+    }
+
     let methods = routes.iter().map(|route| match route.method {
         Method::GET => "GET, HEAD",
         ref other => other.as_str(),
     });
-    rest::respond(Err(match methods.collect::<Vec<_>>().join(", ").as_str() {
-        "" => Problem::new(Code::NotFound, "no such path"),
-        allowed => Problem::method_not_allowed(allowed),
-    }))
+    let allowed = methods.collect::<Vec<_>>().join(", ");
+    rest::respond(Err(Problem::method_not_allowed(&allowed)))
 }

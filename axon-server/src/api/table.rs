@@ -1,8 +1,11 @@
 //! Every HTTP route and every method of etcd's API, with its rules.
 //!
-//! A line names the handler, its [`Access`] and its [`Class`]; then `Waits` if it [waits](Route::waits), or its action
-//! in the audit log. Dispatch, authorization, budgets, audit, metrics, `OpenAPI` and the launcher's proxy all come from
-//! here.
+//! A line names the handler, its [`Access`] and its [`Class`]. After these comes `Waits` if the
+//! route [waits](Route::waits), or its action in the audit log. Dispatch, authorization, budgets,
+//! audit, metrics, `OpenAPI` and the launcher's proxy all come from here.
+//!
+//! Each path is written once. That of a REST route is in the `#[utoipa::path]` of its handler,
+//! because the `OpenAPI` description needs it there. All others are in their lines.
 //!
 //! A new route needs a handler in the file of its resource, a line here, and a request in
 //! `tests/fixtures/permissions.txt` that states who may send it.
@@ -15,6 +18,7 @@ use axum::http::Method;
 use futures_util::FutureExt;
 use utoipa::{OpenApi, openapi};
 
+/// Returns the [`Rules`] at the end of a line.
 macro_rules! rules {
     ($access:ident, $class:ident, Waits) => {
         Rules { waits: true, ..rules!($access, $class) }
@@ -24,7 +28,7 @@ macro_rules! rules {
     };
 }
 
-/// The method and the path are those in the handler's `#[utoipa::path]`.
+/// Declares REST routes. The method and the path are those in the handler's `#[utoipa::path]`.
 macro_rules! rest {
     ($($module:ident :: $handler:ident: $($rule:tt),+;)*) => {
         vec![$({
@@ -38,6 +42,7 @@ macro_rules! rest {
     };
 }
 
+/// Returns the route of the only operation in `description`.
 fn described(description: openapi::OpenApi, rules: Rules, handler: Handler) -> Route {
     let (path, item) = description.paths.paths.first_key_value().expect("it has one operation");
     let methods = [
@@ -47,7 +52,9 @@ fn described(description: openapi::OpenApi, rules: Rules, handler: Handler) -> R
         (Method::PATCH, &item.patch),
         (Method::DELETE, &item.delete),
     ];
-    let (method, _) = methods.into_iter().find(|(_, it)| it.is_some()).expect("it is one of these");
+    let found = methods.into_iter().find(|(_, operation)| operation.is_some());
+    let (method, _) = found.expect("it has one of these methods");
+
     let mut route = Route::new(&rest::API, method, vec![path.clone()], rules, handler);
     route.description = Some(description);
     route

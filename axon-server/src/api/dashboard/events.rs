@@ -23,17 +23,20 @@ pub(crate) async fn list(
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let (filter, limit) = parse(query.as_deref())?;
-    let lines = accepts_lines(&headers);
-    // An export has all events, which the files bound.
-    let limit = limit.unwrap_or(if lines { usize::MAX } else { LIMIT });
+    let is_export = accepts_lines(&headers);
+    // An export has all events. The size of the log's files bounds them.
+    let limit = limit.unwrap_or(if is_export { usize::MAX } else { LIMIT });
+
     let found = tokio::task::spawn_blocking(move || monitor.events.find(&filter, limit)).await;
     let found = found.map_err(std::io::Error::from).flatten().map_err(|error| {
         Problem::new(Code::Internal, format!("cannot read the event log: {error}"))
     })?;
-    if lines {
+    if is_export {
         return Ok(as_lines(&found));
     }
-    let next = found.last().filter(|_| found.len() == limit).map(|event| event.id);
+
+    let is_full = found.len() == limit;
+    let next = if is_full { found.last().map(|event| event.id) } else { None };
     Ok(Json(json!({ "events": found, "next": next })).into_response())
 }
 
@@ -53,10 +56,12 @@ pub fn as_lines(items: &[impl Serialize]) -> Response {
     ([(header::CONTENT_TYPE, NDJSON)], body).into_response()
 }
 
+/// Parses the filter and the limit.
 fn parse(query: Option<&str>) -> Result<(Filter, Option<usize>), Problem> {
     let mut params = Params::parse(query)?;
     let kinds = params.text("kind")?.unwrap_or_default();
     let severities = [("info", Info), ("warning", Warning), ("error", Error)];
+
     let filter = Filter {
         kinds: kinds.split_terminator(',').map(|kind| kind.trim().to_owned()).collect(),
         severity: params.choice("severity", &severities)?,
@@ -67,7 +72,9 @@ fn parse(query: Option<&str>) -> Result<(Filter, Option<usize>), Problem> {
         before: params.number("before")?,
     };
     let limit = params.count("limit", LIMIT_MAX)?;
-    params.finish().map(|()| (filter, limit))
+
+    params.finish()?;
+    Ok((filter, limit))
 }
 
 #[cfg(test)]
@@ -83,6 +90,7 @@ mod tests {
         assert_eq!((filter.severity, filter.node), (Some(Warning), None));
         assert_eq!((filter.text.as_deref(), filter.since), (Some("node"), Some(5)));
         assert_eq!((filter.before, limit), (Some(9), Some(50)));
+
         for query in ["severity=bad", "since=today", "limit=0", "limit=5000", "kinds=x"] {
             assert!(parse(Some(query)).is_err(), "{query}");
         }

@@ -15,19 +15,23 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+/// Extracts the monitor of a request.
 pub(super) type Shared = Extension<Arc<Monitor>>;
 type Answer<T> = Result<Json<T>, Problem>;
 
 pub(crate) async fn cluster(monitor: Shared) -> Json<Cluster> {
-    Json(monitor.state().0)
+    let (cluster, _) = monitor.state();
+    Json(cluster)
 }
 
 pub(crate) async fn nodes(monitor: Shared) -> Json<Vec<Node>> {
-    Json(monitor.state().1)
+    let (_, nodes) = monitor.state();
+    Json(nodes)
 }
 
 pub(crate) async fn node(monitor: Shared, Id(name): Id<String>) -> Answer<Node> {
-    let node = monitor.state().1.into_iter().find(|node| node.id == name);
+    let (_, nodes) = monitor.state();
+    let node = nodes.into_iter().find(|node| node.id == name);
     node.map(Json).ok_or_else(|| unknown_node(&name))
 }
 
@@ -42,6 +46,7 @@ pub(crate) async fn plan(
     let action = params.choice("action", &actions.map(|action| (action.as_str(), action)))?;
     let action = action.ok_or_else(|| Problem::bad_request("the parameter `action` is missing"))?;
     params.finish()?;
+
     let cluster = monitor.cluster_state(true, |_| false);
     Ok(Json(decide(&cluster, action, &name).ok_or_else(|| unknown_node(&name))?.0))
 }
@@ -61,6 +66,7 @@ pub(crate) async fn metrics(monitor: Shared, RawQuery(query): RawQuery) -> Answe
         params.time("since")?.unwrap_or_else(|| SystemTime::now() - Duration::from_hours(1));
     let until = params.time("until")?.map_or(u64::MAX, millis);
     params.finish()?;
+
     Ok(Json(monitor.metrics(millis(since), until)))
 }
 

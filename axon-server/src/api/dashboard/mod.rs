@@ -1,5 +1,9 @@
 //! The dashboard: its pages at `/ui`, and the routes of `/api/v1` in front of a [`Monitor`].
 //!
+//! The pages are not at `/`, where the page `/metrics` would collide with Prometheus' route. They
+//! send a bearer token like any other client: a browser would send a session cookie to all ports of
+//! a host, and the API would need a second kind of credential.
+//!
 //! The launcher serves the same routes for a monitor of its own, with
 //! [`monitor_router`](crate::monitor_router).
 
@@ -32,6 +36,7 @@ const QUERY_BYTES_MAX: usize = 1 << 20;
 
 type Answer = Result<Response, Problem>;
 
+/// Returns the monitor of this node, or 404 if its dashboard is disabled.
 fn enabled(call: &Call) -> Result<Arc<Monitor>, Problem> {
     let disabled = || Problem::new(Code::NotFound, "the dashboard is disabled on this node");
     call.monitor.clone().ok_or_else(disabled)
@@ -72,17 +77,18 @@ pub(super) async fn call_monitor<T>(
 
 /// Responds to the launcher's monitor with the report of a member.
 pub(super) async fn report(call: Arc<Call>, request: Request<RequestBody>) -> Answer {
-    // A query may rewrite the incidents and the settings of alerts.
+    // A query can rewrite the incidents and the settings of alerts.
     if !call.is_from_launcher() {
-        return Err(
-            call.refuse(Problem::new(Code::Forbidden, "only the launcher requests reports"))
-        );
+        let problem = Problem::new(Code::Forbidden, "only the launcher requests reports");
+        return Err(call.refuse(problem));
     }
+
     let name = call.route.parameters(request.uri().path()).next().unwrap_or_default();
     let name = key::text(name)?.into_owned();
     let received = call.receive(request.into_body(), QUERY_BYTES_MAX).await?;
     let query = serde_json::from_slice(received.bytes())
         .map_err(|error| Problem::bad_request(error.to_string()))?;
+
     Ok(call.ask(Some(&name), Question::Report(query)).await?.into_response())
 }
 
@@ -92,12 +98,14 @@ fn base(request: &Request<RequestBody>) -> String {
     format!("{}/ui", nested.trim_end_matches('/'))
 }
 
+/// Redirects to the first page.
 #[allow(clippy::unused_async, reason = "a handler")]
 pub(super) async fn redirect(call: Arc<Call>, request: Request<RequestBody>) -> Answer {
     enabled(&call)?;
     Ok(Redirect::temporary(&format!("{}/", base(&request))).into_response())
 }
 
+/// Serves a page, or another file of the dashboard.
 #[allow(clippy::unused_async, reason = "a handler")]
 pub(super) async fn page(call: Arc<Call>, request: Request<RequestBody>) -> Answer {
     enabled(&call)?;

@@ -62,8 +62,8 @@ impl<S: Send + Sync> FromRequestParts<S> for Actor {
     }
 }
 
-/// Reads a JSON body of any content type, so that a plain `curl -d` works. Pages of other sites are rejected by
-/// their origin.
+/// Reads a JSON body of any content type, so that a plain `curl -d` works. Pages of other sites are
+/// rejected by their origin.
 pub fn body<T: DeserializeOwned>(
     received: Result<Bytes, BytesRejection>,
     expected: &str,

@@ -9,7 +9,7 @@ use std::time::Duration;
 /// Time without an event after which a comment keeps the connection open.
 const PING_EVERY: Duration = Duration::from_secs(10);
 
-/// When a browser reconnects.
+/// How long a browser waits before it reconnects.
 const RECONNECT_AFTER: Duration = Duration::from_secs(1);
 
 /// Responds with a stream of events, at the pace of the reader.

@@ -1,7 +1,8 @@
 //! `GET /api/v1/stream`: the cluster as it changes, as server-sent events.
 //!
-//! The first message is a `snapshot`, unless the reader resumes with `Last-Event-ID`. A reader holds a number and
-//! nothing else: one that is too slow for the ring gets another snapshot. The response ends after `bye`.
+//! The first message is a `snapshot`, unless the reader resumes with `Last-Event-ID`. A reader
+//! holds only the number of its last message. If it is so slow that the ring has dropped the next
+//! one, it gets another snapshot. The response ends after `bye`.
 
 use super::handlers::Shared;
 use super::sse;
@@ -22,31 +23,34 @@ pub(crate) async fn follow(
     let permit = monitor
         .admit_reader()
         .ok_or_else(|| Problem::overloaded("too many streams; close one first"))?;
+
     // There may not have been an update yet.
     monitor.update();
+
     let epoch = monitor.ring.epoch;
-    let last = headers.get("last-event-id").and_then(|id| id.to_str().ok());
-    let after = last.and_then(|id| resume(epoch, id));
-    let messages =
-        stream::unfold((monitor, after, permit), |(monitor, after, permit)| async move {
-            let messages = next(&monitor, after).await?;
-            let after = messages.last().map(|message| message.seq);
-            Some((stream::iter(messages), (monitor, after, permit)))
-        });
-    Ok(sse::respond(messages.flatten().map(move |message| {
+    let last_id = headers.get("last-event-id").and_then(|id| id.to_str().ok());
+    let after = last_id.and_then(|id| parse_id(epoch, id));
+
+    let batches = stream::unfold((monitor, after, permit), |(monitor, after, permit)| async move {
+        let messages = next(&monitor, after).await?;
+        let after = messages.last().map(|message| message.seq);
+        Some((stream::iter(messages), (monitor, after, permit)))
+    });
+    let events = batches.flatten().map(move |message| {
         let id = format!("{epoch}-{}", message.seq);
         Event::default().id(id).event(message.event).data(&message.data)
-    })))
+    });
+    Ok(sse::respond(events))
 }
 
-/// Returns the number in a message id, if this monitor assigned it.
-fn resume(epoch: u64, id: &str) -> Option<u64> {
-    let (start, seq) = id.trim().split_once('-')?;
-    (start.parse() == Ok(epoch)).then(|| seq.parse().ok())?
+/// Returns the number in the `id` of a message, if the monitor with `epoch` has assigned it.
+fn parse_id(epoch: u64, id: &str) -> Option<u64> {
+    let (its_epoch, seq) = id.trim().split_once('-')?;
+    if its_epoch.parse() == Ok(epoch) { seq.parse().ok() } else { None }
 }
 
-/// Waits for the messages after number `after`; a snapshot replaces those that were dropped. `None` after the last
-/// one.
+/// Waits for the messages after number `after`. A snapshot replaces those that were dropped.
+/// Returns `None` after the last message.
 async fn next(monitor: &Monitor, after: Option<u64>) -> Option<Vec<Arc<Message>>> {
     let ring = &monitor.ring;
     loop {
@@ -58,7 +62,7 @@ async fn next(monitor: &Monitor, after: Option<u64>) -> Option<Vec<Arc<Message>>
                 return Some(vec![Arc::new(message)]);
             }
             Some(messages) if !messages.is_empty() => return Some(messages),
-            // It may have received the last message in an earlier connection.
+            // The reader may have received the last message in an earlier connection.
             Some(_) if ring.is_closed() => return None,
             Some(_) => ring.until_after(after?).await,
         }
