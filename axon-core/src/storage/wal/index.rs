@@ -1,4 +1,4 @@
-//! The location of each entry of the log: eight bytes for each, by segment.
+//! The index in memory that locates each entry of the log, at a cost of eight bytes an entry.
 //!
 //! Recovery and the writer build it with the same methods. It contains only durable changes.
 //!
@@ -24,17 +24,19 @@ pub(crate) struct LogBounds {
 impl LogBounds {
     /// Adds an entry. Fails if its index is not the next one.
     pub(crate) fn append(&mut self, index: u64) -> Result<(), String> {
-        match self.next {
-            Some(next) if next != index => Err(format!("got entry {index}, expected entry {next}")),
-            _ => {
-                self.next = Some(index.saturating_add(1));
-                Ok(())
-            }
+        if let Some(next) = self.next
+            && next != index
+        {
+            return Err(format!("got entry {index}, expected entry {next}"));
         }
+
+        self.next = Some(index.saturating_add(1));
+        Ok(())
     }
 
-    /// Removes the entries after `last`.
+    /// Removes the entries after `last`; all of them if it is `None`.
     pub(crate) fn truncate_after(&mut self, last: Option<u64>) {
+        // A truncation never reaches below the purge mark.
         let lowest = self.purged.map(|purged| purged.saturating_add(1));
         self.next = match (last, self.next) {
             (Some(last), Some(next)) => Some(next.min(last.saturating_add(1))).max(lowest),
@@ -54,8 +56,15 @@ impl LogBounds {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct EntryLocation {
     pub offset: u32,
-    /// Without padding.
+    /// The size of the record, without padding.
     pub bytes: u32,
+}
+
+impl EntryLocation {
+    /// Returns the offset after the record, without padding.
+    pub(super) fn end(self) -> usize {
+        self.offset as usize + self.bytes as usize
+    }
 }
 
 /// Consecutive entries of one segment.
@@ -75,6 +84,7 @@ pub(super) struct EntryIndex {
 }
 
 impl Run {
+    /// Returns the index after its last entry.
     fn end(&self) -> u64 {
         self.first.saturating_add(self.locations.len() as u64)
     }
@@ -97,6 +107,7 @@ impl EntryIndex {
     /// Adds an entry to the newest segment. Fails if its index is not the next one.
     pub(super) fn append(&mut self, index: u64, location: EntryLocation) -> Result<(), String> {
         self.bounds.append(index)?;
+
         let newest = self.segments.back_mut().ok_or("there is no segment")?;
         if newest.locations.is_empty() {
             newest.first = index;
@@ -108,6 +119,7 @@ impl EntryIndex {
     /// Removes the entries after `last`.
     pub(super) fn truncate_after(&mut self, last: Option<u64>) {
         self.bounds.truncate_after(last);
+
         let end = self.bounds.next.unwrap_or(0);
         for run in &mut self.segments {
             run.locations.truncate(end.saturating_sub(run.first) as usize);
@@ -117,37 +129,46 @@ impl EntryIndex {
     /// Removes the entries up to `upto`.
     pub(super) fn purge(&mut self, upto: u64) {
         self.bounds.purge(upto);
+
+        // The mark may be beyond the last entry. The next entry then does not continue the newest
+        // run, which must start anew.
         if self.last().is_none() {
-            self.segments.iter_mut().for_each(|run| run.locations.clear());
+            for run in &mut self.segments {
+                run.locations.clear();
+            }
         }
     }
 
     /// Removes the oldest segments whose entries are all purged, and returns them.
     pub(super) fn drop_purged(&mut self) -> Vec<Arc<Segment>> {
-        let mut dropped = Vec::new();
-        // After a restart, missing segments are accepted only if the entries start right after a purge mark.
-        if !self.is_complete() {
-            return dropped;
+        // Recovery accepts missing segments only under this condition.
+        if !self.starts_at_purge_mark() {
+            return Vec::new();
         }
+
         let purged = self.bounds.purged;
         let is_purged = |oldest: &mut Run| oldest.live(purged).is_empty();
+        let mut dropped = Vec::new();
         while self.segments.len() > 1
             && let Some(oldest) = self.segments.pop_front_if(is_purged)
         {
             dropped.push(oldest.segment);
         }
-        assert!(self.is_complete(), "a dropped segment has live entries");
+
+        assert!(self.starts_at_purge_mark(), "a dropped segment has live entries");
         dropped
     }
 
-    /// Reports whether the entries start right after a purge mark.
-    pub(super) fn is_complete(&self) -> bool {
-        let LogBounds { purged: Some(purged), next } = self.bounds else { return false };
+    /// Reports whether there is a purge mark, and the index has every entry after it.
+    pub(super) fn starts_at_purge_mark(&self) -> bool {
+        let Some(purged) = self.bounds.purged else { return false };
+
         let first = purged.saturating_add(1);
-        match next {
+        match self.bounds.next {
             Some(next) if next > first => {
                 self.first() == Some(first) && self.last() == Some(next - 1)
             }
+            // No entry follows the mark.
             _ => true,
         }
     }
@@ -167,25 +188,33 @@ impl EntryIndex {
     /// Returns the locations of the entries of `range`: the first one, and as many more as fit into
     /// `bytes_max`.
     pub(super) fn locate(&self, range: &Range<u64>, bytes_max: usize) -> Vec<Run> {
-        let (mut runs, mut bytes) = (Vec::new(), 0);
+        let mut runs = Vec::new();
+        let mut bytes = 0;
+
         for run in &self.segments {
             let live = run.live(self.bounds.purged);
-            let (first, end) = (live.start.max(range.start), live.end.min(range.end));
+            let first = live.start.max(range.start);
+            let end = live.end.min(range.end);
             if first >= end {
                 continue;
             }
-            let places = (first - run.first) as usize..(end - run.first) as usize;
-            let wanted = &run.locations[places];
-            let fits = wanted.iter().enumerate().take_while(|(at, location)| {
+            let wanted = &run.locations[(first - run.first) as usize..(end - run.first) as usize];
+
+            let mut fitting = 0;
+            for location in wanted {
                 bytes += record::entry_payload_bytes(location.bytes as usize);
-                bytes <= bytes_max || (*at == 0 && runs.is_empty())
-            });
-            let locations: Vec<EntryLocation> = fits.map(|(_, location)| *location).collect();
-            let is_complete = locations.len() == wanted.len();
-            if !locations.is_empty() {
+                let is_first_entry = runs.is_empty() && fitting == 0;
+                if bytes > bytes_max && !is_first_entry {
+                    break;
+                }
+                fitting += 1;
+            }
+
+            if fitting > 0 {
+                let locations = wanted[..fitting].to_vec();
                 runs.push(Run { segment: Arc::clone(&run.segment), first, locations });
             }
-            if !is_complete {
+            if fitting < wanted.len() {
                 break;
             }
         }
@@ -193,9 +222,9 @@ impl EntryIndex {
     }
 
     /// Reports whether the index still has every segment of `runs`.
-    pub(super) fn holds(&self, runs: &[Run]) -> bool {
-        let ids = || self.segments.iter().map(|run| run.segment.id);
-        runs.iter().all(|run| ids().any(|id| id == run.segment.id))
+    pub(super) fn has_segments_of(&self, runs: &[Run]) -> bool {
+        let has_segment = |id| self.segments.iter().any(|run| run.segment.id == id);
+        runs.iter().all(|run| has_segment(run.segment.id))
     }
 
     /// Returns the size of all segments.

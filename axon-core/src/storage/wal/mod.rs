@@ -1,30 +1,33 @@
-//! The write-ahead log: a [`LogStore`] in segment files. Waiting calls are written as a group, with one
-//! write and one sync.
+//! The write-ahead log: a [`LogStore`] in segment files, with group commit. All calls that wait are
+//! written as one group, with one write and one sync.
 //!
 //! * `record`: the encoding of records and groups;
 //! * `segment`: a file of the log, which gets its whole length before it is used;
 //! * `counters`: metrics;
 //! * `index`: the location of each entry; `reader` reads entries;
 //! * `pool`: prepares the next segment and recycles purged ones, on its own worker;
-//! * `recovery`: reads a log after a restart, and distinguishes a torn end from corruption;
-//! * `writer`: writes the queued calls.
+//! * `recovery`: reads a log after a restart, and distinguishes a torn tail from corruption;
+//! * `writer`: writes the calls that wait in the `queue`.
 //!
-//! It assumes that until a sync a [`Disk`] may lose writes or tear them at sectors, and that it may lose
-//! changes of names until the directory is synced. Guarantees:
+//! The log assumes that a [`Disk`] may lose writes or tear them at sectors until the file is
+//! synced, and may lose changes of names until the directory is synced. It guarantees:
 //!
 //! * Calls take effect and complete in the order in which they are made.
-//! * After the first failure of a write, a sync or a read, every call fails with that error, and nothing is
-//!   written any more.
+//! * After the first failure of a write, a sync or a read, every call fails with that error, and
+//!   nothing is written any more.
 //! * Opening changes nothing on disk before it has verified the log.
 //!
 //! Each segment is twice as large as the one before, from [`WalConfig::first_segment_bytes`] up to
-//! [`WalConfig::segment_bytes`]: a first start writes little, and a busy log rarely changes files. Core
-//! caches recent records, and its lock file excludes other processes. One kind of damage is not detected: a
-//! change in the last group before a power failure, if nothing was written after it.
+//! [`WalConfig::segment_bytes`]. So a first start writes little, and a busy log rarely changes
+//! files.
+//!
+//! The log has no cache and no lock file: the layers above provide both. One kind of damage is not
+//! detected: a change in the last group before a power failure, if nothing was written after it.
 
 mod counters;
 mod index;
 mod pool;
+mod queue;
 mod reader;
 mod record;
 mod recovery;
@@ -36,16 +39,16 @@ pub(crate) use self::index::LogBounds;
 use self::counters::LogCounters;
 use self::index::EntryIndex;
 use self::pool::{SegmentJob, SegmentPool};
-use self::recovery::RecoveredLog;
+use self::queue::Queue;
+use self::recovery::{RecoveredLog, TornGroup};
 use self::segment::{FileName, Fill, Segment, SegmentPlan};
-use self::writer::{GROUP_BYTES_MAX, LogWrite, WriteRequest, Writer};
+use self::writer::{Completions, GROUP_BYTES_MAX, LogWrite, WriteRequest, Writer};
 use crate::error::StorageError;
 use crate::runtime::{self, WorkerQueue, lock, read_lock, write_lock};
 use crate::storage::disk::Disk;
 use crate::storage::{Completion, LogMetrics, LogRecord, LogState, LogStore, PurgeMark, Result};
 use crate::types::LogIndex;
 use bytes::Bytes;
-use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
 use std::path::Path;
@@ -55,13 +58,13 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock};
 /// The settings of a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WalConfig {
-    /// The largest size of a segment, from 2 KiB to 1 GiB. Default 32 MiB: large enough that a change of
-    /// segments is rare, and small enough that a purge frees space soon.
+    /// The largest size of a segment, from 2 KiB to 1 GiB. Default 32 MiB: large enough that a
+    /// change of segments is rare, and small enough that a purge frees space soon.
     pub segment_bytes: u64,
-    /// The size of the first segment; each next one is twice as large, up to `segment_bytes`. Default
-    /// 1 MiB: the first start waits until it is written.
+    /// The size of the first segment; each next one is twice as large, up to `segment_bytes`.
+    /// Default 1 MiB, because the first start waits until the segment is written.
     pub first_segment_bytes: u64,
-    /// Purged segments of the largest size that are stored for reuse. Default 1.
+    /// How many purged segments of the largest size are kept for reuse. Default 1.
     pub spare_segments: usize,
 }
 
@@ -75,6 +78,7 @@ impl WalConfig {
     const BYTES_MIN: u64 = 2 << 10;
     const BYTES_MAX: u64 = 1 << 30;
 
+    /// Clamps the sizes to their ranges, and rounds them up to whole sectors.
     fn bounded(self) -> Self {
         let bounded = |bytes: u64| whole_sectors(bytes.clamp(Self::BYTES_MIN, Self::BYTES_MAX));
         let segment_bytes = bounded(self.segment_bytes);
@@ -82,14 +86,18 @@ impl WalConfig {
         Self { segment_bytes, first_segment_bytes, ..self }
     }
 
+    /// Returns the size of the segment that follows one of `capacity` bytes.
     fn capacity_after(&self, capacity: u64) -> u64 {
         (capacity * 2).clamp(self.first_segment_bytes, self.segment_bytes)
     }
 }
 
-/// Rounds `bytes` up to sectors of 512 bytes.
+/// The unit at which a disk may tear a write.
+const SECTOR_BYTES: u64 = 512;
+
+/// Rounds `bytes` up to whole sectors.
 const fn whole_sectors(bytes: u64) -> u64 {
-    bytes.div_ceil(512) * 512
+    bytes.div_ceil(SECTOR_BYTES) * SECTOR_BYTES
 }
 
 /// A position in the files of the log.
@@ -101,8 +109,8 @@ struct FilePosition {
 
 /// A durable log in one directory. See the module documentation.
 ///
-/// If it is dropped without [`close`](LogStore::close), it finishes the current group and fails all waiting
-/// calls, like a crash.
+/// If it is dropped without [`close`](LogStore::close), it finishes the current group and fails all
+/// waiting calls, like a crash.
 pub struct Wal {
     shared: Arc<WalShared>,
     opened: LogState,
@@ -120,19 +128,11 @@ struct WalShared {
     common: Arc<Common>,
 }
 
-#[derive(Default)]
-struct Queue {
-    requests: VecDeque<WriteRequest>,
-    /// `None` once the log is closed.
-    wake: Option<WorkerQueue<()>>,
-    /// The writer was woken, and has not read the queue since.
-    woken: bool,
-}
-
 /// The data that is used without the writer's lock.
 struct Common {
     index: RwLock<EntryIndex>,
     pool: SegmentPool,
+    /// The first failure, which every later call returns.
     failure: OnceLock<StorageError>,
     counters: Mutex<LogCounters>,
 }
@@ -149,19 +149,23 @@ impl Wal {
         config: WalConfig,
     ) -> Result<()> {
         disk.create_dir(directory).map_err(StorageError::wrap("cannot create", directory))?;
-        if list_files(&**disk, directory)?.iter().any(|name| matches!(name, FileName::Live(_))) {
+        let files = list_files(&**disk, directory)?;
+        if files.iter().any(|name| matches!(name, FileName::Live(_))) {
             return Err(StorageError::mismatch(directory, "a log already exists"));
         }
+
         let capacity = config.bounded().first_segment_bytes;
         let plan =
             SegmentPlan { directory, log_id, id: 1, capacity, fill: Fill::Zeros, recycled: None };
-        Segment::create(&**disk, &plan, &AtomicBool::new(false)).map(drop)
+        let never_cancelled = AtomicBool::new(false);
+        Segment::create(&**disk, &plan, &never_cancelled)?;
+        Ok(())
     }
 
     /// Opens the log with the id `log_id` in `directory`.
     ///
-    /// Reads and verifies the whole log. Truncates a group that a power failure has torn at its end: it was
-    /// never acknowledged. Changes nothing on disk if it fails.
+    /// Reads and verifies the whole log, and changes nothing on disk if that fails. Truncates a
+    /// last group that a power failure has torn, which was never acknowledged.
     ///
     /// # Errors
     /// `Mismatch` if the log is missing or has another id; `Corrupt` if durable data is damaged;
@@ -173,12 +177,14 @@ impl Wal {
         config: WalConfig,
     ) -> Result<Self> {
         let config = config.bounded();
-        let found = recovery::recover(&*disk, directory, log_id, config.spare_segments)?;
-        let RecoveredLog { replay, end, pool_files, leftovers } = found;
-        if let Some((file, offset)) = &replay.torn {
+        let RecoveredLog { replay, end, pool_files, leftovers } =
+            recovery::recover(&*disk, directory, log_id, config.spare_segments)?;
+        if let Some(TornGroup { file, offset }) = &replay.torn {
             let file = file.display();
             tracing::warn!(%file, offset, "truncated a torn, unacknowledged write at the end of the log");
         }
+
+        // The log is verified, so its files may be changed from here on.
         for path in &leftovers {
             disk.remove(path).map_err(StorageError::wrap("cannot remove", path))?;
         }
@@ -191,18 +197,23 @@ impl Wal {
             counters: Mutex::default(),
         });
         let jobs = start_pool(&common, &end.segment);
-        let (opened, last_group) = (replay.state, replay.last_group);
+
+        let opened = replay.state;
         let mut writer = Writer::new(common.clone(), jobs, end.segment, end.offset, opened.clone());
-        writer.rewrite_last_group(&last_group).inspect_err(|_| common.pool.stop())?;
+        if let Err(error) = writer.rewrite_last_group(&replay.last_group) {
+            common.pool.stop();
+            return Err(error);
+        }
         Ok(Self { shared: start_writer(common, writer), opened })
     }
 
+    /// Queues `change` for the writer. If the log is closed, fails it at once.
     fn submit(&self, change: LogWrite, done: Option<Completion>) {
         let WalShared { queue, common, .. } = &*self.shared;
         let rejected = lock(queue).add(WriteRequest { change, done });
         if !rejected.is_empty() {
             let error = common.latch(closed(&common.pool.directory));
-            complete(rejected.into_iter().filter_map(|request| request.done), &Err(error));
+            Completions::of(rejected, Err(error)).call();
         }
     }
 }
@@ -210,13 +221,14 @@ impl Wal {
 /// Starts the worker of the pool, with its first jobs.
 fn start_pool(common: &Arc<Common>, current: &Segment) -> WorkerQueue<SegmentJob> {
     let worker = Arc::clone(common);
-    let jobs =
-        runtime::background_worker("axon-log-pool", common.pool.pacer.clone(), move |jobs| {
-            worker.latch_panic("the segment pool", || worker.pool.work(jobs));
-        });
+    let work = move |jobs| worker.latch_panic("the segment pool", || worker.pool.work(jobs));
+    let jobs = runtime::background_worker("axon-log-pool", common.pool.pacer.clone(), work);
+
+    // Pushing cannot fail: the worker was just started.
     let Segment { id, capacity, .. } = *current;
-    // Cannot fail: the worker was just started.
     let _ = jobs.push(SegmentJob::PrepareAfter { id, capacity, fill: Fill::Zeros });
+
+    // The previous process may have ended between a purge and the removal of its segments.
     let purged = write_lock(&common.index).drop_purged();
     if !purged.is_empty() {
         let _ = jobs.push(SegmentJob::Retire(purged));
@@ -224,6 +236,7 @@ fn start_pool(common: &Arc<Common>, current: &Segment) -> WorkerQueue<SegmentJob
     jobs
 }
 
+/// Starts the worker that runs `writer` whenever the queue has requests.
 fn start_writer(common: Arc<Common>, writer: Writer) -> Arc<WalShared> {
     let shared = Arc::new(WalShared {
         queue: Mutex::default(),
@@ -231,11 +244,12 @@ fn start_writer(common: Arc<Common>, writer: Writer) -> Arc<WalShared> {
         writer: Mutex::new(Some(writer)),
         common,
     });
+
     let worker = Arc::clone(&shared);
     let wake = runtime::worker("axon-log", move |_: Vec<()>| {
         worker.common.latch_panic("the log writer", || worker.process_queue());
     });
-    lock(&shared.queue).wake = Some(wake);
+    lock(&shared.queue).open(wake);
     shared
 }
 
@@ -295,24 +309,29 @@ impl WalShared {
     /// Writes group after group until the queue is empty.
     fn process_queue(&self) {
         let _in_order = lock(&self.completing);
-        loop {
-            // Release the writer's lock before the completions are called: one may drop the last handle of
-            // this log, which needs that lock.
-            let (waiting, result) = {
-                let mut writer = self.writer();
-                let Some(writer) = writer.as_mut() else { return };
-                let requests = lock(&self.queue).take(GROUP_BYTES_MAX);
-                if requests.is_empty() {
-                    writer.write_idle_mark();
-                    return;
-                }
-                writer.process(requests)
-            };
-            complete(waiting, &result);
+        while let Some(completions) = self.write_next_group() {
+            completions.call();
         }
     }
 
-    fn writer(&self) -> MutexGuard<'_, Option<Writer>> {
+    /// Writes the next group; `None` if the queue is empty or the log is closed.
+    ///
+    /// The completions are returned, so that they are called without the writer's lock: one of them
+    /// may drop the last handle of this log, which takes that lock.
+    fn write_next_group(&self) -> Option<Completions> {
+        let mut slot = self.lock_writer();
+        let writer = slot.as_mut()?;
+
+        let requests = lock(&self.queue).take(GROUP_BYTES_MAX);
+        if requests.is_empty() {
+            writer.write_idle_mark();
+            return None;
+        }
+        Some(writer.process(requests))
+    }
+
+    /// Locks the writer. If a thread has panicked with that lock, the log fails.
+    fn lock_writer(&self) -> MutexGuard<'_, Option<Writer>> {
         self.writer.lock().unwrap_or_else(|poisoned| {
             // Half a group may be staged, and must not reach the disk.
             let reason = "the log writer panicked";
@@ -321,86 +340,61 @@ impl WalShared {
         })
     }
 
+    /// Makes all queued requests durable, and stops.
     fn close(&self) {
+        // First, because the writer may hold the locks while it waits out a shortage.
         self.common.pool.closing.store(true, Ordering::Relaxed);
+
         let _in_order = lock(&self.completing);
-        let (waiting, result) = {
-            let mut writer = self.writer();
-            let requests = lock(&self.queue).close();
-            let Some(mut open) = writer.take() else { return };
-            let (waiting, result) = open.process(requests);
-            if let Err(error) = open.finish() {
-                self.common.latch(error);
-            }
-            self.release();
-            (waiting, result)
-        };
-        complete(waiting, &result);
+        if let Some(completions) = self.write_last_group() {
+            completions.call();
+        }
     }
 
-    /// Stops without another write, like a crash.
+    /// Closes the queue, writes what it had, and closes the files; `None` if they were closed.
+    fn write_last_group(&self) -> Option<Completions> {
+        let mut slot = self.lock_writer();
+        let requests = lock(&self.queue).close();
+        let mut writer = slot.take()?;
+
+        let completions = writer.process(requests);
+        if let Err(error) = writer.finish() {
+            self.common.latch(error);
+        }
+
+        self.close_files();
+        Some(completions)
+    }
+
+    /// Stops without another write, like a crash. Queued requests fail.
     fn stop(&self) {
         self.common.pool.closing.store(true, Ordering::Relaxed);
-        let requests = {
-            let mut writer = self.writer();
-            let requests = lock(&self.queue).close();
-            if writer.take().is_some() {
-                self.release();
-            }
-            requests
-        };
-        let waiting = requests.into_iter().filter_map(|request| request.done);
-        complete(waiting, &self.common.failure());
+
+        let mut slot = self.lock_writer();
+        let requests = lock(&self.queue).close();
+        if slot.take().is_some() {
+            self.close_files();
+        }
+        drop(slot);
+
+        Completions::of(requests, self.common.failure()).call();
     }
 
-    fn release(&self) {
+    /// Makes all later calls fail, and drops the files of the pool and of the index.
+    fn close_files(&self) {
         self.common.latch(closed(&self.common.pool.directory));
         self.common.pool.stop();
-        // Closes the files.
         write_lock(&self.common.index).segments.clear();
-    }
-}
-
-impl Queue {
-    /// Adds `request` and wakes the writer. Returns all waiting requests if the log is closed.
-    fn add(&mut self, request: WriteRequest) -> Vec<WriteRequest> {
-        let Some(wake) = &self.wake else { return vec![request] };
-        // A committed position alone does not wake the writer: it is written with the next other request,
-        // and only the latest one is needed.
-        let is_deferred = request.done.is_none();
-        if is_deferred && self.requests.back().is_some_and(|latest| latest.done.is_none()) {
-            self.requests.pop_back();
-        }
-        self.requests.push_back(request);
-        if is_deferred || self.woken {
-            return Vec::new();
-        }
-        self.woken = wake.push(()).is_ok();
-        if self.woken { Vec::new() } else { self.close() }
-    }
-
-    /// Takes the requests of the next group: at least one, and no more than fit into `bytes_max`.
-    fn take(&mut self, bytes_max: usize) -> Vec<WriteRequest> {
-        self.woken = false;
-        let mut bytes = 0;
-        let fits = self.requests.iter().take_while(|request| {
-            bytes += request.change.bytes();
-            bytes <= bytes_max
-        });
-        let count = fits.count().max(1).min(self.requests.len());
-        self.requests.drain(..count).collect()
-    }
-
-    fn close(&mut self) -> Vec<WriteRequest> {
-        self.wake = None;
-        std::mem::take(&mut self.requests).into()
     }
 }
 
 impl Common {
     /// Returns the first failure as an error.
     fn failure(&self) -> Result<()> {
-        self.failure.get().map_or(Ok(()), |error| Err(error.clone()))
+        match self.failure.get() {
+            Some(error) => Err(error.clone()),
+            None => Ok(()),
+        }
     }
 
     /// Stores `error` if it is the first failure, and returns the first one.
@@ -408,7 +402,8 @@ impl Common {
         self.failure.get_or_init(|| error).clone()
     }
 
-    /// Runs the work of a worker. A panic is a failure of the log, and the worker lives on to fail later calls.
+    /// Runs the work of a worker. A panic becomes the failure of the log, and the worker survives
+    /// to fail later calls.
     fn latch_panic(&self, worker: &'static str, work: impl FnOnce()) {
         let result = runtime::catch_panic(worker, || {
             work();
@@ -433,11 +428,7 @@ fn list_files(disk: &dyn Disk, directory: &Path) -> Result<Vec<FileName>> {
     Ok(names.iter().filter_map(|name| FileName::parse(name)).collect())
 }
 
-/// Calls the completions of waiting calls, in their order.
-fn complete(waiting: impl IntoIterator<Item = Completion>, result: &Result<()>) {
-    waiting.into_iter().for_each(|done| done(result.clone()));
-}
-
+/// Returns the error for a call to a closed log.
 fn closed(directory: &Path) -> StorageError {
     let error = io::Error::new(io::ErrorKind::NotConnected, "the log is closed");
     StorageError::io("cannot use", directory, &error)
@@ -452,8 +443,8 @@ mod tests {
     use std::time::Duration;
 
     fn open() -> Wal {
-        let (disk, directory): (Arc<dyn Disk>, _) =
-            (Arc::new(FaultyDisk::new()), Path::new("/log"));
+        let disk: Arc<dyn Disk> = Arc::new(FaultyDisk::new());
+        let directory = Path::new("/log");
         Wal::create(&disk, directory, 1, WalConfig::default()).unwrap();
         Wal::open(disk, directory, 1, WalConfig::default()).unwrap()
     }
@@ -471,6 +462,7 @@ mod tests {
         let (done, result) = mpsc::channel();
         let record = LogRecord { index: LogIndex(0), payload: Bytes::new() };
         wal.append(vec![record], Box::new(move |result| drop(done.send(result))));
+
         let error = result.recv_timeout(Duration::from_mins(1)).unwrap().unwrap_err();
         assert!(matches!(error, StorageError::Panicked { .. }), "{error}");
         assert_eq!(wal.failure(), Some(error.clone()));
@@ -487,6 +479,7 @@ mod tests {
         };
         wal.save_vote("vote".into(), Box::new(done));
         wait.recv_timeout(Duration::from_mins(1)).unwrap();
+
         let error = vote(&wal).unwrap_err();
         assert!(error.to_string().contains("panicked: broken invariant"), "{error}");
     }

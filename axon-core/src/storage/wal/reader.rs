@@ -1,9 +1,9 @@
 //! Reads entries from the files, concurrently with the writer.
 //!
-//! The locations come from the index, under its lock; the files are read without a lock. Meanwhile a segment
-//! may be purged and its file recycled. Then the checksums, which are seeded with the segment's id, do not
-//! match, and the index no longer has that segment: the read starts again. If the index still has it, the
-//! file is corrupt, and the log fails.
+//! The locations come from the index, under its lock; the files are read without a lock. Meanwhile
+//! a segment may be purged and its file recycled. Then the checksums, which are seeded with the
+//! segment's id, do not match, and the index no longer has that segment: the read starts again. If
+//! the index still has the segment, the file is corrupt, and the log fails.
 
 use super::index::{EntryLocation, Run};
 use super::record::{self, Record};
@@ -28,51 +28,55 @@ pub(super) fn read(
         let runs = read_lock(&common.index).locate(range, bytes_max);
         let mut records = Vec::with_capacity(runs.iter().map(|run| run.locations.len()).sum());
         let result = runs.iter().try_for_each(|run| read_run(run, &mut records));
-        match result {
-            Ok(()) => return Ok(records),
-            // Purged and recycled during the read: read the remaining entries again.
-            Err(_) if !read_lock(&common.index).holds(&runs) => common.failure()?,
-            Err(error) => return Err(common.latch(error)),
+        let Err(error) = result else { return Ok(records) };
+
+        if read_lock(&common.index).has_segments_of(&runs) {
+            return Err(common.latch(error));
         }
+
+        // A segment was purged during the read, unless the log was closed. Read what is left.
+        common.failure()?;
     }
 }
 
+/// Reads the entries of `run` into `records`, in chunks of up to [`READ_BYTES_MAX`].
 fn read_run(run: &Run, records: &mut Vec<LogRecord>) -> Result<()> {
-    let mut first = run.first;
-    let mut locations = run.locations.as_slice();
-    while let Some(location) = locations.first() {
-        let begin = location.offset as usize;
-        let near = |location: &&EntryLocation| end(**location) - begin <= READ_BYTES_MAX;
-        let count = locations.iter().take_while(near).count().max(1);
-        let (chunk, rest) = locations.split_at(count);
-        read_chunk(&run.segment, first, chunk, records)?;
-        first += count as u64;
-        locations = rest;
+    let mut index = run.first;
+    let mut unread = run.locations.as_slice();
+
+    while let Some(first) = unread.first() {
+        let start = first.offset as usize;
+        let fits = |location: &&EntryLocation| location.end() - start <= READ_BYTES_MAX;
+        let count = unread.iter().take_while(fits).count().max(1);
+
+        let (chunk, rest) = unread.split_at(count);
+        read_chunk(&run.segment, index, chunk, records)?;
+        index += count as u64;
+        unread = rest;
     }
     Ok(())
-}
-
-fn end(location: EntryLocation) -> usize {
-    location.offset as usize + location.bytes as usize
 }
 
 /// Reads adjacent entries with one read. Their payloads share one buffer.
 fn read_chunk(
     segment: &Segment,
-    first: u64,
+    first_index: u64,
     locations: &[EntryLocation],
     records: &mut Vec<LogRecord>,
 ) -> Result<()> {
-    let (Some(front), Some(back)) = (locations.first(), locations.last()) else { return Ok(()) };
-    let begin = front.offset as usize;
-    let mut bytes = vec![0; end(*back) - begin];
-    let read = segment.file.read_at(&mut bytes, begin as u64);
+    let Some(last) = locations.last() else { return Ok(()) };
+    let start = locations[0].offset as usize;
+
+    let mut bytes = vec![0; last.end() - start];
+    let read = segment.file.read_at(&mut bytes, start as u64);
     read.map_err(StorageError::wrap("cannot read", &segment.path))?;
     let bytes = Bytes::from(bytes);
-    for (index, location) in (first..).zip(locations) {
-        let range = location.offset as usize - begin..end(*location) - begin;
+
+    for (index, location) in (first_index..).zip(locations) {
+        let encoded = &bytes[location.offset as usize - start..location.end() - start];
         let corrupt = |reason| segment.corrupt(u64::from(location.offset), reason);
-        match record::decode(&bytes[range], segment.seed).map(|found| found.record) {
+
+        match record::decode(encoded, segment.seed).map(|decoded| decoded.record) {
             Ok(Record::Entry { index: found, payload }) if found == index => {
                 let payload = bytes.slice_ref(payload);
                 records.push(LogRecord { index: LogIndex(index), payload });

@@ -1,17 +1,18 @@
 //! The encoding of the log: records, and the groups in which they are written.
 //!
-//! A record is `[checksum u32][len u32][kind u8][version u8][payload]`, little endian, padded to 8 bytes;
-//! `len` is the number of bytes after it, without padding. A group is a [`Mark`] and the records after it,
-//! written in one write.
+//! A record is `[checksum u32][len u32][kind u8][version u8][payload]`, little endian, padded to
+//! 8 bytes; `len` is the number of bytes after it, without padding. A group is a [`Mark`] and the
+//! records after it, written in one write.
 //!
-//! * The checksum (CRC32C) covers everything from `len` on, and is seeded with the ids of the log and the
-//!   segment. So a record of another log, or of an earlier segment in a recycled file, is invalid here.
-//! * The mark has a checksum over the checksums of its records. So the remains of a torn group never complete
-//!   another group that was later written over them.
-//! * The mark has the position up to which the log was durable. A group is written only when everything
-//!   before it is synced, so that this is the exact end of the previous group.
-//! * Decoding any bytes returns a record or [`Damage`], and never panics. `recovery` decides whether damage
-//!   is a torn write or corruption.
+//! * The checksum (CRC32C) covers everything from `len` on, and is seeded with the ids of the log
+//!   and the segment. So a record of another log, or of an earlier segment in a recycled file, is
+//!   invalid here.
+//! * The mark has a checksum over the checksums of its records. So the remains of a torn group
+//!   never complete another group that was later written over them.
+//! * The mark has the position up to which the log was durable. A group is written only when
+//!   everything before it is synced, so this position is the exact end of the previous group.
+//! * Decoding any bytes returns a record or [`Damage`], and never panics. `recovery` decides
+//!   whether damage is a torn write or corruption.
 
 use super::FilePosition;
 
@@ -26,6 +27,8 @@ pub(super) const PAYLOAD_BYTES_MAX: usize = 64 << 20;
 
 const HEADER_BYTES: usize = 10;
 const MARK_PAYLOAD_BYTES: usize = 32;
+/// The size of a log index in a payload.
+const INDEX_BYTES: usize = 8;
 /// The offset of the bytes that the checksum covers.
 const CHECKED_FROM: usize = 4;
 /// The offset of the bytes that `len` counts.
@@ -33,6 +36,7 @@ const COUNTED_FROM: usize = 8;
 /// In a mark: the next entry may have any index.
 const ANY_INDEX: u64 = u64::MAX;
 
+// The kinds of records.
 const ENTRY: u8 = 1;
 const VOTE: u8 = 2;
 const COMMITTED: u8 = 3;
@@ -64,20 +68,27 @@ pub(super) struct Mark {
     pub durable: FilePosition,
     /// The required index of the next entry; `None` if it may have any.
     pub next: Option<u64>,
-    /// Bytes of the records that follow. A mark without records only tells how much was durable.
+    /// The size of the records that follow. A mark without records only confirms how much was
+    /// durable.
     pub group_bytes: u32,
     /// CRC32C over the checksums of those records.
     pub checksum: u32,
 }
 
+/// What [`encode`] has appended.
+#[derive(Debug, Clone, Copy)]
+struct Encoded {
+    /// The size of the record, without padding.
+    bytes: usize,
+    checksum: u32,
+}
+
 /// A decoded record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Decoded<'a> {
-    /// The record.
     pub record: Record<'a>,
-    /// Its bytes without padding.
+    /// The size of the record, without padding.
     pub bytes: usize,
-    /// Its checksum.
     pub checksum: u32,
 }
 
@@ -90,10 +101,17 @@ pub(super) enum Damage {
     Newer(u8),
 }
 
+/// Damage, and its offset in the segment.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct DamageAt {
+    pub offset: usize,
+    pub damage: Damage,
+}
+
 /// Returns the seed of the checksums in a segment of a log.
 pub(super) fn seed(log_id: u128, segment: u64) -> u32 {
-    // CRC32C detects any difference within 32 adjacent bits. So the first 2^32 segments of a log have
-    // different seeds.
+    // CRC32C detects any difference within 32 adjacent bits. So the first 2^32 segments of a log
+    // have different seeds.
     crc32c::crc32c_append(crc32c::crc32c(&log_id.to_le_bytes()), &segment.to_le_bytes())
 }
 
@@ -104,25 +122,26 @@ pub(super) const fn padded(bytes: usize) -> usize {
 
 /// Returns the payload size of an entry whose record has `bytes` without padding.
 pub(super) const fn entry_payload_bytes(bytes: usize) -> usize {
-    bytes.saturating_sub(HEADER_BYTES + 8)
+    bytes.saturating_sub(HEADER_BYTES + INDEX_BYTES)
 }
 
 impl Record<'_> {
     /// Returns its size in a file.
     pub(super) fn file_bytes(&self) -> usize {
         let payload = match self {
-            Self::Entry { payload, .. } => 8 + payload.len(),
+            Self::Entry { payload, .. } => INDEX_BYTES + payload.len(),
             Self::Vote(bytes) | Self::Committed(bytes) => bytes.len(),
-            Self::Truncate(last) => last.map_or(0, |_| 8),
-            Self::Purge { mark, .. } => 8 + mark.len(),
+            Self::Truncate(None) => 0,
+            Self::Truncate(Some(_)) => INDEX_BYTES,
+            Self::Purge { mark, .. } => INDEX_BYTES + mark.len(),
             Self::Mark(_) => MARK_PAYLOAD_BYTES,
         };
         padded(HEADER_BYTES + payload)
     }
 }
 
-/// Appends `record`. Returns its size without padding, and its checksum.
-pub(super) fn encode(record: &Record<'_>, seed: u32, out: &mut Vec<u8>) -> (usize, u32) {
+/// Appends `record` to `out`.
+fn encode(record: &Record<'_>, seed: u32, out: &mut Vec<u8>) -> Encoded {
     match *record {
         Record::Entry { index, payload } => put(ENTRY, &index.to_le_bytes(), payload, seed, out),
         Record::Vote(vote) => put(VOTE, &[], vote, seed, out),
@@ -134,20 +153,25 @@ pub(super) fn encode(record: &Record<'_>, seed: u32, out: &mut Vec<u8>) -> (usiz
     }
 }
 
-fn put(kind: u8, head: &[u8], body: &[u8], seed: u32, out: &mut Vec<u8>) -> (usize, u32) {
+/// Appends a record whose payload is `head` followed by `body`.
+fn put(kind: u8, head: &[u8], body: &[u8], seed: u32, out: &mut Vec<u8>) -> Encoded {
     let start = out.len();
     let bytes = HEADER_BYTES + head.len() + body.len();
     let len = (bytes - COUNTED_FROM) as u32;
+
+    // The checksum is filled in once the bytes that it covers are there.
     out.reserve(padded(bytes));
     out.extend_from_slice(&[0; CHECKED_FROM]);
     out.extend_from_slice(&len.to_le_bytes());
     out.extend_from_slice(&[kind, VERSION]);
     out.extend_from_slice(head);
     out.extend_from_slice(body);
+
     let checksum = crc32c::crc32c_append(seed, &out[start + CHECKED_FROM..]);
     out[start..start + CHECKED_FROM].copy_from_slice(&checksum.to_le_bytes());
+
     out.resize(start + padded(bytes), 0);
-    (bytes, checksum)
+    Encoded { bytes, checksum }
 }
 
 fn mark_payload(mark: &Mark) -> [u8; MARK_PAYLOAD_BYTES] {
@@ -162,46 +186,45 @@ fn mark_payload(mark: &Mark) -> [u8; MARK_PAYLOAD_BYTES] {
 
 /// Decodes the record at the start of `bytes`.
 pub(super) fn decode(bytes: &[u8], seed: u32) -> Result<Decoded<'_>, Damage> {
-    let broken = Damage::Broken;
-    let (Some(checksum), Some(len)) = (u32_at(bytes, 0), u32_at(bytes, CHECKED_FROM)) else {
-        return Err(broken("unexpected EOF in record"));
-    };
-    let len = len as usize;
-    if !(HEADER_BYTES - COUNTED_FROM..=PAYLOAD_BYTES_MAX).contains(&len) {
-        return Err(broken("invalid record length"));
+    const TRUNCATED: Damage = Damage::Broken("unexpected EOF in record");
+
+    let checksum = u32_at(bytes, 0).ok_or(TRUNCATED)?;
+    let len = u32_at(bytes, CHECKED_FROM).ok_or(TRUNCATED)? as usize;
+    let len_min = HEADER_BYTES - COUNTED_FROM;
+    if !(len_min..=PAYLOAD_BYTES_MAX).contains(&len) {
+        return Err(Damage::Broken("invalid record length"));
     }
-    let checked =
-        bytes.get(CHECKED_FROM..COUNTED_FROM + len).ok_or(broken("unexpected EOF in record"))?;
+
+    let end = COUNTED_FROM + len;
+    let checked = bytes.get(CHECKED_FROM..end).ok_or(TRUNCATED)?;
     if crc32c::crc32c_append(seed, checked) != checksum {
-        return Err(broken("checksum mismatch"));
+        return Err(Damage::Broken("checksum mismatch"));
     }
-    let (kind, version) = (bytes[COUNTED_FROM], bytes[COUNTED_FROM + 1]);
+
+    // Only after the checksum, so that a damaged version is not taken for a newer one.
+    let kind = bytes[COUNTED_FROM];
+    let version = bytes[COUNTED_FROM + 1];
     if version != VERSION {
         return Err(Damage::Newer(version));
     }
-    let payload = &bytes[HEADER_BYTES..COUNTED_FROM + len];
-    let record = read_payload(kind, payload)?;
-    Ok(Decoded { record, bytes: COUNTED_FROM + len, checksum })
+
+    let record = read_payload(kind, &bytes[HEADER_BYTES..end])?;
+    Ok(Decoded { record, bytes: end, checksum })
 }
 
 fn read_payload(kind: u8, payload: &[u8]) -> Result<Record<'_>, Damage> {
-    let short = Damage::Broken("a record is too short for its kind");
-    let numbered = || u64_at(payload, 0).map(|number| (number, &payload[8..])).ok_or(short);
+    const TOO_SHORT: Damage = Damage::Broken("a record is too short for its kind");
+    let leading_index = || u64_at(payload, 0).ok_or(TOO_SHORT);
+
     Ok(match kind {
-        ENTRY => {
-            let (index, payload) = numbered()?;
-            Record::Entry { index, payload }
-        }
+        ENTRY => Record::Entry { index: leading_index()?, payload: &payload[INDEX_BYTES..] },
         VOTE => Record::Vote(payload),
         COMMITTED => Record::Committed(payload),
         TRUNCATE if payload.is_empty() => Record::Truncate(None),
-        TRUNCATE => Record::Truncate(Some(numbered()?.0)),
-        PURGE => {
-            let (upto, mark) = numbered()?;
-            Record::Purge { upto, mark }
-        }
-        MARK => Record::Mark(read_mark(payload).ok_or(short)?),
-        // It is intact, but its kind is unknown: a newer Axon wrote it.
+        TRUNCATE => Record::Truncate(Some(leading_index()?)),
+        PURGE => Record::Purge { upto: leading_index()?, mark: &payload[INDEX_BYTES..] },
+        MARK => Record::Mark(read_mark(payload).ok_or(TOO_SHORT)?),
+        // The record is intact, but its kind is unknown: a newer Axon wrote it.
         _ => return Err(Damage::Newer(VERSION.saturating_add(1))),
     })
 }
@@ -210,7 +233,7 @@ fn read_mark(payload: &[u8]) -> Option<Mark> {
     let next = u64_at(payload, 16)?;
     Some(Mark {
         durable: FilePosition { segment: u64_at(payload, 0)?, offset: u64_at(payload, 8)? },
-        next: (next != ANY_INDEX).then_some(next),
+        next: if next == ANY_INDEX { None } else { Some(next) },
         group_bytes: u32_at(payload, 24)?,
         checksum: u32_at(payload, 28)?,
     })
@@ -231,6 +254,15 @@ fn u64_at(bytes: &[u8], at: usize) -> Option<u64> {
     bytes.get(at..)?.first_chunk().map(|chunk| u64::from_le_bytes(*chunk))
 }
 
+/// Where [`Group::push`] has put a record.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Placement {
+    /// The offset of the record in its group.
+    pub offset: usize,
+    /// The size of the record, without padding.
+    pub bytes: usize,
+}
+
 /// Builds groups, and reuses one buffer for all of them.
 #[derive(Debug, Default)]
 pub(super) struct Group {
@@ -248,8 +280,12 @@ impl Group {
     pub(super) fn begin(&mut self, seed: u32, next: Option<u64>) {
         self.bytes.clear();
         self.bytes.shrink_to(Self::BUFFER_BYTES);
+
+        // The mark depends on the records, so `seal` fills it in.
         self.bytes.resize(MARK_BYTES, 0);
-        (self.seed, self.next, self.checksum) = (seed, next, 0);
+        self.seed = seed;
+        self.next = next;
+        self.checksum = 0;
     }
 
     /// Discards the group.
@@ -267,12 +303,12 @@ impl Group {
         self.bytes.len()
     }
 
-    /// Adds a record. Returns its offset in the group, and its size without padding.
-    pub(super) fn push(&mut self, record: &Record<'_>) -> (usize, usize) {
-        let at = self.bytes.len();
-        let (bytes, checksum) = encode(record, self.seed, &mut self.bytes);
+    /// Adds a record.
+    pub(super) fn push(&mut self, record: &Record<'_>) -> Placement {
+        let offset = self.bytes.len();
+        let Encoded { bytes, checksum } = encode(record, self.seed, &mut self.bytes);
         self.checksum = crc32c::crc32c_append(self.checksum, &checksum.to_le_bytes());
-        (at, bytes)
+        Placement { offset, bytes }
     }
 
     /// Completes the group. `durable` is the position up to which the log is durable.
@@ -283,6 +319,7 @@ impl Group {
             group_bytes: (self.bytes.len() - MARK_BYTES) as u32,
             checksum: self.checksum,
         };
+
         let mut head = Vec::with_capacity(MARK_BYTES);
         encode(&Record::Mark(mark), self.seed, &mut head);
         self.bytes[..MARK_BYTES].copy_from_slice(&head);
@@ -299,38 +336,46 @@ impl Group {
 pub(super) struct DecodedGroup<'a> {
     /// Its header.
     pub mark: Mark,
-    /// Each record with its offset in `bytes`.
+    /// Each record with its offset in the segment.
     pub records: Vec<(usize, Decoded<'a>)>,
     /// The offset of its end.
     pub end: usize,
 }
 
-/// Decodes the group at `offset` of a segment's `bytes`. Fails with the offset of the damage.
+/// Decodes the group at `offset` of a segment's `bytes`.
 pub(super) fn decode_group(
     bytes: &[u8],
     offset: usize,
     seed: u32,
-) -> Result<DecodedGroup<'_>, (usize, Damage)> {
-    let broken = |at, reason| (at, Damage::Broken(reason));
-    let found =
-        decode(bytes.get(offset..).unwrap_or_default(), seed).map_err(|why| (offset, why))?;
-    let Record::Mark(mark) = found.record else {
+) -> Result<DecodedGroup<'_>, DamageAt> {
+    let broken = |offset, reason| DamageAt { offset, damage: Damage::Broken(reason) };
+
+    let rest = bytes.get(offset..).unwrap_or_default();
+    let first = decode(rest, seed).map_err(|damage| DamageAt { offset, damage })?;
+    let Record::Mark(mark) = first.record else {
         return Err(broken(offset, "a group does not start with a mark"));
     };
-    let (mut at, end) = (offset + MARK_BYTES, offset + MARK_BYTES + mark.group_bytes as usize);
+
+    let end = offset + MARK_BYTES + mark.group_bytes as usize;
     if end > bytes.len() {
         return Err(broken(offset, "unexpected EOF in group"));
     }
-    let (mut records, mut checksum) = (Vec::new(), 0);
+
+    let mut records = Vec::new();
+    let mut checksum = 0;
+    let mut at = offset + MARK_BYTES;
     while at < end {
-        let found = decode(&bytes[at..end], seed).map_err(|why| (at, why))?;
-        if matches!(found.record, Record::Mark(_)) {
+        let decoded =
+            decode(&bytes[at..end], seed).map_err(|damage| DamageAt { offset: at, damage })?;
+        if matches!(decoded.record, Record::Mark(_)) {
             return Err(broken(at, "a group starts inside another one"));
         }
-        checksum = crc32c::crc32c_append(checksum, &found.checksum.to_le_bytes());
-        records.push((at, found));
-        at += padded(found.bytes);
+
+        checksum = crc32c::crc32c_append(checksum, &decoded.checksum.to_le_bytes());
+        records.push((at, decoded));
+        at += padded(decoded.bytes);
     }
+
     if at != end || checksum != mark.checksum {
         return Err(broken(offset, "the records of a group do not match its mark"));
     }
@@ -374,7 +419,7 @@ mod tests {
         ) {
             with_record(choice, number, &body, |record| {
                 let mut out = vec![];
-                let (bytes, checksum) = encode(&record, seed, &mut out);
+                let Encoded { bytes, checksum } = encode(&record, seed, &mut out);
                 prop_assert_eq!(out.len(), record.file_bytes());
                 prop_assert_eq!(decode(&out, seed), Ok(Decoded { record, bytes, checksum }));
                 prop_assert!(decode(&out, seed ^ 1).is_err());
@@ -405,6 +450,7 @@ mod tests {
             bytes.extend(((payload.len() + 2) as u32).to_le_bytes());
             bytes.extend([kind, version]);
             bytes.extend(payload);
+
             let checksum = crc32c::crc32c_append(seed, &bytes[4..]);
             bytes[..4].copy_from_slice(&checksum.to_le_bytes());
             let _ = decode(&bytes, seed);
@@ -421,6 +467,7 @@ mod tests {
             group.seal(durable);
             let intact = group.bytes().to_vec();
             prop_assert_eq!(intact.len(), 160);
+
             let mut flipped = intact.clone();
             flipped[at] ^= 1 << bit;
             // No checksum covers the padding of a record.
@@ -441,10 +488,12 @@ mod tests {
             group.seal(FilePosition { segment: 1, offset: 512 });
             group.bytes().to_vec()
         };
-        let (old, new) = (group(b'a'), group(b'b'));
+        let old = group(b'a');
+        let new = group(b'b');
+
         let second = MARK_BYTES + padded(HEADER_BYTES + 8 + 600);
         let mixed = [&new[..second], &old[second..]].concat();
-        let (_, damage) = decode_group(&mixed, 0, 3).unwrap_err();
+        let damage = decode_group(&mixed, 0, 3).unwrap_err().damage;
         assert_eq!(damage, Damage::Broken("the records of a group do not match its mark"));
     }
 

@@ -1,23 +1,24 @@
 //! Recovery: reads and verifies a log when it is opened.
 //!
-//! It changes nothing on disk: it returns the files to remove, for the caller to do so after success.
+//! It changes nothing on disk. It returns the files to remove, and the caller removes them once
+//! the whole log is verified.
 //!
-//! **Torn or corrupt?** A power failure can tear only the last group, because everything before it was
-//! synced. So the log ends where no valid group follows, unless a mark anywhere after that position proves
-//! that more was durable: then the log is corrupt. (A valid record after an invalid one proves nothing: any
-//! parts of an unsynced group may survive.) A change in the very last group before a power failure is not
-//! detected, because nothing was written after it.
+//! **Torn or corrupt?** A power failure can tear only the last group, because everything before it
+//! was synced. So the log ends where no valid group follows, unless a mark anywhere after that
+//! position proves that more was durable: then the log is corrupt. (A valid record after an invalid
+//! one proves nothing, because any parts of an unsynced group may survive.) A change in the very
+//! last group before a power failure is not detected, because nothing was written after it.
 //!
 //! * A group is recovered completely or not at all.
-//! * Each group has the end of the previous one and the next entry's index. This detects missing segments and
-//!   groups, and excludes the remains of an earlier torn end.
+//! * Each group names the end of the previous one and the next entry's index. This detects missing
+//!   segments and groups, and excludes the remains of an earlier torn tail.
 //! * If the entries have a gap after the purge mark, opening fails.
 
 use super::FilePosition;
 use super::index::{EntryIndex, EntryLocation};
 use super::pool::{PoolFiles, Spare};
-use super::record::{self, ALIGN, Damage, DecodedGroup, MARK_BYTES, Record};
-use super::segment::{FileName, HEAD_BYTES, Segment};
+use super::record::{self, ALIGN, Damage, DamageAt, Decoded, DecodedGroup, MARK_BYTES, Record};
+use super::segment::{FIRST_GROUP_OFFSET, FileName, Segment};
 use crate::error::StorageError;
 use crate::storage::disk::Disk;
 use crate::storage::{LogState, PurgeMark, Result};
@@ -46,27 +47,35 @@ pub(super) fn recover(
     spares_max: usize,
 ) -> Result<RecoveredLog> {
     let LogFiles { chain, mut spares, mut leftovers } = find_files(disk, directory)?;
+
     let mut replay = Replay::default();
-    for (at, id) in chain.iter().enumerate() {
-        let (segment, bytes) = Segment::load(disk, directory, log_id, *id)?;
-        replay.segment(segment, &bytes, at == 0)?;
+    for id in chain {
+        let (segment, bytes) = Segment::load(disk, directory, log_id, id)?;
+        replay.read_segment(segment, &bytes)?;
     }
     let end = replay.end.take().ok_or_else(|| missing_log(directory))?;
     replay.check_first_entry(&end.segment)?;
     replay.state.last = replay.index.last().map(LogIndex);
+
+    // The pool keeps the segment after the end, and as many spares as it may have.
     let mut unused = std::mem::take(&mut replay.unused).into_iter();
     let next = unused.next();
     leftovers.extend(unused.map(|segment| segment.path));
     leftovers.extend(spares.split_off(spares.len().min(spares_max)));
-    let spares = spares.into_iter().map(|path| {
-        let bytes = disk.open(&path, false).and_then(|file| file.len());
-        let bytes = bytes.map_err(StorageError::wrap("cannot open", &path))?;
-        Ok(Spare { path, bytes })
-    });
-    let pool_files = PoolFiles { next, spares: spares.collect::<Result<_>>()?, taken: 0 };
+
+    let spares = spares.into_iter().map(|path| measure_spare(disk, path)).collect::<Result<_>>()?;
+    let pool_files = PoolFiles { next, spares, taken: 0 };
     Ok(RecoveredLog { replay, end, pool_files, leftovers })
 }
 
+fn measure_spare(disk: &dyn Disk, path: PathBuf) -> Result<Spare> {
+    let bytes = disk.open(&path, false).and_then(|file| file.len());
+    let bytes = bytes.map_err(StorageError::wrap("cannot open", &path))?;
+    Ok(Spare { path, bytes })
+}
+
+/// The files in the directory of a log.
+#[derive(Default)]
 struct LogFiles {
     /// The ids of the log's segments, in order and without gaps.
     chain: Vec<u64>,
@@ -74,17 +83,18 @@ struct LogFiles {
     leftovers: Vec<PathBuf>,
 }
 
+/// Sorts the files in `directory` by their names. Fails if there is no segment.
 fn find_files(disk: &dyn Disk, directory: &Path) -> Result<LogFiles> {
-    let names = super::list_files(disk, directory)?;
-    let mut files = LogFiles { chain: vec![], spares: vec![], leftovers: vec![] };
-    for name in names {
+    let mut files = LogFiles::default();
+    for name in super::list_files(disk, directory)? {
         match name {
             FileName::Live(id) => {
                 // Segments before a gap were removed, but a crash has restored their names.
-                if files.chain.last().is_some_and(|last| last + 1 != id) {
-                    let removed =
-                        files.chain.drain(..).map(|id| FileName::Live(id).path(directory));
-                    files.leftovers.extend(removed);
+                let follows_gap = files.chain.last().is_some_and(|last| last + 1 != id);
+                if follows_gap {
+                    for removed in files.chain.drain(..) {
+                        files.leftovers.push(FileName::Live(removed).path(directory));
+                    }
                 }
                 files.chain.push(id);
             }
@@ -92,7 +102,11 @@ fn find_files(disk: &dyn Disk, directory: &Path) -> Result<LogFiles> {
             FileName::Unfinished(_) => files.leftovers.push(name.path(directory)),
         }
     }
-    if files.chain.is_empty() { Err(missing_log(directory)) } else { Ok(files) }
+
+    if files.chain.is_empty() {
+        return Err(missing_log(directory));
+    }
+    Ok(files)
 }
 
 fn missing_log(directory: &Path) -> StorageError {
@@ -106,7 +120,7 @@ fn missing_log(directory: &Path) -> StorageError {
 pub(super) struct LogEnd {
     pub segment: Arc<Segment>,
     /// The offset of the last group.
-    last: usize,
+    last_group_offset: u64,
     /// The offset of the next group.
     pub offset: u64,
 }
@@ -118,13 +132,18 @@ impl LogEnd {
 
     /// Fails if `bytes`, from offset `from` on, prove that the log was durable beyond this end.
     fn check_is_end(&self, bytes: &[u8], from: usize, seed: u32) -> Result<()> {
-        match highest_durable_mark(bytes, from, seed) {
-            Some(durable) if durable > self.position() => {
-                Err(self.segment.corrupt(self.offset, "synced data is damaged"))
-            }
-            _ => Ok(()),
+        let durable = highest_durable_mark(bytes, from, seed);
+        if durable.is_some_and(|durable| durable > self.position()) {
+            return Err(self.segment.corrupt(self.offset, "synced data is damaged"));
         }
+        Ok(())
     }
+}
+
+/// A group at the end of the log whose mark is intact, but whose records are not.
+pub(super) struct TornGroup {
+    pub file: PathBuf,
+    pub offset: u64,
 }
 
 /// The content of the segments so far.
@@ -133,11 +152,11 @@ pub(super) struct Replay {
     /// The locations of the entries.
     pub index: EntryIndex,
     pub state: LogState,
+    /// `None` until the oldest segment is read.
     end: Option<LogEnd>,
     /// The log ended in an earlier segment.
     ended: bool,
-    /// The position of a torn group at the end.
-    pub torn: Option<(PathBuf, u64)>,
+    pub torn: Option<TornGroup>,
     /// The last group, or nothing: the only group that may not be durable yet.
     pub last_group: Vec<u8>,
     /// Segments after the end, in order.
@@ -145,80 +164,113 @@ pub(super) struct Replay {
 }
 
 impl Replay {
-    /// Reads the next segment.
-    fn segment(&mut self, segment: Segment, bytes: &[u8], oldest: bool) -> Result<()> {
-        let seed = segment.seed;
-        if let Some(end) = &self.end {
-            let first = decode_group(&segment, bytes, HEAD_BYTES as usize)?;
-            let follows = first.is_some_and(|first| {
-                first.mark.durable == end.position() && !first.records.is_empty()
-            });
-            if self.ended || !follows {
-                if !self.ended
-                    && durable_in_mark(bytes, HEAD_BYTES as usize, seed) == Some(end.position())
-                {
-                    self.torn = Some((segment.path.clone(), HEAD_BYTES));
-                }
-                self.ended = true;
-                end.check_is_end(bytes, HEAD_BYTES as usize, seed)?;
-                self.unused.push(segment);
-                return Ok(());
-            }
+    /// Reads the next segment, whose file has the content `bytes`.
+    fn read_segment(&mut self, segment: Segment, bytes: &[u8]) -> Result<()> {
+        if !self.continues_in(&segment, bytes)? {
+            self.unused.push(segment);
+            return Ok(());
         }
+
         // A torn group in an earlier segment was replaced by the groups that followed.
         self.torn = None;
         let segment = Arc::new(segment);
         self.index.add_segment(Arc::clone(&segment));
-        let end = self.groups(&segment, bytes, oldest)?;
-        end.check_is_end(bytes, end.offset as usize, seed)?;
-        self.last_group = bytes[end.last..end.offset as usize].to_vec();
-        // The oldest segment has a group, unless it is the very first one.
-        if end.offset == HEAD_BYTES && oldest && segment.id != 1 {
-            return Err(segment.corrupt(HEAD_BYTES, "the previous segment is missing"));
+
+        let end = self.read_groups(&segment, bytes)?;
+        end.check_is_end(bytes, end.offset as usize, segment.seed)?;
+        self.last_group = bytes[end.last_group_offset as usize..end.offset as usize].to_vec();
+
+        // Earlier segments are removed only after this one has got a group.
+        let is_empty = end.offset == FIRST_GROUP_OFFSET;
+        if is_empty && self.lacks_predecessor(&segment) {
+            return Err(segment.corrupt(FIRST_GROUP_OFFSET, "the previous segment is missing"));
         }
+
         self.end = Some(end);
         Ok(())
     }
 
-    /// Reads the groups of a segment, and returns their end.
-    fn groups(&mut self, segment: &Arc<Segment>, bytes: &[u8], oldest: bool) -> Result<LogEnd> {
-        let (mut last, mut offset) = (HEAD_BYTES as usize, HEAD_BYTES as usize);
-        loop {
-            let first = offset == HEAD_BYTES as usize;
-            let here = FilePosition { segment: segment.id, offset: offset as u64 };
-            let end = || LogEnd { segment: Arc::clone(segment), last, offset: offset as u64 };
-            let Some(group) = decode_group(segment, bytes, offset)? else {
-                let torn = durable_in_mark(bytes, offset, segment.seed) == Some(here);
-                self.torn = torn.then(|| (segment.path.clone(), offset as u64));
-                return Ok(end());
-            };
-            // The first group follows one in another segment: `segment` has checked that.
-            if !first && group.mark.durable != here {
-                return Ok(end());
+    /// Reports whether `segment`, which is being read, is the oldest one but not the log's first.
+    fn lacks_predecessor(&self, segment: &Segment) -> bool {
+        self.end.is_none() && segment.id != 1
+    }
+
+    /// Reports whether the log continues in `segment`. If not, the log has ended, and the segment
+    /// must not prove that more was durable.
+    fn continues_in(&mut self, segment: &Segment, bytes: &[u8]) -> Result<bool> {
+        let Some(end) = &self.end else { return Ok(true) };
+        let start = FIRST_GROUP_OFFSET as usize;
+        let first_group = decode_group(segment, bytes, start)?;
+
+        if !self.ended {
+            if let Some(group) = first_group
+                && group.mark.durable == end.position()
+                && !group.records.is_empty()
+            {
+                return Ok(true);
             }
-            if first && oldest && segment.id != 1 {
+
+            self.ended = true;
+            if durable_in_mark(bytes, start, segment.seed) == Some(end.position()) {
+                self.torn =
+                    Some(TornGroup { file: segment.path.clone(), offset: FIRST_GROUP_OFFSET });
+            }
+        }
+
+        end.check_is_end(bytes, start, segment.seed)?;
+        Ok(false)
+    }
+
+    /// Replays the groups of a segment, and returns their end.
+    fn read_groups(&mut self, segment: &Arc<Segment>, bytes: &[u8]) -> Result<LogEnd> {
+        let mut end = LogEnd {
+            segment: Arc::clone(segment),
+            last_group_offset: FIRST_GROUP_OFFSET,
+            offset: FIRST_GROUP_OFFSET,
+        };
+
+        loop {
+            let offset = end.offset;
+            let Some(group) = decode_group(segment, bytes, offset as usize)? else {
+                if durable_in_mark(bytes, offset as usize, segment.seed) == Some(end.position()) {
+                    self.torn = Some(TornGroup { file: segment.path.clone(), offset });
+                }
+                return Ok(end);
+            };
+
+            // A group must follow the previous one. For the first, `continues_in` has checked that.
+            let is_first = offset == FIRST_GROUP_OFFSET;
+            if !is_first && group.mark.durable != end.position() {
+                return Ok(end);
+            }
+
+            // The entries of purged segments are gone, so only the mark knows the next index.
+            if is_first && self.lacks_predecessor(segment) {
                 self.index.bounds.next = group.mark.next;
             }
             if group.mark.next != self.index.bounds.next {
-                let reason = "log indexes are not contiguous";
-                return Err(segment.corrupt(offset as u64, reason));
+                return Err(segment.corrupt(offset, "log indexes are not contiguous"));
             }
-            // A mark without records is no group, and is overwritten by the next one. (It is at the start of
-            // a sector, mostly beyond the end, where only `highest_durable_mark` finds it.)
+
+            // A mark without records is no group, and the next group overwrites it. It is at the
+            // start of a sector, so mostly beyond the end, where only `check_is_end` finds it.
             if group.records.is_empty() {
-                return Ok(end());
+                return Ok(end);
             }
-            for (at, found) in &group.records {
-                self.record(segment, *at, found)?;
+
+            for (at, decoded) in &group.records {
+                self.apply(segment, *at, decoded)?;
             }
-            (last, offset) = (offset, group.end);
+            end.last_group_offset = offset;
+            end.offset = group.end as u64;
         }
     }
 
-    fn record(&mut self, segment: &Segment, at: usize, found: &record::Decoded<'_>) -> Result<()> {
-        match found.record {
+    /// Applies the record at offset `at` of `segment` to the index and the state.
+    fn apply(&mut self, segment: &Segment, at: usize, decoded: &Decoded<'_>) -> Result<()> {
+        match decoded.record {
             Record::Entry { index, .. } => {
-                let location = EntryLocation { offset: at as u32, bytes: found.bytes as u32 };
+                let location = EntryLocation { offset: at as u32, bytes: decoded.bytes as u32 };
                 let appended = self.index.append(index, location);
                 appended.map_err(|reason| segment.corrupt(at as u64, &reason))?;
             }
@@ -240,9 +292,10 @@ impl Replay {
     /// Checks that the entries start after the purge mark, or at the start of the log.
     fn check_first_entry(&self, newest: &Segment) -> Result<()> {
         let oldest = self.index.segments.front().map_or(newest, |run| &*run.segment);
-        let is_complete = oldest.id == 1 || self.index.is_complete();
-        let missing = || oldest.corrupt(0, "the previous segment is missing");
-        if is_complete { Ok(()) } else { Err(missing()) }
+        if oldest.id != 1 && !self.index.starts_at_purge_mark() {
+            return Err(oldest.corrupt(0, "the previous segment is missing"));
+        }
+        Ok(())
     }
 }
 
@@ -254,19 +307,22 @@ fn decode_group<'a>(
 ) -> Result<Option<DecodedGroup<'a>>> {
     match record::decode_group(bytes, offset, segment.seed) {
         Ok(group) => Ok(Some(group)),
-        Err((_, Damage::Broken(_))) => Ok(None),
-        Err((at, Damage::Newer(found))) => Err(StorageError::NewerFormat {
-            path: format!("{} (record at offset {at})", segment.path.display()),
-            found: u32::from(found),
-            supported: u32::from(record::VERSION),
-        }),
+        Err(DamageAt { damage: Damage::Broken(_), .. }) => Ok(None),
+        Err(DamageAt { offset: at, damage: Damage::Newer(found) }) => {
+            Err(StorageError::NewerFormat {
+                path: format!("{} (record at offset {at})", segment.path.display()),
+                found: u32::from(found),
+                supported: u32::from(record::VERSION),
+            })
+        }
     }
 }
 
-/// Reads the mark of a group whose records are damaged, and returns the position that was durable before it.
+/// Returns the durable position in the mark at `offset`, if there is an intact one. The records of
+/// its group may be damaged.
 fn durable_in_mark(bytes: &[u8], offset: usize, seed: u32) -> Option<FilePosition> {
     match record::decode(bytes.get(offset..)?, seed) {
-        Ok(record::Decoded { record: Record::Mark(mark), .. }) => Some(mark.durable),
+        Ok(Decoded { record: Record::Mark(mark), .. }) => Some(mark.durable),
         _ => None,
     }
 }
@@ -275,20 +331,22 @@ fn durable_in_mark(bytes: &[u8], offset: usize, seed: u32) -> Option<FilePositio
 fn highest_durable_mark(bytes: &[u8], from: usize, seed: u32) -> Option<FilePosition> {
     const PAGE: usize = 4096;
     const ZEROS: [u8; PAGE] = [0; PAGE];
-    let mut farthest = None;
-    let from = record::padded(from);
-    for begin in (from..bytes.len()).step_by(PAGE) {
-        let end = bytes.len().min(begin + PAGE);
-        // Most pages of a segment that was never recycled are zero. A mark does not start with zeros.
-        if bytes[begin..end] == ZEROS[..end - begin] {
+
+    let mut highest = None;
+    for start in (record::padded(from)..bytes.len()).step_by(PAGE) {
+        // Most pages of a segment that was never recycled are zeros, and no mark starts in those.
+        let end = bytes.len().min(start + PAGE);
+        if bytes[start..end] == ZEROS[..end - start] {
             continue;
         }
-        for at in (begin..end).step_by(ALIGN).filter(|at| record::may_be_mark(bytes, *at)) {
-            let found = bytes.get(at..at + MARK_BYTES).map(|mark| record::decode(mark, seed));
-            if let Some(Ok(record::Decoded { record: Record::Mark(mark), .. })) = found {
-                farthest = farthest.max(Some(mark.durable));
+
+        for at in (start..end).step_by(ALIGN) {
+            if record::may_be_mark(bytes, at)
+                && let Some(mark) = bytes.get(at..at + MARK_BYTES)
+            {
+                highest = highest.max(durable_in_mark(mark, 0, seed));
             }
         }
     }
-    farthest
+    highest
 }

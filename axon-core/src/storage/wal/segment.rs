@@ -1,12 +1,14 @@
 //! Segments: the files of the log, with their names and headers.
 //!
-//! The whole length of a segment is written before it is used: with zeros, or earlier by a recycled segment.
-//! A sync in such a file takes half as long as in a file that grows. Segments for large groups are only allocated.
+//! The whole length of a segment is written before it is used: with zeros, or by the earlier
+//! segment whose file it recycles. A sync in such a file takes half as long as in a file that
+//! grows. Segments for large groups are only allocated.
 //!
-//! * A file is named `<id>.wal` only when its header and its whole length are durable, and they never change.
-//!   So a short file or a wrong header is damage, not a torn write.
-//! * The first group starts at [`HEAD_BYTES`]: no later write touches the header.
-//! * A recycled file always gets a new segment id, so that its old groups are never taken for new ones.
+//! * A file is named `<id>.wal` only when its header and its whole length are durable, and these
+//!   never change. So a short file or a wrong header is damage, not a torn write.
+//! * The first group starts at [`FIRST_GROUP_OFFSET`]: no later write touches the header.
+//! * A recycled file always gets a new segment id, so that its old groups are never taken for new
+//!   ones.
 
 use super::record;
 use crate::error::StorageError;
@@ -19,23 +21,23 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 /// The offset of the first group. The header before it has its own sector.
-pub(super) const HEAD_BYTES: u64 = 512;
+pub(super) const FIRST_GROUP_OFFSET: u64 = 512;
 /// The format that this Axon writes, and the newest that it reads.
 pub(super) const FORMAT: u32 = 1;
 
 const MAGIC: [u8; 8] = *b"AXONWAL\n";
-/// The used bytes of the header; the last four are its checksum. The same in every format.
+/// The used bytes of the header. The same in every format.
 const HEAD_USED: usize = 64;
+/// The offset of the header's checksum, which takes the last four of the used bytes.
+const CHECKSUM_OFFSET: usize = HEAD_USED - 4;
 
 /// An open segment.
 pub(super) struct Segment {
     /// Its number; the first segment has 1.
     pub id: u64,
-    /// The path of its file.
     pub path: PathBuf,
-    /// The file.
     pub file: Arc<dyn DiskFile>,
-    /// Bytes that were written when it was prepared, including the header.
+    /// The size that it was prepared with, including the header. A recycled file may be longer.
     pub capacity: u64,
     /// The seed of its records' checksums.
     pub seed: u32,
@@ -79,7 +81,7 @@ impl FileName {
 pub(super) enum Fill {
     /// It is written with zeros, which makes each later sync cheaper.
     Zeros,
-    /// It is only allocated. For large groups, that costs less than to write everything twice.
+    /// It is only allocated. For large groups, that costs less than writing everything twice.
     Allocate,
 }
 
@@ -95,7 +97,8 @@ pub(super) struct SegmentPlan<'a> {
 }
 
 impl Segment {
-    /// Creates a segment, which is durable and ready for its first group. Returns `None` if `stop` was set.
+    /// Creates a segment, which is durable and ready for its first group. Returns `None` if it was
+    /// cancelled through `stop`.
     pub(super) fn create(
         disk: &dyn Disk,
         plan: &SegmentPlan<'_>,
@@ -103,40 +106,16 @@ impl Segment {
     ) -> Result<Option<Self>> {
         let path = FileName::Live(plan.id).path(plan.directory);
         let unfinished = FileName::Unfinished(plan.id).path(plan.directory);
-        let prepare = || -> io::Result<Option<Arc<dyn DiskFile>>> {
-            // Never replace an existing segment.
-            if disk.exists(&path)? {
-                return Err(io::ErrorKind::AlreadyExists.into());
-            }
-            if let Some(recycled) = plan.recycled {
-                disk.rename(recycled, &unfinished)?;
-            } else if disk.exists(&unfinished)? {
-                disk.remove(&unfinished)?;
-            }
-            let file = disk.open(&unfinished, true)?;
-            match (plan.recycled, plan.fill) {
-                (Some(_), _) => {}
-                (None, Fill::Allocate) => file.allocate(plan.capacity)?,
-                (None, Fill::Zeros) => {
-                    if !write_zeros(&*file, plan.capacity, stop)? {
-                        return Ok(None);
-                    }
-                }
-            }
-            file.write_at(&head(plan.log_id, plan.id, plan.capacity), 0)?;
-            file.sync()?;
-            disk.rename(&unfinished, &path)?;
-            disk.sync_dir(plan.directory)?;
-            Ok(Some(file))
-        };
-        let prepared = prepare();
+
+        let prepared = prepare_file(disk, plan, &unfinished, &path, stop);
         if !matches!(prepared, Ok(Some(_))) {
             // Free the space. If this fails, the next open removes the file.
             let _ = disk.remove(&unfinished);
         }
         let file = prepared.map_err(StorageError::wrap("cannot prepare", &path))?;
-        let (id, capacity) = (plan.id, plan.capacity);
-        let seed = record::seed(plan.log_id, id);
+
+        let SegmentPlan { log_id, id, capacity, .. } = *plan;
+        let seed = record::seed(log_id, id);
         Ok(file.map(|file| Self { id, path, file, capacity, seed }))
     }
 
@@ -148,13 +127,9 @@ impl Segment {
         id: u64,
     ) -> Result<(Self, Vec<u8>)> {
         let path = FileName::Live(id).path(directory);
-        let read = || -> io::Result<_> {
-            let file = disk.open(&path, false)?;
-            let mut bytes = vec![0; usize::try_from(file.len()?).unwrap_or(usize::MAX)];
-            file.read_at(&mut bytes, 0)?;
-            Ok((file, bytes))
-        };
-        let (file, bytes) = read().map_err(StorageError::wrap("cannot read", &path))?;
+        let file = disk.open(&path, false).map_err(StorageError::wrap("cannot read", &path))?;
+        let bytes = read_whole(&*file).map_err(StorageError::wrap("cannot read", &path))?;
+
         let capacity = check_head(&path, &bytes, log_id, id)?;
         let seed = record::seed(log_id, id);
         Ok((Self { id, path, file, capacity, seed }, bytes))
@@ -171,10 +146,58 @@ impl Segment {
     }
 }
 
+/// Writes the file of a new segment under the name `unfinished`, and renames it to `path`.
+fn prepare_file(
+    disk: &dyn Disk,
+    plan: &SegmentPlan<'_>,
+    unfinished: &Path,
+    path: &Path,
+    stop: &AtomicBool,
+) -> io::Result<Option<Arc<dyn DiskFile>>> {
+    // The rename at the end would silently replace an existing segment.
+    if disk.exists(path)? {
+        return Err(io::ErrorKind::AlreadyExists.into());
+    }
+
+    if let Some(recycled) = plan.recycled {
+        disk.rename(recycled, unfinished)?;
+    } else if disk.exists(unfinished)? {
+        disk.remove(unfinished)?;
+    }
+    let file = disk.open(unfinished, true)?;
+
+    if plan.recycled.is_none() {
+        match plan.fill {
+            Fill::Allocate => file.allocate(plan.capacity)?,
+            Fill::Zeros => {
+                let is_filled = write_zeros(&*file, plan.capacity, stop)?;
+                if !is_filled {
+                    return Ok(None);
+                }
+            }
+        }
+    }
+
+    // The file gets the name of a segment only once its header and its length are durable.
+    file.write_at(&head(plan.log_id, plan.id, plan.capacity), 0)?;
+    file.sync()?;
+    disk.rename(unfinished, path)?;
+    disk.sync_dir(plan.directory)?;
+    Ok(Some(file))
+}
+
+fn read_whole(file: &dyn DiskFile) -> io::Result<Vec<u8>> {
+    let len = usize::try_from(file.len()?).unwrap_or(usize::MAX);
+    let mut bytes = vec![0; len];
+    file.read_at(&mut bytes, 0)?;
+    Ok(bytes)
+}
+
 fn corrupt(path: &Path, offset: u64, reason: &str) -> StorageError {
     StorageError::Corrupt { path: path.display().to_string(), offset, reason: reason.into() }
 }
 
+/// Encodes the header of a segment:
 /// `[magic 8][format u32][0 u32][log id u128][segment u64][capacity u64][0 ...][checksum u32]`
 fn head(log_id: u128, id: u64, capacity: u64) -> [u8; HEAD_USED] {
     let mut head = [0; HEAD_USED];
@@ -183,8 +206,9 @@ fn head(log_id: u128, id: u64, capacity: u64) -> [u8; HEAD_USED] {
     head[16..32].copy_from_slice(&log_id.to_le_bytes());
     head[32..40].copy_from_slice(&id.to_le_bytes());
     head[40..48].copy_from_slice(&capacity.to_le_bytes());
-    let checksum = crc32c::crc32c(&head[..HEAD_USED - 4]);
-    head[HEAD_USED - 4..].copy_from_slice(&checksum.to_le_bytes());
+
+    let checksum = crc32c::crc32c(&head[..CHECKSUM_OFFSET]);
+    head[CHECKSUM_OFFSET..].copy_from_slice(&checksum.to_le_bytes());
     head
 }
 
@@ -193,32 +217,38 @@ fn check_head(path: &Path, bytes: &[u8], log_id: u128, id: u64) -> Result<u64> {
     let Some(head) = bytes.first_chunk::<HEAD_USED>() else {
         return Err(corrupt(path, bytes.len() as u64, "unexpected EOF in header"));
     };
-    let (fields, checksum) = head.split_at(HEAD_USED - 4);
-    if head[..8] != MAGIC || crc32c::crc32c(fields).to_le_bytes() != checksum {
+    let (checked, checksum) = head.split_at(CHECKSUM_OFFSET);
+    if !head.starts_with(&MAGIC) || crc32c::crc32c(checked).to_le_bytes() != checksum {
         return Err(corrupt(path, 0, "header checksum mismatch"));
     }
-    let mut fields = &fields[8..];
-    let found = fields.get_u32_le();
-    if found > FORMAT {
+
+    let mut fields = &checked[MAGIC.len()..];
+    let format = fields.get_u32_le();
+    if format > FORMAT {
         let path = path.display().to_string();
-        return Err(StorageError::NewerFormat { path, found, supported: FORMAT });
+        return Err(StorageError::NewerFormat { path, found: format, supported: FORMAT });
     }
-    fields.advance(4);
-    let found = fields.get_u128_le();
-    if found != log_id {
+
+    let _reserved = fields.get_u32_le();
+    let found_log = fields.get_u128_le();
+    if found_log != log_id {
         let reason = format!(
-            "the segment belongs to log {found:032x}, but this replica's log is {log_id:032x}: \
+            "the segment belongs to log {found_log:032x}, but this replica's log is {log_id:032x}: \
              the directories of two replicas were mixed up; restore this replica's own log"
         );
         return Err(StorageError::mismatch(path, reason));
     }
-    let (found, capacity) = (fields.get_u64_le(), fields.get_u64_le());
-    if found != id {
-        return Err(corrupt(path, 32, &format!("the header belongs to segment {found}")));
+
+    let found_id = fields.get_u64_le();
+    if found_id != id {
+        return Err(corrupt(path, 32, &format!("the header belongs to segment {found_id}")));
     }
-    if (bytes.len() as u64) < capacity || capacity < HEAD_BYTES {
-        let reason = format!("segment is truncated: {} of {capacity} bytes", bytes.len());
-        return Err(corrupt(path, bytes.len() as u64, &reason));
+
+    let capacity = fields.get_u64_le();
+    let file_bytes = bytes.len() as u64;
+    if file_bytes < capacity || capacity < FIRST_GROUP_OFFSET {
+        let reason = format!("segment is truncated: {file_bytes} of {capacity} bytes");
+        return Err(corrupt(path, file_bytes, &reason));
     }
     Ok(capacity)
 }
@@ -253,12 +283,14 @@ mod tests {
         assert!(matches!(check_head(path, &good, 7, 3), Err(StorageError::Corrupt { .. })));
         let short = check_head(path, &good[..1000], 7, 2);
         assert!(matches!(short, Err(StorageError::Corrupt { offset: 1000, .. })));
+
         let mut newer = head(7, 2, 1024);
         newer[8] = 2;
         let flipped = check_head(path, &file(newer), 7, 2);
         assert!(matches!(flipped, Err(StorageError::Corrupt { offset: 0, .. })));
-        let checksum = crc32c::crc32c(&newer[..HEAD_USED - 4]);
-        newer[HEAD_USED - 4..].copy_from_slice(&checksum.to_le_bytes());
+
+        let checksum = crc32c::crc32c(&newer[..CHECKSUM_OFFSET]);
+        newer[CHECKSUM_OFFSET..].copy_from_slice(&checksum.to_le_bytes());
         let newer = check_head(path, &file(newer), 7, 2);
         assert!(matches!(newer, Err(StorageError::NewerFormat { found: 2, supported: 1, .. })));
     }

@@ -1,18 +1,19 @@
-//! The writer of the log: combines requests into groups, and writes each with one write and one sync.
+//! The writer of the log: combines requests into groups, and writes each group with one write and
+//! one sync.
 //!
 //! It is synchronous. Its caller (a worker thread, a simulated one, or `close`) holds its lock.
 //!
 //! * At most one group is not durable at any time.
 //! * The index is updated after the sync of a group.
-//! * A segment starts with the purge mark, the vote and the committed position, so that older segments are
-//!   not needed for them.
+//! * A segment starts with the purge mark, the vote and the committed position, so that older
+//!   segments are not needed for them.
 //! * After the last group of a segment there is always space for a mark in the next sector.
 //! * After a failure, nothing is written any more.
 
 use super::index::{EntryLocation, LogBounds};
 use super::pool::SegmentJob;
-use super::record::{self, Group, MARK_BYTES, Record};
-use super::segment::{Fill, HEAD_BYTES, Segment};
+use super::record::{self, Group, MARK_BYTES, Placement, Record};
+use super::segment::{FIRST_GROUP_OFFSET, Fill, Segment};
 use super::{Common, FilePosition, read_lock, whole_sectors, write_lock};
 use crate::error::StorageError;
 use crate::runtime::{self, WorkerQueue};
@@ -27,6 +28,7 @@ use std::sync::Arc;
 pub(super) const GROUP_BYTES_MAX: usize = 4 << 20;
 /// From this average size of groups on, new segments are not filled with zeros.
 const LARGE_GROUP_BYTES: u64 = 64 << 10;
+/// The unit in which many disks lose data.
 const BLOCK_BYTES: u64 = 4 << 10;
 
 /// A call that waits for the writer.
@@ -34,6 +36,35 @@ pub(super) struct WriteRequest {
     pub change: LogWrite,
     /// `None` if nobody waits for it.
     pub done: Option<Completion>,
+}
+
+impl WriteRequest {
+    /// Reports whether nobody waits for it, as for a committed position. Such a request does not
+    /// wake the writer, and is written with the next other one.
+    pub(super) fn is_deferred(&self) -> bool {
+        self.done.is_none()
+    }
+}
+
+/// The completions of some requests, in order, and the result that all of them get.
+#[must_use]
+pub(super) struct Completions {
+    waiting: Vec<Completion>,
+    result: Result<()>,
+}
+
+impl Completions {
+    /// Ends `requests` without writing them.
+    pub(super) fn of(requests: Vec<WriteRequest>, result: Result<()>) -> Self {
+        let waiting = requests.into_iter().filter_map(|request| request.done).collect();
+        Self { waiting, result }
+    }
+
+    pub(super) fn call(self) {
+        for done in self.waiting {
+            done(self.result.clone());
+        }
+    }
 }
 
 /// A change of the log.
@@ -49,10 +80,7 @@ impl LogWrite {
     /// Estimates the bytes that it adds to a group.
     pub(super) fn bytes(&self) -> usize {
         match self {
-            Self::Append(records) => {
-                let entry = |record: &LogRecord| entry(record).file_bytes();
-                records.iter().map(entry).sum()
-            }
+            Self::Append(records) => records.iter().map(|record| entry(record).file_bytes()).sum(),
             Self::Vote(bytes) | Self::Committed(bytes) => bytes.len(),
             Self::Truncate(_) => 8,
             Self::Purge(mark) => mark.mark.len(),
@@ -62,6 +90,10 @@ impl LogWrite {
 
 fn entry(record: &LogRecord) -> Record<'_> {
     Record::Entry { index: record.index.0, payload: &record.payload }
+}
+
+fn purge(mark: &PurgeMark) -> Record<'_> {
+    Record::Purge { upto: mark.upto.0, mark: &mark.mark }
 }
 
 /// An update of the index, once the group is durable.
@@ -78,8 +110,10 @@ pub(super) struct Writer {
     segment: Arc<Segment>,
     /// The offset of the next group.
     offset: u64,
-    /// The position up to which the log is durable. In a new segment it is still the end of the previous one.
+    /// The position up to which the log is durable. Until a new segment has its first group, this
+    /// is the end of the previous segment.
     durable: FilePosition,
+    /// The bounds including the staged group. Those of the index follow after its sync.
     bounds: LogBounds,
     /// The vote, the purge mark and the committed position.
     state: LogState,
@@ -88,8 +122,10 @@ pub(super) struct Writer {
     /// A mark after the last group confirms that the group is durable.
     marked: bool,
     /// A moving average of the size of groups.
-    group_bytes: u64,
+    average_group_bytes: u64,
+    /// The group that is being staged.
     group: Group,
+    /// What the staged group changes in the index.
     updates: Vec<IndexUpdate>,
 }
 
@@ -113,34 +149,39 @@ impl Writer {
             state,
             committed_pending: false,
             marked: false,
-            group_bytes: 0,
+            average_group_bytes: 0,
             group: Group::default(),
             updates: Vec::new(),
         }
     }
 
-    /// Makes `requests` durable. Returns their completions in order, and the result for all of them.
-    pub(super) fn process(
-        &mut self,
-        mut requests: Vec<WriteRequest>,
-    ) -> (Vec<Completion>, Result<()>) {
+    /// Makes `requests` durable. The caller calls their completions.
+    pub(super) fn process(&mut self, mut requests: Vec<WriteRequest>) -> Completions {
+        // Taken first, so that they survive an error or a panic below.
         let waiting = requests.iter_mut().filter_map(|request| request.done.take()).collect();
-        let result = runtime::catch_panic("the log writer", || {
-            self.common.failure()?;
-            assert!(self.group.is_empty(), "the previous group is not durable");
-            requests.into_iter().try_for_each(|request| self.stage(request.change))?;
-            self.flush()
-        });
-        let result = result.map_err(|error| {
+
+        let mut result = runtime::catch_panic("the log writer", || self.write_requests(requests));
+        if let Err(error) = result {
             self.group.clear();
             self.updates.clear();
-            self.common.latch(error)
-        });
-        (waiting, result)
+            result = Err(self.common.latch(error));
+        }
+        Completions { waiting, result }
     }
 
-    /// Writes a mark that confirms that the last group is durable, while no request waits. Does not sync: the
-    /// mark reaches the disk with the next group's sync, or when the system writes it back.
+    fn write_requests(&mut self, requests: Vec<WriteRequest>) -> Result<()> {
+        self.common.failure()?;
+        assert!(self.group.is_empty(), "the previous group is not durable");
+
+        for request in requests {
+            self.stage(request.change)?;
+        }
+        self.flush()
+    }
+
+    /// Writes a mark that confirms that the last group is durable, while no request waits. Does not
+    /// sync: the mark reaches the disk with the next group's sync, or when the system writes it
+    /// back.
     pub(super) fn write_idle_mark(&mut self) {
         if self.marked || self.common.failure().is_err() {
             return;
@@ -150,11 +191,11 @@ impl Writer {
         }
     }
 
-    /// Makes the last recovered group durable, and writes a mark, before anything relies on the group.
+    /// Makes the last recovered group durable and writes a mark, before anything relies on it.
     ///
-    /// After the process was killed, the group may be in the page cache and not on the disk. It is
-    /// written again: if its sync had failed, the system would consider its pages clean, and another sync
-    /// would do nothing.
+    /// After the process was killed, the group may be in the page cache and not on the disk. A sync
+    /// alone is not enough: if the group's own sync had failed, the system considers its pages
+    /// clean. So the group is written again.
     pub(super) fn rewrite_last_group(&mut self, last_group: &[u8]) -> Result<()> {
         let start = self.offset - last_group.len() as u64;
         self.write(last_group, start)?;
@@ -166,16 +207,19 @@ impl Writer {
         self.common.failure()?;
         self.stage_committed()?;
         self.flush()?;
+
+        // The second mark survives if the disk loses the whole block with the end of the group.
         self.write_mark()?;
-        // Many disks lose blocks of 4 KiB: write a second mark in the next block.
         self.write_mark_at(self.offset.next_multiple_of(BLOCK_BYTES))?;
         self.sync()
     }
 
+    /// Adds the records of `change` to the group.
     fn stage(&mut self, change: LogWrite) -> Result<()> {
         if !matches!(change, LogWrite::Committed(_)) {
             self.stage_committed()?;
         }
+
         match change {
             LogWrite::Append(records) => {
                 for record in &records {
@@ -199,7 +243,7 @@ impl Writer {
             // Everything up to this mark is purged already.
             LogWrite::Purge(mark) if self.bounds.purged >= Some(mark.upto.0) => {}
             LogWrite::Purge(mark) => {
-                self.stage_record(&Record::Purge { upto: mark.upto.0, mark: &mark.mark })?;
+                self.stage_record(&purge(&mark))?;
                 self.bounds.purge(mark.upto.0);
                 self.updates.push(IndexUpdate::Purge(mark.upto.0));
                 self.state.purged = Some(mark);
@@ -208,8 +252,11 @@ impl Writer {
         Ok(())
     }
 
+    /// Adds the committed position to the group, unless it is written already.
     fn stage_committed(&mut self) -> Result<()> {
-        if let (true, Some(committed)) = (self.committed_pending, self.state.committed.clone()) {
+        if self.committed_pending
+            && let Some(committed) = self.state.committed.clone()
+        {
             self.stage_record(&Record::Committed(&committed))?;
             self.committed_pending = false;
         }
@@ -217,21 +264,28 @@ impl Writer {
     }
 
     fn stage_entry(&mut self, record: &LogRecord) -> Result<()> {
-        let (at, bytes) = self.stage_record(&entry(record))?;
+        // Staging may flush the group or begin another one. Both need the bounds before this entry.
+        let placement = self.stage_record(&entry(record))?;
         let index = record.index.0;
         self.bounds.append(index).map_err(|reason| self.invalid_call(reason))?;
-        let offset = u32::try_from(self.offset + at as u64).expect("segments end below 2 GiB");
-        self.updates.push(IndexUpdate::Entry(index, EntryLocation { offset, bytes: bytes as u32 }));
+
+        let offset = self.offset + placement.offset as u64;
+        let location = EntryLocation {
+            offset: u32::try_from(offset).expect("segments end below 2 GiB"),
+            bytes: placement.bytes as u32,
+        };
+        self.updates.push(IndexUpdate::Entry(index, location));
         Ok(())
     }
 
-    /// Adds a record to the group. First writes the group if it is full, and changes the segment if that is
-    /// full.
-    fn stage_record(&mut self, record: &Record<'_>) -> Result<(usize, usize)> {
+    /// Adds a record to the group. First writes the group if it is full, and starts the next
+    /// segment if the current one is full.
+    fn stage_record(&mut self, record: &Record<'_>) -> Result<Placement> {
         let bytes = record.file_bytes();
         if bytes > record::PAYLOAD_BYTES_MAX {
             return Err(self.invalid_call(format!("a record of {bytes} bytes is too large")));
         }
+
         if self.group.len() + bytes > GROUP_BYTES_MAX {
             self.flush()?;
         }
@@ -241,6 +295,7 @@ impl Writer {
                 self.start_segment(bytes)?;
             }
         }
+
         if self.group.is_empty() {
             self.group.begin(self.segment.seed, self.bounds.next);
         }
@@ -249,40 +304,45 @@ impl Writer {
 
     /// Reports whether the segment has space for `bytes` more, and for a mark after them.
     fn fits(&self, bytes: usize) -> bool {
-        let group = self.group.len().max(MARK_BYTES) + bytes;
-        self.segment.fits_mark(whole_sectors(self.offset + group as u64))
+        // A group that has yet to begin needs space for its own mark.
+        let group_bytes = self.group.len().max(MARK_BYTES) + bytes;
+        self.segment.fits_mark(whole_sectors(self.offset + group_bytes as u64))
     }
 
     fn invalid_call(&self, reason: String) -> StorageError {
         StorageError::mismatch(&self.common.pool.directory, reason)
     }
 
-    /// Changes to the next segment, which gets space for its first records and `bytes` more.
+    /// Switches to the next segment, which gets space for its first records and `bytes` more.
     fn start_segment(&mut self, bytes: usize) -> Result<()> {
         assert!(self.updates.is_empty(), "a group spans two segments");
+
+        // Each segment repeats the state, so that the older ones can be removed.
         let LogState { purged, vote, committed, .. } = self.state.clone();
-        let head = [
-            purged.as_ref().map(|mark| Record::Purge { upto: mark.upto.0, mark: &mark.mark }),
+        let repeated = [
+            purged.as_ref().map(purge),
             vote.as_deref().map(Record::Vote),
             committed.as_deref().map(Record::Committed),
         ];
-        let head = head.iter().flatten();
-        let carried: usize = head.clone().map(Record::file_bytes).sum();
-        let group = (MARK_BYTES + carried + bytes) as u64;
-        let needed = whole_sectors(HEAD_BYTES + group) + MARK_BYTES as u64;
 
+        let repeated_bytes: usize = repeated.iter().flatten().map(Record::file_bytes).sum();
+        let group_bytes = (MARK_BYTES + repeated_bytes + bytes) as u64;
+        let needed = whole_sectors(FIRST_GROUP_OFFSET + group_bytes) + MARK_BYTES as u64;
         let next = Arc::new(self.common.pool.take_after(&self.segment, needed, self.fill())?);
-        self.offset = HEAD_BYTES;
+
+        self.offset = FIRST_GROUP_OFFSET;
         self.segment = Arc::clone(&next);
         self.group.begin(next.seed, self.bounds.next);
-        for record in head {
+        for record in repeated.iter().flatten() {
             self.group.push(record);
         }
         self.committed_pending = false;
-        // At once, because only its successor shows that a segment was lost. If the worker has ended, the writer
-        // creates the next segment itself.
+
+        // The successor is prepared at once, because only a successor shows that a segment was
+        // lost. If the worker has ended, the writer creates the successor when it needs it.
         let Segment { id, capacity, .. } = *next;
         let _ = self.jobs.push(SegmentJob::PrepareAfter { id, capacity, fill: self.fill() });
+
         write_lock(&self.common.index).add_segment(next);
         Ok(())
     }
@@ -292,70 +352,86 @@ impl Writer {
         if self.group.is_empty() {
             return Ok(());
         }
+
         let written = self.group.len() as u64;
-        let start = FilePosition { segment: self.segment.id, offset: self.offset };
-        assert!(self.durable <= start, "a group overwrites durable data");
+        assert!(self.durable <= self.position(), "a group overwrites durable data");
         let end = whole_sectors(self.offset + written);
         assert!(self.segment.fits_mark(end), "a group leaves no space for a mark");
+
         tracing::trace!(target: "axon_steps", bytes = written, "log write begins");
         self.group.seal(self.durable);
         self.write(self.group.bytes(), self.offset)?;
         self.sync()?;
         tracing::trace!(target: "axon_steps", "log synced");
+
         self.offset += written;
-        self.durable = FilePosition { segment: self.segment.id, offset: self.offset };
+        self.durable = self.position();
         self.group.clear();
         self.marked = false;
-        self.group_bytes = (7 * self.group_bytes + written) / 8;
-        self.update_index(written);
+        self.average_group_bytes = (7 * self.average_group_bytes + written) / 8;
+
+        let entries = self.update_index();
+        self.common.counters().count_group(entries, written);
         Ok(())
     }
 
-    fn fill(&self) -> Fill {
-        if self.group_bytes < LARGE_GROUP_BYTES { Fill::Zeros } else { Fill::Allocate }
+    /// Returns the position of the next group.
+    fn position(&self) -> FilePosition {
+        FilePosition { segment: self.segment.id, offset: self.offset }
     }
 
-    fn update_index(&mut self, written: u64) {
+    /// Chooses how new segments get their space, by the size of recent groups.
+    fn fill(&self) -> Fill {
+        if self.average_group_bytes < LARGE_GROUP_BYTES { Fill::Zeros } else { Fill::Allocate }
+    }
+
+    /// Applies the synced group to the index, and retires the segments that it has purged. Returns
+    /// the number of its entries.
+    fn update_index(&mut self) -> u64 {
         let mut entries = 0;
         let mut index = write_lock(&self.common.index);
         for update in self.updates.drain(..) {
             match update {
-                IndexUpdate::Entry(at, location) => {
+                IndexUpdate::Entry(log_index, location) => {
                     entries += 1;
                     index
-                        .append(at, location)
+                        .append(log_index, location)
                         .expect("the writer has checked the index against the same bounds");
                 }
                 IndexUpdate::Truncate(last) => index.truncate_after(last),
                 IndexUpdate::Purge(upto) => index.purge(upto),
             }
         }
+
         assert_eq!(index.bounds, self.bounds, "the index differs from what was written");
         let end = index.last().map(|last| last + 1);
         assert!(end.is_none() || end == self.bounds.next, "the next entry would leave a gap");
+
         let purged = index.drop_purged();
         drop(index);
         if !purged.is_empty() {
             // If the worker has ended, the next open removes the files.
             let _ = self.jobs.push(SegmentJob::Retire(purged));
         }
-        self.common.counters().count(entries, written);
+        entries
     }
 
-    /// Writes a mark into the next sector: even if the last sector of the last group is damaged, the mark
-    /// proves that there was a group.
+    /// Writes a mark into the next sector. Even if the last sector of the last group is damaged,
+    /// the mark proves that there was a group.
     fn write_mark(&mut self) -> Result<()> {
         self.write_mark_at(whole_sectors(self.offset))?;
         self.marked = true;
         Ok(())
     }
 
+    /// Writes a mark without records at `offset`, if the segment has space for it there.
     fn write_mark_at(&mut self, offset: u64) -> Result<()> {
         assert!(self.group.is_empty(), "a mark discards unwritten records");
         assert!(offset >= self.offset, "a mark overwrites a group");
         if !self.segment.fits_mark(offset) {
             return Ok(());
         }
+
         self.group.begin(self.segment.seed, self.bounds.next);
         self.group.seal(self.durable);
         let written = self.write(self.group.bytes(), offset);
@@ -363,8 +439,8 @@ impl Writer {
         written
     }
 
-    /// Writes `bytes`, and retries if the disk or the memory is full. Unlike a failed sync, such a write has
-    /// lost nothing.
+    /// Writes `bytes`, and retries if the disk or the memory is full. Unlike a failed sync, such a
+    /// write has lost nothing.
     fn write(&self, bytes: &[u8], offset: u64) -> Result<()> {
         disk::retry_on_shortage(&self.common.pool.closing, || {
             let written = self.tracked(|| self.segment.file.write_at(bytes, offset));
@@ -374,9 +450,9 @@ impl Writer {
 
     /// Makes a call that may stall. Meanwhile the counters report it as pending.
     fn tracked(&self, call: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-        self.common.counters().set_pending(true);
+        self.common.counters().begin_io();
         let result = call();
-        self.common.counters().set_pending(false);
+        self.common.counters().end_io();
         result
     }
 
