@@ -2,8 +2,8 @@
 //!
 //! * [`DiskEngine`] stores its files in `log/`, `state.redb` and `values/`, and accesses them only
 //!   through its [`Disk`].
-//! * [`MemoryEngine`] opens each created store once. A replica that restarts has lost its log, and is
-//!   rejected as if its disk had been wiped.
+//! * [`MemoryEngine`] opens each created store once. A replica that restarts has lost its log, and
+//!   is rejected as if its disk had been wiped.
 
 use super::disk::{Disk, RealDisk};
 use super::memory::{MemLog, MemState};
@@ -33,8 +33,8 @@ pub struct DiskEngine {
 opaque_debug!(DiskEngine);
 
 impl DiskEngine {
-    /// Creates an engine on the operating system's disk, which caches up to `page_cache_bytes` of the state
-    /// in memory.
+    /// Creates an engine on the operating system's disk, which caches up to `page_cache_bytes` of
+    /// the state in memory.
     #[must_use]
     pub fn new(page_cache_bytes: usize) -> Self {
         Self::on(Arc::new(RealDisk), page_cache_bytes)
@@ -60,10 +60,16 @@ impl DiskEngine {
     fn clear(&self, directory: &Path) -> Result<()> {
         let remove =
             |path: &Path| self.disk.remove(path).map_err(StorageError::wrap("cannot remove", path));
+
         for path in self.existing(directory)? {
-            if path.ends_with(LOG_NAME) || path.ends_with(VALUES_NAME) {
-                let names = self.disk.list(&path).map_err(StorageError::wrap("cannot read", &path));
-                names?.iter().try_for_each(|name| remove(&path.join(name)))?;
+            // A `Disk` cannot remove a directory, so directories are only emptied.
+            let is_directory = path.ends_with(LOG_NAME) || path.ends_with(VALUES_NAME);
+            if is_directory {
+                let names =
+                    self.disk.list(&path).map_err(StorageError::wrap("cannot read", &path))?;
+                for name in names {
+                    remove(&path.join(name))?;
+                }
             } else {
                 remove(&path)?;
             }
@@ -85,8 +91,8 @@ impl StorageEngine for DiskEngine {
     }
 
     fn open(&self, directory: &Path, log_id: u128) -> Result<Storage> {
-        let log = directory.join(LOG_NAME);
-        let log = Wal::open(self.disk.clone(), &log, log_id, WalConfig::default())?;
+        let log_directory = directory.join(LOG_NAME);
+        let log = Wal::open(self.disk.clone(), &log_directory, log_id, WalConfig::default())?;
         let state = RedbState::open(self.disk.clone(), directory, self.page_cache_bytes)?;
         Ok(Storage { log: Arc::new(log), state: Arc::new(state) })
     }
@@ -96,7 +102,8 @@ impl StorageEngine for DiskEngine {
     }
 }
 
-/// Stores log and state in memory: for tests, and for replicas whose data may be lost with the process.
+/// Stores log and state in memory: for tests, and for replicas whose data may be lost with the
+/// process.
 #[derive(Default)]
 pub struct MemoryEngine {
     /// The log ids of directories with a store that was created and not opened yet.
@@ -130,6 +137,7 @@ impl StorageEngine for MemoryEngine {
                  directory and let it join again";
             return Err(StorageError::mismatch(directory, reason));
         }
+
         created.remove(directory);
         Ok(Storage { log: Arc::new(MemLog::new()), state: Arc::new(MemState::new()) })
     }

@@ -1,7 +1,7 @@
 //! The file system interface of the log and the state's file.
 //!
-//! [`RealDisk`] is the operating system's. The faulty disk of the `testing` feature loses and tears writes,
-//! and fails. Errors are plain `io::Error`s: the caller adds the path and the operation.
+//! [`RealDisk`] is the operating system's. The faulty disk of the `testing` feature loses and tears
+//! writes, and fails. Errors are plain `io::Error`s: the caller adds the path and the operation.
 
 use crate::error::StorageError;
 use crate::runtime;
@@ -31,7 +31,7 @@ pub struct DiskSpace {
 
 /// A file system.
 pub trait Disk: Send + Sync + 'static {
-    /// Opens a file for reading and writing; if it is missing and `create` is set, creates an empty one.
+    /// Opens a file for reading and writing. If it is missing and `create` is set, creates it.
     ///
     /// # Errors
     /// Those of the operating system.
@@ -96,7 +96,7 @@ pub trait DiskFile: Send + Sync + 'static {
         self.len().map(|len| len == 0)
     }
 
-    /// Returns the bytes that the file takes on the disk. Unlike its length, they do not include holes.
+    /// Returns the bytes that the file takes on the disk. Unlike its length, this excludes holes.
     ///
     /// # Errors
     /// Those of the operating system.
@@ -135,24 +135,29 @@ pub trait DiskFile: Send + Sync + 'static {
     fn allocate(&self, len: u64) -> io::Result<()>;
 }
 
-/// Writes `len` zeros, which allocates space on any file system, and syncs them. Returns `false` if `stop` was
-/// set meanwhile.
+/// Writes `len` zeros, which allocates space on any file system, and syncs them. Returns `false` if
+/// it was cancelled through `stop`.
 pub(crate) fn write_zeros(file: &dyn DiskFile, len: u64, stop: &AtomicBool) -> io::Result<bool> {
     let zeros = vec![0; FILL_BYTES.min(len as usize)];
-    let (mut at, mut synced) = (0, 0);
-    while at < len {
+    let mut written = 0;
+    let mut synced = 0;
+
+    while written < len {
         if stop.load(Ordering::Relaxed) {
             return Ok(false);
         }
         runtime::throttle();
-        let bytes = zeros.len().min((len - at) as usize);
-        file.write_at(&zeros[..bytes], at)?;
-        at += bytes as u64;
-        if at - synced >= FILL_SYNC_BYTES {
+
+        let bytes = zeros.len().min((len - written) as usize);
+        file.write_at(&zeros[..bytes], written)?;
+        written += bytes as u64;
+
+        if written - synced >= FILL_SYNC_BYTES {
             file.sync()?;
-            synced = at;
+            synced = written;
         }
     }
+
     file.sync()?;
     Ok(true)
 }
@@ -163,8 +168,8 @@ pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// Repeats `step` while it fails because of a [shortage](StorageError::is_shortage), until `cancelled` is
-/// set.
+/// Repeats `step` while it fails because of a [shortage](StorageError::is_shortage), until
+/// `cancelled` is set.
 ///
 /// Blocks its thread. A failed `step` must have no lasting effect.
 pub(crate) fn retry_on_shortage<T>(
@@ -173,15 +178,21 @@ pub(crate) fn retry_on_shortage<T>(
 ) -> Result<T, StorageError> {
     let mut warned = false;
     loop {
-        let result = step();
-        let Err(error) = &result else { return result };
-        let is_final = !error.is_shortage() || cancelled.load(Ordering::Relaxed);
-        if is_final || !runtime::rest(SHORTAGE_PAUSE) {
-            return result;
+        let error = match step() {
+            Err(error) if error.is_shortage() => error,
+            result => return result,
+        };
+        if cancelled.load(Ordering::Relaxed) || !runtime::rest(SHORTAGE_PAUSE) {
+            return Err(error);
         }
-        if !std::mem::replace(&mut warned, true) {
-            tracing::warn!(%error, "out of disk space, memory or file descriptors: writes are blocked until some are \
-                 freed");
+
+        if !warned {
+            warned = true;
+            tracing::warn!(
+                %error,
+                "out of disk space, memory or file descriptors: writes are blocked until some are \
+                 freed"
+            );
         }
     }
 }
@@ -216,6 +227,8 @@ impl Disk for RealDisk {
             .map(Path::to_path_buf)
             .collect();
         fs::create_dir_all(directory)?;
+
+        // The name of a directory is an entry of its parent.
         for created in missing.iter().rev() {
             let parent = created.parent().filter(|parent| !parent.as_os_str().is_empty());
             self.sync_dir(parent.unwrap_or(Path::new(".")))?;
@@ -231,12 +244,13 @@ impl Disk for RealDisk {
         fs::remove_file(path)
     }
 
-    /// Waits for a free file descriptor: the names have changed already, and the caller cannot undo that.
+    /// Waits for a free file descriptor: the names have changed already, and the caller cannot undo
+    /// that.
     fn sync_dir(&self, directory: &Path) -> io::Result<()> {
         loop {
             let synced = system::sync_names(directory);
-            let short = synced.as_ref().is_err_and(crate::error::lacks_descriptor);
-            if !short || !runtime::rest(SHORTAGE_PAUSE) {
+            let lacks_descriptor = synced.as_ref().is_err_and(crate::error::lacks_descriptor);
+            if !lacks_descriptor || !runtime::rest(SHORTAGE_PAUSE) {
                 return synced;
             }
         }
@@ -274,8 +288,10 @@ impl DiskFile for File {
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {
-        if !system::allocate(self, len)? {
-            write_zeros(self, len, &AtomicBool::new(false))?;
+        let is_supported = system::allocate(self, len)?;
+        if !is_supported {
+            let never_cancelled = AtomicBool::new(false);
+            write_zeros(self, len, &never_cancelled)?;
         }
         Ok(())
     }

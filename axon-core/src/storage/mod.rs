@@ -1,10 +1,11 @@
 //! The interface of storage engines.
 //!
-//! An engine stores bytes, and core gives them meaning. A [`StorageEngine`] creates and opens two stores:
+//! An engine stores bytes, and core gives them meaning. A [`StorageEngine`] creates and opens two
+//! stores:
 //!
 //! * a [`LogStore`]: the durable tail of the Raft log, and the vote;
-//! * a [`StateStore`]: the base of the state, an ordered map that is written in rare large batches and
-//!   read all the time.
+//! * a [`StateStore`]: the base of the state, an ordered map that is written in rare large batches
+//!   and read all the time.
 //!
 //! The suites of the `testing` feature check the contracts below.
 //! [`Builder::storage`](crate::Builder::storage) plugs in an engine in place of Axon's own.
@@ -33,30 +34,33 @@ pub type Result<T> = std::result::Result<T, StorageError>;
 
 /// Creates and opens the stores of a replica in its data directory.
 ///
-/// Core writes the replica's identity (its cluster, id and name) into the directory itself, after the
-/// stores are created. So an identity proves that a log and a state once existed there. Contract:
+/// Core writes the replica's identity (its cluster, id and name) into the directory itself, after
+/// the stores are created. So an identity proves that a log and a state once existed there.
+/// Contract:
 ///
 /// * An engine chooses the names of its files in the data directory. `lock`, `joining`, `making`,
 ///   `identity`, `reserve` and `scratch`, also with the suffix `.new`, belong to core.
-/// * To verify an archive, core creates temporary stores in the subdirectory `scratch`, and deletes it afterwards.
-/// * A log has the id that it was created with, and cannot be opened with another: this detects a log
-///   that was put in place of another one.
-/// * Opening never creates a store. A missing store was lost, and with it votes and acknowledged writes:
-///   opening must fail.
+/// * To verify an archive, core creates temporary stores in the subdirectory `scratch`, and deletes
+///   it afterwards.
+/// * A log has the id that it was created with, and cannot be opened with another. This detects a
+///   log that was put in place of another one.
+/// * Opening never creates a store. A missing store was lost, and with it votes and acknowledged
+///   writes: opening must fail.
 /// * Calls may block on the disk. Core makes them on threads that may block, one at a time for each
 ///   directory, and keeps other processes out of the directory.
 pub trait StorageEngine: Send + Sync + 'static {
-    /// Reports whether `directory` has a log or a state, complete or not; a missing directory has none.
-    /// Changes nothing.
+    /// Reports whether `directory` has a log or a state, complete or not; a missing directory has
+    /// none. Changes nothing.
     ///
     /// # Errors
     /// If the directory cannot be read.
     fn exists(&self, directory: &Path) -> Result<bool>;
 
-    /// Creates an empty log with the id `log_id`, and an empty state. Both are durable when it returns.
+    /// Creates an empty log with the id `log_id`, and an empty state. Both are durable when this
+    /// returns.
     ///
-    /// Core has marked the directory as incomplete. So existing files of the engine are left over from an
-    /// interrupted call and were never used: replace them.
+    /// Core has marked the directory as incomplete. So existing files of the engine are left over
+    /// from an interrupted call and were never used: replace them.
     ///
     /// # Errors
     /// If the files cannot be written.
@@ -65,13 +69,13 @@ pub trait StorageEngine: Send + Sync + 'static {
     /// Opens the log with the id `log_id`, and the state.
     ///
     /// # Errors
-    /// `Mismatch` if the log is missing or has another id; other errors if a store cannot be used. A failed
-    /// call must not lose data.
+    /// `Mismatch` if the log is missing or has another id; other errors if a store cannot be used.
+    /// A failed call must not lose data.
     fn open(&self, directory: &Path, log_id: u128) -> Result<Storage>;
 
-    /// Returns the disk of the data directory. Core watches its free space: below a watermark the replica
-    /// rejects writes, so that the engine does not run into a full disk. `None` if the engine uses no disk
-    /// space.
+    /// Returns the disk of the data directory, or `None` if the engine uses no disk space. Core
+    /// watches its free space: below a watermark the replica rejects writes, so that the engine
+    /// does not run into a full disk.
     fn disk(&self) -> Option<Arc<dyn Disk>> {
         Some(Arc::new(RealDisk))
     }
@@ -130,10 +134,10 @@ pub struct LogMetrics {
     pub appended_bytes: u64,
     /// Completed syncs.
     pub syncs: u64,
-    /// The 99th percentile of the syncs of the last 5 s (at most 512), in microseconds; 0 if there were
-    /// none. If a running write or sync has taken longer, that is the value.
+    /// The 99th percentile of the syncs of the last 5 s (at most 512), in microseconds; 0 if there
+    /// were none. If a running write or sync has taken longer, that is the value.
     pub sync_p99_micros: u64,
-    /// How long the running write or sync has taken so far, in microseconds; 0 if none is running.
+    /// How long the running write or sync has taken so far, in microseconds; 0 if there is none.
     pub pending_micros: u64,
     /// The duration of syncs, in microseconds.
     pub sync_durations: Histogram,
@@ -147,12 +151,12 @@ pub struct LogMetrics {
 ///
 /// Contract:
 ///
-/// * Calls take effect and complete in the order in which they are made. When one completes with `Ok`, it
-///   and everything before it is durable.
+/// * Calls take effect and complete in the order in which they are made. When one completes with
+///   `Ok`, it and everything before it is durable.
 /// * No call blocks on the disk, except [`read`](Self::read) and [`close`](Self::close).
 /// * After the first failure, every call fails with the same error. A sync is never retried.
-/// * After a crash, the log has the effect of every call that completed with `Ok`, and possibly of the
-///   first ones of the others.
+/// * After a crash, the log has the effect of every call that completed with `Ok`, and possibly of
+///   a prefix of the others.
 pub trait LogStore: Send + Sync + 'static {
     /// Returns the content of the log when it was opened.
     fn opened(&self) -> LogState;
@@ -174,14 +178,15 @@ pub trait LogStore: Send + Sync + 'static {
 
     /// Reads the records of `range` whose appends have completed.
     ///
-    /// Stops before a record that would exceed `bytes_max`, except for the first one. Omits records that are
-    /// purged or do not exist; the result has no gaps.
+    /// Stops before a record that would exceed `bytes_max`, except for the first one. Omits records
+    /// that are purged or do not exist; the result has no gaps.
     ///
     /// # Errors
     /// If the disk fails, or the data is corrupt.
     fn read(&self, range: Range<LogIndex>, bytes_max: usize) -> Result<Vec<LogRecord>>;
 
-    /// Returns the first failure, also one of a write that no call waited for. The replica halts with it.
+    /// Returns the first failure, even that of a write that no call waited for. The replica halts
+    /// with it.
     fn failure(&self) -> Option<StorageError>;
 
     /// Returns the counters.
@@ -205,7 +210,8 @@ pub enum Space {
     Sessions = 4,
     /// Data about the state: applied log id, membership, counters.
     Meta = 5,
-    /// Large values, which hold most of the bytes of many states. An engine may rely on these rules:
+    /// Large values, which hold most of the bytes of many states. An engine may rely on these
+    /// rules:
     ///
     /// * A key is an id of 8 bytes, big endian.
     /// * A new row has a higher id than every row before it, including removed ones.
@@ -255,8 +261,8 @@ pub trait StateStore: Send + Sync + 'static {
     /// If the disk fails, or the data is corrupt.
     fn view(&self) -> Result<Arc<dyn StateView>>;
 
-    /// Applies `changes`, sorted by space and key, each key at most once. The iterator is lazy: do not
-    /// collect it, because a checkpoint is large.
+    /// Applies `changes`, sorted by space and key, each key at most once. The iterator is lazy: do
+    /// not collect it, because a checkpoint is large.
     ///
     /// # Errors
     /// If the disk fails or is full.
@@ -271,8 +277,8 @@ pub trait StateStore: Send + Sync + 'static {
     /// Returns the bytes that the state occupies on disk.
     fn disk_bytes(&self) -> u64;
 
-    /// Returns unused space to the disk, as far as that takes little time. Returns `true` if there is more
-    /// to return: it is then called again, even if no row changes.
+    /// Returns unused space to the disk, as far as that takes little time. Returns `true` if there
+    /// is more to do: it is then called again, even if no row changes.
     ///
     /// Called after commits.
     ///
@@ -289,11 +295,12 @@ pub trait StateStore: Send + Sync + 'static {
         0
     }
 
-    /// Stops writing: the replica has stopped, and another one may open the same files. Views stay readable.
+    /// Stops writing: the replica has stopped, and another one may open the same files. Views stay
+    /// readable.
     fn close(&self) {}
 
-    /// Returns the free bytes of its disk: a checkpoint that may not fit is postponed until there is space.
-    /// `None` if checkpoints need not be postponed.
+    /// Returns the free bytes of its disk: a checkpoint that may not fit is postponed until there
+    /// is space. `None` if checkpoints need not be postponed.
     fn free_bytes(&self) -> Option<u64> {
         None
     }
@@ -335,20 +342,26 @@ pub(crate) fn all_rows(
     view: &dyn StateView,
     after: Option<(Space, Bytes)>,
 ) -> impl Iterator<Item = Result<(Space, Row)>> {
-    let (first, mut after) = after.unzip();
-    Space::ALL.into_iter().filter(move |space| Some(*space) >= first).flat_map(move |space| {
-        let start = after.take();
+    let (first_space, mut after_key) = after.unzip();
+    let spaces = Space::ALL.into_iter().filter(move |space| Some(*space) >= first_space);
+
+    spaces.flat_map(move |space| {
+        // Only the first space starts after a key.
+        let start = after_key.take();
         let start = start.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-        let rows = view.scan(space, start, Bound::Unbounded, false);
-        let rows = rows.unwrap_or_else(|error| Box::new(std::iter::once(Err(error))));
+
+        let rows: Rows<'_> = match view.scan(space, start, Bound::Unbounded, false) {
+            Ok(rows) => rows,
+            Err(error) => Box::new(std::iter::once(Err(error))),
+        };
         rows.map(move |row| row.map(|row| (space, row)))
     })
 }
 
 /// A new state that is loaded next to the current one, for example from a snapshot.
 ///
-/// If it is dropped before [`finish`](Self::finish), the current state stays. A crash at any moment leaves
-/// one of the two states, never a mixture.
+/// If it is dropped before [`finish`](Self::finish), the current state stays. A crash at any moment
+/// leaves one of the two states, never a mixture.
 pub trait Replacement: Send {
     /// Adds a row. Rows must be sorted by space and key.
     ///
@@ -363,8 +376,8 @@ pub trait Replacement: Send {
     fn finish(self: Box<Self>) -> Result<()>;
 }
 
-/// Reports whether the end of a range is before its start. The standard library's maps panic at such a
-/// range; [`StateView::scan`] must return no rows.
+/// Reports whether the end of a range is before its start. The standard library's maps panic at
+/// such a range; [`StateView::scan`] must return no rows.
 #[must_use]
 pub fn is_inverted(start: Bound<&[u8]>, end: Bound<&[u8]>) -> bool {
     match (start, end) {

@@ -1,13 +1,15 @@
 //! A copy-on-write disk: writes stay in memory, and the disk below never changes.
 //!
-//! It serves to inspect a data directory. Opening a log truncates a torn end and prepares the next segment;
-//! opening a state may repair its file. Here these changes last only while the files are open. Pages of
-//! zeros beyond the end of the file below take no memory: most of a prepared segment consists of them.
+//! It serves to inspect a data directory. Opening a log truncates a torn tail and prepares the next
+//! segment; opening a state may repair its file. On this disk, such changes are lost when the disk
+//! and its files are dropped. Pages of zeros beyond the end of the file below take no memory: most
+//! of a prepared segment consists of them.
 
 use super::disk::{Disk, DiskFile, DiskSpace};
 use crate::runtime::lock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
@@ -15,7 +17,7 @@ const PAGE_BYTES: u64 = 4096;
 
 type PageBytes = [u8; PAGE_BYTES as usize];
 
-/// See the module documentation.
+/// A disk whose changes stay in memory. See the module documentation.
 pub struct ScratchDisk {
     below: Arc<dyn Disk>,
     /// The files that were opened, renamed or removed here; `None`: removed.
@@ -34,17 +36,19 @@ impl ScratchDisk {
     /// Opens the file at `path`. From now on its changes are stored here.
     fn file(&self, path: &Path, create: bool) -> io::Result<Arc<ScratchFile>> {
         let mut names = lock(&self.names);
-        let fresh = || Arc::new(ScratchFile::default());
+        let empty_file = || Arc::new(ScratchFile::default());
+
         let file = match names.get(path) {
             Some(Some(file)) => return Ok(file.clone()),
-            Some(None) if create => fresh(),
+            Some(None) if create => empty_file(),
             Some(None) => return Err(io::ErrorKind::NotFound.into()),
             None => match self.below.open(path, false) {
                 Ok(below) => Arc::new(ScratchFile::over(below)?),
-                Err(error) if create && error.kind() == io::ErrorKind::NotFound => fresh(),
+                Err(error) if create && error.kind() == io::ErrorKind::NotFound => empty_file(),
                 Err(error) => return Err(error),
             },
         };
+
         names.insert(path.to_owned(), Some(file.clone()));
         Ok(file)
     }
@@ -57,11 +61,15 @@ impl Disk for ScratchDisk {
 
     fn list(&self, directory: &Path) -> io::Result<Vec<String>> {
         let mut listed: BTreeSet<String> = self.below.list(directory)?.into_iter().collect();
+
         let names = lock(&self.names);
         for (path, file) in names.iter().filter(|(path, _)| path.parent() == Some(directory)) {
             let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-            listed.remove(&name);
-            listed.extend(file.is_some().then_some(name));
+            if file.is_some() {
+                listed.insert(name);
+            } else {
+                listed.remove(&name);
+            }
         }
         Ok(listed.into_iter().collect())
     }
@@ -86,6 +94,7 @@ impl Disk for ScratchDisk {
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
+        // Fails if there is no such file.
         self.file(path, false)?;
         lock(&self.names).insert(path.to_owned(), None);
         Ok(())
@@ -107,11 +116,13 @@ struct ScratchFile {
     changed: Mutex<Changed>,
 }
 
+/// How a file differs from the one below.
 #[derive(Default)]
 struct Changed {
     len: u64,
     /// The part of the file below that is still valid.
     below_len: u64,
+    /// The pages that were written, by their numbers.
     pages: BTreeMap<u64, Box<PageBytes>>,
 }
 
@@ -127,27 +138,41 @@ impl ScratchFile {
         if let Some(page) = changed.pages.get(&number) {
             return Ok(**page);
         }
+
         let mut page = [0; PAGE_BYTES as usize];
         let begin = number * PAGE_BYTES;
         let available = changed.below_len.saturating_sub(begin).min(PAGE_BYTES);
-        if let Some(below) = self.below.as_ref().filter(|_| available > 0) {
+        if available > 0
+            && let Some(below) = &self.below
+        {
             below.read_at(&mut page[..available as usize], begin)?;
         }
         Ok(page)
     }
 }
 
-/// Splits `len` bytes at `offset` into pages: the page's number, and the range of bytes in it.
-fn split_by_page(offset: u64, len: usize) -> impl Iterator<Item = (u64, usize, usize)> {
-    let (mut at, end) = (offset, offset + len as u64);
+/// The part of a read or a write that falls into one page.
+struct PagePart {
+    number: u64,
+    /// The bytes within the page.
+    range: Range<usize>,
+}
+
+/// Splits `len` bytes at `offset` at the borders of pages.
+fn split_by_page(offset: u64, len: usize) -> impl Iterator<Item = PagePart> {
+    let end = offset + len as u64;
+    let mut at = offset;
+
     std::iter::from_fn(move || {
         if at >= end {
             return None;
         }
-        let page = at / PAGE_BYTES;
-        let (first, last) = (at % PAGE_BYTES, (end - page * PAGE_BYTES).min(PAGE_BYTES));
-        at = (page + 1) * PAGE_BYTES;
-        Some((page, first as usize, last as usize))
+
+        let number = at / PAGE_BYTES;
+        let page_start = number * PAGE_BYTES;
+        let range = (at - page_start) as usize..(end - page_start).min(PAGE_BYTES) as usize;
+        at = page_start + PAGE_BYTES;
+        Some(PagePart { number, range })
     })
 }
 
@@ -158,12 +183,15 @@ impl DiskFile for ScratchFile {
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         let mut changed = lock(&self.changed);
+
+        // The cut end of the last page must read as zeros if the file grows again.
         if len < changed.len && !len.is_multiple_of(PAGE_BYTES) {
             let number = len / PAGE_BYTES;
             let mut page = self.page(&changed, number)?;
             page[(len % PAGE_BYTES) as usize..].fill(0);
             changed.pages.insert(number, Box::new(page));
         }
+
         changed.pages.split_off(&len.div_ceil(PAGE_BYTES));
         changed.below_len = changed.below_len.min(len);
         changed.len = len;
@@ -175,12 +203,13 @@ impl DiskFile for ScratchFile {
         if offset + buffer.len() as u64 > changed.len {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
+
         let mut rest = buffer;
-        for (number, first, last) in split_by_page(offset, rest.len()) {
+        for PagePart { number, range } in split_by_page(offset, rest.len()) {
             let page = self.page(&changed, number)?;
-            let (piece, behind) = rest.split_at_mut(last - first);
-            piece.copy_from_slice(&page[first..last]);
-            rest = behind;
+            let (piece, after) = rest.split_at_mut(range.len());
+            piece.copy_from_slice(&page[range]);
+            rest = after;
         }
         Ok(())
     }
@@ -188,18 +217,23 @@ impl DiskFile for ScratchFile {
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let mut changed = lock(&self.changed);
         let mut rest = bytes;
-        for (number, first, last) in split_by_page(offset, bytes.len()) {
-            let (piece, behind) = rest.split_at(last - first);
-            rest = behind;
-            let is_beyond = number * PAGE_BYTES >= changed.below_len;
-            let is_stored = changed.pages.contains_key(&number);
-            if is_beyond && !is_stored && piece.iter().all(|byte| *byte == 0) {
+
+        for PagePart { number, range } in split_by_page(offset, bytes.len()) {
+            let (piece, after) = rest.split_at(range.len());
+            rest = after;
+
+            // Zeros need not be stored in a page that reads as zeros anyway.
+            let is_beyond_below = number * PAGE_BYTES >= changed.below_len;
+            let is_hole = is_beyond_below && !changed.pages.contains_key(&number);
+            if is_hole && piece.iter().all(|byte| *byte == 0) {
                 continue;
             }
+
             let mut page = self.page(&changed, number)?;
-            page[first..last].copy_from_slice(piece);
+            page[range].copy_from_slice(piece);
             changed.pages.insert(number, Box::new(page));
         }
+
         changed.len = changed.len.max(offset + bytes.len() as u64);
         Ok(())
     }
@@ -249,6 +283,7 @@ mod tests {
             std::fs::write(&path, &before).unwrap();
             let disk = ScratchDisk::new(Arc::new(RealDisk));
             let file = disk.open(&path, false).unwrap();
+
             let mut model = before.clone();
             for change in changes {
                 match change {
@@ -263,11 +298,13 @@ mod tests {
                         file.set_len(len).unwrap();
                     }
                 }
+
                 prop_assert_eq!(file.len().unwrap(), model.len() as u64);
                 let mut read = vec![1; model.len()];
                 file.read_at(&mut read, 0).unwrap();
                 prop_assert!(read == model);
             }
+
             prop_assert!(file.read_at(&mut [0], model.len() as u64).is_err());
             prop_assert!(std::fs::read(&path).unwrap() == before);
         }
@@ -280,9 +317,11 @@ mod tests {
         std::fs::write(path("a"), "a").unwrap();
         std::fs::write(path("b"), "b").unwrap();
         let disk = ScratchDisk::new(Arc::new(RealDisk));
+
         disk.rename(&path("a"), &path("c")).unwrap();
         disk.remove(&path("b")).unwrap();
         disk.open(&path("d"), true).unwrap();
+
         assert_eq!(disk.list(dir.path()).unwrap(), ["c", "d"]);
         assert!(!disk.exists(&path("a")).unwrap() && disk.exists(&path("c")).unwrap());
         assert!(disk.open(&path("b"), false).is_err());

@@ -4,8 +4,8 @@
 //! The reserve is the file `reserve` in the data directory. Its release makes room for the deletes
 //! that empty the store, and for their checkpoints.
 //!
-//! * Its blocks are really allocated. The length of the file proves it, because a file whose blocks could
-//!   not be allocated is removed immediately.
+//! * Its blocks are really allocated. The length of the file proves that, because a file whose
+//!   blocks could not be allocated is removed immediately.
 //! * Nothing is ever read from it: deleting it loses no data.
 
 use super::Result;
@@ -48,7 +48,7 @@ pub(crate) struct Headroom {
 }
 
 impl Default for Headroom {
-    /// That of a disk which is not monitored.
+    /// Returns the headroom of a disk that is not monitored.
     fn default() -> Self {
         Self { level: SpaceLevel::Ample, capacity: u64::MAX, room: u64::MAX }
     }
@@ -90,12 +90,14 @@ impl Reserve {
     /// Allocates a reserve of `bytes`, which replaces the previous one.
     pub(crate) fn allocate(&self, bytes: u64) -> Result<()> {
         self.release()?;
+
         let allocated = self.disk.open(&self.path, true).and_then(|file| file.allocate(bytes));
-        allocated.map_err(|error| {
-            // Its length would not prove that the blocks are allocated.
+        if let Err(error) = allocated {
+            // The length of the file would not prove that its blocks are allocated.
             let _ = self.disk.remove(&self.path);
-            StorageError::io("cannot allocate", &self.path, &error)
-        })
+            return Err(StorageError::io("cannot allocate", &self.path, &error));
+        }
+        Ok(())
     }
 
     /// Releases the reserve, if there is one.
@@ -108,17 +110,21 @@ impl Reserve {
         }
     }
 
-    /// Releases the reserve if the disk is too full to start: opening a log and a state may write.
+    /// Releases the reserve if the disk is too full to start, because opening a log and a state may
+    /// write.
     pub(crate) fn release_for_start(&self) {
-        let short = self.space().is_ok_and(|space| space.free < START_BYTES);
-        if short && self.bytes().is_ok_and(|bytes| bytes > 0) {
-            match self.release() {
-                Ok(()) => {
-                    tracing::warn!("the disk is full: released the reserve to start");
-                }
-                Err(error) => tracing::warn!(
+        let is_too_full = self.space().is_ok_and(|space| space.free < START_BYTES);
+        let has_reserve = || self.bytes().is_ok_and(|bytes| bytes > 0);
+        if !is_too_full || !has_reserve() {
+            return;
+        }
+
+        match self.release() {
+            Ok(()) => tracing::warn!("the disk is full: released the reserve to start"),
+            Err(error) => {
+                tracing::warn!(
                     "the disk is full, and the disk reserve cannot be released: {error}"
-                ),
+                );
             }
         }
     }

@@ -6,22 +6,25 @@
 //! making     exists while log and state are being created, until the identity is written
 //! identity   cluster id, node id, name, log id, origin
 //! addresses  the last addresses of the peers' names, as a hint (see `transport/resolver.rs`)
-//! clusters   the listed addresses at which another cluster was found (see `tasks/other_clusters.rs`)
+//! clusters   the listed addresses that belong to another cluster (see `tasks/other_clusters.rs`)
 //! reserve    bytes reserved on the disk, without meaning (see `storage/space.rs`)
-//! recovery   exists while a recovery swaps the files of the old replica for those of the new one
+//! recovery   exists while a recovery swaps the files of the old replica for the new ones
 //! quarantine says that the other files must not be used (see `quarantine.rs`)
 //! ```
 //!
 //! The storage engine stores the log and the state next to them. The log contains the log id.
 //!
-//! The identity is written last, when its log and state are durable. So an identity proves that its log
-//! existed, and a missing or different log is an error. A directory without an identity is one of:
+//! The identity is written last, when its log and state are durable. So an identity proves that its
+//! log existed, and a missing or different log is an error. A directory without an identity is one
+//! of:
 //!
 //! * interrupted during creation, which the file `making` proves: creation starts again;
 //! * empty;
 //! * not Axon's: it is rejected and left unchanged.
 //!
-//! A directory of an older format is rejected before it is locked, and left unchanged.
+//! Each of these files that holds a value names its [`FORMAT`]. Until a version is tagged, formats
+//! change in place: a directory of an older format is rejected before it is locked, and left
+//! unchanged. `tests/fixtures` has a data directory of each format.
 
 pub(crate) mod quarantine;
 
@@ -38,25 +41,34 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
+const LOCK_NAME: &str = "lock";
+const JOINING_NAME: &str = "joining";
+const MAKING_NAME: &str = "making";
+const IDENTITY_NAME: &str = "identity";
+const CLUSTERS_NAME: &str = "clusters";
+const RECOVERY_NAME: &str = "recovery";
+
 const IDENTITY_MAGIC: [u8; 8] = *b"AXONIDEN";
 const JOINING_MAGIC: [u8; 8] = *b"AXONJOIN";
 const CLUSTERS_MAGIC: [u8; 8] = *b"AXONCLUS";
 const RECOVERY_MAGIC: [u8; 8] = *b"AXONRECO";
-/// The files that show a directory's format, each with its magic number in builds before format 1.
+
+/// The files that show a directory's format, each with the magic number that it had in builds
+/// before format 1.
 const FORMAT_FILES: [(&str, &[u8; 8]); 4] = [
-    ("identity", b"AXONIDv1"),
-    ("joining", b"AXONJOv1"),
-    ("recovery", b"AXONREv1"),
+    (IDENTITY_NAME, b"AXONIDv1"),
+    (JOINING_NAME, b"AXONJOv1"),
+    (RECOVERY_NAME, b"AXONREv1"),
     (quarantine::NAME, b"AXONQUv1"),
 ];
 /// The file in which the transport keeps the addresses of names.
 pub(crate) const ADDRESSES: &str = "addresses";
 /// The files that a directory without a replica may contain.
 const VACANT_FILES: [&str; 12] = [
-    "lock",
+    LOCK_NAME,
     ADDRESSES,
     "addresses.new",
-    "joining",
+    JOINING_NAME,
     "joining.new",
     "identity.new",
     RESERVE_NAME,
@@ -119,7 +131,7 @@ pub(crate) struct DataDir {
 impl DataDir {
     /// Reports whether `path` contains a replica. Changes nothing.
     pub(crate) fn holds_replica(path: &Path) -> bool {
-        path.join("identity").exists()
+        path.join(IDENTITY_NAME).exists()
     }
 
     /// Rejects a directory of an older format. Changes nothing.
@@ -141,27 +153,28 @@ impl DataDir {
         Ok(())
     }
 
-    /// Checks that a replica can be created in `path`: it is missing, empty, or an earlier creation was
-    /// interrupted. Changes nothing.
+    /// Checks that a replica can be created in `path`: the directory is missing or empty, or an
+    /// earlier creation was interrupted. Changes nothing.
     pub(crate) fn check_vacant(
         path: &Path,
         engine: &dyn StorageEngine,
     ) -> Result<(), StorageError> {
         Self::check_build(path)?;
-        let names = match fs::read_dir(path) {
-            Ok(entries) => entries
-                .map(|entry| entry.map(|entry| entry.file_name().to_string_lossy().into_owned()))
-                .collect::<io::Result<Vec<_>>>(),
+        let names = match list_names(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-            Err(error) => Err(error),
+            names => names.map_err(failed("cannot read", path))?,
         };
-        let names = names.map_err(failed("cannot read", path))?;
-        if names.iter().any(|name| name == "recovery") {
+
+        let contains = |wanted: &str| names.iter().any(|name| name == wanted);
+        if contains(RECOVERY_NAME) {
             return Err(recovery_unfinished(path));
         }
-        if names.iter().any(|name| name == "making" || name == quarantine::NAME) {
+
+        // These files prove that the others are Axon's own, and were never or are no longer used.
+        if contains(MAKING_NAME) || contains(quarantine::NAME) {
             return Ok(());
         }
+
         if engine.exists(path)? {
             return Err(StorageError::mismatch(
                 path,
@@ -169,62 +182,37 @@ impl DataDir {
                  `identity`, or empty the directory and let the replica join as a new one",
             ));
         }
-        match names.iter().find(|name| !VACANT_FILES.contains(&name.as_str())) {
-            Some(name) => {
-                let reason =
-                    format!("the directory is not empty (found {name}): choose an empty directory");
-                Err(StorageError::mismatch(path, reason))
-            }
-            None => Ok(()),
+
+        if let Some(name) = names.iter().find(|name| !VACANT_FILES.contains(&name.as_str())) {
+            let reason =
+                format!("the directory is not empty (found {name}): choose an empty directory");
+            return Err(StorageError::mismatch(path, reason));
         }
+        Ok(())
     }
 
     /// Reports whether `path` contains a replica or an interrupted recovery.
     pub(crate) fn holds_replica_or_recovery(path: &Path) -> bool {
-        Self::holds_replica(path) || path.join("recovery").exists()
+        Self::holds_replica(path) || path.join(RECOVERY_NAME).exists()
     }
 
-    /// Creates `path` if necessary, restricts it to its owner, and locks it against other processes.
+    /// Creates `path` if necessary, restricts it to its owner, and locks it against other
+    /// processes.
     pub(crate) fn lock(path: &Path) -> Result<Self, StorageError> {
         Self::check_build(path)?;
-        let missing = !path.exists();
+
+        let is_new = !path.exists();
         fs::create_dir_all(path).map_err(failed("cannot create", path))?;
-        if missing && let Some(parent) = path.parent().filter(|parent| parent.is_dir()) {
+        if is_new && let Some(parent) = path.parent().filter(|parent| parent.is_dir()) {
             sync_dir(parent)?;
         }
+
         // The directory may belong to somebody else, such as the mount of a container.
         if let Err(error) = system::make_private(path) {
             tracing::warn!(%error, "other users can read {}", path.display());
         }
-        let file = path.join("lock");
-        let mut lock = OpenOptions::new()
-            .create(true)
-            .truncate(false)
-            .read(true)
-            .write(true)
-            .open(&file)
-            .map_err(failed("cannot open", &file))?;
-        match lock.try_lock() {
-            Ok(()) => {}
-            Err(TryLockError::WouldBlock) => {
-                let mut holder = String::new();
-                let _ = lock.read_to_string(&mut holder);
-                let holder = if holder.is_empty() { "another process".into() } else { holder };
-                return Err(StorageError::Locked { path: path.display().to_string(), holder });
-            }
-            Err(TryLockError::Error(error)) => {
-                return Err(StorageError::io("cannot lock", &file, &error));
-            }
-        }
-        let holder = format!("process {}", std::process::id());
-        let written = lock.set_len(0).and_then(|()| lock.write_all(holder.as_bytes()));
-        match written {
-            // The holder is only informative: with the lock held, a full disk must not prevent the start.
-            Err(error) if !disk::is_full(&error) => {
-                return Err(StorageError::io("cannot write", &file, &error));
-            }
-            _ => {}
-        }
+
+        let lock = acquire_lock(path)?;
         Ok(Self { path: path.to_path_buf(), lock })
     }
 
@@ -234,35 +222,35 @@ impl DataDir {
 
     /// Reads the identity; `None` if there is none yet. Fails during a recovery.
     pub(crate) fn identity(&self) -> Result<Option<Identity>, StorageError> {
-        if self.path.join("recovery").exists() {
+        if self.path.join(RECOVERY_NAME).exists() {
             return Err(recovery_unfinished(&self.path));
         }
-        self.read("identity", IDENTITY_MAGIC)
+        self.read(IDENTITY_NAME, IDENTITY_MAGIC)
     }
 
     /// Reads the file swap in progress, if any.
     pub(crate) fn swap(&self) -> Result<Option<FileSwap>, StorageError> {
-        self.read("recovery", RECOVERY_MAGIC)
+        self.read(RECOVERY_NAME, RECOVERY_MAGIC)
     }
 
     /// Records a file swap in progress. Durable when it returns.
     pub(crate) fn write_swap(&self, swap: &FileSwap) -> Result<(), StorageError> {
-        self.write("recovery", RECOVERY_MAGIC, swap)
+        self.write(RECOVERY_NAME, RECOVERY_MAGIC, swap)
     }
 
     /// Records the end of the file swap. Durable when it returns.
     pub(crate) fn end_swap(&self) -> Result<(), StorageError> {
-        let path = self.path.join("recovery");
-        fs::remove_file(&path).map_err(failed("cannot remove", &path))?;
-        sync_dir(&self.path)
+        self.remove(RECOVERY_NAME)
     }
 
     /// Writes the identity, once. Durable when it returns.
     pub(crate) fn write_identity(&self, identity: &Identity) -> Result<(), StorageError> {
-        self.write("identity", IDENTITY_MAGIC, identity)?;
-        for done in ["joining", "making"].map(|name| self.path.join(name)) {
-            if done.exists() {
-                fs::remove_file(&done).map_err(failed("cannot remove", &done))?;
+        self.write(IDENTITY_NAME, IDENTITY_MAGIC, identity)?;
+
+        for name in [JOINING_NAME, MAKING_NAME] {
+            let obsolete = self.path.join(name);
+            if obsolete.exists() {
+                fs::remove_file(&obsolete).map_err(failed("cannot remove", &obsolete))?;
             }
         }
         Ok(())
@@ -270,33 +258,34 @@ impl DataDir {
 
     /// Reads the listed addresses at which another cluster was found.
     pub(crate) fn other_clusters(&self) -> Result<BTreeSet<String>, StorageError> {
-        self.read("clusters", CLUSTERS_MAGIC).map(Option::unwrap_or_default)
+        self.read(CLUSTERS_NAME, CLUSTERS_MAGIC).map(Option::unwrap_or_default)
     }
 
-    /// Replaces those addresses. Durable when it returns.
+    /// Replaces the addresses at which another cluster was found. Durable when it returns.
     pub(crate) fn write_other_clusters(
         &self,
         found: &BTreeSet<String>,
     ) -> Result<(), StorageError> {
-        self.write("clusters", CLUSTERS_MAGIC, found)
+        self.write(CLUSTERS_NAME, CLUSTERS_MAGIC, found)
     }
 
     /// Returns the nonce for join requests: the stored one, or `fresh`, which it stores.
     pub(crate) fn nonce(&self, fresh: u128) -> Result<u128, StorageError> {
-        if let Some(nonce) = self.read("joining", JOINING_MAGIC)? {
+        if let Some(nonce) = self.read(JOINING_NAME, JOINING_MAGIC)? {
             return Ok(nonce);
         }
-        self.write("joining", JOINING_MAGIC, &fresh)?;
+        self.write(JOINING_NAME, JOINING_MAGIC, &fresh)?;
         Ok(fresh)
     }
 
     /// Records that log and state are being created. Durable when it returns.
     pub(crate) fn begin_creation(&self) -> Result<(), StorageError> {
-        let making = self.path.join("making");
+        let making = self.path.join(MAKING_NAME);
         File::create(&making).map_err(failed("cannot create", &making))?;
         sync_dir(&self.path)
     }
 
+    /// Reads the value in the file `name`; `None` if there is no such file.
     fn read<T>(&self, name: &str, magic: [u8; 8]) -> Result<Option<T>, StorageError>
     where
         T: for<'de> Deserialize<'de>,
@@ -310,6 +299,7 @@ impl DataDir {
         parse(&bytes, magic, &path).map(Some)
     }
 
+    /// Replaces the file `name` atomically. Durable when it returns.
     fn write<T: Serialize>(
         &self,
         name: &str,
@@ -320,13 +310,70 @@ impl DataDir {
         bytes.extend_from_slice(&FORMAT.to_le_bytes());
         bytes.extend_from_slice(&codec::encode(value));
         bytes.extend_from_slice(&crc32c::crc32c(&bytes).to_le_bytes());
-        let (path, new) = (self.path.join(name), self.path.join(format!("{name}.new")));
-        let written = File::create(&new)
-            .and_then(|mut file| file.write_all(&bytes).and_then(|()| file.sync_all()))
-            .and_then(|()| fs::rename(&new, &path));
-        written.map_err(failed("cannot write", &path))?;
+
+        let path = self.path.join(name);
+        let unfinished = self.path.join(format!("{name}.new"));
+        write_synced(&unfinished, &bytes).map_err(failed("cannot write", &path))?;
+        fs::rename(&unfinished, &path).map_err(failed("cannot write", &path))?;
         sync_dir(&self.path)
     }
+
+    /// Removes the file `name`. Durable when it returns.
+    fn remove(&self, name: &str) -> Result<(), StorageError> {
+        let path = self.path.join(name);
+        fs::remove_file(&path).map_err(failed("cannot remove", &path))?;
+        sync_dir(&self.path)
+    }
+}
+
+/// Locks the lock file of `directory`, and writes the id of this process into it.
+fn acquire_lock(directory: &Path) -> Result<File, StorageError> {
+    // Not truncated yet: the file may name another process that holds the lock.
+    let path = directory.join(LOCK_NAME);
+    let mut file = OpenOptions::new()
+        .create(true)
+        .truncate(false)
+        .read(true)
+        .write(true)
+        .open(&path)
+        .map_err(failed("cannot open", &path))?;
+
+    match file.try_lock() {
+        Ok(()) => {}
+        Err(TryLockError::WouldBlock) => {
+            let mut holder = String::new();
+            let _ = file.read_to_string(&mut holder);
+            let holder = if holder.is_empty() { "another process".into() } else { holder };
+            return Err(StorageError::Locked { path: directory.display().to_string(), holder });
+        }
+        Err(TryLockError::Error(error)) => {
+            return Err(StorageError::io("cannot lock", &path, &error));
+        }
+    }
+
+    // The holder is only informative, so a full disk must not prevent the start.
+    let holder = format!("process {}", std::process::id());
+    let written = file.set_len(0).and_then(|()| file.write_all(holder.as_bytes()));
+    if let Err(error) = written
+        && !disk::is_full(&error)
+    {
+        return Err(StorageError::io("cannot write", &path, &error));
+    }
+    Ok(file)
+}
+
+fn list_names(directory: &Path) -> io::Result<Vec<String>> {
+    let mut names = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        names.push(entry?.file_name().to_string_lossy().into_owned());
+    }
+    Ok(names)
+}
+
+fn write_synced(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let mut file = File::create(path)?;
+    file.write_all(bytes)?;
+    file.sync_all()
 }
 
 /// The layout of each file: these fields, and a checksum of all of them.
@@ -465,12 +512,14 @@ mod tests {
         data.write_identity(&identity()).unwrap();
         let path = dir.path().join("identity");
         let good = fs::read(&path).unwrap();
+
         for bit in 0..good.len() * 8 {
             let mut bad = good.clone();
             bad[bit / 8] ^= 1 << (bit % 8);
             fs::write(&path, bad).unwrap();
             assert!(data.identity().is_err(), "bit {bit} was not detected");
         }
+
         for len in 0..good.len() {
             fs::write(&path, &good[..len]).unwrap();
             assert!(data.identity().is_err(), "cut at {len} was not detected");

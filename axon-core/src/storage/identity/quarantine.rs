@@ -1,15 +1,16 @@
-//! Quarantine of a replica's files, because their state differs from the majority.
+//! Quarantine of a replica's files, because their state hash differs from the majority.
 //!
-//! The replica writes the file `quarantine` when it halts. If a majority agrees on a different state, the next start
-//! moves all other files into `quarantined-ID`, where ID is the replica's old id, and joins the same cluster
-//! as a new node. If no majority agrees, the next start fails, and an operator must decide.
+//! The replica writes the file `quarantine` when it halts. If a majority agrees on a different
+//! state, the next start moves all other files into `quarantined-ID`, where ID is the replica's old
+//! id, and joins the same cluster as a new node. If no majority agrees, the next start fails, and
+//! an operator must decide.
 //!
 //! * While the file exists, no cluster is created in the directory, whatever the settings are.
-//! * It records the progress of the replacement, and is removed once the new node is a member, whose log then
-//!   knows the others. An interrupted start is continued by the next one.
+//! * The file records the progress of the replacement, so that a start can continue an interrupted
+//!   one. It is removed once the new node is a member, whose log then knows the others.
 //! * The files of the last quarantine are retained for analysis; older ones are deleted.
 
-use super::{DataDir, failed, sync_dir};
+use super::{DataDir, LOCK_NAME, failed, sync_dir};
 use crate::error::StorageError;
 use crate::storage::space::RESERVE_NAME;
 use crate::types::{ClusterId, NodeId};
@@ -20,9 +21,10 @@ use std::path::Path;
 pub(super) const NAME: &str = "quarantine";
 const MAGIC: [u8; 8] = *b"AXONQUAR";
 /// Files that belong to the directory, not to the replica.
-const NOT_MOVED: [&str; 5] = ["lock", NAME, "quarantine.new", RESERVE_NAME, "lost+found"];
+const NOT_MOVED: [&str; 5] = [LOCK_NAME, NAME, "quarantine.new", RESERVE_NAME, "lost+found"];
 /// The prefix of directories with quarantined files.
 const QUARANTINED_PREFIX: &str = "quarantined-";
+/// The prefix of directories with the files from before a recovery.
 const RECOVERY_PREFIX: &str = "before-recovery-";
 
 /// Why a replica's files must not be used.
@@ -31,7 +33,7 @@ pub(crate) struct Quarantine {
     pub(crate) cluster_id: ClusterId,
     /// The old id of the replica.
     pub(crate) node_id: NodeId,
-    /// The finding, for people.
+    /// What was found, in words for an operator.
     pub(crate) reason: String,
     pub(crate) resolution: Resolution,
 }
@@ -97,6 +99,7 @@ impl DataDir {
     /// When an operator must decide.
     pub(crate) fn prepare_rejoin(&self) -> Result<bool, StorageError> {
         let Some(mut quarantine) = self.quarantine()? else { return Ok(false) };
+
         match &mut quarantine.resolution {
             Resolution::Manual => Err(StorageError::mismatch(
                 self.path(),
@@ -108,6 +111,7 @@ impl DataDir {
             )),
             Resolution::Rejoin { cleared: true, .. } => Ok(self.identity()?.is_none()),
             Resolution::Rejoin { cleared, .. } => {
+                // The flag is stored only after the move, so that an interrupted move is repeated.
                 *cleared = true;
                 self.set_aside(&quarantine.old_files_dir())?;
                 self.write_quarantine(&quarantine)?;
@@ -118,31 +122,37 @@ impl DataDir {
 
     /// Records that the new node is a member. Durable when it returns.
     pub(crate) fn end_quarantine(&self) -> Result<(), StorageError> {
-        let path = self.path().join(NAME);
-        fs::remove_file(&path).map_err(failed("cannot remove", &path))?;
-        sync_dir(self.path())
+        self.remove(NAME)
     }
 
-    /// Moves all files of the replica into the directory `old_files`. Can be repeated after an interruption.
+    /// Moves all files of the replica into the directory `old_files`, and deletes those of earlier
+    /// quarantines. Can be repeated after an interruption.
     fn set_aside(&self, old_files: &str) -> Result<(), StorageError> {
-        let (from, to) = (self.path(), self.path().join(old_files));
+        let from = self.path();
+        let to = from.join(old_files);
         if !to.exists() {
             fs::create_dir(&to).map_err(failed("cannot create", &to))?;
             sync_dir(from)?;
         }
+
         for entry in fs::read_dir(from).map_err(failed("cannot read", from))? {
             let name = entry.map_err(failed("cannot read", from))?.file_name();
             let path = from.join(&name);
-            let name = name.to_string_lossy();
-            if name.starts_with(QUARANTINED_PREFIX) && name != old_files {
-                fs::remove_dir_all(&path).map_err(failed("cannot remove", &path))?;
+            let name: &str = &name.to_string_lossy();
+
+            let stays =
+                name == old_files || NOT_MOVED.contains(&name) || name.starts_with(RECOVERY_PREFIX);
+            if stays {
                 continue;
             }
-            let stays = NOT_MOVED.contains(&&*name) || name.starts_with(RECOVERY_PREFIX);
-            if !stays && name != old_files {
-                fs::rename(&path, to.join(&*name)).map_err(failed("cannot move", &path))?;
+
+            if name.starts_with(QUARANTINED_PREFIX) {
+                fs::remove_dir_all(&path).map_err(failed("cannot remove", &path))?;
+            } else {
+                fs::rename(&path, to.join(name)).map_err(failed("cannot move", &path))?;
             }
         }
+
         sync_dir(&to)?;
         sync_dir(from)
     }

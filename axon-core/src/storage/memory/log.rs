@@ -1,7 +1,7 @@
 //! A [`LogStore`] in memory.
 //!
-//! Nothing is durable: a call completes when it has taken effect. One worker calls the completions, so that
-//! they keep the order of the calls. A closed log is empty.
+//! Nothing is durable: a call completes when it has taken effect. One worker calls the completions,
+//! so that they keep the order of the calls. A closed log is empty.
 
 use crate::error::StorageError;
 use crate::runtime::{self, WorkerQueue, lock};
@@ -41,6 +41,7 @@ impl MemLog {
                 done(result);
             }
         };
+
         let inner = MemLogState {
             records: VecDeque::new(),
             bounds: LogBounds::default(),
@@ -57,10 +58,12 @@ impl MemLog {
         if inner.failure.is_none() {
             inner.failure = change(&mut inner).err();
         }
+
         let result = inner.result();
         // Still under the lock, so that completions are queued in the order of the calls.
         let rejected = inner.completions.push((done, result)).err();
         drop(inner);
+
         // The worker has ended with its runtime, and calls no more completions.
         if let Some((done, _)) = rejected {
             done(Err(failed("the log worker has stopped")));
@@ -80,8 +83,12 @@ fn failed(message: &str) -> StorageError {
 }
 
 impl MemLogState {
+    /// Returns the first failure as an error.
     fn result(&self) -> Result<()> {
-        self.failure.clone().map_or(Ok(()), Err)
+        match &self.failure {
+            Some(error) => Err(error.clone()),
+            None => Ok(()),
+        }
     }
 }
 
@@ -104,7 +111,7 @@ impl LogStore for MemLog {
         });
     }
 
-    /// Stores nothing: a vote is read only when a log is opened again, which this one never is.
+    /// Stores nothing: a vote is only read when a log is reopened, and this one never is.
     fn save_vote(&self, _vote: Bytes, done: Completion) {
         self.change(done, |_| Ok(()));
     }
@@ -134,19 +141,20 @@ impl LogStore for MemLog {
     fn read(&self, range: Range<LogIndex>, bytes_max: usize) -> Result<Vec<LogRecord>> {
         let inner = lock(&self.inner);
         inner.result()?;
-        let Some(first) = inner.records.front().map(|record| record.index.0) else {
-            return Ok(Vec::new());
-        };
-        let skipped = range.start.0.saturating_sub(first) as usize;
-        let wanted = range.end.0.saturating_sub(range.start.0.max(first)) as usize;
+
+        let start = inner.records.partition_point(|record| record.index < range.start);
+        let wanted = inner.records.range(start..).take_while(|record| record.index < range.end);
+
+        let mut records = Vec::new();
         let mut bytes = 0;
-        let fits = inner.records.iter().skip(skipped).take(wanted).enumerate().take_while(
-            |(at, record)| {
-                bytes += record.payload.len();
-                *at == 0 || bytes <= bytes_max
-            },
-        );
-        Ok(fits.map(|(_, record)| record.clone()).collect())
+        for record in wanted {
+            bytes += record.payload.len();
+            if bytes > bytes_max && !records.is_empty() {
+                break;
+            }
+            records.push(record.clone());
+        }
+        Ok(records)
     }
 
     fn failure(&self) -> Option<StorageError> {

@@ -1,8 +1,8 @@
 //! A [`StateStore`] in memory.
 //!
-//! Each space is an ordered map of chunks of sorted rows. A commit copies the map of chunks and the chunks
-//! that it changes, and shares the others with open views. So it copies little more than the changed rows
-//! and 1/200 of all others.
+//! Each space is an ordered map of chunks of sorted rows. A commit copies the map of chunks and the
+//! chunks that it changes, and shares the others with open views. So it copies little more than the
+//! changed rows and 1/200 of all others.
 
 use crate::runtime::lock;
 use crate::storage::{
@@ -16,61 +16,77 @@ use std::sync::{Arc, Mutex};
 /// A chunk is split when it has more rows.
 const CHUNK_ROWS_MAX: usize = 256;
 
-/// Chunks of rows by the lowest key that each chunk ever had; no chunk is empty.
+/// Sorted rows, which views share until a commit changes them.
+type Chunk = Arc<Vec<Row>>;
+
+/// The rows of one space.
 #[derive(Clone, Default)]
-struct SpaceMap(BTreeMap<Bytes, Arc<Vec<Row>>>);
+struct SpaceMap {
+    /// The chunks by the lowest key that each ever had. No chunk is empty.
+    chunks: BTreeMap<Bytes, Chunk>,
+}
 
 impl SpaceMap {
+    /// Returns the only chunk that may have `key`, with the key that it is filed under.
+    fn chunk_of(&self, key: &[u8]) -> Option<(&Bytes, &Chunk)> {
+        self.chunks.range::<[u8], _>((Bound::Unbounded, Bound::Included(key))).next_back()
+    }
+
+    /// Sets the row of `key`, or removes it if `value` is `None`.
     fn set(&mut self, key: &Bytes, value: Option<&Bytes>) {
-        let place = self.0.range(..=key.clone()).next_back().or_else(|| self.0.iter().next());
-        let Some(first) = place.map(|(first, _)| first.clone()) else {
-            if let Some(value) = value {
-                self.0.insert(key.clone(), Arc::new(vec![(key.clone(), value.clone())]));
-            }
-            return;
-        };
-        // A key below all chunks goes into the first one, which then moves to that key.
-        let mut chunk = self.0.remove(&first).unwrap_or_default();
+        // A key below all chunks goes into the first one, which is then filed under that key.
+        let found = self.chunk_of(key).or_else(|| self.chunks.first_key_value());
+        let chunk_key = found.map_or(key, |(chunk_key, _)| chunk_key).clone();
+        let mut chunk = self.chunks.remove(&chunk_key).unwrap_or_default();
+
         let rows = Arc::make_mut(&mut chunk);
         match (rows.binary_search_by(|(known, _)| known.cmp(key)), value) {
-            (Ok(found), Some(value)) => rows[found].1 = value.clone(),
-            (Ok(found), None) => drop(rows.remove(found)),
+            (Ok(position), Some(value)) => {
+                let (_, old_value) = &mut rows[position];
+                *old_value = value.clone();
+            }
+            (Ok(position), None) => drop(rows.remove(position)),
             (Err(gap), Some(value)) => rows.insert(gap, (key.clone(), value.clone())),
             (Err(_), None) => {}
         }
+
         if rows.len() > CHUNK_ROWS_MAX {
-            let upper = rows.split_off(rows.len() / 2);
-            self.0.insert(upper[0].0.clone(), Arc::new(upper));
+            let upper_half = rows.split_off(rows.len() / 2);
+            let (lowest, _) = &upper_half[0];
+            self.chunks.insert(lowest.clone(), Arc::new(upper_half));
         }
-        if !rows.is_empty() {
-            self.0.insert(first.min(rows[0].0.clone()), chunk);
+        if let Some((lowest, _)) = rows.first() {
+            self.chunks.insert(chunk_key.min(lowest.clone()), chunk);
         }
     }
 
     fn get(&self, key: &[u8]) -> Option<Bytes> {
-        let bounds = (Bound::Unbounded, Bound::Included(key));
-        let (_, rows) = self.0.range::<[u8], _>(bounds).next_back()?;
-        let found = rows.binary_search_by(|(known, _)| known.as_ref().cmp(key)).ok()?;
-        Some(rows[found].1.clone())
+        let (_, rows) = self.chunk_of(key)?;
+        let position = rows.binary_search_by(|(known, _)| known.as_ref().cmp(key)).ok()?;
+        let (_, value) = &rows[position];
+        Some(value.clone())
     }
 
+    /// Returns the rows between two bounds, which must not be [inverted](is_inverted).
     fn scan<'a>(
         &'a self,
         start: Bound<&[u8]>,
         end: Bound<&[u8]>,
     ) -> impl DoubleEndedIterator<Item = Row> + Send + use<'a> {
         // The last chunk that starts at or before the start may have rows in the range.
-        let first = match start {
-            Bound::Included(key) | Bound::Excluded(key) => {
-                let bounds = (Bound::Unbounded, Bound::Included(key));
-                self.0.range::<[u8], _>(bounds).next_back().map(|(first, _)| first.as_ref())
-            }
+        let first_chunk = match start {
+            Bound::Included(key) | Bound::Excluded(key) => self.chunk_of(key),
             Bound::Unbounded => None,
         };
-        let begin = first.map_or(Bound::Unbounded, Bound::Included);
-        let chunks = (!is_inverted(start, end)).then(|| self.0.range::<[u8], _>((begin, end)));
+        let chunks_start = match first_chunk {
+            Some((chunk_key, _)) => Bound::Included(chunk_key.as_ref()),
+            None => Bound::Unbounded,
+        };
+        let chunks = self.chunks.range::<[u8], _>((chunks_start, end));
+
+        // The first and the last chunk may reach beyond the bounds.
         let keys = (start.map(Bytes::copy_from_slice), end.map(Bytes::copy_from_slice));
-        let rows = chunks.into_iter().flatten().flat_map(|(_, rows)| rows.iter());
+        let rows = chunks.flat_map(|(_, rows)| rows.iter());
         rows.filter(move |(key, _)| keys.contains(key)).cloned()
     }
 }
@@ -94,7 +110,7 @@ impl MemState {
         lock(&self.0).clone()
     }
 
-    fn set(&self, spaces: Spaces) {
+    fn publish(&self, spaces: Spaces) {
         *lock(&self.0) = Arc::new(spaces);
     }
 }
@@ -109,7 +125,7 @@ impl StateStore for MemState {
         for RowChange { space, key, value } in changes {
             spaces[space.place()].set(&key, value.as_ref());
         }
-        self.set(spaces);
+        self.publish(spaces);
         Ok(())
     }
 
@@ -136,6 +152,10 @@ impl StateView for MemView {
         end: Bound<&[u8]>,
         reverse: bool,
     ) -> Result<Rows<'_>> {
+        if is_inverted(start, end) {
+            return Ok(Box::new(std::iter::empty()));
+        }
+
         let rows = self.0[space.place()].scan(start, end);
         Ok(if reverse { Box::new(rows.rev().map(Ok)) } else { Box::new(rows.map(Ok)) })
     }
@@ -148,13 +168,14 @@ struct MemReplacement {
 
 impl Replacement for MemReplacement {
     fn put(&mut self, space: Space, key: &[u8], value: &[u8]) -> Result<()> {
-        let (key, value) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
+        let key = Bytes::copy_from_slice(key);
+        let value = Bytes::copy_from_slice(value);
         self.spaces[space.place()].set(&key, Some(&value));
         Ok(())
     }
 
     fn finish(self: Box<Self>) -> Result<()> {
-        self.store.set(self.spaces);
+        self.store.publish(self.spaces);
         Ok(())
     }
 }

@@ -1,8 +1,8 @@
 //! The file operations of redb, with small writes combined.
 //!
-//! redb writes its pages one by one, and not in the order of the file. A run of pages takes the kernel a third of the
-//! time, so small writes are buffered until the next sync, and adjacent ones are combined. A crash loses the buffer,
-//! as it may lose any write that was not synced.
+//! redb writes its pages one by one, and not in the order of the file. The kernel takes a third of
+//! that time for a run of adjacent pages. So small writes are buffered until the next sync, and
+//! adjacent ones are combined. A crash loses the buffer, as it may lose any unsynced write.
 
 use super::paced::{Closed, PacedFile, RUN_BYTES};
 use crate::runtime::{self, lock};
@@ -29,7 +29,7 @@ pub(super) struct Backend {
 /// Writes that the file does not have yet. They do not overlap.
 #[derive(Default)]
 struct WriteBuffer {
-    /// The place in `bytes` of each write, by its offset in the file.
+    /// The range in `bytes` of each write, by its offset in the file.
     writes: BTreeMap<u64, Range<usize>>,
     bytes: Vec<u8>,
 }
@@ -44,33 +44,35 @@ impl WriteBuffer {
 
     /// Returns the write of exactly `len` bytes at `offset`.
     fn get(&mut self, offset: u64, len: usize) -> Option<&mut [u8]> {
-        let place = self.writes.get(&offset).filter(|place| place.len() == len)?;
-        Some(&mut self.bytes[place.clone()])
+        let range = self.writes.get(&offset).filter(|range| range.len() == len)?;
+        Some(&mut self.bytes[range.clone()])
     }
 
-    /// Reports whether it has any of the `len` bytes at `offset`.
+    /// Reports whether a buffered write covers any of the `len` bytes at `offset`.
     fn overlaps(&self, offset: u64, len: usize) -> bool {
         let last = self.writes.range(..offset + len as u64).next_back();
-        last.is_some_and(|(start, place)| start + place.len() as u64 > offset)
+        last.is_some_and(|(start, range)| start + range.len() as u64 > offset)
     }
 
     /// Copies the first adjacent writes at or after `from` to `run`, and returns their offset.
     fn next_run(&self, from: u64, run: &mut Vec<u8>) -> Option<u64> {
         let (&start, _) = self.writes.range(from..).next()?;
+
         run.clear();
-        for (offset, place) in self.writes.range(start..) {
-            if *offset != start + run.len() as u64 || run.len() >= RUN_BYTES {
+        for (offset, range) in self.writes.range(start..) {
+            let is_adjacent = *offset == start + run.len() as u64;
+            if !is_adjacent || run.len() >= RUN_BYTES {
                 break;
             }
-            run.extend_from_slice(&self.bytes[place.clone()]);
+            run.extend_from_slice(&self.bytes[range.clone()]);
         }
         Some(start)
     }
 }
 
 impl Backend {
-    /// Once `closed` is set, the file is not changed any more. redb writes to it once more when the
-    /// database is dropped, which is after its last view.
+    /// Once `closed` is set, the file is not changed any more. That matters because redb writes
+    /// once more when the database is dropped, which is only after its last view.
     pub(super) fn new(file: Arc<dyn DiskFile>, closed: Closed) -> Self {
         let writer = Mutex::new(PacedFile::new(file.clone(), closed.clone()));
         Self { file, writer, buffer: Mutex::default(), closed }
@@ -100,7 +102,7 @@ impl fmt::Debug for Backend {
 }
 
 impl StorageBackend for Backend {
-    /// The buffer does not change it: redb sets the length before it writes.
+    /// The buffer does not affect the length: redb sets the length before it writes.
     fn len(&self) -> io::Result<u64> {
         self.file.len()
     }
@@ -110,6 +112,8 @@ impl StorageBackend for Backend {
             out.copy_from_slice(data);
             return Ok(());
         }
+
+        // Only the file can combine a buffered write with the bytes around it.
         if lock(&self.buffer).overlaps(offset, out.len()) {
             self.flush(&mut lock(&self.writer))?;
         }
@@ -125,7 +129,8 @@ impl StorageBackend for Backend {
     fn sync_data(&self) -> io::Result<()> {
         let writer = &mut *lock(&self.writer);
         self.flush(writer)?;
-        // It is not needed until the next checkpoint.
+
+        // The memory of the buffer is not needed until the next checkpoint.
         let memory = std::mem::take(&mut *lock(&self.buffer));
         drop(memory);
         writer.sync()
@@ -134,19 +139,24 @@ impl StorageBackend for Backend {
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         self.closed.check()?;
         runtime::throttle();
+
         let writer = &mut *lock(&self.writer);
         let mut buffer = lock(&self.buffer);
         if let Some(old) = buffer.get(offset, data.len()) {
             old.copy_from_slice(data);
             return Ok(());
         }
+
         let is_large = data.len() >= RUN_BYTES;
         let is_full = !is_large && buffer.bytes.len() + data.len() > BUFFER_BYTES;
         let overlaps = buffer.overlaps(offset, data.len());
         drop(buffer);
+
+        // An older write to the same bytes must reach the file first.
         if is_full || overlaps {
             self.flush(writer)?;
         }
+
         if is_large {
             return writer.write(offset, data);
         }
@@ -196,6 +206,7 @@ mod tests {
         let pages = BUFFER_BYTES / PAGE;
         let (disk, backend) = open(pages + 1);
         (0..pages).for_each(|page| write_page(&backend, page));
+
         disk.fail_write(2, Fault::Io);
         backend.write((pages * PAGE) as u64, &[0; PAGE]).unwrap_err();
         write_page(&backend, pages);
@@ -213,7 +224,9 @@ mod tests {
             let (disk, backend) = open(24);
             let mut expected = vec![0; 24 * PAGE];
             for (number, (kind, page, len)) in (1..).zip(steps) {
-                let (offset, range) = ((page * PAGE) as u64, page * PAGE..page * PAGE + len);
+                let offset = (page * PAGE) as u64;
+                let range = page * PAGE..page * PAGE + len;
+
                 match kind {
                     0 => {
                         backend.sync_data().unwrap();

@@ -10,7 +10,7 @@ use crate::storage::{Result, RowChange, Rows, Space, StateView, is_inverted};
 use bytes::Bytes;
 use redb::{ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
 use std::io;
-use std::ops::{Bound, Deref};
+use std::ops::{Bound, Deref, DerefMut};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -34,8 +34,20 @@ const fn table(space: Space) -> Table {
     })
 }
 
-/// A value of redb. Catches a panic while it is dropped.
+/// Holds a value of redb, and catches a panic while that value is dropped.
 struct Guarded<T>(Option<T>);
+
+impl<T> Guarded<T> {
+    fn new(value: T) -> Self {
+        Self(Some(value))
+    }
+}
+
+impl<T> DerefMut for Guarded<T> {
+    fn deref_mut(&mut self) -> &mut T {
+        self.0.as_mut().expect("the value is taken only on drop")
+    }
+}
 
 impl<T> Deref for Guarded<T> {
     type Target = T;
@@ -88,7 +100,7 @@ fn storage_error(path: &Path, error: redb::Error) -> StorageError {
 /// What it takes to open a file after a crash that follows a commit.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Repair {
-    /// Nothing. The commit pays for that, the more the larger the file is.
+    /// Nothing. The commit pays for that, at a cost that grows with the file.
     Quick,
     /// The whole file must be read. For a file that a crash discards anyway.
     Full,
@@ -99,7 +111,7 @@ pub(super) struct Database {
     redb: Guarded<redb::Database>,
     pub file: Arc<dyn DiskFile>,
     pub path: PathBuf,
-    /// Whether the whole file had to be read when it was opened. Quick repair should prevent that.
+    /// Whether opening had to read the whole file. Quick repair should prevent that.
     pub was_repaired: bool,
 }
 
@@ -130,7 +142,7 @@ impl Database {
         cache_bytes: usize,
         closed: Closed,
     ) -> Result<Self> {
-        // redb would create an empty state in it: the old one would be lost silently.
+        // redb would initialize an empty file, and the loss of the state would go unnoticed.
         if file.is_empty().map_err(StorageError::wrap("cannot open", &path))? {
             return Err(StorageError::corrupt(path, "the file is empty"));
         }
@@ -140,6 +152,7 @@ impl Database {
         Ok(database)
     }
 
+    /// Starts redb on `file`, without looking at its tables.
     fn on(
         file: Arc<dyn DiskFile>,
         path: PathBuf,
@@ -156,7 +169,7 @@ impl Database {
         })?;
 
         let was_repaired = repaired.load(Ordering::Relaxed);
-        Ok(Self { redb: Guarded(Some(redb)), file, path, was_repaired })
+        Ok(Self { redb: Guarded::new(redb), file, path, was_repaired })
     }
 
     fn check_format(&self) -> Result<()> {
@@ -209,6 +222,7 @@ impl Transaction<'_> {
     }
 }
 
+/// Applies `changes` in rounds: first those among the rows of a table, then those after its end.
 fn apply(
     transaction: &WriteTransaction,
     changes: impl Iterator<Item = RowChange>,
@@ -216,13 +230,13 @@ fn apply(
     let mut changes = changes.peekable();
     while let Some(space) = changes.peek().map(|change| change.space) {
         let mut table = transaction.open_table(table(space))?;
-        let mut last = table.last()?.map(|(key, _)| Bytes::copy_from_slice(key.value()));
-        let appends = |change: &RowChange, last: &Option<Bytes>| {
-            change.space == space && last.as_ref().is_none_or(|last| change.key > last)
+        let mut last_key = table.last()?.map(|(key, _)| Bytes::copy_from_slice(key.value()));
+        let is_after = |change: &RowChange, last_key: &Option<Bytes>| {
+            last_key.as_ref().is_none_or(|last_key| change.key > last_key)
         };
 
         while let Some(RowChange { key, value, .. }) =
-            changes.next_if(|change| change.space == space && !appends(change, &last))
+            changes.next_if(|change| change.space == space && !is_after(change, &last_key))
         {
             match value {
                 Some(row) => table.insert(key.as_ref(), row.as_ref())?,
@@ -230,22 +244,23 @@ fn apply(
             };
         }
 
-        // Rows after the last one, such as those of new revisions, need no search and fill their pages.
-        let mut end = table.upper_bound_mut(Bound::<&[u8]>::Unbounded)?;
+        // Rows after the last one, such as those of new revisions, go through a cursor at the end:
+        // they need no search and fill their pages. There is nothing to remove there.
+        let mut cursor = table.upper_bound_mut(Bound::<&[u8]>::Unbounded)?;
         while let Some(RowChange { key, value, .. }) =
-            changes.next_if(|change| appends(change, &last))
+            changes.next_if(|change| change.space == space && is_after(change, &last_key))
         {
             if let Some(row) = value {
-                end.insert_before(key.as_ref(), row.as_ref())?;
-                last = Some(key);
+                cursor.insert_before(key.as_ref(), row.as_ref())?;
+                last_key = Some(key);
             }
         }
-        end.close()?;
+        cursor.close()?;
     }
     Ok(())
 }
 
-/// The tables after a commit. That of [`Space::Values`] has the index of the values.
+/// The tables after a commit. The table of [`Space::Values`] has only the index of the values.
 pub(crate) struct Tables {
     /// Indexed by [`Space::place`]. Dropped before the database that they read.
     by_space: Guarded<Vec<ReadOnlyTable<&'static [u8], &'static [u8]>>>,
@@ -263,7 +278,7 @@ impl Tables {
             }
             Ok(tables)
         })?;
-        Ok(Self { by_space: Guarded(Some(by_space)), database })
+        Ok(Self { by_space: Guarded::new(by_space), database })
     }
 }
 
@@ -291,9 +306,9 @@ impl StateView for Tables {
         let range = guarded(path, || Ok(table.range::<&[u8]>((start, end))?))?;
 
         // `None` after the last row or the first error.
-        let mut range = Some(Guarded(Some(range)));
+        let mut range = Some(Guarded::new(range));
         Ok(Box::new(std::iter::from_fn(move || {
-            let rows = range.as_mut()?.0.as_mut()?;
+            let rows = range.as_deref_mut()?;
             let row = guarded(path, || {
                 let next = if reverse { rows.next_back() } else { rows.next() };
                 let Some((key, row)) = next.transpose()? else { return Ok(None) };

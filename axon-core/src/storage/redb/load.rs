@@ -1,7 +1,12 @@
-//! Writes a new state next to the current one, and then replaces that by it.
+//! Writes a new state next to the current one, and then replaces the current one.
 //!
-//! The new state is written to `state.redb.new` and to value files of its own, synced and renamed. A crash
-//! leaves the old state or the new one, and the next open removes the files of the other.
+//! The new state is written to `state.redb.new` and to value files of its own, synced and renamed.
+//! A crash leaves the old state or the new one, and the next open removes the files of the other.
+//!
+//! The rename is what makes the replacement atomic, so the rows can be committed in small steps.
+//! One large transaction would not do: redb computes checksums at the commit, and would read and
+//! write every page a second time. With 10 GB that takes longer than the leader waits for a
+//! snapshot to be installed.
 
 use super::database::{Database, Repair};
 use super::values::{Appender, Manifest};
@@ -17,11 +22,9 @@ use std::sync::atomic::AtomicBool;
 const LOAD_BYTES: usize = 1 << 20;
 
 /// The tables of a new state while they are written.
-///
-/// It commits in small steps: redb computes checksums at the commit, and would read and write all pages of a large
-/// transaction a second time.
 pub(super) struct Load {
     database: Database,
+    /// The changes for the next commit, and their size.
     changes: Vec<RowChange>,
     bytes: usize,
 }
@@ -37,6 +40,7 @@ impl Load {
         Ok(Self { database, changes: Vec::new(), bytes: 0 })
     }
 
+    /// Buffers `change`, and commits the buffer when it is full.
     pub(super) fn change(&mut self, change: RowChange) -> Result<()> {
         self.bytes += change.key.len() + change.value.as_ref().map_or(0, Bytes::len);
         self.changes.push(change);
@@ -49,7 +53,9 @@ impl Load {
 
     fn commit(&mut self, repair: Repair) -> Result<()> {
         self.bytes = 0;
-        let changes = self.changes.drain(..).inspect(|_| _ = runtime::throttle());
+        let changes = self.changes.drain(..).inspect(|_| {
+            runtime::throttle();
+        });
         self.database.commit(repair, |transaction| transaction.apply(changes))
     }
 
@@ -57,7 +63,7 @@ impl Load {
     fn finish(mut self, directory: &Directory) -> Result<()> {
         self.commit(Repair::Quick)?;
 
-        // Close the database first, so that it is then opened in the same condition as after a restart.
+        // Close the database first, so that it is opened in the same condition as after a restart.
         let file = self.database.file.clone();
         let path = self.database.path.clone();
         drop(self);
@@ -73,10 +79,11 @@ impl Load {
     pub(super) fn install(self, shared: &Shared) -> Result<()> {
         self.finish(&shared.directory)?;
 
-        // The old state is gone: opening the new one must succeed eventually. Views of the old state keep
-        // its deleted files open.
-        let never = AtomicBool::new(false);
-        shared.publish(disk::retry_on_shortage(&never, || shared.directory.open())?);
+        // The old state is gone, so opening the new one must not give up. Views of the old state
+        // keep its deleted files open.
+        let never_cancelled = AtomicBool::new(false);
+        let view = disk::retry_on_shortage(&never_cancelled, || shared.directory.open())?;
+        shared.publish(view);
         Ok(())
     }
 }
@@ -99,6 +106,7 @@ pub(super) fn remove_leftover(directory: &Directory) -> Result<()> {
     Ok(())
 }
 
+/// A [`Replacement`] of a state in redb. If it is dropped unfinished, it removes its files.
 pub(super) struct RedbReplacement {
     shared: Arc<Shared>,
     /// `None` once the replacement is finished.
@@ -120,7 +128,10 @@ impl Replacement for RedbReplacement {
 
         if space == Space::Values {
             appender.append(key, value)?;
-            return appender.take_index().into_iter().try_for_each(|block| load.change(block));
+            for block in appender.take_index() {
+                load.change(block)?;
+            }
+            return Ok(());
         }
 
         let key = Bytes::copy_from_slice(key);
@@ -141,9 +152,10 @@ impl Replacement for RedbReplacement {
 
 impl Drop for RedbReplacement {
     fn drop(&mut self) {
-        if self.writers.take().is_some()
-            && let Err(error) = remove_leftover(&self.shared.directory)
-        {
+        let Some(writers) = self.writers.take() else { return };
+        drop(writers);
+
+        if let Err(error) = remove_leftover(&self.shared.directory) {
             tracing::warn!(%error, "the file of an aborted snapshot remains until the next start");
         }
     }

@@ -1,12 +1,13 @@
-//! A [`StateStore`] on a [`Disk`]: a table for each space in `state.redb`, and large values in `values/`.
+//! A [`StateStore`] on a [`Disk`]: a table for each space in `state.redb`, and large values in
+//! `values/`.
 //!
-//! * The commit of redb is the only point of no return. Values are synced before it, and the files that
-//!   it lists are all that count.
-//! * Commits use redb's quick repair, so that a start after a crash need not read the whole file. Its cost
-//!   is acceptable because commits are rare and large.
+//! * The commit of redb is the only commit point. Values are synced before it, and only the value
+//!   files that it lists belong to the state.
+//! * Commits use redb's quick repair, so that a start after a crash need not read the whole file.
+//!   Its cost is acceptable because commits are rare and large.
 //! * `load` writes a new state next to the current one; `shrink` returns free pages to the disk.
 //!
-//! Neither redb nor the value files verify what they read: the caller must verify the rows, and does.
+//! Neither redb nor the value files verify what they read: the caller checks the rows' checksums.
 
 mod backend;
 mod database;
@@ -36,7 +37,7 @@ use values::{Edit, Manifest, Tolerance, ValueDirectory, Values};
 pub const FILE_NAME: &str = "state.redb";
 pub(super) const NEW_FILE_NAME: &str = "state.redb.new";
 
-/// Full steps that one call of `reclaim` may take to move values, before the next checkpoint can run.
+/// The most steps of moving values in one call of `reclaim`. The next checkpoint waits for them.
 const MOVE_STEPS_MAX: u64 = 8;
 /// Bytes that must be free on the disk for the commit, besides the values that are moved.
 const COMMIT_BYTES: u64 = 4 << 20;
@@ -128,8 +129,8 @@ impl RedbState {
         Ok(Self { shared, shrinker: Mutex::default(), free_pages: Mutex::default() })
     }
 
-    /// Commits changes of the tables, then the edit of the values that `edit_values` makes from the
-    /// changes that are left.
+    /// Commits `changes` in one transaction. Those of [`Space::Values`], which come last, are
+    /// passed to `edit_values`, and the edit that it returns is committed in their place.
     fn write(
         &self,
         shrinker: &mut Shrinker,
@@ -152,8 +153,8 @@ impl RedbState {
         Ok(())
     }
 
-    /// Moves values out of the files with the most garbage, and deletes the files that are then empty.
-    /// Returns `true` if there may be more to move.
+    /// Moves values out of the files with the most garbage, and deletes the files that are then
+    /// empty. Returns `true` if there may be more to move.
     fn collect_values(&self, tolerance: Tolerance) -> Result<bool> {
         let shrinker = &mut *lock(&self.shrinker);
         let directory = &self.shared.directory.values;
@@ -168,7 +169,8 @@ impl RedbState {
             let view = self.shared.current();
             let room = self.free_bytes().map_or(u64::MAX, |free| free.saturating_sub(COMMIT_BYTES));
 
-            // Older views keep a deleted file open. Once they are dropped, another victim may fit.
+            // Older views keep a deleted file open. Once they are dropped, another victim may fit,
+            // so a deletion is a reason to be called again.
             let Some(position) = urgent.or_else(|| view.manifest.victim(room, tolerance)) else {
                 return Ok(has_deleted);
             };
@@ -195,7 +197,8 @@ impl RedbState {
                 has_deleted = true;
             }
 
-            // A half-emptied file takes more space than before, and writes must not take the room for its rest.
+            // A half-emptied file takes more space than before. If space is scarce, finish the file
+            // now, before writes take the room that its rest needs.
             let is_space_scarce = urgent.is_some() || room / 2 < victim.live_bytes;
             urgent = if is_space_scarce { remainder } else { None };
         }
@@ -245,7 +248,7 @@ impl StateStore for RedbState {
     }
 
     fn close(&self) {
-        // First, because a commit may hold the lock while it waits out a shortage.
+        // The flag is set first, because a commit may hold the lock while it waits out a shortage.
         self.shared.directory.closed.set();
         lock(&self.shrinker).abort();
     }

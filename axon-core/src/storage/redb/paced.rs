@@ -7,16 +7,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// How often a write is retried on a full disk, and the pause before each retry. This is rare: a commit that
-/// may not fit does not start. If something else fills the disk during a commit, the reserve is released in
-/// this time. Readers may have to wait as long.
+/// How often a write is retried on a full disk, and the pause before each retry. This is rare,
+/// because a commit that may not fit does not start. If something else fills the disk during a
+/// commit, the reserve is released within this time. Readers may have to wait as long.
 const FULL_RETRIES: u32 = 30;
 const FULL_PAUSE: Duration = Duration::from_millis(100);
 
 /// The size of a write. The kernel takes much longer for the same bytes in smaller ones.
 pub(super) const RUN_BYTES: usize = 64 << 10;
 
-/// Set when the files of a state must not be changed any more: another replica may have opened them.
+/// A flag that is set when the files of a state must not be changed any more, because another
+/// replica may have opened them.
 #[derive(Clone, Default)]
 pub(crate) struct Closed(Arc<AtomicBool>);
 
@@ -29,7 +30,7 @@ impl Closed {
         &self.0
     }
 
-    /// Fails once it is set.
+    /// Fails once the flag is set.
     pub(super) fn check(&self) -> io::Result<()> {
         if self.0.load(Ordering::SeqCst) {
             return Err(io::Error::other("the state is closed"));
@@ -51,22 +52,11 @@ impl PacedFile {
         Self { file, closed, unsynced: 0 }
     }
 
-    /// Retries when the disk or the memory is full, because the state cannot be used any more after an
-    /// error in a commit. Unlike a failed sync, such a write has lost nothing.
+    /// Writes `data` at `offset`, at the pace of the running background work.
     pub(super) fn write(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
         runtime::throttle();
         self.closed.check()?;
-
-        let is_shortage =
-            |error: &io::Error| disk::is_full(error) || error.kind() == io::ErrorKind::OutOfMemory;
-        let mut written = self.file.write_at(data, offset);
-        for _ in 0..FULL_RETRIES {
-            if !written.as_ref().is_err_and(is_shortage) || !runtime::rest(FULL_PAUSE) {
-                break;
-            }
-            written = self.file.write_at(data, offset);
-        }
-        written?;
+        self.write_with_retries(offset, data)?;
 
         // Sync in steps, so that no sync of the log waits behind a whole checkpoint.
         self.unsynced += data.len() as u64;
@@ -74,6 +64,22 @@ impl PacedFile {
             self.sync()?;
         }
         Ok(())
+    }
+
+    /// Retries when the disk or the memory is full, because the state cannot be used any more after
+    /// an error in a commit. Unlike a failed sync, such a write has lost nothing.
+    fn write_with_retries(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        let is_shortage =
+            |error: &io::Error| disk::is_full(error) || error.kind() == io::ErrorKind::OutOfMemory;
+
+        let mut written = self.file.write_at(data, offset);
+        for _ in 0..FULL_RETRIES {
+            if !written.as_ref().is_err_and(is_shortage) || !runtime::rest(FULL_PAUSE) {
+                break;
+            }
+            written = self.file.write_at(data, offset);
+        }
+        written
     }
 
     pub(super) fn set_len(&mut self, len: u64) -> io::Result<()> {

@@ -1,15 +1,17 @@
 //! Returns free space in `state.redb` to the disk.
 //!
-//! redb reuses the pages of removed rows, but its file hardly shrinks. When more than about half of the file
-//! is free, the rows are copied into a new file, which then replaces the old one. (redb's own compaction
-//! requires that there are no readers, and after a crash during it the whole file must be read.)
+//! redb reuses the pages of removed rows, but its file hardly shrinks. When more than about half of
+//! the file is free, the rows are copied into a new file, which then replaces the old one. (redb's
+//! own compaction requires that there are no readers, and after a crash during it the whole file
+//! must be read.)
 //!
-//! * The copy is made in steps of up to [`STEP_BYTES`], each after a commit, so that checkpoints hardly wait.
+//! * The copy is made in steps of up to [`STEP_BYTES`], each after a commit, so that checkpoints
+//!   hardly wait.
 //! * A commit also changes the rows that are already copied.
 //! * The copy has the index of the values, and shares their files.
 //! * Until the complete copy is renamed, an error or a crash loses only the copy.
-//! * The copy has the same file name as a snapshot that is being received. So a snapshot aborts it, and no
-//!   copy starts during one.
+//! * The copy has the same file name as a snapshot that is being received. So a snapshot aborts
+//!   it, and no copy starts during one.
 
 use super::load::{Load, remove_leftover};
 use super::{COMMIT_BYTES, NEW_FILE_NAME, RedbState, RedbView};
@@ -35,20 +37,22 @@ const CACHE_BYTES: usize = 8 << 20;
 pub(super) struct Shrinker {
     /// The unfinished copy.
     copying: Option<FileCopy>,
-    /// The size of the last copy, and the estimate of its rows when it began.
+    /// The size of the last finished copy.
     last_bytes: u64,
+    /// The estimated size of the rows when that copy began.
     last_live_bytes: u64,
-    /// That estimate for the unfinished copy, which may be aborted.
+    /// The same estimate for the unfinished copy, which may yet be aborted.
     live_bytes: u64,
 }
 
 impl Shrinker {
-    /// Applies a change that is being committed to the unfinished copy, if its row is already copied.
+    /// Applies a change that is being committed to the unfinished copy, if the copy has passed its
+    /// row.
     pub(super) fn follow(&mut self, change: &RowChange) {
         let Some(copy) = &mut self.copying else { return };
 
-        let place = (&change.space, &change.key);
-        let is_copied = copy.upto.as_ref().is_some_and(|(space, key)| place <= (space, key));
+        let row = (&change.space, &change.key);
+        let is_copied = copy.upto.as_ref().is_some_and(|(space, key)| row <= (space, key));
         if is_copied && copy.failed.is_none() {
             copy.failed = copy.load.change(change.clone()).err();
         }
@@ -59,9 +63,9 @@ impl Shrinker {
         self.copying = None;
     }
 
-    /// Returns the expected size of a copy. The last copy corrects an estimate that is too low, which would cause
-    /// endless copies.
-    fn needed(&self, live_bytes: u64) -> u64 {
+    /// Returns the expected size of a copy. The size of the last copy corrects an estimate that is
+    /// too low, which would cause endless copies.
+    fn expected_bytes(&self, live_bytes: u64) -> u64 {
         let share = (live_bytes as f64 / self.last_live_bytes.max(1) as f64).min(1.0);
         live_bytes.max((self.last_bytes as f64 * share) as u64)
     }
@@ -74,16 +78,29 @@ pub(super) struct FreePages {
     /// The size of the file, and of its rows, after the last commit.
     allocated_bytes: u64,
     live_bytes: u64,
-    /// The views after the latest commits that may still be open, each with the bytes that can be
-    /// reused despite it. redb reuses no page that was freed after its oldest open view.
-    views: Vec<(Weak<RedbView>, u64)>,
+    /// The views after the latest commits that may still be open, oldest first.
+    views: Vec<TrackedView>,
+}
+
+/// A view that limits the reuse of pages: redb reuses no page that was freed after its oldest open
+/// view.
+struct TrackedView {
+    view: Weak<RedbView>,
+    /// The bytes that can be reused while the view is open.
+    reusable_bytes: u64,
+}
+
+impl TrackedView {
+    fn is_open(&self) -> bool {
+        self.view.strong_count() > 0
+    }
 }
 
 impl FreePages {
     /// Returns the bytes that the next commit can reuse.
     pub(super) fn reusable_bytes(&self) -> u64 {
-        let open = self.views.iter().filter(|(view, _)| view.strong_count() > 0);
-        open.map(|(_, bytes)| *bytes).min().unwrap_or(self.bytes)
+        let open = self.views.iter().filter(|view| view.is_open());
+        open.map(|view| view.reusable_bytes).min().unwrap_or(self.bytes)
     }
 
     /// Records the `view` after a commit, and the size of the file and of its rows.
@@ -93,14 +110,15 @@ impl FreePages {
         // The view of the last commit is about to be closed. While an older one is open, the
         // commits since may have used up all pages that were free before it.
         let last = self.views.pop();
-        self.views.retain(|(view, _)| view.strong_count() > 0);
-        for (_, bytes) in &mut self.views {
-            *bytes = 0;
+        self.views.retain(TrackedView::is_open);
+        for older in &mut self.views {
+            older.reusable_bytes = 0;
         }
         self.views.extend(last);
-        self.views.push((Arc::downgrade(view), self.bytes));
+        self.views.push(TrackedView { view: Arc::downgrade(view), reusable_bytes: self.bytes });
     }
 
+    /// Updates the estimate by the growth of the file and of its rows since the last commit.
     fn estimate(&mut self, allocated_bytes: u64, live_bytes: u64) {
         if live_bytes <= self.live_bytes {
             self.bytes += self.live_bytes - live_bytes;
@@ -113,7 +131,9 @@ impl FreePages {
 
         // Rows take at most twice their estimate. After a restart, nothing else is known.
         let least = (allocated_bytes / 2).saturating_sub(live_bytes);
-        self.bytes = self.bytes.clamp(least, allocated_bytes.saturating_sub(live_bytes));
+        let most = allocated_bytes.saturating_sub(live_bytes);
+        self.bytes = self.bytes.clamp(least, most);
+
         self.allocated_bytes = allocated_bytes;
         self.live_bytes = live_bytes;
     }
@@ -124,37 +144,47 @@ struct FileCopy {
     load: Load,
     /// The last row that was copied.
     upto: Option<(Space, Bytes)>,
+    /// The error of following a commit. It must not fail that commit, so the next step reports it.
     failed: Option<StorageError>,
 }
 
+/// How far a copy is after a step.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Progress {
+    Unfinished,
+    Finished,
+}
+
 impl FileCopy {
-    /// Copies the next rows. Returns `true` when all are copied.
-    fn step(&mut self, view: &dyn StateView, bytes_max: u64) -> Result<bool> {
+    /// Copies the next rows, until they reach `bytes_max`.
+    fn step(&mut self, view: &dyn StateView, bytes_max: u64) -> Result<Progress> {
         if let Some(error) = self.failed.take() {
             return Err(error);
         }
+
         let mut bytes = 0;
         for row in all_rows(view, self.upto.clone()) {
             let (space, (key, value)) = row?;
             runtime::throttle();
+
             bytes += (key.len() + value.len()) as u64;
             self.load.change(RowChange { space, key: key.clone(), value: Some(value) })?;
             self.upto = Some((space, key));
             if bytes >= bytes_max {
-                return Ok(false);
+                return Ok(Progress::Unfinished);
             }
         }
-        Ok(true)
+        Ok(Progress::Finished)
     }
 }
 
 impl RedbState {
-    /// Makes the next step of a copy, and returns `true` if the copy is unfinished. Starts one only if the
-    /// file has at least `file_min` bytes, and there is enough free space.
+    /// Makes the next step of a copy, and returns `true` if the copy is unfinished. Starts a copy
+    /// only if the file has at least `file_min` bytes, and there is enough free space.
     pub(super) fn shrink(&self, live_bytes: u64, file_min: u64, step: u64) -> Result<bool> {
         let mut shrinker = lock(&self.shrinker);
         if shrinker.copying.is_none() {
-            if !self.should_copy(shrinker.needed(live_bytes), file_min) {
+            if !self.should_copy(shrinker.expected_bytes(live_bytes), file_min) {
                 return Ok(false);
             }
             shrinker.live_bytes = live_bytes;
@@ -162,8 +192,8 @@ impl RedbState {
 
         let before = self.allocated_bytes();
         match self.copy(&mut shrinker.copying, step) {
-            Ok(false) => return Ok(true),
-            Ok(true) => {
+            Ok(Progress::Unfinished) => return Ok(true),
+            Ok(Progress::Finished) => {
                 shrinker.last_bytes = self.allocated_bytes();
                 shrinker.last_live_bytes = shrinker.live_bytes;
                 tracing::info!(before, after = shrinker.last_bytes, "shrank the state file");
@@ -178,8 +208,9 @@ impl RedbState {
         Ok(false)
     }
 
-    /// Continues the copy, or starts one. Returns `true` when it has replaced the state. An error aborts it.
-    fn copy(&self, slot: &mut Option<FileCopy>, step: u64) -> Result<bool> {
+    /// Continues the copy in `slot`, or starts one. A finished copy replaces the state, and an
+    /// error aborts the copy.
+    fn copy(&self, slot: &mut Option<FileCopy>, step: u64) -> Result<Progress> {
         let mut copying = if let Some(copying) = slot.take() {
             copying
         } else {
@@ -187,24 +218,27 @@ impl RedbState {
             FileCopy { load, upto: None, failed: None }
         };
 
-        if copying.step(&self.shared.current().tables, step)? {
-            copying.load.install(&self.shared)?;
-            return Ok(true);
+        let progress = copying.step(&self.shared.current().tables, step)?;
+        match progress {
+            Progress::Finished => copying.load.install(&self.shared)?,
+            Progress::Unfinished => *slot = Some(copying),
         }
-        *slot = Some(copying);
-        Ok(false)
+        Ok(progress)
     }
 
-    /// Not the file's length: redb doubles that when the file is full, and the new half takes no space yet.
+    /// Returns the disk space of the file. Its length says less: redb doubles the length when the
+    /// file is full, and the new half takes no space yet.
     pub(super) fn allocated_bytes(&self) -> u64 {
         self.shared.current().tables.database.file.allocated().unwrap_or_default()
     }
 
+    /// Reports whether the file of a copy or of a snapshot exists.
     fn has_new_file(&self) -> std::io::Result<bool> {
         let directory = &self.shared.directory;
         directory.disk.exists(&directory.path.join(NEW_FILE_NAME))
     }
 
+    /// Reports whether a copy of about `needed` bytes is worthwhile and possible now.
     fn should_copy(&self, needed: u64, file_min: u64) -> bool {
         let file_bytes = self.shared.current().tables.database.file.len().unwrap_or_default();
         let is_half_free = file_bytes >= file_min && self.allocated_bytes() / 2 > needed;
@@ -297,8 +331,10 @@ mod tests {
             commits in prop::collection::vec((0..200_u16, 1..60_u16, prop::option::of(0..900_usize)), 0..20),
             step in 5_000..60_000_u64,
         ) {
-            let (directory, mut model) = (tempfile::tempdir().unwrap(), Model::new());
+            let directory = tempfile::tempdir().unwrap();
+            let mut model = Model::new();
             let store = mostly_empty(directory.path(), &mut model);
+
             for (first, count, len) in commits {
                 store.shrink(1, 1, step).unwrap();
                 commit(&store, &mut model, first..first + count, len);
@@ -307,6 +343,7 @@ mod tests {
             while lock(&store.shrinker).copying.is_some() {
                 store.shrink(1, 1, step).unwrap();
             }
+
             prop_assert!(lock(&store.shrinker).last_bytes > 0, "it was copied");
             prop_assert!(rows(&store) == model);
             drop(store);
@@ -317,7 +354,8 @@ mod tests {
     #[test]
     #[cfg(unix)]
     fn a_file_that_only_grows_is_not_copied() {
-        let (directory, mut model) = (tempfile::tempdir().unwrap(), Model::new());
+        let directory = tempfile::tempdir().unwrap();
+        let mut model = Model::new();
         let store = created(directory.path());
         for first in (0..1_500).step_by(50) {
             commit(&store, &mut model, first..first + 50, Some(1_000));
@@ -330,13 +368,17 @@ mod tests {
     #[test]
     #[cfg(unix)]
     fn a_copy_is_copied_again_only_after_more_rows_are_removed() {
-        let (directory, mut model) = (tempfile::tempdir().unwrap(), Model::new());
+        let directory = tempfile::tempdir().unwrap();
+        let mut model = Model::new();
         let store = created(directory.path());
         commit(&store, &mut model, 0..2_000, Some(2_000));
+
         for (kept, before) in [(600, 2_000), (60, 600)] {
             commit(&store, &mut model, kept..before, None);
             // An estimate that is far too low.
-            let (live_bytes, allocated) = (model.len() as u64 * 200, store.allocated_bytes());
+            let live_bytes = model.len() as u64 * 200;
+            let allocated = store.allocated_bytes();
+
             // A snapshot aborts the first attempt.
             store.shrink(live_bytes, 1, 1).unwrap();
             drop(store.replace().unwrap());
@@ -371,19 +413,23 @@ mod tests {
 
     #[test]
     fn an_interrupted_copy_leaves_the_old_file_and_a_snapshot_aborts_a_copy() {
-        let (directory, mut model) = (tempfile::tempdir().unwrap(), Model::new());
+        let directory = tempfile::tempdir().unwrap();
+        let mut model = Model::new();
         let store = mostly_empty(directory.path(), &mut model);
         let step = |store: &RedbState, bytes| _ = store.shrink(1, 1, bytes).unwrap();
+
         step(&store, 1);
         assert!(directory.path().join(NEW_FILE_NAME).exists());
         drop(store);
         let store = open(directory.path());
         assert!(rows(&store) == model && !directory.path().join(NEW_FILE_NAME).exists());
+
         step(&store, 1);
         let mut snapshot = store.replace().unwrap();
         step(&store, u64::MAX);
         commit(&store, &mut model, 0..10, Some(1));
         assert!(rows(&store) == model, "nothing is copied while a snapshot is received");
+
         snapshot.put(Space::Kv, b"k", b"v").unwrap();
         snapshot.finish().unwrap();
         assert_eq!(rows(&store).len(), 1);

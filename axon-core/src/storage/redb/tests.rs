@@ -159,7 +159,8 @@ fn with_little_space_reclaiming_finishes_a_file_that_fits_and_asks_to_be_called_
     let (disk, store) = with_garbage();
     let before = store.disk_bytes();
 
-    // The emptiest file does not fit, and each of those that do takes more steps than a call usually makes.
+    // The emptiest file does not fit, and each of those that do takes more steps than a call
+    // usually makes.
     disk.leave_free(COMMIT_BYTES + 195_000, 1 << 40);
     assert!(store.reclaim(Reclaim::default()).unwrap());
     assert!(store.disk_bytes() < before);
@@ -173,7 +174,8 @@ fn reclaiming_is_repeated_after_it_has_deleted_a_file() {
     store.commit(&mut [change(Some(vec![7; 9_000].into()))].into_iter()).unwrap();
     store.commit(&mut [change(None)].into_iter()).unwrap();
 
-    // Its space is free only when the older views are dropped, and may then suffice for another file.
+    // The space of the file is free only when the older views are dropped, and may then suffice for
+    // another file.
     assert!(store.reclaim(Reclaim::default()).unwrap());
     assert!(!store.reclaim(Reclaim::default()).unwrap());
 }

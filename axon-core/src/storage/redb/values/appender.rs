@@ -17,11 +17,12 @@ struct Tail {
     bytes_max: u64,
 }
 
-/// Appends values. If it is dropped before it is [finished](Self::finish), it removes what it has written.
+/// Appends values. If it is dropped before it is [finished](Self::finish), it removes what it has
+/// written.
 pub(crate) struct Appender {
     directory: Arc<ValueDirectory>,
     manifest: Manifest,
-    /// The file that it has continued, with its committed length.
+    /// The existing file that values were appended to, with its committed length.
     continued: Option<ValueFile>,
     /// The numbers of the new files.
     created: Vec<u64>,
@@ -29,7 +30,7 @@ pub(crate) struct Appender {
     tail: Option<Tail>,
     /// The block of the last value.
     block: Option<Block>,
-    /// The blocks before it.
+    /// The rows of the completed blocks.
     index: Vec<RowChange>,
 }
 
@@ -89,7 +90,8 @@ impl Appender {
         std::mem::take(&mut self.index)
     }
 
-    /// Makes the values durable. The edit has the remaining blocks, but not the row of the manifest.
+    /// Makes the values durable. The edit has the blocks that were not taken yet, but not the row
+    /// of the manifest.
     pub(crate) fn finish(mut self) -> Result<Edit> {
         if let Some(tail) = self.tail.take() {
             self.close(tail)?;
@@ -98,12 +100,14 @@ impl Appender {
             self.directory.sync()?;
         }
 
+        // From here on, dropping must keep the values.
         self.continued = None;
         self.created.clear();
         Ok(Edit { manifest: std::mem::take(&mut self.manifest), index: self.take_index() })
     }
 
-    /// Continues the last file unless it is full, and otherwise creates one that starts with `first_id`.
+    /// Continues the last file unless it is full. Otherwise creates one that starts with
+    /// `first_id`.
     fn open_tail(&mut self, first_id: u64) -> Result<Tail> {
         let bytes_max = full_file_bytes(self.manifest.bytes());
 
@@ -128,6 +132,7 @@ impl Appender {
         self.manifest.files.last_mut().expect("a tail belongs to the last file")
     }
 
+    /// Writes the buffer of `tail` to the last file.
     fn flush(&mut self, tail: &mut Tail) -> Result<()> {
         let file = self.last_file();
         let offset = file.bytes - tail.buffer.len() as u64;
@@ -137,7 +142,7 @@ impl Appender {
         written.map_err(StorageError::wrap("cannot write", &file.open.path))
     }
 
-    /// Writes and syncs the rest of the last file. A block has values of one file, so it ends here.
+    /// Writes and syncs the rest of the last file. Also ends the block, which cannot span files.
     fn close(&mut self, mut tail: Tail) -> Result<()> {
         self.end_block();
         self.flush(&mut tail)?;

@@ -22,7 +22,8 @@ pub(super) struct OpenFile {
 pub(crate) struct ValueDirectory {
     disk: Arc<dyn Disk>,
     pub(super) path: PathBuf,
-    /// Higher than the number of every file. A replacement creates files concurrently with commits.
+    /// Higher than the number of every file. Atomic, because a replacement creates files
+    /// concurrently with commits.
     next_number: AtomicU64,
     closed: Closed,
 }
@@ -60,7 +61,8 @@ impl ValueDirectory {
         Ok(Arc::new(OpenFile { file, path }))
     }
 
-    /// Creates an empty file, and returns it with its number. Its name is durable after [`sync`](Self::sync).
+    /// Creates an empty file, and returns it with its number. Its name is durable after
+    /// [`sync`](Self::sync).
     pub(super) fn create_file(&self) -> Result<(u64, Arc<OpenFile>)> {
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
         let path = self.path_of(number);

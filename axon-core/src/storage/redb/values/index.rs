@@ -1,7 +1,7 @@
 //! The index of the values: where each of them is in its file.
 //!
-//! A row is a block of adjacent values of one file, under the id of the first one that it ever had. So
-//! the index takes a few bytes for each value, and mostly stays in the cache.
+//! A row is a block of adjacent values of one file, under the id of the first value that it ever
+//! had. So the index takes a few bytes for each value, and mostly stays in the cache.
 
 use crate::error::StorageError;
 use crate::runtime::codec;
@@ -41,17 +41,17 @@ impl Block {
         self.locations.len() >= BLOCK_VALUES_MAX
     }
 
-    /// Removes the sorted `ids`. Returns the bytes of their values; `None` if it has none of them.
+    /// Removes the sorted `ids`. Returns the size of their values; `None` if the block has none.
     pub(super) fn remove(&mut self, ids: &[u64]) -> Option<u64> {
         let is_removed = |location: &mut Location| ids.binary_search(&location.id).is_ok();
         let removed = self.locations.extract_if(.., is_removed);
         removed.map(|location| location.len).reduce(u64::saturating_add)
     }
 
-    /// Returns the change that stores it, or removes it if it is empty.
+    /// Returns the change that stores the block, or removes it if it is empty.
     ///
-    /// Each location is stored as three numbers: its distance from the previous one in ids and in bytes,
-    /// and its length.
+    /// Each location is stored as three numbers: its distance from the previous one in ids and in
+    /// bytes, and its length.
     pub(super) fn row(&self) -> RowChange {
         let mut previous = Location { id: self.first_id, ..Location::default() };
         let mut deltas = Vec::with_capacity(self.locations.len());
@@ -61,7 +61,7 @@ impl Block {
             previous = *location;
         }
 
-        let value = (!deltas.is_empty()).then(|| codec::encode(&deltas));
+        let value = if deltas.is_empty() { None } else { Some(codec::encode(&deltas)) };
         RowChange { space: Space::Values, key: key(self.first_id), value }
     }
 
@@ -97,8 +97,11 @@ pub(super) fn find(tables: &Tables, id: u64) -> Result<Option<Block>> {
     last_up_to(tables, &id.to_be_bytes())
 }
 
+/// Reads the last block whose key is at most `key`.
 fn last_up_to(tables: &Tables, key: &[u8]) -> Result<Option<Block>> {
-    blocks(tables, Bound::Included(FIRST_KEY), Bound::Included(key), true)?.next().transpose()
+    let reverse = true;
+    let mut blocks = blocks(tables, Bound::Included(FIRST_KEY), Bound::Included(key), reverse)?;
+    blocks.next().transpose()
 }
 
 /// Reads the blocks that may have values between two bounds.
@@ -108,6 +111,7 @@ pub(super) fn scan<'a>(
     end: Bound<&[u8]>,
     reverse: bool,
 ) -> Result<impl Iterator<Item = Result<Block>> + Send + use<'a>> {
+    // The value at the start may be in a block with a lower key.
     let first = match start {
         Bound::Included(key) | Bound::Excluded(key) => last_up_to(tables, key)?,
         Bound::Unbounded => None,

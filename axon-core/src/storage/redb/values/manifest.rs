@@ -1,7 +1,8 @@
 //! The manifest: the list of value files, and the choice of the next one to empty.
 //!
-//! All files stay open, so that a read cannot fail for lack of a descriptor. They are few: a file grows
-//! with the state, and small neighbours are merged.
+//! All files stay open, without a cache of descriptors. So a read cannot fail for lack of a
+//! descriptor, and a view can still read a file that was deleted. The files are few: their size
+//! grows with the state, and small neighbours are merged.
 
 use super::directory::{OpenFile, ValueDirectory};
 use crate::error::StorageError;
@@ -12,15 +13,16 @@ use crate::storage::{Result, RowChange, Space, StateView};
 use bytes::Bytes;
 use std::sync::Arc;
 
-/// The key of its row. It sorts before the blocks of the index.
+/// The key of the manifest's row. It sorts before the blocks of the index.
 const KEY: &[u8] = &[0];
 
-/// A file of a large state is full at this fraction of the files up to it.
+/// In a large state, a file is full at 1/`FILES_MIN` of the size of all files up to it.
 const FILES_MIN: u64 = 32;
 
 const PAGE_BYTES: u64 = 4 << 10;
 
-/// The row before its checksum: the next id, and number, first id, bytes and live bytes of each file.
+/// The manifest's row before its checksum: the next id, and number, first id, bytes and live bytes
+/// of each file.
 type Stored = (u64, Vec<[u64; 4]>);
 
 /// The share of garbage that is left alone, both in a file and in all files together.
@@ -33,7 +35,7 @@ pub(crate) struct Tolerance {
 impl Tolerance {
     /// Moves at most two bytes for each one that it frees.
     pub(crate) const NORMAL: Self = Self { in_file: 1.0 / 3.0, in_total: 1.0 / 3.0 };
-    /// Moves up to nine.
+    /// Moves up to nine bytes for each one that it frees.
     pub(crate) const URGENT: Self = Self { in_file: 0.1, in_total: 0.0 };
 }
 
@@ -42,7 +44,7 @@ impl Tolerance {
 pub(crate) struct ValueFile {
     /// Its name.
     pub number: u64,
-    /// It has no lower id, and the file before it has only lower ones.
+    /// No value in this file has a lower id, and all values in the file before it do.
     pub first_id: u64,
     /// Its committed length.
     pub bytes: u64,
@@ -63,8 +65,8 @@ impl ValueFile {
         Ok(value.into())
     }
 
-    /// Returns the offset from which it may be changed. A write may damage the whole page that it
-    /// touches if the power fails, so that is the first page without committed bytes.
+    /// Returns the offset from which the file may be changed: the first page without committed
+    /// bytes. If the power fails, a write may damage the whole page that it touches.
     pub(super) fn next_page(&self) -> u64 {
         self.bytes.next_multiple_of(PAGE_BYTES)
     }
@@ -112,15 +114,16 @@ impl Manifest {
         Ok(Self { files, next_id })
     }
 
-    /// Deletes the files that it does not list, and truncates the others. Nothing else may write
-    /// files meanwhile.
+    /// Deletes the files that are not listed, and truncates the others to their committed length.
+    /// Nothing else may write files meanwhile.
     pub(crate) fn remove_uncommitted(&self, directory: &ValueDirectory) -> Result<()> {
         let listed: Vec<u64> = self.files.iter().map(|file| file.number).collect();
         directory.remove_unlisted(&listed)?;
         self.files.iter().try_for_each(|file| file.truncate(directory))
     }
 
-    /// Returns the change that stores it. It has a checksum, because files that it lacks are deleted.
+    /// Returns the change that stores the manifest. The row has a checksum, because opening deletes
+    /// every file that it does not list.
     pub(crate) fn row(&self) -> RowChange {
         let numbers = |file: &ValueFile| [file.number, file.first_id, file.bytes, file.live_bytes];
         let stored: Stored = (self.next_id, self.files.iter().map(numbers).collect());
@@ -140,7 +143,8 @@ impl Manifest {
         self.files.iter().position(|file| file.number == number)
     }
 
-    /// Returns the position of the file to empty next, if there is one whose values fit into `room` bytes.
+    /// Returns the position of the file to empty next, if there is one whose values fit into `room`
+    /// bytes.
     pub(crate) fn victim(&self, room: u64, tolerance: Tolerance) -> Option<usize> {
         let fits = |position: &usize| self.files[*position].live_bytes <= room;
         self.emptiest(room, tolerance).or_else(|| self.mergeable().filter(fits))
@@ -160,10 +164,13 @@ impl Manifest {
         let fitting = self.files.iter().enumerate().filter(|(_, file)| file.live_bytes <= room);
         let shares = fitting.map(|(position, file)| (position, file.live_share()));
         let (position, share) = shares.min_by(|(_, one), (_, other)| one.total_cmp(other))?;
-        (1.0 - share > tolerance.in_file).then_some(position)
+
+        let garbage_share = 1.0 - share;
+        if garbage_share > tolerance.in_file { Some(position) } else { None }
     }
 
-    /// Returns the position of the first file whose values would leave its predecessor half empty.
+    /// Returns the position of the first file whose values would leave its predecessor at most half
+    /// full.
     fn mergeable(&self) -> Option<usize> {
         let mut bytes_before = 0;
         for position in 1..self.files.len() {
@@ -179,7 +186,8 @@ impl Manifest {
     }
 }
 
-/// Returns the length at which a file is full, if it has `total_bytes` together with those before it.
+/// Returns the length at which a file is full, if it has `total_bytes` together with the files
+/// before it.
 pub(super) fn full_file_bytes(total_bytes: u64) -> u64 {
     Sizes::current().value_file_bytes.max(total_bytes / FILES_MIN)
 }

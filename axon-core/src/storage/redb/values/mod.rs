@@ -1,15 +1,20 @@
 //! The space of large values: append-only files, with their index in redb.
 //!
-//! A B-tree would write a value several times, in pages that are up to half empty. Here it is written
-//! once, and again only if it outlives most of its file. Compare the blob files of Pebble and `RocksDB`.
+//! A B-tree would write a value several times, in pages that are up to half empty. Here a value is
+//! written once, and again only if it outlives much of its file. Compare the blob files of Pebble
+//! and `RocksDB`.
 //!
-//! * A file has the bytes of values and nothing else. Each file has a range of ids, and the ranges ascend.
-//! * The [manifest](manifest) lists the files, and the [index](index) locates the values. Both are rows
-//!   in redb, so they are committed with the rows that refer to the values.
-//! * A file is written only after its committed length. A crash leaves garbage only there, and in files
-//!   that are not listed.
-//! * Removing a value changes only the index. A file with much garbage is [emptied](Values::move_out) in
-//!   steps and then deleted; ids stay, so no other row changes.
+//! * A file has the bytes of values and nothing else. Each file has a range of ids, and the ranges
+//!   ascend.
+//! * The [manifest](manifest) lists the files, and the [index](index) locates the values. Both are
+//!   rows in redb. They are committed after the files are synced, together with the rows that refer
+//!   to the values.
+//! * A file is written only after its committed length. A crash leaves garbage only there and in
+//!   files that are not listed, and opening removes both.
+//! * Removing a value changes only the index. When a third of all bytes are garbage, the values of
+//!   the emptiest file [move](Values::move_out) to the end of the file before it, or of a new one,
+//!   and the file is deleted. That takes bounded steps, so that a large file does not hold up a
+//!   checkpoint. Ids stay, so no other row changes.
 
 mod appender;
 mod directory;
@@ -129,12 +134,12 @@ impl<'a> Values<'a> {
                 continue;
             };
 
+            // All ids of one block are removed together, so that its row is written once.
             let last = block.locations.last().map_or(first, |location| location.id.max(first));
             let (in_block, after) = rest.split_at(rest.partition_point(|id| *id <= last));
             rest = after;
 
-            let removed_bytes = block.remove(in_block);
-            if let Some(removed_bytes) = removed_bytes {
+            if let Some(removed_bytes) = block.remove(in_block) {
                 let file = &mut edit.manifest.files[self.file_of(block.first_id)?];
                 file.live_bytes = file.live_bytes.saturating_sub(removed_bytes);
                 edit.index.push(block.row());
@@ -143,8 +148,9 @@ impl<'a> Values<'a> {
         Ok(())
     }
 
-    /// Moves the first values of the file at `position` to the end of its predecessor, or of a new one. Ends
-    /// with the block that reaches `step_bytes`. The edit no longer lists the file if it is then empty.
+    /// Moves the first values of the file at `position` to the end of its predecessor, or of a new
+    /// file. Ends with the block that reaches `step_bytes`. If the file is then empty, the edit no
+    /// longer lists it.
     pub(super) fn move_out(
         self,
         directory: &Arc<ValueDirectory>,
@@ -160,6 +166,7 @@ impl<'a> Values<'a> {
         let blocks =
             index::blocks(self.tables, Bound::Included(&start), Bound::Excluded(&end), false)?;
 
+        // The appender sees only the earlier files, so it continues the predecessor.
         let destination = Manifest { files: earlier.to_vec(), next_id: victim.first_id };
         let mut appender = Appender::new(directory.clone(), destination);
         let mut changes = Vec::new();
@@ -179,6 +186,8 @@ impl<'a> Values<'a> {
                 appender.append(&index::key(location.id), &self.read(location)?)?;
                 moved_bytes += location.len;
             }
+
+            // The row of an empty block removes the old one.
             changes.push(Block::new(block.first_id).row());
         }
         let moved = appender.finish()?;
