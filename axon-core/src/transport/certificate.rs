@@ -1,4 +1,7 @@
-//! The certificate of a node that does not have the cluster's secret.
+//! The certificate of an invited node, which does not have the cluster's secret.
+//!
+//! The node id is in the certificate, instead of the key being in the member's entry. So a replica
+//! that was down can accept a leader that joined meanwhile, although it lacks that leader's entry.
 
 use crate::runtime::codec;
 use crate::types::{ClusterId, NodeId};
@@ -10,12 +13,14 @@ pub(crate) type AuthorityKey = [u8; 32];
 
 /// Binds a node's own public key to one node id. A member that has the cluster's secret signs it.
 ///
-/// Its holder can use no other id. Ids are never reused, so removing the member revokes the key. It has no dates,
-/// because a wrong clock must not split a cluster, and contains nothing secret.
+/// Its holder can use no other id. Ids are never reused, so removing the member revokes the key.
+/// A certificate has no dates, because a wrong clock must not split a cluster. It contains nothing
+/// secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Certificate {
     pub(crate) subject: Subject,
-    /// The one that has signed, then another one that the holder accepts during a rotation of the secret.
+    /// The authority that has signed, then another one that the holder accepts during a rotation of
+    /// the secret.
     pub(crate) authorities: Vec<AuthorityKey>,
     pub(crate) signature: Vec<u8>,
 }
@@ -64,6 +69,6 @@ impl Certificate {
 
     /// Reports whether it was issued for this member.
     pub(crate) fn is_for(&self, cluster_id: ClusterId, node_id: NodeId) -> bool {
-        (self.subject.cluster_id, self.subject.node_id) == (cluster_id, node_id)
+        self.subject.cluster_id == cluster_id && self.subject.node_id == node_id
     }
 }

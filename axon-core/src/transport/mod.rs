@@ -1,18 +1,19 @@
 //! The transport interface: dials and accepts channels of frames.
 //!
-//! A transport moves opaque frames, between replicas of one cluster only. The meaning of frames, and the matching of
-//! responses to requests, are up to core. The contract:
+//! A transport moves opaque frames, between replicas of one cluster only. The meaning of frames,
+//! and the matching of responses to requests, are up to core. The contract:
 //!
-//! * **Whoever is at the other end is trusted**, in both directions: core believes what a peer reports about itself, and
-//!   serves it all data. A transport that others can reach must authenticate and encrypt. The built-in one does, with
-//!   keys derived from the cluster's secret.
-//! * Frames of a channel arrive in the order they were sent, each once and complete, or the channel breaks.
-//! * A channel may break at any time, also at one end only. It is never repaired: dial a new one.
+//! * **Whoever is at the other end is trusted**, in both directions: core believes what a peer
+//!   reports about itself, and serves it all data. A transport that others can reach must
+//!   authenticate and encrypt. The built-in one does, with keys derived from the cluster's secret.
+//! * Frames of a channel arrive in the order they were sent, each once and complete, or the channel
+//!   breaks.
+//! * A channel may break at any time, even at one end only. It is never repaired: dial a new one.
 //! * A sink applies back-pressure: it buffers a bounded number of bytes, then `ready` waits.
-//! * Dropping a channel closes it. The peer's stream ends after everything that was flushed, unless the
-//!   network breaks first. Frames that were fed but not flushed are lost.
-//! * The sink rejects frames over [`FRAME_BYTES_MAX`], and so does the stream, before it allocates memory for
-//!   them.
+//! * Dropping a channel closes it. The peer's stream ends after everything that was flushed, unless
+//!   the network breaks first. Frames that were fed but not flushed are lost.
+//! * The sink rejects frames over [`FRAME_BYTES_MAX`], and so does the stream, before it allocates
+//!   memory for them.
 
 pub(crate) mod certificate;
 #[cfg_attr(not(feature = "testing"), allow(dead_code, reason = "only tests inject faults"))]
@@ -47,7 +48,8 @@ pub use crate::sizes::FRAME_BYTES_MAX;
 /// How long a frame may take on a slow link, and a replica to install a snapshot.
 const STEP_DEADLINE: Duration = Duration::from_mins(1);
 
-/// Waits for one step of an exchange on a channel. A frozen peer neither reads nor closes its end.
+/// Waits for one step of an exchange on a channel, with a deadline: a frozen peer neither reads
+/// nor closes its end.
 pub(crate) async fn within<T>(step: impl Future<Output = T>) -> Result<T, TransportError> {
     let timeout = TransportError::Timeout { waited: STEP_DEADLINE };
     tokio::time::timeout(STEP_DEADLINE, step).await.map_err(|_| timeout)
@@ -62,8 +64,8 @@ fn check_length(frame: &Bytes) -> Result<(), TransportError> {
     Ok(())
 }
 
-/// The purpose of a channel. Each lane has its own channels, so that a heartbeat never waits behind a batch.
-/// The numbers go over the wire: append only.
+/// The purpose of a channel. Each lane has its own channels, so that a heartbeat never waits behind
+/// a batch. The numbers go over the wire: append only.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize,
 )]
@@ -91,13 +93,13 @@ pub struct Channel {
     pub sink: FrameSink,
     /// Frames from the peer.
     pub stream: FrameStream,
-    /// Limits the peer to one node id.
+    /// The certificate that the peer has presented, if any. It limits the peer to one node id.
     pub(crate) certificate: Option<Arc<Certificate>>,
 }
 
 impl Channel {
-    /// Creates a channel to a peer that is trusted to say who it is. To wrap a channel of another transport,
-    /// replace its fields instead: that keeps what the peer has proved.
+    /// Creates a channel to a peer that is trusted to say who it is. To wrap a channel of another
+    /// transport, replace its fields instead: that keeps what the peer has proved.
     #[must_use]
     pub fn new(sink: FrameSink, stream: FrameStream) -> Self {
         Self { sink, stream, certificate: None }
@@ -114,8 +116,8 @@ pub trait Transport: Send + Sync + 'static {
     /// Cancel safe. The caller sets the deadline.
     ///
     /// # Errors
-    /// [`TransportError::Unreachable`] if nobody listens there, [`TransportError::Refused`] if the peer rejects this
-    /// replica.
+    /// [`TransportError::Unreachable`] if nobody listens there, [`TransportError::Refused`] if the
+    /// peer rejects this replica.
     async fn connect(&self, address: &str, lane: Lane) -> Result<Channel, TransportError>;
 
     /// Waits for the next channel from a peer. Called by one task only. Cancel safe.
@@ -127,16 +129,19 @@ pub trait Transport: Send + Sync + 'static {
     /// Returns the address it listens on, with the actual port.
     fn local_address(&self) -> String;
 
-    /// Replaces the secret that peers have to prove. Channels whose peers have proved another one end.
+    /// Replaces the secret that peers have to prove, and ends the channels of peers that have
+    /// proved another one.
     ///
-    /// For transports that use one: [`Cluster::set_secret`](crate::Cluster::set_secret) calls it.
+    /// For transports that use a secret: [`Cluster::set_secret`](crate::Cluster::set_secret) calls
+    /// this.
     #[cfg(feature = "tcp")]
     fn set_secret(&self, _secret: &Secret) {}
 
-    /// Stops listening, and returns when another process can listen on the address. Channels that wait for
-    /// `accept` are closed, so that their peers dial again; the others stay open.
+    /// Stops listening, and returns when another process can listen on the address. Channels that
+    /// wait for `accept` are closed, so that their peers dial again; the others stay open.
     ///
-    /// A replica calls this when it has stopped, and no longer calls `accept`. It may drop the transport much later.
+    /// A replica calls this when it has stopped, and no longer calls `accept`. It may drop the
+    /// transport much later.
     ///
     /// Cancel safe.
     async fn close(&self);

@@ -1,15 +1,16 @@
 //! The shared secret from which the members of a cluster derive their keys.
 //!
-//! Whoever has the secret is trusted like a member: every key of the cluster is derived from it, on each replica
-//! alike, so that no key is ever sent or stored.
+//! Whoever has the secret is trusted like a member. Each replica derives the same keys from it, so
+//! no key is ever sent or stored.
 //!
 //! * The secret itself is neither shown nor kept: a [`Secret`] holds what was derived from it.
 //! * Keys for different purposes are independent of each other.
 //! * To rotate the secret of a running cluster, its members accept two of them for a while.
 //! * A node that must not have the secret gets a [`Certificate`] for a key of its own.
 //!
-//! Everyone who can connect to a replica can see its public key, and run an offline dictionary attack. Each attempt
-//! costs [`STRETCH_ROUNDS`] hashes, and secrets that are obviously not random are rejected. Use 32 random bytes.
+//! Everyone who can connect to a replica can see its public key, and run an offline dictionary
+//! attack. Each attempt costs [`STRETCH_ROUNDS`] hashes, and secrets that are obviously not random
+//! are rejected. Use 32 random bytes.
 
 use super::certificate::{AuthorityKey, Certificate, Subject};
 use crate::error::ConfigError;
@@ -27,8 +28,8 @@ use std::num::NonZeroU32;
 /// The PBKDF2 iterations: tens of milliseconds, spent once when a replica starts.
 const STRETCH_ROUNDS: NonZeroU32 =
     NonZeroU32::new(100_000).expect("the number of rounds is not zero");
-/// The fewest different steps from one byte to the next. Sixteen random digits have about twelve; a row of
-/// equal or consecutive characters has one.
+/// The fewest distinct differences between adjacent bytes of a secret. Sixteen random digits have
+/// about twelve; a run of equal or consecutive characters has one.
 const STEPS_MIN: usize = 6;
 /// The derivation label of the key that peers present, and that signs certificates.
 const PEERS: &str = "axon peers";
@@ -36,7 +37,7 @@ const PEERS: &str = "axon peers";
 const ED25519_PREFIX: [u8; 16] =
     [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
 
-/// What a replica authenticates with: the cluster's secret, or a key of its own with a certificate.
+/// What a replica authenticates with: the cluster's secret, or its own key with a certificate.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(SecretKind);
 
@@ -58,9 +59,9 @@ impl Secret {
 
     /// Creates a secret from a line of text, such as `openssl rand -hex 32` prints.
     ///
-    /// With two lines, a replica uses the first secret and accepts both. So a running cluster gets a new secret
-    /// in three steps, each on all members: add the new one as the second line, swap the lines, remove the old
-    /// one.
+    /// With two lines, a replica uses the first secret and accepts both. So a running cluster gets
+    /// a new secret in three steps, each on all members: add the new one as the second line, swap
+    /// the lines, remove the old one.
     ///
     /// # Errors
     /// If a line is too short, too long or not random, or if there are more than two.
@@ -69,19 +70,21 @@ impl Secret {
     /// use axon_core::config::Secret;
     ///
     /// assert!(Secret::new("86a3f7d0c1e95b24").is_ok());
-    /// assert!(Secret::new("86a3f7d0c1e95b24\nd1e0937ab5c2f846").is_ok(), "while the secret is replaced");
+    /// assert!(Secret::new("86a3f7d0c1e95b24\nd1e0937ab5c2f846").is_ok(), "during a rotation");
     /// assert!(Secret::new("too short").is_err());
     /// assert!(Secret::new("aaaaaaaaaaaaaaaa").is_err());
     /// ```
     pub fn new(text: impl AsRef<[u8]>) -> Result<Self, ConfigError> {
         let text = text.as_ref();
         let text = text.strip_suffix(b"\n").unwrap_or(text);
+
         let mut keys = Vec::new();
         for line in text.split(|byte| *byte == b'\n') {
             let line = line.strip_suffix(b"\r").unwrap_or(line);
             check(line).map_err(|reason| ConfigError { setting: "secret", reason })?;
             keys.push(stretch(line));
         }
+
         if keys.len() > 2 {
             let reason = "has more than two lines: expected the secret, and at most one more during a \
                  rotation";
@@ -98,12 +101,13 @@ impl Secret {
     pub fn certified(private_key: &[u8], certificate: Certificate) -> Result<Self, ConfigError> {
         let algorithm = &ECDSA_P256_SHA256_ASN1_SIGNING;
         let key = EcdsaKeyPair::from_pkcs8(algorithm, private_key, &SystemRandom::new());
-        let matches =
+        let is_for_key =
             key.is_ok_and(|key| certificate.public_key().ends_with(key.public_key().as_ref()));
-        if !matches || signer(&certificate).is_none() {
+        if !is_for_key || signer(&certificate).is_none() {
             let reason = "the certificate is invalid, or does not match the private key".into();
             return Err(ConfigError { setting: "secret", reason });
         }
+
         Ok(Self(SecretKind::Certified {
             private_key: private_key.into(),
             certificate: certificate.into(),
@@ -123,6 +127,7 @@ impl Secret {
             let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, from), purpose.as_bytes());
             tag.as_ref().try_into().expect("SHA-256 has 32 bytes")
         };
+
         match &self.0 {
             SecretKind::Shared(secrets) => secrets.iter().map(derive).collect(),
             SecretKind::Certified { .. } => Vec::new(),
@@ -144,24 +149,19 @@ impl Secret {
         }
     }
 
-    /// Returns the accepted keys: a peer presents one of them, or a certificate that one has signed.
+    /// Returns the accepted keys. A peer presents one of them, or a certificate that one of them
+    /// has signed.
     pub(crate) fn authorities(&self) -> Vec<AuthorityKey> {
-        let public = |seed| {
-            key_pair(seed)
-                .public_key()
-                .as_ref()
-                .try_into()
-                .expect("an Ed25519 public key has 32 bytes")
-        };
         match self.certificate() {
             Some(certificate) => certificate.authorities.clone(),
-            None => self.keys(PEERS).into_iter().map(public).collect(),
+            None => self.keys(PEERS).into_iter().map(public_key).collect(),
         }
     }
 
     /// Signs a certificate; `None` without the cluster's secret.
     pub(crate) fn sign(&self, subject: Subject) -> Option<Certificate> {
-        let (key, authorities) = (key_pair(*self.keys(PEERS).first()?), self.authorities());
+        let key = key_pair(*self.keys(PEERS).first()?);
+        let authorities = self.authorities();
         let signature = key.sign(&signed_bytes(&subject, &authorities)).as_ref().to_vec();
         Some(Certificate { subject, authorities, signature })
     }
@@ -171,12 +171,16 @@ impl Secret {
 pub(crate) fn signer(certificate: &Certificate) -> Option<AuthorityKey> {
     let Certificate { subject, authorities, signature } = certificate;
     let authority = authorities.first()?;
+
     let key = UnparsedPublicKey::new(&ED25519, authority);
-    key.verify(&signed_bytes(subject, authorities), signature).ok().map(|()| *authority)
+    key.verify(&signed_bytes(subject, authorities), signature).ok()?;
+    Some(*authority)
 }
 
+/// Returns the bytes that the signature of a certificate covers.
 fn signed_bytes(subject: &Subject, authorities: &[AuthorityKey]) -> Vec<u8> {
-    // The same key signs TLS handshakes, whose messages begin with spaces.
+    // The same key signs TLS handshakes, whose messages begin with spaces. With this prefix, one
+    // kind of signature cannot pass for the other.
     let mut bytes = b"axon certificate".to_vec();
     codec::encode_into(&(subject, authorities), &mut bytes);
     bytes
@@ -186,10 +190,18 @@ fn key_pair(seed: [u8; 32]) -> Ed25519KeyPair {
     Ed25519KeyPair::from_seed_unchecked(&seed).expect("any 32 bytes are a private key")
 }
 
+fn public_key(seed: [u8; 32]) -> AuthorityKey {
+    let pair = key_pair(seed);
+    pair.public_key().as_ref().try_into().expect("an Ed25519 public key has 32 bytes")
+}
+
 /// Rejects a secret that can be guessed.
 fn check(line: &[u8]) -> Result<(), String> {
     const ADVICE: &str = "generate one with openssl rand -hex 32";
-    let (got, min, max) = (line.len(), Secret::BYTES_MIN, Secret::BYTES_MAX);
+
+    let got = line.len();
+    let min = Secret::BYTES_MIN;
+    let max = Secret::BYTES_MAX;
     if got < min {
         return Err(format!("has {got} bytes, at least {min} are needed: {ADVICE}"));
     }
@@ -198,14 +210,16 @@ fn check(line: &[u8]) -> Result<(), String> {
             "has {got} bytes, at most {max} are allowed: check that this is the right file"
         ));
     }
+
     let steps: BTreeSet<u8> = line.windows(2).map(|pair| pair[1].wrapping_sub(pair[0])).collect();
-    let repeats = (1..=got / 2).any(|length| line[length..] == line[..got - length]);
-    if repeats || steps.len() < STEPS_MIN {
+    let is_periodic = (1..=got / 2).any(|period| line[period..] == line[..got - period]);
+    if is_periodic || steps.len() < STEPS_MIN {
         return Err(format!("is easy to guess, because it follows a pattern: {ADVICE}"));
     }
     Ok(())
 }
 
+/// Derives a key from a secret, slowly on purpose.
 fn stretch(line: &[u8]) -> [u8; 32] {
     let mut key = [0; 32];
     pbkdf2::derive(
@@ -266,6 +280,7 @@ mod tests {
             assert!(error.contains("openssl"), "{guessable}: {error}");
             assert!(!error.contains(guessable), "the error quotes the secret");
         }
+
         for number in 0..2_000_u64 {
             let digits =
                 format!("{:016x}", number.wrapping_add(1).wrapping_mul(0x9E37_79B9_7F4A_7C15));
@@ -283,6 +298,7 @@ mod tests {
             };
             (0..length).map(|_| next()).collect()
         };
+
         for (length, fits) in [(0, false), (15, false), (16, true), (1024, true), (1025, false)] {
             assert_eq!(Secret::new(random(length)).is_ok(), fits, "{length} bytes");
         }

@@ -1,18 +1,22 @@
 //! Channels over TCP, encrypted with TLS 1.3.
 //!
-//! On the wire: a preamble of 4 bytes in each direction (`AXP` and the version of the framing), the TLS handshake, in
-//! which both ends prove the cluster's secret ([`tls`]), then frames, each after its length in 4 bytes, little-endian.
-//! Order and completeness come from TCP, confidentiality and integrity from TLS.
+//! On the wire: a preamble of 4 bytes in each direction (`AXP` and the version of the framing); the
+//! TLS handshake, in which both ends prove the cluster's secret ([`tls`]); then frames, each after
+//! its length in 4 bytes, little-endian. Order and completeness come from TCP, confidentiality and
+//! integrity from TLS.
 //!
-//! * `accept` returns only channels of peers that have the secret. Others (a browser, a port scanner, a silent client)
-//!   are closed after a deadline, in their own task, and never block it. If there are too many, the oldest of the
-//!   address with the most is closed. They learn nothing except a public key.
-//! * Without a secret, everybody knows the keys: it listens only where no other machine can connect.
-//! * A length is checked against the limit before any memory is allocated, and memory grows with the bytes that have
-//!   arrived.
-//! * Small frames are collected in one write. An incoming frame has memory of its own, so it can be retained.
+//! * `accept` returns only channels of peers that have the secret. Other clients (a browser, a port
+//!   scanner, a silent client) never block it, and learn nothing except a public key.
+//! * Unauthenticated connections are bounded in time and number. If there are too many, the address
+//!   with the most loses its oldest one.
+//! * Without a secret, everybody knows the keys. The transport then listens only where no other
+//!   machine can connect.
+//! * A length is checked against the limit before any memory is allocated, and memory grows with
+//!   the bytes that have arrived.
+//! * Small frames are collected in one write. An incoming frame has memory of its own, so it can be
+//!   retained.
 //!
-//! It does not reconnect or detect a silent peer: deadlines belong to the layers above.
+//! The transport does not reconnect or detect a silent peer: deadlines belong to the layers above.
 
 use super::resolver::Resolver;
 use super::secret::Secret;
@@ -32,7 +36,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt, BufWriter, WriteHalf};
+use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt, BufWriter, ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::Instant;
@@ -44,7 +48,7 @@ const PREAMBLE: [u8; 4] = *b"AXP\x01";
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The most unauthenticated connections. A replica has at most a few dozen peers.
-const HALF_OPEN_MAX: usize = 128;
+const UNAUTHENTICATED_MAX: usize = 128;
 
 /// The most channels waiting for `accept`.
 const ACCEPTED_MAX: usize = 64;
@@ -61,6 +65,7 @@ const COPY_BELOW: usize = 16 << 10;
 /// The size of a read buffer.
 const BLOCK_BYTES: usize = 64 << 10;
 
+/// The size of the length before each frame.
 const PREFIX_BYTES: usize = 4;
 
 /// A transport over TCP. Dropping it stops listening; open channels stay open.
@@ -76,25 +81,30 @@ pub struct TcpTransport {
 opaque_debug!(TcpTransport);
 
 impl TcpTransport {
-    /// Listens on `listen` (`host:port`; port 0 lets the system choose) for peers that have `secret`.
+    /// Listens on `listen` (`host:port`; port 0 lets the system choose) for peers that have
+    /// `secret`.
     ///
     /// # Errors
-    /// [`TransportError::CannotListen`], with advice; also if other machines could connect and there is no secret.
+    /// [`TransportError::CannotListen`], with advice; also if other machines could connect and
+    /// there is no secret.
     pub async fn bind(listen: &str, secret: Option<&Secret>) -> Result<Self, TransportError> {
-        let cannot =
+        let cannot_listen =
             |message: String| TransportError::CannotListen { address: listen.to_owned(), message };
-        let io_error = |error: io::Error| cannot(advice(&error));
+        let io_error = |error: io::Error| cannot_listen(advice(&error));
+
         let listener = TcpListener::bind(listen).await.map_err(io_error)?;
         let local = listener.local_addr().map_err(io_error)?;
         if secret.is_none() && !local.ip().is_loopback() {
-            return Err(cannot(
+            return Err(cannot_listen(
                 "anyone who can connect there could join the cluster: set `secret`, the same for every member \
                  (--secret-file), or listen on 127.0.0.1"
                     .into(),
             ));
         }
+
         let secret = secret.cloned().unwrap_or_else(Secret::public);
         let (keys, _) = watch::channel(Arc::new(Keys::new(&secret)));
+
         let (sender, accepted) = mpsc::channel(ACCEPTED_MAX);
         let acceptor = Acceptor {
             keys: keys.subscribe(),
@@ -102,33 +112,45 @@ impl TcpTransport {
             last_logged: std::sync::Mutex::default(),
         };
         let listening = AbortOnDrop(runtime::spawn(accept_all(listener, Arc::new(acceptor))));
-        let (accepted, listening) = (Mutex::new(accepted), Mutex::new(Some(listening)));
-        Ok(Self { local, resolver: Resolver::new(None), keys, accepted, listening })
+
+        Ok(Self {
+            local,
+            resolver: Resolver::new(None),
+            keys,
+            accepted: Mutex::new(accepted),
+            listening: Mutex::new(Some(listening)),
+        })
     }
 
-    /// Keeps the addresses of its peers' names in `file`, for a start while the name server is down.
+    /// Keeps the addresses of the peers' names in `file`, for a start while the name server is
+    /// down.
     pub(crate) fn with_address_file(self, file: Option<PathBuf>) -> Self {
         Self { resolver: Resolver::new(file), ..self }
+    }
+
+    /// Connects to `address`, and exchanges the preambles and the TLS handshake.
+    async fn dial(&self, address: &str) -> io::Result<Socket> {
+        let keys = self.keys.borrow().clone();
+
+        let candidates = self.resolver.resolve(address).await?;
+        let mut socket = TcpStream::connect(candidates.as_slice()).await?;
+        let resolved = socket.peer_addr()?;
+        socket.set_nodelay(true)?;
+
+        socket.write_all(&PREAMBLE).await?;
+        check_preamble(read_preamble(&mut socket).await?)?;
+        let socket = keys.connect(socket).await?;
+
+        // Only now is it proven that the address belongs to a peer.
+        self.resolver.record_success(address, resolved).await;
+        Ok(socket)
     }
 }
 
 #[async_trait]
 impl Transport for TcpTransport {
     async fn connect(&self, address: &str, _lane: Lane) -> Result<Channel, TransportError> {
-        let current = self.keys.borrow().clone();
-        let dialled = async {
-            let mut socket = TcpStream::connect(&*self.resolver.resolve(address).await?).await?;
-            let resolved = socket.peer_addr()?;
-            socket.set_nodelay(true)?;
-            socket.write_all(&PREAMBLE).await?;
-            let mut theirs = [0; PREAMBLE.len()];
-            socket.read_exact(&mut theirs).await?;
-            check_preamble(theirs)?;
-            let socket = current.connect(socket).await?;
-            self.resolver.worked(address, resolved).await;
-            Ok(socket)
-        };
-        match dialled.await.map_err(tls::error) {
+        match self.dial(address).await.map_err(tls::error) {
             Ok(socket) => Ok(channel(socket, self.keys.subscribe())),
             Err(TransportError::Closed { message }) => {
                 Err(TransportError::unreachable(address, message))
@@ -156,11 +178,14 @@ impl Transport for TcpTransport {
             // When the task has ended, its socket is closed.
             let _ = (&mut listening.0).await;
         }
-        // The queue ends with the last handshake, which that task has aborted.
+
+        // Drop the channels that wait. The queue ends once the handshakes have ended, which were
+        // aborted together with that task.
         while self.accept().await.is_ok() {}
     }
 }
 
+/// Explains an error of listening, and what to do about it.
 fn advice(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::AddrInUse => {
@@ -179,6 +204,12 @@ fn advice(error: &io::Error) -> String {
     }
 }
 
+async fn read_preamble(socket: &mut TcpStream) -> io::Result<[u8; PREAMBLE.len()]> {
+    let mut preamble = [0; PREAMBLE.len()];
+    socket.read_exact(&mut preamble).await?;
+    Ok(preamble)
+}
+
 fn check_preamble(theirs: [u8; PREAMBLE.len()]) -> io::Result<()> {
     let [.., version] = PREAMBLE;
     match theirs {
@@ -190,13 +221,15 @@ fn check_preamble(theirs: [u8; PREAMBLE.len()]) -> io::Result<()> {
     }
 }
 
+/// Accepts connections, and authenticates each in a task of its own.
 async fn accept_all(listener: TcpListener, acceptor: Arc<Acceptor>) {
-    let mut half_open: Unauthenticated<IpAddr> = Unauthenticated::new(HALF_OPEN_MAX);
+    let mut unauthenticated: Unauthenticated<IpAddr> = Unauthenticated::new(UNAUTHENTICATED_MAX);
     loop {
         match listener.accept().await {
             Ok((socket, peer)) => {
                 let acceptor = acceptor.clone();
-                half_open.admit(peer.ip(), async move { acceptor.handshake(socket, peer).await });
+                unauthenticated
+                    .admit(peer.ip(), async move { acceptor.handshake(socket, peer).await });
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a peer connection; retrying");
@@ -210,6 +243,7 @@ async fn accept_all(listener: TcpListener, acceptor: Arc<Acceptor>) {
 struct Acceptor {
     keys: watch::Receiver<Arc<Keys>>,
     accepted: mpsc::Sender<Channel>,
+    /// When a failed authentication was last logged.
     last_logged: std::sync::Mutex<Option<Instant>>,
 }
 
@@ -217,22 +251,23 @@ impl Acceptor {
     async fn handshake(&self, socket: TcpStream, peer: SocketAddr) {
         let authenticated =
             tokio::time::timeout(HANDSHAKE_TIMEOUT, self.authenticate(socket, peer)).await;
-        if let Err(reason) = authenticated.unwrap_or_else(|late| Err(late.into())) {
+        if let Err(reason) = authenticated.unwrap_or_else(|elapsed| Err(elapsed.into())) {
             tracing::debug!(%peer, %reason, "closed a connection whose handshake failed");
         }
     }
 
     async fn authenticate(&self, mut socket: TcpStream, peer: SocketAddr) -> io::Result<()> {
-        let mut theirs = [0; PREAMBLE.len()];
-        socket.read_exact(&mut theirs).await?;
+        // A peer with another version of the framing gets our preamble too, so that it can report
+        // the difference.
+        let theirs = read_preamble(&mut socket).await?;
         if theirs.starts_with(b"AXP") {
-            // Another version of the framing gets ours, so that it can report the difference.
             socket.write_all(&PREAMBLE).await?;
         }
         check_preamble(theirs)?;
         socket.set_nodelay(true)?;
-        let current = self.keys.borrow().clone();
-        match current.accept(socket).await {
+
+        let keys = self.keys.borrow().clone();
+        match keys.accept(socket).await {
             Ok(socket) => {
                 // This fails only if the transport is gone, and the socket is closed with it.
                 let ended = |_| io::Error::other("no longer listening");
@@ -240,9 +275,12 @@ impl Acceptor {
             }
             Err((error, mut socket)) => {
                 self.log_rejection(peer, &tls::error(error));
-                // Closing the socket before the peer stops sending would discard the alert that says why.
+
+                // Closing the socket while the peer still sends would discard the TLS alert that
+                // tells it why. So read until the peer closes its end.
                 socket.shutdown().await?;
-                tokio::io::copy(&mut socket, &mut tokio::io::sink()).await.map(drop)
+                tokio::io::copy(&mut socket, &mut tokio::io::sink()).await?;
+                Ok(())
             }
         }
     }
@@ -256,56 +294,78 @@ impl Acceptor {
     }
 }
 
+/// Turns an authenticated socket into a channel, which ends if `keys` no longer accept the peer.
 fn channel(socket: Socket, keys: watch::Receiver<Arc<Keys>>) -> Channel {
     let trust = Trust::new(&socket, keys);
     let certificate = trust.certificate.clone();
     let (read, write) = tokio::io::split(socket);
-    let sink = FrameWriter {
+
+    let writer = FrameWriter {
         half: BufWriter::with_capacity(COPY_BELOW, write),
         frame: Bytes::new().chain(Bytes::new()),
         trust: trust.clone(),
     };
-    let start = (read, BytesMut::new(), trust);
-    let frames = stream::try_unfold(start, |(mut half, mut buffer, mut trust)| async move {
+    let reader = FrameReader { half: read, buffer: BytesMut::new(), trust };
+    let frames = stream::try_unfold(reader, FrameReader::next);
+    Channel { sink: Box::pin(writer), stream: Box::pin(frames), certificate }
+}
+
+/// The receiving half of a channel.
+struct FrameReader {
+    half: ReadHalf<Socket>,
+    /// The bytes that were received, but not returned as a frame yet.
+    buffer: BytesMut,
+    trust: Trust,
+}
+
+impl FrameReader {
+    /// Reads the next frame; `None` if the peer has closed the channel between two frames.
+    async fn next(mut self) -> Result<Option<(Bytes, Self)>, TransportError> {
         loop {
-            if let Some(frame) = take_frame(&mut buffer)? {
-                trust.check()?;
-                return Ok(Some((frame, (half, buffer, trust))));
+            if let Some(frame) = take_frame(&mut self.buffer)? {
+                self.trust.check()?;
+                return Ok(Some((frame, self)));
             }
-            let ended = match half.read_buf(&mut buffer).await {
+
+            let is_eof = match self.half.read_buf(&mut self.buffer).await {
                 Ok(bytes) => bytes == 0,
-                // The peer closed the socket without a TLS `close_notify`. What it flushed has arrived.
+                // The peer closed the socket without a TLS `close_notify`. Whatever it has flushed
+                // has arrived.
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => true,
                 Err(error) => return Err(tls::error(error)),
             };
-            if ended && buffer.is_empty() {
+
+            if is_eof && self.buffer.is_empty() {
                 return Ok(None);
             }
-            if ended {
+            if is_eof {
                 return Err(TransportError::closed("unexpected EOF in frame"));
             }
         }
-    });
-    Channel { sink: Box::pin(sink), stream: Box::pin(frames), certificate }
+    }
 }
 
-/// Removes the first frame from `buffer`; `None` if more bytes are needed.
+/// Removes the first frame from `buffer`. If more bytes are needed, makes room for some of them
+/// and returns `None`.
 fn take_frame(buffer: &mut BytesMut) -> Result<Option<Bytes>, TransportError> {
     let Some(prefix) = buffer.first_chunk::<PREFIX_BYTES>() else {
         // Use the rest of a block before allocating a new one.
         buffer.reserve(BLOCK_BYTES / 8);
         return Ok(None);
     };
+
     let length = u32::from_le_bytes(*prefix) as usize;
     if length > FRAME_BYTES_MAX {
         return Err(TransportError::FrameTooLarge { limit: FRAME_BYTES_MAX, got: length });
     }
+
     let missing = (PREFIX_BYTES + length).saturating_sub(buffer.len());
     if missing > 0 {
         // At most double the buffer: a peer that announces a large frame must also send it.
         buffer.reserve(missing.min(buffer.len().max(BLOCK_BYTES)));
         return Ok(None);
     }
+
     buffer.advance(PREFIX_BYTES);
     if length <= BLOCK_BYTES {
         // A slice would keep the whole buffer alive, for as long as the log caches its entry.
@@ -313,17 +373,20 @@ fn take_frame(buffer: &mut BytesMut) -> Result<Option<Bytes>, TransportError> {
         buffer.advance(length);
         return Ok(Some(frame));
     }
+
+    // The frame takes the large block, and the rest moves to a new one. Otherwise an idle channel
+    // would keep the large block.
     let frame = buffer.split_to(length).freeze();
-    // Release the large block, or an idle channel would keep it.
     let mut rest = BytesMut::with_capacity(BLOCK_BYTES.max(buffer.len()));
     rest.extend_from_slice(buffer);
     *buffer = rest;
     Ok(Some(frame))
 }
 
+/// The sending half of a channel.
 struct FrameWriter {
     half: BufWriter<WriteHalf<Socket>>,
-    /// What is left of the last frame and its length.
+    /// The unwritten part of the latest frame: its length, and then its bytes.
     frame: Chain<Bytes, Bytes>,
     trust: Trust,
 }
@@ -348,6 +411,7 @@ impl Sink<Bytes> for FrameWriter {
     fn start_send(mut self: Pin<&mut Self>, frame: Bytes) -> Result<(), TransportError> {
         super::check_length(&frame)?;
         self.trust.check()?;
+
         let length = (frame.len() as u32).to_le_bytes();
         self.frame = Bytes::copy_from_slice(&length).chain(frame);
         Ok(())
@@ -406,6 +470,7 @@ mod tests {
             }
             let mut buffer = BytesMut::new();
             let mut taken = Vec::new();
+
             for piece in wire.chunks(cut) {
                 buffer.extend_from_slice(piece);
                 while let Some(frame) = take_frame(&mut buffer).unwrap() {

@@ -1,14 +1,15 @@
 //! TLS 1.3 between replicas.
 //!
-//! Each end presents a public key, and proves in the handshake that it has the private one. So no man in the middle can
-//! read or change anything.
+//! Each end presents a public key, and proves in the handshake that it has the private one. So the
+//! handshake proves the cluster's secret, and no man in the middle can read or change anything.
 //!
-//! * A replica with the cluster's secret presents the raw key (RFC 7250) derived from it. It could sign any
-//!   certificate, so one would prove nothing more: its [`Hello`](super::rpc::Hello) says who it is.
+//! * A replica with the cluster's secret presents the raw key (RFC 7250) derived from it, so all
+//!   such replicas share one key. They could sign any certificate, so a certificate would prove
+//!   nothing more: their [`Hello`](super::rpc::Hello) says who they are.
 //! * Any other replica presents its [`Certificate`] instead of the raw key.
 //!
-//! When the secret is rotated, channels whose peers have presented a key that is no longer accepted end at their next
-//! frame.
+//! When the secret is rotated, channels whose peers have presented a key that is no longer accepted
+//! end at their next frame.
 
 use super::certificate::{AuthorityKey, Certificate};
 use super::secret::{Secret, signer};
@@ -49,73 +50,95 @@ pub(super) struct Keys {
 
 impl Keys {
     pub(super) fn new(secret: &Secret) -> Self {
-        #[allow(
-            deprecated,
-            reason = "no post-quantum key exchange: the provider that has one needs cmake"
-        )]
-        let mut provider = rustls::crypto::ring::default_provider();
-
-        // The provider prefers P-384, which takes many times as long. A new leader waits for its handshakes.
-        provider.kx_groups = vec![rustls::crypto::ring::kx_group::X25519];
-        let provider = Arc::new(provider);
-
+        let provider = crypto_provider();
         let authorities = secret.authorities();
-        let shown = match secret.certificate() {
+
+        let presented = match secret.certificate() {
             Some(certificate) => certificate.to_bytes().to_vec(),
             None => [&ED25519_PREFIX[..], &authorities[0]].concat(),
         };
         let key = PrivatePkcs8KeyDer::from(secret.private_key()).into();
         let key =
             provider.key_provider.load_private_key(key).expect("`Secret` has validated the key");
-        let shown = Arc::new(CertifiedKey::new(vec![shown.into()], key));
-        let accepted = Arc::new(AcceptedKeys { authorities, provider: provider.clone() });
+        let own_key = Arc::new(CertifiedKey::new(vec![presented.into()], key));
 
-        let supported = "the provider supports TLS 1.3";
-        let mut server = ServerConfig::builder_with_provider(provider.clone())
-            .with_protocol_versions(&[&version::TLS13])
-            .expect(supported)
-            .with_client_cert_verifier(accepted.clone())
-            .with_cert_resolver(Arc::new(server::AlwaysResolvesServerRawPublicKeys::new(
-                shown.clone(),
-            )));
-        // Every connection proves the secret. And a session ticket that the dialer never reads would have its system
-        // reset the connection when it closes it, and discard what it has sent.
-        server.send_tls13_tickets = 0;
-
-        let mut client = ClientConfig::builder_with_provider(provider)
-            .with_protocol_versions(&[&version::TLS13])
-            .expect(supported)
-            .dangerous()
-            .with_custom_certificate_verifier(accepted.clone())
-            .with_client_cert_resolver(Arc::new(client::AlwaysResolvesClientRawPublicKeys::new(
-                shown,
-            )));
-        client.resumption = Resumption::disabled();
-        client.enable_sni = false;
-
+        let accepted = Arc::new(AcceptedKeys { authorities, provider });
+        let server = server_config(own_key.clone(), accepted.clone());
+        let client = client_config(own_key, accepted.clone());
         Self { accepted, connector: Arc::new(client).into(), acceptor: Arc::new(server).into() }
     }
 
     /// Encrypts a connection that this replica has opened.
     pub(super) async fn connect(&self, socket: TcpStream) -> io::Result<Socket> {
-        // It is neither sent nor compared.
+        // rustls requires a name, but this one is neither sent nor verified.
         let name = ServerName::try_from("axon").expect("the server name is valid");
         self.connector.connect(name, socket).await.map(Into::into)
     }
 
-    /// Encrypts a connection that was accepted. Returns the socket with an error.
+    /// Encrypts a connection that was accepted. On an error, gives the socket back.
     pub(super) async fn accept(&self, socket: TcpStream) -> Result<Socket, (io::Error, TcpStream)> {
         self.acceptor.accept(socket).into_fallible().await.map(Into::into)
     }
 }
 
-/// Returns the authority behind what a peer has presented, and its certificate if it has one.
-fn parse(shown: &[u8]) -> Option<(AuthorityKey, Option<Certificate>)> {
-    if let Some(key) = shown.strip_prefix(&ED25519_PREFIX) {
-        return Some((key.try_into().ok()?, None));
+fn crypto_provider() -> Arc<CryptoProvider> {
+    #[allow(
+        deprecated,
+        reason = "no post-quantum key exchange: the provider that has one needs cmake"
+    )]
+    let mut provider = rustls::crypto::ring::default_provider();
+
+    // The provider prefers P-384, which takes many times as long, and a new leader waits for its
+    // handshakes.
+    provider.kx_groups = vec![rustls::crypto::ring::kx_group::X25519];
+    Arc::new(provider)
+}
+
+fn server_config(own_key: Arc<CertifiedKey>, accepted: Arc<AcceptedKeys>) -> ServerConfig {
+    let resolver = Arc::new(server::AlwaysResolvesServerRawPublicKeys::new(own_key));
+    let mut config = ServerConfig::builder_with_provider(accepted.provider.clone())
+        .with_protocol_versions(&[&version::TLS13])
+        .expect("the provider supports TLS 1.3")
+        .with_client_cert_verifier(accepted)
+        .with_cert_resolver(resolver);
+
+    // No session is resumed: every connection proves the secret. Besides, if a dialer closed its
+    // socket with a ticket unread, its system would reset the connection and discard sent data.
+    config.send_tls13_tickets = 0;
+    config
+}
+
+fn client_config(own_key: Arc<CertifiedKey>, accepted: Arc<AcceptedKeys>) -> ClientConfig {
+    let resolver = Arc::new(client::AlwaysResolvesClientRawPublicKeys::new(own_key));
+    let mut config = ClientConfig::builder_with_provider(accepted.provider.clone())
+        .with_protocol_versions(&[&version::TLS13])
+        .expect("the provider supports TLS 1.3")
+        .dangerous()
+        .with_custom_certificate_verifier(accepted)
+        .with_client_cert_resolver(resolver);
+
+    config.resumption = Resumption::disabled();
+    config.enable_sni = false;
+    config
+}
+
+/// What a peer has presented in the handshake.
+struct PeerCredentials {
+    /// The raw key itself, or the key that has signed the certificate.
+    authority: AuthorityKey,
+    certificate: Option<Certificate>,
+}
+
+impl PeerCredentials {
+    /// Parses a raw key or a certificate; `None` if it is malformed, or its signature is wrong.
+    fn parse(presented: &[u8]) -> Option<Self> {
+        if let Some(key) = presented.strip_prefix(&ED25519_PREFIX) {
+            return Some(Self { authority: key.try_into().ok()?, certificate: None });
+        }
+
+        let certificate = Certificate::from_bytes(presented)?;
+        Some(Self { authority: signer(&certificate)?, certificate: Some(certificate) })
     }
-    let certificate = Certificate::from_bytes(shown)?;
-    Some((signer(&certificate)?, Some(certificate)))
 }
 
 /// What a peer has presented, and the keys that are accepted now.
@@ -127,13 +150,16 @@ pub(super) struct Trust {
 }
 
 impl Trust {
-    pub(super) fn new(socket: &Socket, keys: watch::Receiver<Arc<Keys>>) -> Self {
-        let shown = socket.get_ref().1.peer_certificates().and_then(|shown| parse(shown.first()?));
-        let (authority, certificate) = shown.expect("the handshake has verified the peer's key");
-        // The keys may have been replaced since the handshake.
-        let mut trust = Self { authority, certificate: certificate.map(Arc::new), keys };
-        trust.keys.mark_changed();
-        trust
+    pub(super) fn new(socket: &Socket, mut keys: watch::Receiver<Arc<Keys>>) -> Self {
+        let (_, session) = socket.get_ref();
+        let PeerCredentials { authority, certificate } = session
+            .peer_certificates()
+            .and_then(|chain| PeerCredentials::parse(chain.first()?))
+            .expect("the handshake has verified the peer's key");
+
+        // The keys may have been replaced since the handshake, so the first check must read them.
+        keys.mark_changed();
+        Self { authority, certificate: certificate.map(Arc::new), keys }
     }
 
     /// Returns an error if the peer's key is no longer accepted.
@@ -145,8 +171,10 @@ impl Trust {
         if self.keys.borrow_and_update().accepted.authorities.contains(&self.authority) {
             return Ok(());
         }
+
+        // Later checks must fail as well. The error is no refusal, because the peer may have the
+        // new secret too, which the next handshake will show.
         self.keys.mark_changed();
-        // The peer may have the new secret: the next handshake tells.
         Err(TransportError::closed("the cluster secret was rotated"))
     }
 }
@@ -175,22 +203,25 @@ struct AcceptedKeys {
 }
 
 impl AcceptedKeys {
-    fn check(&self, shown: &CertificateDer<'_>) -> Result<(), Error> {
-        let differs = CertificateError::ApplicationVerificationFailure;
-        let accepted =
-            parse(shown).is_some_and(|(authority, _)| self.authorities.contains(&authority));
-        accepted.then_some(()).ok_or(differs.into())
+    /// Checks that an accepted authority stands behind the key that a peer has presented.
+    fn check(&self, presented: &CertificateDer<'_>) -> Result<(), Error> {
+        match PeerCredentials::parse(presented) {
+            Some(peer) if self.authorities.contains(&peer.authority) => Ok(()),
+            _ => Err(CertificateError::ApplicationVerificationFailure.into()),
+        }
     }
 
+    /// Verifies the signature by which a peer proves that it has the private key.
     fn verify(
         &self,
         message: &[u8],
-        shown: &CertificateDer<'_>,
+        presented: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let (_, certificate) = parse(shown).ok_or(CertificateError::BadEncoding)?;
-        let key = certificate.as_ref().map_or(shown.as_ref(), Certificate::public_key);
+        let peer = PeerCredentials::parse(presented).ok_or(CertificateError::BadEncoding)?;
+        let key = peer.certificate.as_ref().map_or(presented.as_ref(), Certificate::public_key);
         let key = SubjectPublicKeyInfoDer::from(key);
+
         let algorithms = &self.provider.signature_verification_algorithms;
         verify_tls13_signature_with_raw_key(message, &key, signature, algorithms)
     }
@@ -203,13 +234,13 @@ fn only_tls13() -> Result<HandshakeSignatureValid, Error> {
 impl ServerCertVerifier for AcceptedKeys {
     fn verify_server_cert(
         &self,
-        shown: &CertificateDer<'_>,
+        presented: &CertificateDer<'_>,
         _: &[CertificateDer<'_>],
         _: &ServerName<'_>,
         _: &[u8],
         _: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.check(shown).map(|()| ServerCertVerified::assertion())
+        self.check(presented).map(|()| ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -224,10 +255,10 @@ impl ServerCertVerifier for AcceptedKeys {
     fn verify_tls13_signature(
         &self,
         message: &[u8],
-        shown: &CertificateDer<'_>,
+        presented: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.verify(message, shown, signature)
+        self.verify(message, presented, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -246,11 +277,11 @@ impl ClientCertVerifier for AcceptedKeys {
 
     fn verify_client_cert(
         &self,
-        shown: &CertificateDer<'_>,
+        presented: &CertificateDer<'_>,
         _: &[CertificateDer<'_>],
         _: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.check(shown).map(|()| ClientCertVerified::assertion())
+        self.check(presented).map(|()| ClientCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -265,10 +296,10 @@ impl ClientCertVerifier for AcceptedKeys {
     fn verify_tls13_signature(
         &self,
         message: &[u8],
-        shown: &CertificateDer<'_>,
+        presented: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.verify(message, shown, signature)
+        self.verify(message, presented, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

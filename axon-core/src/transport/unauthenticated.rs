@@ -1,19 +1,21 @@
 //! Limits the number of unauthenticated connections.
 //!
-//! Each is handled by its own task, so that a silent one blocks nobody. When there are too many, one of the
-//! client with the most is closed, its oldest: peers authenticate immediately, so it is the least likely to be
-//! one. Dropping this closes all of them.
+//! Each connection has its own task, so that a silent one blocks nobody. When there are too many,
+//! the client with the most loses its oldest one. Peers authenticate immediately, so that
+//! connection is the least likely to be a peer's.
 //!
-//! It sets no deadlines: the caller's tasks have their own.
+//! There are no deadlines here: the caller's tasks have their own.
 
 use crate::runtime::{self, AbortOnDrop};
 use std::collections::VecDeque;
 use std::future::Future;
 
-/// The tasks of unauthenticated connections, oldest first, each with its client: an address, or `()` if clients
-/// cannot be distinguished.
+/// The tasks of unauthenticated connections. Dropping this closes all of them.
+///
+/// `C` identifies a client: an address, or `()` if clients cannot be distinguished.
 pub struct Unauthenticated<C> {
     limit: usize,
+    /// Oldest first.
     waiting: VecDeque<(C, AbortOnDrop)>,
 }
 
@@ -32,16 +34,25 @@ impl<C: PartialEq> Unauthenticated<C> {
 
     /// Spawns `handshake`, which ends when the connection of `client` is authenticated or closed.
     pub fn admit(&mut self, client: C, handshake: impl Future<Output = ()> + Send + 'static) {
-        self.waiting.retain(|(_, task)| !task.0.is_finished());
-        if self.waiting.len() >= self.limit {
-            let count =
-                |client: &C| self.waiting.iter().filter(|(other, _)| other == client).count();
-            // The last of several maxima, in reverse order: the oldest.
-            let crowded =
-                (0..self.waiting.len()).rev().max_by_key(|at| count(&self.waiting[*at].0));
-            self.waiting.remove(crowded.unwrap_or(0));
+        self.waiting.retain(|(_, AbortOnDrop(task))| !task.is_finished());
+
+        if self.waiting.len() >= self.limit
+            && let Some(position) = self.oldest_of_heaviest_client()
+        {
+            self.waiting.remove(position);
         }
         self.waiting.push_back((client, AbortOnDrop(runtime::spawn(handshake))));
+    }
+
+    /// Returns the position of the oldest connection among those of the clients with the most.
+    fn oldest_of_heaviest_client(&self) -> Option<usize> {
+        let clients = || self.waiting.iter().map(|(client, _)| client);
+        let connections_of = |client: &C| clients().filter(|other| *other == client).count();
+
+        // Of several maxima, `max_by_key` returns the last, which in reverse order is the oldest.
+        let newest_first = clients().enumerate().rev();
+        let (position, _) = newest_first.max_by_key(|(_, client)| connections_of(client))?;
+        Some(position)
     }
 }
 
@@ -64,7 +75,9 @@ mod tests {
                 end
             })
             .collect();
-        let (third, fourth) = (ends.remove(2), ends.remove(2));
+        let third = ends.remove(2);
+        let fourth = ends.remove(2);
+
         for end in ends {
             end.await.unwrap_err();
         }
@@ -72,6 +85,7 @@ mod tests {
             unauthenticated.waiting.iter().filter(|((), task)| !task.0.is_finished()).count(),
             2
         );
+
         drop(unauthenticated);
         third.await.unwrap_err();
         fourth.await.unwrap_err();

@@ -1,17 +1,17 @@
 //! Channels in memory: a network for the replicas of one process, with simulated faults.
 //!
-//! A frame waits in its channel's queue until it is due, and the reader takes it from there; there are no
-//! tasks.
+//! A frame waits in its channel's queue until it is due, and the reader takes it from there; there
+//! are no tasks.
 //!
-//! * Every random number comes from [`runtime::rng`], and all collections are ordered, so that a simulation
-//!   can be repeated from its seed.
+//! * Every random number comes from [`runtime::rng`], and all collections are ordered, so that a
+//!   simulation can be repeated from its seed.
 //! * A channel never loses, repeats or reorders a frame: it delays it, holds it, or breaks.
 //! * A queue holds at most 256 KiB and one frame, then its sink waits.
 //! * Frames that are fed but not flushed never arrive, as with a socket.
-//! * Closing a channel takes as long as a frame: across a stalled link, the peer does not notice it.
+//! * Closing a channel takes as long as a frame. Across a stalled link, the peer does not notice.
 //!
-//! Faults belong to a directed link between two addresses, and affect its existing and future channels.
-//! Bandwidth is not modelled.
+//! Faults belong to a directed link between two addresses, and affect its existing and future
+//! channels. Bandwidth is not modelled.
 
 mod wire;
 
@@ -34,11 +34,11 @@ const ACCEPTED_MAX: usize = 64;
 /// How a link is cut.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cut {
-    /// Channels break at both ends, and dialling fails immediately, like a peer that rejects or resets
-    /// connections. A channel needs both directions, so cutting one breaks it.
+    /// Channels break at both ends, and dialling fails immediately, like a peer that rejects or
+    /// resets connections. A channel needs both directions, so cutting one breaks it.
     Break,
-    /// Nothing arrives and nothing fails, and dialling waits, as in a network partition. Frames in transit
-    /// arrive when the link is repaired, if their channel still exists.
+    /// Nothing arrives and nothing fails, and dialling waits, as in a network partition. Frames in
+    /// transit arrive when the link is repaired, if their channel still exists.
     Stall,
 }
 
@@ -52,8 +52,24 @@ pub enum Scope {
     Dialled,
     /// The channels of one lane.
     Lane(Lane),
-    /// Each channel from its first frame with more bytes on, as with a wrong MTU. It always stalls.
+    /// Each channel from its first larger frame on, as with a wrong MTU. Such a cut always stalls.
     FramesAbove(usize),
+}
+
+/// An end of a channel.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Side {
+    Dialer,
+    Acceptor,
+}
+
+impl Side {
+    fn opposite(self) -> Self {
+        match self {
+            Self::Dialer => Self::Acceptor,
+            Self::Acceptor => Self::Dialer,
+        }
+    }
 }
 
 /// The faults of a link from one address to another. The default is none.
@@ -74,11 +90,11 @@ pub struct Faults {
 }
 
 impl Faults {
-    /// Returns those of one channel of the link. `is_dialled`: the sending side has dialled it.
-    fn of_channel(self, lane: Lane, is_dialled: bool) -> Self {
+    /// Returns the faults that affect one channel of the link, whose sending side is `sender`.
+    fn of_channel(self, lane: Lane, sender: Side) -> Self {
         let is_affected = match self.scope {
             Scope::All | Scope::FramesAbove(_) => true,
-            Scope::Dialled => is_dialled,
+            Scope::Dialled => sender == Side::Dialer,
             Scope::Lane(affected) => affected == lane,
         };
         if is_affected { self } else { Self { cut: None, ..self } }
@@ -89,10 +105,12 @@ impl Faults {
         if matches!(self.scope, Scope::FramesAbove(_)) { None } else { self.cut }
     }
 
-    fn silent(&self) -> bool {
+    /// Reports whether nothing arrives, without an error.
+    fn is_silent(&self) -> bool {
         self.hold || self.whole_cut() == Some(Cut::Stall)
     }
 
+    /// Reports whether `frame` is too large to pass.
     fn stops(&self, frame: &[u8]) -> bool {
         self.cut.is_some() && matches!(self.scope, Scope::FramesAbove(bytes) if frame.len() > bytes)
     }
@@ -113,6 +131,7 @@ impl Faults {
 #[derive(Clone, Default)]
 pub struct MemNetwork {
     state: Arc<Mutex<NetworkState>>,
+    /// Notified when faults change, for dials that are stalled.
     changed: Arc<Notify>,
 }
 
@@ -123,7 +142,9 @@ struct NetworkState {
     listeners: BTreeMap<String, mpsc::Sender<Channel>>,
     /// All addresses ever used: a link may be cut while its replica is down.
     addresses: BTreeSet<String>,
+    /// The faults of links, by sender and receiver.
     faults: BTreeMap<(String, String), Faults>,
+    /// The faults of all other links.
     default: Faults,
     channels: Vec<OpenChannel>,
 }
@@ -144,22 +165,23 @@ impl NetworkState {
     /// Returns the faults of a channel that `from` dials: those on the way there, and back.
     fn channel_faults(&self, from: &str, to: &str, lane: Lane) -> [Faults; 2] {
         [
-            self.faults(from, to).of_channel(lane, true),
-            self.faults(to, from).of_channel(lane, false),
+            self.faults(from, to).of_channel(lane, Side::Dialer),
+            self.faults(to, from).of_channel(lane, Side::Acceptor),
         ]
     }
 
+    /// Sets the faults of a link, and applies them to its open channels.
     fn set(&mut self, from: &str, to: &str, faults: Faults) {
         self.faults.insert((from.to_owned(), to.to_owned()), faults);
         self.channels.retain(|channel| channel.wire.strong_count() > 0);
 
         for OpenChannel { dialer, acceptor, lane, wire } in &self.channels {
             let Some(wire) = wire.upgrade() else { continue };
-            if (dialer.as_str(), acceptor.as_str()) == (from, to) {
-                wire.set_faults(0, faults.of_channel(*lane, true));
+            if dialer == from && acceptor == to {
+                wire.set_faults(Side::Dialer, faults.of_channel(*lane, Side::Dialer));
             }
-            if (acceptor.as_str(), dialer.as_str()) == (from, to) {
-                wire.set_faults(1, faults.of_channel(*lane, false));
+            if acceptor == from && dialer == to {
+                wire.set_faults(Side::Acceptor, faults.of_channel(*lane, Side::Acceptor));
             }
         }
     }
@@ -179,10 +201,12 @@ impl MemNetwork {
         let mut state = lock(&self.state);
         state.addresses.insert(address.to_owned());
         state.listeners.insert(address.to_owned(), sender);
+
         let accepted = Mutex::new(accepted);
         MemTransport { network: self.clone(), address: address.to_owned(), accepted }
     }
 
+    /// Changes the faults, and wakes the dials that are stalled.
     fn change(&self, change: impl FnOnce(&mut NetworkState)) {
         change(&mut lock(&self.state));
         self.changed.notify_waiters();
@@ -203,6 +227,8 @@ impl MemNetwork {
     pub fn set_all_faults(&self, faults: Faults) {
         self.change(|state| {
             state.default = faults;
+
+            // Setting each link updates its open channels. Afterwards the default says the same.
             let addresses = state.addresses.clone();
             for from in &addresses {
                 for to in &addresses {
@@ -237,8 +263,14 @@ impl MemNetwork {
         self.set_all_faults(Faults::default());
     }
 
-    /// Waits while a dial between the two would stall; fails if it would be rejected.
-    async fn reach(&self, from: &str, to: &str, lane: Lane) -> Result<[Faults; 2], TransportError> {
+    /// Waits while a dial from `from` to `to` would stall, and fails if it would be rejected.
+    /// Returns the faults on the way there and back.
+    async fn wait_for_link(
+        &self,
+        from: &str,
+        to: &str,
+        lane: Lane,
+    ) -> Result<[Faults; 2], TransportError> {
         loop {
             // Enabled before the check, or a change in between would be missed.
             let mut changed = std::pin::pin!(self.changed.notified());
@@ -255,7 +287,8 @@ impl MemNetwork {
         }
     }
 
-    fn join(&self, from: &str, to: &str, lane: Lane) -> (Channel, Channel) {
+    /// Creates a channel. Returns the dialer's end, and the acceptor's.
+    fn open_channel(&self, from: &str, to: &str, lane: Lane) -> (Channel, Channel) {
         let mut state = lock(&self.state);
         let [there, back] = state.channel_faults(from, to, lane);
         let wire = Arc::new(Wire::new(there, back));
@@ -267,11 +300,12 @@ impl MemNetwork {
             lane,
             wire: Arc::downgrade(&wire),
         });
-        (Wire::end(&wire, 0), Wire::end(&wire, 1))
+        (Wire::end(&wire, Side::Dialer), Wire::end(&wire, Side::Acceptor))
     }
 }
 
-/// The transport of one address of a [`MemNetwork`]. Dropping it stops listening; open channels stay open.
+/// The transport of one address of a [`MemNetwork`]. Dropping it stops listening; open channels
+/// stay open.
 pub struct MemTransport {
     network: MemNetwork,
     address: String,
@@ -283,7 +317,8 @@ opaque_debug!(MemTransport);
 impl MemTransport {
     fn stop_listening(&self) {
         lock(&self.accepted).close();
-        // A successor on the same address stays.
+
+        // Not removed by address: a successor may listen there already.
         lock(&self.network.state).listeners.retain(|_, listener| !listener.is_closed());
     }
 }
@@ -291,8 +326,11 @@ impl MemTransport {
 #[async_trait]
 impl Transport for MemTransport {
     async fn connect(&self, address: &str, lane: Lane) -> Result<Channel, TransportError> {
-        let links = self.network.reach(&self.address, address, lane).await?;
-        let (mut rng, mut round_trip) = (runtime::rng(), Duration::ZERO);
+        let links = self.network.wait_for_link(&self.address, address, lane).await?;
+
+        // A dial takes a round trip, and may be lost in either direction.
+        let mut rng = runtime::rng();
+        let mut round_trip = Duration::ZERO;
         for link in links {
             if link.draw_break(&mut rng) {
                 return Err(TransportError::unreachable(
@@ -302,17 +340,21 @@ impl Transport for MemTransport {
             }
             round_trip += link.draw_delay(&mut rng);
         }
+
+        // The link may be cut meanwhile.
         if !round_trip.is_zero() {
             tokio::time::sleep(round_trip).await;
-            self.network.reach(&self.address, address, lane).await?;
+            self.network.wait_for_link(&self.address, address, lane).await?;
         }
-        let nobody = || TransportError::unreachable(address, "connection refused");
+
+        let refused = || TransportError::unreachable(address, "connection refused");
         let listener = lock(&self.network.state).listeners.get(address).cloned();
-        let queue = listener.ok_or_else(nobody)?;
-        let place = queue.reserve().await.map_err(|_| nobody())?;
-        let (mine, theirs) = self.network.join(&self.address, address, lane);
-        place.send(theirs);
-        Ok(mine)
+        let listener = listener.ok_or_else(refused)?;
+        let permit = listener.reserve().await.map_err(|_| refused())?;
+
+        let (ours, theirs) = self.network.open_channel(&self.address, address, lane);
+        permit.send(theirs);
+        Ok(ours)
     }
 
     async fn accept(&self) -> Result<Channel, TransportError> {
@@ -326,6 +368,8 @@ impl Transport for MemTransport {
 
     async fn close(&self) {
         self.stop_listening();
+
+        // Drop the channels that wait, so that their peers dial again.
         while self.accept().await.is_ok() {}
     }
 }

@@ -1,6 +1,6 @@
 //! A channel in memory: a queue of frames for each direction, each frame with its due time.
 
-use super::{Cut, Faults};
+use super::{Cut, Faults, Side};
 use crate::error::TransportError;
 use crate::runtime::{self, lock};
 use crate::transport::{Channel, SinkPoll, check_length};
@@ -9,7 +9,7 @@ use futures_util::{Sink, stream};
 use rand::rngs::SmallRng;
 use std::collections::VecDeque;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -22,43 +22,59 @@ const FRAME_COST: usize = 64;
 
 const BROKEN: &str = "connection reset by the network";
 
-/// Both directions of a channel. Side 0 writes to direction 0 and reads direction 1, and side 1 vice versa.
+/// Both directions of a channel.
 pub(super) struct Wire {
-    directions: [Mutex<Direction>; 2],
+    from_dialer: Mutex<Direction>,
+    from_acceptor: Mutex<Direction>,
 }
 
 impl Wire {
-    /// Creates a channel, with the faults of both links.
+    /// Creates a channel with the faults on the way from the dialer, and on the way back.
     pub(super) fn new(there: Faults, back: Faults) -> Self {
-        Self { directions: [(there, back), (back, there)].map(Direction::new).map(Mutex::new) }
+        Self {
+            from_dialer: Mutex::new(Direction::new(there, back)),
+            from_acceptor: Mutex::new(Direction::new(back, there)),
+        }
     }
 
-    pub(super) fn end(wire: &Arc<Self>, side: usize) -> Channel {
+    /// Returns the end of the channel that belongs to `side`.
+    pub(super) fn end(wire: &Arc<Self>, side: Side) -> Channel {
         let sink = MemSink { wire: wire.clone(), side, fed: Vec::new(), fed_cost: 0 };
-        let reader = MemReader { wire: wire.clone(), direction: 1 - side };
+        let reader = MemReader { wire: wire.clone(), sender: side.opposite() };
         let stream = stream::try_unfold(reader, MemReader::next);
         Channel::new(Box::pin(sink), Box::pin(stream))
     }
 
-    pub(super) fn set_faults(&self, direction: usize, faults: Faults) {
+    /// Locks the direction in which `sender` writes.
+    fn direction(&self, sender: Side) -> MutexGuard<'_, Direction> {
+        match sender {
+            Side::Dialer => lock(&self.from_dialer),
+            Side::Acceptor => lock(&self.from_acceptor),
+        }
+    }
+
+    /// Sets the faults of the direction in which `sender` writes.
+    pub(super) fn set_faults(&self, sender: Side, faults: Faults) {
         {
-            let mut direction = lock(&self.directions[direction]);
+            let mut direction = self.direction(sender);
             direction.faults = faults;
             direction.wake();
         }
         {
-            let mut opposite = lock(&self.directions[1 - direction]);
-            opposite.answers_silent = faults.silent();
+            let mut opposite = self.direction(sender.opposite());
+            opposite.is_opposite_silent = faults.is_silent();
             opposite.wake();
         }
+
         if faults.whole_cut() == Some(Cut::Break) {
-            self.break_off();
+            self.reset();
         }
     }
 
-    fn break_off(&self) {
-        for direction in &self.directions {
-            let mut direction = lock(direction);
+    /// Breaks both directions, and discards their frames.
+    fn reset(&self) {
+        for sender in [Side::Dialer, Side::Acceptor] {
+            let mut direction = self.direction(sender);
             direction.broken = true;
             direction.queue.clear();
             direction.wake();
@@ -70,11 +86,13 @@ impl Wire {
 struct Direction {
     /// Frames with their due times, which never decrease.
     queue: VecDeque<(Instant, Bytes)>,
+    /// The size of the queue, with [`FRAME_COST`] for each frame.
     cost: usize,
+    /// The latest due time that was drawn.
     due_last: Instant,
     faults: Faults,
     /// The opposite direction is stalled, so the writer cannot notice that its reader is gone.
-    answers_silent: bool,
+    is_opposite_silent: bool,
     /// When the reader notices that the writer has closed.
     closes: Option<Instant>,
     reader_gone: bool,
@@ -82,26 +100,29 @@ struct Direction {
     rng: SmallRng,
     /// Notified when the reader should look again.
     readable: Arc<Notify>,
+    /// The writer, while it waits for room in the queue.
     writer: Option<Waker>,
 }
 
 /// The result of a read.
 enum ReadResult {
     Frame(Bytes),
+    /// The next frame, or the end, arrives at this time.
     DueAt(Instant),
+    /// Nothing arrives until the reader is notified.
     Nothing,
     Closed,
     Broken,
 }
 
 impl Direction {
-    fn new((faults, opposite): (Faults, Faults)) -> Self {
+    fn new(faults: Faults, opposite: Faults) -> Self {
         Self {
             queue: VecDeque::new(),
             cost: 0,
             due_last: runtime::now(),
             faults,
-            answers_silent: opposite.silent(),
+            is_opposite_silent: opposite.is_silent(),
             closes: None,
             reader_gone: false,
             broken: false,
@@ -113,7 +134,13 @@ impl Direction {
 
     fn wake(&mut self) {
         self.readable.notify_one();
-        self.writer.take().into_iter().for_each(Waker::wake);
+        self.wake_writer();
+    }
+
+    fn wake_writer(&mut self) {
+        if let Some(writer) = self.writer.take() {
+            writer.wake();
+        }
     }
 
     /// Fails if the writer knows that its frames cannot arrive.
@@ -121,12 +148,13 @@ impl Direction {
         if self.broken {
             return Err(TransportError::closed(BROKEN));
         }
-        if self.reader_gone && !self.answers_silent {
+        if self.reader_gone && !self.is_opposite_silent {
             return Err(TransportError::closed("connection closed by the peer"));
         }
         Ok(())
     }
 
+    /// Draws the time at which the next frame arrives: never before the previous one.
     fn draw_due(&mut self) -> Instant {
         let delay = self.faults.draw_delay(&mut self.rng);
         self.due_last = self.due_last.max(runtime::now() + delay);
@@ -139,6 +167,7 @@ impl Direction {
             // A needless wake-up could wake the writer's own task, and repeat forever.
             return true;
         }
+
         for frame in frames.drain(..) {
             if self.faults.draw_break(&mut self.rng) {
                 return false;
@@ -147,6 +176,7 @@ impl Direction {
             self.cost += FRAME_COST + frame.len();
             self.queue.push_back((due, frame));
         }
+
         self.readable.notify_one();
         true
     }
@@ -158,46 +188,55 @@ impl Direction {
         }
     }
 
+    /// Takes the next frame if it is due.
     fn next(&mut self) -> ReadResult {
         if self.broken {
             return ReadResult::Broken;
         }
+
         let is_stopped = self.queue.front().is_some_and(|(_, frame)| self.faults.stops(frame));
-        if self.faults.silent() || is_stopped {
+        if self.faults.is_silent() || is_stopped {
             return ReadResult::Nothing;
         }
+
         let Some(due) = self.queue.front().map(|(due, _)| *due).or(self.closes) else {
             return ReadResult::Nothing;
         };
         if due > runtime::now() {
             return ReadResult::DueAt(due);
         }
+
         let Some((_, frame)) = self.queue.pop_front() else { return ReadResult::Closed };
         self.cost -= FRAME_COST + frame.len();
         if self.cost < QUEUE_BYTES_MAX {
-            self.writer.take().into_iter().for_each(Waker::wake);
+            self.wake_writer();
         }
         ReadResult::Frame(frame)
     }
 }
 
+/// The sending half of an end.
 struct MemSink {
     wire: Arc<Wire>,
-    side: usize,
+    side: Side,
+    /// The frames that were fed, but not flushed yet.
     fed: Vec<Bytes>,
     fed_cost: usize,
 }
 
 impl MemSink {
     fn flush(&mut self) -> Result<(), TransportError> {
-        let mut direction = lock(&self.wire.directions[self.side]);
+        let mut direction = self.wire.direction(self.side);
         direction.check()?;
+
         self.fed_cost = 0;
-        if direction.push(&mut self.fed) {
+        let is_intact = direction.push(&mut self.fed);
+        if is_intact {
             return Ok(());
         }
+
         drop(direction);
-        self.wire.break_off();
+        self.wire.reset();
         Err(TransportError::closed(BROKEN))
     }
 }
@@ -206,11 +245,13 @@ impl Sink<Bytes> for MemSink {
     type Error = TransportError;
 
     fn poll_ready(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> SinkPoll {
-        let full = lock(&self.wire.directions[self.side]).cost + self.fed_cost >= QUEUE_BYTES_MAX;
-        if full {
+        // Only the reader can make room, so it must get the frames that were fed.
+        let is_full = self.wire.direction(self.side).cost + self.fed_cost >= QUEUE_BYTES_MAX;
+        if is_full {
             self.flush()?;
         }
-        let mut direction = lock(&self.wire.directions[self.side]);
+
+        let mut direction = self.wire.direction(self.side);
         direction.check()?;
         if direction.cost + self.fed_cost < QUEUE_BYTES_MAX {
             return Poll::Ready(Ok(()));
@@ -232,28 +273,29 @@ impl Sink<Bytes> for MemSink {
 
     fn poll_close(mut self: Pin<&mut Self>, _context: &mut Context<'_>) -> SinkPoll {
         self.flush()?;
-        lock(&self.wire.directions[self.side]).close();
+        self.wire.direction(self.side).close();
         Poll::Ready(Ok(()))
     }
 }
 
 impl Drop for MemSink {
     fn drop(&mut self) {
-        lock(&self.wire.directions[self.side]).close();
+        self.wire.direction(self.side).close();
     }
 }
 
 /// The receiving half of an end.
 struct MemReader {
     wire: Arc<Wire>,
-    direction: usize,
+    /// The side whose frames it reads.
+    sender: Side,
 }
 
 impl MemReader {
     async fn next(self) -> Result<Option<(Bytes, Self)>, TransportError> {
-        let readable = lock(&self.wire.directions[self.direction]).readable.clone();
+        let readable = self.wire.direction(self.sender).readable.clone();
         loop {
-            let next = lock(&self.wire.directions[self.direction]).next();
+            let next = self.wire.direction(self.sender).next();
             match next {
                 ReadResult::Frame(frame) => return Ok(Some((frame, self))),
                 ReadResult::DueAt(due) => {
@@ -269,7 +311,7 @@ impl MemReader {
 
 impl Drop for MemReader {
     fn drop(&mut self) {
-        let mut direction = lock(&self.wire.directions[self.direction]);
+        let mut direction = self.wire.direction(self.sender);
         direction.reader_gone = true;
         direction.wake();
     }

@@ -1,14 +1,15 @@
 //! The client side: many requests over one connection to one address.
 //!
-//! A connection is one task, started by the first request that finds none. It dials, then writes requests and
-//! reads responses until it ends. Whatever the reason, its waiting requests fail then.
+//! A connection is one task, started by the first request that finds none. The task dials, and then
+//! writes requests and reads responses. When it ends, for whatever reason, its requests fail.
 //!
 //! * There is at most one connection and one dial at a time.
 //! * Requests are written in the order they were submitted.
-//! * Every request ends by its deadline, with a response or an error that says whether it may have been sent.
+//! * Every request ends by its deadline, with a response or with an error that says whether it may
+//!   have been sent.
 //! * The requests in flight are bounded.
-//! * After a failed dial, or a connection without any response, it backs off. The backoff
-//!   grows with each failure, and half of it is jitter, so that clients do not dial at the same moment.
+//! * After a failed dial, or a connection without any response, the client backs off. The backoff
+//!   grows with each failure, and half of it is jitter, so that clients do not dial all at once.
 
 use super::{BODY_BYTES_MAX, DIAL_TIMEOUT, Hello, dial, frame, unframe};
 use crate::error::TransportError;
@@ -25,14 +26,14 @@ use tokio::time::{Instant, timeout_at};
 
 /// The most requests in flight.
 const IN_FLIGHT_MAX: usize = 4096;
-/// Each full block of so many bytes in a body counts as another request.
+/// A body counts as one more request in flight for each full block of this size.
 const UNIT_BYTES: usize = 16 << 10;
 /// The initial backoff.
-const BACK_OFF_MIN: Duration = Duration::from_millis(50);
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
 /// The maximum backoff: a restarted peer is found within it.
-const BACK_OFF_MAX: Duration = Duration::from_millis(200);
-/// When a request times out, and nothing was received since it was submitted nor for this long, the
-/// connection is closed: it may be dead although it looks open.
+const BACKOFF_MAX: Duration = Duration::from_millis(200);
+/// A connection may be dead although it looks open. It is closed when a request times out, and
+/// nothing was received since that request was submitted, nor for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 /// An idle connection is closed after this time, half of what the server allows.
 const IDLE_MAX: Duration = Duration::from_secs(30);
@@ -51,6 +52,7 @@ struct ClientShared {
     address: String,
     hello: Hello,
     expected: Option<NodeId>,
+    /// Bounds the requests in flight.
     admission: Semaphore,
     state: Mutex<ClientState>,
 }
@@ -60,14 +62,39 @@ struct ClientState {
     connection: Option<Connection>,
     /// The handshake of the peer at the last dial.
     peer: Option<Hello>,
+    /// The number of the next request.
     next_number: u64,
     /// The requests below this number were written, or abandoned.
-    written: u64,
+    written_below: u64,
+    /// When the last handshake or response was received.
     last_heard: Option<Instant>,
-    /// The connections since the last response.
+    /// The connections since the last response. A new one counts until it gets a response.
     failures: u32,
-    /// The end of the backoff, and the error for requests until then.
-    back_off: Option<(Instant, TransportError)>,
+    /// The latest backoff, which may have ended.
+    backoff: Option<Backoff>,
+}
+
+/// A time in which requests fail without a dial.
+struct Backoff {
+    until: Instant,
+    error: TransportError,
+}
+
+impl ClientState {
+    /// Records that the connection was established.
+    fn record_handshake(&mut self, peer: Hello) {
+        self.last_heard = Some(runtime::now());
+        self.peer = Some(peer);
+        if let Some(connection) = &mut self.connection {
+            connection.open = true;
+        }
+    }
+
+    /// Records that a response was received.
+    fn record_response(&mut self) {
+        self.last_heard = Some(runtime::now());
+        self.failures = 0;
+    }
 }
 
 /// A connection. Dropping it ends its task, whose waiting requests then fail.
@@ -81,26 +108,32 @@ struct Connection {
 struct QueuedRequest {
     number: u64,
     body: Bytes,
-    answer: Answer,
+    responder: Responder,
 }
 
-type Answer = oneshot::Sender<Result<Bytes, TransportError>>;
+/// Delivers the result of a request to its caller. Closed if the caller has given up.
+type Responder = oneshot::Sender<Result<Bytes, TransportError>>;
 
-/// The requests without a response, by number.
-type WrittenRequests = Mutex<BTreeMap<u64, Answer>>;
+/// The written requests without a response, by number.
+type WrittenRequests = Mutex<BTreeMap<u64, Responder>>;
 
 impl Client {
-    /// Creates a client that dials `address` when there is a request to send, and begins the handshake with
-    /// `hello`. `expected` is the replica that must answer; `None` accepts any.
+    /// Creates a client that dials `address` when there is a request to send, and begins the
+    /// handshake with `hello`. `expected` is the replica that must answer; `None` accepts any.
     pub fn new(
         transport: Arc<dyn Transport>,
         address: impl Into<String>,
         hello: Hello,
         expected: Option<NodeId>,
     ) -> Self {
-        let (address, state) = (address.into(), Mutex::default());
-        let admission = Semaphore::new(IN_FLIGHT_MAX);
-        let shared = ClientShared { transport, address, hello, expected, admission, state };
+        let shared = ClientShared {
+            transport,
+            address: address.into(),
+            hello,
+            expected,
+            admission: Semaphore::new(IN_FLIGHT_MAX),
+            state: Mutex::default(),
+        };
         Self { shared: Arc::new(shared) }
     }
 
@@ -116,19 +149,24 @@ impl Client {
         if body.len() > BODY_BYTES_MAX {
             return Err(TransportError::FrameTooLarge { limit: BODY_BYTES_MAX, got: body.len() });
         }
+
         let submitted = runtime::now();
         let deadline = submitted + timeout;
+
         let units = 1 + body.len() / UNIT_BYTES;
         let admission = self.shared.admission.acquire_many(units as u32);
         let Ok(_admission) = timeout_at(deadline, admission).await else {
             return Err(self.shared.unreachable("too many requests are in flight"));
         };
-        let (answer, answered) = oneshot::channel();
-        let number = self.submit(body, answer)?;
-        // This drops the receiver, so that a request reported as unsent is not sent later.
-        let answered = timeout_at(deadline, answered).await;
-        match answered {
-            Ok(Ok(answer)) => answer,
+
+        let (responder, response) = oneshot::channel();
+        let number = self.submit(body, responder)?;
+
+        // The receiver is dropped with this statement, before `expire` runs. So a request that is
+        // reported as unsent is not sent later.
+        let response = timeout_at(deadline, response).await;
+        match response {
+            Ok(Ok(result)) => result,
             Ok(Err(_)) => Err(TransportError::closed("connection aborted")),
             Err(_) => Err(self.expire(number, submitted, timeout)),
         }
@@ -146,36 +184,46 @@ impl Client {
     }
 
     /// Queues a request, and returns its number. Opens a connection if there is none.
-    fn submit(&self, body: Bytes, answer: Answer) -> Result<u64, TransportError> {
+    fn submit(&self, body: Bytes, responder: Responder) -> Result<u64, TransportError> {
         let mut state = lock(&self.shared.state);
         let current = state.connection.take().filter(|current| !current.queue.is_closed());
-        let connection = if let Some(current) = current {
-            current
-        } else {
-            if let Some((until, error)) = &state.back_off
-                && runtime::now() < *until
-            {
-                return Err(error.clone());
-            }
-            state.failures = state.failures.saturating_add(1);
-            let (queue, requests) = mpsc::unbounded_channel();
-            let task = runtime::spawn(self.shared.clone().run(requests));
-            Connection { queue, open: false, _task: AbortOnDrop(task) }
+        let connection = match current {
+            Some(current) => current,
+            None => self.start_connection(&mut state)?,
         };
+
         let number = state.next_number;
         state.next_number += 1;
-        // If the task was aborted, the caller learns it from the dropped answer.
-        let _ = connection.queue.send(QueuedRequest { number, body, answer });
+
+        // If the task was aborted, the caller learns it from the dropped responder.
+        let _ = connection.queue.send(QueuedRequest { number, body, responder });
         state.connection = Some(connection);
         Ok(number)
     }
 
-    /// Returns the error of a request without a response, and closes the connection if it seems dead.
+    /// Spawns the task of a new connection. Fails during a backoff.
+    fn start_connection(&self, state: &mut ClientState) -> Result<Connection, TransportError> {
+        if let Some(backoff) = &state.backoff
+            && runtime::now() < backoff.until
+        {
+            return Err(backoff.error.clone());
+        }
+
+        state.failures = state.failures.saturating_add(1);
+        let (queue, requests) = mpsc::unbounded_channel();
+        let task = runtime::spawn(self.shared.clone().run(requests));
+        Ok(Connection { queue, open: false, _task: AbortOnDrop(task) })
+    }
+
+    /// Returns the error of a request that has timed out. Closes the connection if it seems dead.
     fn expire(&self, number: u64, submitted: Instant, waited: Duration) -> TransportError {
         let mut state = lock(&self.shared.state);
-        if number >= state.written {
-            // The previous dial says more than the one that is still in progress.
-            if let Some((_, error @ TransportError::Unreachable { .. })) = &state.back_off
+
+        let is_unsent = number >= state.written_below;
+        if is_unsent {
+            // The error of the previous dial says more than that this one is still in progress.
+            if let Some(Backoff { error: error @ TransportError::Unreachable { .. }, .. }) =
+                &state.backoff
                 && state.failures > 1
             {
                 return error.clone();
@@ -183,7 +231,10 @@ impl Client {
             let reason = format!("request not sent within {} ms", waited.as_millis());
             return self.shared.unreachable(reason);
         }
-        if state.last_heard.is_some_and(|last| last <= submitted && last.elapsed() >= SILENCE_MAX) {
+
+        let seems_dead =
+            state.last_heard.is_some_and(|last| last <= submitted && last.elapsed() >= SILENCE_MAX);
+        if seems_dead {
             state.connection = None;
         }
         TransportError::Timeout { waited }
@@ -205,26 +256,33 @@ impl ClientShared {
     async fn run(self: Arc<Self>, mut queue: mpsc::UnboundedReceiver<QueuedRequest>) {
         let written = WrittenRequests::default();
         let Err(error) = self.connect(&mut queue, &written).await else { return };
+
+        // Requests that were never written get an error that says so.
         let unsent_error = match &error {
             TransportError::Refused { .. } | TransportError::Unreachable { .. } => error.clone(),
             _ => self.unreachable(&error),
         };
+
         {
+            // If this connection was dropped already, the state may have its successor.
             let mut state = lock(&self.state);
             if queue.is_closed() {
                 return;
             }
+
+            // This aborts the running task, so nothing below may await.
             state.connection = None;
             if state.failures > 0 {
-                let until = runtime::now() + back_off(state.failures);
-                state.back_off = Some((until, unsent_error.clone()));
+                let until = runtime::now() + backoff(state.failures);
+                state.backoff = Some(Backoff { until, error: unsent_error.clone() });
             }
         }
-        for answer in std::mem::take(&mut *lock(&written)).into_values() {
-            let _ = answer.send(Err(error.clone()));
+
+        for responder in std::mem::take(&mut *lock(&written)).into_values() {
+            let _ = responder.send(Err(error.clone()));
         }
         while let Ok(request) = queue.try_recv() {
-            let _ = request.answer.send(Err(unsent_error.clone()));
+            let _ = request.responder.send(Err(unsent_error.clone()));
         }
     }
 
@@ -236,57 +294,53 @@ impl ClientShared {
     ) -> Result<(), TransportError> {
         let Self { transport, address, hello, expected, .. } = self;
         let (peer, channel) = dial(&**transport, address, hello, *expected, DIAL_TIMEOUT).await?;
-        {
-            let mut state = lock(&self.state);
-            (state.last_heard, state.peer) = (Some(runtime::now()), Some(peer));
-            if let Some(connection) = &mut state.connection {
-                connection.open = true;
-            }
-        }
+        lock(&self.state).record_handshake(peer);
+
         // Biased: the order must not be random under simulation.
         tokio::select! {
             biased;
-            error = self.read(channel.stream, written) => error,
-            error = self.write(channel.sink, queue, written) => error,
+            ended = self.read_responses(channel.stream, written) => ended,
+            ended = self.write_requests(channel.sink, queue, written) => ended,
             () = self.close_when_idle(written) => Ok(()),
         }
     }
 
-    async fn read(
+    /// Passes responses to their callers, until the connection breaks.
+    async fn read_responses(
         &self,
         mut stream: FrameStream,
         written: &WrittenRequests,
     ) -> Result<(), TransportError> {
         while let Some(received) = stream.next().await {
             let (number, body) = unframe(received?)?;
-            {
-                let mut state = lock(&self.state);
-                (state.last_heard, state.failures) = (Some(runtime::now()), 0);
-            }
-            // A response without a request arrived after its deadline.
-            if let Some(answer) = lock(written).remove(&number) {
-                let _ = answer.send(Ok(body));
+            lock(&self.state).record_response();
+
+            // The caller may have given up meanwhile.
+            if let Some(responder) = lock(written).remove(&number) {
+                let _ = responder.send(Ok(body));
             }
         }
         Err(TransportError::closed("connection closed by the peer"))
     }
 
-    async fn write(
+    /// Writes the queued requests in batches, until the connection breaks or is dropped.
+    async fn write_requests(
         &self,
         mut sink: FrameSink,
         queue: &mut mpsc::UnboundedReceiver<QueuedRequest>,
         written: &WrittenRequests,
     ) -> Result<(), TransportError> {
         while let Some(first) = queue.recv().await {
-            // Let other callers submit their requests first, so that one system call writes all of them
-            // (64 clients: 6 % more puts a second).
+            // Let other callers submit their requests first, so that one system call writes all of
+            // them (64 clients: 6 % more puts a second).
             tokio::task::yield_now().await;
+
             let mut next = Some(first);
-            while let Some(QueuedRequest { number, body, answer }) = next {
-                lock(&self.state).written = number + 1;
-                // A caller that gave up before this was told that its request was not sent.
-                if !answer.is_closed() {
-                    lock(written).insert(number, answer);
+            while let Some(QueuedRequest { number, body, responder }) = next {
+                // A caller that gave up before this point was told that its request was not sent.
+                lock(&self.state).written_below = number + 1;
+                if !responder.is_closed() {
+                    lock(written).insert(number, responder);
                     sink.feed(frame(number, &body)).await?;
                 }
                 next = queue.try_recv().ok();
@@ -296,14 +350,18 @@ impl ClientShared {
         Ok(())
     }
 
+    /// Drops the connection once it has been quiet for [`IDLE_MAX`], and no caller waits.
     async fn close_when_idle(&self, written: &WrittenRequests) {
         loop {
             tokio::time::sleep(IDLE_INTERVAL).await;
+
+            // The decision and the closing are under one lock, so that a request that arrives now
+            // opens a new connection.
             let mut state = lock(&self.state);
-            let quiet = state.last_heard.is_some_and(|last| last.elapsed() >= IDLE_MAX);
-            let all_written = state.written == state.next_number;
-            if quiet && all_written && lock(written).values().all(Answer::is_closed) {
-                // Under the same lock as the decision: a request that arrives now opens a new connection.
+            let is_quiet = state.last_heard.is_some_and(|last| last.elapsed() >= IDLE_MAX);
+            let has_queued = state.written_below != state.next_number;
+            let has_waiting = || lock(written).values().any(|responder| !responder.is_closed());
+            if is_quiet && !has_queued && !has_waiting() {
                 state.connection = None;
                 return;
             }
@@ -311,8 +369,9 @@ impl ClientShared {
     }
 }
 
-fn back_off(failures: u32) -> Duration {
-    let doubled = BACK_OFF_MIN * (1 << (failures - 1).min(8));
-    let half = doubled.min(BACK_OFF_MAX) / 2;
+/// Returns the time to wait after `failures` connections in a row, which must be at least one.
+fn backoff(failures: u32) -> Duration {
+    let doubled = BACKOFF_MIN * (1 << (failures - 1).min(8));
+    let half = doubled.min(BACKOFF_MAX) / 2;
     half + runtime::jitter(half)
 }

@@ -1,8 +1,9 @@
 //! The handshake: two replicas decide whether to communicate.
 //!
-//! The dialer sends its [`Hello`], and the acceptor answers with its own or with a [`Refusal`]. Both frames begin with
-//! the protocol version, whose position never changes. Two replicas communicate only if their versions are equal. Each
-//! sees the other's first, and the older one reports that it must be upgraded.
+//! The dialer sends its [`Hello`], and the acceptor answers with its own or with a [`Refusal`].
+//! Both frames begin with the protocol version, whose position never changes. Two replicas
+//! communicate only if their versions are equal. Each checks the other's version before it decodes
+//! anything else, and reports which of the two must be upgraded.
 
 use crate::error::{RefusalCode, TransportError};
 use crate::runtime::codec;
@@ -22,7 +23,7 @@ pub const PROTOCOL: u16 = 1;
 pub struct Hello {
     /// Its protocol version: [`PROTOCOL`].
     pub protocol: u16,
-    /// Its version of Axon, for people.
+    /// Its version of Axon, for display.
     pub version: String,
     /// Its cluster; `None` if it has not joined one.
     pub cluster_id: Option<ClusterId>,
@@ -58,11 +59,15 @@ impl Hello {
         }
     }
 
-    /// Checks a received `Hello` against the peer's certificate. A joining node names no id yet.
+    /// Checks a received `Hello` against the peer's certificate, if it has one, and records the
+    /// certified id.
     fn verify(&mut self, channel: &Channel) -> Result<(), Refusal> {
         let Some(certificate) = &channel.certificate else { return Ok(()) };
-        let id = *self.certified.insert(certificate.node_id());
+        let id = certificate.node_id();
+        self.certified = Some(id);
+
         match (self.cluster_id, self.node_id) {
+            // A joining node names no id yet.
             (None, None) => Ok(()),
             (Some(cluster), Some(node)) if certificate.is_for(cluster, node) => Ok(()),
             _ => {
@@ -104,15 +109,14 @@ enum HelloReply {
 
 /// Opens a channel to `address`, and returns the peer's [`Hello`] with it.
 ///
-/// `expected` is the replica that must answer; `None` accepts any.
-/// An address alone does not identify a replica: another one may have taken it, and must not get messages for
-/// its predecessor.
+/// `expected` is the replica that must answer; `None` accepts any. An address alone does not
+/// identify a replica: another one may have taken it, and must not get its predecessor's messages.
 ///
 /// Cancel safe.
 ///
 /// # Errors
-/// [`TransportError::Unreachable`], also if `deadline` passes first or the other side is not a replica;
-/// [`TransportError::Refused`]. In both cases only the handshake was sent.
+/// [`TransportError::Unreachable`], also if `deadline` passes first or the other side is not a
+/// replica; [`TransportError::Refused`]. In both cases only the handshake was sent.
 pub async fn dial(
     transport: &dyn Transport,
     address: &str,
@@ -124,20 +128,25 @@ pub async fn dial(
     let handshake = async {
         let mut channel = transport.connect(address, hello.lane).await?;
         let peer = handshake_as_dialer(&mut channel, hello).await?;
-        match expected {
-            Some(expected) if peer.node_id != Some(expected) => {
-                let found =
-                    peer.node_id.map_or("a replica without an id".into(), |id| format!("id {id}"));
-                Err(unreachable(format!("wrong peer: got {found}, expected id {expected}")))
-            }
-            _ => Ok((peer, channel)),
+
+        if let Some(expected) = expected
+            && peer.node_id != Some(expected)
+        {
+            let found = match peer.node_id {
+                Some(id) => format!("id {id}"),
+                None => "a replica without an id".into(),
+            };
+            return Err(unreachable(format!("wrong peer: got {found}, expected id {expected}")));
         }
+        Ok((peer, channel))
     };
+
+    // No request was sent yet, so every error but a refusal is reported as unreachable.
     match tokio::time::timeout(deadline, handshake).await {
+        Ok(Ok(established)) => Ok(established),
         Ok(Err(refused @ TransportError::Refused { .. })) => Err(refused),
         Ok(Err(TransportError::Unreachable { message, .. })) => Err(unreachable(message)),
         Ok(Err(error)) => Err(unreachable(error.to_string())),
-        Ok(Ok(handshake)) => Ok(handshake),
         Err(_) => {
             Err(unreachable(format!("connection timed out after {} ms", deadline.as_millis())))
         }
@@ -150,9 +159,11 @@ async fn handshake_as_dialer(
     hello: &Hello,
 ) -> Result<Hello, TransportError> {
     channel.sink.send(frame(hello.protocol, hello)).await?;
-    let (theirs, answer) = next_frame(channel).await?;
-    check_protocols(hello.protocol, theirs)?;
-    match decode(&answer)? {
+
+    let (their_protocol, reply) = next_frame(channel).await?;
+    check_protocols(hello.protocol, their_protocol)?;
+
+    match decode(&reply)? {
         HelloReply::Refused(refusal) => Err(refusal.into()),
         HelloReply::Accepted(mut peer) => {
             peer.verify(channel)?;
@@ -168,7 +179,9 @@ fn check_protocols(dialer: u16, acceptor: u16) -> Result<(), Refusal> {
         Ordering::Less => RefusalCode::OlderProtocol,
         Ordering::Greater => RefusalCode::NewerProtocol,
     };
-    let (older, newer) = (dialer.min(acceptor), dialer.max(acceptor));
+
+    let older = dialer.min(acceptor);
+    let newer = dialer.max(acceptor);
     let reason = format!(
         "peer protocol mismatch: versions {newer} and {older}; upgrade the node with version \
          {older}"
@@ -179,9 +192,9 @@ fn check_protocols(dialer: u16, acceptor: u16) -> Result<(), Refusal> {
 /// Receives a dialer's [`Hello`]. `decide` accepts it, with a `Hello` of its own, or rejects it.
 ///
 /// # Errors
-/// [`TransportError::Refused`] if the dialer was rejected, and notified; [`TransportError::Malformed`],
-/// [`TransportError::Closed`] or, after `deadline`, [`TransportError::Timeout`] if it did not identify
-/// itself.
+/// [`TransportError::Refused`] if the dialer was rejected, and notified;
+/// [`TransportError::Malformed`], [`TransportError::Closed`] or, after `deadline`,
+/// [`TransportError::Timeout`] if it did not identify itself.
 pub async fn accept(
     mut channel: Channel,
     deadline: Duration,
@@ -191,8 +204,9 @@ pub async fn accept(
         let peer = handshake_as_acceptor(&mut channel, decide).await?;
         Ok((peer, channel))
     };
-    let late = |_| TransportError::Timeout { waited: deadline };
-    tokio::time::timeout(deadline, handshake).await.map_err(late)?
+
+    let timed_out = |_| TransportError::Timeout { waited: deadline };
+    tokio::time::timeout(deadline, handshake).await.map_err(timed_out)?
 }
 
 /// Receives the dialer's [`Hello`], and answers it.
@@ -200,21 +214,27 @@ async fn handshake_as_acceptor(
     channel: &mut Channel,
     decide: impl FnOnce(&Hello) -> Result<Hello, Refusal>,
 ) -> Result<Hello, TransportError> {
-    let (theirs, hello) = next_frame(channel).await?;
-    if let Err(refusal) = check_protocols(theirs, PROTOCOL) {
-        // The dialer compares the versions, and cannot read more.
+    let (their_protocol, hello) = next_frame(channel).await?;
+    if let Err(refusal) = check_protocols(their_protocol, PROTOCOL) {
+        // The version is all that such a dialer can read, and it draws the same conclusion.
         channel.sink.send(Bytes::copy_from_slice(&PROTOCOL.to_le_bytes())).await?;
         return Err(refusal.into());
     }
+
     let mut peer: Hello = decode(&hello)?;
-    let (answer, result) = match peer.verify(channel).and_then(|()| decide(&peer)) {
-        Ok(ours) => (HelloReply::Accepted(ours), Ok(peer)),
-        Err(refusal) => (HelloReply::Refused(refusal.clone()), Err(refusal)),
+    let reply = match peer.verify(channel).and_then(|()| decide(&peer)) {
+        Ok(ours) => HelloReply::Accepted(ours),
+        Err(refusal) => HelloReply::Refused(refusal),
     };
-    channel.sink.send(frame(PROTOCOL, &answer)).await?;
-    Ok(result?)
+    channel.sink.send(frame(PROTOCOL, &reply)).await?;
+
+    match reply {
+        HelloReply::Accepted(_) => Ok(peer),
+        HelloReply::Refused(refusal) => Err(refusal.into()),
+    }
 }
 
+/// Encodes a frame of the handshake.
 fn frame<T: Serialize>(protocol: u16, body: &T) -> Bytes {
     [&protocol.to_le_bytes()[..], &codec::encode(body)].concat().into()
 }
@@ -223,6 +243,7 @@ fn frame<T: Serialize>(protocol: u16, body: &T) -> Bytes {
 async fn next_frame(channel: &mut Channel) -> Result<(u16, Bytes), TransportError> {
     let ended = || TransportError::closed("connection closed during handshake");
     let mut frame = channel.stream.next().await.ok_or_else(ended)??;
+
     let Some(protocol) = frame.first_chunk::<2>().copied() else {
         return Err(TransportError::Malformed {
             reason: "handshake without a protocol version".into(),

@@ -1,17 +1,18 @@
 //! Requests and responses over any transport, with handshakes and deadlines.
 //!
-//! * [`dial`] and [`accept`] exchange a [`Hello`] before anything else. Members of other clusters, removed replicas and
-//!   other protocol versions are rejected with a reason.
-//! * [`Client`] sends requests to one address on one lane: one connection, opened on demand, with many
-//!   requests in flight. Its errors distinguish "not sent" from "possibly sent".
+//! * [`dial`] and [`accept`] exchange a [`Hello`] before anything else. Members of other clusters,
+//!   removed replicas and other protocol versions are rejected with a reason.
+//! * [`Client`] sends requests to one address on one lane: one connection, opened on demand, with
+//!   many requests in flight. Its errors distinguish "not sent" from "possibly sent".
 //! * [`serve`] handles requests concurrently and in any order, up to a limit.
 //!
-//! On the wire, the first frame in each direction is the handshake: the protocol version in 2 bytes,
-//! little-endian, at a position that never changes, and the data described in `hello.rs`. Every later frame
-//! is a number in 8 bytes, little-endian, and a body. A response has the number of its request.
+//! On the wire, the first frame in each direction is the handshake: the protocol version in
+//! 2 bytes, little-endian, at a position that never changes, and the data described in `hello.rs`.
+//! Every later frame is a number in 8 bytes, little-endian, and a body. A response has the number
+//! of its request.
 //!
-//! This module does not retry, interpret bodies or authenticate: the transport connects members only, and a peer's id
-//! is what it claims, unless its certificate says otherwise.
+//! This module does not retry, interpret bodies or authenticate. The transport connects members
+//! only, and a peer's id is what it claims, unless its certificate says otherwise.
 
 mod client;
 mod hello;
@@ -32,8 +33,11 @@ use std::time::Duration;
 /// The longest body of a request or response, in bytes.
 pub const BODY_BYTES_MAX: usize = FRAME_BYTES_MAX - NUMBER_BYTES;
 
-/// The timeout of a dial. With TLS and the handshake it takes four round trips, and none is measured before.
+/// The timeout of a dial. With TLS and the handshake, a dial takes four round trips, and no round
+/// trip has been measured yet.
 pub const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The size of a request number in a frame.
 const NUMBER_BYTES: usize = 8;
 
 /// Prefixes a body with its number.

@@ -1,15 +1,16 @@
 //! The server side of a channel.
 //!
-//! The caller's task does everything: it reads requests, runs their handlers and writes the responses. So a
-//! request needs no task of its own, and nothing keeps running when the channel is closed.
+//! The caller's task does everything: it reads requests, runs their handlers and writes the
+//! responses. So a request needs no task of its own, and nothing keeps running when the channel is
+//! closed.
 //!
-//! * Requests start in the order they arrived: a handler runs to its first wait before the next request is
-//!   read, so everything that it queues until then is in order.
+//! * Requests start in the order they arrived. A handler runs to its first wait before the next
+//!   request is read, so everything that it queues until then is in order.
 //! * A response is written as soon as it is ready, in any order.
-//! * Requests in flight are bounded in number and bytes. Beyond that nothing is read, and the peer's sink
-//!   waits. So does everything else while the peer does not read its responses.
-//! * A channel without traffic and running requests for [`SILENCE`] to twice that is closed: its peer may be
-//!   gone.
+//! * Requests in flight are bounded in number and bytes. Beyond that nothing is read, and the
+//!   peer's sink waits. While the peer does not read its responses, the whole channel waits.
+//! * A channel that has had no traffic and no running request for [`SILENCE`] to twice that is
+//!   closed, because its peer may be gone.
 
 use super::{Hello, frame, unframe};
 use crate::error::TransportError;
@@ -38,10 +39,18 @@ const UNFLUSHED_MAX: usize = 128;
 pub trait Handler: Send + Sync + 'static {
     /// Handles a request of `peer`, and returns the response.
     ///
-    /// The handlers of a channel share a task, so a long computation must run on its own task. They are
-    /// called in the order of the requests, up to their first wait. They must be cancel safe: when the
-    /// channel ends, they are dropped while waiting. Spawn a task for what must be finished.
+    /// The handlers of a channel share a task, so a long computation must run on its own task. They
+    /// are called in the order of the requests, up to their first wait. They must be cancel safe:
+    /// when the channel ends, they are dropped while waiting. Spawn a task for what must finish.
     async fn handle(&self, peer: &Hello, body: Bytes) -> Bytes;
+}
+
+/// The result of a handler.
+struct Response {
+    /// The number and the size of the request.
+    number: u64,
+    request_bytes: usize,
+    body: Bytes,
 }
 
 /// Handles the requests of `channel` until it ends, with at most `in_flight_max` at the same time.
@@ -56,35 +65,45 @@ pub async fn serve(
     handler: Arc<dyn Handler>,
     in_flight_max: usize,
 ) -> Result<(), TransportError> {
-    let (peer, handler) = (&peer, &*handler);
+    let peer = &peer;
+    let handler = &*handler;
     let Channel { mut sink, mut stream, .. } = channel;
-    // The requests whose handlers are waiting: number, bytes and response.
-    let mut running: FuturesUnordered<BoxFuture<'_, (u64, usize, Bytes)>> = FuturesUnordered::new();
-    let (mut running_bytes, mut unflushed) = (0, 0);
+
+    let mut running: FuturesUnordered<BoxFuture<'_, Response>> = FuturesUnordered::new();
+    let mut running_bytes = 0;
+    let mut unflushed = 0;
+
+    // The reset skips the first tick, which would be immediate.
     let mut ticks = tokio::time::interval(SILENCE);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     ticks.reset();
     // Whether there was any traffic since the last tick.
     let mut active = true;
+
     loop {
         let may_read = running.len() < in_flight_max
             && running_bytes < IN_FLIGHT_BYTES_MAX
             && unflushed < UNFLUSHED_MAX;
+
+        // The order matters. Polling the handlers first starts the latest request before the next
+        // one is read, and flushing last sends many responses at once.
         tokio::select! {
             biased;
-            // This also starts the last request, before the next one is read.
-            Some((number, bytes, answer)) = running.next() => {
-                running_bytes -= bytes;
-                timeout(SILENCE, sink.feed(frame(number, &answer))).await.map_err(|_| idle())??;
+            Some(Response { number, request_bytes, body }) = running.next() => {
+                running_bytes -= request_bytes;
+                timeout(SILENCE, sink.feed(frame(number, &body))).await.map_err(|_| idle())??;
                 unflushed += 1;
             }
             received = stream.next(), if may_read => {
                 let Some(received) = received else { return Ok(()) };
-                let (number, body) = unframe(received?)?;
-                let bytes = body.len();
-                running_bytes += bytes;
-                let response = async move { (number, bytes, handler.handle(peer, body).await) };
-                running.push(Box::pin(response));
+                let (number, request) = unframe(received?)?;
+                let request_bytes = request.len();
+
+                running_bytes += request_bytes;
+                running.push(Box::pin(async move {
+                    let body = handler.handle(peer, request).await;
+                    Response { number, request_bytes, body }
+                }));
             }
             flushed = sink.flush(), if unflushed > 0 => {
                 flushed?;
@@ -99,6 +118,7 @@ pub async fn serve(
             }
         }
         active = true;
+
         // Other tasks must run even if there is always another request.
         consume_budget().await;
     }
