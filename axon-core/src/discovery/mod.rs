@@ -1,20 +1,25 @@
 //! Discovers other replicas by gossip, with or without a leader.
 //!
-//! It uses chitchat, which no other module names: a gossip protocol with Scuttlebutt reconciliation and phi
-//! accrual failure detection. Several times a second, each replica exchanges what it knows with some others.
-//! So all replicas learn about each other, including what each says about itself and whether it is alive.
-//! Messages are requests on the control lane ([`Host::send`]); there is no separate port.
+//! Several times a second, each replica exchanges what it knows with some others. So all replicas
+//! learn about each other, including what each says about itself and whether it is alive. Messages
+//! are requests on the control lane ([`Host::send`]); there is no separate port.
 //!
-//! * Gossip decides nothing except which addresses to dial, and a dial names the id that it expects.
-//! * Others cannot exhaust memory or time: a message, the nodes in all messages, what a node says about
-//!   itself, and the bytes accepted between two ticks are bounded ([`wire`]). A node that nobody hears from
-//!   is forgotten after [`FORGOTTEN_AFTER`] intervals.
-//! * Each start has a higher generation than all before it: the time of the wall clock, or, if others know
-//!   this replica under a later one (its clock was set back), one more than that.
+//! * Gossip decides nothing except which addresses to dial, and a dial names the id that it
+//!   expects.
+//! * Others cannot exhaust memory or time. A message, the nodes in all messages, what a node says
+//!   about itself, and the bytes accepted between two ticks are bounded ([`wire`]). A node that
+//!   nobody hears from is forgotten after [`FORGOTTEN_AFTER`] intervals.
+//! * Each start has a higher generation than all before it: the time of the wall clock. If others
+//!   know this replica under a later generation, because its clock was set back, it takes the next
+//!   one after that.
 //! * If the protocol fails, it is started again; the replica does not notice.
 //!
-//! It is off under simulation: chitchat draws random numbers and spawns tasks itself, so a run could not be
-//! repeated from its seed.
+//! The protocol is chitchat, which no other module names: Scuttlebutt reconciliation with proven
+//! phi accrual failure detection. It has many dependencies, so this module is behind a feature. Its
+//! version is pinned, because later ones cannot use another transport.
+//!
+//! Gossip is off under simulation: chitchat draws random numbers and spawns tasks itself, so a run
+//! could not be repeated from its seed.
 
 mod wire;
 
@@ -35,9 +40,9 @@ pub(crate) use wire::MESSAGE_BYTES_MAX;
 
 /// The most messages waiting to be processed.
 const INBOX_MAX: usize = 64;
-/// The silence after which a node counts as dead, as a multiple of its usual pause between heartbeats. A node
-/// sends several heartbeats an interval, directly and through others, so this is some four to eight
-/// intervals.
+/// The silence after which a node counts as dead, as a multiple of its usual pause between
+/// heartbeats. A node sends several heartbeats an interval, directly and through others, so this is
+/// some four to eight intervals.
 const PHI_THRESHOLD: f64 = 16.0;
 /// The number of pauses from which the usual one is computed.
 const SAMPLES: usize = 64;
@@ -58,6 +63,7 @@ const VALUE_BYTES_MAX: usize = 512;
 /// The pause before a failed protocol is started again.
 const RECOVERY_PAUSE: Duration = Duration::from_secs(1);
 
+// The keys that a node publishes.
 const NAME: &str = "name";
 const ADDRESS: &str = "address";
 const VERSION: &str = "version";
@@ -119,7 +125,8 @@ pub(crate) struct NodeInfo {
     pub(crate) raft_state: Option<String>,
     pub(crate) applied_index: Option<LogIndex>,
     pub(crate) alive: bool,
-    /// When its last heartbeat arrived, directly or through others; `None` if none has since it became known.
+    /// When its last heartbeat arrived, directly or through others; `None` if none has arrived
+    /// since the node became known.
     pub(crate) last_heartbeat: Option<Instant>,
 }
 
@@ -132,20 +139,20 @@ pub(crate) struct Discovery {
 }
 
 impl Discovery {
-    /// Creates it, and the queue of incoming messages for [`run`](Self::run).
+    /// Creates the discovery, and the queue of incoming messages for [`run`](Self::run).
     pub(crate) fn new(me: LocalNode) -> (Arc<Self>, mpsc::Receiver<Gossip>) {
         let (inbox, queue) = mpsc::channel(INBOX_MAX);
-        let (known, retired) = (Mutex::default(), watch::channel(false).0);
-        (Arc::new(Self { me, known, inbox, retired }), queue)
+        let retired = watch::Sender::new(false);
+        (Arc::new(Self { me, known: Mutex::default(), inbox, retired }), queue)
     }
 
-    /// Returns the queue for incoming messages. If it is full, messages are dropped: later ones repeat their
-    /// content.
+    /// Returns the queue for incoming messages. If it is full, messages may be dropped: later ones
+    /// repeat their content.
     pub(crate) fn inbox(&self) -> mpsc::Sender<Gossip> {
         self.inbox.clone()
     }
 
-    /// Returns the known replicas, including this one: one entry for each id, with its latest start.
+    /// Returns the known replicas, including this one. Each id appears once, with its latest start.
     pub(crate) fn nodes(&self) -> Vec<NodeInfo> {
         lock(&self.known).clone()
     }
@@ -155,7 +162,8 @@ impl Discovery {
         self.retired.send_replace(true);
     }
 
-    /// Runs the protocol until retired. `generation` is the time of the start, in milliseconds since 1970.
+    /// Runs the protocol until [`retire`](Self::retire) is called. `generation` is the time of the
+    /// start, in milliseconds since 1970.
     pub(crate) async fn run(
         self: Arc<Self>,
         generation: u64,
@@ -169,6 +177,7 @@ impl Discovery {
         }
     }
 
+    /// Runs one session after another, each with a higher generation.
     async fn run_sessions(
         &self,
         mut generation: u64,
@@ -177,13 +186,17 @@ impl Discovery {
     ) {
         let queue = Arc::new(tokio::sync::Mutex::new(queue));
         loop {
-            let (host, queue, book) = (host.clone(), queue.clone(), Arc::default());
-            let transport = wire::GossipTransport { host, queue, book };
+            let transport = wire::GossipTransport {
+                host: host.clone(),
+                queue: queue.clone(),
+                book: Arc::default(),
+            };
             let config = self.config(generation);
             let Ok(handle) = spawn_chitchat(config, self.fixed_values(), &transport).await else {
                 // Opening our own transport cannot fail.
                 return;
             };
+
             let mut session = GossipSession {
                 me: &self.me,
                 generation,
@@ -199,6 +212,7 @@ impl Discovery {
                 _ = handle.termination_watcher() => SessionEnd::Failed,
             };
             let _ = handle.shutdown().await;
+
             generation = match end {
                 SessionEnd::Superseded(by) => by + 1,
                 SessionEnd::Failed => {
@@ -218,7 +232,8 @@ impl Discovery {
             chitchat_id,
             cluster_id: cluster_id.to_string(),
             gossip_interval: *interval,
-            // `GossipSession` contacts other nodes itself: the membership changes, but seeds do not.
+            // Seeds are fixed, but the membership changes. So `GossipSession` contacts other nodes
+            // itself.
             seed_nodes: Vec::new(),
             failure_detector_config: FailureDetectorConfig {
                 phi_threshold: PHI_THRESHOLD,
@@ -234,6 +249,7 @@ impl Discovery {
         }
     }
 
+    /// Returns the keys and values that never change, without those that are too long.
     fn fixed_values(&self) -> Vec<(String, String)> {
         let LocalNode { name, address, cluster_version, .. } = &self.me;
         let cluster_version = cluster_version.to_string();
@@ -243,8 +259,9 @@ impl Discovery {
             (VERSION, env!("CARGO_PKG_VERSION")),
             (CLUSTER_VERSION, &cluster_version),
         ];
-        let short = values.into_iter().filter(|(_, value)| value.len() <= VALUE_BYTES_MAX);
-        short.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+
+        let fitting = values.into_iter().filter(|(_, value)| value.len() <= VALUE_BYTES_MAX);
+        fitting.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
     }
 }
 
@@ -263,19 +280,34 @@ struct GossipSession<'a> {
     host: &'a dyn Host,
     book: &'a Mutex<wire::AddressBook>,
     handle: &'a ChitchatHandle,
-    /// The last heartbeat counter of each node, and when it grew.
-    heartbeats: BTreeMap<ChitchatId, (Heartbeat, Option<Instant>)>,
+    heartbeats: BTreeMap<ChitchatId, LastHeartbeat>,
     /// The next addresses to contact.
     contacts: VecDeque<String>,
-    published_index: Option<(LogIndex, Instant)>,
+    published_index: Option<PublishedIndex>,
+}
+
+/// The highest heartbeat counter that was seen of a node.
+struct LastHeartbeat {
+    counter: Heartbeat,
+    /// When the counter last grew; `None` if it has not since the node became known.
+    grew_at: Option<Instant>,
+}
+
+/// The applied index that this replica has last published.
+struct PublishedIndex {
+    index: LogIndex,
+    at: Instant,
 }
 
 impl GossipSession<'_> {
+    /// Publishes this replica's state and updates `known` at each interval, until the session ends.
     async fn run(&mut self, known: &Mutex<Vec<NodeInfo>>) -> SessionEnd {
         let mut ticks = tokio::time::interval(self.me.interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         loop {
             ticks.tick().await;
+
             let nodes = {
                 let chitchat = self.handle.chitchat();
                 let mut chitchat = chitchat.lock().await;
@@ -285,10 +317,13 @@ impl GossipSession<'_> {
                 }
                 self.known_nodes(&chitchat)
             };
-            let myself = nodes.iter().find(|seen| seen.id == self.me.id);
-            if let Some(later) = myself.filter(|seen| seen.generation > self.generation) {
-                return SessionEnd::Superseded(later.generation);
+
+            if let Some(myself) = nodes.iter().find(|node| node.id == self.me.id)
+                && myself.generation > self.generation
+            {
+                return SessionEnd::Superseded(myself.generation);
             }
+
             self.contact_unknown(&nodes);
             self.host.update(&nodes);
             *lock(known) = nodes;
@@ -298,34 +333,42 @@ impl GossipSession<'_> {
     /// Publishes what has changed.
     fn publish(&mut self, state: &mut NodeState) {
         let LocalState { raft_state, applied_index } = self.host.state();
+
         // chitchat ignores an unchanged value.
         state.set(RAFT_STATE, raft_state);
-        let due = self.published_index.is_none_or(|(published, at)| {
-            let ahead = applied_index.0.saturating_sub(published.0);
-            let delay_max = self.me.interval * INDEX_DELAY_ROUNDS;
-            ahead >= INDEX_STEP || (ahead > 0 && at.elapsed() >= delay_max)
-        });
-        if due {
+
+        if self.is_index_due(applied_index) {
             state.set(APPLIED_INDEX, applied_index.0);
-            self.published_index = Some((applied_index, runtime::now()));
+            self.published_index =
+                Some(PublishedIndex { index: applied_index, at: runtime::now() });
         }
     }
 
-    /// Returns the known nodes, with the latest start of each id.
+    /// Reports whether `applied_index` should be published: at once after a large step, and after
+    /// a while otherwise.
+    fn is_index_due(&self, applied_index: LogIndex) -> bool {
+        let Some(published) = &self.published_index else { return true };
+
+        let ahead = applied_index.0.saturating_sub(published.index.0);
+        let is_old = published.at.elapsed() >= self.me.interval * INDEX_DELAY_ROUNDS;
+        ahead >= INDEX_STEP || (ahead > 0 && is_old)
+    }
+
+    /// Returns the known nodes, with the latest start of each id. Also forgets the heartbeats and
+    /// addresses of nodes that chitchat has forgotten.
     fn known_nodes(&mut self, chitchat: &Chitchat) -> Vec<NodeInfo> {
         let states = chitchat.node_states();
         self.heartbeats.retain(|id, _| states.contains_key(id));
         lock(self.book).start_round(states.keys());
+
         let live: BTreeSet<&ChitchatId> = chitchat.live_nodes().collect();
         let mut latest: BTreeMap<NodeId, NodeInfo> = BTreeMap::new();
         for (chitchat_id, state) in states {
             let Some((id, peer_address)) = wire::parse_id(chitchat_id) else { continue };
-            let count = state.heartbeat();
-            let heartbeats = self.heartbeats.entry(chitchat_id.clone()).or_insert((count, None));
-            if count > heartbeats.0 {
-                *heartbeats = (count, Some(runtime::now()));
-            }
+            let last_heartbeat = self.observe_heartbeat(chitchat_id, state.heartbeat());
+
             let value = |key| state.get(key).map(str::to_owned);
+            let applied_index = state.get(APPLIED_INDEX).and_then(|text| text.parse().ok());
             let info = NodeInfo {
                 id,
                 generation: chitchat_id.generation_id,
@@ -334,27 +377,40 @@ impl GossipSession<'_> {
                 address: value(ADDRESS).unwrap_or_default(),
                 version: value(VERSION),
                 raft_state: value(RAFT_STATE),
-                applied_index: state.get(APPLIED_INDEX).and_then(|x| x.parse().ok()).map(LogIndex),
+                applied_index: applied_index.map(LogIndex),
                 alive: live.contains(chitchat_id),
-                last_heartbeat: heartbeats.1,
+                last_heartbeat,
             };
-            let known = latest.get(&id);
-            if known.is_none_or(|known| known.generation < info.generation) {
+
+            if latest.get(&id).is_none_or(|known| known.generation < info.generation) {
                 latest.insert(id, info);
             }
         }
         latest.into_values().collect()
     }
 
-    /// Sends a message to addresses of members at which no live node is known.
-    fn contact_unknown(&mut self, seen: &[NodeInfo]) {
+    /// Records the heartbeat `counter` of a node, and returns when it last grew.
+    fn observe_heartbeat(&mut self, id: &ChitchatId, counter: Heartbeat) -> Option<Instant> {
+        let first_seen = LastHeartbeat { counter, grew_at: None };
+        let last = self.heartbeats.entry(id.clone()).or_insert(first_seen);
+        if counter > last.counter {
+            *last = LastHeartbeat { counter, grew_at: Some(runtime::now()) };
+        }
+        last.grew_at
+    }
+
+    /// Goes through the members' addresses, a few in each round, and gossips with those at which
+    /// no live node is known.
+    fn contact_unknown(&mut self, nodes: &[NodeInfo]) {
         if self.contacts.is_empty() {
             self.contacts.extend(self.host.addresses());
         }
+
         let is_known = |address: &str| {
             address == self.me.peer_address
-                || seen.iter().any(|seen| seen.alive && seen.peer_address == address)
+                || nodes.iter().any(|node| node.alive && node.peer_address == address)
         };
+
         for _ in 0..CONTACTS_MAX {
             let Some(address) = self.contacts.pop_front() else { break };
             if address.is_empty() || is_known(&address) {
@@ -365,10 +421,14 @@ impl GossipSession<'_> {
     }
 }
 
+/// Reports whether a node's keys and values exceed their limits.
 fn publishes_too_much(state: &NodeState) -> bool {
-    let sizes =
-        state.key_values_including_deleted().map(|(key, value)| key.len() + value.value.len());
-    let (count, bytes) = sizes.fold((0, 0), |(count, bytes), size| (count + 1, bytes + size));
+    let mut count = 0;
+    let mut bytes = 0;
+    for (key, versioned) in state.key_values_including_deleted() {
+        count += 1;
+        bytes += key.len() + versioned.value.len();
+    }
     count > KEYS_MAX || bytes > KEYS_BYTES_MAX
 }
 

@@ -76,6 +76,7 @@ impl Net {
             interval: INTERVAL,
         });
         self.0.lock().unwrap().insert(address.to_owned(), discovery.inbox());
+
         let node = Arc::new(TestHost {
             net: Arc::downgrade(self),
             address: address.to_owned(),
@@ -83,8 +84,7 @@ impl Net {
             applied_index: Mutex::default(),
             nodes: Mutex::default(),
         });
-        let (running, host) = (discovery.clone(), node.clone());
-        let task = runtime::spawn(running.run(generation, queue, host));
+        let task = runtime::spawn(discovery.clone().run(generation, queue, node.clone()));
         GossipingReplica { discovery, node, task }
     }
 }
@@ -120,6 +120,7 @@ async fn all_learn_about_each_other_through_one_and_forget_the_dead() {
     let all = [&one, &two, &three];
     until("all know all", || all.iter().all(|each| each.alive() == [1, 2, 3])).await;
     until("and their values", || all.iter().all(|each| each.of(3).unwrap().name == "node3")).await;
+
     let seen = two.of(3).unwrap();
     assert_eq!(seen.peer_address, "host.of.three:9001");
     assert_eq!(seen.address, "host.of.three:9001:9000");
@@ -132,6 +133,7 @@ async fn all_learn_about_each_other_through_one_and_forget_the_dead() {
     assert!(died.elapsed() < INTERVAL * 20, "found dead after {:?}", died.elapsed());
     assert_eq!(one.of(3).unwrap().name, "node3");
     assert!(one.of(3).unwrap().last_heartbeat.unwrap() <= died + INTERVAL * 4);
+
     until("it is forgotten", || one.of(3).is_none() && two.of(3).is_none()).await;
     assert!(died.elapsed() < INTERVAL * FORGOTTEN_AFTER * 2, "{:?}", died.elapsed());
     assert_eq!(one.alive(), [1, 2]);
@@ -144,6 +146,7 @@ async fn finds_a_replica_that_restarted_at_another_address() {
     let two = net.replica_from(1_000, 2, "two", &["one"]);
     until("it is seen", || one.alive() == [1, 2]).await;
     drop(two);
+
     let _two = net.replica_from(2_000, 2, "elsewhere", &["one"]);
     let address =
         |replica: &GossipingReplica| replica.of(2).map(|seen| (seen.peer_address, seen.alive));
@@ -161,6 +164,7 @@ async fn a_start_after_the_clock_was_set_back_still_counts_as_later() {
     until("it is seen", || one.alive() == [1, 2]).await;
     drop(two);
     until("it is dead", || one.alive() == [1]).await;
+
     let _two = net.replica(2, "elsewhere", &["one"]);
     until("its new start is the latest", || {
         one.of(2).is_some_and(|seen| {
@@ -177,10 +181,12 @@ async fn publishes_the_applied_index_in_large_steps_or_after_a_while() {
     let two = net.replica(2, "two", &["one"]);
     let index = |replica: &GossipingReplica| replica.of(2).and_then(|seen| seen.applied_index);
     until("the first is published", || index(&one) == Some(LogIndex(0))).await;
+
     *two.node.applied_index.lock().unwrap() = INDEX_STEP;
     let begun = runtime::now();
     until("a large step is published", || index(&one) == Some(LogIndex(INDEX_STEP))).await;
     assert!(begun.elapsed() <= INTERVAL * 4, "{:?}", begun.elapsed());
+
     *two.node.applied_index.lock().unwrap() = INDEX_STEP + 1;
     let begun = runtime::now();
     until("a small one too", || index(&one) == Some(LogIndex(INDEX_STEP + 1))).await;
@@ -193,6 +199,7 @@ async fn fake_nodes_neither_exhaust_memory_nor_hide_real_ones() {
     let one = net.replica(1, "one", &[]);
     let two = net.replica(2, "two", &["one"]);
     until("they know each other", || one.alive() == [1, 2] && two.alive() == [1, 2]).await;
+
     for round in 0..60_u64 {
         let ids = (0..300).map(|at| {
             let id = 1_000 + round * 300 + at;
@@ -202,6 +209,7 @@ async fn fake_nodes_neither_exhaust_memory_nor_hide_real_ones() {
         let _ = one.discovery.inbox().try_send(Gossip { from: "mallory".into(), message });
         tokio::time::sleep(INTERVAL / 5).await;
     }
+
     let seen = one.discovery.nodes().len();
     assert!((2..=500).contains(&seen), "{seen} nodes");
     assert_eq!(one.alive(), [1, 2]);
@@ -215,6 +223,7 @@ async fn restarts_the_session_when_a_node_publishes_too_much() {
     let one = net.replica(1, "one", &[]);
     let two = net.replica(2, "two", &["one"]);
     until("they know each other", || one.alive() == [1, 2]).await;
+
     let liar = wire::chitchat_id(NodeId(3), 1, "liar");
     let cluster = ClusterId(7).to_string();
     let values = (0..=KEYS_MAX).map(|at| (format!("key {at}"), "x".repeat(100)));
@@ -223,6 +232,7 @@ async fn restarts_the_session_when_a_node_publishes_too_much() {
     for message in [introduced, message] {
         one.discovery.inbox().try_send(Gossip { from: "liar".into(), message }).unwrap();
     }
+
     let begun = runtime::now();
     until("it starts again", || {
         let seen = two.of(1);
@@ -238,6 +248,7 @@ async fn a_retired_replica_stops_gossiping() {
     let one = net.replica(1, "one", &[]);
     let two = net.replica(2, "two", &["one"]);
     until("they know each other", || one.alive() == [1, 2]).await;
+
     two.discovery.retire();
     until("it is silent", || two.task.is_finished() && one.alive() == [1]).await;
 }

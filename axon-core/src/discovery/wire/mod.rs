@@ -1,13 +1,14 @@
-//! The transport of chitchat, on top of our messages and addresses.
+//! The transport of chitchat, on top of Axon's messages and addresses.
 //!
-//! chitchat names nodes by IP address and port. Our addresses may be host names, behind NAT, or names in a
-//! memory network. So each address has a **pseudo address**: a unique local IPv6 address derived from the
-//! hash of its text, the same on every replica. An address book maps it back: a node's chitchat id contains
-//! its address (`7@10.0.0.7:9001`), so every known node can be reached.
+//! chitchat names nodes by IP address and port. Axon's addresses may be host names, behind NAT, or
+//! names in a memory network. So each address has a **pseudo address**: a unique local IPv6 address
+//! derived from the hash of its text, the same on every replica. An address book maps it back: a
+//! node's chitchat id contains its address (`7@10.0.0.7:9001`), so every known node can be reached.
 //!
-//! Messages are checked here before they reach chitchat, whose memory grows with their content. Rejected are
-//! messages that are too long, decompress to too much, name a node with a wrong address, or name too many
-//! nodes. For this, the module parses the layout of chitchat's messages, and chitchat's version is pinned.
+//! Messages are checked here before they reach chitchat, whose memory grows with their content. A
+//! message is rejected if it is too long, decompresses to too much, names a node with a wrong
+//! address, or names too many nodes. For this, the module parses the layout of chitchat's messages,
+//! which is another reason why chitchat's version is pinned.
 
 use super::{Gossip, Host};
 use crate::runtime::lock;
@@ -24,20 +25,27 @@ use xxhash_rust::xxh3::xxh3_128;
 
 /// The longest message: chitchat's messages fit into a datagram.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 64 << 10;
-/// The most compressed blocks in a message. Each decompresses to at most 64 KiB, enough for a hundred nodes.
+/// The most compressed blocks in a message. Each decompresses to at most 64 KiB, enough for a
+/// hundred nodes.
 const BLOCKS_MAX: usize = 16;
 /// The most bytes accepted between two ticks.
 const ACCEPTED_BYTES_MAX: usize = 1 << 20;
-/// The most known node starts.
+/// The most known nodes. Each start of a replica counts as a node of its own.
 const NODES_MAX: usize = 400;
-/// The most bytes that they take in a message: less than a whole message, so that there is space for their
-/// values.
+/// The most bytes that the known nodes take in a digest: less than a whole message, so that there
+/// is space for their values.
 const NODES_BYTES_MAX: usize = 40 << 10;
 /// The bytes of a node in a digest besides its id: three numbers.
 const DIGEST_BYTES: usize = 24;
 const ADDRESS_BYTES_MAX: usize = 300;
-/// An upper bound of generations that no clock reaches: some 140,000 years after 1970, in milliseconds.
+/// A generation that no clock reaches: some 140,000 years after 1970, in milliseconds.
 const GENERATION_MAX: u64 = 1 << 52;
+
+// The kinds of chitchat's messages.
+const SYN: u8 = 0;
+const SYN_ACK: u8 = 1;
+const ACK: u8 = 2;
+const BAD_CLUSTER: u8 = 3;
 
 /// Returns the pseudo address of `address`.
 pub(super) fn pseudo_address(address: &str) -> SocketAddr {
@@ -54,11 +62,18 @@ pub(super) fn chitchat_id(id: NodeId, generation: u64, peer_address: &str) -> Ch
 /// Returns the node and the address in a chitchat id; `None` if it is invalid.
 pub(super) fn parse_id(id: &ChitchatId) -> Option<(NodeId, &str)> {
     let (number, address) = id.node_id.split_once('@')?;
-    let valid = address.len() <= ADDRESS_BYTES_MAX
-        && id.generation_id < GENERATION_MAX
-        && id.gossip_advertise_addr == pseudo_address(address);
-    let number = number.parse().ok().filter(|_| valid)?;
+    let number = number.parse().ok()?;
+
+    let is_in_bounds = address.len() <= ADDRESS_BYTES_MAX && id.generation_id < GENERATION_MAX;
+    if !is_in_bounds || id.gossip_advertise_addr != pseudo_address(address) {
+        return None;
+    }
     Some((NodeId(number), address))
+}
+
+/// Returns the bytes that a node takes in a digest.
+fn digest_bytes(id: &ChitchatId) -> usize {
+    id.serialized_len() + DIGEST_BYTES
 }
 
 /// The transport for chitchat, which opens one socket on it.
@@ -90,6 +105,7 @@ impl Socket for GossipTransport {
         loop {
             let gossip = self.queue.lock().await.recv().await;
             let gossip = gossip.ok_or_else(|| anyhow!("the gossip queue is closed"))?;
+
             let admitted = lock(&self.book).admit(&gossip);
             match admitted {
                 Ok(message) => return Ok((pseudo_address(&gossip.from), message)),
@@ -102,10 +118,13 @@ impl Socket for GossipTransport {
 /// The known addresses and nodes.
 #[derive(Default)]
 pub(super) struct AddressBook {
+    /// The address behind each pseudo address.
     addresses: BTreeMap<SocketAddr, String>,
-    /// The addresses of the previous round: a response may be under way to a node that is not known yet.
+    /// The addresses of the previous round, because a response may be under way to a node that is
+    /// not known yet.
     addresses_before: BTreeMap<SocketAddr, String>,
     nodes: BTreeSet<ChitchatId>,
+    /// The bytes that `nodes` take in a digest.
     nodes_bytes: usize,
     /// Bytes accepted in this round.
     accepted_bytes: usize,
@@ -116,7 +135,9 @@ impl AddressBook {
     pub(super) fn start_round<'a>(&mut self, nodes: impl Iterator<Item = &'a ChitchatId>) {
         let addresses_before = std::mem::take(&mut self.addresses);
         *self = Self { addresses_before, ..Self::default() };
-        nodes.for_each(|id| self.add_node(id));
+        for id in nodes {
+            self.add_node(id);
+        }
     }
 
     /// Adds an address, and returns its pseudo address.
@@ -135,63 +156,88 @@ impl AddressBook {
         let Some((_, address)) = parse_id(id) else { return };
         self.add(address);
         if self.nodes.insert(id.clone()) {
-            self.nodes_bytes += id.serialized_len() + DIGEST_BYTES;
+            self.nodes_bytes += digest_bytes(id);
         }
     }
 
-    /// Checks and decodes a message.
+    /// Checks and decodes a message, and adds its sender and the nodes that it names.
     fn admit(&mut self, gossip: &Gossip) -> anyhow::Result<ChitchatMessage> {
         let Gossip { from, message } = gossip;
         ensure!(message.len() <= MESSAGE_BYTES_MAX, "message too large: {} bytes", message.len());
         ensure!(from.len() <= ADDRESS_BYTES_MAX, "sender address too long");
+
         self.accepted_bytes += message.len();
         ensure!(self.accepted_bytes <= ACCEPTED_BYTES_MAX, "too many bytes in this round");
+
+        // Decoding decompresses, so it comes after all checks.
         let named = named_nodes(message)?;
-        let unknown = named.iter().filter(|id| !self.nodes.contains(id));
-        let (mut count, mut bytes) = (self.nodes.len(), self.nodes_bytes);
-        for id in unknown {
-            ensure!(parse_id(id).is_some(), "invalid node id {}", id.node_id);
-            count += 1;
-            bytes += id.serialized_len() + DIGEST_BYTES;
-        }
-        ensure!(count <= NODES_MAX && bytes <= NODES_BYTES_MAX, "too many nodes");
+        self.check_new_nodes(&named)?;
         let decoded = ChitchatMessage::deserialize(&mut &message[..])?;
+
         self.add(from);
         for id in &named {
             self.add_node(id);
         }
         Ok(decoded)
     }
+
+    /// Checks that the unknown nodes among `named` are valid, and that there is room for them.
+    fn check_new_nodes(&self, named: &BTreeSet<ChitchatId>) -> anyhow::Result<()> {
+        let mut count = self.nodes.len();
+        let mut bytes = self.nodes_bytes;
+        for id in named.difference(&self.nodes) {
+            ensure!(parse_id(id).is_some(), "invalid node id {}", id.node_id);
+            count += 1;
+            bytes += digest_bytes(id);
+        }
+
+        ensure!(count <= NODES_MAX && bytes <= NODES_BYTES_MAX, "too many nodes");
+        Ok(())
+    }
 }
 
-/// Returns the nodes named in a message, in chitchat's layout: two magic bytes, a version, a kind; then a
-/// digest and compressed blocks, if the kind has them.
+/// Returns the nodes in the digest of a message, and checks the number of its compressed blocks.
+///
+/// chitchat's layout is two magic bytes, a version and a kind; then a digest and the blocks, if the
+/// kind has them.
 fn named_nodes(message: &[u8]) -> anyhow::Result<BTreeSet<ChitchatId>> {
-    let Some((header, mut rest)) = message.split_first_chunk::<4>() else {
+    let Some((&[_, _, _, kind], mut rest)) = message.split_first_chunk::<4>() else {
         bail!("header is truncated")
     };
-    let (has_digest, has_blocks) = match header[3] {
-        0 => (true, false),
-        1 => (true, true),
-        2 => (false, true),
-        3 => (false, false),
-        kind => bail!("unknown message kind {kind}"),
-    };
+    ensure!(matches!(kind, SYN | SYN_ACK | ACK | BAD_CLUSTER), "unknown message kind {kind}");
+
     let mut nodes = BTreeSet::new();
-    if has_digest {
-        for _ in 0..u16::deserialize(&mut rest)? {
+    if matches!(kind, SYN | SYN_ACK) {
+        let count = u16::deserialize(&mut rest)?;
+        for _ in 0..count {
             nodes.insert(ChitchatId::deserialize(&mut rest)?);
-            rest = rest.get(DIGEST_BYTES..).ok_or_else(|| anyhow!("message is truncated"))?;
+            rest = skip(rest, DIGEST_BYTES)?;
         }
     }
-    let mut blocks = 0;
-    while has_blocks && u8::deserialize(&mut rest)? != 0 {
-        blocks += 1;
-        ensure!(blocks <= BLOCKS_MAX, "too many blocks");
-        let bytes = usize::from(u16::deserialize(&mut rest)?);
-        rest = rest.get(bytes..).ok_or_else(|| anyhow!("message is truncated"))?;
+
+    if matches!(kind, SYN_ACK | ACK) {
+        check_blocks(rest)?;
     }
     Ok(nodes)
+}
+
+/// Checks that there are not too many blocks. Each has a type, a length and that many bytes; the
+/// type 0 ends them.
+fn check_blocks(mut rest: &[u8]) -> anyhow::Result<()> {
+    let mut blocks = 0;
+    while u8::deserialize(&mut rest)? != 0 {
+        blocks += 1;
+        ensure!(blocks <= BLOCKS_MAX, "too many blocks");
+
+        let bytes = usize::from(u16::deserialize(&mut rest)?);
+        rest = skip(rest, bytes)?;
+    }
+    Ok(())
+}
+
+/// Returns what follows the first `bytes` of `rest`.
+fn skip(rest: &[u8], bytes: usize) -> anyhow::Result<&[u8]> {
+    rest.get(bytes..).ok_or_else(|| anyhow!("message is truncated"))
 }
 
 #[cfg(test)]

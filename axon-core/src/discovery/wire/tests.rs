@@ -37,6 +37,7 @@ pub(crate) fn syn_ack(
     for number in [0_u64, 0] {
         number.serialize(&mut block);
     }
+
     for ((key, value), version) in values.into_iter().zip(1_u64..) {
         block.push(1);
         key.serialize(&mut block);
@@ -44,6 +45,7 @@ pub(crate) fn syn_ack(
         version.serialize(&mut block);
         block.push(0);
     }
+
     let mut out = HEADER.to_vec();
     out.push(1);
     put_digest([id.clone()], &mut out);
@@ -104,6 +106,7 @@ fn limits_nodes_and_bytes() {
     let mut book = AddressBook::default();
     let long = |id| chitchat_id(NodeId(id), 1, &"x".repeat(ADDRESS_BYTES_MAX - 10));
     assert!(admitted(&mut book, syn("c", (0..150).map(long))).is_err(), "too long together");
+
     let message = syn("c", (0..50).map(long));
     let times = ACCEPTED_BYTES_MAX / message.len();
     for _ in 0..times - 3 {
@@ -142,6 +145,7 @@ proptest! {
     ) {
         let id = chitchat_id(NodeId(7), 5, "one");
         let valid = syn_ack(&id, (0..4).map(|at| (format!("key {at}"), "value".to_owned())));
+
         let mut damaged = valid.to_vec();
         let at = at.index(damaged.len());
         damaged[at] = value;
