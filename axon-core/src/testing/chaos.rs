@@ -23,12 +23,11 @@ pub struct Chaos {
 }
 
 impl TestCluster {
-    /// Starts random faults: partitions, crashes and transfers of the leadership, one at a time and for up to 2 s each.
-    /// The first one begins at once, and hits the leader.
+    /// Starts random faults: partitions, crashes and leadership transfers, one at a time and for up
+    /// to 2 s each. The first one begins at once, and hits the leader.
     ///
-    /// Calls may fail meanwhile, also with an unknown outcome.
-    /// `seed` decides the sequence of faults. They run on real time, so they meet the test at different
-    /// moments in each run.
+    /// Calls may fail meanwhile, even with an unknown outcome. `seed` decides the sequence of
+    /// faults. They run on real time, so they meet the test at different moments in each run.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -42,13 +41,14 @@ impl TestCluster {
     /// ```
     pub fn chaos(&self, seed: u64) -> Chaos {
         let (stop, stopped) = oneshot::channel();
-        let task = self.runtime.spawn(run(self.clone(), Rng::new(seed), stopped));
+        let task = self.runtime.spawn(inject_faults(self.clone(), Rng::new(seed), stopped));
         Chaos { stop, task, _cluster: self.clone() }
     }
 }
 
 impl Chaos {
-    /// Ends the faults. Returns when all replicas are connected and ready, with a description of each fault.
+    /// Ends the faults. Returns when all replicas are connected and ready, with a description of
+    /// each fault.
     ///
     /// Cancel safe: the faults end even if the future is dropped.
     ///
@@ -60,49 +60,60 @@ impl Chaos {
     }
 }
 
-async fn run(
+/// Injects one fault after another, until the sender of `stopped` is dropped. Returns their
+/// descriptions.
+async fn inject_faults(
     cluster: TestCluster,
     mut rng: Rng,
     mut stopped: oneshot::Receiver<()>,
 ) -> Result<Vec<String>, Error> {
-    // Returns whether the faults go on.
-    let mut pause = async |millis| {
-        !stopped.is_terminated()
-            && tokio::time::timeout(Duration::from_millis(millis), &mut stopped).await.is_err()
-    };
     let mut faults = Vec::new();
     loop {
-        let (any, hits_leader) = (rng.below(REPLICAS as u64) as usize, rng.once_in(2));
-        let leader = (0..REPLICAS).find(|number| {
-            cluster
-                .replica(*number)
-                .status()
-                .is_ok_and(|status| status.leader.is_some_and(|leader| leader.id == status.node_id))
-        });
-        let victim = leader.filter(|_| hits_leader || faults.is_empty()).unwrap_or(any);
+        let random_replica = rng.below(REPLICAS as u64) as usize;
+        let hits_leader = rng.once_in(2) || faults.is_empty();
+        let leader = find_leader(&cluster).unwrap_or(random_replica);
+        let victim = if hits_leader { leader } else { random_replica };
         let millis = rng.below(FAULT_MILLIS_MAX);
+
         match rng.below(3) {
             0 => {
                 faults.push(format!("replica {victim} is isolated for {millis} ms"));
                 cluster.isolate(victim);
-                pause(millis).await;
+                pause(millis, &mut stopped).await;
             }
             1 => {
                 faults.push(format!("replica {victim} crashes for {millis} ms"));
                 cluster.crash_with_seed(victim, rng.next_u64()).await;
-                pause(millis).await;
+                pause(millis, &mut stopped).await;
                 cluster.launch(victim).await?;
             }
             _ => {
-                let leader = leader.unwrap_or(any);
                 faults.push(format!("replica {leader} hands its leadership over"));
                 // It may have lost the leadership already.
                 let _ = cluster.replica(leader).transfer_leadership(None).await;
             }
         }
         cluster.heal().await?;
-        if !pause(rng.below(GAP_MILLIS_MAX)).await {
+
+        pause(rng.below(GAP_MILLIS_MAX), &mut stopped).await;
+        if stopped.is_terminated() {
             return Ok(faults);
         }
     }
+}
+
+/// Waits for `millis`, or until the faults are stopped.
+async fn pause(millis: u64, stopped: &mut oneshot::Receiver<()>) {
+    // A receiver panics if it is polled again after it has ended.
+    if !stopped.is_terminated() {
+        let _ = tokio::time::timeout(Duration::from_millis(millis), stopped).await;
+    }
+}
+
+/// Returns the number of a replica that considers itself the leader.
+fn find_leader(cluster: &TestCluster) -> Option<usize> {
+    (0..REPLICAS).find(|number| {
+        let Ok(status) = cluster.replica(*number).status() else { return false };
+        status.leader.is_some_and(|leader| leader.id == status.node_id)
+    })
 }

@@ -1,7 +1,7 @@
 //! Three replicas in one process, for the tests of a service.
 //!
-//! They are real replicas: only their disks and their network are in memory. So elections, lost leaders,
-//! partitions and restarts take as long, and have the same results, as in production.
+//! They are real replicas: only their disks and their network are in memory. So elections, lost
+//! leaders, partitions and restarts take as long, and have the same results, as in production.
 
 use super::faulty_disk::FaultyDisk;
 use super::lasting_store::LastingStore;
@@ -22,6 +22,8 @@ use tempfile::TempDir;
 pub(super) const REPLICAS: usize = 3;
 /// Longer than any lease, and short enough that clocks do not overflow.
 const ADVANCE_MAX: Duration = Duration::from_secs(10_000_000_000);
+/// A lease id that only serves to ask who answers.
+const PROBE_LEASE: LeaseId = LeaseId(1 << 63);
 const CACHE_BYTES: usize = 1 << 20;
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// How long a replica may take to start. A test that waits longer is stuck.
@@ -71,8 +73,8 @@ impl TestCluster {
         Self::start_with(|_| {}).await
     }
 
-    /// Like [`start`](Self::start), with other [`settings`](crate::Builder::settings) for all replicas. The cluster
-    /// chooses their names, directories and addresses.
+    /// Like [`start`](Self::start), with other [`settings`](crate::Builder::settings) for all
+    /// replicas. The cluster chooses their names, directories and addresses.
     ///
     /// Cancel safe.
     ///
@@ -83,6 +85,7 @@ impl TestCluster {
             |error| Error::Halted { cause: format!("cannot create a test cluster: {error}") };
         let mut config = Config::default();
         settings(&mut config);
+
         let cluster = Self {
             replicas: Arc::default(),
             disks: Arc::default(),
@@ -92,28 +95,38 @@ impl TestCluster {
             directory: Arc::new(tempfile::tempdir().map_err(failed)?),
             runtime: TaskRuntime::start(1).map_err(failed)?,
         };
+
         cluster.builder(0).create_cluster().await?;
         for number in 0..REPLICAS {
             let replica = cluster.builder(number).start().await?;
             replica.wait_ready(START_DEADLINE).await?;
             lock(&cluster.replicas).push(replica);
         }
+
+        cluster.wait_until_all_vote().await?;
+        Ok(cluster)
+    }
+
+    async fn wait_until_all_vote(&self) -> Result<(), Error> {
         let all_vote = async {
-            while cluster.replica(0).status()?.voters.len() < REPLICAS {
+            while self.replica(0).status()?.voters.len() < REPLICAS {
                 tokio::time::sleep(CHECK_INTERVAL).await;
             }
             Ok::<_, Error>(())
         };
+
+        // The block delays the creation of the timer until it is in the cluster's own runtime.
         let waiting = async { tokio::time::timeout(START_DEADLINE, all_vote).await };
-        let late = Error::NotReady { reason: "not all replicas became voters".into() };
-        cluster.runtime.run(waiting).await.unwrap_or(Err(late))?;
-        Ok(cluster)
+        match self.runtime.run(waiting).await {
+            Ok(result) => result,
+            Err(_) => Err(Error::NotReady { reason: "not all replicas became voters".into() }),
+        }
     }
 
     /// Returns replica `number`, as it was started last.
     ///
     /// # Panics
-    /// If `number` is greater than 2, as all methods with a number.
+    /// If `number` is greater than 2. So do all other methods that take a number.
     #[must_use]
     pub fn replica(&self, number: usize) -> Cluster {
         lock(&self.replicas)[number].clone()
@@ -122,9 +135,9 @@ impl TestCluster {
     /// Returns the store of replica `number`, which outlives its crashes and restarts.
     ///
     /// While the replica is down, calls wait for it until their timeout, and then fail with a
-    /// [retryable](Error::is_retryable) error. So do the calls and watches that the crash interrupts.
-    /// Live views catch up afterwards, and leases go on if the replica is back in time. The store of
-    /// [`replica`](Self::replica) ends with it instead, as in production.
+    /// [retryable](Error::is_retryable) error. So do the calls and watches that the crash
+    /// interrupts. Live views catch up afterwards, and leases go on if the replica is back in time.
+    /// In contrast, the store of [`replica`](Self::replica) ends with it, as in production.
     #[must_use]
     pub fn store(&self, number: usize) -> Store {
         let cluster = self.clone();
@@ -137,8 +150,8 @@ impl TestCluster {
         Store::new(Arc::new(backend), self.config.request_timeout)
     }
 
-    /// Cuts replica `number` off from the others, as a network partition does: nothing arrives, and nothing
-    /// reports an error.
+    /// Cuts replica `number` off from the others, as a network partition does: nothing arrives, and
+    /// nothing reports an error.
     pub fn isolate(&self, number: usize) {
         self.network.isolate(&name(number), Some(Cut::Stall));
     }
@@ -151,10 +164,12 @@ impl TestCluster {
     /// As [`Cluster::wait_ready`].
     pub async fn heal(&self) -> Result<(), Error> {
         self.network.heal();
+
         for number in 0..REPLICAS {
-            match self.replica(number).wait_ready(START_DEADLINE).await {
-                Err(error) if error.kind() != ErrorKind::Stopped => return Err(error),
-                _ => {}
+            if let Err(error) = self.replica(number).wait_ready(START_DEADLINE).await
+                && error.kind() != ErrorKind::Stopped
+            {
+                return Err(error);
             }
         }
         Ok(())
@@ -170,7 +185,8 @@ impl TestCluster {
         self.replica(number).shutdown().await
     }
 
-    /// Cuts the power of replica `number`: it stops at once, and what it has not synced may be lost or torn.
+    /// Cuts the power of replica `number`: it stops at once, and what it has not synced may be lost
+    /// or torn.
     ///
     /// Cancel safe.
     pub async fn crash(&self, number: usize) {
@@ -178,6 +194,7 @@ impl TestCluster {
     }
 
     pub(super) async fn crash_with_seed(&self, number: usize, seed: u64) {
+        // The disk fails first, so that the replica can write nothing more while it is killed.
         {
             let disk = &mut lock(&self.disks)[number];
             *disk = disk.crash(seed);
@@ -185,7 +202,8 @@ impl TestCluster {
         self.replica(number).kill().await;
     }
 
-    /// Starts replica `number` again, with its data. Returns when it is ready. Stops it first if it runs.
+    /// Starts replica `number` again, with its data, and returns when it is ready. Stops it first
+    /// if it runs.
     ///
     /// Not cancel safe: if the future is dropped, the replica may stay stopped.
     ///
@@ -204,11 +222,12 @@ impl TestCluster {
         Ok(replica)
     }
 
-    /// Lets `time` pass at once, as if all clients had been paused meanwhile. Timeouts and elections keep the usual clock.
+    /// Lets `time` pass at once, as if all clients had been paused meanwhile. Timeouts and
+    /// elections keep the usual clock.
     ///
-    /// Leases with less time left are gone when this returns, also those of a [`Lease`](crate::Lease) that is still held.
-    /// Idempotency keys expire with the next write. History expires a moment later: wait for that before the next write,
-    /// which would make the last revisions count as new.
+    /// Leases with less time left are gone when this returns, even if a [`Lease`](crate::Lease) is
+    /// still held. Idempotency keys expire with the next write. History expires a moment later:
+    /// wait for that before the next write, which would make the last revisions count as new.
     ///
     /// Not cancel safe: if the future is dropped, the time may have passed.
     ///
@@ -216,17 +235,25 @@ impl TestCluster {
     /// If the cluster has no leader.
     pub async fn advance(&self, time: Duration) -> Result<(), Error> {
         let time = time.min(ADVANCE_MAX);
-        // Only a leader counts the time of leases, and only once it answers.
-        let answering = (0..REPLICAS).map(|number| {
+
+        // Only a leader counts the time of leases, and only once it answers keepalives. So wait
+        // until some replica gets an answer.
+        let probes = (0..REPLICAS).map(|number| {
             let leases = self.replica(number).store().leases();
-            async move { leases.keep_all_alive(&[LeaseId(1 << 63)]).await.map(|_| leases) }.boxed()
+            async move { leases.keep_all_alive(&[PROBE_LEASE]).await.map(|_| leases) }.boxed()
         });
-        let (leases, _) = select_ok(answering).await?;
-        (0..REPLICAS).for_each(|number| self.replica(number).skip_time(time));
+        let (leases, _) = select_ok(probes).await?;
+
+        for number in 0..REPLICAS {
+            self.replica(number).skip_time(time);
+        }
+
+        // Page through the leases, and read each page again until its expired leases are gone.
         let mut after = None;
         loop {
             let page = leases.list(after, LEASE_LIMIT_MAX).await?;
-            if page.iter().all(|lease| !lease.remaining.is_zero()) {
+            let has_expired = page.iter().any(|lease| lease.remaining.is_zero());
+            if !has_expired {
                 let Some(last) = page.last() else { return Ok(()) };
                 after = Some(last.id);
             }
@@ -246,6 +273,7 @@ impl TestCluster {
     }
 }
 
+/// Returns the name of replica `number`, which is also its address.
 fn name(number: usize) -> String {
     format!("replica-{number}")
 }

@@ -2,19 +2,20 @@
 //!
 //! It tracks what is durable separately from what was merely written:
 //!
-//! * a write is durable after `sync` of its file, a name after `sync_dir` of its directory;
-//! * [`crash`](FaultyDisk::crash) returns the disk as found afterwards: each unsynced sector of 512 bytes
-//!   holds one of its states since the last sync, and any unsynced change of a name may be missing; the seed
-//!   decides;
-//! * a failed sync loses the data it should have made durable, and a later sync does not bring it back: real
-//!   kernels behave this way, which is why a sync is never retried.
+//! * A write is durable after `sync` of its file, and a name after `sync_dir` of its directory.
+//! * [`crash`](FaultyDisk::crash) returns the disk as found afterwards. Each unsynced sector of
+//!   512 bytes holds one of its states since the last sync, and any unsynced change of a name may
+//!   be missing. The seed decides.
+//! * A failed sync loses the data that it should have made durable, and a later sync does not bring
+//!   it back. Real kernels behave this way, which is why a sync is never retried.
 //!
-//! Its space is unlimited until [`leave_free`](FaultyDisk::leave_free) sets a limit; then an allocation, or a
-//! write beyond the blocks that a file occupies, can fail because the disk is full. Files are sparse: a
-//! hole occupies nothing.
+//! Its space is unlimited until [`leave_free`](FaultyDisk::leave_free) sets a limit. Then an
+//! allocation, or a write beyond the blocks that a file occupies, can fail because the disk is
+//! full. Files are sparse: a hole occupies nothing.
 //!
 //! A clone is the same disk. Files may stay open across renames and removals.
 
+use super::file_contents::{Change, Contents, Unsynced};
 use super::occupancy::Occupancy;
 use super::rng::Rng;
 use crate::storage::disk::{Disk, DiskFile, DiskSpace};
@@ -26,7 +27,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::ThreadId;
 use std::time::Duration;
 
-const SECTOR: usize = 512;
 /// The size of a disk without a limit.
 const UNLIMITED: u64 = 1 << 50;
 
@@ -57,193 +57,86 @@ pub struct FaultyDisk(Arc<Mutex<State>>);
 
 opaque_debug!(FaultyDisk);
 
+/// The position of a file in [`State::files`]. It stays the same across renames.
+type Inode = usize;
+
 #[derive(Default)]
 struct State {
+    /// All files that ever existed: a removed one may still be open.
     files: Vec<Contents>,
     directories: BTreeSet<PathBuf>,
-    names: BTreeMap<PathBuf, usize>,
-    durable_names: BTreeMap<PathBuf, usize>,
-    /// Changes of names that are not synced yet, in order.
-    renamings: Vec<Renaming>,
+    names: BTreeMap<PathBuf, Inode>,
+    durable_names: BTreeMap<PathBuf, Inode>,
+    /// The changes that lead from `durable_names` to `names`, in order.
+    unsynced_names: Vec<NameChange>,
+
     /// Calls that changed something, or failed to.
     operations: u64,
     writes: u64,
     syncs: u64,
     bytes_read: u64,
-    /// Calls from this one on fail and have no effect.
-    power_ends_at: Option<u64>,
-    failing_write: Option<(u64, Fault)>,
-    failing_sync: Option<(u64, Fault)>,
-    /// No file can be opened.
-    out_of_descriptors: bool,
-    /// The size of the disk and the part used by others, if limited.
-    limits: Option<(u64, u64)>,
-    /// How long a sync takes.
-    sync_time: Duration,
     /// The threads that have read from a file.
     readers: HashSet<ThreadId>,
+
+    /// Once there were this many operations, calls fail and have no effect.
+    power_ends_at: Option<u64>,
+    failing_write: Option<PlannedFault>,
+    failing_sync: Option<PlannedFault>,
+    /// No file can be opened.
+    out_of_descriptors: bool,
+    /// `None` if the space is unlimited.
+    size: Option<Size>,
+    /// How long a sync takes.
+    sync_time: Duration,
     /// Whether syncs block.
     hangs: bool,
 }
 
-#[derive(Clone)]
-enum Renaming {
-    Create(PathBuf, usize),
-    Rename(PathBuf, PathBuf, usize),
-    Remove(PathBuf),
+/// A write or a sync that is going to fail.
+#[derive(Clone, Copy)]
+struct PlannedFault {
+    /// The number of the call among all of its kind, from 1.
+    call: u64,
+    fault: Fault,
 }
 
-impl Renaming {
-    fn path(&self) -> &Path {
+/// The size of a disk.
+#[derive(Clone, Copy)]
+struct Size {
+    total: u64,
+    /// The part that is not available to these files.
+    used_by_others: u64,
+}
+
+/// A change of the entries of a directory.
+#[derive(Clone)]
+enum NameChange {
+    Create { path: PathBuf, file: Inode },
+    Rename { from: PathBuf, to: PathBuf, file: Inode },
+    Remove { path: PathBuf },
+}
+
+impl NameChange {
+    /// Returns the directory whose sync makes it durable.
+    fn directory(&self) -> &Path {
         match self {
-            Self::Create(path, _) | Self::Rename(_, path, _) | Self::Remove(path) => path,
+            Self::Create { path, .. } | Self::Remove { path } => parent(path),
+            Self::Rename { to, .. } => parent(to),
         }
     }
 
-    fn apply(&self, names: &mut BTreeMap<PathBuf, usize>) {
+    fn apply(&self, names: &mut BTreeMap<PathBuf, Inode>) {
         match self {
-            Self::Create(path, file) => {
+            Self::Create { path, file } => {
                 names.insert(path.clone(), *file);
             }
-            Self::Rename(from, to, file) => {
+            Self::Rename { from, to, file } => {
                 names.remove(from);
                 names.insert(to.clone(), *file);
             }
-            Self::Remove(path) => {
+            Self::Remove { path } => {
                 names.remove(path);
             }
-        }
-    }
-}
-
-#[derive(Clone, Default)]
-struct Contents {
-    now: Vec<u8>,
-    durable: Vec<u8>,
-    /// The changes that lead from `durable` to `now`.
-    unsynced: Vec<Change>,
-    occupied: Occupancy,
-    /// Bytes that were allocated.
-    allocated: u64,
-}
-
-#[derive(Clone)]
-enum Change {
-    Write(u64, Vec<u8>),
-    Length(u64),
-}
-
-/// Truncates `bytes`, or extends it with zeros. Without optimization, `Vec::resize` takes half the time of a test.
-fn resize(bytes: &mut Vec<u8>, len: usize) {
-    bytes.truncate(len);
-    bytes.append(&mut vec![0; len - bytes.len()]);
-}
-
-impl Contents {
-    fn apply(&mut self, change: Change) {
-        match &change {
-            Change::Write(offset, bytes) => {
-                let (begin, end) = (*offset as usize, *offset as usize + bytes.len());
-                if self.now.len() < end {
-                    resize(&mut self.now, end);
-                }
-                self.now[begin..end].copy_from_slice(bytes);
-                self.occupied.fill(&(*offset..end as u64));
-            }
-            Change::Length(len) => {
-                resize(&mut self.now, *len as usize);
-                self.occupied.truncate(*len);
-            }
-        }
-        self.unsynced.push(change);
-    }
-
-    fn sync(&mut self) {
-        for change in self.unsynced.drain(..) {
-            match change {
-                Change::Write(offset, bytes) => {
-                    let (begin, end) = (offset as usize, offset as usize + bytes.len());
-                    if self.durable.len() < end {
-                        resize(&mut self.durable, end);
-                    }
-                    self.durable[begin..end].copy_from_slice(&bytes);
-                }
-                Change::Length(len) => resize(&mut self.durable, len as usize),
-            }
-        }
-    }
-
-    /// Returns the contents after a crash: each sector in one of its states since the last sync.
-    fn survivor(&self, unsynced: Unsynced, rng: &mut Rng) -> Vec<u8> {
-        let mut lens = vec![self.durable.len()];
-        for change in &self.unsynced {
-            let len = *lens.last().expect("it starts with one element");
-            lens.push(match change {
-                Change::Write(offset, bytes) => len.max(*offset as usize + bytes.len()),
-                Change::Length(len) => *len as usize,
-            });
-        }
-        let len = lens[unsynced.written_count(lens.len() - 1, rng)];
-        let mut found = self.durable.clone();
-        resize(&mut found, len);
-        for sector in self.unsynced_sectors() {
-            let begin = sector * SECTOR;
-            let touches = |change: &&Change| match change {
-                Change::Write(offset, bytes) => {
-                    let (from, to) = (*offset as usize, *offset as usize + bytes.len());
-                    from < begin + SECTOR && to > begin
-                }
-                Change::Length(_) => false,
-            };
-            let changes: Vec<&Change> = self.unsynced.iter().filter(touches).collect();
-            for change in &changes[..unsynced.written_count(changes.len(), rng)] {
-                let Change::Write(offset, bytes) = change else { continue };
-                let offset = *offset as usize;
-                let from = begin.max(offset);
-                let to = (begin + SECTOR).min(offset + bytes.len()).min(len);
-                if from < to {
-                    found[from..to].copy_from_slice(&bytes[from - offset..to - offset]);
-                }
-            }
-        }
-        found
-    }
-
-    fn unsynced_sectors(&self) -> BTreeSet<usize> {
-        let sectors = self.unsynced.iter().map(|change| match change {
-            Change::Write(offset, bytes) => {
-                let (begin, end) = (*offset as usize, *offset as usize + bytes.len());
-                begin / SECTOR..end.div_ceil(SECTOR)
-            }
-            Change::Length(_) => 0..0,
-        });
-        sectors.flatten().collect()
-    }
-}
-
-/// What happens to unsynced changes in a crash.
-#[derive(Clone, Copy)]
-enum Unsynced {
-    Lost,
-    Written,
-    Torn,
-}
-
-impl Unsynced {
-    fn draw(rng: &mut Rng) -> Self {
-        match rng.below(4) {
-            0 => Self::Lost,
-            1 => Self::Written,
-            _ => Self::Torn,
-        }
-    }
-
-    /// Returns how many of `changes` consecutive changes reached the disk.
-    fn written_count(self, changes: usize, rng: &mut Rng) -> usize {
-        match self {
-            Self::Lost => 0,
-            Self::Written => changes,
-            Self::Torn => rng.below(changes as u64 + 1) as usize,
         }
     }
 }
@@ -255,24 +148,27 @@ impl FaultyDisk {
         Self::default()
     }
 
-    /// Simulates a power cut: returns the disk as found afterwards. All later calls on this one fail.
+    /// Simulates a power cut, and returns the disk as found afterwards. All later calls on this one
+    /// fail.
     #[must_use]
     pub fn crash(&self, seed: u64) -> Self {
         let mut state = self.state();
         state.power_ends_at = Some(0);
         let mut rng = Rng::new(seed);
+
         let mut names = state.durable_names.clone();
         let unsynced = Unsynced::draw(&mut rng);
-        for renaming in &state.renamings {
+        for change in &state.unsynced_names {
             if unsynced.written_count(1, &mut rng) == 1 {
-                renaming.apply(&mut names);
+                change.apply(&mut names);
             }
         }
+
         let mut image = State { directories: state.directories.clone(), ..State::default() };
         for (path, file) in names {
             let unsynced = Unsynced::draw(&mut rng);
             let before = &state.files[file];
-            image.add(path, before.survivor(unsynced, &mut rng), before.occupied.clone());
+            image.add(path, before.after_crash(unsynced, &mut rng), before.occupied.clone());
         }
         Self(Arc::new(Mutex::new(image)))
     }
@@ -307,8 +203,8 @@ impl FaultyDisk {
         self.state().bytes_read
     }
 
-    /// Cuts the power after `operations` calls in total (see [`operations`](Self::operations)): later calls
-    /// fail and change nothing. [`crash`](Self::crash) then decides what is left.
+    /// Cuts the power after `operations` calls in total (see [`operations`](Self::operations)).
+    /// Later calls fail and change nothing. [`crash`](Self::crash) then decides what is left.
     pub fn cut_power_after(&self, operations: u64) {
         self.state().power_ends_at = Some(operations);
     }
@@ -316,13 +212,13 @@ impl FaultyDisk {
     /// Fails the `nth` write from now on without writing anything; 1 is the next one.
     pub fn fail_write(&self, nth: u64, fault: Fault) {
         let mut state = self.state();
-        state.failing_write = Some((state.writes + nth, fault));
+        state.failing_write = Some(PlannedFault { call: state.writes + nth, fault });
     }
 
     /// Fails the `nth` file sync from now on; 1 is the next one.
     pub fn fail_sync(&self, nth: u64, fault: Fault) {
         let mut state = self.state();
-        state.failing_sync = Some((state.syncs + nth, fault));
+        state.failing_sync = Some(PlannedFault { call: state.syncs + nth, fault });
     }
 
     /// Makes opening a file fail for lack of file descriptors, until called with `false`.
@@ -333,13 +229,13 @@ impl FaultyDisk {
     /// Limits the disk to `total` bytes, of which `free` are free now; others use the rest.
     pub fn leave_free(&self, free: u64, total: u64) {
         let mut state = self.state();
-        let others = total.saturating_sub(state.occupied() + free);
-        state.limits = Some((total, others));
+        let used_by_others = total.saturating_sub(state.occupied() + free);
+        state.size = Some(Size { total, used_by_others });
     }
 
     /// Gives the disk `total` bytes, of which nothing else takes any.
     pub fn set_size(&self, total: u64) {
-        self.state().limits = Some((total, 0));
+        self.state().size = Some(Size { total, used_by_others: 0 });
     }
 
     /// Makes every file sync take `time`. Not for simulations: it blocks the thread.
@@ -378,7 +274,7 @@ impl FaultyDisk {
         self.damage(path, |bytes| bytes[offset as usize] ^= 1 << bit);
     }
 
-    /// Cuts a file short, durably.
+    /// Truncates a file, durably.
     pub fn truncate(&self, path: &Path, len: u64) {
         self.damage(path, |bytes| bytes.truncate(len as usize));
     }
@@ -388,6 +284,7 @@ impl FaultyDisk {
         self.damage(path, |bytes| bytes[range.start as usize..range.end as usize].fill(0));
     }
 
+    /// Applies `damage` to both the current and the durable contents of a file.
     fn damage(&self, path: &Path, damage: impl Fn(&mut Vec<u8>)) {
         let mut state = self.state();
         let file = *state.names.get(path).expect("the file to damage exists");
@@ -401,27 +298,33 @@ impl FaultyDisk {
 }
 
 impl State {
-    fn add(&mut self, path: PathBuf, bytes: Vec<u8>, mut occupied: Occupancy) {
+    /// Adds a file whose name and contents are durable.
+    fn add(&mut self, path: PathBuf, bytes: Vec<u8>, occupied: Occupancy) {
         let file = self.files.len();
-        occupied.truncate(bytes.len() as u64);
-        self.files.push(Contents {
-            now: bytes.clone(),
-            durable: bytes,
-            occupied,
-            ..Contents::default()
-        });
+        self.files.push(Contents::synced(bytes, occupied));
         self.names.insert(path.clone(), file);
         self.durable_names.insert(path, file);
     }
 
+    /// Creates an empty file.
+    fn create(&mut self, path: &Path) -> io::Result<Inode> {
+        self.require_directory(parent(path))?;
+        self.count_operation()?;
+
+        let file = self.files.len();
+        self.files.push(Contents::default());
+        self.change_names(NameChange::Create { path: path.to_owned(), file });
+        Ok(file)
+    }
+
     /// Counts a call that changes something; fails if the power is off.
-    fn operate(&mut self) -> io::Result<()> {
-        self.powered()?;
+    fn count_operation(&mut self) -> io::Result<()> {
+        self.require_power()?;
         self.operations += 1;
         Ok(())
     }
 
-    fn powered(&self) -> io::Result<()> {
+    fn require_power(&self) -> io::Result<()> {
         match self.power_ends_at {
             Some(end) if self.operations >= end => Err(Fault::Io.error()),
             _ => Ok(()),
@@ -434,30 +337,35 @@ impl State {
     }
 
     fn space(&self) -> DiskSpace {
-        let (total, others) = self.limits.unwrap_or((UNLIMITED, 0));
-        DiskSpace { free: total.saturating_sub(self.occupied() + others), total }
+        let unlimited = Size { total: UNLIMITED, used_by_others: 0 };
+        let Size { total, used_by_others } = self.size.unwrap_or(unlimited);
+        DiskSpace { free: total.saturating_sub(self.occupied() + used_by_others), total }
     }
 
     /// Fails if the disk has no space for `range` of the file.
-    fn require_space(&self, file: usize, range: Range<u64>) -> io::Result<()> {
-        let more = self.files[file].occupied.growth(&range);
-        let fits = self.limits.is_none() || more <= self.space().free;
-        fits.then_some(()).ok_or_else(|| Fault::NoSpace.error())
+    fn require_space(&self, file: Inode, range: Range<u64>) -> io::Result<()> {
+        let growth = self.files[file].occupied.growth(&range);
+        if self.size.is_some() && growth > self.space().free {
+            return Err(Fault::NoSpace.error());
+        }
+        Ok(())
     }
 
-    fn change_names(&mut self, renaming: Renaming) {
-        renaming.apply(&mut self.names);
-        self.renamings.push(renaming);
+    fn change_names(&mut self, change: NameChange) {
+        change.apply(&mut self.names);
+        self.unsynced_names.push(change);
     }
 
-    fn file(&self, path: &Path) -> io::Result<usize> {
+    fn file(&self, path: &Path) -> io::Result<Inode> {
         let missing = || io::Error::new(io::ErrorKind::NotFound, format!("no {}", path.display()));
         self.names.get(path).copied().ok_or_else(missing)
     }
 
     fn require_directory(&self, directory: &Path) -> io::Result<()> {
-        let missing = || io::Error::new(io::ErrorKind::NotFound, "no such directory");
-        self.directories.contains(directory).then_some(()).ok_or_else(missing)
+        if !self.directories.contains(directory) {
+            return Err(io::Error::new(io::ErrorKind::NotFound, "no such directory"));
+        }
+        Ok(())
     }
 }
 
@@ -468,21 +376,15 @@ fn parent(path: &Path) -> &Path {
 impl Disk for FaultyDisk {
     fn open(&self, path: &Path, create: bool) -> io::Result<Arc<dyn DiskFile>> {
         let mut state = self.state();
-        state.powered()?;
+        state.require_power()?;
         if state.out_of_descriptors {
             return Err(Fault::NoDescriptor.error());
         }
+
         let file = match state.file(path) {
             Ok(file) => file,
-            Err(error) if !create => return Err(error),
-            Err(_) => {
-                state.require_directory(parent(path))?;
-                state.operate()?;
-                state.files.push(Contents::default());
-                let file = state.files.len() - 1;
-                state.change_names(Renaming::Create(path.to_owned(), file));
-                file
-            }
+            Err(_) if create => state.create(path)?,
+            Err(error) => return Err(error),
         };
         Ok(Arc::new(FaultyFile { disk: self.clone(), file }))
     }
@@ -490,6 +392,7 @@ impl Disk for FaultyDisk {
     fn list(&self, directory: &Path) -> io::Result<Vec<String>> {
         let state = self.state();
         state.require_directory(directory)?;
+
         let inside = state.names.keys().filter(|path| parent(path) == directory);
         let name = |path: &PathBuf| Some(path.file_name()?.to_string_lossy().into_owned());
         Ok(inside.filter_map(name).collect())
@@ -502,7 +405,7 @@ impl Disk for FaultyDisk {
 
     fn create_dir(&self, directory: &Path) -> io::Result<()> {
         let mut state = self.state();
-        state.operate()?;
+        state.count_operation()?;
         state.directories.extend(directory.ancestors().map(Path::to_path_buf));
         Ok(())
     }
@@ -511,27 +414,28 @@ impl Disk for FaultyDisk {
         let mut state = self.state();
         let file = state.file(from)?;
         state.require_directory(parent(to))?;
-        state.operate()?;
-        state.change_names(Renaming::Rename(from.to_owned(), to.to_owned(), file));
+        state.count_operation()?;
+        state.change_names(NameChange::Rename { from: from.to_owned(), to: to.to_owned(), file });
         Ok(())
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state();
         state.file(path)?;
-        state.operate()?;
-        state.change_names(Renaming::Remove(path.to_owned()));
+        state.count_operation()?;
+        state.change_names(NameChange::Remove { path: path.to_owned() });
         Ok(())
     }
 
     fn sync_dir(&self, directory: &Path) -> io::Result<()> {
         let mut state = self.state();
         state.require_directory(directory)?;
-        state.operate()?;
-        let inside = |renaming: &mut Renaming| parent(renaming.path()) == directory;
-        let synced: Vec<Renaming> = state.renamings.extract_if(.., inside).collect();
-        for renaming in synced {
-            renaming.apply(&mut state.durable_names);
+        state.count_operation()?;
+
+        let inside = |change: &mut NameChange| change.directory() == directory;
+        let synced: Vec<NameChange> = state.unsynced_names.extract_if(.., inside).collect();
+        for change in synced {
+            change.apply(&mut state.durable_names);
         }
         Ok(())
     }
@@ -541,15 +445,16 @@ impl Disk for FaultyDisk {
     }
 }
 
+/// An open file of a [`FaultyDisk`].
 struct FaultyFile {
     disk: FaultyDisk,
-    file: usize,
+    file: Inode,
 }
 
 impl DiskFile for FaultyFile {
     fn len(&self) -> io::Result<u64> {
         let state = self.disk.state();
-        state.powered()?;
+        state.require_power()?;
         let file = &state.files[self.file];
         Ok(file.allocated.max(file.now.len() as u64))
     }
@@ -560,7 +465,7 @@ impl DiskFile for FaultyFile {
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         let mut state = self.disk.state();
-        state.operate()?;
+        state.count_operation()?;
         state.files[self.file].apply(Change::Length(len));
         Ok(())
     }
@@ -568,7 +473,7 @@ impl DiskFile for FaultyFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         let mut state = self.disk.state();
         state.readers.insert(std::thread::current().id());
-        state.powered()?;
+        state.require_power()?;
         state.bytes_read += buffer.len() as u64;
 
         let begin = offset as usize;
@@ -579,23 +484,27 @@ impl DiskFile for FaultyFile {
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let mut state = self.disk.state();
-        state.operate()?;
+        state.count_operation()?;
+
         state.writes += 1;
-        match state.failing_write {
-            Some((nth, fault)) if nth == state.writes => Err(fault.error()),
-            _ => {
-                state.require_space(self.file, offset..offset + bytes.len() as u64)?;
-                let file = &mut state.files[self.file];
-                if file.allocated > file.now.len() as u64 {
-                    file.apply(Change::Length(file.allocated));
-                }
-                file.apply(Change::Write(offset, bytes.to_vec()));
-                Ok(())
-            }
+        if let Some(PlannedFault { call, fault }) = state.failing_write
+            && call == state.writes
+        {
+            return Err(fault.error());
         }
+        state.require_space(self.file, offset..offset + bytes.len() as u64)?;
+
+        // Make the zeros that `allocate` has put off.
+        let file = &mut state.files[self.file];
+        if file.allocated > file.now.len() as u64 {
+            file.apply(Change::Length(file.allocated));
+        }
+        file.apply(Change::Write { offset: offset as usize, bytes: bytes.to_vec() });
+        Ok(())
     }
 
     fn sync(&self) -> io::Result<()> {
+        // The disk is not locked during the waits, so that other calls go on.
         let time = self.disk.state().sync_time;
         if !time.is_zero() {
             std::thread::sleep(time);
@@ -603,25 +512,26 @@ impl DiskFile for FaultyFile {
         while self.disk.state().hangs {
             std::thread::sleep(Duration::from_millis(10));
         }
+
         let mut state = self.disk.state();
-        state.operate()?;
+        state.count_operation()?;
+
         state.syncs += 1;
-        match state.failing_sync {
-            Some((nth, fault)) if nth == state.syncs => {
-                state.files[self.file].unsynced.clear();
-                Err(fault.error())
-            }
-            _ => {
-                state.files[self.file].sync();
-                Ok(())
-            }
+        if let Some(PlannedFault { call, fault }) = state.failing_sync
+            && call == state.syncs
+        {
+            state.files[self.file].fail_sync();
+            return Err(fault.error());
         }
+        state.files[self.file].sync();
+        Ok(())
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {
         let mut state = self.disk.state();
-        state.operate()?;
+        state.count_operation()?;
         state.require_space(self.file, 0..len)?;
+
         // The zeros are made at the first write: most such files are never used.
         state.files[self.file].occupied.fill(&(0..len));
         state.files[self.file].allocated = len;

@@ -1,4 +1,5 @@
-//! Private parts, for Axon's own tests and benchmarks. Not part of the API: they change without notice.
+//! Private parts, for Axon's own tests and benchmarks. They are not part of the API, and change
+//! without notice.
 #![allow(missing_docs, reason = "documented where they are defined")]
 
 /// Declares a module of the same name and contents as each private one.

@@ -1,4 +1,5 @@
-//! The backend of [`TestCluster::store`](super::TestCluster::store): one replica, through all its restarts.
+//! The backend of [`TestCluster::store`](super::TestCluster::store): one replica, through all its
+//! restarts.
 
 use crate::cluster::Cluster;
 use crate::error::{Error, ErrorKind, ErrorOutcome};
@@ -50,6 +51,7 @@ impl LastingStore {
         }
     }
 
+    /// Calls `read` with the backend of the snapshot, or else with that of the running replica.
     async fn read<T, F: Future<Output = Result<T>>>(
         &self,
         reading: Reading,
@@ -67,7 +69,7 @@ fn has_stopped(error: &Error) -> bool {
     error.kind() == ErrorKind::Stopped
 }
 
-/// Turns the error of a replica that has stopped into one that may pass.
+/// Turns the error of a replica that has stopped into a retryable one.
 fn unavailable(error: Error) -> Error {
     if has_stopped(&error) {
         Error::NotReady { reason: format!("it is down until it is restarted ({error})") }

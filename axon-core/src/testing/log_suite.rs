@@ -1,8 +1,9 @@
 //! Conformance suite for [`LogStore`]: [`check_log`].
 //!
-//! Call it in a test of the plug-in. It panics at the first violation of the contract. It uses threads and
-//! waits for them with a deadline, so it does not run in simulations. It cannot check what a power cut
-//! leaves: run the plug-in on a [`FaultyDisk`](super::faulty_disk::FaultyDisk) for that.
+//! Call it in a test of the plug-in. It panics at the first violation of the contract. It uses
+//! threads and waits for them with a deadline, so it does not run in simulations. It cannot check
+//! what a power cut leaves: for that, run the plug-in on a
+//! [`FaultyDisk`](super::faulty_disk::FaultyDisk).
 
 use crate::error::StorageError;
 use crate::storage::{Completion, LogRecord, LogState, LogStore, PurgeMark, Result};
@@ -15,8 +16,8 @@ use std::time::Duration;
 
 /// The log to check.
 pub struct LogUnderTest {
-    /// Opens the log. The first call opens it empty. Each later call, made after the log was closed, opens
-    /// the same log again, or an empty one if it is not durable.
+    /// Opens the log. The first call opens it empty. Each later call, made after the log was
+    /// closed, opens the same log again, or an empty one if it is not durable.
     pub open: Box<dyn Fn() -> Arc<dyn LogStore>>,
     /// Whether the log keeps its contents when it is closed and opened again.
     pub durable: bool,
@@ -31,18 +32,21 @@ opaque_debug!(LogUnderTest);
 /// # Panics
 /// If the log violates the contract.
 pub fn check_log(make: impl Fn() -> LogUnderTest) {
-    starts_empty(&*(make().open)());
-    reads_what_was_appended(&*(make().open)());
-    starts_at_any_index(&*(make().open)());
-    reads_within_a_limit(&*(make().open)());
-    completes_in_order(&*(make().open)());
-    truncates(&*(make().open)());
-    purges(&*(make().open)());
-    purges_beyond_the_end(&*(make().open)());
-    counts(&*(make().open)());
-    rejects_gaps(&*(make().open)());
-    rejects_calls_after_close(&*(make().open)());
-    reads_beside_writes(&(make().open)());
+    let empty_log = || (make().open)();
+
+    starts_empty(&*empty_log());
+    reads_what_was_appended(&*empty_log());
+    starts_at_any_index(&*empty_log());
+    reads_within_a_limit(&*empty_log());
+    completes_in_order(&*empty_log());
+    truncates(&*empty_log());
+    purges(&*empty_log());
+    purges_beyond_the_end(&*empty_log());
+    counts(&*empty_log());
+    rejects_gaps(&*empty_log());
+    rejects_calls_after_close(&*empty_log());
+    reads_beside_writes(&empty_log());
+
     reopens_with_its_contents(&make());
     purges_in_small_steps(&make());
     keeps_failing_after_a_failure(&make());
@@ -57,7 +61,8 @@ impl Caller<'_> {
     fn wait(call: impl FnOnce(Completion)) -> Result<()> {
         let (sender, answers) = mpsc::channel();
         call(completion(&sender, ()));
-        answer(&answers).1
+        let ((), result) = answer(&answers);
+        result
     }
 
     fn append(&self, records: Vec<LogRecord>) {
@@ -87,6 +92,7 @@ impl Caller<'_> {
     }
 }
 
+/// Returns a completion that sends its result to `answers`, together with `name`.
 fn completion<T: Send + 'static>(answers: &Sender<(T, Result<()>)>, name: T) -> Completion {
     let answers = answers.clone();
     Box::new(move |result| {
@@ -95,10 +101,12 @@ fn completion<T: Send + 'static>(answers: &Sender<(T, Result<()>)>, name: T) -> 
     })
 }
 
+/// Waits for the next completion, and returns its name and its result.
 fn answer<T>(answers: &Receiver<(T, Result<()>)>) -> (T, Result<()>) {
     answers.recv_timeout(WAIT_MAX).expect("every call completes in time")
 }
 
+/// Returns a record of `bytes` whose payload depends on its index.
 fn record(index: u64, bytes: usize) -> LogRecord {
     let text = format!("entry {index} ").into_bytes();
     let payload = text.iter().copied().cycle().take(bytes).collect::<Vec<u8>>();
@@ -124,14 +132,17 @@ fn reads_what_was_appended(log: &dyn LogStore) {
     caller.append(records(2..=40));
     caller.append(vec![]);
     caller.append(vec![record(41, 0), record(42, 70_000)]);
+
     let mut all = records(1..=40);
     all.extend([record(41, 0), record(42, 70_000)]);
     assert_eq!(caller.all(), all, "records are read as they were appended");
+
     assert_eq!(caller.read(7, 12, usize::MAX), all[6..11], "a range is read, its end excluded");
     assert_eq!(caller.read(42, 43, usize::MAX), all[41..], "the last record is read");
     assert_eq!(caller.read(43, 50, usize::MAX), [], "missing records are left out");
     assert_eq!(caller.read(40, 50, usize::MAX), all[39..], "a range may end beyond the log");
     assert_eq!(caller.read(9, 9, usize::MAX), [], "an empty range is empty");
+
     let reversed = log.read(LogIndex(9)..LogIndex(5), usize::MAX);
     assert_eq!(reversed, Ok(vec![]), "a range that ends before its start is empty");
 }
@@ -158,29 +169,35 @@ fn reads_within_a_limit(log: &dyn LogStore) {
 fn completes_in_order(log: &dyn LogStore) {
     let (sender, answers) = mpsc::channel();
     let mut expected = VecDeque::new();
+
+    // Each four rounds are a vote, two appends and a truncation. No call is waited for.
     for round in 0..200_u64 {
+        let last_before = round / 4 * 2;
         let done = completion(&sender, round);
         match round % 4 {
             0 => log.save_vote(Bytes::from(format!("vote {round}")), done),
-            3 => log.truncate_after(Some(LogIndex(round / 4 * 2)), done),
-            odd => {
-                log.append(vec![record(round / 4 * 2 + odd, 50)], done);
+            3 => log.truncate_after(Some(LogIndex(last_before)), done),
+            step => {
+                log.append(vec![record(last_before + step, 50)], done);
                 log.save_committed(Bytes::from_static(b"committed"));
             }
         }
         expected.push_back(round);
-        // The truncation removed both records of this round: append them again.
+
+        // The truncation has removed both records: append them again, with another size.
         if round % 4 == 3 {
-            let again = vec![record(round / 4 * 2 + 1, 60), record(round / 4 * 2 + 2, 60)];
+            let again = vec![record(last_before + 1, 60), record(last_before + 2, 60)];
             log.append(again, completion(&sender, 1000 + round));
             expected.push_back(1000 + round);
         }
     }
+
     for expected in expected {
         let (name, result) = answer(&answers);
         assert_eq!(result, Ok(()), "a call in sequence succeeds");
         assert_eq!(name, expected, "calls complete in the order in which they were made");
     }
+
     let all: Vec<_> = (1..=100).map(|index| record(index, 60)).collect();
     assert_eq!(Caller(log).all(), all, "calls take effect in the order in which they are made");
 }
@@ -190,14 +207,17 @@ fn truncates(log: &dyn LogStore) {
     caller.append(records(1..=20));
     caller.truncate_after(Some(30));
     assert_eq!(caller.all(), records(1..=20), "a truncation beyond the end removes nothing");
+
     caller.truncate_after(Some(12));
     assert_eq!(caller.all(), records(1..=12), "a truncation removes the records after it");
+
     caller.append(vec![record(13, 5), record(14, 6)]);
     assert_eq!(
         caller.read(13, 99, 99),
         [record(13, 5), record(14, 6)],
         "other records replace them"
     );
+
     caller.purge(3);
     caller.truncate_after(None);
     assert_eq!(caller.all(), [], "a truncation may remove everything");
@@ -212,8 +232,10 @@ fn purges(log: &dyn LogStore) {
     assert_eq!(caller.all(), records(11..=30), "a purge removes the records before it");
     assert_eq!(caller.read(5, 13, 9999), records(11..=12), "purged records are left out");
     assert_eq!(caller.read(5, 10, 9999), [], "purged records are left out");
+
     caller.purge(4);
     assert_eq!(caller.all(), records(11..=30), "a purge below the mark does nothing");
+
     caller.purge(30);
     assert_eq!(caller.all(), [], "a purge may remove everything");
     caller.append(records(31..=33));
@@ -240,8 +262,10 @@ fn counts(log: &dyn LogStore) {
 fn rejects_gaps(log: &dyn LogStore) {
     let caller = Caller(log);
     caller.append(records(1..=3));
+
     let gap = Caller::wait(|done| log.append(records(5..=5), done));
     assert!(gap.is_err(), "a record out of sequence is rejected");
+
     let next = Caller::wait(|done| log.append(records(4..=4), done));
     assert_eq!(next, gap, "after the first failure every call returns it");
 }
@@ -250,6 +274,7 @@ fn rejects_calls_after_close(log: &dyn LogStore) {
     Caller(log).append(records(1..=3));
     log.close();
     log.close();
+
     assert!(
         Caller::wait(|done| log.append(records(4..=4), done)).is_err(),
         "a closed log rejects calls"
@@ -266,7 +291,9 @@ fn reads_beside_writes(log: &Arc<dyn LogStore>) {
     let expected = |index| record(index, 40 + index as usize % 90);
     let (sender, answers) = mpsc::channel();
     let (finish, finished) = mpsc::channel::<()>();
+
     std::thread::scope(|scope| {
+        // The reader runs until `finish` is dropped, which a panic of the writer also does.
         scope.spawn(move || {
             while let Err(mpsc::TryRecvError::Empty) = finished.try_recv() {
                 let all = Caller(&**log).all();
@@ -276,6 +303,7 @@ fn reads_beside_writes(log: &Arc<dyn LogStore>) {
                 }
             }
         });
+
         for index in (1..=LAST).step_by(10) {
             log.append(records(index..=index + 9), completion(&sender, index));
             if index > 1_000 && index % 100 == 1 {
@@ -284,12 +312,14 @@ fn reads_beside_writes(log: &Arc<dyn LogStore>) {
                 log.append(records(index + 5..=index + 9), completion(&sender, index));
             }
         }
+
         drop(sender);
         while let Ok((_, result)) = answers.recv_timeout(WAIT_MAX) {
             assert_eq!(result, Ok(()), "a call in sequence succeeds");
         }
         drop(finish);
     });
+
     let all = Caller(&**log).all();
     assert_eq!(all.last(), Some(&expected(LAST)), "every record is there at the end");
 }
@@ -307,11 +337,13 @@ fn reopens_with_its_contents(test: &LogUnderTest) {
     log.save_committed("the committed index".into());
     log.close();
     drop(log);
+
     let log = (test.open)();
     if !test.durable {
         starts_empty(&*log);
         return;
     }
+
     let expected = LogState {
         purged: Some(mark(20)),
         last: Some(LogIndex(41)),
@@ -322,10 +354,12 @@ fn reopens_with_its_contents(test: &LogUnderTest) {
     let mut all = records(21..=40);
     all.push(record(41, 7));
     assert_eq!(Caller(&*log).all(), all, "the records are kept when the log is reopened");
+
     Caller(&*log).append(records(42..=45));
     assert_eq!(log.opened(), expected, "`opened` does not change after opening");
     log.close();
     drop(log);
+
     all.extend(records(42..=45));
     assert_eq!(Caller(&*(test.open)()).all(), all, "a reopened log can be appended to");
 }
@@ -337,9 +371,11 @@ fn purges_in_small_steps(test: &LogUnderTest) {
             Caller(&*log).append(records(index..=index + 19));
             Caller(&*log).purge(index + 4);
         }
+
         let last = round * 100 + 100;
         let kept = records(last - 14..=last);
         assert_eq!(Caller(&*log).all(), kept, "records after the mark are kept");
+
         if test.durable {
             log.close();
             log = (test.open)();
@@ -354,11 +390,13 @@ fn keeps_failing_after_a_failure(test: &LogUnderTest) {
     let log = (test.open)();
     Caller(&*log).append(records(1..=3));
     assert_eq!(log.failure(), None, "a healthy log reports no failure");
+
     fail_next_sync();
     let (sender, answers) = mpsc::channel();
     for index in 4..=20 {
         log.append(records(index..=index), completion(&sender, index));
     }
+
     let mut failure: Option<StorageError> = None;
     for index in 4..=20 {
         let (name, result) = answer(&answers);
@@ -366,8 +404,10 @@ fn keeps_failing_after_a_failure(test: &LogUnderTest) {
         let error = result.expect_err("a call whose sync failed fails, and so do later ones");
         assert_eq!(*failure.get_or_insert_with(|| error.clone()), error, "with the first failure");
     }
+
     let failure = failure.expect("there were calls");
     assert_eq!(log.failure().as_ref(), Some(&failure), "the log reports the first failure");
+
     let vote = Caller::wait(|done| log.save_vote("v".into(), done));
     assert_eq!(vote, Err(failure.clone()), "every later call fails with the first failure");
     let read = log.read(LogIndex(1)..LogIndex(2), usize::MAX);

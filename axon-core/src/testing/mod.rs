@@ -1,10 +1,11 @@
-//! For the tests of services ([`TestCluster`]) and of plug-ins (conformance suites, and a disk that fails).
-//! Feature `testing`.
+//! For the tests of services ([`TestCluster`]) and of plug-ins (conformance suites, and a disk that
+//! fails). Feature `testing`.
 
 mod chaos;
 mod cluster;
 mod engine_suite;
 mod faulty_disk;
+mod file_contents;
 #[doc(hidden)]
 pub mod internals;
 mod lasting_store;

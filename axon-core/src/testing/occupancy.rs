@@ -20,7 +20,7 @@ impl Occupancy {
         self.end - BLOCK * self.holes.len() as u64
     }
 
-    /// Returns by how many bytes [`fill`](Self::fill) would raise that.
+    /// Returns by how many bytes [`fill`](Self::fill) would raise [`bytes`](Self::bytes).
     pub(super) fn growth(&self, range: &Range<u64>) -> u64 {
         let filled_holes = self.holes.range(touched_blocks(range)).count() as u64;
         let new_holes = self.skipped_blocks(range).count() as u64;
@@ -46,6 +46,7 @@ impl Occupancy {
     }
 }
 
+/// Returns the numbers of the blocks that `range` overlaps.
 fn touched_blocks(range: &Range<u64>) -> Range<u64> {
     range.start / BLOCK..range.end.div_ceil(BLOCK)
 }

@@ -1,7 +1,7 @@
 //! Conformance suite for [`StateStore`]: [`check_state`].
 //!
-//! Call it in a test with a function that creates an empty store. It panics at the first violation of the
-//! contract.
+//! Call it in a test with a function that creates an empty store. It panics at the first violation
+//! of the contract.
 
 use crate::storage::{RowChange, Space, StateStore, StateView};
 use bytes::Bytes;
@@ -13,8 +13,8 @@ type Model = BTreeMap<(Space, Bytes), Bytes>;
 
 /// Checks a state store against the contract.
 ///
-/// `empty` creates an empty store. `reopen` returns the store as it is after a restart; for a store that does
-/// not outlive its process, it returns its argument.
+/// `empty` creates an empty store. `reopen` returns the store as it is after a restart; for a store
+/// that does not outlive its process, it returns its argument.
 ///
 /// # Panics
 /// If the store violates the contract; the message names the rule.
@@ -45,7 +45,7 @@ fn put(space: Space, key: &str, value: &str) -> RowChange {
     RowChange { space, key: bytes(key), value: Some(bytes(value)) }
 }
 
-/// Returns the key of a row of `space` with a number.
+/// Returns the key that row `number` has in `space`.
 fn numbered(space: Space, number: u64) -> Bytes {
     match space {
         Space::Values => Bytes::copy_from_slice(&number.to_be_bytes()),
@@ -95,48 +95,69 @@ fn all(store: &impl StateStore) -> Model {
     all_of(&*view(store))
 }
 
-/// Commits `rounds` batches of rows, the same for every store.
+/// Commits `rounds` batches of rows, the same for every store. Returns the expected rows.
 fn fill(store: &impl StateStore, rounds: u64) -> Model {
     let mut model = Model::new();
-    let mut random = 7_u64;
-    let mut below = |sides: u64| {
-        random =
-            random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (random >> 33) % sides
-    };
-    let mut next_id = 0;
+    let mut workload = Workload { random: 7, last_value_id: 0 };
 
     for round in 0..rounds {
-        let mut batch = BTreeMap::new();
-        for _ in 0..=below(6) {
-            let space = Space::ALL[below(Space::ALL.len() as u64) as usize];
-            let value = (below(4) > 0).then(|| bytes(&"v".repeat(below(40) as usize)));
-            let number = match (space, &value) {
-                (Space::Values, Some(_)) => {
-                    next_id += 1;
-                    next_id
-                }
-                (Space::Values, None) => below(next_id + 1),
-                _ => below(900),
-            };
-            batch.insert((space, numbered(space, number)), value);
-        }
-        let changes: Vec<_> = batch
-            .into_iter()
-            .map(|((space, key), value)| RowChange { space, key, value })
-            .collect();
+        let changes = workload.next_batch();
         for RowChange { space, key, value } in &changes {
             match value {
                 Some(value) => model.insert((*space, key.clone()), value.clone()),
                 None => model.remove(&(*space, key.clone())),
             };
         }
+
         commit(store, &changes);
         if round % 100 == 0 {
             assert_eq!(all(store), model, "after commit {round}");
         }
     }
     model
+}
+
+/// A repeatable sequence of random changes.
+struct Workload {
+    /// The state of a linear congruential generator.
+    random: u64,
+    last_value_id: u64,
+}
+
+impl Workload {
+    fn below(&mut self, end: u64) -> u64 {
+        let multiplied = self.random.wrapping_mul(6_364_136_223_846_793_005);
+        self.random = multiplied.wrapping_add(1_442_695_040_888_963_407);
+        (self.random >> 33) % end
+    }
+
+    /// Returns up to six changes, sorted, with each key at most once.
+    fn next_batch(&mut self) -> Vec<RowChange> {
+        let mut batch = BTreeMap::new();
+        for _ in 0..=self.below(6) {
+            let change = self.next_change();
+            batch.insert((change.space, change.key.clone()), change);
+        }
+        batch.into_values().collect()
+    }
+
+    fn next_change(&mut self) -> RowChange {
+        let space = Space::ALL[self.below(Space::ALL.len() as u64) as usize];
+        let is_removal = self.below(4) == 0;
+        let value =
+            if is_removal { None } else { Some(bytes(&"v".repeat(self.below(40) as usize))) };
+
+        // A large value is never changed, and a new one has the highest id.
+        let number = match space {
+            Space::Values if is_removal => self.below(self.last_value_id + 1),
+            Space::Values => {
+                self.last_value_id += 1;
+                self.last_value_id
+            }
+            _ => self.below(900),
+        };
+        RowChange { space, key: numbered(space, number), value }
+    }
 }
 
 fn a_new_store_is_empty(store: &impl StateStore) {
@@ -153,6 +174,7 @@ fn rows_are_put_replaced_and_removed(store: &impl StateStore) {
         expected,
         "put replaces, None removes, removing an absent key does nothing"
     );
+
     commit(store, &[]);
     assert_eq!(all(store), expected, "an empty commit changes nothing");
 }
@@ -170,12 +192,15 @@ fn ranges_keep_their_bounds(store: &impl StateStore) {
     let changes: Vec<_> = ["a", "b", "ba", "c", "d"].map(|key| put(Space::Kv, key, key)).into();
     commit(store, &changes);
     let view = view(store);
+
     let keys = |start, end, reverse| {
         let rows = scan(&*view, Space::Kv, start, end, reverse);
         let keys: Vec<_> = rows.iter().map(|(key, _)| String::from_utf8_lossy(key)).collect();
         keys.join(" ")
     };
-    let (b, c): (&[u8], &[u8]) = (b"b", b"c");
+    let b: &[u8] = b"b";
+    let c: &[u8] = b"c";
+
     assert_eq!(keys(Bound::Unbounded, Bound::Unbounded, false), "a b ba c d");
     assert_eq!(keys(Bound::Unbounded, Bound::Unbounded, true), "d c ba b a");
     assert_eq!(keys(Bound::Included(b), Bound::Included(c), false), "b ba c");
@@ -212,6 +237,7 @@ fn values_are_added_removed_and_scanned_by_id(store: &impl StateStore) {
         );
         rows.iter().map(|(key, _)| key[7]).collect::<Vec<_>>()
     };
+
     assert_eq!(ids(Bound::Unbounded, Bound::Included(12), false), [11, 12]);
     assert_eq!(ids(Bound::Excluded(58), Bound::Excluded(63), false), [59, 61, 62]);
     assert_eq!(ids(Bound::Included(108), Bound::Unbounded, true), [111, 109, 108]);
@@ -221,10 +247,12 @@ fn values_are_added_removed_and_scanned_by_id(store: &impl StateStore) {
 fn a_view_never_changes(store: &impl StateStore) {
     commit(store, &[put(Space::Kv, "a", "1")]);
     let before = view(store);
+
     commit(store, &[put(Space::Kv, "a", "2"), put(Space::Kv, "b", "2")]);
     let mut replacement = store.replace().expect("a replacement begins");
     replacement.put(Space::Kv, b"z", b"3").expect("a row is loaded");
     replacement.finish().expect("a replacement finishes");
+
     let expected = Model::from([((Space::Kv, bytes("a")), bytes("1"))]);
     assert_eq!(all_of(&*before), expected, "a view keeps showing the state at its creation");
     assert_eq!(all(store), Model::from([((Space::Kv, bytes("z")), bytes("3"))]));
@@ -236,6 +264,7 @@ fn keys_and_values_may_be_any_bytes(store: &impl StateStore) {
     let mut keys: Vec<Vec<u8>> = (0..=255).map(|byte| vec![byte]).collect();
     keys.extend([vec![0, 0], vec![0, 255], vec![255, 0], long]);
     keys.sort();
+
     let changes: Vec<_> = keys
         .iter()
         .map(|key| RowChange {
@@ -245,6 +274,7 @@ fn keys_and_values_may_be_any_bytes(store: &impl StateStore) {
         })
         .collect();
     commit(store, &changes);
+
     let rows = scan(&*view(store), Space::History, Bound::Unbounded, Bound::Unbounded, false);
     assert!(rows.iter().map(|(key, _)| key).eq(&keys), "keys are sorted as bytes");
     assert!(rows.iter().zip(&changes).all(|(row, change)| Some(&row.1) == change.value.as_ref()));
@@ -253,6 +283,7 @@ fn keys_and_values_may_be_any_bytes(store: &impl StateStore) {
 fn many_commits_agree_with_a_map(store: &impl StateStore) {
     let model = fill(store, 150);
     assert_eq!(all(store), model);
+
     let view = view(store);
     for space in Space::ALL {
         let mut forward = scan(&*view, space, Bound::Unbounded, Bound::Unbounded, false);
@@ -264,6 +295,7 @@ fn many_commits_agree_with_a_map(store: &impl StateStore) {
 
 fn a_replacement_replaces_all_rows(store: &impl StateStore) {
     fill(store, 50);
+
     let mut replacement = store.replace().expect("a replacement begins");
     let mut model = Model::new();
     for space in Space::ALL {
@@ -276,6 +308,7 @@ fn a_replacement_replaces_all_rows(store: &impl StateStore) {
     }
     replacement.finish().expect("a replacement finishes");
     assert_eq!(all(store), model, "nothing old is left, nothing new is missing");
+
     commit(store, &[put(Space::Kv, "after", "1")]);
     assert_eq!(get(&*view(store), Space::Kv, b"after"), Some(bytes("1")));
 }
@@ -286,6 +319,7 @@ fn a_dropped_replacement_changes_nothing(store: &impl StateStore) {
     replacement.put(Space::Kv, b"never", b"seen").expect("a row is loaded");
     drop(replacement);
     assert_eq!(all(store), model);
+
     let again = store.replace().expect("another one may begin");
     drop(again);
 }

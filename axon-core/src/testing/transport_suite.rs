@@ -1,11 +1,11 @@
 //! Conformance suite for [`Transport`]: [`check_transport`].
 //!
-//! It relies only on the contract in [`transport`](crate::transport). Each check waits on a condition, for at
-//! most [`DEADLINE`], and panics with the rule that is violated. It runs on any tokio runtime, with or
-//! without a paused clock.
+//! It relies only on the contract in [`transport`](crate::transport). Each check waits on a
+//! condition, for at most [`DEADLINE`], and panics with the rule that is violated. It runs on any
+//! tokio runtime, with or without a paused clock.
 //!
-//! It does not measure performance, and it does not check a transport on a broken network: how a network can
-//! be broken depends on the transport.
+//! It does not measure performance, and it does not check a transport on a broken network: how a
+//! network can be broken depends on the transport.
 
 use crate::error::TransportError;
 use crate::runtime;
@@ -27,8 +27,8 @@ const BUFFERED_BYTES_MAX: usize = 64 << 20;
 
 /// Checks a transport against the contract.
 ///
-/// `make` returns a new transport, listening on an address of its own, that can reach the ones returned
-/// before.
+/// `make` returns a new transport, listening on an address of its own, that can reach the ones
+/// returned before.
 ///
 /// Cancel safe.
 ///
@@ -39,14 +39,17 @@ pub async fn check_transport(make: impl AsyncFn() -> Arc<dyn Transport>) {
         frames_arrive_in_order_and_complete(open(&make).await).await;
     })
     .await;
+
     within("the sink rejects a frame over the limit", async {
         a_frame_over_the_limit_is_rejected(open(&make).await).await;
     })
     .await;
+
     within("flushed frames arrive before the end of the stream", async {
         flushed_frames_arrive_before_the_end(open(&make).await).await;
     })
     .await;
+
     within("dropping either end ends the other", async {
         let pair = open(&make).await;
         dropping_an_end_ends_the_other(pair.dialed, pair.accepted).await;
@@ -54,6 +57,7 @@ pub async fn check_transport(make: impl AsyncFn() -> Arc<dyn Transport>) {
         dropping_an_end_ends_the_other(pair.accepted, pair.dialed).await;
     })
     .await;
+
     within("an idle reader blocks the writer", async {
         let pair = open(&make).await;
         an_idle_reader_blocks_the_writer(pair.dialed, pair.accepted).await;
@@ -61,21 +65,26 @@ pub async fn check_transport(make: impl AsyncFn() -> Arc<dyn Transport>) {
         an_idle_reader_blocks_the_writer(pair.accepted, pair.dialed).await;
     })
     .await;
+
     within("channels do not mix", channels_do_not_mix(make().await, make().await)).await;
+
     within("dialing an address without a listener fails as unreachable", async {
         dialing_without_a_listener_fails(make().await, make().await).await;
     })
     .await;
+
     within("`close` ends the channels that were not accepted", async {
         closing_ends_waiting_channels(make().await, make().await).await;
     })
     .await;
+
     within("`accept` and `connect` are cancel safe", async {
         cancelled_calls_have_no_effect(make().await, make().await).await;
     })
     .await;
 }
 
+/// Runs `check`, and panics with the rule `what` if it does not end in time.
 async fn within<F: Future>(what: &str, check: F) -> F::Output {
     timeout(DEADLINE, check).await.unwrap_or_else(|_| panic!("not within {DEADLINE:?}: {what}"))
 }
@@ -87,6 +96,7 @@ struct Pair {
     _transports: [Arc<dyn Transport>; 2],
 }
 
+/// Makes two transports, and a channel between them.
 async fn open(make: &impl AsyncFn() -> Arc<dyn Transport>) -> Pair {
     let transports = [make().await, make().await];
     let [a, b] = &transports;
@@ -94,6 +104,7 @@ async fn open(make: &impl AsyncFn() -> Arc<dyn Transport>) -> Pair {
     Pair { dialed, accepted, _transports: transports }
 }
 
+/// Opens a channel. Returns the dialed end, and the accepted one.
 async fn join(from: &dyn Transport, to: &dyn Transport) -> (Channel, Channel) {
     let address = to.local_address();
     let (dialed, accepted) =
@@ -134,6 +145,7 @@ async fn frames_arrive_in_order_and_complete(pair: Pair) {
     let mut frames: Vec<_> = sizes.iter().enumerate().map(|(n, size)| pattern(n, *size)).collect();
     frames.push(pattern(99, FRAME_BYTES_MAX));
     frames.extend((0..2_000).map(|number| pattern(number, number % 500)));
+
     let Pair { dialed, accepted, _transports } = pair;
     let _ends = futures_util::future::join4(
         send_all(dialed.sink, frames.clone()),
@@ -155,6 +167,7 @@ async fn flushed_frames_arrive_before_the_end(pair: Pair) {
     let frames: Vec<_> = (0..200).map(|number| pattern(number, 100)).collect();
     let sink = send_all(dialed.sink, frames.clone()).await;
     drop((sink, dialed.stream));
+
     let mut stream = expect_all(accepted.stream, &frames).await;
     assert!(stream.next().await.is_none(), "an orderly end is not an error");
 }
@@ -163,6 +176,7 @@ async fn dropping_an_end_ends_the_other(gone: Channel, mut left: Channel) {
     drop(gone);
     let last = left.stream.next().await;
     assert!(!matches!(last, Some(Ok(_))), "nothing was sent, but a frame arrived");
+
     // A socket notices that its peer is gone only when it writes.
     while left.sink.send(Bytes::from_static(b"anybody?")).await.is_ok() {
         tokio::task::yield_now().await;
@@ -170,8 +184,10 @@ async fn dropping_an_end_ends_the_other(gone: Channel, mut left: Channel) {
 }
 
 async fn an_idle_reader_blocks_the_writer(writer: Channel, reader: Channel) {
-    let (mut sink, mut stream) = (writer.sink, reader.stream);
+    let mut sink = writer.sink;
+    let mut stream = reader.stream;
     let frame = pattern(1, 64 << 10);
+
     let mut sent = 0;
     while let Ok(accepted) = timeout(BLOCKED_AFTER, sink.feed(frame.clone())).await {
         accepted.expect("an open channel accepts frames");
@@ -180,6 +196,7 @@ async fn an_idle_reader_blocks_the_writer(writer: Channel, reader: Channel) {
         assert!(bytes <= BUFFERED_BYTES_MAX, "{bytes} bytes were buffered for an idle reader");
     }
     assert!(sent > 0, "an empty channel accepts a frame");
+
     // Once the reader reads, every accepted frame arrives and the writer continues.
     let flushing = runtime::spawn(async move {
         sink.flush().await.expect("a channel that is read flushes");
@@ -189,6 +206,7 @@ async fn an_idle_reader_blocks_the_writer(writer: Channel, reader: Channel) {
         let arrived = stream.next().await.expect("the channel is open").expect("not broken");
         assert!(arrived == frame, "a frame was damaged in the buffer");
     }
+
     let mut sink = flushing.await.expect("flushing does not panic");
     sink.send(frame.clone()).await.expect("a channel that is read accepts frames");
     assert!(stream.next().await.is_some_and(|arrived| arrived == Ok(frame)));
@@ -198,6 +216,7 @@ async fn channels_do_not_mix(a: Arc<dyn Transport>, b: Arc<dyn Transport>) {
     const CHANNELS: usize = 40;
     const FRAMES: usize = 50;
     let address = b.local_address();
+
     let acceptor = runtime::spawn(async move {
         let mut echoes = Vec::new();
         for _ in 0..CHANNELS {
@@ -210,6 +229,7 @@ async fn channels_do_not_mix(a: Arc<dyn Transport>, b: Arc<dyn Transport>) {
         }
         futures_util::future::join_all(echoes).await
     });
+
     let talk = async |number: usize| {
         let connected = a.connect(&address, Lane::Replication).await;
         let mut channel = connected.expect("a transport that listens can be dialed");
@@ -220,6 +240,7 @@ async fn channels_do_not_mix(a: Arc<dyn Transport>, b: Arc<dyn Transport>) {
             assert!(echoed == Some(Ok(frame)), "channel {number} returned a frame of another one");
         }
     };
+
     futures_util::future::join_all((0..CHANNELS).map(talk)).await;
     for echo in acceptor.await.expect("the acceptor does not panic") {
         echo.expect("an echo does not panic");
@@ -229,6 +250,7 @@ async fn channels_do_not_mix(a: Arc<dyn Transport>, b: Arc<dyn Transport>) {
 async fn dialing_without_a_listener_fails(a: Arc<dyn Transport>, gone: Arc<dyn Transport>) {
     let address = gone.local_address();
     drop(gone);
+
     // The listener may take a moment to close.
     loop {
         match a.connect(&address, Lane::Control).await {
@@ -248,6 +270,7 @@ async fn closing_ends_waiting_channels(a: Arc<dyn Transport>, b: Arc<dyn Transpo
     let dialed = timeout(BLOCKED_AFTER, a.connect(&address, Lane::Control)).await;
     // Gives the other end time to finish its handshake.
     tokio::time::sleep(BLOCKED_AFTER / 10).await;
+
     b.close().await;
     if let Ok(Ok(mut waiting)) = dialed {
         assert!(!matches!(waiting.stream.next().await, Some(Ok(_))), "nothing was sent");
@@ -258,11 +281,13 @@ async fn closing_ends_waiting_channels(a: Arc<dyn Transport>, b: Arc<dyn Transpo
 async fn cancelled_calls_have_no_effect(a: Arc<dyn Transport>, b: Arc<dyn Transport>) {
     assert!(b.accept().now_or_never().is_none(), "nobody has dialed");
     drop(a.connect(&b.local_address(), Lane::Control).now_or_never());
+
     // `accept` may still return the cancelled connection, closed; the next one works.
     let (dialed, accepted) = join_skipping_closed(&*a, &*b).await;
     let frames = [pattern(1, 10)];
     let _sink = send_all(dialed.sink, frames.to_vec()).await;
     let _stream = expect_all(accepted.stream, &frames).await;
+
     // Dropping an accepted channel closes the dialer's end.
     let (mut dialed, accepted) = join_skipping_closed(&*a, &*b).await;
     drop(accepted);
@@ -277,6 +302,7 @@ async fn join_skipping_closed(from: &dyn Transport, to: &dyn Transport) -> (Chan
     let (mut dialed, mut accepted) = join(from, to).await;
     let mark = Bytes::from_static(b"mark");
     dialed.sink.send(mark.clone()).await.expect("an open channel accepts frames");
+
     while accepted.stream.next().await != Some(Ok(mark.clone())) {
         accepted = to.accept().await.expect("a dialed transport accepts");
     }
