@@ -375,6 +375,7 @@ pub enum Error {
 
 impl Error {
     /// Returns the error for a data directory that cannot be used, with the reason.
+    #[cfg(feature = "replica")]
     pub(crate) fn mismatch(path: impl Into<PathBuf>, reason: impl Into<String>) -> Self {
         StorageError::mismatch(path, reason).into()
     }

@@ -288,6 +288,7 @@ impl Txn {
 
     /// Counts the compares and operations of all branches. A nested transaction counts only as what
     /// it contains.
+    #[cfg(feature = "replica")]
     pub(crate) fn parts(&self) -> usize {
         let parts = self.then.iter().chain(&self.or_else).map(|op| match op {
             Op::Txn(inner) => inner.parts(),

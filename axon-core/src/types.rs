@@ -183,6 +183,7 @@ impl std::str::FromStr for ClusterId {
 /// A replica listed in the membership.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
+#[cfg(feature = "replica")]
 pub struct Member {
     /// Its name, such as `node3`.
     pub name: String,

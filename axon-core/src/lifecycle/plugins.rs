@@ -40,6 +40,7 @@ impl Plugins {
 pub(super) enum Creation {
     Empty,
     /// From the latest moment of this cluster in the archive.
+    #[cfg_attr(not(feature = "archive"), allow(dead_code, reason = "for the archive"))]
     Restore(ClusterId),
 }
 

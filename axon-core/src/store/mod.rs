@@ -51,6 +51,7 @@ pub use query::{
     Child, Counted, LIMIT_DEFAULT, LIMIT_MAX, Listing, PAGE_BYTES_MAX, Page, Query, ReadOnly,
     WholeRange,
 };
+#[cfg(feature = "replica")]
 pub(crate) use snapshot::history_end;
 pub use snapshot::{KeyVersion, Snapshot};
 pub use stream::KeyValueStream;

@@ -69,6 +69,7 @@ pub(crate) fn encode_into(entry: &Entry, out: &mut Vec<u8>) {
 }
 
 /// Returns when the leader proposed an encoded entry, if it has commands.
+#[cfg_attr(not(feature = "archive"), allow(dead_code, reason = "for the archive"))]
 pub(crate) fn stamp(record: &LogRecord) -> Option<Stamp> {
     match decode(record.index.0, record.payload.clone()).ok()?.payload {
         EntryPayload::Normal(proposal) => Some(proposal.stamp),

@@ -179,6 +179,7 @@ impl Replayer {
     }
 
     /// Ignores everything after `revision`, even within the entry that creates that revision.
+    #[cfg_attr(not(feature = "archive"), allow(dead_code, reason = "for the archive"))]
     pub(crate) fn stop_at(&mut self, revision: Revision) {
         self.applier.state.stop_at(revision);
     }

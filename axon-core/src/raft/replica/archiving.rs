@@ -1,4 +1,5 @@
 //! What a replica shares with its archiver, which is in a higher layer.
+#![cfg_attr(not(feature = "archive"), allow(dead_code, reason = "for the archive"))]
 
 use super::Replica;
 use crate::error::{Error, StorageError};
