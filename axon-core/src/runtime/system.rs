@@ -75,7 +75,7 @@ mod unix {
 
 #[cfg(windows)]
 mod windows {
-    use crate::{File, FreeAndTotal, Path, io};
+    use super::{File, FreeAndTotal, Path, io};
     use std::os::windows::fs::FileExt;
 
     pub(crate) fn read_exact_at(file: &File, mut rest: &mut [u8], mut at: u64) -> io::Result<()> {
