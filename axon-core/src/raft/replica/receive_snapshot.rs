@@ -2,7 +2,7 @@
 
 use crate::error::TransportError;
 use crate::mvcc::transfer::SnapshotSink;
-use crate::raft::engine::snapshot::incoming::ReceivePermit;
+use crate::raft::engine::snapshot::incoming::{Permitted, ReceivePermit};
 use crate::raft::engine::snapshot::{SnapshotData, SnapshotHeader, SnapshotReply, failed, meta};
 use crate::raft::engine::types::{LogId, TypeConfig, Vote};
 use crate::raft::replica::Replica;
@@ -89,14 +89,17 @@ async fn load(
     // thread works, even if this future is dropped.
     let store = replica.state_store.clone();
     let cluster_id = replica.peers.myself().cluster_id;
-    let open = move || SnapshotSink::begin(&*store, Some(cluster_id)).map(|sink| (sink, permit));
-    let (mut sink, mut permit) = runtime::blocking(open).await.map_err(failed)?;
+    let open = move || {
+        let sink = SnapshotSink::begin(&*store, Some(cluster_id));
+        sink.map(|data| Permitted { data, permit })
+    };
+    let mut sink = runtime::blocking(open).await.map_err(failed)?;
 
     let mut bytes = 0;
     loop {
         let chunk = tokio::select! {
             biased;
-            () = permit.superseded() => return Err(failed("superseded by a newer snapshot")),
+            () = sink.permit.superseded() => return Err(failed("superseded by a newer snapshot")),
             chunk = next_frame(replica, leader, channel) => chunk?,
         };
         if chunk.is_empty() {
@@ -107,16 +110,16 @@ async fn load(
         bytes += chunk.len() as u64;
         replica.incoming_snapshots.received_bytes.fetch_add(chunk.len() as u64, Ordering::Relaxed);
 
-        let take = move || sink.take_chunk(&chunk).map(|()| (sink, permit));
-        (sink, permit) = runtime::paced(take).await.map_err(failed)?;
+        let take = move || sink.try_map(|mut sink| sink.take_chunk(&chunk).map(|()| sink));
+        sink = runtime::paced(take).await.map_err(failed)?;
     }
 
-    let verify = move || sink.verify().map(|verified| (verified, permit));
-    let (verified, permit) = runtime::blocking(verify).await.map_err(failed)?;
-    if *verified.position() != header.position {
+    let verify = move || sink.try_map(SnapshotSink::verify);
+    let verified = runtime::blocking(verify).await.map_err(failed)?;
+    if *verified.data.position() != header.position {
         return Err(failed("the snapshot's log position does not match its header"));
     }
-    Ok((SnapshotData::Verified(Box::new(verified), Some(permit)), bytes))
+    Ok((SnapshotData::Verified(Box::new(verified.data), Some(verified.permit)), bytes))
 }
 
 /// Fails unless the disk has space for a snapshot of `bytes`, of which some are `received`. Until

@@ -28,12 +28,32 @@ pub(crate) struct IncomingSnapshots {
     pub(crate) received_bytes: AtomicU64,
 }
 
-/// The permit to receive a snapshot. Loaded data must be dropped before its permit, so the two are
-/// always passed together.
+/// The permit to receive a snapshot.
 pub(crate) struct ReceivePermit {
     number: u64,
     newest: watch::Receiver<Option<Transfer>>,
     _guard: OwnedMutexGuard<()>,
+}
+
+/// What a transfer has loaded, with its permit.
+///
+/// Dropping the data deletes the file of the incoming snapshot, which the next transfer creates
+/// again. So the permit must be released last: fields are dropped in this order, whereas two local
+/// variables would be dropped in reverse.
+pub(crate) struct Permitted<T> {
+    pub(crate) data: T,
+    pub(crate) permit: ReceivePermit,
+}
+
+impl<T> Permitted<T> {
+    /// Converts the data. If that fails, the permit is released after the data was consumed.
+    pub(crate) fn try_map<U, E>(
+        self,
+        convert: impl FnOnce(T) -> Result<U, E>,
+    ) -> Result<Permitted<U>, E> {
+        let data = convert(self.data)?;
+        Ok(Permitted { data, permit: self.permit })
+    }
 }
 
 impl IncomingSnapshots {
@@ -107,6 +127,27 @@ mod tests {
             first = next.now_or_never().unwrap().unwrap();
             assert!(first.superseded().now_or_never().is_none());
         }
+    }
+
+    #[test]
+    fn the_permit_is_held_while_its_data_is_dropped() {
+        struct Loaded<'a>(&'a IncomingSnapshots);
+
+        impl Drop for Loaded<'_> {
+            fn drop(&mut self) {
+                assert!(self.0.is_active(), "the next transfer may have begun");
+            }
+        }
+
+        let incoming_snapshots = IncomingSnapshots::new();
+        let load = || {
+            let permit = incoming_snapshots.begin(vote(1)).now_or_never().unwrap().unwrap();
+            Permitted { data: Loaded(&incoming_snapshots), permit }
+        };
+
+        drop(load());
+        assert!(load().try_map(|_| Err::<(), _>("damaged")).is_err());
+        assert!(!incoming_snapshots.is_active());
     }
 
     #[test]
