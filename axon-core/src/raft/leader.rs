@@ -368,7 +368,11 @@ fn log_result(node: &str, from: &str, trace: &Trace, took: Duration, result: &Pr
         Proposed::Deferred => {
             tracing::debug!(node, from, request_id = %trace, millis, "a forwarded write waits for disk space");
         }
-        _ => {
+        // The sender reports the reason to its caller.
+        Proposed::Refused(_) | Proposed::DiskFull => {
+            tracing::debug!(node, from, request_id = %trace, millis, "a forwarded write was rejected");
+        }
+        Proposed::Unknown | Proposed::Stopped => {
             tracing::warn!(node, from, request_id = %trace, millis, "a forwarded write has an unknown outcome");
         }
     }
