@@ -101,7 +101,7 @@ pub enum EventLine<'a> {
         #[serde(skip_serializing_if = "Option::is_none")]
         #[schema(nullable = false)]
         time: Option<u64>,
-        /// The changes, ordered by key.
+        /// The changes, in the order of the operations that made them.
         changes: Vec<Change<'a>>,
     },
     /// All changes up to this revision were sent, and so was the initial state.
