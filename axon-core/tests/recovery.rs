@@ -162,6 +162,8 @@ async fn rejects_a_running_replica_another_cluster_and_an_empty_directory() {
     let one = Cluster::open(root.path().join("one")).await.unwrap();
     let two = Cluster::open(root.path().join("two")).await.unwrap();
     let survey_error = |paths: &[PathBuf]| recovery::survey(paths).err().unwrap().to_string();
+    assert!(survey_error(&[]).contains("at least one"));
+
     let (path_one, path_two) = (root.path().join("one"), root.path().join("two"));
     let running = survey_error(std::slice::from_ref(&path_one));
     assert!(running.contains(&format!("process {}", std::process::id())), "{running}");

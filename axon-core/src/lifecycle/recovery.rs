@@ -109,9 +109,13 @@ pub struct Recovered {
 /// data, and changes nothing.
 ///
 /// # Errors
-/// If a directory is missing, in use, written by a newer Axon, or of another cluster than the
-/// others. A damaged replica is not an error, but part of the survey.
+/// If there is no directory, or one is missing, in use, written by a newer Axon, or of another
+/// cluster than the others. A damaged replica is not an error, but part of the survey.
 pub fn survey(directories: &[PathBuf]) -> Result<Survey, Error> {
+    if directories.is_empty() {
+        return Err(Error::Refused { reason: "a survey needs at least one directory".into() });
+    }
+
     let paths = distinct_paths(directories)?;
     let locks = paths.iter().map(|path| DataDir::lock(path)).collect::<Result<Vec<_>, _>>()?;
     let swaps = locks.iter().map(DataDir::swap).collect::<Result<Vec<_>, _>>()?;
