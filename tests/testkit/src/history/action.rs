@@ -1,7 +1,7 @@
 //! Requests of clients and their answers.
 //!
-//! An answer may leave out details, such as the revision of a value or the number of deleted keys. Only what
-//! it contains is checked.
+//! An answer may leave out details, such as the revision of a value or the number of deleted
+//! keys. Only what it contains is checked.
 
 use super::text;
 use axon_core::{KeyRange, KeyValue, Relation, Revision};
@@ -46,9 +46,10 @@ pub enum Action {
         /// The condition.
         when: Condition,
     },
-    /// Does `then` if all of `when` holds, otherwise `or_else`. Each branch changes a key at most once.
+    /// Does `then` if all of `when` holds, otherwise `or_else`. Each branch changes a key at most
+    /// once.
     Txn {
-        /// The condition.
+        /// The conditions.
         when: Vec<Condition>,
         /// The steps if the conditions hold.
         then: Vec<TxnStep>,
@@ -167,7 +168,7 @@ pub struct Span {
     /// The first key.
     #[serde(with = "text")]
     pub from: Bytes,
-    /// The first key after it; `None` if it has no end.
+    /// The first key after the span; `None` if the span has no end.
     #[serde(with = "text::option", default)]
     pub to: Option<Bytes>,
 }
@@ -188,7 +189,9 @@ impl Span {
 
 impl From<KeyRange> for Span {
     fn from(range: KeyRange) -> Self {
+        // The smallest key that is greater than `key`.
         let after = |key: Bytes| [key.as_ref(), &[0]].concat().into();
+
         let from = match range.start {
             Bound::Included(key) => key,
             Bound::Excluded(key) => after(key),
@@ -240,8 +243,8 @@ pub enum Answer {
         succeeded: bool,
         /// The store's revision after it.
         revision: Option<Revision>,
-        /// One result for each step of the branch that was executed: what was read, or what a change
-        /// replaced. Empty if unknown.
+        /// One result for each step of the branch that was executed: what was read, or what a
+        /// change replaced. Empty if unknown.
         results: Vec<Found>,
     },
     /// To [`Action::Range`].
@@ -259,7 +262,7 @@ pub struct Pair {
     /// The key.
     #[serde(with = "text")]
     pub key: Bytes,
-    /// What is known of it.
+    /// What is known of its state.
     pub known: Known,
 }
 
@@ -293,7 +296,7 @@ pub struct Known {
 }
 
 impl Known {
-    /// Only a value.
+    /// Returns the state of a key of which only the value is known.
     pub fn value(value: impl Into<Bytes>) -> Self {
         Self { value: Some(value.into()), ..Self::default() }
     }

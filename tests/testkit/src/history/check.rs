@@ -1,20 +1,24 @@
-//! The complete check: search for an order by revisions, then by values only, then check the watches.
+//! The complete check: search for an order by revisions, fall back to values only, and then check
+//! the watches.
 
-use super::compile::{Compiled, Op, compile};
+use super::by_values::{self, ValuesResult};
+use super::compile::{Compiled, compile};
 use super::evidence::Evidence;
 use super::explain::Explainer;
-use super::general::{self, ValuesResult};
 use super::log::RevisionLog;
+use super::op::{Op, OpIndex};
 use super::record::History;
 use super::result::{CheckResult, Finding, Stats, ViolationKind};
-use super::search::{Placed, Search, SearchResult};
+use super::search::{DeadEnd, Placed, Search, SearchResult};
+use super::shrink::shrink;
 use super::watches;
 
 /// The default limit of visited states.
 pub const BUDGET_DEFAULT: usize = 1_000_000;
 
-/// The limit of states for a search by revisions if none were reported, but some were compared.
-const UNREPORTED_BUDGET: usize = 20_000;
+/// The limit of states for a search by revisions if conditions compare revisions, but no answer
+/// reports one that could guide the search.
+const UNGUIDED_BUDGET: usize = 20_000;
 
 /// Checks histories.
 #[derive(Debug, Clone, Copy)]
@@ -42,140 +46,158 @@ impl Checker {
         self
     }
 
-    /// Checks `history`: an order of its operations explains every answer, requests sent several times under
-    /// one id happened once, and its watches delivered what they guarantee.
+    /// Checks that an order of the operations explains every answer, that requests sent several
+    /// times under one id happened once, and that the watches delivered what they guarantee.
     ///
-    /// The history must contain all writes to the store, except those before it ([`History::initial`]).
+    /// The history must contain all writes to the store, except those before it
+    /// ([`History::initial`]).
     #[must_use]
     pub fn check(&self, history: &History) -> CheckResult {
-        match self.run(history) {
+        match Run::new(history, self.budget).and_then(Run::decide) {
             Ok(result) => result,
-            Err(violation) => CheckResult::Violation(Box::new(violation.explained(history))),
+            Err(finding) => CheckResult::Violation(Box::new(finding.into_violation(history))),
         }
     }
+}
 
-    fn run(self, history: &History) -> Result<CheckResult, Finding> {
+/// The check of one history. Its steps return a violation as their error.
+struct Run<'a> {
+    history: &'a History,
+    compiled: Compiled,
+    /// The evidence of the operations alone, without that of the watches.
+    evidence: Evidence,
+    budget: usize,
+    stats: Stats,
+}
+
+impl<'a> Run<'a> {
+    fn new(history: &'a History, budget: usize) -> Result<Self, Finding> {
         let compiled = compile(history)?;
-        let mut stats = Stats {
+        let evidence = Evidence::gather(&compiled);
+        let stats = Stats {
             operations: history.operations.len(),
             unknown: compiled.ops.iter().filter(|op| !op.must_happen()).count(),
             events: history.watches.iter().map(|watch| watch.events.len()).sum(),
             ..Stats::default()
         };
-        let evidence = Evidence::gather(&compiled);
-        let reported = compiled.ops.iter().any(Op::reports_revisions);
-        let compared = compiled.ops.iter().any(Op::compares_revisions);
-        if !reported && !compared {
-            return self.by_values(history, compiled, &evidence, stats);
+        Ok(Self { history, compiled, evidence, budget, stats })
+    }
+
+    fn decide(mut self) -> Result<CheckResult, Finding> {
+        let reports_revisions = self.compiled.ops.iter().any(Op::reports_revisions);
+        let compares_revisions = self.compiled.ops.iter().any(Op::compares_revisions);
+        if !reports_revisions && !compares_revisions {
+            return self.decide_by_values();
         }
-        if evidence.duplicate.is_some() {
-            return Err(explain(history, compiled, &evidence, None, self.budget));
+
+        // No order gives two writes the same revision, so there is nothing to search for.
+        if self.evidence.duplicate.is_some() {
+            return Err(self.explain_revisions(DeadEnd::default()));
         }
-        let budget = if reported { self.budget } else { self.budget.min(UNREPORTED_BUDGET) };
-        let result = Self { budget }.by_revisions(history, &compiled, &evidence, &mut stats);
-        match result {
-            SearchResult::Order(order) => {
-                let happened = |placed: &&Placed| !compiled.ops[placed.op as usize].must_happen();
-                stats.happened = order.iter().filter(happened).count();
-                watches::check(history, &compiled, Some(&RevisionLog::replay(&compiled, &order)))?;
-                Ok(CheckResult::Valid(stats))
-            }
-            SearchResult::NoOrder { revision, left } => {
-                Err(explain(history, compiled, &evidence, Some((revision, left)), self.budget))
-            }
-            SearchResult::OutOfBudget => {
-                match self.by_values(history, compiled, &evidence, stats)? {
-                    CheckResult::Valid(stats) if reported => Ok(CheckResult::Undecided(stats)),
-                    other => Ok(other),
-                }
-            }
+
+        let budget = if reports_revisions { self.budget } else { self.budget.min(UNGUIDED_BUDGET) };
+        match self.search_by_revisions(budget) {
+            SearchResult::Order(order) => self.decide_with_order(&order),
+            SearchResult::NoOrder(dead_end) => Err(self.explain_revisions(dead_end)),
+
+            // The values may still show a violation. If not, the reported revisions are unverified.
+            SearchResult::OutOfBudget => match self.decide_by_values()? {
+                CheckResult::Valid(stats) if reports_revisions => Ok(CheckResult::Undecided(stats)),
+                result => Ok(result),
+            },
         }
     }
 
-    /// Searches for an order by revisions. Watches help to identify which operation made a revision. If there
-    /// is no order with their help, the order without it shows what they delivered wrong.
-    fn by_revisions(
-        self,
-        history: &History,
-        compiled: &Compiled,
-        evidence: &Evidence,
-        stats: &mut Stats,
-    ) -> SearchResult {
-        let mut search = |evidence: &Evidence| {
-            let mut search = Search::new(compiled, 0..compiled.ops.len() as u32, Some(evidence));
-            let result = search.run(self.budget);
-            stats.states += search.states;
+    /// Searches for an order that explains revisions and versions as well as values.
+    fn search_by_revisions(&mut self, budget: usize) -> SearchResult {
+        let mut search_with = |evidence: &Evidence| {
+            let all_ops = 0..self.compiled.ops.len() as OpIndex;
+            let mut search = Search::new(&self.compiled, all_ops, Some(evidence));
+            let result = search.run(budget);
+            self.stats.states += search.states;
             result
         };
-        if !history.watches.is_empty() {
-            let mut helped = Evidence::gather(compiled);
-            helped.add_watches(history, compiled);
-            let result = search(&helped);
+
+        // Watches tell which operation made a revision, so first search with their help.
+        if !self.history.watches.is_empty() {
+            let mut with_watches = Evidence::gather(&self.compiled);
+            with_watches.add_watches(self.history, &self.compiled);
+
+            let result = search_with(&with_watches);
             if matches!(result, SearchResult::Order(_)) {
                 return result;
             }
         }
-        search(evidence)
+
+        // If a watch is at fault, an order that ignores the watches shows what it got wrong.
+        search_with(&self.evidence)
     }
 
-    fn by_values(
-        self,
-        history: &History,
-        compiled: Compiled,
-        evidence: &Evidence,
-        mut stats: Stats,
-    ) -> Result<CheckResult, Finding> {
-        match general::check(&compiled, self.budget, &mut stats.states) {
-            ValuesResult::Unexplained(ops) => Err(unexplained(history, compiled, evidence, &ops)),
-            ValuesResult::OutOfBudget => Ok(CheckResult::Undecided(stats)),
-            ValuesResult::Explained => {
-                watches::check(history, &compiled, None)?;
-                Ok(CheckResult::Valid(stats))
+    /// Finishes the check of a history whose operations `order` explains.
+    fn decide_with_order(&self, order: &[Placed]) -> Result<CheckResult, Finding> {
+        let log = RevisionLog::replay(&self.compiled, order);
+        watches::check(self.history, &self.compiled, Some(&log))?;
+
+        let unanswered = order.iter().filter(|placed| !self.compiled.op(placed.op).must_happen());
+        Ok(CheckResult::Valid(Stats { happened: unanswered.count(), ..self.stats }))
+    }
+
+    fn decide_by_values(mut self) -> Result<CheckResult, Finding> {
+        match by_values::check(&self.compiled, self.budget) {
+            ValuesResult::Explained { states } => {
+                self.stats.states += states;
+                watches::check(self.history, &self.compiled, None)?;
+                Ok(CheckResult::Valid(self.stats))
             }
+            ValuesResult::OutOfBudget { states } => {
+                self.stats.states += states;
+                Ok(CheckResult::Undecided(self.stats))
+            }
+            ValuesResult::Unexplained(ops) => Err(self.explain_values(&ops)),
         }
     }
-}
 
-/// Explains why no order by revisions exists.
-fn explain(
-    history: &History,
-    compiled: Compiled,
-    evidence: &Evidence,
-    end: Option<(u64, Vec<u32>)>,
-    budget: usize,
-) -> Finding {
-    let explainer = Explainer { history, compiled: &compiled, evidence };
-    if let Some(violation) = explainer.contradiction() {
-        return violation;
+    /// Returns the smallest contradiction that a rule of `explain.rs` finds.
+    fn contradiction(&self) -> Option<Finding> {
+        Explainer { history: self.history, compiled: &self.compiled, evidence: &self.evidence }
+            .contradiction()
     }
-    if let ValuesResult::Unexplained(ops) = general::check(&compiled, budget, &mut 0) {
-        return unexplained(history, compiled, evidence, &ops);
-    }
-    let (revision, left) = end.unwrap_or_default();
-    let next = evidence.writer_of.get(&(revision + 1));
-    let sources = left.iter().chain(next).flat_map(|op| &compiled.ops[*op as usize].sources);
-    let reason = format!(
-        "an order explains the values, but none the revisions and versions: the longest ends after \
-         revision {revision}, where none of these fits"
-    );
-    Finding::new(ViolationKind::Revision, sources.copied().collect(), reason)
-}
 
-/// Finds a small part of `ops` that no order of values explains.
-fn unexplained(
-    history: &History,
-    mut compiled: Compiled,
-    evidence: &Evidence,
-    ops: &[u32],
-) -> Finding {
-    let explainer = Explainer { history, compiled: &compiled, evidence };
-    let rule = explainer.contradiction();
-    let ops = general::fewest(&mut compiled, ops);
-    let sources = ops.iter().flat_map(|op| compiled.ops[*op as usize].sources.iter().copied());
-    let reason = "no order of these operations explains their answers".into();
-    let searched = Finding::new(ViolationKind::Order, sources.collect(), reason);
-    match rule {
-        Some(rule) if rule.operations.len() <= searched.operations.len() => rule,
-        _ => searched,
+    /// Explains why there is no order by revisions, as specifically as possible.
+    fn explain_revisions(self, dead_end: DeadEnd) -> Finding {
+        if let Some(finding) = self.contradiction() {
+            return finding;
+        }
+        if let ValuesResult::Unexplained(ops) = by_values::check(&self.compiled, self.budget) {
+            return self.explain_values(&ops);
+        }
+
+        // All that is left to show is where the search got stuck.
+        let revision = dead_end.revision;
+        let mut ops = dead_end.unplaced;
+        ops.extend(self.evidence.writer_of.get(&(revision + 1)));
+
+        let reason = format!(
+            "an order explains the values, but none the revisions and versions: the longest ends \
+             after revision {revision}, where none of these fits"
+        );
+        Finding::new(ViolationKind::Revision, self.compiled.sources(&ops), reason)
+    }
+
+    /// Explains why no order explains the values of `ops`, with as few operations as possible.
+    fn explain_values(mut self, ops: &[OpIndex]) -> Finding {
+        // The rules run first, because shrinking overwrites the end times of operations.
+        let contradiction = self.contradiction();
+
+        let fewest = shrink(&mut self.compiled, ops);
+        let sources = self.compiled.sources(&fewest);
+
+        match contradiction {
+            Some(finding) if finding.operations.len() <= sources.len() => finding,
+            _ => {
+                let reason = "no order of these operations explains their answers".into();
+                Finding::new(ViolationKind::Order, sources, reason)
+            }
+        }
     }
 }

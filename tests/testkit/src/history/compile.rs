@@ -1,250 +1,101 @@
-//! The normal form of a history: every operation is a transaction or a read of a range, keys and values are
-//! numbers in the order of their bytes, and attempts under one id are one operation.
+//! Converts a recorded history to normal form (see `op.rs`).
 //!
-//! Operations that certainly did not happen and reads without an answer are left out: they prove nothing.
+//! All attempts under one id become a single operation, which is how the checker verifies that a
+//! retried request took effect at most once. Operations that certainly failed and reads without an
+//! answer are left out, because they prove nothing.
 
-use super::action::{Action, Answer, Found, Known, Outcome, Span};
-use super::evidence::WatchedChange;
+use super::action::{Action, Answer, Outcome};
 use super::interner::Interner;
-use super::record::{Change, History, OpId, Operation};
+use super::op::{Effect, Key, NEVER, Observed, Op, OpIndex, RangeRead, Step, fields_agree};
+use super::record::{History, OpId, Operation};
 use super::result::{Finding, ViolationKind};
-use axon_core::{Relation, Revision};
+use axon_core::Revision;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// A key: its index among all keys, sorted.
-pub(super) type Key = u32;
-/// A value: its index among all values, sorted.
-pub(super) type Value = u32;
-/// The end of an operation without an end.
-pub(super) const NEVER: u64 = u64::MAX;
-
-/// A condition of an operation.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Check {
-    pub key: Key,
-    pub operand: Compared,
-    pub relation: Relation,
-}
-
-/// What a condition compares.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Compared {
-    Version(u64),
-    Created(u64),
-    Modified(u64),
-    Value(Value),
-}
-
-/// What a step does to its key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Effect {
-    Get,
-    Put(Value),
-    Delete,
-}
-
-/// What an answer says about a key, as it was before the step.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Observed {
-    Unknown,
-    Absent,
-    Present {
-        value: Option<Value>,
-        modified: Option<u64>,
-        created: Option<u64>,
-        version: Option<u64>,
-    },
-}
-
-/// A read of the keys from `low` up to and excluding `high`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct RangeRead {
-    pub low: Key,
-    pub high: Key,
-    pub at: Option<u64>,
-    pub pairs: Vec<(Key, Observed)>,
-}
-
-/// An operation in its normal form.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Op {
-    /// The operations of the history that it represents.
-    pub sources: Vec<OpId>,
-    pub begin: u64,
-    /// [`NEVER`] without an answer: then it may not have happened.
-    pub end: u64,
-    pub when: Vec<Check>,
-    pub then: Vec<(Key, Effect)>,
-    pub or_else: Vec<(Key, Effect)>,
-    pub succeeded: Option<bool>,
-    pub revision: Option<u64>,
-    /// One for each step of the branch that was executed; empty if unknown.
-    pub results: Vec<Observed>,
-    pub range: Option<RangeRead>,
-}
-
-impl Op {
-    pub fn must_happen(&self) -> bool {
-        self.end != NEVER
-    }
-
-    /// Reports whether its answer proves that it changed nothing.
-    pub fn changed_nothing(&self) -> bool {
-        let absent = |at| matches!(self.results.get(at), Some(Observed::Absent));
-        let idle = |(at, (_, effect)): (usize, &(Key, Effect))| match effect {
-            Effect::Get => true,
-            Effect::Delete => absent(at),
-            Effect::Put(_) => false,
-        };
-        self.branch()
-            .is_some_and(|branch| self.must_happen() && branch.iter().enumerate().all(idle))
-    }
-
-    /// Reports whether its answer contains a revision or a version.
-    pub fn reports_revisions(&self) -> bool {
-        let has_revision = |observed| match observed {
-            Observed::Present { modified, created, version, .. } => {
-                modified.or(created).or(version).is_some()
-            }
-            Observed::Unknown | Observed::Absent => false,
-        };
-        self.revision.is_some() || self.observations().any(|(_, observed)| has_revision(observed))
-    }
-
-    /// Reports whether it compares a revision or a version.
-    pub fn compares_revisions(&self) -> bool {
-        let compares =
-            |check: &Check| !matches!(check.operand, Compared::Value(_) | Compared::Version(0));
-        self.when.iter().any(compares)
-    }
-
-    /// Returns the branch that was executed, if known.
-    pub fn branch(&self) -> Option<&[(Key, Effect)]> {
-        match self.succeeded {
-            Some(true) => Some(&self.then),
-            Some(false) => Some(&self.or_else),
-            None => self.when.is_empty().then_some(&self.then[..]),
-        }
-    }
-
-    /// Returns the changes that it certainly made.
-    pub fn certain_changes(&self) -> impl Iterator<Item = (Key, Effect)> {
-        let branch = self.branch().filter(|_| self.must_happen()).unwrap_or_default();
-        branch.iter().enumerate().filter_map(|(at, (key, effect))| match effect {
-            Effect::Put(_) => Some((*key, *effect)),
-            Effect::Delete if matches!(self.results.get(at), Some(Observed::Present { .. })) => {
-                Some((*key, *effect))
-            }
-            _ => None,
-        })
-    }
-
-    /// Returns every change that it may have made.
-    pub fn possible_changes(&self) -> impl Iterator<Item = (Key, Effect)> {
-        let known = self.branch().filter(|_| self.must_happen());
-        let branches = known.map_or([&self.then[..], &self.or_else[..]], |branch| [branch, &[]]);
-        branches.into_iter().flatten().copied().filter(|(_, effect)| *effect != Effect::Get)
-    }
-
-    /// Returns every key that it reads, compares or changes.
-    pub fn keys(&self) -> impl Iterator<Item = Key> {
-        let steps = self.then.iter().chain(&self.or_else).map(|(key, _)| *key);
-        let range = self.range.iter().flat_map(|range| range.low..range.high);
-        self.when.iter().map(|check| check.key).chain(steps).chain(range)
-    }
-
-    /// Returns what the answer says about each key, as it was before the operation.
-    pub fn observations(&self) -> impl Iterator<Item = (Key, Observed)> {
-        let steps = self.branch().unwrap_or_default().iter().map(|(key, _)| *key);
-        let range = self.range.iter().flat_map(|range| &range.pairs).copied();
-        steps.zip(self.results.iter().copied()).chain(range)
-    }
-}
-
-/// A history in its normal form.
+/// A history in normal form.
 #[derive(Debug)]
 pub(super) struct Compiled {
-    /// Sorted by their begin.
+    /// Sorted by begin time.
     pub ops: Vec<Op>,
-    pub keys: Vec<Bytes>,
-    pub values: Vec<Bytes>,
-    pub revision: u64,
+    pub interner: Interner,
+    /// The store's revision before the history.
+    pub initial_revision: u64,
+    /// The store's contents before the history.
     pub initial: Vec<(Key, Observed)>,
 }
 
 impl Compiled {
-    /// Returns the keys of `span`: from the first up to and excluding the second.
-    pub fn span(&self, span: &Span) -> (Key, Key) {
-        let place = |bound: &Bytes| self.keys.partition_point(|key| key < bound) as Key;
-        (place(&span.from), span.to.as_ref().map_or(self.keys.len() as Key, place))
+    pub fn op(&self, index: OpIndex) -> &Op {
+        &self.ops[index as usize]
     }
 
-    /// Converts a change delivered by a watch. Never `None`: the key was collected from the same history.
-    pub fn watched(&self, change: &Change) -> Option<WatchedChange> {
-        let value = |value: &Bytes| self.values.binary_search(value).ok().map(|at| at as Value);
-        let observed = |known: &Known| Observed::Present {
-            value: known.value.as_ref().and_then(value),
-            modified: number(known.mod_revision),
-            created: number(known.create_revision),
-            version: known.version,
-        };
-        let before = match &change.before {
-            Found::Unknown => Observed::Unknown,
-            Found::Absent => Observed::Absent,
-            Found::Present(known) => observed(known),
-        };
-        let after = change.after.as_ref().map_or(Observed::Absent, observed);
-        let key = self.keys.binary_search(&change.key).ok()? as Key;
-        Some(WatchedChange { key, after, before })
+    /// Returns all operations with their indexes.
+    pub fn indexed_ops(&self) -> impl Iterator<Item = (OpIndex, &Op)> {
+        (0..).zip(&self.ops)
+    }
+
+    pub fn key_count(&self) -> usize {
+        self.interner.keys.len()
+    }
+
+    /// Returns the recorded operations that `ops` stand for.
+    pub fn sources(&self, ops: &[OpIndex]) -> Vec<OpId> {
+        ops.iter().flat_map(|index| &self.op(*index).sources).copied().collect()
     }
 }
 
-/// Converts `history` to its normal form.
+/// Converts `history` to normal form.
 ///
 /// # Errors
 /// If an answer does not belong to its request, or differs from another answer under the same id.
 pub(super) fn compile(history: &History) -> Result<Compiled, Finding> {
     let interner = Interner::of(history);
     let mut ops: Vec<Op> = Vec::with_capacity(history.operations.len());
-    let mut by_id: BTreeMap<&str, usize> = BTreeMap::new();
-    for (place, operation) in history.operations.iter().enumerate() {
+    let mut first_attempts: BTreeMap<&str, usize> = BTreeMap::new();
+
+    for (index, operation) in history.operations.iter().enumerate() {
         if operation.outcome == Outcome::Failed {
             continue;
         }
-        let op = normalize(OpId(place), operation, &interner)?;
-        let reads = op.range.is_some() || op.possible_changes().next().is_none();
-        let id = operation
-            .id
-            .as_deref()
-            .filter(|_| !matches!(operation.action, Action::Get { .. } | Action::Range { .. }));
-        if let Some(first) = id.and_then(|id| by_id.get(id)) {
-            merge(&mut ops[*first], op, history)?;
-        } else if op.must_happen() || !reads || id.is_some() {
-            id.map(|id| by_id.insert(id, ops.len()));
-            ops.push(op);
+        let op = normalize(OpId(index), operation, &interner)?;
+
+        if let Some(id) = idempotency_id(operation) {
+            if let Some(&first) = first_attempts.get(id) {
+                check_same_request(&ops[first], &op, history)?;
+                merge(&mut ops[first], op);
+                continue;
+            }
+            first_attempts.insert(id, ops.len());
         }
+        ops.push(op);
     }
-    ops.retain(|op| op.must_happen() || op.possible_changes().next().is_some());
+
+    ops.retain(|op| op.must_happen() || op.may_write());
     ops.sort_by_key(|op| op.begin);
+
     let initial = history
         .initial
         .iter()
         .map(|pair| (interner.key(&pair.key), interner.known(&pair.known)))
         .collect();
-    Ok(Compiled {
-        ops,
-        keys: interner.keys.into_keys().collect(),
-        values: interner.values.into_keys().collect(),
-        revision: history.revision.0,
-        initial,
-    })
+    Ok(Compiled { ops, interner, initial_revision: history.revision.0, initial })
+}
+
+/// Returns the id under which `operation` happens at most once. A read has none: each attempt may
+/// see another state.
+fn idempotency_id(operation: &Operation) -> Option<&str> {
+    match operation.action {
+        Action::Get { .. } | Action::Range { .. } => None,
+        _ => operation.id.as_deref(),
+    }
 }
 
 fn number(revision: Option<Revision>) -> Option<u64> {
     revision.map(|revision| revision.0)
 }
 
+/// Converts one recorded operation.
 fn normalize(id: OpId, operation: &Operation, interner: &Interner) -> Result<Op, Finding> {
     let mut op = Op {
         sources: vec![id],
@@ -258,152 +109,142 @@ fn normalize(id: OpId, operation: &Operation, interner: &Interner) -> Result<Op,
         results: Vec::new(),
         range: None,
     };
-    let get = |key: &Bytes| vec![(interner.key(key), Effect::Get)];
-    match &operation.action {
-        Action::Get { key } => op.then = get(key),
-        Action::Put { key, value } => {
-            op.then = vec![(interner.key(key), Effect::Put(interner.values[value]))];
-        }
-        Action::Delete { key } => op.then = vec![(interner.key(key), Effect::Delete)],
-        Action::PutIf { when, value } => {
-            op.when = vec![interner.check(when)];
-            op.then = vec![(interner.key(&when.key), Effect::Put(interner.values[value]))];
-            op.or_else = get(&when.key);
-        }
-        Action::DeleteIf { when } => {
-            op.when = vec![interner.check(when)];
-            op.then = vec![(interner.key(&when.key), Effect::Delete)];
-            op.or_else = get(&when.key);
-        }
-        Action::Txn { when, then, or_else } => {
-            op.when = when.iter().map(|when| interner.check(when)).collect();
-            op.then = interner.steps(then);
-            op.or_else = interner.steps(or_else);
-        }
-        Action::Range { span, at } => {
-            let (low, high) = interner.span(span);
-            op.range = Some(RangeRead { low, high, at: number(*at), pairs: Vec::new() });
-        }
-    }
-    if let Outcome::Ok(answer) = &operation.outcome {
-        op.end = operation.end.unwrap_or(NEVER - 1).max(operation.begin).min(NEVER - 1);
-        add_answer(&mut op, &operation.action, answer, interner).ok_or_else(|| {
-            let text = "the answer does not belong to the request".into();
-            Finding::new(ViolationKind::Answer, vec![id], text)
-        })?;
+    add_request(&mut op, &operation.action, interner);
+
+    let Outcome::Ok(answer) = &operation.outcome else { return Ok(op) };
+
+    // An answered operation must end before `NEVER`, or it would count as optional.
+    let end = operation.end.unwrap_or(NEVER).max(operation.begin);
+    op.end = end.min(NEVER - 1);
+
+    if add_answer(&mut op, &operation.action, answer, interner).is_err() {
+        let reason = "the answer does not belong to the request".into();
+        return Err(Finding::new(ViolationKind::Answer, vec![id], reason));
     }
     Ok(op)
 }
 
-/// Adds the answer to `op`; returns `None` if it does not belong to `action`.
-fn add_answer(op: &mut Op, action: &Action, answer: &Answer, interner: &Interner) -> Option<()> {
-    let conditional = matches!(action, Action::PutIf { .. } | Action::DeleteIf { .. });
+fn add_request(op: &mut Op, action: &Action, interner: &Interner) {
+    let one_step = |key: &Bytes, effect: Effect| vec![Step { key: interner.key(key), effect }];
+
+    match action {
+        Action::Get { key } => op.then = one_step(key, Effect::Get),
+        Action::Put { key, value } => op.then = one_step(key, Effect::Put(interner.value(value))),
+        Action::Delete { key } => op.then = one_step(key, Effect::Delete),
+        Action::PutIf { when, value } => {
+            op.when = vec![interner.check(when)];
+            op.then = one_step(&when.key, Effect::Put(interner.value(value)));
+            op.or_else = one_step(&when.key, Effect::Get);
+        }
+        Action::DeleteIf { when } => {
+            op.when = vec![interner.check(when)];
+            op.then = one_step(&when.key, Effect::Delete);
+            op.or_else = one_step(&when.key, Effect::Get);
+        }
+        Action::Txn { when, then, or_else } => {
+            op.when = when.iter().map(|condition| interner.check(condition)).collect();
+            op.then = then.iter().map(|step| interner.step(step)).collect();
+            op.or_else = or_else.iter().map(|step| interner.step(step)).collect();
+        }
+        Action::Range { span, at } => {
+            let keys = interner.span(span);
+            op.range = Some(RangeRead { keys, at: number(*at), pairs: Vec::new() });
+        }
+    }
+}
+
+/// An answer that its request cannot have had, whatever the state of the store.
+struct Mismatch;
+
+fn add_answer(
+    op: &mut Op,
+    action: &Action,
+    answer: &Answer,
+    interner: &Interner,
+) -> Result<(), Mismatch> {
     match (action, answer) {
-        (Action::Get { .. }, Answer::Got(found)) => op.results = vec![interner.observed(found)],
+        (Action::Get { .. }, Answer::Got(found)) => op.results = vec![interner.found(found)],
         (Action::Put { .. } | Action::Delete { .. }, Answer::Done { revision, before }) => {
             op.revision = number(*revision);
-            op.results = vec![interner.observed(before)];
+            op.results = vec![interner.found(before)];
         }
-        (_, Answer::Done { revision, before }) if conditional => {
-            op.succeeded = Some(true);
+        (
+            Action::PutIf { .. } | Action::DeleteIf { .. },
+            Answer::Done { revision, before: found } | Answer::Conflict { revision, found },
+        ) => {
+            op.succeeded = Some(matches!(answer, Answer::Done { .. }));
             op.revision = number(*revision);
-            op.results = vec![interner.observed(before)];
-        }
-        (_, Answer::Conflict { revision, found }) if conditional => {
-            op.succeeded = Some(false);
-            op.revision = number(*revision);
-            op.results = vec![interner.observed(found)];
+            op.results = vec![interner.found(found)];
         }
         (Action::Txn { .. }, Answer::Txn { succeeded, revision, results }) => {
             op.succeeded = Some(*succeeded);
             op.revision = number(*revision);
-            op.results = results.iter().map(|found| interner.observed(found)).collect();
+            op.results = results.iter().map(|found| interner.found(found)).collect();
+
             let branch = if *succeeded { &op.then } else { &op.or_else };
-            return (results.is_empty() || results.len() == branch.len()).then_some(());
+            if !results.is_empty() && results.len() != branch.len() {
+                return Err(Mismatch);
+            }
         }
         (Action::Range { .. }, Answer::Range { revision, pairs }) => {
-            let range = op.range.as_mut()?;
-            let reported =
-                pairs.iter().map(|pair| (interner.key(&pair.key), interner.known(&pair.known)));
-            range.pairs = reported.collect();
-            range.pairs.sort_by_key(|(key, _)| *key);
-            let twice = range.pairs.windows(2).any(|two| two[0].0 == two[1].0);
-            let outside = range.pairs.iter().any(|(key, _)| !(range.low..range.high).contains(key));
+            let range = op.range.as_mut().ok_or(Mismatch)?;
             op.revision = number(*revision).or(range.at);
-            let other = range.at.is_some() && range.at != op.revision;
-            return (!twice && !outside && !other).then_some(());
-        }
-        _ => return None,
-    }
-    Some(())
-}
+            range.pairs = pairs
+                .iter()
+                .map(|pair| (interner.key(&pair.key), interner.known(&pair.known)))
+                .collect();
+            range.pairs.sort_by_key(|(key, _)| *key);
 
-/// Merges two attempts under one id into one operation.
-fn merge(first: &mut Op, other: Op, history: &History) -> Result<(), Finding> {
-    let differs = |kind, text: &str| {
-        let ids = first.sources.iter().chain(&other.sources).copied().collect();
-        Err(Finding::new(kind, ids, text.into()))
-    };
-    let action = |op: &Op| &history.operations[op.sources[0].0].action;
-    if action(first) != action(&other) {
-        return differs(ViolationKind::Answer, "one id was used for two different requests");
-    }
-    if first.must_happen() && other.must_happen() {
-        let contradict =
-            |one: Option<u64>, other: Option<u64>| one.is_some() && other.is_some() && one != other;
-        let results = first.results.iter().zip(&other.results);
-        if first.succeeded != other.succeeded
-            || contradict(first.revision, other.revision)
-            || results.into_iter().any(|(one, other)| !one.agrees(other))
-        {
-            return differs(
-                ViolationKind::Once,
-                "a request that was sent several times got different answers",
-            );
+            let repeats_a_key =
+                range.pairs.array_windows().any(|[(one, _), (next, _)]| one == next);
+            let exceeds_range = range.pairs.iter().any(|(key, _)| !range.keys.contains(key));
+            let has_wrong_revision = range.at.is_some() && range.at != op.revision;
+            if repeats_a_key || exceeds_range || has_wrong_revision {
+                return Err(Mismatch);
+            }
         }
+        _ => return Err(Mismatch),
     }
-    first.begin = first.begin.min(other.begin);
-    if other.must_happen() && (!first.must_happen() || first.results.is_empty()) {
-        first.results = other.results;
-    }
-    first.end = first.end.min(other.end);
-    first.succeeded = first.succeeded.or(other.succeeded);
-    first.revision = first.revision.or(other.revision);
-    first.sources.extend(other.sources);
     Ok(())
 }
 
-impl Observed {
-    /// Reports whether both can describe the same state.
-    pub fn agrees(&self, other: &Self) -> bool {
-        fn same<T: PartialEq + Copy>(one: Option<T>, other: Option<T>) -> bool {
-            one.is_none() || other.is_none() || one == other
-        }
-        match (self, other) {
-            (Self::Unknown, _) | (_, Self::Unknown) | (Self::Absent, Self::Absent) => true,
-            (
-                Self::Present { value, modified, created, version },
-                Self::Present {
-                    value: value2,
-                    modified: modified2,
-                    created: created2,
-                    version: version2,
-                },
-            ) => {
-                same(*value, *value2)
-                    && same(*modified, *modified2)
-                    && same(*created, *created2)
-                    && same(*version, *version2)
-            }
-            _ => false,
-        }
+/// Checks that two attempts under one id sent the same request, and did not get different answers.
+fn check_same_request(first: &Op, retry: &Op, history: &History) -> Result<(), Finding> {
+    let violation = |kind, reason: &str| {
+        let sources = first.sources.iter().chain(&retry.sources).copied().collect();
+        Finding::new(kind, sources, reason.into())
+    };
+
+    let action_of = |op: &Op| &history.operation(op.sources[0]).action;
+    if action_of(first) != action_of(retry) {
+        return Err(violation(ViolationKind::Answer, "one id was used for two different requests"));
     }
 
-    /// Returns the revision of its last change, if reported.
-    pub fn modified(&self) -> Option<u64> {
-        match self {
-            Self::Present { modified, .. } => *modified,
-            _ => None,
-        }
+    let both_answered = first.must_happen() && retry.must_happen();
+    if both_answered && !answers_agree(first, retry) {
+        let reason = "a request that was sent several times got different answers";
+        return Err(violation(ViolationKind::Once, reason));
     }
+    Ok(())
+}
+
+fn answers_agree(first: &Op, retry: &Op) -> bool {
+    first.succeeded == retry.succeeded
+        && fields_agree(first.revision, retry.revision)
+        && first.results.iter().zip(&retry.results).all(|(one, other)| one.agrees(other))
+}
+
+/// Merges `retry` into `first`. The request took effect after its earliest attempt began, and
+/// before its earliest answer arrived.
+fn merge(first: &mut Op, retry: Op) {
+    let lacks_results = !first.must_happen() || first.results.is_empty();
+    if lacks_results && retry.must_happen() {
+        first.results = retry.results;
+    }
+
+    first.begin = first.begin.min(retry.begin);
+    first.end = first.end.min(retry.end);
+    first.succeeded = first.succeeded.or(retry.succeeded);
+    first.revision = first.revision.or(retry.revision);
+    first.sources.extend(retry.sources);
 }

@@ -1,4 +1,5 @@
-//! Converts results of [`Store`](axon_core::Store) and events of watches to the types of a history.
+//! Converts the results and watch events of a [`Store`](axon_core::Store) to the types of a
+//! history.
 
 use super::action::{Answer, Condition, Found, Known, Operand, Outcome};
 use super::record::{Change, WatchMessage};
@@ -8,7 +9,7 @@ use axon_core::{
     Written,
 };
 
-/// A present key of which at most the revision and the version are known.
+/// Returns a present key of which at most the revision and the version are known.
 fn present(mod_revision: Option<Revision>, version: Option<u64>) -> Found {
     Found::Present(Known { mod_revision, version, ..Known::default() })
 }
@@ -46,7 +47,8 @@ impl<T: Into<Answer>> From<Swap<T>> for Answer {
 }
 
 impl From<TxnResult> for Answer {
-    /// Results of operations that [`Action::Txn`](super::Action::Txn) does not support become unknown.
+    /// Results of operations that [`Action::Txn`](super::Action::Txn) does not support become
+    /// unknown.
     fn from(result: TxnResult) -> Self {
         let found = |result| match result {
             OpResult::Get(found) => found.into(),
@@ -60,6 +62,7 @@ impl From<TxnResult> for Answer {
                 Found::Unknown
             }
         };
+
         let TxnResult { succeeded, revision, results } = result;
         let results = results.into_iter().map(found).collect();
         Self::Txn { succeeded, revision: Some(revision), results }
@@ -91,11 +94,13 @@ impl From<Compare> for Condition {
 }
 
 impl From<WatchChange> for Change {
-    /// A missing previous value becomes unknown: the key may have been absent, or its value not retained.
+    /// A missing previous value becomes unknown: the key may have been absent, or its value not
+    /// retained.
     fn from(change: WatchChange) -> Self {
         let before = |previous: Option<KeyValue>| {
             previous.map_or(Found::Unknown, |key_value| Found::Present(key_value.into()))
         };
+
         match change {
             WatchChange::Put { key_value, previous } => Self {
                 key: key_value.key.clone(),

@@ -1,9 +1,15 @@
-//! Explains why no order exists: rules that find two or three operations which contradict each other.
+//! Explains why no order exists, by rules that find up to three operations which contradict each
+//! other.
+//!
+//! The rules never decide whether a history is valid: they run only once it is known not to be.
 
-use super::compile::{Compiled, Effect, Key, Observed, Op, Value};
+use super::action::Outcome;
+use super::compile::Compiled;
 use super::evidence::{Evidence, Unchanged};
+use super::op::{Effect, Key, Observed, Op, OpIndex, Value};
 use super::record::{History, OpId};
-use super::result::{Finding, ViolationKind};
+use super::result::{Finding, ViolationKind, show_operation};
+use super::text::show;
 use std::collections::{BTreeSet, HashMap};
 
 /// The data that the rules use.
@@ -13,8 +19,23 @@ pub(super) struct Explainer<'a> {
     pub evidence: &'a Evidence,
 }
 
+/// What the answer of `reader` says about `key`.
+struct Observation {
+    reader: OpIndex,
+    key: Key,
+    observed: Observed,
+}
+
+/// A revision, and the operation that certainly made it. Ordered by revision.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Write {
+    revision: u64,
+    writer: OpIndex,
+}
+
 impl Explainer<'_> {
-    /// Returns the contradiction with the fewest operations that a rule finds.
+    /// Returns the contradiction with the fewest operations that a rule finds. Of equally small
+    /// ones, that of the first rule.
     pub fn contradiction(&self) -> Option<Finding> {
         let rules = [
             Self::same_revision,
@@ -27,263 +48,308 @@ impl Explainer<'_> {
             Self::missed_change,
             Self::missed_put,
         ];
-        let found = rules.iter().filter_map(|rule| rule(self));
-        found.min_by_key(|violation| violation.operations.len())
+        let findings = rules.iter().filter_map(|rule| rule(self));
+        findings.min_by_key(|finding| finding.operations.len())
     }
 
-    fn op(&self, place: u32) -> &Op {
-        &self.compiled.ops[place as usize]
+    /// Finds two writes that report the same revision.
+    fn same_revision(&self) -> Option<Finding> {
+        let writers = self.evidence.duplicate?;
+        let reason = "two writes report the same revision";
+        Some(self.finding(ViolationKind::Revision, &writers, reason))
     }
 
-    fn violation(&self, kind: ViolationKind, ops: &[u32], reason: String) -> Finding {
-        let sources = ops.iter().flat_map(|op| self.op(*op).sources.iter().copied());
-        Finding::new(kind, sources.collect(), reason)
+    /// Finds a value that nobody wrote, or only a write that certainly failed.
+    fn never_written(&self) -> Option<Finding> {
+        let writers = self.writers_by_value();
+
+        for Observation { reader, key, observed } in self.observations() {
+            let Some(value) = observed.value() else { continue };
+            if writers.contains_key(&(key, value))
+                || self.initial_states(key).any(|initial| initial.value() == Some(value))
+            {
+                continue;
+            }
+
+            let key = self.show_key(key);
+            let value = show(&self.compiled.interner.values[value as usize]);
+            let reason = format!(
+                "{key} is {value}, which nobody wrote, or only a write that certainly failed"
+            );
+
+            let mut finding = self.finding(ViolationKind::Invented, &[reader], &reason);
+            finding.operations.extend(self.failed_put(&key, &value));
+            return Some(finding);
+        }
+        None
     }
 
-    fn key(&self, key: Key) -> String {
-        super::text::show(&self.compiled.keys[key as usize])
+    /// Finds a value that was read before its write began.
+    fn not_yet_written(&self) -> Option<Finding> {
+        let writers = self.writers_by_value();
+        let finding = |reader: OpIndex, writer: OpIndex| {
+            let reason = "a write is visible before it began";
+            self.finding(ViolationKind::Invented, &[reader, writer], reason)
+        };
+
+        for Observation { reader, key, observed } in self.observations() {
+            let Some(value) = observed.value() else { continue };
+
+            // The write that made the observed revision began too late.
+            if let Some(modified) = observed.modified()
+                && let Some(&writer) = self.evidence.writer_of.get(&modified)
+                && self.precedes(reader, writer)
+            {
+                return Some(finding(reader, writer));
+            }
+
+            // Or even the first write of the value did, and the key did not exist initially.
+            let Some(candidates) = writers.get(&(key, value)) else { continue };
+            if let Some(&first) = candidates.iter().min_by_key(|writer| self.op(**writer).begin)
+                && self.precedes(reader, first)
+                && self.initial_states(key).next().is_none()
+            {
+                return Some(finding(reader, first));
+            }
+        }
+        None
     }
 
-    fn value(&self, value: Value) -> String {
-        super::text::show(&self.compiled.values[value as usize])
+    /// Finds a key whose `mod_revision` was made by a write of something else.
+    fn other_writer(&self) -> Option<Finding> {
+        for Observation { reader, key, observed } in self.observations() {
+            let Some(modified) = observed.modified() else { continue };
+            let Some(&writer) = self.evidence.writer_of.get(&modified) else { continue };
+
+            let wrote_it = self.op(writer).possible_changes().any(|step| match step.effect {
+                Effect::Put(put) => {
+                    step.key == key && observed.value().is_none_or(|value| value == put)
+                }
+                Effect::Get | Effect::Delete => false,
+            });
+            if !wrote_it {
+                let reason = "the revision of a key was made by a write of something else";
+                return Some(self.finding(ViolationKind::Revision, &[reader, writer], reason));
+            }
+        }
+        None
     }
 
-    /// Returns all observations of keys: the operation, the key, and what it observed.
-    fn observations(&self) -> impl Iterator<Item = (u32, Key, Observed)> {
-        let ops = self.compiled.ops.iter().zip(0..);
-        ops.flat_map(|(op, place)| {
-            op.observations().map(move |(key, observed)| (place, key, observed))
+    /// Finds a value that was written once, and appears with two revisions.
+    fn applied_twice(&self) -> Option<Finding> {
+        let writers = self.writers_by_value();
+
+        for Observation { reader, key, observed } in self.observations() {
+            let Some(value) = observed.value() else { continue };
+            let Some(modified) = observed.modified() else { continue };
+            let Some(&[writer]) = writers.get(&(key, value)).map(Vec::as_slice) else { continue };
+
+            if self.revision_made_by(writer).is_some_and(|made| made != modified) {
+                let reason = "a write appears with another revision than it reported: it took \
+                              effect twice, or reported a wrong one";
+                return Some(self.finding(ViolationKind::Once, &[reader, writer], reason));
+            }
+        }
+        None
+    }
+
+    /// Finds a revision that no write can have made: nobody reported it, and all writes of its
+    /// value reported other revisions.
+    fn made_by_no_write(&self) -> Option<Finding> {
+        let writers = self.writers_by_value();
+
+        for Observation { reader, key, observed } in self.observations() {
+            let Some(value) = observed.value() else { continue };
+            let Some(revision) = observed.modified() else { continue };
+
+            let is_accounted_for = revision <= self.compiled.initial_revision
+                || self.evidence.writer_of.contains_key(&revision);
+            if is_accounted_for {
+                continue;
+            }
+
+            let Some(candidates) = writers.get(&(key, value)) else { continue };
+            if candidates.iter().all(|writer| self.revision_made_by(*writer).is_some()) {
+                let reason = format!("revision {revision} was read, and no write can have made it");
+                return Some(self.finding(ViolationKind::Once, &[reader], &reason));
+            }
+        }
+        None
+    }
+
+    /// Finds a write that ended before another one began, and yet has the higher revision.
+    fn out_of_order(&self) -> Option<Finding> {
+        // Of the writes with lower revisions, the one that began last.
+        let mut latest: Option<OpIndex> = None;
+
+        for Write { writer, .. } in self.writes() {
+            if let Some(latest) = latest
+                && self.precedes(writer, latest)
+            {
+                let reason = "a write that ended before another one began has the higher revision";
+                return Some(self.finding(ViolationKind::Revision, &[writer, latest], reason));
+            }
+
+            if latest.is_none_or(|latest| self.op(writer).begin > self.op(latest).begin) {
+                latest = Some(writer);
+            }
+        }
+        None
+    }
+
+    /// Finds a key that appears unchanged between two revisions, despite a write in between.
+    fn missed_change(&self) -> Option<Finding> {
+        let mut writes_by_key: Vec<Vec<Write>> = vec![Vec::new(); self.compiled.key_count()];
+        for write in self.writes() {
+            for step in self.op(write.writer).certain_changes() {
+                writes_by_key[step.key as usize].push(write);
+            }
+        }
+
+        let mut smallest: Option<(Key, Vec<OpIndex>)> = None;
+        for (key, writes) in writes_by_key.iter().enumerate() {
+            for &Unchanged { from, to, observer, witness } in &self.evidence.unchanged[key] {
+                let first = writes.partition_point(|write| write.revision <= from);
+                let missed = writes[first..].iter().take_while(|write| write.revision <= to);
+
+                for write in missed {
+                    // A write that ended before the observer began needs no witness.
+                    let mut ops = BTreeSet::from([observer, write.writer]);
+                    if !self.precedes(write.writer, observer) {
+                        ops.insert(witness);
+                    }
+
+                    if smallest.as_ref().is_none_or(|(_, fewest)| ops.len() < fewest.len()) {
+                        smallest = Some((key as Key, ops.into_iter().collect()));
+                    }
+                }
+            }
+        }
+
+        let (key, ops) = smallest?;
+        let key = self.show_key(key);
+        if ops.iter().all(|op| self.op(*op).may_write()) {
+            let reason =
+                format!("a write of {key} was acknowledged, and a later one did not find it");
+            Some(self.finding(ViolationKind::Lost, &ops, &reason))
+        } else {
+            let reason = format!("a read of {key} misses a change that was already visible");
+            Some(self.finding(ViolationKind::Stale, &ops, &reason))
+        }
+    }
+
+    /// Finds a key that is absent after it was stored, although nobody can have deleted it.
+    fn missed_put(&self) -> Option<Finding> {
+        let mut maybe_deleted: BTreeSet<Key> = BTreeSet::new();
+        // By key: the put that was acknowledged first.
+        let mut first_puts: HashMap<Key, OpIndex> = HashMap::new();
+
+        for (index, op) in self.compiled.indexed_ops() {
+            let deletes = op.possible_changes().filter(|step| step.effect == Effect::Delete);
+            maybe_deleted.extend(deletes.map(|step| step.key));
+
+            for step in op.certain_changes().filter(|step| step.effect != Effect::Delete) {
+                let first = first_puts.entry(step.key).or_insert(index);
+                if op.end < self.op(*first).end {
+                    *first = index;
+                }
+            }
+        }
+
+        for Observation { reader, key, .. } in self.absences() {
+            let Some(&put) = first_puts.get(&key) else { continue };
+            if !maybe_deleted.contains(&key) && self.precedes(put, reader) {
+                let key = self.show_key(key);
+                let reason = format!("{key} was stored and never removed, but it is absent");
+                return Some(self.finding(ViolationKind::Lost, &[put, reader], &reason));
+            }
+        }
+        None
+    }
+}
+
+// What the rules share.
+impl Explainer<'_> {
+    fn op(&self, index: OpIndex) -> &Op {
+        self.compiled.op(index)
+    }
+
+    fn finding(&self, kind: ViolationKind, ops: &[OpIndex], reason: &str) -> Finding {
+        Finding::new(kind, self.compiled.sources(ops), reason.to_owned())
+    }
+
+    fn show_key(&self, key: Key) -> String {
+        show(&self.compiled.interner.keys[key as usize])
+    }
+
+    /// Reports whether `earlier` ended before `later` began.
+    fn precedes(&self, earlier: OpIndex, later: OpIndex) -> bool {
+        self.op(earlier).end < self.op(later).begin
+    }
+
+    /// Returns the revision that an operation certainly made, if it reported one.
+    fn revision_made_by(&self, index: OpIndex) -> Option<u64> {
+        let op = self.op(index);
+        if op.certainly_wrote() { op.revision } else { None }
+    }
+
+    /// Returns what the history records of `key` before its first operation.
+    fn initial_states(&self, key: Key) -> impl Iterator<Item = Observed> {
+        let pairs = self.compiled.initial.iter().filter(move |(initial, _)| *initial == key);
+        pairs.map(|(_, observed)| *observed)
+    }
+
+    /// Returns what each answer says about each key.
+    fn observations(&self) -> impl Iterator<Item = Observation> {
+        self.compiled.indexed_ops().flat_map(|(reader, op)| {
+            op.observations().map(move |(key, observed)| Observation { reader, key, observed })
         })
     }
 
-    /// Returns the operations that may have written each value.
-    fn writers(&self) -> HashMap<(Key, Value), Vec<u32>> {
-        let mut writers: HashMap<(Key, Value), Vec<u32>> = HashMap::new();
-        for (op, place) in self.compiled.ops.iter().zip(0..) {
-            for (key, effect) in op.possible_changes() {
-                if let Effect::Put(value) = effect {
-                    writers.entry((key, value)).or_default().push(place);
+    /// Returns the keys that were reported absent, and then those that a linearizable range read
+    /// did not return.
+    fn absences(&self) -> impl Iterator<Item = Observation> {
+        let reported =
+            self.observations().filter(|observation| observation.observed == Observed::Absent);
+
+        let omitted = self.compiled.indexed_ops().flat_map(|(reader, op)| {
+            let range = op.range.iter().filter(|range| range.at.is_none());
+            let keys =
+                range.flat_map(|range| range.keys.clone().filter(move |key| range.omits(*key)));
+            keys.map(move |key| Observation { reader, key, observed: Observed::Absent })
+        });
+        reported.chain(omitted)
+    }
+
+    /// Returns the revisions whose writers are known, in ascending order.
+    fn writes(&self) -> Vec<Write> {
+        let writer_of = self.evidence.writer_of.iter();
+        let mut writes: Vec<Write> =
+            writer_of.map(|(&revision, &writer)| Write { revision, writer }).collect();
+        writes.sort_unstable();
+        writes
+    }
+
+    /// Returns the operations that may have written each value to each key.
+    fn writers_by_value(&self) -> HashMap<(Key, Value), Vec<OpIndex>> {
+        let mut writers: HashMap<(Key, Value), Vec<OpIndex>> = HashMap::new();
+        for (index, op) in self.compiled.indexed_ops() {
+            for step in op.possible_changes() {
+                if let Effect::Put(value) = step.effect {
+                    writers.entry((step.key, value)).or_default().push(index);
                 }
             }
         }
         writers
     }
 
-    fn same_revision(&self) -> Option<Finding> {
-        let (one, other) = self.evidence.duplicate?;
-        let reason = "two writes report the same revision".into();
-        Some(self.violation(ViolationKind::Revision, &[one, other], reason))
-    }
-
-    /// A value that nobody wrote, or only a write that certainly failed.
-    fn never_written(&self) -> Option<Finding> {
-        let writers = self.writers();
-        let initial = |key: Key, value: Value| {
-            let observations = self.compiled.initial.iter().filter(|(there, _)| *there == key);
-            observations.into_iter().any(|(_, observed)| {
-                matches!(observed, Observed::Present { value: Some(there), .. } if *there == value)
-            })
-        };
-        let (place, key, value) =
-            self.observations().find_map(|(place, key, observed)| match observed {
-                Observed::Present { value: Some(value), .. }
-                    if !writers.contains_key(&(key, value)) && !initial(key, value) =>
-                {
-                    Some((place, key, value))
-                }
-                _ => None,
-            })?;
-        let (key, value) = (self.key(key), self.value(value));
-        let reason =
-            format!("{key} is {value}, which nobody wrote, or only a write that certainly failed");
-        let mut violation = self.violation(ViolationKind::Invented, &[place], reason);
-        let failed = self.history.operations.iter().enumerate().find(|(_, operation)| {
-            let failed = operation.outcome == super::action::Outcome::Failed;
-            failed
-                && super::result::show_operation(operation).contains(&format!("put {key}={value}"))
+    /// Returns a put of `value` to `key` that certainly failed. The normal form leaves those out,
+    /// so this looks at the recorded history.
+    fn failed_put(&self, key: &str, value: &str) -> Option<OpId> {
+        let put = format!("put {key}={value}");
+        let index = self.history.operations.iter().position(|operation| {
+            operation.outcome == Outcome::Failed && show_operation(operation).contains(&put)
         });
-        violation.operations.extend(failed.map(|(place, _)| OpId(place)));
-        Some(violation)
-    }
-
-    /// A value that was read before a write of it began.
-    fn not_yet_written(&self) -> Option<Finding> {
-        let writers = self.writers();
-        let early = |place: u32, key, observed| {
-            let Observed::Present { value: Some(value), modified, .. } = observed else {
-                return None;
-            };
-            let end = self.op(place).end;
-            let made = modified.and_then(|revision| self.evidence.writer_of.get(&revision));
-            if let Some(writer) = made.filter(|writer| self.op(**writer).begin > end) {
-                return Some([place, *writer]);
-            }
-            let all = writers.get(&(key, value))?;
-            let first = all.iter().min_by_key(|writer| self.op(**writer).begin)?;
-            let untouched = self.compiled.initial.iter().all(|(there, _)| *there != key);
-            (untouched && self.op(*first).begin > end).then_some([place, *first])
-        };
-        let ops =
-            self.observations().find_map(|(place, key, observed)| early(place, key, observed))?;
-        Some(self.violation(
-            ViolationKind::Invented,
-            &ops,
-            "a write is visible before it began".into(),
-        ))
-    }
-
-    /// A revision of a key that was made by a write of something else.
-    fn other_writer(&self) -> Option<Finding> {
-        let ops = self.observations().find_map(|(place, key, observed)| {
-            let Observed::Present { value, modified: Some(modified), .. } = observed else {
-                return None;
-            };
-            let writer = *self.evidence.writer_of.get(&modified)?;
-            let fits = |effect| match effect {
-                Effect::Put(put) => value.is_none_or(|value| value == put),
-                Effect::Get | Effect::Delete => false,
-            };
-            let mut changes = self.op(writer).possible_changes();
-            let wrote = changes.any(|(changed, effect)| changed == key && fits(effect));
-            (!wrote).then_some([place, writer])
-        })?;
-        let reason = "the revision of a key was made by a write of something else";
-        Some(self.violation(ViolationKind::Revision, &ops, reason.into()))
-    }
-
-    /// A value that was written once and appears with two revisions.
-    fn applied_twice(&self) -> Option<Finding> {
-        let writers = self.writers();
-        let ops = self.observations().find_map(|(place, key, observed)| {
-            let Observed::Present { value: Some(value), modified: Some(modified), .. } = observed
-            else {
-                return None;
-            };
-            let [writer] = writers.get(&(key, value))?[..] else { return None };
-            let made = self.op(writer).revision?;
-            (made != modified && self.op(writer).certain_changes().next().is_some())
-                .then_some([place, writer])
-        })?;
-        let reason = "a write appears with another revision than it reported: it took effect \
-                      twice, or reported a wrong one";
-        Some(self.violation(ViolationKind::Once, &ops, reason.into()))
-    }
-
-    /// A revision that no write can have made.
-    fn made_by_no_write(&self) -> Option<Finding> {
-        let writers = self.writers();
-        let (place, revision) = self.observations().find_map(|(place, key, observed)| {
-            let Observed::Present { value: Some(value), modified: Some(modified), .. } = observed
-            else {
-                return None;
-            };
-            let sure = |op: &Op| op.revision.is_some() && op.certain_changes().next().is_some();
-            let unmade = modified > self.compiled.revision
-                && !self.evidence.writer_of.contains_key(&modified)
-                && writers.get(&(key, value))?.iter().all(|writer| sure(self.op(*writer)));
-            unmade.then_some((place, modified))
-        })?;
-        let reason = format!("revision {revision} was read, and no write can have made it");
-        Some(self.violation(ViolationKind::Once, &[place], reason))
-    }
-
-    /// A write that ended before another one began and has the higher revision.
-    fn out_of_order(&self) -> Option<Finding> {
-        let mut made: Vec<(u64, u32)> =
-            self.evidence.writer_of.iter().map(|(revision, op)| (*revision, *op)).collect();
-        made.sort_unstable();
-        let mut latest: Option<u32> = None;
-        for (_, op) in made {
-            if let Some(latest) = latest.filter(|latest| self.op(*latest).begin > self.op(op).end) {
-                let reason = "a write that ended before another one began has the higher revision";
-                return Some(self.violation(ViolationKind::Revision, &[op, latest], reason.into()));
-            }
-            if latest.is_none_or(|latest| self.op(op).begin > self.op(latest).begin) {
-                latest = Some(op);
-            }
-        }
-        None
-    }
-
-    /// A key that appears unchanged between two revisions, with a write of it in between.
-    fn missed_change(&self) -> Option<Finding> {
-        let mut changes: Vec<Vec<(u64, u32)>> = vec![Vec::new(); self.compiled.keys.len()];
-        for (revision, place) in &self.evidence.writer_of {
-            for (key, _) in self.op(*place).certain_changes() {
-                changes[key as usize].push((*revision, *place));
-            }
-        }
-        let mut best: Option<(usize, Vec<u32>, Key)> = None;
-        for (key, made) in changes.iter_mut().enumerate() {
-            made.sort_unstable();
-            for Unchanged { from, to, op, bound } in &self.evidence.unchanged[key] {
-                let first = made.partition_point(|(revision, _)| revision <= from);
-                for (_, writer) in made[first..].iter().take_while(|(revision, _)| revision <= to) {
-                    let apart = self.op(*writer).end < self.op(*op).begin;
-                    let mut ops = BTreeSet::from([*op, *writer]);
-                    if !apart {
-                        ops.insert(*bound);
-                    }
-                    if best.as_ref().is_none_or(|(count, ..)| ops.len() < *count) {
-                        best = Some((ops.len(), ops.into_iter().collect(), key as Key));
-                    }
-                }
-            }
-        }
-        let (_, ops, key) = best?;
-        let only_writes = ops.iter().all(|op| self.op(*op).possible_changes().next().is_some());
-        let key = self.key(key);
-        Some(if only_writes {
-            let reason =
-                format!("a write of {key} was acknowledged, and a later one did not find it");
-            self.violation(ViolationKind::Lost, &ops, reason)
-        } else {
-            let reason = format!("a read of {key} misses a change that was already visible");
-            self.violation(ViolationKind::Stale, &ops, reason)
-        })
-    }
-
-    /// A key that is absent after it was stored, although nobody can have removed it.
-    fn missed_put(&self) -> Option<Finding> {
-        let mut puts: HashMap<Key, u32> = HashMap::new();
-        let mut removed: BTreeSet<Key> = BTreeSet::new();
-        for (op, place) in self.compiled.ops.iter().zip(0..) {
-            for (key, effect) in op.possible_changes() {
-                if effect == Effect::Delete {
-                    removed.insert(key);
-                }
-            }
-            for (key, effect) in
-                op.certain_changes().filter(|(_, effect)| *effect != Effect::Delete)
-            {
-                debug_assert!(effect != Effect::Get, "a read changes nothing");
-                let first = puts.entry(key).or_insert(place);
-                if op.end < self.op(*first).end {
-                    *first = place;
-                }
-            }
-        }
-        let missed = |place: u32, key: Key| {
-            let put = *puts.get(&key).filter(|_| !removed.contains(&key))?;
-            (self.op(put).end < self.op(place).begin).then_some((key, [put, place]))
-        };
-        let absent = self.observations().filter(|(_, _, observed)| *observed == Observed::Absent);
-        let reported = absent.map(|(place, key, _)| (place, key));
-        let (key, ops) =
-            reported.chain(self.left_out()).find_map(|(place, key)| missed(place, key))?;
-        let reason = format!("{} was stored and never removed, but it is absent", self.key(key));
-        Some(self.violation(ViolationKind::Lost, &ops, reason))
-    }
-
-    /// Returns the keys that reads of ranges did not return.
-    fn left_out(&self) -> impl Iterator<Item = (u32, Key)> {
-        self.compiled.ops.iter().zip(0..).flat_map(|(op, place)| {
-            let range = op.range.iter().filter(|range| range.at.is_none());
-            range.flat_map(move |range| {
-                let shown =
-                    |key: &Key| range.pairs.binary_search_by_key(key, |pair| pair.0).is_ok();
-                (range.low..range.high).filter(move |key| !shown(key)).map(move |key| (place, key))
-            })
-        })
+        index.map(OpId)
     }
 }

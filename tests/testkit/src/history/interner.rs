@@ -1,55 +1,67 @@
-//! Numbers for keys and values, in the order of their bytes.
+//! Replaces keys and values by numbers, which are cheap to copy, compare and hash.
+//!
+//! The numbers are in the order of the bytes that they stand for. So a span of keys is a range of
+//! numbers, and a condition on a value can compare numbers.
 
-use super::action::{
-    Action, Answer, Condition, Found, Known, Operand, Outcome, Pair, Span, TxnStep,
-};
-use super::compile::{Check, Compared, Effect, Key, Observed, Value};
-use super::record::{History, Operation, WatchMessage};
+use super::action::{Action, Answer, Condition, Found, Known, Operand, Outcome, Span, TxnStep};
+use super::op::{Check, Compared, Effect, Key, Observed, Step, Value};
+use super::record::{Change, History, WatchMessage};
 use bytes::Bytes;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::ops::Range;
 
-/// Maps keys and values to numbers.
+/// All keys and values of a history. The methods convert parts of that history to normal form.
+#[derive(Debug)]
 pub(super) struct Interner {
-    pub keys: BTreeMap<Bytes, Key>,
-    pub values: BTreeMap<Bytes, Value>,
+    /// Sorted, and indexed by [`Key`].
+    pub keys: Vec<Bytes>,
+    /// Sorted, and indexed by [`Value`].
+    pub values: Vec<Bytes>,
 }
 
 impl Interner {
     pub fn of(history: &History) -> Self {
-        let (mut keys, mut values) = (BTreeSet::new(), BTreeSet::new());
-        let mut pair = |key: &Bytes, known: Option<&Known>| {
-            if !keys.contains(key) {
-                keys.insert(key.clone());
-            }
-            if let Some(value) = known.and_then(|known| known.value.as_ref()) {
-                values.insert(value.clone());
-            }
-        };
-        for Pair { key, known } in &history.initial {
-            pair(key, Some(known));
+        let mut collector = Collector::default();
+
+        for pair in &history.initial {
+            collector.add_known(&pair.key, &pair.known);
         }
+
         for operation in &history.operations {
-            visit(operation, &mut pair);
-        }
-        for event in history.watches.iter().flat_map(|watch| &watch.events) {
-            if let WatchMessage::Batch { changes, .. } = &event.message {
-                for change in changes {
-                    pair(&change.key, change.after.as_ref());
-                    if let Found::Present(known) = &change.before {
-                        pair(&change.key, Some(known));
-                    }
-                }
+            collector.add_action(&operation.action);
+            if let Outcome::Ok(answer) = &operation.outcome {
+                collector.add_answer(&operation.action, answer);
             }
         }
-        let number = |names: BTreeSet<Bytes>| names.into_iter().zip(0..).collect();
-        Self { keys: number(keys), values: number(values) }
+
+        for event in history.watches.iter().flat_map(|watch| &watch.events) {
+            let WatchMessage::Batch { changes, .. } = &event.message else { continue };
+            for change in changes {
+                collector.add_change(change);
+            }
+        }
+
+        let Collector { keys, values } = collector;
+        Self { keys: keys.into_iter().collect(), values: values.into_iter().collect() }
     }
 
     pub fn key(&self, key: &Bytes) -> Key {
-        self.keys[key]
+        self.keys.binary_search(key).expect("all keys of the history are interned") as Key
     }
 
-    pub fn observed(&self, found: &Found) -> Observed {
+    pub fn value(&self, value: &Bytes) -> Value {
+        self.values.binary_search(value).expect("all values of the history are interned") as Value
+    }
+
+    pub fn span(&self, span: &Span) -> Range<Key> {
+        let keys_below = |bound: &Bytes| self.keys.partition_point(|key| key < bound) as Key;
+
+        let start = keys_below(&span.from);
+        let end = span.to.as_ref().map_or(self.keys.len() as Key, keys_below);
+        start..end
+    }
+
+    pub fn found(&self, found: &Found) -> Observed {
         match found {
             Found::Unknown => Observed::Unknown,
             Found::Absent => Observed::Absent,
@@ -59,11 +71,16 @@ impl Interner {
 
     pub fn known(&self, known: &Known) -> Observed {
         Observed::Present {
-            value: known.value.as_ref().map(|value| self.values[value]),
+            value: known.value.as_ref().map(|value| self.value(value)),
             modified: known.mod_revision.map(|revision| revision.0),
             created: known.create_revision.map(|revision| revision.0),
             version: known.version,
         }
+    }
+
+    /// Returns the state in which `change` left its key.
+    pub fn state_after(&self, change: &Change) -> Observed {
+        change.after.as_ref().map_or(Observed::Absent, |known| self.known(known))
     }
 
     pub fn check(&self, condition: &Condition) -> Check {
@@ -71,84 +88,100 @@ impl Interner {
             Operand::Version(version) => Compared::Version(*version),
             Operand::CreateRevision(revision) => Compared::Created(revision.0),
             Operand::ModRevision(revision) => Compared::Modified(revision.0),
-            Operand::Value(value) => Compared::Value(self.values[value]),
+            Operand::Value(value) => Compared::Value(self.value(value)),
         };
         Check { key: self.key(&condition.key), operand, relation: condition.relation }
     }
 
-    pub fn steps(&self, steps: &[TxnStep]) -> Vec<(Key, Effect)> {
-        let effect = |step: &TxnStep| match step {
+    pub fn step(&self, step: &TxnStep) -> Step {
+        let effect = match step {
             TxnStep::Get { .. } => Effect::Get,
-            TxnStep::Put { value, .. } => Effect::Put(self.values[value]),
+            TxnStep::Put { value, .. } => Effect::Put(self.value(value)),
             TxnStep::Delete { .. } => Effect::Delete,
         };
-        steps.iter().map(|step| (self.key(step.key()), effect(step))).collect()
-    }
-
-    pub fn span(&self, span: &Span) -> (Key, Key) {
-        let below = |bound: &Bytes| self.keys.range(..bound.clone()).next_back();
-        let place = |bound| below(bound).map_or(0, |(_, key)| key + 1);
-        (place(&span.from), span.to.as_ref().map_or(self.keys.len() as Key, place))
+        Step { key: self.key(step.key()), effect }
     }
 }
 
-/// Calls `visitor` with every key, and with every value and its key.
-fn visit(operation: &Operation, visitor: &mut impl FnMut(&Bytes, Option<&Known>)) {
-    let mut show = |key: &Bytes, value: Option<&Bytes>| {
-        visitor(key, value.map(|value| Known::value(value.clone())).as_ref());
-    };
-    let compared = |when: &Condition| match &when.operand {
-        Operand::Value(value) => Some(value.clone()),
-        _ => None,
-    };
-    match &operation.action {
-        Action::Get { key } | Action::Delete { key } => show(key, None),
-        Action::Put { key, value } => show(key, Some(value)),
-        Action::PutIf { when, value } => {
-            show(&when.key, compared(when).as_ref());
-            show(&when.key, Some(value));
+/// Collects the keys and values that occur in a history.
+#[derive(Default)]
+struct Collector {
+    keys: BTreeSet<Bytes>,
+    values: BTreeSet<Bytes>,
+}
+
+impl Collector {
+    fn add(&mut self, key: &Bytes, value: Option<&Bytes>) {
+        if !self.keys.contains(key) {
+            self.keys.insert(key.clone());
         }
-        Action::DeleteIf { when } => show(&when.key, compared(when).as_ref()),
-        Action::Txn { when, then, or_else } => {
-            for when in when {
-                show(&when.key, compared(when).as_ref());
-            }
-            for step in then.iter().chain(or_else) {
-                match step {
-                    TxnStep::Put { key, value } => show(key, Some(value)),
-                    TxnStep::Get { key } | TxnStep::Delete { key } => show(key, None),
-                }
-            }
-        }
-        Action::Range { .. } => {}
+        self.values.extend(value.cloned());
     }
-    let key = match &operation.action {
-        Action::Get { key } | Action::Delete { key } | Action::Put { key, .. } => Some(key),
-        Action::PutIf { when, .. } | Action::DeleteIf { when } => Some(&when.key),
-        Action::Txn { .. } | Action::Range { .. } => None,
-    };
-    let Outcome::Ok(answer) = &operation.outcome else { return };
-    match (answer, key, &operation.action) {
-        (Answer::Range { pairs, .. }, ..) => {
-            for pair in pairs {
-                visitor(&pair.key, Some(&pair.known));
-            }
+
+    fn add_known(&mut self, key: &Bytes, known: &Known) {
+        self.add(key, known.value.as_ref());
+    }
+
+    fn add_found(&mut self, found: &Found) {
+        if let Found::Present(known) = found {
+            self.values.extend(known.value.clone());
         }
-        (Answer::Txn { succeeded, results, .. }, _, Action::Txn { then, or_else, .. }) => {
-            let branch = if *succeeded { then } else { or_else };
-            for (step, found) in branch.iter().zip(results) {
-                if let Found::Present(known) = found {
-                    visitor(step.key(), Some(known));
+    }
+
+    fn add_condition(&mut self, condition: &Condition) {
+        match &condition.operand {
+            Operand::Value(value) => self.add(&condition.key, Some(value)),
+            _ => self.add(&condition.key, None),
+        }
+    }
+
+    fn add_action(&mut self, action: &Action) {
+        match action {
+            Action::Get { key } | Action::Delete { key } => self.add(key, None),
+            Action::Put { key, value } => self.add(key, Some(value)),
+            Action::PutIf { when, value } => {
+                self.add_condition(when);
+                self.add(&when.key, Some(value));
+            }
+            Action::DeleteIf { when } => self.add_condition(when),
+            Action::Txn { when, then, or_else } => {
+                for condition in when {
+                    self.add_condition(condition);
+                }
+                for step in then.iter().chain(or_else) {
+                    match step {
+                        TxnStep::Put { key, value } => self.add(key, Some(value)),
+                        TxnStep::Get { key } | TxnStep::Delete { key } => self.add(key, None),
+                    }
+                }
+            }
+            Action::Range { .. } => {}
+        }
+    }
+
+    fn add_answer(&mut self, action: &Action, answer: &Answer) {
+        match answer {
+            Answer::Got(found)
+            | Answer::Done { before: found, .. }
+            | Answer::Conflict { found, .. } => self.add_found(found),
+            Answer::Txn { succeeded, results, .. } => {
+                let Action::Txn { then, or_else, .. } = action else { return };
+                let branch = if *succeeded { then } else { or_else };
+                for found in results.iter().take(branch.len()) {
+                    self.add_found(found);
+                }
+            }
+            Answer::Range { pairs, .. } => {
+                for pair in pairs {
+                    self.add_known(&pair.key, &pair.known);
                 }
             }
         }
-        (
-            Answer::Got(Found::Present(known))
-            | Answer::Done { before: Found::Present(known), .. }
-            | Answer::Conflict { found: Found::Present(known), .. },
-            Some(key),
-            _,
-        ) => visitor(key, Some(known)),
-        _ => {}
+    }
+
+    fn add_change(&mut self, change: &Change) {
+        let value_after = change.after.as_ref().and_then(|known| known.value.as_ref());
+        self.add(&change.key, value_after);
+        self.add_found(&change.before);
     }
 }

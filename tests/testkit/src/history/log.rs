@@ -1,7 +1,9 @@
-//! The changes of each revision, according to the order that was found.
+//! The changes of each revision, according to the order that the search found. Watches are checked
+//! against this log.
 
-use super::compile::{Compiled, Key};
-use super::model::{Cell, Edits, Precision, Store};
+use super::compile::Compiled;
+use super::model::{Cell, Edits, Fit, Precision, Store};
+use super::op::{Key, OpIndex};
 use super::search::Placed;
 
 /// A change of a key.
@@ -12,10 +14,10 @@ pub(super) struct Edit {
     pub after: Cell,
 }
 
-/// A revision: the operation that made it and its changes, sorted by key.
+/// A revision: the operation that made it, and its changes, sorted by key.
 #[derive(Debug, Clone)]
 pub(super) struct RevisionEntry {
-    pub op: u32,
+    pub op: OpIndex,
     pub edits: Vec<Edit>,
 }
 
@@ -24,56 +26,57 @@ pub(super) struct RevisionEntry {
 pub(super) struct RevisionLog {
     /// The revision before the first entry.
     pub start: u64,
-    entries: Vec<RevisionEntry>,
+    /// The state of each key at `start`.
     initial: Vec<Cell>,
+    entries: Vec<RevisionEntry>,
 }
 
 impl RevisionLog {
-    /// Replays all operations in the order that was found.
+    /// Builds the log by applying the operations in `order`.
     pub fn replay(history: &Compiled, order: &[Placed]) -> Self {
-        let mut store = Store::start(history);
-        let (start, initial) = (store.revision, store.cells.clone());
-        let (mut entries, mut edits) = (Vec::new(), Edits::new());
-        for Placed { op, guess } in order {
-            let run =
-                store.run(&history.ops[*op as usize], Precision::Everything, *guess, &mut edits);
-            debug_assert!(run.is_some(), "the order was found with these answers");
-            if edits.is_empty() {
+        let mut store = Store::initial(history);
+        let mut log =
+            Self { start: store.revision, initial: store.cells.clone(), entries: Vec::new() };
+        let mut new_states = Edits::new();
+
+        for &Placed { op, guess } in order {
+            let fit = store.evaluate(history.op(op), Precision::Everything, guess, &mut new_states);
+            debug_assert!(fit != Fit::No, "the order was found with these answers");
+            if new_states.is_empty() {
                 continue;
             }
+
             store.revision += 1;
-            let mut edited: Vec<Edit> = edits
-                .drain(..)
-                .map(|(key, after)| {
-                    let cell = &mut store.cells[key as usize];
-                    Edit { key, before: std::mem::replace(cell, after), after }
-                })
-                .collect();
-            edited.sort_by_key(|edit| edit.key);
-            entries.push(RevisionEntry { op: *op, edits: edited });
+            let mut edits = Vec::with_capacity(new_states.len());
+            for &(key, after) in &new_states {
+                let before = store.replace(key, after);
+                edits.push(Edit { key, before, after });
+            }
+
+            edits.sort_by_key(|edit| edit.key);
+            log.entries.push(RevisionEntry { op, edits });
         }
-        Self { start, entries, initial }
+        log
     }
 
-    /// The last revision.
+    /// Returns the last revision.
     pub fn last(&self) -> u64 {
         self.start + self.entries.len() as u64
     }
 
     /// Returns what `revision` changed, if it is part of the history.
     pub fn entry(&self, revision: u64) -> Option<&RevisionEntry> {
-        self.entries.get(revision.checked_sub(self.start + 1)? as usize)
+        let index = revision.checked_sub(self.start + 1)?;
+        self.entries.get(index as usize)
     }
 
-    /// Returns all keys as they were at `revision`.
+    /// Returns the state of each key at `revision`.
     pub fn state_at(&self, revision: u64) -> Vec<Cell> {
+        let entry_count = revision.saturating_sub(self.start) as usize;
+
         let mut cells = self.initial.clone();
-        for entry in
-            &self.entries[..(revision.saturating_sub(self.start) as usize).min(self.entries.len())]
-        {
-            for edit in &entry.edits {
-                cells[edit.key as usize] = edit.after;
-            }
+        for edit in self.entries.iter().take(entry_count).flat_map(|entry| &entry.edits) {
+            cells[edit.key as usize] = edit.after;
         }
         cells
     }

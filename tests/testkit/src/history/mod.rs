@@ -1,33 +1,50 @@
-//! A checker that decides whether a recorded history is linearizable: whether a correct store can have given
-//! these answers.
+//! A checker that decides whether a recorded history is linearizable: whether a correct store can
+//! have given these answers.
 //!
-//! Record every operation of every client in a [`History`]: its begin before it is sent, its outcome after
-//! the answer has arrived, and what watches delivered. Then run a [`Checker`]. It knows nothing of replicas,
-//! logs or networks, only what the store guarantees to its callers. It checks that
+//! Record every operation of every client in a [`History`]: its begin before it is sent, and its
+//! outcome after the answer has arrived. Record what watches deliver as well. The results,
+//! errors and watch events of a [`Store`](axon_core::Store) convert to these types with `From`.
+//! Then run a [`Checker`].
 //!
-//! * **one order explains every answer**: each operation takes effect at one moment between its begin and its
-//!   end, and every read and comparison reflects the state at that moment, revisions and versions included;
-//!   an operation without an answer may have happened at any time since its begin, or never;
-//! * **exactly once**: a request sent several times under one id happened at most once and got the same
-//!   answer each time;
-//! * **watches** delivered every change of their span once, in order, with all changes of a revision
-//!   together, from their start and across resumptions, and nothing else; a resync only where one is allowed.
+//! # What is checked
 //!
-//! How it works: `compile` converts operations to one form, with numbers for keys and values (`interner`).
-//! `search` looks for the order with the algorithm of Wing and Gong and Lowe's memoization. Guided by
-//! revisions (`evidence`) it has almost no choices and takes time proportional to the history; it still
-//! verifies every revision, because each answer has to fit the model. If no revisions were reported, or there
-//! is too much to try, `general` checks values only, each group of keys separately. `explain` looks for the
-//! fewest operations that contradict each other. `watches` compares with the `log` of the order that was
-//! found.
+//! The checker knows nothing of replicas, logs or networks, only what the store guarantees to its
+//! callers. That includes revisions and watches, which is why it is not a general-purpose library.
 //!
-//! `From` implementations (`convert`) turn results of [`Store`](axon_core::Store), its errors and the events of
-//! its watches into the types of a history.
+//! * **One order explains every answer.** Each operation takes effect at one moment between its
+//!   begin and its end. Every read and comparison reflects the state at that moment, including
+//!   revisions and versions. An operation without an answer may have happened at any time since its
+//!   begin, or never.
+//! * **Exactly once.** A request that was sent several times under one id happened at most once,
+//!   and got the same answer each time.
+//! * **Watches** delivered every change of their span and nothing else: once, in order, with all
+//!   changes of a revision together, from their start and across resumptions. They were resynced
+//!   only where that is allowed.
 //!
-//! Limits: it only finds what some client observed, so read each write after its acknowledgement, through
-//! another node. It does not support reads that may be stale (`ReadConsistency::Local`), except reads at a
-//! past revision, nor nested transactions, nor deletes of ranges. The history must contain every write to the
-//! store: an unrecorded write looks like a violation.
+//! # How it works
+//!
+//! `check` runs these steps:
+//!
+//! 1. `compile` converts the operations to a normal form (`op`), with numbers for keys and values
+//!    (`interner`).
+//! 2. `evidence` gathers what the reported revisions prove about the order of writes.
+//! 3. `search` looks for an order in which every answer fits a sequential `model` of the store.
+//!    Guided by the evidence it has almost no choices, and takes time proportional to the history.
+//!    It still verifies every revision, because each answer has to fit the model.
+//! 4. If the history has no revisions, or there are too many orders to try, `by_values` checks
+//!    values only, for each group of keys separately.
+//! 5. If there is an order, `watches` compares the events of each watch with its `log`. If there is
+//!    none, `explain` and `shrink` look for the fewest operations that contradict each other.
+//!
+//! # Limits
+//!
+//! * The checker finds only what some client observed. So read each write after it is acknowledged,
+//!   through another node.
+//! * The history must contain every write to the store: an unrecorded write looks like a violation.
+//! * Nested transactions and range deletes are not supported. Nor are reads that may be stale
+//!   (`ReadConsistency::Local`), except reads at a past revision.
+//!
+//! # Example
 //!
 //! ```
 //! use axon_testkit::history::{Action, Answer, Checker, Found, History, Known, ViolationKind};
@@ -50,18 +67,20 @@
 //! ```
 
 mod action;
+mod by_values;
 mod check;
 mod compile;
 mod convert;
 mod evidence;
 mod explain;
-mod general;
 mod interner;
 mod log;
 mod model;
+mod op;
 mod record;
 mod result;
 mod search;
+mod shrink;
 #[cfg(test)]
 mod tests;
 mod text;

@@ -1,36 +1,49 @@
-//! The specification of the store: what an operation does to it, and whether its answer fits.
+//! The sequential specification of the store: what an operation does to a state, and whether its
+//! recorded answer fits that state.
 
-use super::compile::{Check, Compared, Compiled, Effect, Key, Observed, Op, RangeRead, Value};
+use super::compile::Compiled;
+use super::op::{Check, Compared, Effect, Key, Observed, Op, RangeRead, Value};
+use axon_core::Relation;
 
 /// The value of a key that is absent.
-pub(super) const ABSENT: Value = Value::MAX;
-/// The revision of a change without a reported one; used only when revisions are not checked.
-const HIDDEN: u64 = u64::MAX;
+const ABSENT: Value = Value::MAX;
 
-/// The current state of a key.
+/// Stands for a revision or a version that the model does not know: that of an initial key which
+/// was recorded without it, or, under [`Precision::Values`], that of a write which reported none.
+const UNKNOWN: u64 = u64::MAX;
+
+/// Which parts of the answers are checked.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Precision {
+    /// Everything, including revisions and versions. Each write increments the store's revision.
+    Everything,
+    /// Only values, and whether keys exist. A revision only identifies the write that reported it.
+    Values,
+}
+
+/// The result to assume for a condition on an [`UNKNOWN`] revision or version.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Guess {
+    Fails,
+    Holds,
+}
+
+/// Whether the answer of an operation fits a state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fit {
+    No,
+    Yes,
+    /// It fits, but a condition depended on the [`Guess`].
+    Guessed,
+}
+
+/// The state of one key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Cell {
     pub value: Value,
     pub version: u64,
     pub created: u64,
     pub modified: u64,
-}
-
-impl Cell {
-    pub const NONE: Self = Self { value: ABSENT, version: 0, created: 0, modified: 0 };
-
-    fn is_present(self) -> bool {
-        self.value != ABSENT
-    }
-}
-
-/// Which parts of the answers are checked.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Precision {
-    /// Everything, revisions and versions included: each change increments the store's revision.
-    Everything,
-    /// Only values and whether keys exist. A revision only identifies the write that reported it.
-    Values,
 }
 
 /// The changes of an operation: keys and their new states.
@@ -40,124 +53,173 @@ pub(super) type Edits = Vec<(Key, Cell)>;
 #[derive(Debug, Clone)]
 pub(super) struct Store {
     pub revision: u64,
+    /// Indexed by [`Key`].
     pub cells: Vec<Cell>,
 }
 
 impl Store {
-    pub fn start(history: &Compiled) -> Self {
-        let mut cells = vec![Cell::NONE; history.keys.len()];
-        for (key, observed) in &history.initial {
-            if let Observed::Present { value: Some(value), modified, created, version } = *observed
-            {
-                let modified = modified.unwrap_or(HIDDEN);
-                let created = created.unwrap_or(HIDDEN);
-                let version = version.unwrap_or(HIDDEN);
-                cells[*key as usize] = Cell { value, version, created, modified };
+    /// Returns the state before the first operation of `history`.
+    pub fn initial(history: &Compiled) -> Self {
+        let mut cells = vec![Cell::NONE; history.key_count()];
+        for &(key, observed) in &history.initial {
+            if let Observed::Present { value: Some(value), modified, created, version } = observed {
+                cells[key as usize] = Cell {
+                    value,
+                    version: version.unwrap_or(UNKNOWN),
+                    created: created.unwrap_or(UNKNOWN),
+                    modified: modified.unwrap_or(UNKNOWN),
+                };
             }
         }
-        Self { revision: history.revision, cells }
+        Self { revision: history.initial_revision, cells }
     }
 
-    /// Reports whether `range` shows the current state.
-    pub fn shows(&self, range: &RangeRead, exact: bool) -> bool {
-        let cells = &self.cells[range.low as usize..range.high as usize];
+    pub fn cell(&self, key: Key) -> Cell {
+        self.cells[key as usize]
+    }
+
+    /// Sets the state of `key`, and returns its previous state.
+    pub fn replace(&mut self, key: Key, cell: Cell) -> Cell {
+        std::mem::replace(&mut self.cells[key as usize], cell)
+    }
+
+    /// Reports whether `range` returned exactly the keys that exist now, in their current states.
+    pub fn fits_range(&self, range: &RangeRead, precision: Precision) -> bool {
+        let cells = &self.cells[range.keys.start as usize..range.keys.end as usize];
         let present = cells.iter().filter(|cell| cell.is_present()).count();
-        let mut pairs = range.pairs.iter();
+
         present == range.pairs.len()
-            && pairs.all(|(key, observed)| fits(*observed, self.cells[*key as usize], exact))
+            && range.pairs.iter().all(|&(key, observed)| self.cell(key).fits(observed, precision))
     }
 
-    /// Executes `op`: stores its changes in `edits`. Returns `None` if its answer does not fit the current
-    /// state.
+    /// Evaluates `op` in this state without applying it, and reports whether its answer fits.
     ///
-    /// A read of the past fits as soon as its revision exists; [`shows`](Self::shows) checks it when that
-    /// revision is current. A comparison whose result cannot be known is taken as `guess`; the returned value
-    /// reports whether there was one.
-    pub fn run(
-        &self,
-        op: &Op,
-        precision: Precision,
-        guess: bool,
-        edits: &mut Edits,
-    ) -> Option<bool> {
+    /// If it fits, `edits` holds its changes afterwards. The caller owns that buffer, so that the
+    /// search does not allocate one for each attempt.
+    pub fn evaluate(&self, op: &Op, precision: Precision, guess: Guess, edits: &mut Edits) -> Fit {
         edits.clear();
-        let exact = precision == Precision::Everything;
-        if let Some(range) = &op.range {
-            if let Some(at) = range.at {
-                return (!exact || at <= self.revision).then_some(false);
-            }
-            let now = !exact || op.revision.is_none_or(|reported| reported == self.revision);
-            return (now && self.shows(range, exact)).then_some(false);
+        match &op.range {
+            Some(range) if self.fits_range_read(op, range, precision) => Fit::Yes,
+            Some(_) => Fit::No,
+            None => self.evaluate_txn(op, precision, guess, edits),
         }
-        let near = |reported| reported == self.revision || reported == self.revision + 1;
-        if exact && !op.revision.is_none_or(near) {
-            return None;
+    }
+
+    fn fits_range_read(&self, op: &Op, range: &RangeRead, precision: Precision) -> bool {
+        // A read of the past fits as soon as its revision exists. The search checks its contents
+        // separately, when that revision is the current one.
+        if let Some(at) = range.at {
+            return precision == Precision::Values || at <= self.revision;
         }
-        let mut guessed = false;
-        let held = op.when.iter().all(|check| {
-            holds(check, self.cells[check.key as usize]).unwrap_or_else(|| {
-                guessed = true;
-                guess
+
+        may_report(op, self.revision, precision) && self.fits_range(range, precision)
+    }
+
+    fn evaluate_txn(&self, op: &Op, precision: Precision, guess: Guess, edits: &mut Edits) -> Fit {
+        // A shortcut: a transaction either keeps the revision or increments it.
+        let next_revision = self.revision + 1;
+        if !may_report(op, self.revision, precision) && !may_report(op, next_revision, precision) {
+            return Fit::No;
+        }
+
+        let mut fit = Fit::Yes;
+        let succeeds = op.when.iter().all(|check| {
+            self.cell(check.key).satisfies(check).unwrap_or_else(|| {
+                fit = Fit::Guessed;
+                guess == Guess::Holds
             })
         });
-        if op.succeeded.is_some_and(|succeeded| succeeded != held) {
-            return None;
+        if op.succeeded.is_some_and(|succeeded| succeeded != succeeds) {
+            return Fit::No;
         }
-        let revision = if exact { self.revision + 1 } else { op.revision.unwrap_or(HIDDEN) };
-        let branch = if held { &op.then } else { &op.or_else };
-        for (at, (key, effect)) in branch.iter().enumerate() {
-            let edited = edits.iter().find(|(edited, _)| edited == key).map(|(_, cell)| *cell);
-            let before = edited.unwrap_or(self.cells[*key as usize]);
-            if !fits(op.results.get(at).copied().unwrap_or(Observed::Unknown), before, exact) {
-                return None;
+
+        let put_revision = match precision {
+            Precision::Everything => next_revision,
+            Precision::Values => op.revision.unwrap_or(UNKNOWN),
+        };
+        let branch = if succeeds { &op.then } else { &op.or_else };
+        for (index, step) in branch.iter().enumerate() {
+            // A step sees the changes of the steps before it.
+            let before = edited(edits, step.key).unwrap_or(self.cell(step.key));
+            if !before.fits(op.result(index), precision) {
+                return Fit::No;
             }
-            match effect {
-                Effect::Put(value) => edits.push((*key, put(before, *value, revision))),
-                Effect::Delete if before.is_present() => edits.push((*key, Cell::NONE)),
+
+            match step.effect {
+                Effect::Put(value) => edits.push((step.key, before.after_put(value, put_revision))),
+                Effect::Delete if before.is_present() => edits.push((step.key, Cell::NONE)),
                 Effect::Get | Effect::Delete => {}
             }
         }
-        let after = self.revision + u64::from(!edits.is_empty());
-        (!exact || op.revision.is_none_or(|reported| reported == after)).then_some(guessed)
+
+        let revision_after = if edits.is_empty() { self.revision } else { next_revision };
+        if may_report(op, revision_after, precision) { fit } else { Fit::No }
     }
 }
 
-fn put(before: Cell, value: Value, revision: u64) -> Cell {
-    let created = if before.is_present() { before.created } else { revision };
-    Cell { value, version: before.version.saturating_add(1), created, modified: revision }
+/// Reports whether the answer of `op` allows the store to be at `revision` after it.
+fn may_report(op: &Op, revision: u64, precision: Precision) -> bool {
+    precision == Precision::Values || op.revision.is_none_or(|reported| reported == revision)
 }
 
-/// Reports whether `observed` fits `cell`.
-pub(super) fn fits(observed: Observed, cell: Cell, exact: bool) -> bool {
-    let same = |reported: Option<u64>, is: u64| {
-        reported.is_none_or(|reported| reported == is || is == HIDDEN)
-    };
-    match observed {
-        Observed::Unknown => true,
-        Observed::Absent => !cell.is_present(),
-        Observed::Present { value, modified, created, version } => {
-            cell.is_present()
-                && value.is_none_or(|value| value == cell.value)
-                && (!exact
-                    || same(modified, cell.modified)
-                        && same(created, cell.created)
-                        && same(version, cell.version))
+/// Returns the new state of `key`, if `edits` change it.
+pub(super) fn edited(edits: &[(Key, Cell)], key: Key) -> Option<Cell> {
+    edits.iter().find(|(edited, _)| *edited == key).map(|(_, cell)| *cell)
+}
+
+impl Cell {
+    /// The state of an absent key.
+    pub const NONE: Self = Self { value: ABSENT, version: 0, created: 0, modified: 0 };
+
+    pub fn is_present(self) -> bool {
+        self.value != ABSENT
+    }
+
+    fn after_put(self, value: Value, revision: u64) -> Self {
+        let created = if self.is_present() { self.created } else { revision };
+
+        // Saturating, so that an `UNKNOWN` version stays unknown.
+        let version = self.version.saturating_add(1);
+        Self { value, version, created, modified: revision }
+    }
+
+    /// Reports whether `observed` can describe this state.
+    pub fn fits(self, observed: Observed, precision: Precision) -> bool {
+        let field_fits = |reported: Option<u64>, actual: u64| {
+            reported.is_none_or(|reported| reported == actual || actual == UNKNOWN)
+        };
+
+        match observed {
+            Observed::Unknown => true,
+            Observed::Absent => !self.is_present(),
+            Observed::Present { value, modified, created, version } => {
+                let value_fits = self.is_present() && value.is_none_or(|value| value == self.value);
+                if !value_fits || precision == Precision::Values {
+                    return value_fits;
+                }
+
+                field_fits(modified, self.modified)
+                    && field_fits(created, self.created)
+                    && field_fits(version, self.version)
+            }
         }
     }
-}
 
-/// Reports whether `check` holds for `cell`; `None` if that cannot be known.
-fn holds(check: &Check, cell: Cell) -> Option<bool> {
-    let known = |is: u64, wanted: u64| (is != HIDDEN).then(|| check.relation.holds(&is, &wanted));
-    match check.operand {
-        Compared::Value(value) => {
-            Some(cell.is_present() && check.relation.holds(&cell.value, &value))
-        }
-        Compared::Version(0) if cell.is_present() => {
-            Some(!matches!(check.relation, axon_core::Relation::Equal | axon_core::Relation::Less))
-        }
-        Compared::Version(version) => known(cell.version, version),
-        Compared::Created(revision) => known(cell.created, revision),
-        Compared::Modified(revision) => known(cell.modified, revision),
+    /// Reports whether `check` holds in this state; `None` if it compares an [`UNKNOWN`] field.
+    fn satisfies(self, check: &Check) -> Option<bool> {
+        let (actual, operand) = match check.operand {
+            Compared::Value(value) => {
+                return Some(self.is_present() && check.relation.holds(&self.value, &value));
+            }
+            // The version of a present key is above 0, even if it is unknown.
+            Compared::Version(0) if self.is_present() => {
+                return Some(matches!(check.relation, Relation::NotEqual | Relation::Greater));
+            }
+            Compared::Version(version) => (self.version, version),
+            Compared::Created(revision) => (self.created, revision),
+            Compared::Modified(revision) => (self.modified, revision),
+        };
+
+        if actual == UNKNOWN { None } else { Some(check.relation.holds(&actual, &operand)) }
     }
 }

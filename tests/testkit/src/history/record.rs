@@ -1,7 +1,8 @@
 //! What is recorded: operations with their times and outcomes, and what watches delivered.
 //!
-//! A [`History`] is plain data. Several threads share it behind a lock: an operation must begin here before
-//! it is sent, and end here after its answer has arrived. Times come from one monotonic clock, in any unit.
+//! A [`History`] is plain data, which several threads can share behind a lock. An operation must
+//! begin here before it is sent, and end here after its answer has arrived. All times come from one
+//! monotonic clock, in any unit.
 
 use super::action::{Action, Answer, Found, Known, Outcome, Pair, Span};
 use super::text;
@@ -19,8 +20,8 @@ pub type Time = u64;
 pub struct Operation {
     /// The client.
     pub client: Client,
-    /// The idempotency key, or the session and the request number: requests with the same id happen at most
-    /// once.
+    /// The idempotency key, or the session and the request number: requests with the same id happen
+    /// at most once.
     #[serde(default)]
     pub id: Option<String>,
     /// The time at which it was sent, or earlier.
@@ -53,8 +54,8 @@ pub struct Watch {
     /// The watch that it resumes.
     #[serde(default)]
     pub resumes: Option<WatchId>,
-    /// Whether its reader may fall behind the retained history: only then a [`WatchMessage::Resync`] is
-    /// allowed.
+    /// Whether its reader may fall behind the retained history. Only then is a
+    /// [`WatchMessage::Resync`] allowed.
     #[serde(default)]
     pub may_lag: bool,
     /// Set if the reader waited until everything up to this revision must have been delivered.
@@ -65,12 +66,28 @@ pub struct Watch {
     pub events: Vec<Event>,
 }
 
+impl Watch {
+    /// Splits the events into those of the initial state, if any, and those that follow it.
+    pub(super) fn split_events(&self) -> (&[Event], &[Event]) {
+        // The first progress report ends the initial state.
+        let is_progress = |event: &Event| matches!(event.message, WatchMessage::Progress(_));
+        let initial_len = match self.start {
+            Start::State => {
+                self.events.iter().position(is_progress).map_or(self.events.len(), |last| last + 1)
+            }
+            Start::From(_) | Start::Now(_) => 0,
+        };
+        self.events.split_at(initial_len)
+    }
+}
+
 /// The start of a watch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Start {
     /// Starts with the changes of this revision.
     From(Revision),
-    /// Starts with the current state: batches of one revision, then a [`WatchMessage::Progress`] of it.
+    /// Starts with the current state: batches of one revision, then a [`WatchMessage::Progress`] of
+    /// that revision.
     State,
     /// Starts with new changes: those after everything that was acknowledged before this time.
     Now(Time),
@@ -148,7 +165,12 @@ impl History {
         Self { revision, initial: Vec::new(), operations: Vec::new(), watches: Vec::new() }
     }
 
-    /// Records that `client` is about to send `action`. Until its end is recorded, its outcome is unknown.
+    pub(super) fn operation(&self, id: OpId) -> &Operation {
+        &self.operations[id.0]
+    }
+
+    /// Records that `client` is about to send `action`. The outcome is unknown until the end is
+    /// recorded.
     pub fn begin(&mut self, client: Client, at: Time, action: Action) -> OpId {
         self.operations.push(Operation {
             client,
@@ -161,7 +183,8 @@ impl History {
         OpId(self.operations.len() - 1)
     }
 
-    /// Like [`begin`](Self::begin), for one of several attempts under one `id`, which happen at most once.
+    /// Like [`begin`](Self::begin), for an attempt of a request that may be retried. Of all
+    /// attempts under one `id`, at most one takes effect.
     pub fn begin_once(
         &mut self,
         client: Client,
@@ -199,8 +222,8 @@ impl History {
         WatchId(self.watches.len() - 1)
     }
 
-    /// Records that `earlier` was lost and resumed by a watch of the same span that starts with the changes
-    /// of `from`.
+    /// Records that `earlier` was lost and resumed by a watch of the same span that starts with
+    /// the changes of `from`.
     pub fn resume(&mut self, earlier: WatchId, from: Revision) -> WatchId {
         let watch = self.watch(self.watches[earlier.0].span.clone(), Start::From(from));
         self.watches[watch.0].resumes = Some(earlier);

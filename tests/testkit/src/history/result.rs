@@ -1,8 +1,10 @@
-//! The result of a check: valid, undecided, or a violation with the fewest operations that show it.
+//! The result of a check: valid, undecided, or a violation with the fewest operations that show
+//! it.
 
-use super::action::{Action, Answer, Found, Known, Outcome, TxnStep};
-use super::record::{History, OpId, Operation, WatchId};
+use super::action::{Action, Answer, Condition, Found, Known, Outcome, Pair, TxnStep};
+use super::record::{History, OpId, Operation, Watch, WatchId};
 use super::text::show;
+use axon_core::Revision;
 use std::fmt::{self, Write as _};
 
 /// The result of a check.
@@ -49,8 +51,8 @@ pub enum ViolationKind {
     Order,
     /// An order explains the values, but none explains the reported revisions and versions.
     Revision,
-    /// A read does not show a write that was acknowledged before it began, or that an earlier read has
-    /// returned.
+    /// A read does not show a write that was acknowledged before it began, or that an earlier read
+    /// has returned.
     Stale,
     /// A read returned something that nobody wrote, or returned it before it was written.
     Invented,
@@ -81,7 +83,7 @@ pub struct Violation {
     pub watches: Vec<WatchId>,
     /// One sentence that describes the violation.
     pub reason: String,
-    /// The sentence and the operations in the order of their begin, for people.
+    /// A report for people: the reason, then the operations and the watches, one on each line.
     pub text: String,
     /// The whole history, for [`History::from_json`], to check it again.
     pub json: String,
@@ -93,7 +95,7 @@ impl fmt::Display for Violation {
     }
 }
 
-/// A violation without its text.
+/// A violation as the steps of the check return it, before it is formatted.
 #[derive(Debug)]
 pub(super) struct Finding {
     pub kind: ViolationKind,
@@ -107,42 +109,33 @@ impl Finding {
         Self { kind, operations, watches: Vec::new(), reason }
     }
 
-    pub fn of_watch(
-        kind: ViolationKind,
-        watch: WatchId,
-        operations: Vec<OpId>,
-        reason: String,
-    ) -> Self {
-        Self { kind, operations, watches: vec![watch], reason }
-    }
-
-    /// Adds the text and the history.
-    pub fn explained(self, history: &History) -> Violation {
+    /// Adds the report and a copy of the history.
+    pub fn into_violation(self, history: &History) -> Violation {
         let Self { kind, mut operations, watches, reason } = self;
         operations.sort_unstable();
         operations.dedup();
+
+        let mut by_begin = operations.clone();
+        by_begin.sort_by_key(|id| (history.operation(*id).begin, *id));
+
         let mut text = format!("{reason}\n");
-        let mut shown = operations.clone();
-        shown.sort_by_key(|id| (history.operations[id.0].begin, id.0));
-        for id in shown {
-            let _ = writeln!(text, "  #{:<5} {}", id.0, show_operation(&history.operations[id.0]));
+        for id in by_begin {
+            let _ = writeln!(text, "  #{:<5} {}", id.0, show_operation(history.operation(id)));
         }
-        for watch in &watches {
-            let watched = &history.watches[watch.0];
-            let span = &watched.span;
-            let to = span.to.as_ref().map_or("the end".to_owned(), |to| show(to));
-            let _ = writeln!(
-                text,
-                "  watch {} of keys from {:?} to {to:?}, start {:?}, {} events",
-                watch.0,
-                show(&span.from),
-                watched.start,
-                watched.events.len()
-            );
+        for id in &watches {
+            let _ = writeln!(text, "  watch {} {}", id.0, show_watch(&history.watches[id.0]));
         }
+
         let json = history.to_json().unwrap_or_else(|error| format!("{{\"error\":{error:?}}}"));
         Violation { kind, operations, watches, reason, text, json }
     }
+}
+
+fn show_watch(watch: &Watch) -> String {
+    let from = show(&watch.span.from);
+    let to = watch.span.to.as_ref().map_or("the end".to_owned(), |to| show(to));
+    let events = watch.events.len();
+    format!("of keys from {from:?} to {to:?}, start {:?}, {events} events", watch.start)
 }
 
 /// Formats an operation on one line.
@@ -151,10 +144,12 @@ pub(super) fn show_operation(operation: &Operation) -> String {
         Some(end) => format!("[{}, {end}]", operation.begin),
         None => format!("[{}, ...]", operation.begin),
     };
+
     let _ = write!(line, " client {}: {}", operation.client, show_action(&operation.action));
     if let Some(id) = &operation.id {
         let _ = write!(line, " (id {id})");
     }
+
     let _ = match &operation.outcome {
         Outcome::Ok(answer) => write!(line, " -> {}", show_answer(answer)),
         Outcome::Failed => write!(line, " -> failed"),
@@ -163,29 +158,27 @@ pub(super) fn show_operation(operation: &Operation) -> String {
     line
 }
 
+/// Formats `items`, separated by commas.
+fn show_list<T>(items: &[T], show_item: fn(&T) -> String) -> String {
+    items.iter().map(show_item).collect::<Vec<_>>().join(", ")
+}
+
 fn show_action(action: &Action) -> String {
-    let condition = |when: &super::action::Condition| {
-        format!("{} {:?} {:?}", show(&when.key), when.relation, when.operand)
-    };
-    let steps = |steps: &[TxnStep]| {
-        let step = |step: &TxnStep| match step {
-            TxnStep::Get { key } => format!("get {}", show(key)),
-            TxnStep::Put { key, value } => format!("put {}={}", show(key), show(value)),
-            TxnStep::Delete { key } => format!("delete {}", show(key)),
-        };
-        steps.iter().map(step).collect::<Vec<_>>().join(", ")
-    };
     match action {
         Action::Get { key } => format!("get {}", show(key)),
         Action::Put { key, value } => format!("put {}={}", show(key), show(value)),
         Action::Delete { key } => format!("delete {}", show(key)),
         Action::PutIf { when, value } => {
-            format!("put {}={} if {}", show(&when.key), show(value), condition(when))
+            format!("put {}={} if {}", show(&when.key), show(value), show_condition(when))
         }
-        Action::DeleteIf { when } => format!("delete {} if {}", show(&when.key), condition(when)),
+        Action::DeleteIf { when } => {
+            format!("delete {} if {}", show(&when.key), show_condition(when))
+        }
         Action::Txn { when, then, or_else } => {
-            let when = when.iter().map(condition).collect::<Vec<_>>().join(", ");
-            format!("if [{when}] then [{}] else [{}]", steps(then), steps(or_else))
+            let when = show_list(when, show_condition);
+            let then = show_list(then, show_step);
+            let or_else = show_list(or_else, show_step);
+            format!("if [{when}] then [{then}] else [{or_else}]")
         }
         Action::Range { span, at } => {
             let to = span.to.as_ref().map_or(String::new(), |to| show(to));
@@ -195,30 +188,47 @@ fn show_action(action: &Action) -> String {
     }
 }
 
+fn show_condition(condition: &Condition) -> String {
+    format!("{} {:?} {:?}", show(&condition.key), condition.relation, condition.operand)
+}
+
+fn show_step(step: &TxnStep) -> String {
+    match step {
+        TxnStep::Get { key } => format!("get {}", show(key)),
+        TxnStep::Put { key, value } => format!("put {}={}", show(key), show(value)),
+        TxnStep::Delete { key } => format!("delete {}", show(key)),
+    }
+}
+
 fn show_answer(answer: &Answer) -> String {
-    let at = |revision: &Option<axon_core::Revision>| {
-        revision.map_or("unknown revision".to_owned(), |revision| format!("revision {revision}"))
-    };
     match answer {
-        Answer::Got(known) => show_found(known),
+        Answer::Got(found) => show_found(found),
         Answer::Done { revision, before } => {
-            format!("done, {}, before: {}", at(revision), show_found(before))
+            format!("done, {}, before: {}", show_revision(*revision), show_found(before))
         }
-        Answer::Conflict { revision, found: known } => {
-            format!("conflict, {}, found {}", at(revision), show_found(known))
+        Answer::Conflict { revision, found } => {
+            format!("conflict, {}, found {}", show_revision(*revision), show_found(found))
         }
         Answer::Txn { succeeded, revision, results } => {
             let branch = if *succeeded { "then" } else { "else" };
-            let results = results.iter().map(show_found).collect::<Vec<_>>().join(", ");
-            format!("{branch}, {}, [{results}]", at(revision))
+            let results = show_list(results, show_found);
+            format!("{branch}, {}, [{results}]", show_revision(*revision))
         }
         Answer::Range { revision, pairs } => {
-            let pair = |pair: &super::action::Pair| {
-                format!("{}={}", show(&pair.key), show_known(&pair.known))
-            };
-            format!("{}: {}", at(revision), pairs.iter().map(pair).collect::<Vec<_>>().join(", "))
+            format!("{}: {}", show_revision(*revision), show_list(pairs, show_pair))
         }
     }
+}
+
+fn show_revision(revision: Option<Revision>) -> String {
+    match revision {
+        Some(revision) => format!("revision {revision}"),
+        None => "unknown revision".to_owned(),
+    }
+}
+
+fn show_pair(pair: &Pair) -> String {
+    format!("{}={}", show(&pair.key), show_known(&pair.known))
 }
 
 fn show_found(found: &Found) -> String {

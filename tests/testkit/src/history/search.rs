@@ -1,188 +1,178 @@
-//! The search for an order that explains every answer.
+//! The search for an order of the operations that explains every answer.
 //!
-//! The algorithm of Wing and Gong ("Testing and verifying concurrent objects", 1993) places one operation
-//! after the other, choosing among those that began before any other one ended, and backtracks if none fits.
-//! Lowe ("Testing for linearizability", 2017) adds memoization of the sets of operations that were tried in
-//! each state. This search adds three rules:
+//! # Algorithm
 //!
-//! * an operation whose answer proves that it changed nothing is placed as soon as it fits: wherever it
-//!   stands in a valid order, it can also stand here;
-//! * with revisions ([`Precision::Everything`]) the next write is the one that reported the next revision.
-//!   There is a choice only if no operation reported it, and then the observations of that revision and of
-//!   its keys leave few candidates;
-//! * of the operations without an answer that do the same, only one is tried. They can happen at any later time, so
-//!   a long run collects hundreds of them.
+//! This is the depth-first search of Wing and Gong ("Testing and verifying concurrent objects",
+//! 1993). It extends a *prefix* of the order by one operation at a time. An operation can be next
+//! if it began no later than the *horizon*, the earliest end of any unplaced operation, and if its
+//! answer fits the state of the model (`model.rs`). If several can be next, the search tries one
+//! and remembers the others. If none can, it backtracks to the last such fork.
 //!
-//! Sets and states are remembered by a hash of 128 bits: a collision is less likely than a memory error.
+//! Lowe ("Testing for linearizability", 2017) adds memoization: two prefixes that contain the same
+//! operations and lead to the same state have the same continuations, so only the first is
+//! explored.
+//!
+//! The number of orders is exponential in the worst case. Three more rules prune them:
+//!
+//! * An operation whose answer proves that it changed nothing is placed as soon as it fits, without
+//!   a fork. If it stands later in a valid order, it can be moved here without affecting others.
+//! * With [`Evidence`], the next write is the one that reported the next revision. There is a
+//!   choice only if no operation reported it, and then the observations of that revision and of its
+//!   keys leave few candidates.
+//! * With [`Evidence`], only one of several equivalent operations without an answer is tried. Such
+//!   an operation can happen at any later time, so a long run collects hundreds of them.
+//!
+//! Prefixes are memoized by a hash of 128 bits: a collision is less likely than a memory error.
 
-use super::compile::{Compiled, NEVER};
+use super::compile::Compiled;
 use super::evidence::Evidence;
-use super::model::{Cell, Edits, Precision, Store, fits};
+use super::model::{Cell, Edits, Fit, Guess, Precision, Store};
+use super::op::{Key, NEVER, Op, OpIndex};
 use std::collections::HashSet;
 
-/// A placed operation.
+/// An operation in an order, with the guess under which its answer fits there.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Placed {
-    pub op: u32,
-    /// The assumed result of a comparison that cannot be known.
-    pub guess: bool,
+    pub op: OpIndex,
+    pub guess: Guess,
 }
 
 /// The result of a search.
 #[derive(Debug)]
 pub(super) enum SearchResult {
-    /// This order explains everything.
+    /// This order explains every answer.
     Order(Vec<Placed>),
-    /// No order does. The longest attempt ended after this revision, with these operations left.
-    NoOrder { revision: u64, left: Vec<u32> },
+    /// No order does. The longest prefix ended here.
+    NoOrder(DeadEnd),
     /// The budget is used up.
     OutOfBudget,
 }
 
-/// A running search.
+/// A prefix that the search could not extend.
+#[derive(Debug, Default)]
+pub(super) struct DeadEnd {
+    /// The number of operations in the prefix.
+    len: usize,
+    /// The store's revision after the prefix.
+    pub revision: u64,
+    /// The answered operations that had begun, but were not placed.
+    pub unplaced: Vec<OpIndex>,
+}
+
+/// A search for an order of some operations of a history.
 pub(super) struct Search<'a> {
     history: &'a Compiled,
     evidence: Option<&'a Evidence>,
-    /// Operations that must happen, sorted by begin.
-    required: Vec<u32>,
-    /// Operations that may happen, sorted by begin.
-    optional: Vec<u32>,
+    /// The operations with an answer, which the order must contain. Sorted by begin time.
+    required: Vec<OpIndex>,
+    /// The operations without an answer, which the order may contain. Sorted by begin time.
+    optional: Vec<OpIndex>,
+
+    /// The operations of the current prefix. Backtracking truncates it.
     order: Vec<Placed>,
-    tried: HashSet<(u64, u64)>,
+    /// The prefixes at which the search has forked.
+    visited: HashSet<Fingerprint>,
+    longest_dead_end: DeadEnd,
+    /// The changes of the operation that was evaluated last.
     edits: Edits,
-    furthest: (usize, u64, Vec<u32>),
-    /// The number of visited states.
+    /// The number of times that the search had more than one choice. The budget limits it.
     pub states: usize,
 }
 
-/// The operations placed so far and the resulting store.
+/// The state of the search after the first operations of an order. Each fork holds a copy.
 #[derive(Debug, Clone)]
 struct Prefix {
+    /// The number of placed operations.
+    len: usize,
     store: Store,
-    /// Begun, but not placed yet.
-    active: Vec<u32>,
-    next: usize,
-    maybe: Vec<u32>,
-    next_maybe: usize,
-    placed: usize,
-    depth: usize,
-    set: (u64, u64),
-    state: (u64, u64),
+    required: Candidates,
+    optional: Candidates,
+    /// Identifies the set of placed operations.
+    ops_hash: Fingerprint,
+    /// Identifies the contents of `store`.
+    store_hash: Fingerprint,
 }
 
-/// A state to backtrack to, with the choices that are left.
+/// The progress of a prefix through a list of operations that is sorted by begin time.
+#[derive(Debug, Clone, Default)]
+struct Candidates {
+    /// How many operations of the list have begun by the horizon.
+    begun: usize,
+    /// Those among them that are not placed yet.
+    unplaced: Vec<OpIndex>,
+}
+
+/// A prefix to backtrack to, with the choices that have not been tried there.
 struct Fork {
     prefix: Prefix,
     choices: Vec<Placed>,
 }
 
-fn mix(seed: u64, word: u64) -> u64 {
-    let mut mixed = (seed ^ word).wrapping_mul(0x9E37_79B9_7F4A_7C15);
-    mixed = (mixed ^ (mixed >> 32)).wrapping_mul(0xD6E8_FEB8_6659_FD93);
-    mixed ^ (mixed >> 29)
-}
-
-fn hash_op(op: u32) -> (u64, u64) {
-    (mix(1, u64::from(op) + 1), mix(mix(2, 7), u64::from(op) + 1))
-}
-
-fn hash_cell(key: u32, cell: Cell) -> (u64, u64) {
-    let hash = |seed| {
-        let words = [u64::from(key), u64::from(cell.value), cell.version, cell.created];
-        words.iter().fold(mix(seed, cell.modified), |hash, word| mix(hash, *word))
-    };
-    (hash(3), hash(4))
-}
-
-fn toggle(hash: &mut (u64, u64), by: (u64, u64)) {
-    hash.0 ^= by.0;
-    hash.1 ^= by.1;
-}
-
 impl<'a> Search<'a> {
-    /// Creates a search for an order of `ops`, which are sorted by their begin. With `evidence`, revisions
-    /// guide it and are checked.
+    /// Creates a search for an order of `ops`, which must be sorted by begin time.
+    ///
+    /// With `evidence`, revisions guide the search and are checked. Without, only values are.
     pub fn new(
         history: &'a Compiled,
-        ops: impl IntoIterator<Item = u32>,
+        ops: impl IntoIterator<Item = OpIndex>,
         evidence: Option<&'a Evidence>,
     ) -> Self {
-        let (required, optional) =
-            ops.into_iter().partition(|op| history.ops[*op as usize].must_happen());
+        let (required, optional) = ops.into_iter().partition(|op| history.op(*op).must_happen());
         Self {
             history,
             evidence,
             required,
             optional,
             order: Vec::new(),
-            tried: HashSet::new(),
+            visited: HashSet::new(),
+            longest_dead_end: DeadEnd { revision: history.initial_revision, ..DeadEnd::default() },
             edits: Edits::new(),
-            furthest: (0, history.revision, Vec::new()),
             states: 0,
         }
     }
 
-    /// Searches, visiting at most `budget` states.
+    /// Runs the search. Gives up once it has had a choice more than `budget` times.
     pub fn run(&mut self, budget: usize) -> SearchResult {
-        let mut prefix = Prefix {
-            store: Store::start(self.history),
-            active: Vec::new(),
-            next: 0,
-            maybe: Vec::new(),
-            next_maybe: 0,
-            placed: 0,
-            depth: 0,
-            set: (0, 0),
-            state: (0, 0),
-        };
+        let mut prefix = Prefix::empty(self.history);
         let mut forks: Vec<Fork> = Vec::new();
+
         loop {
+            self.place_all_without_effect(&mut prefix);
+
+            // Find the operations that can be next.
             let mut choices = Vec::new();
-            if self.place_without_effect(&mut prefix) {
-                if self.is_done(&prefix) {
+            if self.past_reads_fit(&prefix.store) {
+                if self.is_complete(&prefix) {
                     return SearchResult::Order(std::mem::take(&mut self.order));
                 }
                 choices = self.choices(&mut prefix);
             }
-            if choices.len() > 1 && !self.is_new(&prefix) {
+
+            // If an equivalent prefix has forked before, its choices have all led nowhere.
+            if choices.len() > 1 && !self.visited.insert(prefix.fingerprint(self.precision())) {
                 choices.clear();
             }
+
+            // At a dead end, backtrack to the last fork.
             if choices.is_empty() {
-                self.note_end(&prefix);
+                self.record_dead_end(&prefix);
                 let Some(fork) = forks.pop() else {
-                    let (_, revision, left) = std::mem::take(&mut self.furthest);
-                    return SearchResult::NoOrder { revision, left };
+                    return SearchResult::NoOrder(std::mem::take(&mut self.longest_dead_end));
                 };
-                Fork { prefix, choices } = fork;
-                self.order.truncate(prefix.depth);
+                prefix = fork.prefix;
+                choices = fork.choices;
+                self.order.truncate(prefix.len);
             }
+
+            // Take the first choice, and keep the others for later.
             if choices.len() > 1 {
                 self.states += 1;
                 if self.states > budget {
                     return SearchResult::OutOfBudget;
                 }
-                let rest = choices.split_off(1);
-                forks.push(Fork { prefix: prefix.clone(), choices: rest });
+                forks.push(Fork { prefix: prefix.clone(), choices: choices.split_off(1) });
             }
             self.place(&mut prefix, choices[0]);
-        }
-    }
-
-    fn is_new(&mut self, prefix: &Prefix) -> bool {
-        let revision = if self.evidence.is_some() { prefix.store.revision } else { 0 };
-        let one = mix(mix(5, revision) ^ prefix.set.0, prefix.state.0);
-        self.tried.insert((one, prefix.set.1 ^ prefix.state.1.rotate_left(1)))
-    }
-
-    fn is_done(&self, prefix: &Prefix) -> bool {
-        let reached =
-            self.evidence.is_none_or(|evidence| prefix.store.revision >= evidence.last_revision);
-        reached && prefix.next == self.required.len() && prefix.active.is_empty()
-    }
-
-    fn note_end(&mut self, prefix: &Prefix) {
-        if prefix.placed >= self.furthest.0 {
-            self.furthest = (prefix.placed, prefix.store.revision, prefix.active.clone());
         }
     }
 
@@ -190,189 +180,298 @@ impl<'a> Search<'a> {
         if self.evidence.is_some() { Precision::Everything } else { Precision::Values }
     }
 
-    /// Returns the earliest end of an unplaced operation: operations that began after it cannot be placed
-    /// yet.
-    fn horizon(&self, prefix: &mut Prefix) -> u64 {
-        let end = |op: &u32| self.history.ops[*op as usize].end;
-        let begin = |op: &u32| self.history.ops[*op as usize].begin;
-        let mut horizon = prefix.active.iter().map(end).min().unwrap_or(NEVER);
-        while let Some(op) = self.required.get(prefix.next).filter(|op| begin(op) <= horizon) {
-            prefix.active.push(*op);
-            prefix.next += 1;
-            horizon = horizon.min(end(op));
+    /// Evaluates `op` after `prefix`, and leaves its changes in `self.edits`.
+    fn evaluate(&mut self, prefix: &Prefix, op: &Op, guess: Guess) -> Fit {
+        let precision = self.precision();
+        prefix.store.evaluate(op, precision, guess, &mut self.edits)
+    }
+
+    /// Reports whether `op` has to be tried with [`Guess::Holds`] as well. The search by revisions
+    /// never does that: it knows the revision of every write that it has placed.
+    fn needs_both_guesses(&self, op: &Op) -> bool {
+        self.precision() == Precision::Values && !op.when.is_empty()
+    }
+
+    /// Reports whether `prefix` contains every answered operation and every observed revision.
+    fn is_complete(&self, prefix: &Prefix) -> bool {
+        let all_begun = prefix.required.begun == self.required.len();
+        let all_placed = all_begun && prefix.required.unplaced.is_empty();
+
+        all_placed
+            && self.evidence.is_none_or(|evidence| prefix.store.revision >= evidence.last_revision)
+    }
+
+    fn record_dead_end(&mut self, prefix: &Prefix) {
+        if prefix.len >= self.longest_dead_end.len {
+            self.longest_dead_end = DeadEnd {
+                len: prefix.len,
+                revision: prefix.store.revision,
+                unplaced: prefix.required.unplaced.clone(),
+            };
         }
-        while let Some(op) = self.optional.get(prefix.next_maybe).filter(|op| begin(op) <= horizon)
+    }
+
+    /// Returns the horizon, and adds the operations that have begun by then to the candidates.
+    ///
+    /// The horizon is the earliest end of an unplaced operation. Whatever began after it must
+    /// follow that operation, and so cannot be next.
+    fn advance_horizon(&self, prefix: &mut Prefix) -> u64 {
+        let history = self.history;
+        let ends = prefix.required.unplaced.iter().map(|op| history.op(*op).end);
+        let mut horizon = ends.min().unwrap_or(NEVER);
+
+        while let Some(&op) = self.required.get(prefix.required.begun)
+            && history.op(op).begin <= horizon
         {
-            prefix.maybe.push(*op);
-            prefix.next_maybe += 1;
+            prefix.required.admit(op);
+            horizon = horizon.min(history.op(op).end);
         }
+
+        // An operation without an answer never ends, so it does not limit the horizon.
+        while let Some(&op) = self.optional.get(prefix.optional.begun)
+            && history.op(op).begin <= horizon
+        {
+            prefix.optional.admit(op);
+        }
+
         horizon
     }
 
-    /// Places everything that fits and changes nothing. Returns `false` if a read of this revision does not
-    /// fit.
-    fn place_without_effect(&mut self, prefix: &mut Prefix) -> bool {
+    /// Places the operations that change nothing and can be placed without a fork.
+    fn place_all_without_effect(&mut self, prefix: &mut Prefix) {
+        // Placing an operation may move the horizon and admit others, so repeat until none fits.
         loop {
-            let horizon = self.horizon(prefix);
-            let before = prefix.active.len();
-            let mut kept = 0;
-            for at in 0..before {
-                let id = prefix.active[at];
-                let op = &self.history.ops[id as usize];
-                let precision = self.precision();
-                // If it fits now, it has to be placed now: later the store's revision is higher than its own.
-                let sure = op.changed_nothing()
-                    || (precision == Precision::Everything && op.revision.is_some());
-                let mut fits = |guess| {
-                    let run = prefix.store.run(op, precision, guess, &mut self.edits);
-                    (run.is_some() && self.edits.is_empty(), run == Some(true))
+            let horizon = self.advance_horizon(prefix);
+            let len_before = prefix.len;
+
+            let mut unplaced = std::mem::take(&mut prefix.required.unplaced);
+            unplaced.retain(|&op| {
+                let Some(guess) = self.fits_without_effect(prefix, op, horizon) else {
+                    return true;
                 };
-                let now = sure && op.begin <= horizon;
-                let mut idle = now && fits(false).0;
-                let mut guess = false;
-                if !idle && now && precision == Precision::Values && !op.when.is_empty() {
-                    idle = fits(true).0;
-                    guess = true;
-                }
-                if idle {
-                    self.order.push(Placed { op: id, guess });
-                    toggle(&mut prefix.set, hash_op(id));
-                    prefix.placed += 1;
-                } else {
-                    prefix.active[kept] = id;
-                    kept += 1;
-                }
-            }
-            prefix.active.truncate(kept);
-            prefix.depth = self.order.len();
-            if kept == before {
-                return self.past_fits(prefix);
+                self.append(prefix, Placed { op, guess });
+                false
+            });
+            prefix.required.unplaced = unplaced;
+
+            if prefix.len == len_before {
+                return;
             }
         }
     }
 
-    /// Reports whether the reads of the past at the current revision fit.
-    fn past_fits(&self, prefix: &Prefix) -> bool {
-        let facts = self.evidence.and_then(|evidence| evidence.facts.get(&prefix.store.revision));
-        let mut shown = facts.iter().flat_map(|facts| &facts.initial_states);
-        let mut past = facts.iter().flat_map(|facts| &facts.past_reads);
-        shown.all(|range| prefix.store.shows(range, true))
-            && past.all(|past| {
-                let range = self.history.ops[*past as usize].range.as_ref();
-                range.is_none_or(|range| prefix.store.shows(range, true))
-            })
+    /// Returns the guess with which the operation fits here and changes nothing, provided that
+    /// placing it here cannot rule out a valid order.
+    fn fits_without_effect(
+        &mut self,
+        prefix: &Prefix,
+        index: OpIndex,
+        horizon: u64,
+    ) -> Option<Guess> {
+        let history = self.history;
+        let op = history.op(index);
+
+        // An operation that fits at the revision which it reported need not wait either: no write
+        // can precede it, or the store's revision would be higher than its own.
+        let has_revision = self.precision() == Precision::Everything && op.revision.is_some();
+        let need_not_wait = has_revision || op.changed_nothing();
+        if !need_not_wait || op.begin > horizon {
+            return None;
+        }
+
+        for guess in [Guess::Fails, Guess::Holds] {
+            if self.evaluate(prefix, op, guess) != Fit::No && self.edits.is_empty() {
+                return Some(guess);
+            }
+            if !self.needs_both_guesses(op) {
+                break;
+            }
+        }
+        None
     }
 
-    /// Returns the candidates for the next place.
+    /// Reports whether the current revision looks as it did to those who read it later: range
+    /// reads of the past, and watches that started with its state.
+    fn past_reads_fit(&self, store: &Store) -> bool {
+        let Some(evidence) = self.evidence else { return true };
+        let Some(facts) = evidence.facts.get(&store.revision) else { return true };
+
+        let past_reads =
+            facts.past_reads.iter().filter_map(|op| self.history.op(*op).range.as_ref());
+        let mut ranges = facts.initial_states.iter().chain(past_reads);
+        ranges.all(|range| store.fits_range(range, Precision::Everything))
+    }
+
+    /// Returns the operations that can be next, in the order in which to try them.
     fn choices(&mut self, prefix: &mut Prefix) -> Vec<Placed> {
-        let horizon = self.horizon(prefix);
-        let next = prefix.store.revision + 1;
-        let made = self.evidence.and_then(|evidence| evidence.writer_of.get(&next).copied());
+        let history = self.history;
+        let horizon = self.advance_horizon(prefix);
+        let required = &prefix.required.unplaced;
         let mut choices = Vec::new();
-        if let Some(op) = made.filter(|op| prefix.active.contains(op)) {
-            self.offer(prefix, op, horizon, &mut choices);
-        }
-        for at in 0..prefix.active.len() {
-            let op = prefix.active[at];
-            let unreported = self.history.ops[op as usize].revision.is_none();
-            if made.is_none_or(|made| made != op && unreported) {
-                self.offer(prefix, op, horizon, &mut choices);
+
+        // If the writer of the next revision is known, no other write can be next. But an operation
+        // that reported no revision may precede the writer, if it changes nothing here.
+        let next_revision = prefix.store.revision + 1;
+        if let Some(evidence) = self.evidence
+            && let Some(&writer) = evidence.writer_of.get(&next_revision)
+        {
+            if required.contains(&writer) {
+                self.offer(prefix, writer, horizon, &mut choices);
             }
-        }
-        if made.is_some() {
+            for &op in required {
+                if op != writer && history.op(op).revision.is_none() {
+                    self.offer(prefix, op, horizon, &mut choices);
+                }
+            }
             return choices;
         }
-        if self.evidence.is_none() {
-            choices.sort_by_key(|placed| self.history.ops[placed.op as usize].end);
+
+        for &op in required {
+            self.offer(prefix, op, horizon, &mut choices);
         }
-        let (history, certain) = (self.history, choices.len());
-        for &id in &prefix.maybe {
-            let is_same = |placed: &Placed| {
-                let (one, other) = (&history.ops[id as usize], &history.ops[placed.op as usize]);
-                self.evidence.is_some_and(|evidence| evidence.are_interchangeable(one, other))
-            };
-            if !choices[certain..].iter().any(is_same) {
-                self.offer(prefix, id, horizon, &mut choices);
+        if self.evidence.is_none() {
+            choices.sort_by_key(|choice| history.op(choice.op).end);
+        }
+
+        // Operations without an answer come last. Of interchangeable ones, one is enough.
+        let first_optional = choices.len();
+        for &op in &prefix.optional.unplaced {
+            let is_redundant = self.evidence.is_some_and(|evidence| {
+                choices[first_optional..].iter().any(|choice| {
+                    evidence.are_interchangeable(history.op(op), history.op(choice.op))
+                })
+            });
+            if !is_redundant {
+                self.offer(prefix, op, horizon, &mut choices);
             }
         }
         choices
     }
 
-    fn offer(&mut self, prefix: &Prefix, id: u32, horizon: u64, choices: &mut Vec<Placed>) {
-        let op = &self.history.ops[id as usize];
+    /// Adds the operation to `choices` once for each guess with which it can be next.
+    fn offer(&mut self, prefix: &Prefix, index: OpIndex, horizon: u64, choices: &mut Vec<Placed>) {
+        let history = self.history;
+        let op = history.op(index);
         if op.begin > horizon {
             return;
         }
-        for guess in [false, true] {
-            let run = prefix.store.run(op, self.precision(), guess, &mut self.edits);
-            let idle = self.edits.is_empty();
-            let may = if idle { op.must_happen() } else { self.can_be_next(&prefix.store, id) };
-            if run.is_some() && may {
-                choices.push(Placed { op: id, guess });
+
+        for guess in [Guess::Fails, Guess::Holds] {
+            let fit = self.evaluate(prefix, op, guess);
+            if fit != Fit::No && self.is_worth_trying(&prefix.store, index) {
+                choices.push(Placed { op: index, guess });
             }
-            // Without a guess, the second try gives the same result.
-            if run == Some(false) || op.when.is_empty() || self.evidence.is_some() {
+
+            // If the guess was not used, the other one gives the same result.
+            if fit == Fit::Yes || !self.needs_both_guesses(op) {
                 break;
             }
         }
     }
 
-    /// Reports whether the current edits may be those of the next revision, according to the evidence.
-    fn can_be_next(&self, store: &Store, id: u32) -> bool {
-        let Some(evidence) = self.evidence else { return true };
-        let (edits, revision) = (&self.edits, store.revision + 1);
-        let facts = evidence.facts.get(&revision);
-        let begin = self.history.ops[id as usize].begin;
-        let watched = facts.is_none_or(|facts| {
-            facts.watched.iter().all(|watched| {
-                let inside =
-                    || edits.iter().filter(|(key, _)| (watched.low..watched.high).contains(key));
-                let delivered = |(key, cell): &(u32, Cell)| {
-                    watched.changes.iter().any(|change| {
-                        change.key == *key
-                            && fits(change.after, *cell, true)
-                            && fits(change.before, store.cells[*key as usize], true)
-                    })
-                };
-                begin <= watched.at
-                    && inside().count() == watched.changes.len()
-                    && inside().all(delivered)
-            })
-        });
-        if !watched || evidence.writer_of.contains_key(&revision) {
-            return watched && evidence.writer_of.get(&revision) == Some(&id);
+    /// Reports whether to try the operation that was just evaluated, given the changes it makes.
+    fn is_worth_trying(&self, store: &Store, index: OpIndex) -> bool {
+        let op = self.history.op(index);
+
+        // An operation without an answer that changes nothing may as well not have happened.
+        if self.edits.is_empty() {
+            return op.must_happen();
         }
-        let observed = facts.is_none_or(|facts| {
-            facts.changes.iter().all(|(key, observed)| {
-                let edit = edits.iter().find(|(edited, _)| edited == key);
-                let value =
-                    edit.filter(|(_, cell)| *cell != Cell::NONE).map(|(_, cell)| cell.value);
-                value.is_some_and(|value| observed.is_none_or(|observed| observed == value))
-            })
-        });
-        let may = |(key, cell): &(u32, Cell)| {
-            evidence.may_change(*key, revision)
-                && (*cell != Cell::NONE || evidence.may_remove(*key, revision))
-        };
-        observed && evidence.may_make(id, revision) && edits.iter().all(may)
+        self.evidence.is_none_or(|evidence| evidence.allows_write(store, index, op, &self.edits))
     }
 
+    /// Applies one of the choices to the store, and appends it to the order.
     fn place(&mut self, prefix: &mut Prefix, placed: Placed) {
-        let op = &self.history.ops[placed.op as usize];
-        let run = prefix.store.run(op, self.precision(), placed.guess, &mut self.edits);
-        debug_assert!(run.is_some(), "only what fits is placed");
-        prefix.store.revision += u64::from(!self.edits.is_empty());
-        for (key, cell) in self.edits.drain(..) {
-            let place = &mut prefix.store.cells[key as usize];
-            toggle(&mut prefix.state, hash_cell(key, *place));
-            toggle(&mut prefix.state, hash_cell(key, cell));
-            *place = cell;
+        let history = self.history;
+        let op = history.op(placed.op);
+        let fit = self.evaluate(prefix, op, placed.guess);
+        debug_assert!(fit != Fit::No, "only what fits is placed");
+
+        if !self.edits.is_empty() {
+            prefix.store.revision += 1;
         }
-        let list = if op.must_happen() { &mut prefix.active } else { &mut prefix.maybe };
-        list.retain(|other| *other != placed.op);
-        toggle(&mut prefix.set, hash_op(placed.op));
-        prefix.placed += 1;
-        self.order.push(placed);
-        prefix.depth = self.order.len();
+        for (key, after) in self.edits.drain(..) {
+            let before = prefix.store.replace(key, after);
+            prefix.store_hash.toggle(Fingerprint::of_cell(key, before));
+            prefix.store_hash.toggle(Fingerprint::of_cell(key, after));
+        }
+
+        let candidates = if op.must_happen() { &mut prefix.required } else { &mut prefix.optional };
+        candidates.unplaced.retain(|other| *other != placed.op);
+        self.append(prefix, placed);
     }
+
+    fn append(&mut self, prefix: &mut Prefix, placed: Placed) {
+        self.order.push(placed);
+        prefix.len += 1;
+        prefix.ops_hash.toggle(Fingerprint::of_op(placed.op));
+    }
+}
+
+impl Prefix {
+    fn empty(history: &Compiled) -> Self {
+        Self {
+            len: 0,
+            store: Store::initial(history),
+            required: Candidates::default(),
+            optional: Candidates::default(),
+            ops_hash: Fingerprint::default(),
+            store_hash: Fingerprint::default(),
+        }
+    }
+
+    /// Returns a hash that is equal for prefixes with the same operations and the same state.
+    fn fingerprint(&self, precision: Precision) -> Fingerprint {
+        let revision = match precision {
+            Precision::Everything => self.store.revision,
+            Precision::Values => 0,
+        };
+        Fingerprint {
+            low: mix(mix(5, revision) ^ self.ops_hash.low, self.store_hash.low),
+            high: self.ops_hash.high ^ self.store_hash.high.rotate_left(1),
+        }
+    }
+}
+
+impl Candidates {
+    /// Adds `op`, which is the next operation of the list.
+    fn admit(&mut self, op: OpIndex) {
+        self.unplaced.push(op);
+        self.begun += 1;
+    }
+}
+
+/// A hash of 128 bits, whose halves have different seeds.
+///
+/// The hash of a set is the XOR of the hashes of its elements. So it does not depend on their
+/// order, and is updated in constant time.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+struct Fingerprint {
+    low: u64,
+    high: u64,
+}
+
+impl Fingerprint {
+    fn of_op(op: OpIndex) -> Self {
+        let word = u64::from(op) + 1;
+        Self { low: mix(1, word), high: mix(mix(2, 7), word) }
+    }
+
+    fn of_cell(key: Key, cell: Cell) -> Self {
+        let words = [cell.modified, key.into(), cell.value.into(), cell.version, cell.created];
+        let hash = |seed: u64| words.into_iter().fold(seed, mix);
+        Self { low: hash(3), high: hash(4) }
+    }
+
+    /// Adds `element` to the set, or removes it if it is there.
+    fn toggle(&mut self, element: Self) {
+        self.low ^= element.low;
+        self.high ^= element.high;
+    }
+}
+
+fn mix(seed: u64, word: u64) -> u64 {
+    let mut mixed = (seed ^ word).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+    mixed = (mixed ^ (mixed >> 32)).wrapping_mul(0xD6E8_FEB8_6659_FD93);
+    mixed ^ (mixed >> 29)
 }

@@ -1,29 +1,42 @@
-//! Bytes in readable form, for people and JSON: the text itself, or `hex:` and hexadecimal digits.
+//! Bytes in readable form, for people and for JSON: the text itself, or `hex:` followed by
+//! hexadecimal digits. The module is also an adapter for `#[serde(with)]`.
 
 use bytes::Bytes;
-use serde::de::Error as _;
-use serde::{Deserialize, Deserializer, Serializer};
+use serde::{Deserialize, Deserializer, Serializer, de};
 use std::fmt::Write as _;
 
-const HEX: &str = "hex:";
+const HEX_PREFIX: &str = "hex:";
 
 /// Formats `bytes`; [`parse`] is the inverse.
 pub(super) fn show(bytes: &[u8]) -> String {
-    match std::str::from_utf8(bytes) {
-        Ok(text) if !text.starts_with(HEX) => text.to_owned(),
-        _ => bytes.iter().fold(HEX.to_owned(), |mut text, byte| {
-            let _ = write!(text, "{byte:02x}");
-            text
-        }),
+    // Text that begins with the prefix is encoded too, or it would be parsed as digits.
+    if let Ok(text) = std::str::from_utf8(bytes)
+        && !text.starts_with(HEX_PREFIX)
+    {
+        return text.to_owned();
     }
+
+    let mut text = HEX_PREFIX.to_owned();
+    for byte in bytes {
+        let _ = write!(text, "{byte:02x}");
+    }
+    text
 }
 
-fn parse(text: &str) -> Option<Bytes> {
-    let Some(digits) = text.strip_prefix(HEX) else { return Some(Bytes::from(text.to_owned())) };
-    let digit = |digit: &u8| char::from(*digit).to_digit(16);
-    let pairs = digits.as_bytes().chunks(2);
-    let byte = |pair: &[u8]| Some((digit(pair.first()?)? * 16 + digit(pair.get(1)?)?) as u8);
-    pairs.map(byte).collect()
+fn parse<E: de::Error>(text: &str) -> Result<Bytes, E> {
+    let Some(digits) = text.strip_prefix(HEX_PREFIX) else {
+        return Ok(Bytes::from(text.to_owned()));
+    };
+
+    let bytes: Option<Bytes> = digits.as_bytes().chunks(2).map(parse_byte).collect();
+    bytes.ok_or_else(|| E::custom(format!("not a byte string: {text:?}")))
+}
+
+fn parse_byte(digits: &[u8]) -> Option<u8> {
+    let &[high, low] = digits else { return None };
+    let high = char::from(high).to_digit(16)?;
+    let low = char::from(low).to_digit(16)?;
+    Some((high * 16 + low) as u8)
 }
 
 pub(super) fn serialize<S: Serializer>(bytes: &Bytes, serializer: S) -> Result<S::Ok, S::Error> {
@@ -32,13 +45,12 @@ pub(super) fn serialize<S: Serializer>(bytes: &Bytes, serializer: S) -> Result<S
 
 pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, D::Error> {
     let text = String::deserialize(deserializer)?;
-    parse(&text).ok_or_else(|| D::Error::custom(format!("not a byte string: {text:?}")))
+    parse(&text)
 }
 
 /// The same for an optional value.
 pub(super) mod option {
     use super::{Bytes, parse, show};
-    use serde::de::Error as _;
     use serde::{Deserialize as _, Deserializer, Serialize as _, Serializer};
 
     #[allow(clippy::ref_option, reason = "serde passes it like this")]
@@ -48,8 +60,6 @@ pub(super) mod option {
 
     pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Bytes>, D::Error> {
         let Some(text) = Option::<String>::deserialize(from)? else { return Ok(None) };
-        parse(&text)
-            .map(Some)
-            .ok_or_else(|| D::Error::custom(format!("not a byte string: {text:?}")))
+        parse(&text).map(Some)
     }
 }

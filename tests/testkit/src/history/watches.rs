@@ -1,15 +1,20 @@
-//! The guarantees of watches: every change of their span is delivered once, in order, with all changes of a
-//! revision together, from their start on and across resumptions, or the gap is reported.
+//! Checks the guarantees of watches.
 //!
-//! The reference is the log of the order that was found. Without one, because no write reported a revision,
-//! only the order of a watch's own events is checked.
+//! A watch delivers every change of its span once and in order, with all changes of a revision
+//! together, from its start on and across resumptions. Where it cannot, it reports the gap.
+//!
+//! The reference is the log of the order that the search by revisions found. If only values were
+//! checked, there is no log, and the events of a watch are only checked against each other.
 
-use super::action::{Found, Known};
 use super::compile::Compiled;
 use super::log::{Edit, RevisionEntry, RevisionLog};
-use super::model::Cell;
-use super::record::{Change, Event, History, OpId, Start, Watch, WatchId, WatchMessage};
+use super::model::Precision;
+use super::op::Op;
+use super::record::{Change, Event, History, Start, Time, Watch, WatchId, WatchMessage};
+use super::result::ViolationKind::{WatchContent, WatchGap, WatchOrder, WatchResync};
 use super::result::{Finding, ViolationKind};
+use super::text::show;
+use bytes::Bytes;
 use std::collections::BTreeMap;
 
 /// Checks every watch of `history`.
@@ -18,21 +23,25 @@ pub(super) fn check(
     compiled: &Compiled,
     log: Option<&RevisionLog>,
 ) -> Result<(), Finding> {
-    let mut ends = Vec::with_capacity(history.watches.len());
-    for (place, watch) in history.watches.iter().enumerate() {
-        let mut checker = WatchChecker { compiled, log, watch, id: WatchId(place), next: None };
-        checker.check_start(
-            watch.resumes.and_then(|earlier| ends.get(earlier.0).copied().flatten()),
-        )?;
-        let (shown, rest) = checker.split();
-        checker.check_initial_state(shown)?;
-        for event in rest {
+    // By watch: the first revision that it did not deliver, if known.
+    let mut stopped_at: Vec<Option<u64>> = Vec::with_capacity(history.watches.len());
+
+    for (index, watch) in history.watches.iter().enumerate() {
+        let mut checker = WatchChecker { compiled, log, watch, id: WatchId(index), next: None };
+
+        let resume_at = watch.resumes.and_then(|earlier| stopped_at.get(earlier.0).copied());
+        checker.check_start(resume_at.flatten())?;
+
+        let (initial_state, events) = watch.split_events();
+        checker.check_initial_state(initial_state)?;
+        for event in events {
             checker.check_event(event)?;
         }
+
         if let Some(to) = watch.complete_to {
             checker.check_nothing_missed(to.0, "was waited for, but not delivered")?;
         }
-        ends.push(checker.next);
+        stopped_at.push(checker.next);
     }
     Ok(())
 }
@@ -47,248 +56,268 @@ struct WatchChecker<'a> {
     next: Option<u64>,
 }
 
-impl<'a> WatchChecker<'a> {
-    fn violation(&self, kind: ViolationKind, revision: u64, what: &str) -> Finding {
-        let entry = self.log.and_then(|log| log.entry(revision));
-        let sources = |entry: &RevisionEntry| self.compiled.ops[entry.op as usize].sources.clone();
-        let ops: Vec<OpId> = entry.map(sources).unwrap_or_default();
-        let reason = format!("watch {}: revision {revision} {what}", self.id.0);
-        Finding::of_watch(kind, self.id, ops, reason)
+impl WatchChecker<'_> {
+    /// Returns the operation that made `revision`, if the log has it.
+    fn writer_of(&self, revision: u64) -> Option<&Op> {
+        let entry = self.log?.entry(revision)?;
+        Some(self.compiled.op(entry.op))
     }
 
-    fn check_start(&mut self, earlier: Option<u64>) -> Result<(), Finding> {
+    /// Describes a violation. `what` completes a sentence that begins with "revision N".
+    fn violation(&self, kind: ViolationKind, revision: u64, what: &str) -> Finding {
+        let operations = self.writer_of(revision).map(|op| op.sources.clone()).unwrap_or_default();
+        let reason = format!("watch {}: revision {revision} {what}", self.id.0);
+        Finding { kind, operations, watches: vec![self.id], reason }
+    }
+
+    /// Checks the start of a watch that starts at a revision. If it resumes another watch,
+    /// `resume_at` is the first revision which that one did not deliver.
+    fn check_start(&mut self, resume_at: Option<u64>) -> Result<(), Finding> {
         let Start::From(from) = self.watch.start else { return Ok(()) };
-        self.next = Some(from.0);
-        if let Some(earlier) = earlier {
-            if from.0 < earlier {
-                let again = "was delivered before, but the watch resumes there";
-                return Err(self.violation(ViolationKind::WatchOrder, from.0, again));
+        let from = from.0;
+
+        if let Some(resume_at) = resume_at {
+            if from < resume_at {
+                let what = "was delivered before, but the watch resumes there";
+                return Err(self.violation(WatchOrder, from, what));
             }
-            self.next = Some(earlier);
-            self.check_nothing_missed(
-                from.0.saturating_sub(1),
-                "was lost when the watch was resumed",
-            )?;
-            self.next = Some(from.0);
+
+            self.next = Some(resume_at);
+            let last_skipped = from.saturating_sub(1);
+            self.check_nothing_missed(last_skipped, "was lost when the watch was resumed")?;
+        }
+
+        self.next = Some(from);
+        Ok(())
+    }
+
+    /// Checks the events of the initial state, if there is one and it was delivered completely.
+    fn check_initial_state(&mut self, events: &[Event]) -> Result<(), Finding> {
+        let Some(Event { message: WatchMessage::Progress(revision), .. }) = events.last() else {
+            return Ok(());
+        };
+        let revision = revision.0;
+
+        let delivered = self.collect_initial_state(events, revision)?;
+        self.next = Some(revision + 1);
+
+        let Some(log) = self.log else { return Ok(()) };
+        if revision < log.start || revision > log.last() {
+            let what = "has an initial state, but does not exist";
+            return Err(self.violation(WatchContent, revision, what));
+        }
+
+        // Every key of the span that existed must have been delivered, and no other.
+        let interner = &self.compiled.interner;
+        let mut expected_count = 0;
+        for (key, cell) in interner.keys.iter().zip(log.state_at(revision)) {
+            if !cell.is_present() || !self.watch.span.contains(key) {
+                continue;
+            }
+            expected_count += 1;
+
+            let observed = delivered.get(key).map(|change| interner.state_after(change));
+            if !observed.is_some_and(|observed| cell.fits(observed, Precision::Everything)) {
+                let key = show(key);
+                let what =
+                    format!("has an initial state without {key}, or with another value of it");
+                return Err(self.violation(WatchContent, revision, &what));
+            }
+        }
+
+        if delivered.len() != expected_count {
+            let what = "has an initial state with keys that do not exist";
+            return Err(self.violation(WatchContent, revision, what));
         }
         Ok(())
     }
 
-    /// Splits the events into the initial state and what follows it.
-    fn split(&self) -> (&'a [Event], &'a [Event]) {
-        let events = &self.watch.events;
-        let progress = |event: &Event| matches!(event.message, WatchMessage::Progress(_));
-        let shown = match self.watch.start {
-            Start::State => events.iter().position(progress).map_or(events.len(), |at| at + 1),
-            Start::From(_) | Start::Now(_) => 0,
-        };
-        events.split_at(shown)
-    }
+    /// Returns the initial state by key. Checks that all its events are of `state_revision`, and
+    /// that they put each key once.
+    fn collect_initial_state<'e>(
+        &self,
+        events: &'e [Event],
+        state_revision: u64,
+    ) -> Result<BTreeMap<&'e Bytes, &'e Change>, Finding> {
+        let mut state = BTreeMap::new();
 
-    fn check_initial_state(&mut self, shown: &[Event]) -> Result<(), Finding> {
-        let Some(Event { message: WatchMessage::Progress(moment), .. }) = shown.last() else {
-            return Ok(());
-        };
-        let mut pairs: BTreeMap<&bytes::Bytes, &Change> = BTreeMap::new();
-        for event in shown {
+        for event in events {
             let (WatchMessage::Batch { revision, .. } | WatchMessage::Progress(revision)) =
                 &event.message
             else {
-                return Err(self.violation(
-                    ViolationKind::WatchResync,
-                    moment.0,
-                    "is resynced within the initial state",
-                ));
+                let what = "is resynced within the initial state";
+                return Err(self.violation(WatchResync, state_revision, what));
             };
-            if revision != moment {
-                let mixed = "is mixed with another one in the initial state";
-                return Err(self.violation(ViolationKind::WatchOrder, revision.0, mixed));
+            if revision.0 != state_revision {
+                let what = "is mixed with another one in the initial state";
+                return Err(self.violation(WatchOrder, revision.0, what));
             }
+
             let WatchMessage::Batch { changes, .. } = &event.message else { continue };
             for change in changes {
-                if pairs.insert(&change.key, change).is_some() || change.after.is_none() {
-                    let twice = "has an initial state with a duplicate or deleted key";
-                    return Err(self.violation(ViolationKind::WatchContent, moment.0, twice));
+                let is_duplicate = state.insert(&change.key, change).is_some();
+                if is_duplicate || change.after.is_none() {
+                    let what = "has an initial state with a duplicate or deleted key";
+                    return Err(self.violation(WatchContent, state_revision, what));
                 }
             }
         }
-        self.next = Some(moment.0 + 1);
-        let Some(log) = self.log else { return Ok(()) };
-        if moment.0 < log.start || moment.0 > log.last() {
-            return Err(self.violation(
-                ViolationKind::WatchContent,
-                moment.0,
-                "has an initial state, but does not exist",
-            ));
-        }
-        let cells = log.state_at(moment.0);
-        let there = self.compiled.keys.iter().zip(&cells);
-        let there =
-            there.filter(|(key, cell)| **cell != Cell::NONE && self.watch.span.contains(key));
-        let mut count = 0;
-        for (key, cell) in there {
-            count += 1;
-            let known = pairs.get(key).and_then(|change| change.after.as_ref());
-            if !known.is_some_and(|known| self.shows(known, cell)) {
-                let what = format!(
-                    "has an initial state without {}, or with another value of it",
-                    super::text::show(key)
-                );
-                return Err(self.violation(ViolationKind::WatchContent, moment.0, &what));
-            }
-        }
-        if count != pairs.len() {
-            return Err(self.violation(
-                ViolationKind::WatchContent,
-                moment.0,
-                "has an initial state with keys that do not exist",
-            ));
-        }
-        Ok(())
+        Ok(state)
     }
 
     fn check_event(&mut self, event: &Event) -> Result<(), Finding> {
         match &event.message {
             WatchMessage::Batch { revision, changes } => {
-                let revision = revision.0;
-                if self.next.is_some_and(|next| revision < next) {
-                    let text = "was delivered twice, or after a later one";
-                    return Err(self.violation(ViolationKind::WatchOrder, revision, text));
-                }
-                self.determine_start(revision)?;
-                self.check_nothing_missed(revision - 1, "was not delivered, but a later one was")?;
-                self.check_changes(revision, changes, event.at)?;
-                self.next = Some(revision + 1);
+                self.check_batch(revision.0, changes, event.at)
             }
-            WatchMessage::Progress(revision) => {
-                let revision = revision.0;
-                if self.next.is_some_and(|next| revision + 1 < next) {
-                    let text = "was reported as progress after a later one was delivered";
-                    return Err(self.violation(ViolationKind::WatchOrder, revision, text));
-                }
-                self.check_exists(revision, event.at)?;
-                self.determine_start(revision + 1)?;
-                self.check_nothing_missed(revision, "was not delivered, but reported as passed")?;
-                self.next = self.next.max(Some(revision + 1));
-            }
-            WatchMessage::Resync { from, to } => {
-                let (from, to) = (from.0, to.0);
-                if !self.watch.may_lag {
-                    let text = "was resynced although the reader was not slow";
-                    return Err(self.violation(ViolationKind::WatchResync, from, text));
-                }
-                if to < from || self.next.is_some_and(|next| from < next) {
-                    let text = "was resynced although it was delivered before";
-                    return Err(self.violation(ViolationKind::WatchResync, from, text));
-                }
-                self.check_exists(to, event.at)?;
-                self.determine_start(from)?;
-                self.check_nothing_missed(
-                    from - 1,
-                    "was neither delivered nor reported as skipped",
-                )?;
-                self.next = Some(to + 1);
-            }
+            WatchMessage::Progress(revision) => self.check_progress(revision.0, event.at),
+            WatchMessage::Resync { from, to } => self.check_resync(from.0, to.0, event.at),
         }
+    }
+
+    /// Reports whether the watch has already delivered `revision`, or moved past it.
+    fn has_passed(&self, revision: u64) -> bool {
+        self.next.is_some_and(|next| revision < next)
+    }
+
+    fn check_batch(&mut self, revision: u64, changes: &[Change], at: Time) -> Result<(), Finding> {
+        if self.has_passed(revision) {
+            let what = "was delivered twice, or after a later one";
+            return Err(self.violation(WatchOrder, revision, what));
+        }
+
+        self.determine_start(revision)?;
+        self.check_nothing_missed(revision - 1, "was not delivered, but a later one was")?;
+        self.check_changes(revision, changes, at)?;
+
+        self.next = Some(revision + 1);
         Ok(())
     }
 
-    /// Determines the start of a watch for new changes from its first event, which must not be a change that
-    /// was acknowledged before.
+    fn check_progress(&mut self, revision: u64, at: Time) -> Result<(), Finding> {
+        // Progress may repeat the revision that was delivered last.
+        if self.has_passed(revision + 1) {
+            let what = "was reported as progress after a later one was delivered";
+            return Err(self.violation(WatchOrder, revision, what));
+        }
+
+        self.check_exists(revision, at)?;
+        self.determine_start(revision + 1)?;
+        self.check_nothing_missed(revision, "was not delivered, but reported as passed")?;
+
+        self.next = Some(revision + 1);
+        Ok(())
+    }
+
+    fn check_resync(&mut self, from: u64, to: u64, at: Time) -> Result<(), Finding> {
+        if !self.watch.may_lag {
+            let what = "was resynced although the reader was not slow";
+            return Err(self.violation(WatchResync, from, what));
+        }
+        if to < from || self.has_passed(from) {
+            let what = "was resynced although it was delivered before";
+            return Err(self.violation(WatchResync, from, what));
+        }
+
+        self.check_exists(to, at)?;
+        self.determine_start(from)?;
+        self.check_nothing_missed(from - 1, "was neither delivered nor reported as skipped")?;
+
+        self.next = Some(to + 1);
+        Ok(())
+    }
+
+    /// Takes `revision`, from the first event of a watch for new changes, as the start of that
+    /// watch. The revision must not have been acknowledged before the watch began.
     fn determine_start(&mut self, revision: u64) -> Result<(), Finding> {
-        let Start::Now(time) = self.watch.start else { return Ok(()) };
+        let Start::Now(began_at) = self.watch.start else { return Ok(()) };
         if self.next.is_some() {
             return Ok(());
         }
+
         self.next = Some(revision);
-        let entry = self.log.and_then(|log| log.entry(revision));
-        if entry.is_some_and(|entry| self.compiled.ops[entry.op as usize].end < time) {
-            let old = "was acknowledged before the watch began, but delivered as new";
-            return Err(self.violation(ViolationKind::WatchContent, revision, old));
+        if self.writer_of(revision).is_some_and(|writer| writer.end < began_at) {
+            let what = "was acknowledged before the watch began, but delivered as new";
+            return Err(self.violation(WatchContent, revision, what));
         }
         Ok(())
     }
 
-    fn check_exists(&self, revision: u64, at: u64) -> Result<(), Finding> {
+    /// Checks that `revision` can have existed at the time `at`.
+    fn check_exists(&self, revision: u64, at: Time) -> Result<(), Finding> {
         let Some(log) = self.log else { return Ok(()) };
-        let begun = log.entry(revision).map(|entry| self.compiled.ops[entry.op as usize].begin);
-        if revision > log.last() || begun.is_some_and(|begun| begun > at) {
-            return Err(self.violation(
-                ViolationKind::WatchContent,
-                revision,
-                "was delivered before it existed",
-            ));
+
+        let is_written_later = self.writer_of(revision).is_some_and(|writer| writer.begin > at);
+        if revision > log.last() || is_written_later {
+            return Err(self.violation(WatchContent, revision, "was delivered before it existed"));
         }
         Ok(())
+    }
+
+    fn key_of(&self, edit: &Edit) -> &Bytes {
+        &self.compiled.interner.keys[edit.key as usize]
     }
 
     fn edits_in_span<'e>(&'e self, entry: &'e RevisionEntry) -> impl Iterator<Item = &'e Edit> {
-        let key = |edit: &&Edit| &self.compiled.keys[edit.key as usize];
-        entry.edits.iter().filter(move |edit| self.watch.span.contains(key(edit)))
+        entry.edits.iter().filter(move |edit| self.watch.span.contains(self.key_of(edit)))
     }
 
-    /// Checks that no undelivered revision up to and including `revision` changed the span.
-    fn check_nothing_missed(&self, revision: u64, what: &str) -> Result<(), Finding> {
+    /// Checks that no undelivered revision up to and including `last` changed the span.
+    fn check_nothing_missed(&self, last: u64, what: &str) -> Result<(), Finding> {
         let (Some(log), Some(next)) = (self.log, self.next) else { return Ok(()) };
-        let missed = (next.max(log.start + 1)..=revision.min(log.last())).find(|at| {
-            log.entry(*at).is_some_and(|entry| self.edits_in_span(entry).next().is_some())
-        });
-        missed.map_or(Ok(()), |missed| Err(self.violation(ViolationKind::WatchGap, missed, what)))
+
+        for revision in next.max(log.start + 1)..=last.min(log.last()) {
+            if let Some(entry) = log.entry(revision)
+                && self.edits_in_span(entry).next().is_some()
+            {
+                return Err(self.violation(WatchGap, revision, what));
+            }
+        }
+        Ok(())
     }
 
-    fn check_changes(&self, revision: u64, changes: &[Change], at: u64) -> Result<(), Finding> {
+    /// Checks that `changes` are exactly what `revision` did to the span.
+    fn check_changes(&self, revision: u64, changes: &[Change], at: Time) -> Result<(), Finding> {
         let Some(log) = self.log else { return Ok(()) };
+
+        // Nothing is known about the revisions before the history.
         if revision <= log.start {
             return Ok(());
         }
         self.check_exists(revision, at)?;
-        let wrong = |kind, text: &str| Err(self.violation(kind, revision, text));
+
+        let violation = |kind, what: &str| Err(self.violation(kind, revision, what));
         let Some(entry) = log.entry(revision) else {
-            return wrong(ViolationKind::WatchContent, "was delivered, but no write made it");
+            return violation(WatchContent, "was delivered, but no write made it");
         };
-        let mut count = 0;
+
+        let mut expected_count = 0;
         for edit in self.edits_in_span(entry) {
-            count += 1;
-            let key = &self.compiled.keys[edit.key as usize];
-            let mut matching = changes.iter().filter(|change| change.key == key);
-            let Some(change) = matching.next() else {
-                return wrong(ViolationKind::WatchGap, "was delivered incompletely");
+            expected_count += 1;
+
+            let key = self.key_of(edit);
+            let mut changes_of_key = changes.iter().filter(|change| change.key == key);
+            let Some(change) = changes_of_key.next() else {
+                return violation(WatchGap, "was delivered incompletely");
             };
-            let after = match &change.after {
-                Some(known) => edit.after != Cell::NONE && self.shows(known, &edit.after),
-                None => edit.after == Cell::NONE,
-            };
-            let before = match &change.before {
-                Found::Unknown => true,
-                Found::Absent => edit.before == Cell::NONE,
-                Found::Present(known) => {
-                    edit.before != Cell::NONE && self.shows(known, &edit.before)
-                }
-            };
-            if !after || !before {
-                return wrong(ViolationKind::WatchContent, "was delivered with wrong contents");
+            if !self.describes(change, edit) {
+                return violation(WatchContent, "was delivered with wrong contents");
             }
-            if matching.next().is_some() {
-                return wrong(ViolationKind::WatchOrder, "was delivered with a duplicate key");
+            if changes_of_key.next().is_some() {
+                return violation(WatchOrder, "was delivered with a duplicate key");
             }
         }
-        if count != changes.len() {
-            return wrong(
-                ViolationKind::WatchContent,
-                "was delivered with changes that it did not make",
-            );
+
+        if changes.len() != expected_count {
+            return violation(WatchContent, "was delivered with changes that it did not make");
         }
         Ok(())
     }
 
-    fn shows(&self, known: &Known, cell: &Cell) -> bool {
-        let same = |reported: Option<u64>, is: u64| {
-            reported.is_none_or(|reported| reported == is || is == u64::MAX)
-        };
-        let value = &self.compiled.values[cell.value as usize];
-        known.value.as_ref().is_none_or(|reported| reported == value)
-            && same(known.mod_revision.map(|revision| revision.0), cell.modified)
-            && same(known.create_revision.map(|revision| revision.0), cell.created)
-            && same(known.version, cell.version)
+    /// Reports whether `change` fits the states of its key before and after `edit`.
+    fn describes(&self, change: &Change, edit: &Edit) -> bool {
+        let interner = &self.compiled.interner;
+        edit.before.fits(interner.found(&change.before), Precision::Everything)
+            && edit.after.fits(interner.state_after(change), Precision::Everything)
     }
 }

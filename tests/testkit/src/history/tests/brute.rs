@@ -10,18 +10,20 @@ pub fn is_explained(history: &History) -> bool {
     search(&Store::new(), &operations.collect::<Vec<_>>())
 }
 
+/// Reports whether some order of the operations that are `left` explains their answers.
 fn search(store: &Store, left: &[&Operation]) -> bool {
-    let is_answered = |operation: &&Operation| matches!(operation.outcome, Outcome::Ok(_));
-    if !left.iter().any(is_answered) {
+    // Operations without an answer need not have happened.
+    if !left.iter().copied().any(is_answered) {
         return true;
     }
-    (0..left.len()).any(|at| {
-        let operation = left[at];
-        let ended =
-            |other: &&&Operation| is_answered(other) && other.end.unwrap() < operation.begin;
-        if left.iter().any(|other| ended(&other)) {
-            return false;
+
+    for (at, operation) in left.iter().enumerate() {
+        let must_wait =
+            left.iter().any(|other| is_answered(other) && other.end.unwrap() < operation.begin);
+        if must_wait {
+            continue;
         }
+
         let mut store = store.clone();
         let answer = store.execute_once(operation.id.as_ref(), &operation.action);
         let fits = match (&operation.outcome, answer) {
@@ -29,8 +31,16 @@ fn search(store: &Store, left: &[&Operation]) -> bool {
             (Outcome::Ok(_), None) => false,
             _ => true,
         };
+
         let mut rest = left.to_vec();
         rest.remove(at);
-        fits && search(&store, &rest)
-    })
+        if fits && search(&store, &rest) {
+            return true;
+        }
+    }
+    false
+}
+
+fn is_answered(operation: &Operation) -> bool {
+    matches!(operation.outcome, Outcome::Ok(_))
 }

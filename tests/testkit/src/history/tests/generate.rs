@@ -1,5 +1,5 @@
-//! Generates histories of a correct store: with overlapping operations, lost answers, writes that take effect
-//! late or never, and retries.
+//! Generates histories of a correct store: with overlapping operations, lost answers, writes that
+//! take effect late or never, and retries.
 
 use super::store::Store;
 use crate::history::{
@@ -36,6 +36,13 @@ pub struct Params {
     pub retries: bool,
 }
 
+impl Params {
+    /// Reports whether the history is short enough for the store to keep all its past states.
+    fn keeps_past(&self) -> bool {
+        self.operations < 1_000
+    }
+}
+
 /// A history and what really happened.
 pub struct Generated {
     pub history: History,
@@ -47,10 +54,20 @@ pub struct Generated {
 /// An operation in progress.
 struct Pending {
     op: OpId,
+    /// The client gets no answer.
     lost: bool,
+    /// The request is lost too, and never takes effect.
     never: bool,
+    /// The request is rejected.
     fails: bool,
+    /// Set once the operation has taken effect.
     answer: Option<Answer>,
+}
+
+impl Pending {
+    fn has_yet_to_take_effect(&self) -> bool {
+        self.answer.is_none() && !self.never && !self.fails
+    }
 }
 
 struct Generator<'a> {
@@ -67,14 +84,15 @@ struct Generator<'a> {
 
 /// Generates a history.
 pub fn generate(params: Params, rng: &mut Rng) -> Generated {
-    let small = params.operations < 1_000;
-    let store = if small { Store::new() } else { Store::without_past() };
+    let store = if params.keeps_past() { Store::new() } else { Store::without_past() };
     let history = History { revision: store.revision(), ..History::new() };
     let generated = Generated { history, store, times: vec![0] };
+
     let clients = (0..params.clients).map(|_| None).collect();
     let retries = (0..params.clients).map(|_| None).collect();
     let mut generator =
         Generator { params, rng, generated, now: 1, clients, delayed: Vec::new(), retries };
+
     while generator.generated.history.operations.len() < params.operations
         || generator.clients.iter().any(Option::is_some)
     {
@@ -83,22 +101,29 @@ pub fn generate(params: Params, rng: &mut Rng) -> Generated {
     generator.generated
 }
 
+fn is_read(action: &Action) -> bool {
+    matches!(action, Action::Get { .. } | Action::Range { .. })
+}
+
 impl Generator<'_> {
+    /// Advances the clock, and takes the next step of a delayed operation or of a random client.
     fn step(&mut self) {
         self.now += self.rng.below(3);
+
         if !self.delayed.is_empty() && self.rng.once_in(4) {
             let at = self.rng.below(self.delayed.len() as u64) as usize;
             let op = self.delayed.swap_remove(at);
             self.apply(op);
             return;
         }
+
         let client = self.rng.below(self.params.clients) as usize;
         match self.clients[client].take() {
             None if self.generated.history.operations.len() < self.params.operations => {
                 self.begin(client);
             }
             None => {}
-            Some(mut pending) if pending.answer.is_none() && !pending.never && !pending.fails => {
+            Some(mut pending) if pending.has_yet_to_take_effect() => {
                 if pending.lost && self.rng.once_in(2) {
                     self.delayed.push(pending.op);
                     self.give_up(client, &pending);
@@ -140,28 +165,32 @@ impl Generator<'_> {
 
     fn begin(&mut self, client: usize) {
         let lost = self.params.lost_in > 0 && self.rng.once_in(self.params.lost_in);
-        let history = &mut self.generated.history;
-        let name = client as u64;
-        let op = if let Some((id, action)) = self.retries[client].take() {
-            history.begin_once(name, id, self.now, action)
+
+        let (id, action) = if let Some((id, action)) = self.retries[client].take() {
+            (Some(id), action)
         } else {
-            let place = history.operations.len();
             let action = self.action();
-            let history = &mut self.generated.history;
-            let reads = matches!(action, Action::Get { .. } | Action::Range { .. });
-            if self.params.retries && !reads {
-                history.begin_once(name, format!("{client}/{place}"), self.now, action)
-            } else {
-                history.begin(name, self.now, action)
-            }
+            (self.new_id(client, &action), action)
         };
-        let reads = matches!(
-            self.generated.history.operations[op.0].action,
-            Action::Get { .. } | Action::Range { .. }
-        );
+        let reads = is_read(&action);
+
+        let history = &mut self.generated.history;
+        let op = match id {
+            Some(id) => history.begin_once(client as u64, id, self.now, action),
+            None => history.begin(client as u64, self.now, action),
+        };
+
         let never = lost && (reads || self.rng.once_in(3));
         let fails = !lost && self.params.lost_in > 0 && self.rng.once_in(12);
         self.clients[client] = Some(Pending { op, lost, never, fails, answer: None });
+    }
+
+    /// Returns the id for a new request, if it may be retried.
+    fn new_id(&self, client: usize, action: &Action) -> Option<String> {
+        if !self.params.retries || is_read(action) {
+            return None;
+        }
+        Some(format!("{client}/{}", self.generated.history.operations.len()))
     }
 
     fn key(&mut self) -> Bytes {
@@ -201,19 +230,19 @@ impl Generator<'_> {
             7 if self.rng.once_in(3) => Action::DeleteIf { when: self.condition() },
             7 | 8 => Action::PutIf { when: self.condition(), value: self.value() },
             9 => {
-                let at = self.rng.once_in(3).then(|| self.generated.store.revision());
-                let at = at.filter(|_| self.params.operations < 1_000);
-                let to = key.clone();
+                let reads_past = self.rng.once_in(3) && self.params.keeps_past();
+                let at = if reads_past { Some(self.generated.store.revision()) } else { None };
                 let span = if self.rng.once_in(2) {
                     Span::all()
                 } else {
-                    Span { from: Bytes::from_static(b"k"), to: Some(to) }
+                    Span { from: Bytes::from_static(b"k"), to: Some(key) }
                 };
                 Action::Range { span, at }
             }
             _ => {
                 let when = (0..self.rng.below(3)).map(|_| self.condition()).collect();
-                let (then, or_else) = (self.steps(), self.steps());
+                let then = self.steps();
+                let or_else = self.steps();
                 Action::Txn { when, then, or_else }
             }
         }
@@ -244,6 +273,7 @@ impl Generator<'_> {
         if self.params.detail == Detail::Full {
             return answer;
         }
+
         match &mut answer {
             Answer::Got(found) => self.reduce_found(found),
             Answer::Done { revision, before: found } | Answer::Conflict { revision, found } => {

@@ -30,8 +30,11 @@ fn answers(history: &mut History) -> Vec<&mut Answer> {
 }
 
 fn pick<'a, T>(all: &'a mut [T], rng: &mut Rng) -> Option<&'a mut T> {
-    let count = all.len() as u64;
-    (count > 0).then(|| &mut all[rng.below(count) as usize])
+    if all.is_empty() {
+        return None;
+    }
+    let at = rng.below(all.len() as u64) as usize;
+    Some(&mut all[at])
 }
 
 /// Changes a random detail; the history may stay valid.
@@ -65,13 +68,17 @@ fn revision(history: &mut History, rng: &mut Rng) -> bool {
 
 fn swap_revisions(history: &mut History, rng: &mut Rng) -> bool {
     let mut all: Vec<_> = answers(history).into_iter().filter_map(answer_revision).collect();
-    let (one, other) = (rng.below(all.len() as u64 + 1), rng.below(all.len() as u64 + 1));
-    let (one, other) = (one.min(other) as usize, one.max(other) as usize);
-    if one == other || other >= all.len() {
+    let one = rng.below(all.len() as u64 + 1) as usize;
+    let other = rng.below(all.len() as u64 + 1) as usize;
+
+    let low = one.min(other);
+    let high = one.max(other);
+    if low == high || high >= all.len() {
         return false;
     }
-    let (left, right) = all.split_at_mut(other);
-    std::mem::swap(left[one], right[0]);
+
+    let (left, right) = all.split_at_mut(high);
+    std::mem::swap(left[low], right[0]);
     true
 }
 
@@ -82,7 +89,9 @@ fn swap_answers(history: &mut History, rng: &mut Rng) -> bool {
     if count < 2 {
         return false;
     }
-    let (one, other) = (rng.below(count as u64) as usize, rng.below(count as u64) as usize);
+
+    let one = rng.below(count as u64) as usize;
+    let other = rng.below(count as u64) as usize;
     let copy = all[one].clone();
     *all[other] = copy;
     true
@@ -154,67 +163,83 @@ impl Bug {
     pub fn apply(self, generated: &mut Generated, rng: &mut Rng) -> bool {
         match self {
             Self::StaleRead => stale_read(generated, rng),
-            Self::LostWrite => {
-                let wanted = last_changes(generated, 1);
-                let Some((key, revision)) = choose(&wanted, rng) else { return false };
-                let answer = Answer::Got(before(generated, &key, revision));
-                read_last(generated, Action::Get { key }, answer)
-            }
-            Self::DoubledWrite => {
-                let wanted = last_changes(generated, 1);
-                let stored =
-                    wanted.into_iter().filter(|(key, _)| generated.store.now().contains_key(key));
-                let Some((key, _)) = choose(&stored.collect::<Vec<_>>(), rng) else {
-                    return false;
-                };
-                let mut pair = generated.store.now()[&key].clone();
-                pair.mod_revision = generated.store.revision().next();
-                pair.version += 1;
-                let answer = Answer::Got(Found::Present(pair.into()));
-                read_last(generated, Action::Get { key }, answer)
-            }
+            Self::LostWrite => lost_write(generated, rng),
+            Self::DoubledWrite => doubled_write(generated, rng),
             Self::ReorderedRevision => reordered(generated, rng),
-            Self::PartialTransaction => {
-                let wanted = last_changes(generated, 2);
-                let Some((key, revision)) = choose(&wanted, rng) else { return false };
-                let mut pairs = generated.store.now().clone();
-                pairs.remove(&key);
-                let mut pairs: Vec<Pair> = pairs.into_values().map(Pair::from).collect();
-                if let Found::Present(known) = before(generated, &key, revision) {
-                    pairs.push(Pair { key, known });
-                }
-                let answer = Answer::Range { revision: Some(generated.store.revision()), pairs };
-                read_last(generated, Action::Range { span: Span::all(), at: None }, answer)
-            }
-            Self::VisibleFailedWrite => {
-                // Another attempt under its id may have taken effect.
-                let once = |id: &String| {
-                    let ids = generated.history.operations.iter();
-                    ids.filter(|other| other.id.as_ref() == Some(id)).count() == 1
-                };
-                let failed = generated.history.operations.iter().filter_map(|operation| {
-                    match (&operation.action, &operation.outcome) {
-                        (Action::Put { key, value }, Outcome::Failed)
-                            if operation.id.as_ref().is_none_or(once) =>
-                        {
-                            Some((key, value))
-                        }
-                        _ => None,
-                    }
-                });
-                let failed: Vec<_> =
-                    failed.map(|(key, value)| (key.clone(), value.clone())).collect();
-                let Some((key, value)) = choose(&failed, rng) else { return false };
-                let mod_revision = Some(generated.store.revision().next());
-                let known = Known { mod_revision, ..Known::value(value) };
-                read_last(generated, Action::Get { key }, Answer::Got(Found::Present(known)))
-            }
+            Self::PartialTransaction => partial_transaction(generated, rng),
+            Self::VisibleFailedWrite => visible_failed_write(generated, rng),
         }
     }
 }
 
+/// Appends a read that finds a key as it was before its last write.
+fn lost_write(generated: &mut Generated, rng: &mut Rng) -> bool {
+    let candidates = last_changes(generated, 1);
+    let Some((key, revision)) = choose(&candidates, rng) else { return false };
+
+    let answer = Answer::Got(before(generated, &key, revision));
+    read_last(generated, Action::Get { key }, answer)
+}
+
+/// Appends a read that finds the last put of a key applied once more.
+fn doubled_write(generated: &mut Generated, rng: &mut Rng) -> bool {
+    let mut candidates = last_changes(generated, 1);
+    candidates.retain(|(key, _)| generated.store.now().contains_key(key));
+    let Some((key, _)) = choose(&candidates, rng) else { return false };
+
+    let mut pair = generated.store.now()[&key].clone();
+    pair.mod_revision = generated.store.revision().next();
+    pair.version += 1;
+
+    let answer = Answer::Got(Found::Present(pair.into()));
+    read_last(generated, Action::Get { key }, answer)
+}
+
+/// Appends a range read that misses one of the changes of a transaction.
+fn partial_transaction(generated: &mut Generated, rng: &mut Rng) -> bool {
+    let candidates = last_changes(generated, 2);
+    let Some((key, revision)) = choose(&candidates, rng) else { return false };
+
+    let mut pairs = generated.store.now().clone();
+    pairs.remove(&key);
+    let mut pairs: Vec<Pair> = pairs.into_values().map(Pair::from).collect();
+    if let Found::Present(known) = before(generated, &key, revision) {
+        pairs.push(Pair { key, known });
+    }
+
+    let answer = Answer::Range { revision: Some(generated.store.revision()), pairs };
+    read_last(generated, Action::Range { span: Span::all(), at: None }, answer)
+}
+
+/// Appends a read that finds the value of a put that failed.
+fn visible_failed_write(generated: &mut Generated, rng: &mut Rng) -> bool {
+    let operations = &generated.history.operations;
+
+    // Another attempt under the same id may have taken effect.
+    let is_only_attempt =
+        |id: &String| operations.iter().filter(|other| other.id.as_ref() == Some(id)).count() == 1;
+
+    let mut candidates = Vec::new();
+    for operation in operations {
+        if let Action::Put { key, value } = &operation.action
+            && operation.outcome == Outcome::Failed
+            && operation.id.as_ref().is_none_or(is_only_attempt)
+        {
+            candidates.push((key.clone(), value.clone()));
+        }
+    }
+    let Some((key, value)) = choose(&candidates, rng) else { return false };
+
+    let mod_revision = Some(generated.store.revision().next());
+    let known = Known { mod_revision, ..Known::value(value) };
+    read_last(generated, Action::Get { key }, Answer::Got(Found::Present(known)))
+}
+
 fn choose<T: Clone>(all: &[T], rng: &mut Rng) -> Option<T> {
-    (!all.is_empty()).then(|| all[rng.below(all.len() as u64) as usize].clone())
+    if all.is_empty() {
+        return None;
+    }
+    Some(all[rng.below(all.len() as u64) as usize].clone())
 }
 
 /// Appends a read after all other operations.
@@ -237,6 +262,7 @@ fn acknowledged(generated: &Generated) -> BTreeMap<u64, usize> {
             }
             _ => continue,
         };
+
         let changes = &generated.store.log[revision as usize];
         let wrote = |key: &Bytes, value: &Bytes| {
             changes.iter().any(|change| {
@@ -255,6 +281,7 @@ fn acknowledged(generated: &Generated) -> BTreeMap<u64, usize> {
             }
             _ => false,
         };
+
         if is_own {
             found.insert(revision, at);
         }
@@ -262,8 +289,8 @@ fn acknowledged(generated: &Generated) -> BTreeMap<u64, usize> {
     found
 }
 
-/// Returns the keys and the revisions that changed them last, if that write was acknowledged and changed at
-/// least `count` keys.
+/// Returns the keys and the revisions that changed them last, if that write was acknowledged and
+/// changed at least `count` keys.
 fn last_changes(generated: &Generated, count: usize) -> Vec<(Bytes, u64)> {
     let acknowledged = acknowledged(generated);
     let mut last = BTreeMap::new();
@@ -272,6 +299,7 @@ fn last_changes(generated: &Generated, count: usize) -> Vec<(Bytes, u64)> {
             last.insert(change.key.clone(), revision as u64);
         }
     }
+
     // If the key was absent before, a delete without an answer could explain that it is missing.
     last.retain(|key, revision| {
         matches!(before(generated, key, *revision), Found::Present(_))
@@ -287,6 +315,7 @@ fn before(generated: &Generated, key: &Bytes, revision: u64) -> Found {
     changes.iter().find(|change| change.key == key).unwrap().before.clone()
 }
 
+/// Makes a read miss a write that was acknowledged before the read began.
 fn stale_read(generated: &mut Generated, rng: &mut Rng) -> bool {
     let acknowledged = acknowledged(generated);
     let operations = &generated.history.operations;
@@ -300,6 +329,7 @@ fn stale_read(generated: &mut Generated, rng: &mut Rng) -> bool {
         let before = before(generated, key, revision);
         (writer.end? < operation.begin && matches!(before, Found::Present(_))).then_some(before)
     };
+
     let reads = operations.iter().enumerate();
     let reads: Vec<_> = reads.filter_map(|(at, read)| Some((at, stale(read)?))).collect();
     let Some((at, found)) = choose(&reads, rng) else { return false };
@@ -307,13 +337,14 @@ fn stale_read(generated: &mut Generated, rng: &mut Rng) -> bool {
     true
 }
 
-/// Swaps the revisions of two consecutive puts.
+/// Swaps the revisions of two puts, one of which ended before the other began.
 fn reordered(generated: &mut Generated, rng: &mut Rng) -> bool {
     let puts: Vec<usize> = acknowledged(generated).into_values().collect();
     let Some(one) = choose(&puts, rng) else { return false };
     let end = generated.history.operations[one].end.unwrap();
     let later = puts.into_iter().filter(|put| generated.history.operations[*put].begin > end);
     let Some(other) = choose(&later.collect::<Vec<_>>(), rng) else { return false };
+
     let mut all = generated.history.operations.iter_mut().enumerate();
     let mut revisions =
         all.by_ref().filter(|(at, _)| *at == one || *at == other).filter_map(|(_, operation)| {
@@ -322,7 +353,8 @@ fn reordered(generated: &mut Generated, rng: &mut Rng) -> bool {
                 _ => None,
             }
         });
-    let (one, other) = (revisions.next().unwrap(), revisions.next().unwrap());
-    std::mem::swap(one, other);
+    let first = revisions.next().unwrap();
+    let second = revisions.next().unwrap();
+    std::mem::swap(first, second);
     true
 }

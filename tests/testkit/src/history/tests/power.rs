@@ -28,8 +28,8 @@ fn is_valid(history: &History, seed: u64) -> bool {
     }
 }
 
-/// Compares both checkers on many histories, each unchanged and damaged three times. For every hundred,
-/// more than `invalid_min` damaged ones must be invalid.
+/// Compares both checkers on many histories, each unchanged and damaged three times. For every
+/// hundred, more than `invalid_min` damaged ones must be invalid.
 fn compare(detail: Detail, invalid_min: u64) {
     let seeds = crate::size(1_000, 4_000);
     let mut invalid = 0;
@@ -47,7 +47,9 @@ fn compare(detail: Detail, invalid_min: u64) {
             if !mutate::random_change(&mut damaged, &mut rng) {
                 continue;
             }
-            let (ours, slow) = (is_valid(&damaged, seed), brute::is_explained(&damaged));
+
+            let ours = is_valid(&damaged, seed);
+            let slow = brute::is_explained(&damaged);
             let json = damaged.to_json().unwrap();
             assert_eq!(
                 ours, slow,
@@ -91,12 +93,15 @@ fn long(rng: &mut Rng) -> Params {
 #[test]
 fn finds_every_kind_of_bug() {
     for bug in Bug::ALL {
-        let (mut applied, mut shown) = (0, 0);
+        let mut applied = 0;
+        let mut shown = 0;
         let mut kinds: BTreeMap<String, usize> = BTreeMap::new();
+
         for seed in 0..300 {
             if applied == crate::size(50, 300) {
                 break;
             }
+
             let mut rng = Rng::new(seed);
             let params = long(&mut rng);
             let mut generated = generate(params, &mut rng);
@@ -104,15 +109,18 @@ fn finds_every_kind_of_bug() {
                 continue;
             }
             applied += 1;
+
             let result = Checker::new().check(&generated.history);
             let Some(violation) = result.violation() else {
                 panic!("{bug:?}, seed {seed}: not found\n{}", generated.history.to_json().unwrap());
             };
             shown += violation.operations.len();
             *kinds.entry(format!("{:?}", violation.kind)).or_default() += 1;
+
             let retries = History::from_json(&violation.json).unwrap();
             assert_eq!(Checker::new().check(&retries), result, "{bug:?}, seed {seed}");
         }
+
         let mean = shown as f64 / f64::from(applied);
         println!("{bug:?}: {applied} of {applied} found, {mean:.1} operations shown, {kinds:?}");
         assert!(applied >= 50, "{bug:?} applied only {applied} times");
@@ -135,12 +143,14 @@ fn accepts_long_valid_histories() {
             retries: rng.once_in(3),
         };
         let generated = generate(params, &mut rng);
+
         match Checker::new().budget(20_000).check(&generated.history) {
             CheckResult::Valid(_) => {}
             CheckResult::Undecided(_) => undecided += 1,
             CheckResult::Violation(violation) => panic!("seed {seed}: {violation}"),
         }
     }
+
     // If a third of the answers is lost, there may be too many orders to try.
     println!("{undecided} of seeds 0 to 299 undecided");
     assert!(undecided <= 6, "{undecided}");

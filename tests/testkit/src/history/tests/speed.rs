@@ -19,9 +19,11 @@ fn measure(detail: Detail, lost_in: u64) {
         retries: false,
     };
     let generated = generate(params, &mut Rng::new(1));
+
     let begun = Instant::now();
     let result = Checker::new().check(&generated.history);
     let taken = begun.elapsed();
+
     println!("{operations} operations, 16 clients, 100 keys, {detail:?}: {taken:.2?}, {result:?}");
     assert!(matches!(result, CheckResult::Valid(_)), "{result:?}");
 }
@@ -36,7 +38,8 @@ fn checks_a_long_history_without_revisions() {
     measure(Detail::ValuesOnly, 2_000);
 }
 
-/// Three deletes without an answer made the revisions 5 to 7. Any three of the puts before them fit there at first.
+/// Three deletes without an answer made the revisions 5 to 7. Any three of the puts before them
+/// fit there at first.
 #[test]
 fn many_writes_without_an_answer_do_not_multiply_the_search() {
     let mut history = History::new();
@@ -46,20 +49,24 @@ fn many_writes_without_an_answer_do_not_multiply_the_search() {
     };
     let created =
         |revision| Answer::Done { revision: Some(Revision(revision)), before: Found::Absent };
+
     for (revision, key) in (2..).zip(["a", "b", "c"]) {
         let put = history.begin(0, 2 * revision, put(key, 0));
         history.answer(put, 2 * revision + 1, created(revision));
     }
+
     for value in 0..100 {
         history.begin(0, 10, put("other", value));
     }
     for key in ["a", "b", "c"] {
         history.begin(0, 11, Action::Delete { key: key.into() });
     }
+
     for (revision, key) in (8..).zip(["a", "b", "c"]) {
         let put = history.begin(0, 2 * revision, put(key, 1));
         history.answer(put, 2 * revision + 1, created(revision));
     }
+
     let result = Checker::new().budget(1_000).check(&history);
     assert!(matches!(result, CheckResult::Valid(_)), "{result:?}");
 }

@@ -25,8 +25,13 @@ impl Store {
     }
 
     pub fn without_past() -> Self {
-        let (now, answered) = (Pairs::new(), BTreeMap::new());
-        Self { revision: 0, now, past: None, log: vec![Vec::new()], answered }
+        Self {
+            revision: 0,
+            now: Pairs::new(),
+            past: None,
+            log: vec![Vec::new()],
+            answered: BTreeMap::new(),
+        }
     }
 
     pub fn revision(&self) -> Revision {
@@ -48,11 +53,13 @@ impl Store {
         self.now.get(key).cloned().into()
     }
 
-    /// Executes `action`, once for each id. Returns `None` if it reads a revision that does not exist yet.
+    /// Executes `action`, once for each id. Returns `None` if it reads a revision that does not
+    /// exist yet.
     pub fn execute_once(&mut self, id: Option<&String>, action: &Action) -> Option<Answer> {
         if let Some(answer) = id.and_then(|id| self.answered.get(id)) {
             return Some(answer.clone());
         }
+
         let answer = self.execute(action)?;
         if let Some(id) = id {
             self.answered.insert(id.clone(), answer.clone());
@@ -98,10 +105,12 @@ impl Store {
         let mut pairs = self.now.clone();
         let mut changes = Vec::new();
         let mut results = Vec::new();
+
         for step in steps {
             let key = step.key();
             let before: Found = pairs.get(key).cloned().into();
             results.push(before.clone());
+
             let change = |after| changes.push(Change { key: key.clone(), after, before });
             match step {
                 TxnStep::Get { .. } => {}
@@ -125,6 +134,7 @@ impl Store {
                 }
             }
         }
+
         if !changes.is_empty() {
             changes.sort_by(|one, other| one.key.cmp(&other.key));
             self.revision += 1;

@@ -47,10 +47,12 @@ fn watch(generated: &mut Generated, rng: &mut Rng) {
         }
         Start::From(_) | Start::State => begin,
     };
+
     let mut id = generated.history.watch(span.clone(), start);
     if start == Start::State {
         add_initial_state(generated, id, begin, &span, at);
     }
+
     for revision in begin + 1..=last {
         at = at.max(generated.times[revision as usize]) + rng.below(3);
         let changes = generated.store.log[revision as usize].iter();
@@ -68,6 +70,7 @@ fn watch(generated: &mut Generated, rng: &mut Rng) {
                 WatchMessage::Batch { revision: Revision(revision), changes },
             );
         }
+
         if rng.once_in(8) {
             generated.history.deliver(id, at, WatchMessage::Progress(Revision(revision)));
             if rng.once_in(2) {
@@ -75,6 +78,7 @@ fn watch(generated: &mut Generated, rng: &mut Rng) {
             }
         }
     }
+
     if !matches!(start, Start::Now(_)) {
         generated.history.watches[id.0].complete_to = Some(Revision(last));
     }
@@ -88,6 +92,7 @@ fn add_initial_state(generated: &mut Generated, id: WatchId, revision: u64, span
             None => drop(state.remove(&change.key)),
         }
     }
+
     let inside = state.into_iter().filter(|(key, _)| span.contains(key));
     for (key, known) in inside {
         let changes = vec![Change { key, after: Some(known), before: Found::Unknown }];
@@ -148,7 +153,8 @@ const BUGS: [Bug; 9] = [
 ];
 
 impl Bug {
-    /// Applies the bug to a watch that started at a revision. Returns `false` if that is not possible.
+    /// Applies the bug to a watch that started at a revision. Returns `false` if that is not
+    /// possible.
     fn apply(self, watch: &mut Watch, rng: &mut Rng) -> bool {
         let Start::From(from) = watch.start else { return false };
         let is_batch = |event: &Event| matches!(event.message, WatchMessage::Batch { .. });
@@ -157,9 +163,12 @@ impl Bug {
         if batches.len() < 2 {
             return false;
         }
+
         // Never the last one: only a later event proves that it is missing.
         let place = rng.below(batches.len() as u64 - 1) as usize;
-        let (at, later) = (batches[place], batches[place + 1]);
+        let at = batches[place];
+        let later = batches[place + 1];
+
         match self {
             Self::Dropped => drop(watch.events.remove(at)),
             Self::Doubled => watch.events.insert(at, watch.events[at].clone()),
@@ -204,22 +213,26 @@ fn finds_every_kind_of_watch_bug() {
     for bug in BUGS {
         let mut applied = 0;
         let mut kinds: BTreeMap<String, usize> = BTreeMap::new();
+
         for seed in 0..600 {
             if applied == crate::size(40, 600) {
                 break;
             }
+
             let (mut generated, mut rng) = watched(seed);
             let watches = &mut generated.history.watches;
             if !watches.iter_mut().any(|watch| bug.apply(watch, &mut rng)) {
                 continue;
             }
             applied += 1;
+
             let result = Checker::new().check(&generated.history);
             let Some(violation) = result.violation() else {
                 panic!("{bug:?}, seed {seed}: not found\n{}", generated.history.to_json().unwrap());
             };
             *kinds.entry(format!("{:?}", violation.kind)).or_default() += 1;
         }
+
         println!("{bug:?}: {applied} of {applied} found, {kinds:?}");
         assert!(applied >= 20, "{bug:?} applied only {applied} times");
     }
@@ -238,6 +251,7 @@ fn allows_a_resync_for_a_reader_that_may_lag() {
             continue;
         };
         lagging.may_lag = true;
+
         let result = Checker::new().check(&generated.history);
         assert!(matches!(result, CheckResult::Valid(_)), "seed {seed}: {result:?}");
         allowed += 1;
