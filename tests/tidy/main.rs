@@ -1,5 +1,6 @@
-//! Rules that the compiler does not check: the layers of the crates, where dependencies are used, what public calls
-//! document, the length of files, and that documents and monitoring agree with the code.
+//! Rules that the compiler does not check: the layers of the crates, where dependencies are used,
+//! what public calls document, the length of files, and that documents and monitoring agree with
+//! the code.
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
@@ -63,36 +64,76 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-/// Returns the paths and texts of all Rust files under `directory`.
-fn sources(directory: &Path) -> Vec<(String, String)> {
+/// Returns the text of the file at `path` in the repository.
+fn read(path: &str) -> String {
+    fs::read_to_string(root().join(path)).unwrap()
+}
+
+/// A Rust file.
+struct Source {
+    path: String,
+    text: String,
+}
+
+/// Returns all Rust files under `directory`.
+fn sources(directory: &Path) -> Vec<Source> {
     let mut found = Vec::new();
-    for path in fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {
-        if path.is_dir() && !path.ends_with("target") && !path.ends_with("node_modules") {
+    for entry in fs::read_dir(directory).unwrap() {
+        let path = entry.unwrap().path();
+        let is_build_output = path.ends_with("target") || path.ends_with("node_modules");
+
+        if path.is_dir() && !is_build_output {
             found.extend(sources(&path));
         } else if path.extension().is_some_and(|extension| extension == "rs") {
-            found.push((path.to_str().unwrap().to_owned(), fs::read_to_string(&path).unwrap()));
+            let text = fs::read_to_string(&path).unwrap();
+            found.push(Source { path: path.to_str().unwrap().to_owned(), text });
         }
     }
     found
 }
 
-/// Returns the files of `package` without tests and comments.
-fn code(package: &str) -> Vec<(String, String)> {
-    let source = root().join(package).join("src");
-    let code = |(path, text): (String, String)| {
-        let code = text.split("\nmod tests {").next().unwrap().lines();
-        let code: Vec<&str> = code.filter(|line| !line.trim_start().starts_with("//")).collect();
-        (path.strip_prefix(source.to_str().unwrap()).unwrap()[1..].to_owned(), code.join("\n"))
-    };
-    sources(&source).into_iter().map(code).filter(|(path, _)| !path.contains("tests")).collect()
+/// Returns the files of `package` without tests and comments. Their paths are relative to `src`.
+fn production_code(package: &str) -> Vec<Source> {
+    let directory = root().join(package).join("src");
+    let mut files = Vec::new();
+
+    for Source { path, text } in sources(&directory) {
+        let path = Path::new(&path).strip_prefix(&directory).unwrap().to_str().unwrap();
+        if path.contains("tests") {
+            continue;
+        }
+
+        let before_tests = text.split("\nmod tests {").next().unwrap();
+        let lines: Vec<&str> =
+            before_tests.lines().filter(|line| !line.trim_start().starts_with("//")).collect();
+        files.push(Source { path: path.to_owned(), text: lines.join("\n") });
+    }
+    files
 }
 
+/// The path of a module, from the root of its crate.
 type Module = Vec<String>;
 
-/// Returns the paths that a `use` tree names: `a::{b, c::d}` gives `a::b` and `a::c::d`.
-fn paths(tree: &str) -> Vec<String> {
-    let (mut prefixes, mut path, mut found) = (Vec::new(), String::new(), Vec::new());
-    for c in tree.chars() {
+/// Returns the module in the file at `path`, which is relative to `src`.
+fn module_of(path: &str) -> Module {
+    let names = path.trim_end_matches(".rs").split('/');
+    names.filter(|name| !["mod", "lib", "main"].contains(name)).map(str::to_owned).collect()
+}
+
+/// Reports whether `c` can be part of a path such as `a::b_c`.
+fn is_path_char(c: char) -> bool {
+    c.is_alphanumeric() || c == '_' || c == ':'
+}
+
+/// Returns the paths that the `use` tree at the start of `code` names: `a::{b, c::d}` gives `a::b`
+/// and `a::c::d`.
+fn expand_use_tree(code: &str) -> Vec<String> {
+    let mut found = Vec::new();
+    let mut path = String::new();
+    // The path before each brace that is open.
+    let mut prefixes = Vec::new();
+
+    for c in code.chars() {
         match c {
             '{' if path.ends_with("::") => prefixes.push(path.clone()),
             ',' | '}' if !prefixes.is_empty() => {
@@ -102,41 +143,63 @@ fn paths(tree: &str) -> Vec<String> {
                     prefixes.pop();
                 }
             }
-            _ if c.is_alphanumeric() || "_:".contains(c) => path.push(c),
+            _ if is_path_char(c) => path.push(c),
             _ if prefixes.is_empty() => break,
             _ => {}
         }
     }
+
     found.push(path);
     found
 }
 
+/// Returns the paths in `code` that begin with `crate` or `super`.
+fn internal_paths(code: &str) -> Vec<String> {
+    let mut paths = Vec::new();
+    for (at, _) in code.match_indices("crate::").chain(code.match_indices("super::")) {
+        // The second `super` of `super::super::` does not begin a path.
+        if !code[..at].ends_with(':') {
+            paths.extend(expand_use_tree(&code[at..]));
+        }
+    }
+    paths
+}
+
+/// Resolves `path`, as written in the module `from`, to a path from the root of the crate.
+fn resolve(from: &[String], path: &str) -> Vec<String> {
+    let mut resolved = from.to_vec();
+    for name in path.split("::") {
+        match name {
+            "crate" => resolved.clear(),
+            "super" => drop(resolved.pop()),
+            _ => resolved.push(name.to_owned()),
+        }
+    }
+    resolved
+}
+
 /// Returns the siblings that each module of `package` uses, itself or through its children.
 fn imports(package: &str) -> BTreeMap<Module, BTreeSet<Module>> {
-    let module_of = |path: &str| -> Module {
-        let names = path.trim_end_matches(".rs").split('/');
-        names.filter(|name| !["mod", "lib", "main"].contains(name)).map(str::to_owned).collect()
-    };
-    let files = code(package);
-    let mut imports: BTreeMap<_, _> =
-        files.iter().map(|(path, _)| (module_of(path), BTreeSet::new())).collect();
-    for (path, code) in &files {
-        let from = module_of(path);
-        let starts = code.match_indices("crate::").chain(code.match_indices("super::"));
-        for (at, _) in starts.filter(|(at, _)| !code[..*at].ends_with(':')) {
-            for path in paths(&code[at..]) {
-                let mut to = from.clone();
-                for name in path.split("::") {
-                    match name {
-                        "crate" => to.clear(),
-                        "super" => drop(to.pop()),
-                        _ => to.push(name.to_owned()),
-                    }
-                }
-                let depth = from.iter().zip(&to).position(|(from, to)| from != to);
-                if let Some(depth) = depth.filter(|depth| imports.contains_key(&to[..=*depth])) {
-                    imports.get_mut(&from[..=depth]).unwrap().insert(to[..=depth].to_vec());
-                }
+    let files = production_code(package);
+    let mut imports: BTreeMap<Module, BTreeSet<Module>> =
+        files.iter().map(|file| (module_of(&file.path), BTreeSet::new())).collect();
+
+    for file in &files {
+        let from = module_of(&file.path);
+        for path in internal_paths(&file.text) {
+            let to = resolve(&from, &path);
+
+            // The siblings are where the two paths diverge: if `a::b::c` uses `a::d::e`, then
+            // `a::b` uses `a::d`.
+            let Some(depth) = from.iter().zip(&to).position(|(from, to)| from != to) else {
+                continue;
+            };
+            let user = &from[..=depth];
+            let sibling = &to[..=depth];
+
+            // The path may name an item of the common parent instead of a module.
+            if imports.contains_key(sibling) {
+                imports.get_mut(user).unwrap().insert(sibling.to_vec());
             }
         }
     }
@@ -150,6 +213,7 @@ fn modules_use_only_lower_layers() {
             let layer = layers.split(' ').position(|name| name == module[0]);
             layer.unwrap_or_else(|| panic!("add {module:?} to the layers of {package}"))
         };
+
         for (module, used) in imports(package).iter().filter(|(module, _)| module.len() == 1) {
             let layer = layer_of(module);
             for used in used {
@@ -162,32 +226,39 @@ fn modules_use_only_lower_layers() {
 #[test]
 fn modules_have_no_import_cycles() {
     for (package, _) in LAYERS {
-        // Removes modules that use none of the rest, and those that none of the rest uses. Cycles remain.
+        // A module is in no cycle if it uses none of the rest, or if none of the rest uses it.
+        // Removing such modules one by one leaves only cycles.
         let mut rest = imports(package);
         while let Some(module) = rest.keys().find(|module| {
-            !rest[*module].iter().any(|used| rest.contains_key(used))
-                || !rest.values().any(|used| used.contains(*module))
+            let uses_any = rest[*module].iter().any(|used| rest.contains_key(used));
+            let is_used = rest.values().any(|used| used.contains(*module));
+            !uses_any || !is_used
         }) {
             rest.remove(&module.clone());
         }
+
         assert!(rest.is_empty(), "{package}: cycles among {:?}", rest.keys());
     }
 }
 
 #[test]
 fn public_calls_document_their_errors_and_cancel_safety() {
-    for (path, text) in sources(&root().join("axon-core/src")) {
+    for Source { path, text } in sources(&root().join("axon-core/src")) {
         if !PUBLIC.iter().any(|public| path.contains(&format!("/src/{public}"))) {
             continue;
         }
+
         // Items are separated by empty lines.
         for item in text.split("\n\n") {
             let Some(at) = item.find("pub fn ").or_else(|| item.find("pub async fn ")) else {
                 continue;
             };
-            let (docs, signature) = (&item[..at], item[at..].split('{').next().unwrap());
+            let docs = &item[..at];
+            let signature = item[at..].split('{').next().unwrap();
+
             let fails = signature.split("->").skip(1).any(|output| output.contains("Result<"));
             assert!(!fails || docs.contains("# Errors"), "{path}: no errors: {signature}");
+
             let waits = signature.contains("async fn") || signature.contains("Future<");
             assert!(!waits || docs.contains("ancel safe"), "{path}: cancel safe? {signature}");
         }
@@ -196,7 +267,7 @@ fn public_calls_document_their_errors_and_cancel_safety() {
 
 #[test]
 fn the_two_apis_do_not_know_each_other() {
-    for (path, code) in code("axon-server") {
+    for Source { path, text: code } in production_code("axon-server") {
         for (own, other) in [("api/rest/", "etcd::"), ("api/etcd/", "rest::")] {
             assert!(!path.starts_with(own) || !code.contains(other), "{path} uses {other}");
         }
@@ -205,20 +276,22 @@ fn the_two_apis_do_not_know_each_other() {
 
 #[test]
 fn dependencies_are_used_only_where_they_belong() {
-    for (path, code) in code("axon-core") {
-        for (name, place) in ONLY_IN {
-            let path_continues =
-                |at| code[..at].ends_with(|c: char| c.is_alphanumeric() || "_:".contains(c));
+    for Source { path, text } in production_code("axon-core") {
+        for (name, places) in ONLY_IN {
+            // The name must begin a path: `ring::` also occurs in `String::`.
             let name = format!("{name}::");
-            let used = code.match_indices(&name).any(|(at, _)| !path_continues(at));
-            assert!(!used || place.split(' ').any(|it| path.starts_with(it)), "{path} uses {name}");
+            let is_used =
+                text.match_indices(&name).any(|(at, _)| !text[..at].ends_with(is_path_char));
+
+            let is_allowed = places.split(' ').any(|place| path.starts_with(place));
+            assert!(!is_used || is_allowed, "{path} uses {name}");
         }
     }
 }
 
 #[test]
 fn files_are_short() {
-    for (path, text) in sources(&root()) {
+    for Source { path, text } in sources(&root()) {
         let code = text.lines().map(str::trim);
         let lines = code.filter(|line| !line.is_empty() && !line.starts_with("//")).count();
         assert!(lines <= FILE_LINES_MAX, "{path} has {lines} lines of code");
@@ -229,9 +302,10 @@ fn files_are_short() {
 fn the_documentation_quotes_the_examples() {
     let trimmed = |text: &str| text.lines().map(str::trim).collect::<Vec<_>>().join("\n");
     let examples: Vec<_> =
-        sources(&root().join("examples")).iter().map(|(_, text)| trimmed(text)).collect();
+        sources(&root().join("examples")).iter().map(|file| trimmed(&file.text)).collect();
+
     for document in ["README.md", "docs/guide.md"] {
-        let text = fs::read_to_string(root().join(document)).unwrap();
+        let text = read(document);
         for rest in text.split("```rust\n").skip(1) {
             let snippet = rest.split("```").next().unwrap();
             let quoted = examples.iter().any(|example| example.contains(trimmed(snippet).trim()));
@@ -242,18 +316,22 @@ fn the_documentation_quotes_the_examples() {
 
 #[test]
 fn monitoring_names_only_what_exists() {
-    let read = |path: &str| fs::read_to_string(root().join(path)).unwrap();
-    // Another test generates it from a running node.
-    let (metrics, alerts) = (read("docs/metrics.md"), read("deploy/monitoring/alerts.yaml"));
-    let (runbook, tests) = (read("docs/runbook.md"), read("tests/deploy/alerts.yaml"));
+    // Another test generates the list of metrics from a running node.
+    let metrics = read("docs/metrics.md");
+    let alerts = read("deploy/monitoring/alerts.yaml");
+    let runbook = read("docs/runbook.md");
+    let tests = read("tests/deploy/alerts.yaml");
+
     let text = read("deploy/monitoring/grafana.json") + &alerts + &runbook;
     let words = text.split(|c: char| !c.is_alphanumeric() && c != '_');
     for name in words.filter(|word| word.starts_with("axon_") || word.starts_with("process_")) {
-        let row = name
-            .strip_suffix("_bucket")
-            .map_or(format!("| `{name}` |"), |it| format!("| `{it}` | histogram"));
+        let row = match name.strip_suffix("_bucket") {
+            Some(histogram) => format!("| `{histogram}` | histogram"),
+            None => format!("| `{name}` |"),
+        };
         assert!(metrics.contains(&row), "there is no metric {name}");
     }
+
     for rule in alerts.split("- alert: ").skip(1) {
         let name = rule.lines().next().unwrap();
         assert!(
@@ -267,11 +345,11 @@ fn monitoring_names_only_what_exists() {
 
 #[test]
 fn the_deep_tests_include_each_fault_test_that_the_documentation_cites() {
-    let makefile = fs::read_to_string(root().join("Makefile")).unwrap();
+    let makefile = read("Makefile");
     let (_, recipe) = makefile.split_once("\ntest-deep:").unwrap();
     let (recipe, _) = recipe.split_once("\n\n").unwrap();
 
-    let document = fs::read_to_string(root().join("docs/reliability.md")).unwrap();
+    let document = read("docs/reliability.md");
     for citation in document.split("**`").skip(1) {
         let (name, _) = citation.split_once('`').unwrap();
         assert!(recipe.split([' ', '"']).any(|word| word == name), "test-deep omits {name}");
@@ -284,7 +362,7 @@ fn every_ignored_test_is_run_by_some_target() {
     const REASONS: [&str; 5] =
         ["slow", "needs mounts", "needs etcd", "needs root", "needs the source with planted"];
 
-    for (path, text) in sources(&root()) {
+    for Source { path, text } in sources(&root()) {
         let lines: Vec<&str> = text.lines().map(str::trim).collect();
         for [line, next] in lines.array_windows() {
             let Some(rest) = line.strip_prefix("#[ignore") else { continue };
