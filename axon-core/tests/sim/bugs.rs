@@ -1,7 +1,10 @@
 //! The bugs that the simulation must find, as edits of the library's source.
 //!
-//! Each one breaks a line that upholds a guarantee. All are planted in one copy of the source, which is built
-//! once; a bug is active only on a thread that has its name.
+//! Each one breaks a line that upholds a guarantee. All are planted in one copy of the source,
+//! which is built once; a bug is active only on a thread that has its name.
+//!
+//! They are edits to a copy rather than switches in the library, so that the code that runs in
+//! production is exactly the code that is read.
 
 use crate::liveness;
 use crate::run::{Report, run, run_with_bankers, run_with_lessees};

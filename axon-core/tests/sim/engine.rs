@@ -1,4 +1,4 @@
-//! Axon's own log and state on a faulty disk, with log segments so small that they are replaced all the time.
+//! Axon's own log and state on a faulty disk, with the plan's size of log segments.
 
 use axon_core::internals::storage::redb::{FILE_NAME, RedbState};
 use axon_core::internals::storage::wal::{Wal, WalConfig};
@@ -23,39 +23,45 @@ impl SimEngine {
     }
 }
 
-fn files(directory: &Path) -> (PathBuf, PathBuf) {
-    (directory.join("log"), directory.join(FILE_NAME))
+fn log_directory(directory: &Path) -> PathBuf {
+    directory.join("log")
 }
 
-fn wrap(path: &Path) -> impl Fn(io::Error) -> StorageError {
+fn state_file(directory: &Path) -> PathBuf {
+    directory.join(FILE_NAME)
+}
+
+fn io_error(path: &Path) -> impl Fn(io::Error) -> StorageError {
     move |error| StorageError::io("cannot use", path, &error)
 }
 
 impl StorageEngine for SimEngine {
     fn exists(&self, directory: &Path) -> Result<bool> {
-        let (log, state) = files(directory);
-        let has = |path: &Path| self.disk.exists(path).map_err(wrap(path));
-        Ok(has(&log)? || has(&state)?)
+        let exists = |path: &Path| self.disk.exists(path).map_err(io_error(path));
+        Ok(exists(&log_directory(directory))? || exists(&state_file(directory))?)
     }
 
     fn create(&self, directory: &Path, log_id: u128) -> Result<()> {
-        let (log, state) = files(directory);
-        if self.disk.exists(&log).map_err(wrap(&log))? {
-            for name in self.disk.list(&log).map_err(wrap(&log))? {
-                self.disk.remove(&log.join(name)).map_err(wrap(&log))?;
+        let log = log_directory(directory);
+        let state = state_file(directory);
+
+        // A crash during an earlier attempt may have left files behind.
+        if self.disk.exists(&log).map_err(io_error(&log))? {
+            for name in self.disk.list(&log).map_err(io_error(&log))? {
+                self.disk.remove(&log.join(name)).map_err(io_error(&log))?;
             }
         }
-        if self.disk.exists(&state).map_err(wrap(&state))? {
-            self.disk.remove(&state).map_err(wrap(&state))?;
+        if self.disk.exists(&state).map_err(io_error(&state))? {
+            self.disk.remove(&state).map_err(io_error(&state))?;
         }
+
         Wal::create(&self.disk, &log, log_id, self.wal)?;
         drop(RedbState::create(self.disk.clone(), directory, CACHE_BYTES)?);
         Ok(())
     }
 
     fn open(&self, directory: &Path, log_id: u128) -> Result<Storage> {
-        let (log, _) = files(directory);
-        let log = Wal::open(self.disk.clone(), &log, log_id, self.wal)?;
+        let log = Wal::open(self.disk.clone(), &log_directory(directory), log_id, self.wal)?;
         let state = RedbState::open(self.disk.clone(), directory, CACHE_BYTES)?;
         Ok(Storage { log: Arc::new(log), state: Arc::new(state) })
     }

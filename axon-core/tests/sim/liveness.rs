@@ -1,4 +1,4 @@
-//! Faults that are frozen instead of healed, as in `TigerBeetle`'s liveness mode.
+//! Faults that persist instead of being healed, as in `TigerBeetle`'s liveness mode.
 //!
 //! A run has a few rounds. Each begins with a healthy cluster, and injects one of these faults:
 //!
@@ -7,21 +7,21 @@
 //! * **An outage**: a majority stops, with or without the leader, for up to minutes. No lease ends.
 //! * **A rollback**: a follower restarts from an old copy of its disk. It must quarantine itself.
 //!
-//! Whenever the cluster has settled, the verdict of each replica must agree with what a put does
-//! there. In the end, every acknowledged write must be readable.
+//! Whenever the cluster has settled, the health verdict of each replica must agree with what a put
+//! does there. In the end, every acknowledged write must be readable.
 
 use crate::finish;
-use crate::nemesis::{FRAME_BYTES_MAX, any_scope};
+use crate::nemesis::network::{FRAME_BYTES_MAX, random_scope};
 use crate::plan::Plan;
+use crate::random::one_of;
 use crate::run::{Report, create_cluster, simulate};
-use crate::world::{Instance, World};
+use crate::simulation::{CALL_DEADLINE, Cuts, Instance, Replica, Simulation};
 use axon_core::internals::transport::memory::{Cut, Scope};
 use axon_core::internals::{Rng, runtime};
 use axon_core::status::HealthState;
 use axon_core::transport::Lane;
 use axon_core::{Error, LeaseId};
 use futures_util::future::{join_all, select_ok};
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -33,7 +33,6 @@ const ELECTION_TIMEOUTS_MAX: u32 = 10;
 const SETTLE_TIME: Duration = Duration::from_secs(8);
 /// How long the cluster may take to serve again after an outage.
 const SERVE_DEADLINE: Duration = Duration::from_secs(40);
-const CALL_DEADLINE: Duration = Duration::from_secs(6);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Longer than an election with a restart, and shorter than an outage.
 const LEASE_TTL: Duration = Duration::from_secs(6);
@@ -42,25 +41,28 @@ const LARGE_BYTES: usize = 2 * FRAME_BYTES_MAX;
 
 /// Runs `seed`.
 pub fn run(seed: u64) -> Report {
-    simulate(seed, play)
+    simulate(seed, scenario)
 }
 
-async fn play(seed: u64) -> Report {
+async fn scenario(seed: u64) -> Report {
     let mut rng = Rng::new(seed);
     let mut plan = Plan::random(&mut rng);
     plan.shrink = 0;
     plan.network.break_probability = 0.0;
 
-    let world = World::new(plan);
-    create_cluster(&world).await;
-    world.set_link_faults(world.plan.network);
-    for Instance { number, cluster, .. } in world.running() {
-        world.with(number, |replica| replica.id = cluster.status().ok().map(|own| own.node_id));
+    let sim = Simulation::new(plan);
+    create_cluster(&sim).await;
+    sim.set_link_faults(sim.plan.network);
+
+    // This scenario has no invariant checker, which would record the ids.
+    for Instance { number, cluster, .. } in sim.running() {
+        let id = cluster.status().ok().map(|status| status.node_id);
+        sim.with_replica(number, |replica| replica.id = id);
     }
 
-    let mut run = Run { writes: Writes::new(&world), world: world.clone(), rng };
+    let mut run = Run { writes: Writes::new(&sim), sim: sim.clone(), rng };
     for round in 1..=ROUNDS {
-        if world.has_failed() {
+        if sim.has_failed() {
             break;
         }
 
@@ -68,80 +70,109 @@ async fn play(seed: u64) -> Report {
         match run.rng.below(4) {
             0 => run.stop_a_majority().await,
             1 if round == ROUNDS => run.roll_back().await,
-            _ => run.freeze_around_a_core().await,
+            _ => run.fail_outside_a_core().await,
         }
 
-        finish::end_faults(&world);
-        finish::wait_until_serving(&world).await;
+        finish::end_faults(&sim);
+        finish::wait_until_serving(&sim).await;
     }
     run.writes.check_all().await;
 
-    for Instance { number, .. } in world.running() {
-        world.crash(number, 0).await;
-    }
-    Report {
-        replicas: world.plan.replicas,
-        faults: ROUNDS,
-        failure: world.failure(),
-        tail: world.trace.tail(),
-        text: world.trace.text(),
-        ..Report::default()
-    }
+    sim.tear_down().await;
+    Report { faults: ROUNDS, ..Report::of(&sim) }
 }
 
 struct Run {
-    world: Arc<World>,
+    sim: Arc<Simulation>,
     writes: Writes,
     rng: Rng,
 }
 
+/// All replicas, divided into the smallest possible majority and the rest.
+struct Split {
+    majority: Vec<u64>,
+    minority: Vec<u64>,
+}
+
+/// How exactly a verdict must agree with the outcome of a put.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Agreement {
+    Exact,
+    /// A member may take entries although it answers no ping. The verdict does not count on it, and
+    /// so may be `read_only` while puts succeed.
+    MayBePessimistic,
+}
+
+/// What a replica says about itself.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Claim {
+    is_writable: bool,
+    is_ready: bool,
+}
+
+impl Claim {
+    fn of(instance: &Instance) -> Self {
+        Self {
+            is_writable: instance.cluster.health().is_ok_and(|health| health.writable),
+            is_ready: instance.cluster.readiness().is_ok(),
+        }
+    }
+}
+
+fn random_cut(rng: &mut Rng) -> (Cut, Scope) {
+    let cut = if rng.once_in(4) { Cut::Break } else { Cut::Stall };
+    (cut, random_scope(rng))
+}
+
 impl Run {
-    /// Returns a random majority of the replicas, and the rest.
-    fn split(&mut self) -> (Vec<u64>, Vec<u64>) {
-        let mut majority = self.world.numbers(|_| true);
-        let mut rest = Vec::new();
+    fn random_split(&mut self) -> Split {
+        let mut majority = self.sim.all_replicas();
+        let mut minority = Vec::new();
 
-        // Faults of the leader are the interesting ones.
-        let mut next = self.world.leader();
+        // Faults of the leader are the interesting ones, so it usually is in the minority.
+        let mut first_choice = self.sim.leader();
         if self.rng.once_in(3) {
-            next = None;
+            first_choice = None;
         }
 
-        while majority.len() as u64 > self.world.plan.replicas / 2 + 1 {
-            let any = majority[self.rng.below(majority.len() as u64) as usize];
-            let number = next.take().unwrap_or(any);
+        while majority.len() as u64 > self.sim.plan.replicas / 2 + 1 {
+            let random = one_of(&mut self.rng, &majority);
+            let number = first_choice.take().unwrap_or(random);
             majority.retain(|other| *other != number);
-            rest.push(number);
+            minority.push(number);
         }
-        (majority, rest)
+        Split { majority, minority }
     }
 
     /// Crashes or pauses a replica.
     async fn take_down(&mut self, number: u64) {
         if self.rng.once_in(2) {
-            self.world.trace.note(format!("n{number} crashes"));
-            self.world.crash(number, self.rng.next_u64()).await;
+            self.sim.trace.note(format!("n{number} crashes"));
+            self.sim.crash(number, self.rng.next_u64()).await;
         } else {
-            self.world.trace.note(format!("n{number} is paused"));
-            self.world.pause(number, true);
+            self.sim.trace.note(format!("n{number} is paused"));
+            self.sim.pause(number);
         }
     }
 
-    async fn freeze_around_a_core(&mut self) {
-        let (core, outside) = self.split();
-        self.world.trace.note(format!("FAULT: only {core:?} stay connected"));
+    /// Fails the links and replicas of a minority, and checks that the majority makes progress.
+    async fn fail_outside_a_core(&mut self) {
+        let Split { majority: core, minority } = self.random_split();
+        self.sim.trace.note(format!("FAULT: only {core:?} stay connected"));
 
-        let mut cuts = BTreeMap::new();
-        for number in outside {
+        let mut cuts = Cuts::new();
+        for number in minority {
             if self.rng.once_in(5) {
                 self.take_down(number).await;
             } else {
-                cuts.extend(self.cut_links_of(number));
+                cuts.extend(self.random_cuts_of(number));
             }
         }
-        self.world.trace.note(format!("the cuts: {cuts:?}"));
-        let hides_members = cuts.values().any(|(_, scope)| *scope == Scope::Lane(Lane::Control));
-        self.world.cut_partly(cuts);
+
+        let cuts_pings = cuts.values().any(|(_, scope)| *scope == Scope::Lane(Lane::Control));
+        let agreement = if cuts_pings { Agreement::MayBePessimistic } else { Agreement::Exact };
+        self.sim.trace.note(format!("the cuts: {cuts:?}"));
+        self.sim.cut_links(cuts);
 
         // Writes of any size, at any replica, must not keep the core from making progress.
         let load = runtime::spawn(self.writes.clone().load(Rng::new(self.rng.next_u64())));
@@ -151,29 +182,26 @@ impl Run {
         load.abort();
 
         sleep(SETTLE_TIME).await;
-        self.check_verdicts(hides_members).await;
+        self.check_verdicts(agreement).await;
     }
 
-    /// Returns faults for the links of one replica: of one kind to or from all others, or any.
-    fn cut_links_of(&mut self, number: u64) -> BTreeMap<(u64, u64), (Cut, Scope)> {
-        let mut others = self.world.numbers(|_| true);
+    /// Returns cuts for the links of one replica: the same for all outbound or all inbound links,
+    /// or a different one for each of some links.
+    fn random_cuts_of(&mut self, number: u64) -> Cuts {
+        let mut others = self.sim.all_replicas();
         others.retain(|other| *other != number);
         let outbound = others.iter().map(|other| (number, *other));
         let inbound = others.iter().map(|other| (*other, number));
 
-        let rng = &mut self.rng;
-        let any_fault =
-            |rng: &mut Rng| (if rng.once_in(4) { Cut::Break } else { Cut::Stall }, any_scope(rng));
-        let fault = any_fault(rng);
-
-        match rng.below(3) {
-            0 => outbound.map(|link| (link, fault)).collect(),
-            1 => inbound.map(|link| (link, fault)).collect(),
+        let same_cut = random_cut(&mut self.rng);
+        match self.rng.below(3) {
+            0 => outbound.map(|link| (link, same_cut)).collect(),
+            1 => inbound.map(|link| (link, same_cut)).collect(),
             _ => {
-                let mut cuts = BTreeMap::new();
+                let mut cuts = Cuts::new();
                 for link in outbound.chain(inbound) {
-                    if rng.once_in(2) {
-                        cuts.insert(link, any_fault(rng));
+                    if self.rng.once_in(2) {
+                        cuts.insert(link, random_cut(&mut self.rng));
                     }
                 }
                 cuts
@@ -181,46 +209,47 @@ impl Run {
         }
     }
 
+    /// Checks that a large put succeeds in time on at least one replica of `core`.
     async fn check_writes_resume(&self, core: &[u64]) {
         let put_until_done = async |number| {
-            let instance = self.world.instance(number).expect("the core runs");
+            let instance = self.sim.instance(number).expect("the core runs");
             while !self.writes.put(&instance, LARGE_BYTES).await {
                 sleep(POLL_INTERVAL).await;
             }
             Ok::<_, ()>(())
         };
 
-        let deadline = ELECTION_TIMEOUTS_MAX * self.world.plan.config.election_timeout_max;
+        let deadline = ELECTION_TIMEOUTS_MAX * self.sim.plan.config.election_timeout_max;
         let anywhere = select_ok(core.iter().map(|number| Box::pin(put_until_done(*number))));
         if timeout(deadline, anywhere).await.is_err() {
             self.fail("liveness", &format!("no write at {core:?} for {deadline:?}"));
         }
     }
 
+    /// Takes a majority down, and checks that a lease survives the outage.
     async fn stop_a_majority(&mut self) {
         let Some(lease) = self.grant_lease().await else { return };
 
-        let (majority, _) = self.split();
+        let majority = self.random_split().majority;
         let seconds =
             if self.rng.once_in(8) { 60 + self.rng.below(120) } else { self.rng.below(20) };
-        self.world.trace.note(format!("FAULT: {majority:?} stop for {seconds} s or more"));
+        self.sim.trace.note(format!("FAULT: {majority:?} stop for {seconds} s or more"));
         for number in majority {
             self.take_down(number).await;
         }
 
         sleep(SETTLE_TIME + Duration::from_secs(seconds)).await;
-        self.check_verdicts(false).await;
+        self.check_verdicts(Agreement::Exact).await;
 
-        finish::end_faults(&self.world);
-        finish::keep_running_until(&self.world, self.check_lease_exists(lease)).await;
+        finish::end_faults(&self.sim);
+        finish::keep_running_until(&self.sim, self.check_lease_exists(lease)).await;
     }
 
     async fn grant_lease(&mut self) -> Option<LeaseId> {
-        let instance = self.world.pick(&mut self.rng)?;
+        let instance = self.sim.random_instance(&mut self.rng)?;
         let leases = instance.cluster.store().leases();
-        let granted =
-            instance.run(CALL_DEADLINE, async move { leases.grant(None, LEASE_TTL).await });
-        granted.await?.ok()
+        let grant = async move { leases.grant(None, LEASE_TTL).await };
+        instance.run(CALL_DEADLINE, grant).await?.ok()
     }
 
     /// Checks that `lease` can be kept alive as soon as any replica serves again.
@@ -232,7 +261,7 @@ impl Run {
 
         let deadline = runtime::now() + SERVE_DEADLINE;
         while runtime::now() < deadline {
-            for result in join_all(self.world.running().into_iter().map(keep_alive)).await {
+            for result in join_all(self.sim.running().into_iter().map(keep_alive)).await {
                 match result {
                     Some(Ok(_)) => return,
                     Some(Err(Error::LeaseNotFound { .. })) => {
@@ -246,66 +275,65 @@ impl Run {
         self.fail("liveness", "no keepalive succeeds after an outage");
     }
 
+    /// Restarts a follower from an old copy of its disk, and checks that it quarantines itself.
     async fn roll_back(&mut self) {
-        let Some(leader) = self.world.leader().and_then(|number| self.world.instance(number))
-        else {
+        let Some(leader) = self.sim.leader().and_then(|number| self.sim.instance(number)) else {
             return;
         };
-        let number = leader.number % self.world.plan.replicas + 1;
-        self.world.trace.note(format!("FAULT: n{number} is rolled back"));
+        let number = leader.number % self.sim.plan.replicas + 1;
+        self.sim.trace.note(format!("FAULT: n{number} is rolled back"));
 
-        let old_copy = self.world.with(number, |replica| replica.disk.fork());
+        // The copy lacks an entry that the follower acknowledges afterwards.
+        let old_copy = self.sim.with_replica(number, |replica| replica.disk.fork());
         self.writes.put(&leader, LARGE_BYTES).await;
         sleep(Duration::from_secs(1)).await;
 
-        self.world.crash(number, 0).await;
-        self.world.with(number, |replica| replica.disk = old_copy);
+        self.sim.crash(number, 0).await;
+        self.sim.with_replica(number, |replica| replica.disk = old_copy);
 
-        // Then only the other followers know, and the next leader has never matched its log.
-        if self.world.plan.replicas > 4 && self.rng.once_in(2) {
-            self.world.trace.note(format!("n{} crashes", leader.number));
-            self.world.crash(leader.number, 0).await;
+        // Without the leader, only the other followers know of the rollback, and the next leader
+        // has never matched the follower's log.
+        if self.sim.plan.replicas > 4 && self.rng.once_in(2) {
+            self.sim.trace.note(format!("n{} crashes", leader.number));
+            self.sim.crash(leader.number, 0).await;
         }
 
-        if let Err(error) = self.world.start(number).await {
+        if let Err(error) = self.sim.start(number).await {
             return self.fail("start", &format!("n{number} does not start: {error}"));
         }
-        let cluster = self.world.instance(number).expect("it has started").cluster;
+        let cluster = self.sim.instance(number).expect("it has started").cluster;
 
         let cause = timeout(SETTLE_TIME, cluster.stopped()).await;
-        if !cause.as_ref().is_ok_and(|cause| cause.to_string().contains("quarantined")) {
+        let is_quarantined =
+            cause.as_ref().is_ok_and(|cause| cause.to_string().contains("quarantined"));
+        if !is_quarantined {
             return self.fail("rollback", &format!("n{number} is not quarantined: {cause:?}"));
         }
 
-        self.world.crash(number, 0).await;
-        self.world.with(number, |replica| replica.retired = true);
+        self.sim.crash(number, 0).await;
+        self.sim.retire(number);
     }
 
-    /// Checks that each replica that runs says what a put does there.
-    ///
-    /// If the faults `hide_members`, one may take entries although it answers no ping. The verdict
-    /// does not count on it, and so may be `read_only` while puts succeed.
-    async fn check_verdicts(&self, hide_members: bool) {
-        let awake = self.world.numbers(|replica| replica.cluster.is_some() && !replica.paused);
-        for instance in awake.into_iter().filter_map(|number| self.world.instance(number)) {
-            let says = || {
-                let is_writable = instance.cluster.health().is_ok_and(|health| health.writable);
-                (is_writable, instance.cluster.readiness().is_ok())
-            };
+    /// Checks that the verdict of each active replica agrees with what a put does there.
+    async fn check_verdicts(&self, agreement: Agreement) {
+        for number in self.sim.replicas_where(Replica::is_active) {
+            let Some(instance) = self.sim.instance(number) else { continue };
 
-            let before = says();
+            let before = Claim::of(&instance);
             let is_done = self.writes.put(&instance, 0).await;
-            let (is_writable, is_ready) = says();
+            let after = Claim::of(&instance);
 
             let state = instance.cluster.health().map(|health| health.state);
-            if is_done && hide_members && state == Ok(HealthState::ReadOnly) {
+            let is_pessimistic = is_done && state == Ok(HealthState::ReadOnly);
+            if is_pessimistic && agreement == Agreement::MayBePessimistic {
                 continue;
             }
 
-            // A replica that is not ready may still forward a write.
+            // A replica that is not ready may still forward a write. A claim that has changed
+            // during the put proves nothing.
+            let Claim { is_writable, is_ready } = after;
             let is_wrong = if is_done { !is_writable } else { is_writable && is_ready };
-            if is_wrong && before == (is_writable, is_ready) {
-                let number = instance.number;
+            if is_wrong && before == after {
                 let text =
                     format!("n{number}: put {is_done}, writable {is_writable}, ready {is_ready}");
                 return self.fail("verdict", &text);
@@ -313,49 +341,50 @@ impl Run {
         }
     }
 
-    /// Fails the run, with what each replica says.
+    /// Fails the run, after adding the health of each replica to the trace.
     fn fail(&self, check: &'static str, text: &str) {
-        for Instance { number, cluster, .. } in self.world.running() {
+        for Instance { number, cluster, .. } in self.sim.running() {
             let Ok(health) = cluster.health() else { continue };
             let findings: Vec<_> = health.findings.iter().map(|finding| &finding.text).collect();
             let term = cluster.status().map_or(0, |status| status.term);
             let state = health.state.as_str();
-            self.world.trace.note(format!(
+
+            self.sim.trace.note(format!(
                 "n{number}: {state}, term {term}, leader {:?}, {:?}: {findings:?}",
                 health.leader,
                 cluster.readiness()
             ));
         }
-        self.world.fail(check, text);
+        self.sim.fail(check, text);
     }
 }
 
 /// Writes keys, and remembers those that were acknowledged.
 #[derive(Clone)]
 struct Writes {
-    world: Arc<World>,
-    /// Whether each one was acknowledged, by its number.
-    sent: Arc<Mutex<Vec<bool>>>,
+    sim: Arc<Simulation>,
+    /// Whether each write was acknowledged. The index is its key.
+    acknowledged: Arc<Mutex<Vec<bool>>>,
 }
 
 impl Writes {
-    fn new(world: &Arc<World>) -> Self {
-        Self { world: world.clone(), sent: Arc::default() }
+    fn new(sim: &Arc<Simulation>) -> Self {
+        Self { sim: sim.clone(), acknowledged: Arc::default() }
     }
 
     /// Puts a new key with a value of `bytes`, and reports whether that was acknowledged.
     async fn put(&self, instance: &Instance, bytes: usize) -> bool {
         let number = {
-            let mut sent = self.sent.lock().unwrap();
-            sent.push(false);
-            sent.len() - 1
+            let mut acknowledged = self.acknowledged.lock().unwrap();
+            acknowledged.push(false);
+            acknowledged.len() - 1
         };
 
         let store = instance.cluster.store();
         let put = async move { store.put(number.to_string(), vec![b'v'; bytes]).await };
         let is_done = matches!(instance.run(CALL_DEADLINE, put).await, Some(Ok(_)));
 
-        self.sent.lock().unwrap()[number] = is_done;
+        self.acknowledged.lock().unwrap()[number] = is_done;
         is_done
     }
 
@@ -363,7 +392,7 @@ impl Writes {
     async fn load(self, mut rng: Rng) {
         loop {
             sleep(Duration::from_millis(rng.below(600))).await;
-            let Some(instance) = self.world.pick(&mut rng) else { continue };
+            let Some(instance) = self.sim.random_instance(&mut rng) else { continue };
 
             let bytes = if rng.once_in(2) { LARGE_BYTES } else { 0 };
             let writes = self.clone();
@@ -371,19 +400,20 @@ impl Writes {
         }
     }
 
+    /// Checks that every acknowledged write can be read.
     async fn check_all(&self) {
-        let sent = self.sent.lock().unwrap().clone();
-        let Some(instance) = self.world.running().pop() else { return };
+        let acknowledged = self.acknowledged.lock().unwrap().clone();
+        let Some(instance) = self.sim.running().pop() else { return };
 
-        for number in (0..sent.len()).filter(|number| sent[*number]) {
-            let store = instance.cluster.store();
-            let get =
-                instance.run(CALL_DEADLINE, async move { store.get(number.to_string()).await });
-            if self.world.has_failed() {
+        for number in (0..acknowledged.len()).filter(|number| acknowledged[*number]) {
+            if self.sim.has_failed() {
                 return;
             }
-            if !matches!(get.await, Some(Ok(Some(_)))) {
-                return self.world.fail("data", format!("the acknowledged write {number} is lost"));
+
+            let store = instance.cluster.store();
+            let get = async move { store.get(number.to_string()).await };
+            if !matches!(instance.run(CALL_DEADLINE, get).await, Some(Ok(Some(_)))) {
+                return self.sim.fail("data", format!("the acknowledged write {number} is lost"));
             }
         }
     }

@@ -1,21 +1,24 @@
-//! Three replicas with one list of members, killed, emptied and started in any order: there is never a second
-//! cluster.
+//! Three replicas with one list of members are killed, wiped and started in any order. They must
+//! never create a second cluster.
 //!
-//! With odd seeds disks are lost at any time, even before the first cluster exists: afterwards all replicas
-//! with an identity belong to one cluster. With even seeds a disk is lost only while the two other replicas
-//! serve: afterwards all replicas are back, with the data.
+//! * With odd seeds, disks are lost at any time, even before the first cluster exists. All replicas
+//!   that have an identity must belong to one cluster.
+//! * With even seeds, a disk is lost only while all replicas serve. In the end, all of them must be
+//!   back, with the data.
 
 use crate::plan::Plan;
 use crate::run::{Report, simulate};
-use crate::world::{Instance, World, address};
+use crate::simulation::{Instance, Simulation, address};
 use axon_core::config::{Origin, Promotion};
 use axon_core::internals::{Rng, runtime};
 use axon_core::{ClusterId, Config};
 use axon_testkit::fill;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 const REPLICAS: u64 = 3;
+/// The number of starts, kills and wipes in a run.
 const STEPS: usize = 8;
 /// The interval between checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -26,142 +29,166 @@ const FINAL_OBSERVATION: Duration = Duration::from_secs(10);
 
 /// Runs `seed`.
 pub fn run(seed: u64) -> Report {
-    simulate(seed, play)
+    simulate(seed, scenario)
 }
 
-async fn play(seed: u64) -> Report {
+async fn scenario(seed: u64) -> Report {
     let mut rng = Rng::new(seed);
-    let mut plan = Plan::random(&mut rng);
-    // Heartbeats and elections of idle replicas take most of the time.
+    let sim = set_up(&mut rng);
+    let keeps_quorum = seed.is_multiple_of(2);
+    let mut known = KnownClusters::default();
+
+    if keeps_quorum {
+        start_all_and_wait(&sim, &mut known).await;
+        write_key(&sim).await;
+    }
+
+    let mut lost_disks = 0;
+    for _ in 0..STEPS {
+        let number = 1 + rng.below(REPLICAS);
+        let wants_wipe = rng.once_in(2);
+
+        // A stopped replica is wiped only if the quorum may be lost.
+        let is_stopped = sim.instance(number).is_none();
+        let is_wiped = wants_wipe && !(is_stopped && keeps_quorum);
+        if is_wiped {
+            if keeps_quorum {
+                start_all_and_wait(&sim, &mut known).await;
+            }
+            sim.trace.note(format!("n{number} loses its disk"));
+            sim.lose_disk(number).await;
+            known.clusters.remove(&number);
+            lost_disks += 1;
+        } else if is_stopped {
+            start(&sim, number).await;
+        } else {
+            sim.trace.note(format!("n{number} is killed"));
+            sim.crash(number, rng.next_u64()).await;
+        }
+
+        let next_step_at = runtime::now() + Duration::from_millis(rng.below(3_000));
+        while runtime::now() < next_step_at {
+            known.check(&sim);
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    if keeps_quorum {
+        start_all_and_wait(&sim, &mut known).await;
+        check_key(&sim).await;
+    } else {
+        start_all(&sim).await;
+        tokio::time::sleep(FINAL_OBSERVATION).await;
+        known.check(&sim);
+    }
+
+    sim.tear_down().await;
+    Report { replicas: REPLICAS, faults: lost_disks, ..Report::of(&sim) }
+}
+
+/// Returns a simulation whose replicas have not been started yet.
+fn set_up(rng: &mut Rng) -> Arc<Simulation> {
+    // Heartbeats and elections of idle replicas take most of the time, so make them rare.
+    let mut plan = Plan::random(rng);
     plan.config = fill!(Config {
         heartbeat_interval: Duration::from_millis(200),
         election_timeout_min: Duration::from_millis(1_500),
         election_timeout_max: Duration::from_secs(2)
     });
-    let world = World::new(plan);
+
+    let sim = Simulation::new(plan);
     let members: Vec<String> = (1..=REPLICAS).map(address).collect();
     for number in 1..=REPLICAS {
-        world.add(number, Origin::Members(members.clone()), Promotion::Auto);
+        sim.add(number, Origin::Members(members.clone()), Promotion::Auto);
     }
-    world.set_link_faults(world.plan.network);
-    let keep_quorum = seed.is_multiple_of(2);
-    let mut known = KnownClusters::default();
-    if keep_quorum {
-        start_all(&world).await;
-        wait_until_serving(&world, &mut known).await;
-        put(&world).await;
-    }
-    let mut lost = 0;
-    for _ in 0..STEPS {
-        let number = 1 + rng.below(REPLICAS);
-        let loses = rng.below(2) == 0;
-        if world.instance(number).is_none() && (keep_quorum || !loses) {
-            start(&world, number).await;
-        } else if loses {
-            if keep_quorum {
-                start_all(&world).await;
-                wait_until_serving(&world, &mut known).await;
-            }
-            world.trace.note(format!("n{number} loses its disk"));
-            world.lose_disk(number).await;
-            known.clusters.remove(&number);
-            lost += 1;
-        } else {
-            world.trace.note(format!("n{number} is killed"));
-            world.crash(number, rng.next_u64()).await;
-        }
-        let until = runtime::now() + Duration::from_millis(rng.below(3_000));
-        while runtime::now() < until {
-            known.check(&world);
-            tokio::time::sleep(CHECK_INTERVAL).await;
-        }
-    }
-    start_all(&world).await;
-    if keep_quorum {
-        wait_until_serving(&world, &mut known).await;
-        read(&world).await;
-    } else {
-        tokio::time::sleep(FINAL_OBSERVATION).await;
-        known.check(&world);
-    }
-    for Instance { number, .. } in world.running() {
-        world.crash(number, 0).await;
-    }
-    let (failure, tail, text) = (world.failure(), world.trace.tail(), world.trace.text());
-    Report { replicas: REPLICAS, faults: lost, failure, tail, text, ..Report::default() }
+    sim.set_link_faults(sim.plan.network);
+    sim
 }
 
-/// The cluster of each replica that has not lost its disk since.
+/// The cluster id that each replica has last reported, unless it has lost its disk since.
 #[derive(Default)]
 struct KnownClusters {
     clusters: BTreeMap<u64, ClusterId>,
 }
 
 impl KnownClusters {
-    fn check(&mut self, world: &World) {
-        for Instance { number, cluster, .. } in world.running() {
+    /// Asks the running replicas again, and checks that all known cluster ids are equal.
+    fn check(&mut self, sim: &Simulation) {
+        for Instance { number, cluster, .. } in sim.running() {
             if let Ok(status) = cluster.status() {
                 self.clusters.insert(number, status.cluster_id);
             }
         }
-        if self.clusters.values().collect::<BTreeSet<_>>().len() > 1 {
-            world.fail("one cluster", format!("there are two clusters: {:?}", self.clusters));
+
+        let cluster_ids: BTreeSet<_> = self.clusters.values().collect();
+        if cluster_ids.len() > 1 {
+            sim.fail("one cluster", format!("there are two clusters: {:?}", self.clusters));
         }
     }
 }
 
-async fn start(world: &World, number: u64) {
-    if let Err(error) = world.start(number).await {
-        world.fail("start", format!("n{number} does not start: {error}"));
+async fn start(sim: &Simulation, number: u64) {
+    if let Err(error) = sim.start(number).await {
+        sim.fail_start(number, &error);
     }
 }
 
-async fn start_all(world: &World) {
+async fn start_all(sim: &Simulation) {
     for number in 1..=REPLICAS {
-        if world.instance(number).is_none() {
-            start(world, number).await;
+        if sim.instance(number).is_none() {
+            start(sim, number).await;
         }
     }
 }
 
-/// Waits until all replicas serve and the voters are exactly these replicas.
-async fn wait_until_serving(world: &World, known: &mut KnownClusters) {
+/// Starts the stopped replicas, and waits until the cluster is complete.
+async fn start_all_and_wait(sim: &Simulation, known: &mut KnownClusters) {
+    start_all(sim).await;
+
     let deadline = runtime::now() + DEADLINE;
     loop {
-        known.check(world);
-        let running = world.running();
-        let statuses = running.iter().filter_map(|instance| instance.cluster.status().ok());
-        let statuses: Vec<_> = statuses.collect();
-        let ids: BTreeSet<_> = statuses.iter().map(|status| status.node_id).collect();
-        let serves = |instance: &Instance| instance.cluster.readiness().is_ok();
-        if ids.len() as u64 == REPLICAS
-            && statuses.iter().all(|status| ids.iter().eq(&status.voters))
-            && running.iter().all(serves)
-        {
+        known.check(sim);
+        let running = sim.running();
+        if is_complete(&running) {
             return;
         }
-        if world.has_failed() || runtime::now() >= deadline {
-            return world.fail("serve", "not all replicas serve");
+
+        if sim.has_failed() || runtime::now() >= deadline {
+            return sim.fail("serve", "not all replicas serve");
         }
         tokio::time::sleep(CHECK_INTERVAL).await;
     }
 }
 
-async fn put(world: &World) {
-    let instance = world.running().remove(0);
+/// Returns whether all replicas serve, and each has exactly these replicas as its voters.
+fn is_complete(running: &[Instance]) -> bool {
+    let statuses: Vec<_> =
+        running.iter().filter_map(|instance| instance.cluster.status().ok()).collect();
+    let ids: BTreeSet<_> = statuses.iter().map(|status| status.node_id).collect();
+    if ids.len() as u64 != REPLICAS {
+        return false;
+    }
+
+    let agree_on_voters = statuses.iter().all(|status| ids.iter().eq(&status.voters));
+    agree_on_voters && running.iter().all(|instance| instance.cluster.readiness().is_ok())
+}
+
+async fn write_key(sim: &Simulation) {
+    let instance = sim.running().remove(0);
     let store = instance.cluster.store();
     let put = instance.run(DEADLINE, async move { store.put("color", "green").await });
     if !matches!(put.await, Some(Ok(_))) {
-        world.fail("serve", "a put fails in a healthy cluster");
+        sim.fail("serve", "a put fails in a healthy cluster");
     }
 }
 
-async fn read(world: &World) {
-    for instance in world.running() {
+/// Checks that every replica has what [`write_key`] wrote.
+async fn check_key(sim: &Simulation) {
+    for instance in sim.running() {
         let store = instance.cluster.store();
         let read = instance.run(DEADLINE, async move { store.get("color").await });
         if !matches!(read.await, Some(Ok(Some(found))) if found.value == "green") {
-            world.fail("data", format!("n{} does not have what was written", instance.number));
+            sim.fail("data", format!("n{} does not have what was written", instance.number));
         }
     }
 }

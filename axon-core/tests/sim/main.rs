@@ -1,52 +1,52 @@
-//! Simulates a whole cluster: several replicas with Axon's own core, log and state, on a network and disks
-//! that fail, with clients that record their requests and answers.
+//! Deterministic simulation of a whole cluster: replicas with Axon's own core, log and state run on
+//! a network and on disks that fail, while clients check what they get.
 //!
-//! The seed determines everything in a run: `make sim SEEDS=200` runs the seeds 1 to 200, and `SEED=17`
-//! replays one of them exactly. Exact replays need `--cfg tokio_unstable` (set in `.cargo/config.toml`),
-//! which makes the scheduler's own choices follow from the seed.
+//! The seed determines everything in a run: `make sim SEEDS=200` runs the seeds 1 to 200, and
+//! `SEED=17` replays one of them exactly. Exact replays need `--cfg tokio_unstable` (set in
+//! `.cargo/config.toml`), which lets the seed determine the scheduler's own choices too. An edit
+//! that adds, removes or reorders a random draw, a spawn or a wait changes what each seed does.
 //!
-//! * `plan`: what a seed determines beforehand; `world`: replicas, disks and network; `nemesis`: faults;
-//! * `client` and `watcher`: make requests; `record`: their history, for the checker;
-//! * `lessee`: uses leases and locks, and checks them;
-//! * `bulk`: makes writes that meet the limits, and checks them;
-//! * `tenants`: users who share the cluster; `filler`: fills the disks, and empties them;
-//! * `banker`: transfers money in transactions, and checks the books;
-//! * `archive`: restores revisions from a bucket that fails;
-//! * `liveness`: faults that stay, and what the cluster must still do and say;
-//! * `lost_disks`: three replicas that are killed, emptied and started in any order;
-//! * `observer`: invariants that must always hold; `finish`: what must hold after all faults have ended;
-//! * `trace`: what happened, and the proof that a replay did the same;
-//! * `bugs`: edits that break a guarantee; `mutants`: whether all this finds them.
+//! The scenarios:
 //!
-//! Not simulated: time within a write (a batch is written at one moment, or the power is cut in the middle of
-//! it), gossip, TCP and HTTP. The files with a replica's identity survive everything.
+//! * `run`: workloads under random faults. Start reading here.
+//! * `liveness`: faults that persist, and what the cluster must still do and report.
+//! * `lost_disks`: three replicas that are killed, wiped and started in any order.
+//!
+//! Their parts:
+//!
+//! * `plan`: what a seed determines before the run begins.
+//! * `simulation`: the replicas, with their disks (`engine`) and their network (`transport`).
+//! * `nemesis`: injects the faults.
+//! * `workloads`: the clients. `recorder` keeps their history for the linearizability checker.
+//! * `invariants`: what must always hold. `finish`: what must hold once all faults have ended.
+//! * `trace`: what happened, and the proof that a replay did the same.
+//! * `bugs`: edits that break a guarantee. `mutants` checks that the simulation finds them.
+//!
+//! Not simulated: gossip, TCP, HTTP, and time within a write (a batch is written at one moment, or
+//! the power is cut in the middle of it). The files with a replica's identity survive every crash.
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-mod archive;
-mod banker;
 mod bugs;
-mod bulk;
-mod client;
 mod engine;
-mod filler;
 mod finish;
-mod lessee;
+mod invariants;
 mod liveness;
 mod lost_disks;
 mod mutants;
 mod nemesis;
-mod observer;
 mod plan;
-mod record;
+mod random;
+mod recorder;
 mod run;
-mod tenants;
+mod simulation;
 mod trace;
-mod watcher;
-mod wire;
-mod world;
+mod transport;
+mod workloads;
 
 use run::Report;
+use simulation::Failure;
+use std::path::Path;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
@@ -58,121 +58,143 @@ const LOST_DISKS_SEEDS: u64 = 8;
 /// The minimum number of faults in a run.
 const FAULTS_MIN: usize = 20;
 
-fn number(name: &str) -> Option<u64> {
+fn env_number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-/// Returns the requested seeds, or `usual` many.
-fn seeds(usual: u64) -> Vec<u64> {
-    if let Some(seed) = number("SIM_SEED") {
+/// Returns the seeds that the environment asks for; by default, the first `default_count`.
+fn requested_seeds(default_count: u64) -> Vec<u64> {
+    if let Some(seed) = env_number("SIM_SEED") {
         return vec![seed];
     }
-    let first = number("SIM_FIRST").unwrap_or(1);
-    (first..first + number("SIM_SEEDS").unwrap_or(usual)).collect()
+
+    let first = env_number("SIM_FIRST").unwrap_or(1);
+    let count = env_number("SIM_SEEDS").unwrap_or(default_count);
+    (first..first + count).collect()
 }
 
-/// Runs every seed, on all processors. The reports are sorted by seed.
-fn run_all(seeds: &[u64], run: impl Fn(u64) -> Report + Sync) -> Vec<Report> {
-    run::catch_panics();
+/// Calls `work` with each of `items`, on all processors.
+fn for_each_in_parallel<T: Copy + Sync>(items: &[T], work: impl Fn(T) + Sync) {
     let next = AtomicUsize::new(0);
-    let reports = Mutex::new(Vec::new());
-    let threads = std::thread::available_parallelism().map_or(1, usize::from).min(seeds.len());
+    let processors = std::thread::available_parallelism().map_or(1, usize::from);
+
     std::thread::scope(|scope| {
-        for _ in 0..threads {
+        for _ in 0..processors.min(items.len()) {
             scope.spawn(|| {
-                while let Some(seed) = seeds.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let report = run(*seed);
-                    print(&report);
-                    reports.lock().unwrap().push(report);
+                while let Some(item) = items.get(next.fetch_add(1, Ordering::Relaxed)) {
+                    work(*item);
                 }
             });
         }
     });
+}
+
+/// Runs every seed. Returns the reports, sorted by seed.
+fn run_all(seeds: &[u64], run: impl Fn(u64) -> Report + Sync) -> Vec<Report> {
+    run::catch_panics();
+
+    let reports = Mutex::new(Vec::new());
+    for_each_in_parallel(seeds, |seed| {
+        let report = run(seed);
+        if env_number("SIM_VERBOSE").is_some() || report.failure.is_some() {
+            print_summary(&report);
+        }
+        if let Some(failure) = &report.failure {
+            print_failure(&report, failure);
+        }
+        reports.lock().unwrap().push(report);
+    });
+
     let mut reports = reports.into_inner().unwrap();
     reports.sort_by_key(|report| report.seed);
     reports
 }
 
-/// Prints the result of a run, if requested or if it failed.
-fn print(report: &Report) {
-    let Report { seed, replicas, faults, count, coverage, simulated, hash, .. } = report;
-    if number("SIM_VERBOSE").is_some() || report.failure.is_some() {
-        println!(
-            "seed {seed}: {replicas} replicas, {faults} faults, {} operations ({} acknowledged, {} \
-             failed, {} unknown), {} watch events, {} terms, {} states compared, {} \
-             snapshots installed, {} checkpoints, compacted to {}, {:.1} s simulated, trace {hash:016x}",
-            count.operations,
-            count.acknowledged,
-            count.failed,
-            count.unknown,
-            count.events,
-            coverage.terms,
-            coverage.states,
-            coverage.snapshots,
-            coverage.checkpoints,
-            coverage.compacted,
-            simulated.as_secs_f64(),
-        );
-    }
-    if let Some(failure) = &report.failure {
-        let file = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("sim-{seed}"));
-        let written = std::fs::write(&file, &report.text);
-        println!(
-            "{}\n\nVIOLATION of {:?}, seed {seed}: {}",
-            report.tail, failure.check, failure.text
-        );
-        println!("the whole trace: {} ({written:?})", file.display());
-        println!("replay: make sim SEED={seed}\n");
-    }
+fn print_summary(report: &Report) {
+    let Report { seed, replicas, faults, counts, coverage, simulated, trace_hash, .. } = report;
+    println!(
+        "seed {seed}: {replicas} replicas, {faults} faults, {} operations ({} acknowledged, {} \
+         failed, {} unknown), {} watch events, {} terms, {} states compared, {} snapshots \
+         installed, {} checkpoints, compacted to {}, {:.1} s simulated, trace {trace_hash:016x}",
+        counts.operations,
+        counts.acknowledged,
+        counts.failed,
+        counts.unknown,
+        counts.events,
+        coverage.terms,
+        coverage.states,
+        coverage.snapshots,
+        coverage.checkpoints,
+        coverage.compacted,
+        simulated.as_secs_f64(),
+    );
 }
 
-#[test]
-fn nothing_is_lost_despite_faults() {
-    let (seeds, begun) = (seeds(SEEDS), Instant::now());
-    let reports = run_all(&seeds, run::run);
-    let sum = |of: fn(&Report) -> usize| reports.iter().map(of).sum::<usize>();
-    let violations: Vec<u64> =
-        reports.iter().filter(|one| one.failure.is_some()).map(|one| one.seed).collect();
-    let simulated: f64 = reports.iter().map(|one| one.simulated.as_secs_f64()).sum();
-    println!(
-        "{} seeds, {} faults (at least {} each), {} operations ({} acknowledged, {} unknown), {} \
-         watch events, {} snapshots installed, {} violations; {simulated:.0} s simulated in {:.1} s",
-        reports.len(),
-        sum(|one| one.faults),
-        reports.iter().map(|one| one.faults).min().unwrap_or(0),
-        sum(|one| one.count.operations),
-        sum(|one| one.count.acknowledged),
-        sum(|one| one.count.unknown),
-        sum(|one| one.count.events),
-        sum(|one| one.coverage.snapshots as usize),
-        violations.len(),
-        begun.elapsed().as_secs_f64(),
-    );
-    assert!(violations.is_empty(), "violations with the seeds {violations:?}");
-    assert!(reports.iter().all(|report| report.faults >= FAULTS_MIN));
+/// Saves the trace of a failed run, and prints its end and the command that replays it.
+fn print_failure(report: &Report, failure: &Failure) {
+    let Report { seed, trace, trace_tail, .. } = report;
+    let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("sim-{seed}"));
+    let written = std::fs::write(&file, trace);
+
+    println!("{trace_tail}\n\nVIOLATION of {:?}, seed {seed}: {}", failure.check, failure.text);
+    println!("the whole trace: {} ({written:?})", file.display());
+    println!("replay: make sim SEED={seed}\n");
 }
 
-/// Runs the requested seeds, or `usual` many, and checks that none has a violation.
-fn check_all(what: &str, usual: u64, run: fn(u64) -> Report) -> Vec<Report> {
-    let begun = Instant::now();
-    let reports = run_all(&seeds(usual), run);
-    let violations: Vec<u64> =
-        reports.iter().filter(|one| one.failure.is_some()).map(|one| one.seed).collect();
+fn failed_seeds(reports: &[Report]) -> Vec<u64> {
+    reports.iter().filter(|report| report.failure.is_some()).map(|report| report.seed).collect()
+}
+
+/// Runs the requested seeds, and checks that none has a violation.
+fn check_all(description: &str, default_count: u64, run: fn(u64) -> Report) -> Vec<Report> {
+    let started = Instant::now();
+    let reports = run_all(&requested_seeds(default_count), run);
+    let violations = failed_seeds(&reports);
+
     println!(
-        "{} seeds {what}, {} faults, {} violations; in {:.1} s",
+        "{} seeds {description}, {} faults, {} violations; in {:.1} s",
         reports.len(),
-        reports.iter().map(|one| one.faults).sum::<usize>(),
+        reports.iter().map(|report| report.faults).sum::<usize>(),
         violations.len(),
-        begun.elapsed().as_secs_f64(),
+        started.elapsed().as_secs_f64(),
     );
+
     assert!(violations.is_empty(), "violations with the seeds {violations:?}");
     reports
 }
 
 #[test]
+fn nothing_is_lost_despite_faults() {
+    let started = Instant::now();
+    let reports = run_all(&requested_seeds(SEEDS), run::run);
+    let violations = failed_seeds(&reports);
+
+    let sum = |figure: fn(&Report) -> usize| reports.iter().map(figure).sum::<usize>();
+    let simulated: f64 = reports.iter().map(|report| report.simulated.as_secs_f64()).sum();
+    println!(
+        "{} seeds, {} faults (at least {} each), {} operations ({} acknowledged, {} unknown), {} \
+         watch events, {} snapshots installed, {} violations; {simulated:.0} s simulated in {:.1} s",
+        reports.len(),
+        sum(|report| report.faults),
+        reports.iter().map(|report| report.faults).min().unwrap_or(0),
+        sum(|report| report.counts.operations),
+        sum(|report| report.counts.acknowledged),
+        sum(|report| report.counts.unknown),
+        sum(|report| report.counts.events),
+        sum(|report| report.coverage.snapshots as usize),
+        violations.len(),
+        started.elapsed().as_secs_f64(),
+    );
+
+    assert!(violations.is_empty(), "violations with the seeds {violations:?}");
+    assert!(reports.iter().all(|report| report.faults >= FAULTS_MIN));
+}
+
+#[test]
 fn the_archive_restores_any_revision_despite_faults() {
     let reports = check_all("with an archive", SEEDS, run::run_with_archive);
-    let restores: usize = reports.iter().map(|one| one.restores).sum();
+
+    let restores: usize = reports.iter().map(|report| report.restores).sum();
     println!("{restores} revisions restored");
     assert!(restores >= 4 * reports.len());
 }
@@ -210,18 +232,28 @@ fn a_distant_cluster_keeps_its_leader_and_loses_nothing() {
     check_all("at a distance", 1, run::run_at_a_distance);
 }
 
-/// Without the flag the scheduler's own choices do not follow from the seed.
+/// Without `tokio_unstable`, the seed does not determine the scheduler's own choices.
 #[cfg(tokio_unstable)]
 #[test]
 #[ignore = "slow"]
 fn a_seed_replays_exactly() {
-    let seeds: Vec<u64> = (1..=number("SIM_TWICE").unwrap_or(1)).collect();
-    let (first, again) = (run_all(&seeds, run::run), run_all(&seeds, run::run));
-    let equal = first.iter().zip(&again).filter(|(one, other)| one.hash == other.hash).count();
+    let seeds: Vec<u64> = (1..=env_number("SIM_TWICE").unwrap_or(1)).collect();
+    let originals = run_all(&seeds, run::run);
+    let replays = run_all(&seeds, run::run);
+
+    let diverged: Vec<_> = originals
+        .iter()
+        .zip(&replays)
+        .filter(|(original, replay)| original.trace_hash != replay.trace_hash)
+        .collect();
+    let equal = seeds.len() - diverged.len();
+
     println!("{equal} of {} seeds have an equal trace when they run again", seeds.len());
-    for (one, other) in first.iter().zip(&again).filter(|(one, other)| one.hash != other.hash) {
-        let difference = one.text.lines().zip(other.text.lines()).find(|(one, other)| one != other);
-        println!("seed {}: the traces differ at {difference:?}", one.seed);
+    for (original, replay) in diverged {
+        let mut lines = original.trace.lines().zip(replay.trace.lines());
+        let difference = lines.find(|(expected, found)| expected != found);
+        println!("seed {}: the traces differ at {difference:?}", original.seed);
     }
+
     assert_eq!(equal, seeds.len());
 }

@@ -1,16 +1,16 @@
-//! Whether the simulation finds bugs: each planted bug is run until it is found.
+//! Mutation tests: checks that the simulation finds each planted bug.
 //!
-//! `make mutants` builds a copy of the source with the [`BUGS`], tries every bug with up to 200 seeds, and
-//! prints which check found it, and after how many seeds. `SIM_BUG=LocalReads` tries only that one.
+//! `make mutants` builds a copy of the source with the [`BUGS`], and tries every bug with up to 200
+//! seeds. It prints which check found the bug, and with which seed. `SIM_BUG=LocalReads` tries only
+//! that bug.
 
 use crate::bugs::{BUGS, Bug, Edit};
-use crate::number;
 use crate::run::catch_panics;
-use crate::world::Failure;
+use crate::simulation::Failure;
+use crate::{env_number, for_each_in_parallel};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::{fs, thread};
 
 /// The maximum number of seeds for a bug.
@@ -21,16 +21,21 @@ const SEEDS_MAX: u64 = 200;
 fn every_bug_can_be_planted() {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let mut edited = BTreeMap::new();
+
     for Bug { name, edits, .. } in &BUGS {
         let is_active = format!("(std::thread::current().name() == Some({name:?}))");
         for Edit { file, code, with } in *edits {
             let read = || fs::read_to_string(source.join(file)).unwrap_or_default();
             let text = edited.entry(file).or_insert_with(read);
+
             let count = text.matches(code).count();
             assert_eq!(count, 1, "{name}: `{code}` must occur once in {file}; update sim/bugs.rs");
-            *text = text.replace(code, &with.replace("$BUG", &is_active).replace("$CODE", code));
+
+            let replacement = with.replace("$BUG", &is_active).replace("$CODE", code);
+            *text = text.replace(code, &replacement);
         }
     }
+
     let planted = Path::new(env!("CARGO_TARGET_TMPDIR")).join("planted");
     let _ = fs::remove_dir_all(&planted);
     for (file, text) in edited {
@@ -41,41 +46,42 @@ fn every_bug_can_be_planted() {
 }
 
 /// Returns the first seed that fails with `bug`, and its failure.
-fn find(bug: &'static Bug, seeds: u64) -> Option<(u64, Failure)> {
-    (1..=seeds).find_map(|seed| {
-        let with_bug = thread::Builder::new().name(bug.name.into());
-        let failure = with_bug.spawn(move || (bug.run)(seed).failure).unwrap().join().unwrap();
-        Some((seed, failure?))
-    })
+fn first_failure(bug: &'static Bug, seeds: u64) -> Option<(u64, Failure)> {
+    for seed in 1..=seeds {
+        // The name of the thread activates the bug.
+        let builder = thread::Builder::new().name(bug.name.into());
+        let run = builder.spawn(move || (bug.run)(seed).failure).unwrap();
+
+        if let Some(failure) = run.join().unwrap() {
+            return Some((seed, failure));
+        }
+    }
+    None
 }
 
 #[test]
 #[ignore = "needs the source with planted bugs: make mutants"]
 fn planted_bugs_are_found() {
     catch_panics();
-    let seeds = number("SIM_MUTANTS").unwrap_or(SEEDS_MAX);
+    let seeds = env_number("SIM_MUTANTS").unwrap_or(SEEDS_MAX);
+
     let wanted = std::env::var("SIM_BUG").ok();
     let is_wanted = |bug: &&Bug| wanted.as_ref().is_none_or(|name| name == bug.name);
-    let bugs: Vec<&Bug> = BUGS.iter().filter(is_wanted).collect();
+    let bugs: Vec<&'static Bug> = BUGS.iter().filter(is_wanted).collect();
     assert!(!bugs.is_empty(), "no bug is named {wanted:?}");
-    let (next, missed) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
-    let threads = thread::available_parallelism().map_or(1, usize::from);
-    thread::scope(|scope| {
-        for _ in 0..threads {
-            scope.spawn(|| {
-                while let Some(bug) = bugs.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let name = bug.name;
-                    if let Some((seed, Failure { check, text })) = find(bug, seeds) {
-                        let text = text.lines().next().unwrap_or_default();
-                        println!("{name:<16} found with seed {seed} by {check:?}: {text}");
-                    } else {
-                        println!("{name:<16} NOT found with {seeds} seeds");
-                        missed.lock().unwrap().push(name);
-                    }
-                }
-            });
+
+    let missed = Mutex::new(Vec::new());
+    for_each_in_parallel(&bugs, |bug| {
+        let name = bug.name;
+        if let Some((seed, Failure { check, text })) = first_failure(bug, seeds) {
+            let text = text.lines().next().unwrap_or_default();
+            println!("{name:<16} found with seed {seed} by {check:?}: {text}");
+        } else {
+            println!("{name:<16} NOT found with {seeds} seeds");
+            missed.lock().unwrap().push(name);
         }
     });
+
     let missed = missed.into_inner().unwrap();
     println!("{} of {} planted bugs found", bugs.len() - missed.len(), bugs.len());
     assert!(missed.is_empty(), "not found with {seeds} seeds: {missed:?}");

@@ -1,9 +1,10 @@
-//! What a seed determines before a run begins: the number of replicas, their settings, how many faults there
-//! are and of which kinds.
+//! What a seed determines before a run begins: the replicas and their settings, the workloads, and
+//! the number and kinds of faults.
 //!
-//! Each run leaves out some kinds of faults and has plenty of others: faults of one kind hide another, and
-//! runs with a little of everything find less than runs with a lot of some.
+//! Each run leaves out some kinds of faults and has plenty of others (swarm testing). Faults of one
+//! kind can mask those of another, so runs with a little of everything find fewer bugs.
 
+use crate::random::{millis_between, one_of};
 use axon_core::Config;
 use axon_core::config::History;
 use axon_core::internals::Rng;
@@ -14,7 +15,10 @@ use axon_testkit::bucket::{Behaviour, FaultyBucket};
 use axon_testkit::fill;
 use std::time::Duration;
 
-/// Kinds of faults.
+/// The size of each disk in a plan that [fills them](Plan::fills_disks).
+pub const SMALL_DISK_BYTES: u64 = 64 << 20;
+
+/// A kind of fault that the nemesis injects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FaultKind {
     /// The network splits the replicas into two groups.
@@ -79,16 +83,19 @@ const KINDS: [FaultKind; 18] = [
 /// What a seed determines before a run begins.
 pub struct Plan {
     pub replicas: u64,
+    /// Clients whose operations are recorded. They never run beside other writers, because the
+    /// checker must know every write.
     pub clients: u64,
     pub watchers: u64,
-    /// Clients that use leases and locks. Not together with the others: the checker must know every write.
+    /// Clients that use leases and locks.
     pub lessees: u64,
-    /// Clients whose writes meet the limits. They work beside the lessees.
+    /// Clients whose writes reach the limits. They run beside the lessees.
     pub bulk_writers: u64,
-    /// Clients that transfer money in transactions; also on their own.
+    /// Clients that transfer money in transactions.
     pub bankers: u64,
-    /// Whether the disks are small, and a client fills them; also on its own.
+    /// Whether the disks are small, and a client fills them.
     pub fills_disks: bool,
+    /// The number of keys that the recorded clients share.
     pub keys: u64,
     /// The number of faults.
     pub faults: usize,
@@ -105,46 +112,23 @@ pub struct Plan {
     /// The settings of every replica, except its name.
     pub config: Config,
     pub wal: WalConfig,
+    /// The delays and losses of all links while no fault is injected.
     pub network: Faults,
     /// How long the clients work before the first fault. The leader must not change meanwhile.
     pub undisturbed: Duration,
     /// The archive of all replicas.
     pub bucket: Option<FaultyBucket>,
+    /// The kinds of faults in this run, with their relative frequencies.
     weights: Vec<(FaultKind, u64)>,
-}
-
-fn one_of<T: Copy>(rng: &mut Rng, of: &[T]) -> T {
-    of[rng.below(of.len() as u64) as usize]
-}
-
-fn millis(rng: &mut Rng, from: u64, to: u64) -> Duration {
-    Duration::from_millis(from + rng.below(to - from + 1))
 }
 
 impl Plan {
     pub fn random(rng: &mut Rng) -> Self {
         let replicas = one_of(rng, &[3, 3, 3, 4, 5, 5, 7]);
-        let history = match rng.below(6) {
-            0 => History::LatestOnly,
-            1 | 2 => History::Keep { bytes: 1 << 20, age: millis(rng, 1_000, 3_000) },
-            _ => History::default(),
-        };
-        let memory_bytes = Some(one_of(rng, &[8 << 10, 32 << 10, 128 << 10, 512 << 10]));
-        let election_timeout_min = millis(rng, 600, 1_200);
-        let config = fill!(Config {
-            history,
-            request_timeout: millis(rng, 800, 2_500),
-            election_timeout_min,
-            election_timeout_max: election_timeout_min * 4 / 3,
-            log_cache_bytes: one_of(rng, &[2 << 10, 32 << 10, 1 << 20]),
-            log_retention_bytes: one_of(rng, &[0, 0, 0, 64 << 10, 1 << 30]),
-            memory_bytes,
-            checkpoint_interval: millis(rng, 50, 1_500),
-            disk_reserve_bytes: 0
-        });
-        let first_segment_bytes = one_of(rng, &[4 << 10, 16 << 10, 64 << 10]);
-        let segment_bytes = first_segment_bytes * one_of(rng, &[1, 4]);
-        let weights = KINDS.map(|kind| (kind, kind.usual_weight() * one_of(rng, &[0, 1, 1, 3])));
+        let config = random_config(rng);
+        let wal = random_wal_config(rng);
+        let weights = random_weights(rng);
+
         Self {
             replicas,
             clients: 3 + rng.below(4),
@@ -155,44 +139,37 @@ impl Plan {
             fills_disks: false,
             keys: 2 + rng.below(7),
             faults: 24 + rng.below(25) as usize,
-            gap_max: millis(rng, 300, 1_400),
-            think_max: millis(rng, 5, 120),
+            gap_max: millis_between(rng, 300, 1_400),
+            think_max: millis_between(rng, 5, 120),
             large_once_in: one_of(rng, &[2, 4, 20]),
             shrink: SHRINK_MAX - one_of(rng, &[0, 0, 1, 2, SHRINK_MAX]),
-            history_is_short: history != History::default(),
+            history_is_short: config.history != History::default(),
             config,
-            wal: WalConfig { segment_bytes, first_segment_bytes, spare_segments: 1 },
-            network: Faults {
-                delay_min: Duration::from_micros(100 + rng.below(900)),
-                delay_max: millis(rng, 1, 10),
-                break_probability: one_of(rng, &[0.0, 0.0, 0.001, 0.01]),
-                ..Faults::default()
-            },
+            wal,
+            network: random_network(rng),
             undisturbed: Duration::ZERO,
             bucket: None,
-            weights: weights.into_iter().filter(|(_, weight)| *weight > 0).collect(),
+            weights,
         }
     }
 
-    /// Replaces all clients by some that use leases and locks, and some that write in bulk.
+    /// Replaces all clients with some that use leases and locks, and some that write in bulk.
     pub fn with_lessees(self) -> Self {
         Self { clients: 0, watchers: 0, lessees: 4, bulk_writers: 2, ..self }
     }
 
-    /// Replaces all clients by 64 that transfer money, on three replicas.
+    /// Replaces all clients with 64 that transfer money, on three replicas.
     pub fn with_bankers(self) -> Self {
         Self { replicas: 3, clients: 0, watchers: 0, bankers: 64, ..self }
     }
 
-    /// Replaces all clients by one that fills the small disks of three replicas.
+    /// Replaces all clients with one that fills the small disks of three replicas.
     pub fn with_small_disks(mut self) -> Self {
-        // A new replica gets a snapshot, which a full disk has no space for. And nothing else takes
-        // space.
-        let is_kept = |kind: &FaultKind| {
-            use FaultKind::{Add, Corruption, FullDisk, Remove};
-            !matches!(kind, Add | Remove | Corruption | FullDisk)
-        };
-        self.weights.retain(|(kind, _)| is_kept(kind));
+        // A new replica needs a snapshot, for which a full disk has no space, so the membership
+        // stays as it is. Only the client may take space.
+        let excluded =
+            [FaultKind::Add, FaultKind::Remove, FaultKind::Corruption, FaultKind::FullDisk];
+        self.weights.retain(|(kind, _)| !excluded.contains(kind));
 
         // A snapshot of hundreds of chunks starts again whenever its channel breaks.
         self.network.break_probability = 0.0;
@@ -200,6 +177,7 @@ impl Plan {
         self.config.memory_bytes = Some(32 << 20);
         self.config.disk_reserve_bytes = Config::default().disk_reserve_bytes;
         self.config.request_timeout += Duration::from_secs(2);
+
         Self {
             replicas: 3,
             clients: 0,
@@ -214,10 +192,12 @@ impl Plan {
 
     /// Adds an archive in a bucket that fails.
     pub fn with_archive(mut self, rng: &mut Rng) -> Self {
-        self.config.archive_interval = millis(rng, 100, 600);
-        self.config.archive_base_interval = millis(rng, 3_000, 12_000);
+        self.config.archive_interval = millis_between(rng, 100, 600);
+        self.config.archive_base_interval = millis_between(rng, 3_000, 12_000);
         self.config.archive_retention = Duration::from_secs(one_of(rng, &[12, 3_600]));
-        self.bucket.insert(FaultyBucket::default()).set(Behaviour::Flaky);
+
+        let bucket = self.bucket.insert(FaultyBucket::default());
+        bucket.set(Behaviour::Flaky);
         self
     }
 
@@ -227,11 +207,14 @@ impl Plan {
         Self { history_is_short: true, ..self }
     }
 
-    /// Puts the replicas up to 400 ms apart, with a tenth of jitter.
+    /// Gives all links a round trip of up to 400 ms, with 10 % of jitter.
     pub fn at_a_distance(mut self, rng: &mut Rng) -> Self {
-        let any = millis(rng, 10, 400);
-        let round_trip = one_of(rng, &[any, any, Duration::from_millis(400)]);
-        let (delay_min, delay_max) = (round_trip * 9 / 20, round_trip * 11 / 20);
+        // One run in three has the longest round trip.
+        let random = millis_between(rng, 10, 400);
+        let round_trip = one_of(rng, &[random, random, Duration::from_millis(400)]);
+        let delay_min = round_trip * 9 / 20;
+        let delay_max = round_trip * 11 / 20;
+
         self.config.request_timeout += 6 * round_trip;
         Self {
             gap_max: self.gap_max + 4 * round_trip,
@@ -241,10 +224,11 @@ impl Plan {
         }
     }
 
-    /// Returns the next kind of fault.
+    /// Draws a kind of fault according to the weights; a crash if the plan has left out all kinds.
     pub fn next_fault(&self, rng: &mut Rng) -> FaultKind {
         let total: u64 = self.weights.iter().map(|(_, weight)| weight).sum();
         let mut left = rng.below(total.max(1));
+
         for (kind, weight) in &self.weights {
             if left < *weight {
                 return *kind;
@@ -255,8 +239,58 @@ impl Plan {
     }
 }
 
+fn random_config(rng: &mut Rng) -> Config {
+    let history = match rng.below(6) {
+        0 => History::LatestOnly,
+        1 | 2 => History::Keep { bytes: 1 << 20, age: millis_between(rng, 1_000, 3_000) },
+        _ => History::default(),
+    };
+    let memory_bytes = Some(one_of(rng, &[8 << 10, 32 << 10, 128 << 10, 512 << 10]));
+    let election_timeout_min = millis_between(rng, 600, 1_200);
+
+    fill!(Config {
+        history,
+        request_timeout: millis_between(rng, 800, 2_500),
+        election_timeout_min,
+        election_timeout_max: election_timeout_min * 4 / 3,
+        log_cache_bytes: one_of(rng, &[2 << 10, 32 << 10, 1 << 20]),
+        log_retention_bytes: one_of(rng, &[0, 0, 0, 64 << 10, 1 << 30]),
+        memory_bytes,
+        checkpoint_interval: millis_between(rng, 50, 1_500),
+        disk_reserve_bytes: 0
+    })
+}
+
+/// Returns a log with segments so small that they are recycled all the time.
+fn random_wal_config(rng: &mut Rng) -> WalConfig {
+    let first_segment_bytes = one_of(rng, &[4 << 10, 16 << 10, 64 << 10]);
+    let segment_bytes = first_segment_bytes * one_of(rng, &[1, 4]);
+    WalConfig { segment_bytes, first_segment_bytes, spare_segments: 1 }
+}
+
+/// Leaves out about a quarter of the kinds of faults, and triples the weight of another quarter.
+fn random_weights(rng: &mut Rng) -> Vec<(FaultKind, u64)> {
+    let mut weights = Vec::new();
+    for kind in KINDS {
+        let factor: u64 = one_of(rng, &[0, 1, 1, 3]);
+        if factor > 0 {
+            weights.push((kind, factor * kind.usual_weight()));
+        }
+    }
+    weights
+}
+
+fn random_network(rng: &mut Rng) -> Faults {
+    Faults {
+        delay_min: Duration::from_micros(100 + rng.below(900)),
+        delay_max: millis_between(rng, 1, 10),
+        break_probability: one_of(rng, &[0.0, 0.0, 0.001, 0.01]),
+        ..Faults::default()
+    }
+}
+
 impl FaultKind {
-    /// Its usual weight among all kinds.
+    /// Returns the relative frequency of this kind, before a plan changes it. Never zero.
     const fn usual_weight(self) -> u64 {
         match self {
             Self::CrashAll | Self::Corruption | Self::FullDisk => 1,

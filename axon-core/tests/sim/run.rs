@@ -1,28 +1,30 @@
-//! One run: a seed, from the creation of a cluster to the result of the checker.
+//! One run of a seed, from the creation of a cluster to the verdict of the checker.
+//!
+//! A run creates a cluster and starts the workloads. The nemesis then injects the planned faults.
+//! At last all faults end, and the checks of [`finish`] must pass.
 
-use crate::archive;
-use crate::banker::Banker;
-use crate::bulk::BulkWriter;
-use crate::client::Client;
-use crate::filler::Filler;
 use crate::finish;
-use crate::lessee::{AcceptedWrites, Lessee};
+use crate::invariants::{Coverage, InvariantChecker};
 use crate::nemesis::Nemesis;
-use crate::observer::{Coverage, Observer};
 use crate::plan::Plan;
-use crate::record::{Count, Record};
-use crate::tenants::Tenants;
-use crate::watcher::{Progress, Watcher};
-use crate::world::{Failure, Instance, World, address};
+use crate::recorder::{Counts, Recorder};
+use crate::simulation::{Failure, Instance, Simulation, address};
+use crate::workloads::archive::{self, Samples};
+use crate::workloads::bank::Banker;
+use crate::workloads::bulk::BulkWriter;
+use crate::workloads::full_disks::DiskFiller;
+use crate::workloads::kv::Client;
+use crate::workloads::leases::{AcceptedWrites, Lessee};
+use crate::workloads::tenants::Tenants;
+use crate::workloads::watch::{Progress, Watcher};
 use axon_core::config::{Origin, Promotion};
 use axon_core::internals::Rng;
 use axon_core::internals::runtime::{self, simulation};
 use futures_util::future::join_all;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -33,8 +35,8 @@ const START_DEADLINE: Duration = Duration::from_secs(30);
 const DEADLINE: Duration = Duration::from_mins(10);
 /// How long clients continue after all faults have ended and the cluster serves again.
 const FINAL_WORKLOAD: Duration = Duration::from_secs(1);
-/// The client that reads everything at the end.
-const FINAL_READER: u64 = 99;
+/// The number of the client that writes and reads on every replica at the end.
+const FINAL_CLIENT: u64 = 99;
 
 /// The result of a run.
 #[derive(Default)]
@@ -42,97 +44,112 @@ pub struct Report {
     pub seed: u64,
     pub replicas: u64,
     pub faults: usize,
-    /// Revisions that were restored from the archive.
+    /// The number of revisions that were restored from the archive.
     pub restores: usize,
-    pub count: Count,
+    pub counts: Counts,
     pub coverage: Coverage,
+    /// The duration of the run in simulated time.
     pub simulated: Duration,
-    /// The hash of the trace: equal if the same happened.
-    pub hash: u64,
     pub failure: Option<Failure>,
+    /// Equal for two runs in which the same happened.
+    pub trace_hash: u64,
     /// The last lines of the trace.
-    pub tail: String,
+    pub trace_tail: String,
     /// The whole trace.
-    pub text: String,
+    pub trace: String,
+}
+
+impl Report {
+    /// Returns the size, the failure and the trace of `sim`. The caller adds its own figures.
+    pub fn of(sim: &Simulation) -> Self {
+        Self {
+            replicas: sim.plan.replicas,
+            failure: sim.failure(),
+            trace_tail: sim.trace.tail(),
+            trace: sim.trace.text(),
+            ..Self::default()
+        }
+    }
+}
+
+/// Runs `seed` with clients that read, write and watch.
+pub fn run(seed: u64) -> Report {
+    simulate(seed, |seed| scenario(seed, |plan, _| plan))
+}
+
+/// Runs `seed` with clients that use leases and locks.
+pub fn run_with_lessees(seed: u64) -> Report {
+    simulate(seed, |seed| scenario(seed, |plan, _| plan.with_lessees()))
+}
+
+/// Runs `seed` with clients that transfer money in transactions.
+pub fn run_with_bankers(seed: u64) -> Report {
+    simulate(seed, |seed| scenario(seed, |plan, _| plan.with_bankers()))
+}
+
+/// Runs `seed` with a client that fills the disks.
+pub fn run_with_small_disks(seed: u64) -> Report {
+    simulate(seed, |seed| scenario(seed, |plan, _| plan.with_small_disks()))
+}
+
+/// Runs `seed` with replicas that are far apart.
+pub fn run_at_a_distance(seed: u64) -> Report {
+    simulate(seed, |seed| scenario(seed, Plan::at_a_distance))
+}
+
+/// Runs `seed` with an archive. Odd seeds use leases and bulk writes, and every third seed keeps no
+/// history.
+pub fn run_with_archive(seed: u64) -> Report {
+    let adapt = |mut plan: Plan, rng: &mut Rng| {
+        if !seed.is_multiple_of(2) {
+            plan = plan.with_lessees();
+        }
+        if seed % 3 == 1 {
+            plan = plan.without_history();
+        }
+        plan.with_archive(rng)
+    };
+    simulate(seed, |seed| scenario(seed, adapt))
 }
 
 thread_local! {
-    /// Panics of this thread since the run began.
+    /// The panics of this thread since the run began.
     static PANICS: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Installs a hook that records panics of all tasks. Call it once per process.
+/// Installs a hook that records the panics of all simulated tasks, so that they fail their run.
 pub fn catch_panics() {
-    let usual = std::panic::take_hook();
+    let previous_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
         if !simulation::active() {
-            return usual(info);
+            return previous_hook(info);
         }
-        let place = info.location().map_or(String::new(), ToString::to_string);
+
         // Damaged pages make redb panic; the state store expects and catches that.
-        if !place.contains("redb") {
+        let location = info.location().map_or(String::new(), ToString::to_string);
+        if !location.contains("redb") {
             PANICS.with_borrow_mut(|panics| panics.push(info.to_string()));
         }
     }));
 }
 
-fn runtime(seed: u64) -> tokio::runtime::Runtime {
-    let mut builder = tokio::runtime::Builder::new_current_thread();
-    builder.enable_time().start_paused(true);
-    #[cfg(tokio_unstable)]
-    builder.rng_seed(tokio::runtime::RngSeed::from_bytes(&seed.to_le_bytes()));
-    let _ = seed;
-    builder.build().expect("a runtime")
-}
-
-/// Runs `seed` with clients that read, write and watch.
-pub fn run(seed: u64) -> Report {
-    simulate(seed, |seed| play(seed, |plan, _| plan))
-}
-
-/// Runs `seed` with clients that use leases and locks.
-pub fn run_with_lessees(seed: u64) -> Report {
-    simulate(seed, |seed| play(seed, |plan, _| plan.with_lessees()))
-}
-
-/// Runs `seed` with clients that transfer money in transactions.
-pub fn run_with_bankers(seed: u64) -> Report {
-    simulate(seed, |seed| play(seed, |plan, _| plan.with_bankers()))
-}
-
-/// Runs `seed` with a client that fills the disks.
-pub fn run_with_small_disks(seed: u64) -> Report {
-    simulate(seed, |seed| play(seed, |plan, _| plan.with_small_disks()))
-}
-
-/// Runs `seed` with replicas that are far apart.
-pub fn run_at_a_distance(seed: u64) -> Report {
-    simulate(seed, |seed| play(seed, Plan::at_a_distance))
-}
-
-/// Runs `seed` with an archive: every second one with leases and bulk writes, and every third one without history.
-pub fn run_with_archive(seed: u64) -> Report {
-    let adapt = |plan: Plan, rng: &mut Rng| {
-        let plan = if seed.is_multiple_of(2) { plan } else { plan.with_lessees() };
-        if seed % 3 == 1 { plan.without_history() } else { plan }.with_archive(rng)
-    };
-    simulate(seed, |seed| play(seed, adapt))
-}
-
-/// Runs `play` in a simulation that follows from `seed`.
-pub fn simulate(seed: u64, play: impl AsyncFnOnce(u64) -> Report) -> Report {
+/// Runs `scenario` on this thread, with simulated time and with randomness derived from `seed`.
+pub fn simulate(seed: u64, scenario: impl AsyncFnOnce(u64) -> Report) -> Report {
     PANICS.with_borrow_mut(Vec::clear);
-    let played = catch_unwind(AssertUnwindSafe(|| {
-        let runtime = runtime(seed);
+
+    let result = catch_unwind(AssertUnwindSafe(|| {
+        let runtime = seeded_runtime(seed);
         let report = runtime.block_on(async {
             simulation::begin(seed);
-            play(seed).await
+            scenario(seed).await
         });
         drop(runtime);
         report
     }));
     simulation::end();
-    let mut report = played.unwrap_or_default();
+
+    // A panic replaces any other failure.
+    let mut report = result.unwrap_or_default();
     report.seed = seed;
     if let Some(panic) = PANICS.with_borrow(|panics| panics.first().cloned()) {
         report.failure = Some(Failure { check: "panic", text: panic });
@@ -140,193 +157,254 @@ pub fn simulate(seed: u64, play: impl AsyncFnOnce(u64) -> Report) -> Report {
     report
 }
 
-async fn play(seed: u64, adapt: impl Fn(Plan, &mut Rng) -> Plan) -> Report {
+fn seeded_runtime(seed: u64) -> tokio::runtime::Runtime {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    builder.enable_time().start_paused(true);
+
+    #[cfg(tokio_unstable)]
+    builder.rng_seed(tokio::runtime::RngSeed::from_bytes(&seed.to_le_bytes()));
+    let _ = seed; // Unused without `tokio_unstable`.
+
+    builder.build().expect("a runtime")
+}
+
+/// Runs workloads under random faults, with the plan of `seed` as changed by `adapt`.
+async fn scenario(seed: u64, adapt: impl Fn(Plan, &mut Rng) -> Plan) -> Report {
     let mut rng = Rng::new(seed);
-    let world = World::new(adapt(Plan::random(&mut rng), &mut rng));
-    let record = Record::new(world.trace.clone());
-    let observer = Observer::new(world.clone());
-    let mut report = Report { replicas: world.plan.replicas, ..Report::default() };
-    let begun = runtime::now();
-    let driving = Box::pin(drive(&world, &record, &observer, &mut rng, &mut report));
-    if tokio::time::timeout(DEADLINE, driving).await.is_err() {
-        world.fail("deadline", format!("the run does not end within {DEADLINE:?}"));
+    let plan = Plan::random(&mut rng);
+    let sim = Simulation::new(adapt(plan, &mut rng));
+    let recorder = Recorder::new(sim.trace.clone());
+    let invariants = InvariantChecker::new(sim.clone());
+    let started = runtime::now();
+
+    let mut totals = Totals::default();
+    let phases = Box::pin(run_phases(&sim, &recorder, &invariants, &mut rng, &mut totals));
+    if tokio::time::timeout(DEADLINE, phases).await.is_err() {
+        sim.fail("deadline", format!("the run does not end within {DEADLINE:?}"));
     }
-    if world.has_failed() && world.plan.fills_disks {
-        world.note_disks();
+
+    if sim.has_failed() && sim.plan.fills_disks {
+        sim.note_disks();
     }
-    if let Err(violation) = record.check() {
-        world.fail("history", violation);
+    if let Err(violation) = recorder.check() {
+        sim.fail("history", violation);
     }
-    let coverage = observer.coverage();
-    for Instance { number, .. } in world.running() {
-        world.crash(number, 0).await;
-    }
+
+    let coverage = invariants.coverage();
+    sim.tear_down().await;
     Report {
-        count: record.count(),
+        faults: totals.faults,
+        restores: totals.restores,
+        counts: recorder.counts(),
         coverage,
-        simulated: begun.elapsed(),
-        hash: world.trace.hash(),
-        failure: world.failure(),
-        tail: world.trace.tail(),
-        text: world.trace.text(),
-        ..report
+        simulated: started.elapsed(),
+        trace_hash: sim.trace.hash(),
+        ..Report::of(&sim)
     }
 }
 
-async fn drive(
-    world: &Arc<World>,
-    record: &Record,
-    observer: &Observer,
+/// What [`run_phases`] has done. It is not a return value, because a timeout must not lose it.
+#[derive(Default)]
+struct Totals {
+    faults: usize,
+    restores: usize,
+}
+
+async fn run_phases(
+    sim: &Arc<Simulation>,
+    recorder: &Recorder,
+    invariants: &InvariantChecker,
     rng: &mut Rng,
-    report: &mut Report,
+    totals: &mut Totals,
 ) {
-    let (voted_sender, voted) = mpsc::unbounded_channel();
-    drop(runtime::spawn(observer.clone().run(voted_sender)));
-    create_cluster(world).await;
-    world.set_link_faults(world.plan.network);
-    let stop = Arc::new(AtomicBool::new(false));
-    let done = Arc::new(AtomicU64::new(0));
-    let mut client = |number| Client {
-        world: world.clone(),
-        record: record.clone(),
-        number,
-        rng: Rng::new(rng.next_u64()),
-        stop: stop.clone(),
-        done: done.clone(),
-        known: BTreeMap::new(),
-        sent: 0,
-    };
-    let mut final_reader = client(FINAL_READER);
-    let clients: Vec<_> =
-        (1..=world.plan.clients).map(|number| runtime::spawn(client(number).run())).collect();
-    let mut others = start_self_checking_clients(world, rng, &stop);
-    let watchers = start_watchers(world, record, rng);
-    let sampling = world.plan.bucket.as_ref().map(|bucket| {
-        let rng = Rng::new(rng.next_u64());
-        (bucket, runtime::spawn(archive::sample(world.clone(), rng, stop.clone())))
-    });
-    check_undisturbed(world).await;
-    let mut nemesis = Nemesis::new(world.clone(), Rng::new(rng.next_u64()), voted);
+    let (vote_sender, votes) = mpsc::unbounded_channel();
+    drop(runtime::spawn(invariants.clone().run(vote_sender)));
+    create_cluster(sim).await;
+    sim.set_link_faults(sim.plan.network);
+
+    let mut workloads = Workloads::start(sim, recorder, rng);
+    check_stable_leader(sim).await;
+
+    let mut nemesis = Nemesis::new(sim.clone(), Rng::new(rng.next_u64()), votes);
     nemesis.run().await;
-    report.faults = nemesis.faults;
-    finish::end_faults(world);
-    if world.plan.fills_disks {
-        // A replica that is far behind may have no space for a snapshot until the store is emptied.
-        stop.store(true, Ordering::Relaxed);
-        finish::keep_running_until(world, join_all(others.drain(..))).await;
-    }
-    finish::wait_until_serving(world).await;
-    let before = done.load(Ordering::Relaxed);
-    tokio::time::sleep(FINAL_WORKLOAD).await;
-    stop.store(true, Ordering::Relaxed);
-    for client in clients.into_iter().chain(others) {
-        let _ = client.await;
-    }
-    let served = world.plan.clients == 0 || done.load(Ordering::Relaxed) > before;
-    if !served && !world.has_failed() {
-        world.fail("serve", "no client is served after all faults have ended");
-    }
-    if world.has_failed() {
+    totals.faults = nemesis.faults;
+
+    finish::end_faults(sim);
+    workloads.stop_once_served(sim).await;
+    if sim.has_failed() {
         return;
     }
-    if world.plan.lessees > 0 {
-        finish::wait_until_leases_end(world).await;
-    } else if world.plan.clients > 0 {
-        finish::write_and_read_all(world, &mut final_reader).await;
+
+    if sim.plan.lessees > 0 {
+        finish::wait_until_leases_end(sim).await;
+    } else if sim.plan.clients > 0 {
+        finish::write_and_read_all(sim, &mut workloads.final_client).await;
     }
-    finish::join_new_replica(world).await;
-    if let Some(revision) = finish::wait_until_equal(world).await {
-        finish::wait_for_watchers(world, &final_reader, &watchers, revision).await;
+
+    finish::join_new_replica(sim).await;
+    if let Some(revision) = finish::wait_until_equal(sim).await {
+        finish::wait_for_watchers(sim, recorder, &workloads.watchers, revision).await;
     }
-    if let Some((bucket, samples)) = sampling {
-        match archive::check(world, bucket, samples.await.unwrap()).await {
-            Ok(restores) => report.restores = restores,
-            Err(text) => world.fail("archive", text),
+
+    if let (Some(bucket), Some(sampler)) = (&sim.plan.bucket, workloads.archive_sampler) {
+        let samples = sampler.await.unwrap();
+        match archive::check(sim, bucket, samples).await {
+            Ok(restores) => totals.restores = restores,
+            Err(text) => sim.fail("archive", text),
         }
     }
 }
 
-fn start_watchers(world: &Arc<World>, record: &Record, rng: &mut Rng) -> Vec<Arc<Progress>> {
-    let start = |number| {
-        let progress = Arc::new(Progress::default());
-        let rng = Rng::new(rng.next_u64());
-        let (world, record) = (world.clone(), record.clone());
-
-        let watcher = Watcher { world, record, number, rng, progress: progress.clone() };
-        drop(runtime::spawn(watcher.run()));
-        progress
-    };
-    (1..=world.plan.watchers).map(start).collect()
+/// The running workloads of a plan.
+struct Workloads {
+    /// The clients whose operations are recorded for the checker.
+    clients: Vec<JoinHandle<()>>,
+    /// The number of their operations that were acknowledged.
+    acknowledged: Arc<AtomicU64>,
+    /// A client that stays idle until the others have stopped.
+    final_client: Client,
+    self_checking_clients: Vec<JoinHandle<()>>,
+    watchers: Vec<Arc<Progress>>,
+    archive_sampler: Option<JoinHandle<Samples>>,
 }
 
-fn start_self_checking_clients(
-    world: &Arc<World>,
-    rng: &mut Rng,
-    stop: &Arc<AtomicBool>,
-) -> Vec<JoinHandle<()>> {
-    let Plan { lessees, bankers, bulk_writers, fills_disks, .. } = world.plan;
-    let accepted = AcceptedWrites::default();
+impl Workloads {
+    fn start(sim: &Arc<Simulation>, recorder: &Recorder, rng: &mut Rng) -> Self {
+        let acknowledged = Arc::new(AtomicU64::new(0));
+        let mut new_client = |number| {
+            let rng = Rng::new(rng.next_u64());
+            Client::new(sim.clone(), recorder.clone(), number, rng, acknowledged.clone())
+        };
+        let final_client = new_client(FINAL_CLIENT);
+        let clients =
+            (1..=sim.plan.clients).map(|number| runtime::spawn(new_client(number).run())).collect();
 
-    let start = |number| {
-        let world = world.clone();
-        let rng = Rng::new(rng.next_u64());
-        let stop = stop.clone();
-
-        if number <= lessees {
-            runtime::spawn(Lessee { world, number, rng, stop, accepted: accepted.clone() }.run())
-        } else if number <= lessees + bankers {
-            runtime::spawn(Banker { world, number, rng, stop }.run())
+        let self_checking_clients = start_self_checking_clients(sim, rng);
+        let watchers = start_watchers(sim, recorder, rng);
+        let archive_sampler = if sim.plan.bucket.is_some() {
+            Some(runtime::spawn(archive::sample(sim.clone(), Rng::new(rng.next_u64()))))
         } else {
-            runtime::spawn(BulkWriter::new(world, number, rng).run(stop))
-        }
-    };
-    let mut clients: Vec<_> = (1..=lessees + bankers + bulk_writers).map(start).collect();
+            None
+        };
 
-    let mut next = || (world.clone(), Rng::new(rng.next_u64()), stop.clone());
+        Self {
+            clients,
+            acknowledged,
+            final_client,
+            self_checking_clients,
+            watchers,
+            archive_sampler,
+        }
+    }
+
+    /// Waits for the cluster to recover, checks that it serves the clients again, and stops them.
+    async fn stop_once_served(&mut self, sim: &Simulation) {
+        // A replica that is far behind may have no space for a snapshot until the store is emptied,
+        // which the client that fills the disks does before it stops.
+        if sim.plan.fills_disks {
+            sim.stop_clients();
+            finish::keep_running_until(sim, join_all(self.self_checking_clients.drain(..))).await;
+        }
+        finish::wait_until_serving(sim).await;
+
+        let acknowledged_before = self.acknowledged.load(Ordering::Relaxed);
+        tokio::time::sleep(FINAL_WORKLOAD).await;
+        sim.stop_clients();
+        for client in self.clients.drain(..).chain(self.self_checking_clients.drain(..)) {
+            let _ = client.await;
+        }
+
+        let is_served = self.acknowledged.load(Ordering::Relaxed) > acknowledged_before;
+        if sim.plan.clients > 0 && !is_served {
+            sim.fail("serve", "no client is served after all faults have ended");
+        }
+    }
+}
+
+fn start_self_checking_clients(sim: &Arc<Simulation>, rng: &mut Rng) -> Vec<JoinHandle<()>> {
+    let Plan { lessees, bankers, bulk_writers, fills_disks, .. } = sim.plan;
+    let mut next_rng = || Rng::new(rng.next_u64());
+    let mut clients = Vec::new();
+
+    let accepted = AcceptedWrites::default();
+    for number in 1..=lessees + bankers + bulk_writers {
+        let sim = sim.clone();
+        let rng = next_rng();
+        let client = if number <= lessees {
+            runtime::spawn(Lessee { sim, number, rng, accepted: accepted.clone() }.run())
+        } else if number <= lessees + bankers {
+            runtime::spawn(Banker { sim, number, rng }.run())
+        } else {
+            runtime::spawn(BulkWriter::new(sim, number, rng).run())
+        };
+        clients.push(client);
+    }
+
     if fills_disks {
-        let (world, rng, stop) = next();
-        clients.push(runtime::spawn(Filler { world, rng, stop }.run()));
+        clients.push(runtime::spawn(DiskFiller { sim: sim.clone(), rng: next_rng() }.run()));
     }
     if fills_disks || bulk_writers > 0 {
-        let (world, rng, stop) = next();
-        clients.push(runtime::spawn(Tenants { world, rng, stop }.run()));
+        clients.push(runtime::spawn(Tenants { sim: sim.clone(), rng: next_rng() }.run()));
     }
     clients
 }
 
+fn start_watchers(sim: &Arc<Simulation>, recorder: &Recorder, rng: &mut Rng) -> Vec<Arc<Progress>> {
+    let mut watchers = Vec::new();
+    for number in 1..=sim.plan.watchers {
+        let progress = Arc::new(Progress::default());
+        let watcher = Watcher {
+            sim: sim.clone(),
+            recorder: recorder.clone(),
+            number,
+            rng: Rng::new(rng.next_u64()),
+            progress: progress.clone(),
+        };
+
+        drop(runtime::spawn(watcher.run()));
+        watchers.push(progress);
+    }
+    watchers
+}
+
 /// Checks that there is no election before the first fault.
-async fn check_undisturbed(world: &World) {
-    let term = || {
-        let statuses = world.running().into_iter().filter_map(|it| it.cluster.status().ok());
-        statuses.map(|status| status.term).max()
-    };
-    let before = term();
-    tokio::time::sleep(world.plan.undisturbed).await;
-    if term() != before {
-        let text = format!("without a fault, the term rose from {before:?} to {:?}", term());
-        world.fail("stable leader", text);
+async fn check_stable_leader(sim: &Simulation) {
+    let before = highest_term(sim);
+    tokio::time::sleep(sim.plan.undisturbed).await;
+    let after = highest_term(sim);
+
+    if after != before {
+        let text = format!("without a fault, the term rose from {before:?} to {after:?}");
+        sim.fail("stable leader", text);
     }
 }
 
-/// Creates a cluster of all replicas, without faults.
-pub async fn create_cluster(world: &World) {
-    let members: Vec<String> = (1..=world.plan.replicas).map(address).collect();
-    for number in 1..=world.plan.replicas {
-        world.add(number, Origin::Members(members.clone()), Promotion::Auto);
-        if let Err(error) = world.start(number).await {
-            return world.fail("start", format!("n{number} does not start: {error}"));
+fn highest_term(sim: &Simulation) -> Option<u64> {
+    let statuses = sim.running().into_iter().filter_map(|instance| instance.cluster.status().ok());
+    statuses.map(|status| status.term).max()
+}
+
+/// Starts the planned replicas, and waits until all of them are voters and ready.
+pub async fn create_cluster(sim: &Simulation) {
+    let members: Vec<String> = (1..=sim.plan.replicas).map(address).collect();
+    for number in 1..=sim.plan.replicas {
+        sim.add(number, Origin::Members(members.clone()), Promotion::Auto);
+        if let Err(error) = sim.start(number).await {
+            return sim.fail_start(number, &error);
         }
     }
+
     let deadline = runtime::now() + START_DEADLINE;
-    let complete = |instance: &Instance| {
+    let is_ready = |instance: &Instance| {
         let voters = instance.cluster.status().map_or(0, |status| status.voters.len() as u64);
-        voters == world.plan.replicas && instance.cluster.readiness().is_ok()
+        voters == sim.plan.replicas && instance.cluster.readiness().is_ok()
     };
-    while !world.running().iter().all(complete) {
-        if runtime::now() >= deadline || world.has_failed() {
-            return world.fail("start", "not every replica became a voter");
+    while !sim.running().iter().all(is_ready) {
+        if runtime::now() >= deadline || sim.has_failed() {
+            return sim.fail("start", "not every replica became a voter");
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    world.trace.note(format!("{} voters", world.plan.replicas));
+
+    sim.trace.note(format!("{} voters", sim.plan.replicas));
 }

@@ -1,12 +1,11 @@
-//! What happened in a run: lines for people, and a hash over everything to verify a replay.
+//! The trace of a run: lines for people to read, and a hash to verify a replay.
 //!
-//! The hash covers every line with its time, and every frame between replicas with its bytes: two runs with
-//! the same hash did the same at the same moments. `SIM_FRAMES=1` also writes the frames, to find out where
-//! two runs differ.
+//! The hash covers every line and the bytes of every frame between replicas, each with its time. So
+//! two runs with the same hash did the same at the same moments. `SIM_FRAMES=1` also writes a line
+//! for each frame, to find out where two runs diverge.
 
 use axon_core::internals::runtime;
 use std::borrow::Cow;
-use std::fmt::Write as _;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::time::Instant;
@@ -19,26 +18,26 @@ const TAIL_LINES: usize = 120;
 pub struct Trace(Arc<Mutex<Inner>>);
 
 struct Inner {
-    begun: Instant,
+    started: Instant,
     lines: Vec<String>,
     hash: DefaultHasher,
-    frames: bool,
-    /// The last moment returned, in microseconds.
-    clock: u64,
+    /// Whether each frame gets a line.
+    lists_frames: bool,
+    /// The last result of [`Trace::moment`], in microseconds.
+    last_moment: u64,
     root: String,
 }
 
 impl Trace {
-    /// Creates a trace. `root` is the run's directory, which is left out because it differs between runs.
+    /// Creates a trace. `root` is the run's directory, which is removed from lines and frames
+    /// because it differs between runs.
     pub fn new(root: &str) -> Self {
-        let frames = std::env::var("SIM_FRAMES").is_ok_and(|frames| frames == "1");
-        let (begun, hash) = (runtime::now(), DefaultHasher::new());
         Self(Arc::new(Mutex::new(Inner {
-            begun,
+            started: runtime::now(),
             lines: Vec::new(),
-            hash,
-            frames,
-            clock: 0,
+            hash: DefaultHasher::new(),
+            lists_frames: std::env::var("SIM_FRAMES").is_ok_and(|value| value == "1"),
+            last_moment: 0,
             root: root.to_owned(),
         })))
     }
@@ -48,34 +47,39 @@ impl Trace {
     }
 
     /// Records an event.
-    pub fn note(&self, what: impl AsRef<str>) {
+    pub fn note(&self, event: impl AsRef<str>) {
         let mut inner = self.inner();
-        let micros = inner.micros();
-        let what = what.as_ref().replace(&inner.root, "");
-        (micros, &what).hash(&mut inner.hash);
-        inner.line(micros, &what);
+        let micros = inner.elapsed_micros();
+        let event = event.as_ref().replace(&inner.root, "");
+
+        (micros, &event).hash(&mut inner.hash);
+        inner.push_line(micros, &event);
     }
 
     /// Records a sent frame.
-    pub fn frame(&self, way: &str, bytes: &[u8]) {
+    pub fn frame(&self, direction: &str, bytes: &[u8]) {
         let mut inner = self.inner();
-        let micros = inner.micros();
-        let bytes = &*without(bytes, inner.root.as_bytes());
-        (micros, way, bytes).hash(&mut inner.hash);
-        if inner.frames {
-            let mut sum = DefaultHasher::new();
-            bytes.hash(&mut sum);
-            let line = format!("  frame {way} {} bytes {:016x}", bytes.len(), sum.finish());
-            inner.line(micros, &line);
+        let micros = inner.elapsed_micros();
+        let bytes = &*mask_root(bytes, inner.root.as_bytes());
+        (micros, direction, bytes).hash(&mut inner.hash);
+
+        if inner.lists_frames {
+            let mut hasher = DefaultHasher::new();
+            bytes.hash(&mut hasher);
+            let line =
+                format!("  frame {direction} {} bytes {:016x}", bytes.len(), hasher.finish());
+            inner.push_line(micros, &line);
         }
     }
 
-    /// Returns a moment that is later than all returned before. On one thread the order of these calls is the
-    /// order of events, although the simulated clock stands still between them.
+    /// Returns a strictly increasing timestamp, in microseconds.
+    ///
+    /// The simulated clock stands still between many events. A run has one thread, so the order of
+    /// these calls is the order of the events.
     pub fn moment(&self) -> u64 {
         let mut inner = self.inner();
-        inner.clock = inner.micros().max(inner.clock + 1);
-        inner.clock
+        inner.last_moment = inner.elapsed_micros().max(inner.last_moment + 1);
+        inner.last_moment
     }
 
     /// Returns the hash of everything so far.
@@ -97,8 +101,8 @@ impl Trace {
     }
 }
 
-/// Overwrites `root` in `bytes`: the reason of a halt contains the path of a file.
-fn without<'a>(bytes: &'a [u8], root: &[u8]) -> Cow<'a, [u8]> {
+/// Overwrites `root` in `bytes` with zeros. A frame may carry the cause of a halt, with a path.
+fn mask_root<'a>(bytes: &'a [u8], root: &[u8]) -> Cow<'a, [u8]> {
     let mut bytes = Cow::Borrowed(bytes);
     while let Some(at) = bytes.windows(root.len()).position(|window| window == root) {
         bytes.to_mut()[at..at + root.len()].fill(0);
@@ -107,13 +111,13 @@ fn without<'a>(bytes: &'a [u8], root: &[u8]) -> Cow<'a, [u8]> {
 }
 
 impl Inner {
-    fn micros(&self) -> u64 {
-        self.begun.elapsed().as_micros() as u64
+    fn elapsed_micros(&self) -> u64 {
+        self.started.elapsed().as_micros() as u64
     }
 
-    fn line(&mut self, micros: u64, what: &str) {
-        let mut line = String::with_capacity(what.len() + 16);
-        let _ = write!(line, "{:>5}.{:03} s  {what}", micros / 1_000_000, micros / 1_000 % 1_000);
-        self.lines.push(line);
+    fn push_line(&mut self, micros: u64, text: &str) {
+        let seconds = micros / 1_000_000;
+        let millis = micros / 1_000 % 1_000;
+        self.lines.push(format!("{seconds:>5}.{millis:03} s  {text}"));
     }
 }

@@ -1,4 +1,4 @@
-//! The memory transport, with every sent frame added to the trace.
+//! The in-memory transport, with every sent frame added to the trace.
 
 use crate::trace::Trace;
 use async_trait::async_trait;
@@ -9,12 +9,14 @@ use futures_util::Sink;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-pub struct Traced {
+/// The transport of a simulated replica.
+pub struct TracedTransport {
     pub inner: MemTransport,
     pub trace: Trace,
 }
 
-impl Traced {
+impl TracedTransport {
+    /// Traces the frames that are sent on `channel`, labelled with `direction`.
     fn wrap(&self, mut channel: Channel, direction: String) -> Channel {
         channel.sink =
             Box::pin(TracedSink { sink: channel.sink, direction, trace: self.trace.clone() });
@@ -23,7 +25,7 @@ impl Traced {
 }
 
 #[async_trait]
-impl Transport for Traced {
+impl Transport for TracedTransport {
     async fn connect(&self, address: &str, lane: Lane) -> Result<Channel, TransportError> {
         let channel = self.inner.connect(address, lane).await?;
         Ok(self.wrap(channel, format!("{} > {address} {lane:?}", self.local_address())))

@@ -1,18 +1,18 @@
-//! Users who share the cluster. In each round a new one does a little work while a noisy one floods
-//! the table of idempotency keys, and is then removed.
+//! Users who share the cluster. In each round a new, quiet user does a little work while a noisy
+//! one floods the table of idempotency keys. The quiet user is then removed.
 //!
-//! * What the quiet user repeats under its key is applied once.
+//! * What the quiet user repeats under its idempotency key is applied once, despite the flood.
 //! * It can write only where its role allows.
 //! * Once it is removed, it can write nothing, and its lease ends.
 
-use crate::world::World;
+use crate::simulation::Simulation;
 use axon_core::access::{Author, Authorization, Edit, PasswordChange, Permission, reason};
 use axon_core::internals::Rng;
 use axon_core::settings::Change;
 use axon_core::{Cluster, Error, KeyLease, KeyRange, Op, OpResult, Store};
 use futures_util::future::try_join_all;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 const PREFIX: &str = "tenants/";
 const ROLE: &str = "tenant";
@@ -20,18 +20,23 @@ const NOISY: &str = "noisy";
 
 /// The limit for all idempotency keys.
 const IDEMPOTENCY_BYTES: u64 = 64 << 10;
-/// The keys of a flood, and their length. Together they exceed the limit.
+/// The number of keys in a flood, and the length of each. Together they exceed the limit.
 const FLOOD_KEYS: u64 = 200;
 const FLOOD_KEY_BYTES: usize = 128;
 /// How many of them are stored at once.
 const FLOOD_WIDTH: usize = 10;
-/// Longer than any run.
+/// The time to live of a lease: longer than any run.
 const TTL_MILLIS: u64 = 3_600_000;
 
 pub struct Tenants {
-    pub world: Arc<World>,
+    pub sim: Arc<Simulation>,
     pub rng: Rng,
-    pub stop: Arc<AtomicBool>,
+}
+
+/// What is left of a user after its removal.
+struct Remains {
+    has_lease: bool,
+    has_user: bool,
 }
 
 impl Tenants {
@@ -39,12 +44,13 @@ impl Tenants {
         self.set_up().await;
 
         let mut round = 0;
-        while !self.stop.load(Ordering::Relaxed) && !self.world.has_failed() {
+        while !self.sim.is_ending() {
             round += 1;
-            self.play(round).await;
+            self.run_round(round).await;
         }
     }
 
+    /// Creates the roles and the permanent users, and limits the table of idempotency keys.
     async fn set_up(&mut self) {
         let permissions = vec![Permission::Write(KeyRange::prefix(PREFIX))];
         self.edit(Edit::SetRole { name: ROLE.into(), permissions }).await;
@@ -57,11 +63,11 @@ impl Tenants {
         let limit = |cluster: Cluster| async move {
             cluster.change_settings([Change::IdempotencyBytes(IDEMPOTENCY_BYTES)]).await
         };
-        self.world.until_answered_by_cluster(&mut self.rng, limit).await;
+        self.sim.retry_on_cluster(&mut self.rng, limit).await;
     }
 
     /// Returns `None` if the run has failed meanwhile.
-    async fn play(&mut self, round: u64) -> Option<()> {
+    async fn run_round(&mut self, round: u64) -> Option<()> {
         let user = format!("quiet{round}");
         let counter = format!("{PREFIX}{user}/counter");
         let leased = format!("{PREFIX}{user}/leased");
@@ -71,48 +77,57 @@ impl Tenants {
         let work = vec![Op::add(&counter, 1), Op::put_leased(leased.clone(), "", lease)];
         let first = self.commit(&user, PREFIX, work.clone()).await?;
         self.flood(round).await;
-        self.world.trace.note(format!("{user} repeats its work after a flood"));
+        self.sim.trace.note(format!("{user} repeats its work after a flood"));
 
         let repeated = self.commit(&user, PREFIX, work.clone()).await?;
         for answer in [first, repeated] {
             if answer != Ok(OpResult::Add { value: 1 }) {
-                self.world.fail("tenants", format!("{user} has added 1, and gets {answer:?}"));
+                self.sim.fail("tenants", format!("{user} has added 1, and gets {answer:?}"));
             }
         }
 
         let elsewhere = self.commit(&user, "elsewhere", vec![Op::add("elsewhere", 1)]).await?;
         if !matches!(elsewhere, Err(Error::Forbidden { .. })) {
-            self.world.fail("tenants", format!("{user} writes elsewhere: {elsewhere:?}"));
+            self.sim.fail("tenants", format!("{user} writes elsewhere: {elsewhere:?}"));
         }
 
         self.edit(Edit::RemoveUser(user.clone())).await;
-        self.world.trace.note(format!("{user} is removed"));
+        self.sim.trace.note(format!("{user} is removed"));
         let afterwards = self.commit(&user, PREFIX, work).await?;
 
+        // Wait for the lease to end.
         loop {
-            let observe = |cluster: Cluster| {
-                let (user, leased) = (user.clone(), leased.clone());
-                async move {
-                    let has_lease = cluster.store().get(leased).await?.is_some();
-                    Ok::<_, Error>((has_lease, cluster.access()?.users.contains_key(&user)))
-                }
-            };
-            let observed = self.world.until_answered_by_cluster(&mut self.rng, observe).await?;
+            let Remains { has_lease, has_user } = self.remains(&user, &leased).await?;
 
-            match observed {
-                // A late attempt has created the user again.
-                (_, true) => return self.edit(Edit::RemoveUser(user)).await,
-                (true, false) => {}
-                (false, false) => break,
+            // A late attempt has created the user again, so its write may have been allowed.
+            if has_user {
+                return self.edit(Edit::RemoveUser(user)).await;
+            }
+            if !has_lease {
+                break;
             }
         }
 
         if !matches!(afterwards, Err(Error::Unauthenticated { .. })) {
-            self.world.fail("tenants", format!("{user} writes after its removal: {afterwards:?}"));
+            self.sim.fail("tenants", format!("{user} writes after its removal: {afterwards:?}"));
         }
         Some(())
     }
 
+    async fn remains(&mut self, user: &str, leased_key: &str) -> Option<Remains> {
+        let read = |cluster: Cluster| {
+            let user = user.to_owned();
+            let leased_key = leased_key.to_owned();
+            async move {
+                let has_lease = cluster.store().get(leased_key).await?.is_some();
+                let has_user = cluster.access()?.users.contains_key(&user);
+                Ok::<_, Error>(Remains { has_lease, has_user })
+            }
+        };
+        self.sim.retry_on_cluster(&mut self.rng, read).await
+    }
+
+    /// Changes users or roles. Returns `None` if the run has failed meanwhile.
     async fn edit(&mut self, edit: Edit) -> Option<()> {
         let edit = |cluster: Cluster| {
             let edit = edit.clone();
@@ -124,11 +139,12 @@ impl Tenants {
                 }
             }
         };
-        self.world.until_answered_by_cluster(&mut self.rng, edit).await
+        self.sim.retry_on_cluster(&mut self.rng, edit).await
     }
 
     /// Commits `ops` as `user`, who claims the permission for `prefix`, always under the same
-    /// idempotency key. Returns the first result, or the denial.
+    /// idempotency key. Returns the result of the first operation, or the denial. Other errors are
+    /// retried.
     async fn commit(
         &mut self,
         user: &str,
@@ -148,10 +164,10 @@ impl Tenants {
                 }
             }
         };
-        self.world.until_answered_by_cluster(&mut self.rng, commit).await
+        self.sim.retry_on_cluster(&mut self.rng, commit).await
     }
 
-    /// Stores new idempotency keys. Each attempt continues where the one before has stopped.
+    /// Stores new idempotency keys. Each attempt continues where the previous one stopped.
     async fn flood(&mut self, round: u64) {
         let stored = Arc::new(AtomicU64::new(0));
 
@@ -171,7 +187,7 @@ impl Tenants {
                 Ok::<_, Error>(())
             }
         };
-        self.world.until_answered_by_cluster(&mut self.rng, flood).await;
+        self.sim.retry_on_cluster(&mut self.rng, flood).await;
     }
 }
 

@@ -1,11 +1,12 @@
-//! Clients whose writes meet the limits: many keys, long keys, large values, kept values, range
+//! Clients whose writes reach the limits: many keys, long keys, large values, kept values, range
 //! deletes and large roles.
 //!
-//! Each is a user with keys of its own, and knows exactly what they must be, now and in the history. A write
-//! is applied completely and once, or it is too large, too costly or over the quota, and changes
-//! nothing.
+//! Each is a user with keys of its own, and keeps a model of them. The store must match that model,
+//! now and in its history. A write is applied completely and once; or it is too large, too costly
+//! or over the quota, and changes nothing.
 
-use crate::world::World;
+use crate::random::one_of;
+use crate::simulation::Simulation;
 use axon_core::access::{Author, Authorization, Edit, Permission};
 use axon_core::internals::Rng;
 use axon_core::internals::machine::meter::{ROW_COST, returned_cost};
@@ -20,16 +21,15 @@ use bytes::Bytes;
 use futures_util::TryStreamExt;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// The keys of a client are in this many groups, which are deleted as a whole.
 const GROUPS: u64 = 3;
 const GROUP_KEYS: u64 = 100;
-/// Writes are no larger, so they meet the limits only if those have shrunk.
+/// No write is larger than this, so writes reach the limits only if the plan has shrunk those.
 const WRITE_BYTES_MAX: usize = 80 << 10;
 /// How often an idle watch reports its progress.
-const PROGRESS: Duration = Duration::from_millis(50);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
 
 type Keys = BTreeMap<Bytes, Bytes>;
 
@@ -40,26 +40,38 @@ struct Observed {
     keys: Keys,
 }
 
+/// The final response to a write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum WriteOutcome {
+    Applied,
+    /// Too large or too costly.
+    OverLimit,
+    OverQuota,
+}
+
 pub struct BulkWriter {
-    world: Arc<World>,
+    sim: Arc<Simulation>,
     rng: Rng,
     user: String,
     prefix: String,
-    /// The key that counts its transactions. It keeps late attempts from being applied.
+    /// The key that counts its transactions. Each transaction compares it, so that a late attempt
+    /// is not applied.
     fence: String,
+    /// The number of its transactions that were applied, which is the version of the fence.
     applied: u64,
+    /// The model: what the store must have below `prefix`.
     keys: Keys,
     last_check: Option<Observed>,
     /// The most keys that its quota allows, once it has one.
     keys_max: Option<u64>,
-    /// Whether the keys that are older than its quota are known to be counted.
+    /// Whether the quota is known to have counted the keys that are older than it.
     is_counted: bool,
 }
 
 impl BulkWriter {
-    pub fn new(world: Arc<World>, number: u64, rng: Rng) -> Self {
+    pub fn new(sim: Arc<Simulation>, number: u64, rng: Rng) -> Self {
         Self {
-            world,
+            sim,
             rng,
             user: format!("bulk{number}"),
             prefix: format!("bulk/{number}/"),
@@ -72,9 +84,9 @@ impl BulkWriter {
         }
     }
 
-    pub async fn run(mut self, stop: Arc<AtomicBool>) {
+    pub async fn run(mut self) {
         let mut round = 0;
-        while !stop.load(Ordering::Relaxed) && !self.world.has_failed() {
+        while !self.sim.is_ending() {
             round += 1;
             let group = format!("{}{}/", self.prefix, self.rng.below(GROUPS));
 
@@ -89,7 +101,7 @@ impl BulkWriter {
                 7 => self.add_in_client_session().await,
                 8 if self.keys_max.is_none() => self.set_quota().await,
                 _ => {
-                    let puts = self.puts(round, &group);
+                    let puts = self.random_puts(round, &group);
                     self.commit(puts).await;
                 }
             }
@@ -101,19 +113,20 @@ impl BulkWriter {
         self.check().await;
     }
 
+    /// Returns `op` for each existing key of `group`.
     fn each_key_of(&self, group: &str, op: fn(Bytes) -> Op) -> Vec<Op> {
         self.keys.keys().filter(|key| key.starts_with(group.as_bytes())).cloned().map(op).collect()
     }
 
-    /// Returns puts of anything from one value that is too large to many that are around the threshold.
-    fn puts(&mut self, round: u64, group: &str) -> Vec<Op> {
-        let sizes = Sizes::current();
-        let write_bytes = WRITE_BYTES_MAX.min(sizes.command_bytes_max * 9 / 8);
-        let count = [1, 3, 1 + self.rng.below(GROUP_KEYS)][self.rng.below(3) as usize];
+    /// Returns puts of anything from one value that is too large, to many values around the largest
+    /// size that is stored inline.
+    fn random_puts(&mut self, round: u64, group: &str) -> Vec<Op> {
+        let many = 1 + self.rng.below(GROUP_KEYS);
+        let count = one_of(&mut self.rng, &[1, 3, many]);
         let bytes_max = if self.rng.once_in(2) {
-            write_bytes as u64 / count
+            write_bytes_max() / count
         } else {
-            2 * sizes.inline_value_bytes_max as u64
+            2 * Sizes::current().inline_value_bytes_max as u64
         };
 
         let key_bytes = if self.rng.once_in(4) { 100 } else { 2 };
@@ -128,6 +141,7 @@ impl BulkWriter {
         (first..first + count).map(put).collect()
     }
 
+    /// Commits `ops` in one transaction, checks its outcome, and updates the model.
     async fn commit(&mut self, ops: Vec<Op>) {
         let unchanged = Compare::version(self.fence.clone(), Relation::Equal, self.applied);
         let mut then = ops.clone();
@@ -138,38 +152,23 @@ impl BulkWriter {
             let txn = store.as_user(&*self.user).txn().when([unchanged.clone()]).then(then.clone());
             async move {
                 match txn.commit().await {
-                    Err(Error::QuotaExceeded { .. }) => Ok(None),
-                    result => unless_over_limit(result).map(Some),
+                    Err(Error::QuotaExceeded { .. }) => Ok(WriteOutcome::OverQuota),
+                    result => applied_or_over_limit(result),
                 }
             }
         };
-        let Some(answer) = self.world.until_answered(&mut self.rng, commit).await else { return };
+        let Some(outcome) = self.sim.retry(&mut self.rng, commit).await else { return };
 
-        let exceeds_quota = self.exceeds_quota(&ops);
-        let is_wrong = match answer {
-            None => !exceeds_quota,
-            Some(is_applied) => is_applied && exceeds_quota && self.is_counted,
-        };
-        if is_wrong {
-            self.world.fail("quota", format!("{}: {answer:?} by {:?}", self.user, self.keys_max));
+        self.check_quota(&ops, outcome);
+        if outcome != WriteOutcome::OverQuota {
+            self.check_cost(&ops, outcome);
         }
-
-        let Some(is_applied) = answer else { return };
-
-        let least: u64 = ops.iter().map(|op| self.least_cost(op)).sum();
-        let most = 20 * ROW_COST + ops.iter().map(|op| self.most_cost(op)).sum::<u64>();
-        let text = format!("{}: cost {least} to {most}, applied: {is_applied}", self.user);
-        self.world.trace.note(text.clone());
-
-        let cost_max = Sizes::current().cost_max;
-        let is_wrong = if is_applied { least > cost_max } else { most <= cost_max };
-        if is_wrong {
-            self.world.fail("meter", text);
+        if outcome == WriteOutcome::Applied {
+            self.apply_to_model(ops);
         }
-        if !is_applied {
-            return;
-        }
+    }
 
+    fn apply_to_model(&mut self, ops: Vec<Op>) {
         self.applied += 1;
         for op in ops {
             match op {
@@ -180,7 +179,38 @@ impl BulkWriter {
         }
     }
 
-    /// Reports whether `ops` would leave it with more keys than before, and than its quota allows.
+    /// Checks that the quota has rejected `ops` only if they exceed it, and always if they do and
+    /// it has counted all keys.
+    fn check_quota(&self, ops: &[Op], outcome: WriteOutcome) {
+        let exceeds_quota = self.exceeds_quota(ops);
+        let is_wrong = match outcome {
+            WriteOutcome::Applied => exceeds_quota && self.is_counted,
+            WriteOutcome::OverLimit => false,
+            WriteOutcome::OverQuota => !exceeds_quota,
+        };
+
+        if is_wrong {
+            self.sim.fail("quota", format!("{}: {outcome:?} by {:?}", self.user, self.keys_max));
+        }
+    }
+
+    /// Checks the meter's decision against a lower and an upper bound for the cost of `ops`.
+    fn check_cost(&self, ops: &[Op], outcome: WriteOutcome) {
+        let is_applied = outcome == WriteOutcome::Applied;
+        let least: u64 = ops.iter().map(|op| self.least_cost(op)).sum();
+        let most = 20 * ROW_COST + ops.iter().map(|op| self.most_cost(op)).sum::<u64>();
+
+        let text = format!("{}: cost {least} to {most}, applied: {is_applied}", self.user);
+        self.sim.trace.note(&text);
+
+        let cost_max = Sizes::current().cost_max;
+        let is_wrong = if is_applied { least > cost_max } else { most <= cost_max };
+        if is_wrong {
+            self.sim.fail("meter", text);
+        }
+    }
+
+    /// Returns whether `ops` add keys, and leave more than the quota allows.
     fn exceeds_quota(&self, ops: &[Op]) -> bool {
         let is_new = |op: &&Op| matches!(op, Op::Put { key, .. } if !self.keys.contains_key(key));
         let added = ops.iter().filter(is_new).count();
@@ -197,25 +227,27 @@ impl BulkWriter {
             let change = change.clone();
             async move { cluster.change_settings([change]).await }
         };
-        self.world.until_answered_by_cluster(&mut self.rng, set).await;
+        self.sim.retry_on_cluster(&mut self.rng, set).await;
         self.keys_max = Some(keys_max);
     }
 
-    /// Checks the usage of its quota, once that is counted.
+    /// Checks the usage that its quota reports against the model, once the quota has counted it.
     async fn check_usage(&mut self) {
         let read = |cluster: Cluster| async move {
+            // A linearizable read, so that this replica has applied all earlier writes.
             cluster.store().snapshot().await?;
             cluster.quotas()
         };
-        let quotas = self.world.until_answered_by_cluster(&mut self.rng, read).await;
+        let quotas = self.sim.retry_on_cluster(&mut self.rng, read).await;
+
         let own = quotas.into_iter().flatten().find(|status| status.prefix == self.prefix);
         let Some(status) = own.filter(|status| !status.is_counting) else { return };
         self.is_counted = true;
 
+        let keys = self.keys.len();
         let bytes: usize = self.keys.iter().map(|(key, value)| key.len() + value.len()).sum();
-        if (status.keys, status.bytes) != (self.keys.len() as u64, bytes as u64) {
-            self.world
-                .fail("quota", format!("{status:?} of {} keys, {bytes} bytes", self.keys.len()));
+        if status.keys != keys as u64 || status.bytes != bytes as u64 {
+            self.sim.fail("quota", format!("{status:?} of {keys} keys, {bytes} bytes"));
         }
     }
 
@@ -247,7 +279,8 @@ impl BulkWriter {
     }
 
     async fn delete_in_steps(&mut self, round: u64, group: String) {
-        // A rejected transaction may still be on its way, and cost less once these keys are gone.
+        // An attempt of a rejected transaction may still be in flight, and cost less once these
+        // keys are gone. Raise the fence, so that it cannot be applied.
         self.commit(Vec::new()).await;
 
         let range = KeyRange::prefix(group);
@@ -257,45 +290,45 @@ impl BulkWriter {
             async move { store?.delete_range_in_steps(range).await }
         };
 
-        self.world.until_answered(&mut self.rng, delete).await;
+        self.sim.retry(&mut self.rng, delete).await;
         self.keys.retain(|key, _| !range.contains(key));
     }
 
-    /// Adds a role whose permissions may be too large, and checks that any replica has it exactly
-    /// if it was accepted.
+    /// Adds a role whose permissions may be too large, and checks that it exists if and only if
+    /// it was accepted.
     async fn set_role(&mut self, round: u64) {
         let name = format!("{}-{round}", self.user);
-        let bytes_max = WRITE_BYTES_MAX.min(Sizes::current().command_bytes_max * 9 / 8);
-        let count = 1 + self.rng.below(bytes_max as u64 / 100);
+        let count = 1 + self.rng.below(write_bytes_max() / 100);
         let permission = |number| Permission::Read(KeyRange::prefix(format!("{number:049}")));
         let permissions = (0..count).map(permission).collect();
 
         let edit = Edit::SetRole { name: name.clone(), permissions };
         let set = |cluster: Cluster| {
             let edit = edit.clone();
-            async move { unless_over_limit(cluster.edit_access(edit).await) }
+            async move { applied_or_over_limit(cluster.edit_access(edit).await) }
         };
-        let answer = self.world.until_answered_by_cluster(&mut self.rng, set).await;
-        let Some(is_applied) = answer else { return };
+        let Some(outcome) = self.sim.retry_on_cluster(&mut self.rng, set).await else { return };
+        let is_applied = outcome == WriteOutcome::Applied;
 
         let read = |cluster: Cluster| async move {
+            // A linearizable read, so that this replica has applied all earlier writes.
             cluster.store().snapshot().await?;
             cluster.access()
         };
-        let access = self.world.until_answered_by_cluster(&mut self.rng, read).await;
+        let access = self.sim.retry_on_cluster(&mut self.rng, read).await;
         if access.is_some_and(|access| access.roles.contains_key(&name) != is_applied) {
-            self.world.fail("access", format!("role {name} was accepted: {is_applied}"));
+            self.sim.fail("access", format!("role {name} was accepted: {is_applied}"));
         }
     }
 
-    /// Raises the fence as a remote client would, which sends one request of its session to any
-    /// replicas.
+    /// Raises the fence as a remote client would: in a session, whose one request is retried on
+    /// random replicas.
     async fn add_in_client_session(&mut self) {
         let session = SessionId::of_client(self.rng.next_u64());
         let open = |cluster: Cluster| async move {
             cluster.open_session(session, Author::Trusted, None).await
         };
-        self.world.until_answered_by_cluster(&mut self.rng, open).await;
+        self.sim.retry_on_cluster(&mut self.rng, open).await;
 
         let txn = Txn { then: vec![Op::add(&self.fence, 1)], ..Txn::default() };
         let write = |cluster: Cluster| {
@@ -311,9 +344,9 @@ impl BulkWriter {
             async move { cluster.write(request, Authorization::TRUSTED).await }
         };
 
-        // If it is applied twice, the fence rejects all later transactions, and a check misses
-        // their keys.
-        self.world.until_answered_by_cluster(&mut self.rng, write).await;
+        // If the request is applied twice, the fence rejects all later transactions, and the next
+        // check finds their keys missing.
+        self.sim.retry_on_cluster(&mut self.rng, write).await;
         self.applied += 1;
     }
 
@@ -323,21 +356,22 @@ impl BulkWriter {
             let prefix = self.prefix.clone();
             async move { observe(store.snapshot().await?, prefix).await }
         };
-        let Some(now) = self.world.until_answered(&mut self.rng, read).await else { return };
-        self.expect("now", &now.keys, &self.keys);
+        let Some(now) = self.sim.retry(&mut self.rng, read).await else { return };
+        self.check_equal("now", &now.keys, &self.keys);
         self.check_usage().await;
 
         if let Some(before) = self.last_check.replace(now.clone()) {
             self.check_history(&before, &now).await;
         }
 
-        if self.world.plan.history_is_short && self.rng.once_in(4) {
+        if self.sim.plan.history_is_short && self.rng.once_in(4) {
             let compact =
                 |store: Store| async move { unless_compacted(store.compact(now.revision).await) };
-            self.world.until_answered(&mut self.rng, compact).await;
+            self.sim.retry(&mut self.rng, compact).await;
         }
     }
 
+    /// Checks a read at the revision of `before`, and that a watch leads from there to `now`.
     async fn check_history(&mut self, before: &Observed, now: &Observed) {
         let read = |store: Store| {
             let prefix = self.prefix.clone();
@@ -345,28 +379,34 @@ impl BulkWriter {
             let reading = async move { observe(store.snapshot_at(revision).await?, prefix).await };
             async move { unless_compacted(reading.await) }
         };
-        if let Some(Some(found)) = self.world.until_answered(&mut self.rng, read).await {
-            self.expect("at an old revision", &found.keys, &before.keys);
+        if let Some(Some(found)) = self.sim.retry(&mut self.rng, read).await {
+            self.check_equal("at an old revision", &found.keys, &before.keys);
         }
 
         let watch = |store: Store| {
             let replaying = replay(store, self.prefix.clone(), before.clone(), now.revision);
             async move { unless_compacted(replaying.await).map(Option::flatten) }
         };
-        if let Some(Some(found)) = self.world.until_answered(&mut self.rng, watch).await {
-            self.expect("according to a watch", &found, &now.keys);
+        if let Some(Some(found)) = self.sim.retry(&mut self.rng, watch).await {
+            self.check_equal("according to a watch", &found, &now.keys);
         }
     }
 
-    fn expect(&self, how: &str, found: &Keys, expected: &Keys) {
+    fn check_equal(&self, how: &str, found: &Keys, expected: &Keys) {
         if found != expected {
             let counts =
                 format!("{} keys that are not the expected {}", found.len(), expected.len());
-            self.world.fail("bulk", format!("{how}, {} has {counts}", self.prefix));
+            self.sim.fail("bulk", format!("{how}, {} has {counts}", self.prefix));
         }
     }
 }
 
+/// Returns the size up to which writes are generated: an eighth more than the largest command.
+fn write_bytes_max() -> u64 {
+    WRITE_BYTES_MAX.min(Sizes::current().command_bytes_max * 9 / 8) as u64
+}
+
+/// Returns a put that creates a new version of `key` with the same value.
 fn keep_value(key: Bytes) -> Op {
     Op::PutLeased { key, value: None, lease: KeyLease::Keep }
 }
@@ -379,15 +419,16 @@ fn compare_each(group: &str) -> Op {
     Op::txn(Txn { when: vec![compare], ..Txn::default() })
 }
 
-/// Returns whether a write was applied, or the error after which it must be repeated.
-fn unless_over_limit<T>(result: Result<T, Error>) -> Result<bool, Error> {
+/// Returns the outcome of a write, or the error after which it must be retried.
+fn applied_or_over_limit<T>(result: Result<T, Error>) -> Result<WriteOutcome, Error> {
     match result {
-        Ok(_) => Ok(true),
-        Err(Error::TooCostly { .. } | Error::TooLarge { .. }) => Ok(false),
+        Ok(_) => Ok(WriteOutcome::Applied),
+        Err(Error::TooCostly { .. } | Error::TooLarge { .. }) => Ok(WriteOutcome::OverLimit),
         Err(error) => Err(error),
     }
 }
 
+/// Turns [`Error::Compacted`] into `None`, so that it is not retried.
 fn unless_compacted<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
     match result {
         Err(Error::Compacted { .. }) => Ok(None),
@@ -395,6 +436,7 @@ fn unless_compacted<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
     }
 }
 
+/// Reads the keys below `prefix`, and checks that a count agrees.
 async fn observe(snapshot: Snapshot, prefix: String) -> Result<Observed, Error> {
     let found = snapshot.prefix(&prefix).stream().await?;
     let keys: Keys = found.map_ok(|found| (found.key, found.value)).try_collect().await?;
@@ -404,7 +446,8 @@ async fn observe(snapshot: Snapshot, prefix: String) -> Result<Observed, Error> 
     Ok(Observed { revision: snapshot.revision(), keys })
 }
 
-/// Applies the events of a watch to the keys of `start`, up to `end`. Returns `None` after a resync.
+/// Applies the events of a watch to the keys of `start`, up to `end`. Returns `None` after a
+/// resync.
 async fn replay(
     store: Store,
     prefix: String,
@@ -413,7 +456,7 @@ async fn replay(
 ) -> Result<Option<Keys>, Error> {
     let Observed { mut revision, mut keys } = start;
     let watch = store.prefix(prefix).watch().from(revision.next()).with_previous();
-    let mut events = watch.progress_interval(PROGRESS).start().await?;
+    let mut events = watch.progress_interval(PROGRESS_INTERVAL).start().await?;
 
     while revision < end {
         match events.try_next().await?.ok_or(Error::ShutDown)? {

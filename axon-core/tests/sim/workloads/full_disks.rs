@@ -3,21 +3,22 @@
 //! However the disks were filled and whatever fails meanwhile, deletes must pass and writes must
 //! resume. If they do not, the run exceeds its deadline.
 
-use crate::world::World;
+use crate::plan::SMALL_DISK_BYTES;
+use crate::random::one_of;
+use crate::simulation::Simulation;
 use axon_core::internals::Rng;
 use axon_core::internals::runtime;
 use axon_core::internals::sizes::Sizes;
 use axon_core::{Error, KeyLease, KeyRange, Op, Store};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-
-/// The size of each disk.
-pub const DISK_BYTES: u64 = 64 << 20;
 
 const PREFIX: &str = "fill/";
 /// The bytes of the values of one write.
 const WRITE_BYTES: usize = 128 << 10;
+/// The number of writes whose values alone fill a disk.
+const WRITES_MAX: u64 = SMALL_DISK_BYTES / WRITE_BYTES as u64;
 /// The time to live of keys that are left to expire. Filling the disks must take less.
 const TTL: Duration = Duration::from_secs(30);
 
@@ -27,32 +28,30 @@ enum Filling {
     LargeValues,
     /// Values that are stored in the rows of their keys.
     SmallValues,
+    /// Large values that are left to expire, instead of being deleted.
     LeasedKeys,
 }
 
-pub struct Filler {
-    pub world: Arc<World>,
+pub struct DiskFiller {
+    pub sim: Arc<Simulation>,
     pub rng: Rng,
-    pub stop: Arc<AtomicBool>,
 }
 
-impl Filler {
+impl DiskFiller {
     pub async fn run(mut self) {
         let fillings = [Filling::LargeValues, Filling::SmallValues, Filling::LeasedKeys];
 
-        while !self.stop.load(Ordering::Relaxed) && !self.world.has_failed() {
-            let filling = fillings[self.rng.below(3) as usize];
+        while !self.sim.is_ending() {
+            let filling = one_of(&mut self.rng, &fillings);
             let writes = self.fill(filling).await;
-            self.world
-                .trace
-                .note(format!("the disks are full after {writes} writes of {filling:?}"));
+            self.sim.trace.note(format!("the disks are full after {writes} writes of {filling:?}"));
 
             self.empty(filling).await;
 
             let emptied = runtime::now();
             let put = |store: Store| async move { store.put("resumed", "").await };
-            self.world.until_answered(&mut self.rng, put).await;
-            self.world.trace.note(format!("writes resume after {:?}", emptied.elapsed()));
+            self.sim.retry(&mut self.rng, put).await;
+            self.sim.trace.note(format!("writes resume after {:?}", emptied.elapsed()));
         }
     }
 
@@ -67,7 +66,7 @@ impl Filler {
             }
             store.delete_range_in_steps(KeyRange::prefix(PREFIX)).await.map(drop)
         };
-        self.world.until_answered(&mut self.rng, empty).await;
+        self.sim.retry(&mut self.rng, empty).await;
     }
 
     /// Writes until a write is rejected, or the disks must have been full. Returns the number of
@@ -82,12 +81,12 @@ impl Filler {
             Filling::LargeValues | Filling::SmallValues => KeyLease::None,
         };
 
-        // Each attempt continues where the one before has stopped.
+        // Each attempt continues where the previous one has stopped.
         let written = Arc::new(AtomicU64::new(0));
         let fill = |store: Store| {
             let written = written.clone();
             async move {
-                for write in written.load(Ordering::Relaxed)..DISK_BYTES / WRITE_BYTES as u64 {
+                for write in written.load(Ordering::Relaxed)..WRITES_MAX {
                     let key = |number| format!("{PREFIX}{write}/{number}");
                     let put = |number| Op::put_leased(key(number), vec![0; value_bytes], lease);
                     let puts = (0..WRITE_BYTES / value_bytes).map(put);
@@ -102,7 +101,7 @@ impl Filler {
             }
         };
 
-        self.world.until_answered(&mut self.rng, fill).await;
+        self.sim.retry(&mut self.rng, fill).await;
         written.load(Ordering::Relaxed)
     }
 }

@@ -6,16 +6,16 @@ use axon_testkit::history::{Action, History, OpId, Outcome, Span, Start, WatchId
 use axon_testkit::history::{CheckResult, Checker};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// A shared history. Cheap to clone.
+/// Records operations and watch events with their times. Cheap to clone.
 #[derive(Clone)]
-pub struct Record {
+pub struct Recorder {
     history: Arc<Mutex<History>>,
     trace: Trace,
 }
 
-/// The number of operations by outcome.
+/// The number of operations, in total and by outcome, and of watch events.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Count {
+pub struct Counts {
     pub operations: usize,
     pub acknowledged: usize,
     pub failed: usize,
@@ -23,7 +23,7 @@ pub struct Count {
     pub events: usize,
 }
 
-impl Record {
+impl Recorder {
     pub fn new(trace: Trace) -> Self {
         Self { history: Arc::default(), trace }
     }
@@ -32,6 +32,7 @@ impl Record {
         self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Records the invocation of an operation. Attempts with one `id` must be applied at most once.
     pub fn begin(&self, client: u64, id: Option<&str>, action: Action) -> OpId {
         let at = self.trace.moment();
         match id {
@@ -40,11 +41,13 @@ impl Record {
         }
     }
 
+    /// Records the outcome of an operation.
     pub fn end(&self, operation: OpId, outcome: Outcome) {
         let at = self.trace.moment();
         self.history().end(operation, at, outcome);
     }
 
+    /// Records the start of a watch. With `may_lag`, it may fall behind a compaction.
     pub fn watch(&self, span: Span, start: Start, may_lag: bool) -> WatchId {
         let mut history = self.history();
         let watch = history.watch(span, start);
@@ -52,34 +55,41 @@ impl Record {
         watch
     }
 
+    /// Records the start of a watch that continues an `earlier` one.
     pub fn resume(&self, earlier: WatchId, from: Revision) -> WatchId {
         self.history().resume(earlier, from)
     }
 
+    /// Records a message that a watch has delivered.
     pub fn deliver(&self, watch: WatchId, message: WatchMessage) {
         let at = self.trace.moment();
         self.history().deliver(watch, at, message);
     }
 
+    /// Records that a watch must have delivered every change up to the revision `to`.
     pub fn complete(&self, watch: WatchId, to: Revision) {
         self.history().watches[watch.0].complete_to = Some(to);
     }
 
-    pub fn count(&self) -> Count {
+    pub fn counts(&self) -> Counts {
         let history = self.history();
-        let events = history.watches.iter().map(|watch| watch.events.len()).sum();
-        let mut count = Count { operations: history.operations.len(), events, ..Count::default() };
+        let mut counts = Counts {
+            operations: history.operations.len(),
+            events: history.watches.iter().map(|watch| watch.events.len()).sum(),
+            ..Counts::default()
+        };
+
         for operation in &history.operations {
             match operation.outcome {
-                Outcome::Ok(_) => count.acknowledged += 1,
-                Outcome::Failed => count.failed += 1,
-                Outcome::Unknown => count.unknown += 1,
+                Outcome::Ok(_) => counts.acknowledged += 1,
+                Outcome::Failed => counts.failed += 1,
+                Outcome::Unknown => counts.unknown += 1,
             }
         }
-        count
+        counts
     }
 
-    /// Checks the history. One that the checker cannot decide proves nothing, so it fails, too.
+    /// Checks that the history is linearizable. An undecided check proves nothing, so it fails too.
     pub fn check(&self) -> Result<(), String> {
         match Checker::new().check(&self.history()) {
             CheckResult::Valid(_) => Ok(()),
