@@ -1,11 +1,12 @@
 //! Accepts connections, and leaves enough file descriptors for the rest of the process.
 //!
-//! A process without a free descriptor can neither open the next file of its log nor start another process.
-//! Guarantees:
+//! A process without a free descriptor can neither open the next file of its log nor start another
+//! process. Guarantees:
 //!
-//! * A new connection is a stranger's until it is [admitted](Connection::admit) for a client that is known. Strangers
-//!   have a small [`Budget`] of their own. So a new connection is always accepted, and health checks are answered.
-//! * At most as many connections are admitted as the caller allows and as there are descriptors for.
+//! * A new connection counts as a *stranger's* until it is [admitted](Connection::admit) for an
+//!   identified client. Strangers have a small [`Budget`] of their own. So a new connection is
+//!   always accepted, and health checks are answered even when no more can be admitted.
+//! * Admitted connections are limited by the caller's maximum and by the available descriptors.
 //! * A failed accept is retried, after a pause if the process has run out of a resource.
 
 use super::budget::{Account, Budget, Client, Closer, Permit};
@@ -22,23 +23,25 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 /// Descriptors reserved for files, peers and child processes; half of all if the limit is low.
-const RESERVED: u64 = 512;
-/// Connections of strangers; a further one closes the oldest of the address that has most.
+const RESERVED_DESCRIPTORS: u64 = 512;
+/// The most connections of strangers. One more evicts the oldest of the address that has most.
 const STRANGERS_MAX: usize = 512;
-/// How long a connection has, at least, to show whose it is. Meanwhile further ones wait in the kernel.
+/// How long a new connection is safe from eviction, so that its client can identify itself.
+/// Meanwhile further connections wait in the kernel's backlog.
 const STRANGER_GRACE: Duration = Duration::from_millis(250);
-/// How often the grace of a stranger is checked.
+/// How often the accept loop checks whether that grace period has ended.
 const GRACE_INTERVAL: Duration = Duration::from_millis(5);
-/// Pause before the next accept when the process has run out of a resource, such as descriptors.
-const PAUSE: Duration = Duration::from_millis(100);
-/// Bytes that the kernel buffers for a client before it has sent them. With this limit a slow reader makes
-/// visible progress every few seconds. Without it, up to 4 MiB are buffered, and the socket accepts more only
-/// after the client has read a third of them.
+/// The pause before the next accept when the process has run out of a resource.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+/// The unsent bytes that the kernel buffers for a client. With this limit a slow reader makes
+/// visible progress every few seconds. Without it, up to 4 MiB are buffered, and the socket accepts
+/// more only after the client has read a third of them.
 const UNSENT_BYTES_MAX: u32 = 128 << 10;
 
 /// Raises this process's limit on open files to the maximum that the system allows.
 ///
-/// Programs call it at their start: the usual soft limit, 1,024, exists for programs that use `select`.
+/// Programs call it at their start. The usual soft limit of 1,024 only exists for the sake of
+/// programs that use `select`.
 pub fn raise_open_files_limit() {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     // If this fails, connections stay within the current limit.
@@ -55,16 +58,22 @@ pub struct Connections {
 }
 
 impl Connections {
-    /// Allows `wanted` connections, or as many as this process can hold if each needs `descriptors`.
+    /// Allows `wanted` connections, or fewer if the limit on open files is too low. Each connection
+    /// needs `descriptors_each` file descriptors.
     #[must_use]
-    pub fn new(wanted: usize, descriptors: u64) -> Self {
+    pub fn new(wanted: usize, descriptors_each: u64) -> Self {
         let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-        let free = (limit - RESERVED.min(limit / 2)) / descriptors;
-        let free = usize::try_from(free).unwrap_or(usize::MAX);
-        let strangers = (free / 4).clamp(1, STRANGERS_MAX);
-        let admitted = free.saturating_sub(strangers).clamp(1, wanted);
-        let whole = |capacity| Budget::with_share(capacity, capacity);
-        Self { strangers: whole(strangers), admitted: whole(admitted) }
+        let reserved = RESERVED_DESCRIPTORS.min(limit / 2);
+        let possible = usize::try_from((limit - reserved) / descriptors_each).unwrap_or(usize::MAX);
+
+        let strangers = (possible / 4).clamp(1, STRANGERS_MAX);
+        let admitted = possible.saturating_sub(strangers).clamp(1, wanted);
+
+        // One client may have all connections, until another one needs some.
+        Self {
+            strangers: Budget::with_share(strangers, strangers),
+            admitted: Budget::with_share(admitted, admitted),
+        }
     }
 
     /// Returns how many connections can be admitted.
@@ -73,8 +82,8 @@ impl Connections {
         self.admitted.capacity()
     }
 
-    /// Accepts connections forever, and serves each in a task of `tasks`. A task ends early if a [`Budget`] closes its
-    /// connection.
+    /// Accepts connections forever, and serves each in a task of `tasks`. A task ends early if a
+    /// [`Budget`] evicts its connection.
     pub async fn accept<F>(
         &self,
         listener: &TcpListener,
@@ -91,14 +100,14 @@ impl Connections {
             let (stream, peer) = match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    recover(&error).await;
+                    back_off(&error).await;
                     continue;
                 }
             };
-            while self.strangers.next_eviction().is_some_and(|at| at.elapsed() < STRANGER_GRACE) {
-                sleep(GRACE_INTERVAL).await;
-            }
-            prepare(&stream);
+
+            self.wait_for_grace_period().await;
+            set_socket_options(&stream);
+
             let connection = Connection::new(self.clone(), peer.ip().to_canonical());
             let serving = serve(stream, connection.clone());
             tasks.spawn(async move {
@@ -108,6 +117,15 @@ impl Connections {
                     () = serving => {}
                 }
             });
+        }
+    }
+
+    /// Waits while a new connection would evict a stranger that is still in its grace period.
+    async fn wait_for_grace_period(&self) {
+        while let Some(victim_since) = self.strangers.next_eviction()
+            && victim_since.elapsed() < STRANGER_GRACE
+        {
+            sleep(GRACE_INTERVAL).await;
         }
     }
 }
@@ -122,15 +140,19 @@ struct ConnectionState {
     budgets: Connections,
     closer: Arc<Closer>,
     is_admitted: AtomicBool,
-    /// Its place in one of the budgets.
-    place: Mutex<Option<Permit>>,
+    /// The connection's permit, from the budget of strangers until it is admitted.
+    permit: Mutex<Option<Permit>>,
 }
 
 impl Connection {
     pub(crate) fn new(budgets: Connections, address: IpAddr) -> Self {
-        let (closer, is_admitted, place) = Default::default();
-        let connection =
-            Self(Arc::new(ConnectionState { address, budgets, closer, is_admitted, place }));
+        let connection = Self(Arc::new(ConnectionState {
+            address,
+            budgets,
+            closer: Arc::default(),
+            is_admitted: AtomicBool::new(false),
+            permit: Mutex::new(None),
+        }));
         connection.renew();
         connection
     }
@@ -164,42 +186,51 @@ impl Connection {
         if self.is_admitted() {
             return Ok(());
         }
-        let budgets = &self.0.budgets;
-        let mut place = self.0.place.lock();
-        let mut admitted = budgets.admitted.permit(self.account(client.clone()));
-        if !self.is_admitted() {
-            if !admitted.try_resize(1) {
-                return Err(Problem::too_many_connections(budgets.max()));
-            }
-            *place = Some(admitted);
-            self.0.is_admitted.store(true, Ordering::Relaxed);
+
+        // Another request of this connection may have admitted it before the lock was taken.
+        let mut permit = self.0.permit.lock();
+        if self.is_admitted() {
+            return Ok(());
         }
+
+        let budgets = &self.0.budgets;
+        let mut admitted = budgets.admitted.permit(self.account(client.clone()));
+        if !admitted.try_resize(1) {
+            return Err(Problem::too_many_connections(budgets.max()));
+        }
+
+        *permit = Some(admitted);
+        self.0.is_admitted.store(true, Ordering::Relaxed);
         Ok(())
     }
 
-    /// Makes a stranger's connection the newest one again.
+    /// Makes a stranger's connection the newest one, and so the last of its address to be evicted.
     pub(crate) fn renew(&self) {
-        let mut place = self.0.place.lock();
-        if !self.is_admitted() {
-            let account = self.account(Client::at(self.0.address));
-            place.insert(self.0.budgets.strangers.permit(account)).force(1);
+        let mut permit = self.0.permit.lock();
+        if self.is_admitted() {
+            return;
         }
+
+        // The old permit is released before the new one is charged, which resets the age.
+        let account = self.account(Client::at(self.0.address));
+        let renewed = permit.insert(self.0.budgets.strangers.permit(account));
+        renewed.force(1);
     }
 }
 
-fn prepare(stream: &TcpStream) {
-    // A response is one write: waiting for more data would only delay it. A socket that rejects an option is
-    // broken and fails at the first read.
+fn set_socket_options(stream: &TcpStream) {
+    // A response is one write, so waiting for more data would only delay it. Errors are ignored: a
+    // socket that rejects an option is broken, and fails at the first read.
     let _ = stream.set_nodelay(true);
     #[cfg(target_os = "linux")]
     let _ = socket2::SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
 }
 
 /// Pauses after a failed accept, unless only the client has disconnected.
-async fn recover(error: &io::Error) {
+async fn back_off(error: &io::Error) {
     use io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset};
     if !matches!(error.kind(), ConnectionAborted | ConnectionRefused | ConnectionReset) {
         tracing::warn!(%error, "cannot accept connections; retrying");
-        sleep(PAUSE).await;
+        sleep(ACCEPT_BACKOFF).await;
     }
 }

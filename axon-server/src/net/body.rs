@@ -1,4 +1,4 @@
-//! Bodies whose data is observed, or that end when they are late.
+//! Adapters for HTTP bodies: to hold a guard, to observe the data, and to enforce a deadline.
 
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
@@ -10,8 +10,8 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-/// Returns `body`, which holds `guard` until it is dropped. A response body is dropped after its last byte was
-/// handed over.
+/// Wraps `body` so that it holds `guard` until it is dropped. Hyper drops a response body once it
+/// has taken the last byte.
 pub(super) fn guarded<B: Body, G>(
     body: B,
     guard: G,
@@ -23,7 +23,8 @@ pub(super) fn guarded<B: Body, G>(
     })
 }
 
-/// Returns `body`, whose data passes through `map`. That must not change its length. An error ends the body.
+/// Passes each data frame of `body` through `map`, which must not change the length of the data.
+/// An error ends the body.
 pub fn map_data<B, F>(body: B, map: F) -> impl Body<Data = Bytes, Error = B::Error> + Unpin
 where
     B: Body<Data = Bytes> + Unpin,
@@ -32,7 +33,7 @@ where
     MapData { body, map }
 }
 
-/// Unlike [`BodyExt::map_frame`], it keeps the length.
+/// Unlike [`BodyExt::map_frame`], this adapter keeps the size hint.
 struct MapData<B, F> {
     body: B,
     map: F,
@@ -50,9 +51,15 @@ where
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
-        let frame = ready!(Pin::new(&mut self.body).poll_frame(context)?);
-        let map = |data| (self.map)(data).map(Frame::data);
-        Poll::Ready(frame.map(|frame| frame.into_data().map_or_else(Ok, map)))
+        let Some(frame) = ready!(Pin::new(&mut self.body).poll_frame(context)?) else {
+            return Poll::Ready(None);
+        };
+
+        let mapped = match frame.into_data() {
+            Ok(data) => (self.map)(data).map(Frame::data),
+            Err(trailers) => Ok(trailers),
+        };
+        Poll::Ready(Some(mapped))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -64,11 +71,11 @@ where
     }
 }
 
-/// Reports whether a request body is still arriving.
+/// A handle that tells whether a request body is still arriving, and cuts it off if it is late.
 #[derive(Debug)]
 pub struct Arrival(Weak<Reader>);
 
-/// The reader of a body that is arriving.
+/// The state that a body shares with its [`Arrival`]. It is dropped with the body.
 #[derive(Debug, Default)]
 struct Reader {
     is_late: AtomicBool,
@@ -77,9 +84,9 @@ struct Reader {
 
 /// A body that ends early if it is late.
 struct Arriving<B> {
-    /// `None` once it was cut off.
+    /// `None` once the body was cut off.
     body: Option<B>,
-    /// `None` for an empty body, which nobody may read.
+    /// `None` for an empty body: it has arrived even if nobody reads or drops it.
     reader: Option<Arc<Reader>>,
 }
 
@@ -97,7 +104,11 @@ impl<B: Body + Unpin> Body for Arriving<B> {
                 self.body = None;
             }
         }
-        self.body.as_mut().map_or(Poll::Ready(None), |body| Pin::new(body).poll_frame(context))
+
+        match &mut self.body {
+            Some(body) => Pin::new(body).poll_frame(context),
+            None => Poll::Ready(None),
+        }
     }
 
     fn is_end_stream(&self) -> bool {
@@ -110,11 +121,11 @@ impl<B: Body + Unpin> Body for Arriving<B> {
 }
 
 impl Arrival {
-    /// Observes `body`. Its reader must drop it at its end.
+    /// Wraps `body`, and returns it with its handle. Drop the body once it is read to its end.
     pub fn of<B: Body + Unpin>(body: B) -> (impl Body<Data = B::Data, Error = B::Error>, Self) {
         let reader = Arc::default();
         let arrival = Self(Arc::downgrade(&reader));
-        let reader = (!body.is_end_stream()).then_some(reader);
+        let reader = if body.is_end_stream() { None } else { Some(reader) };
         (Arriving { body: Some(body), reader }, arrival)
     }
 
@@ -124,10 +135,13 @@ impl Arrival {
         self.0.strong_count() == 0
     }
 
-    /// Completes after `limit` if the body is still arriving then, otherwise never. The body ends for its reader, who
-    /// might otherwise wait for more as long as the client keeps the connection open.
+    /// Completes after `limit` if the body is still arriving then, and otherwise never.
+    ///
+    /// A late body is cut off. Its reader would otherwise wait for as long as the client keeps the
+    /// connection open.
     pub async fn timed_out(self, limit: Duration) {
         tokio::time::sleep(limit).await;
+
         let Some(reader) = self.0.upgrade() else { return std::future::pending().await };
         reader.is_late.store(true, Ordering::Release);
         reader.waker.wake();
@@ -140,8 +154,11 @@ mod tests {
     use bytes::Bytes;
     use http_body_util::Empty;
 
-    /// A body of so many frames. Then it ends, or stays pending.
-    struct Frames(usize, bool);
+    struct Frames {
+        left: usize,
+        /// Whether the body ends after its frames, or stays pending.
+        ends: bool,
+    }
 
     impl Body for Frames {
         type Data = Bytes;
@@ -151,10 +168,10 @@ mod tests {
             mut self: Pin<&mut Self>,
             _: &mut Context<'_>,
         ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-            if self.0 == 0 {
-                return if self.1 { Poll::Ready(None) } else { Poll::Pending };
+            if self.left == 0 {
+                return if self.ends { Poll::Ready(None) } else { Poll::Pending };
             }
-            self.0 -= 1;
+            self.left -= 1;
             Poll::Ready(Some(Ok(Frame::data(Bytes::from_static(b"x")))))
         }
     }
@@ -167,12 +184,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_a_body_that_is_still_arriving_times_out() {
-        let (mut body, arrival) = Arrival::of(Frames(1, false));
+        let (mut body, arrival) = Arrival::of(Frames { left: 1, ends: false });
         assert!(body.frame().await.is_some());
         assert!(times_out(arrival).await, "more frames are missing");
         assert!(body.frame().await.is_none(), "it is cut off");
 
-        let (mut body, arrival) = Arrival::of(Frames(1, true));
+        let (mut body, arrival) = Arrival::of(Frames { left: 1, ends: true });
         while body.frame().await.is_some() {}
         drop(body);
         assert!(!times_out(arrival).await, "it has arrived");
@@ -180,7 +197,7 @@ mod tests {
         let (_body, arrival) = Arrival::of(Empty::<Bytes>::new());
         assert!(!times_out(arrival).await, "it is empty");
 
-        let (body, arrival) = Arrival::of(Frames(1, false));
+        let (body, arrival) = Arrival::of(Frames { left: 1, ends: false });
         drop(body);
         assert!(!times_out(arrival).await, "it was dropped");
     }

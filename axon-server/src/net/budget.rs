@@ -1,10 +1,15 @@
 //! Shares a limited resource, such as memory or connections, fairly between clients.
 //!
 //! * One client gets at most its share of a [`Budget`], and is refused beyond it.
-//! * A client that holds less than another one is not refused because the budget is used up. Instead, the oldest
-//!   connection of the client that holds most is closed ("longest queue drop": Suter et al., *Design Considerations for
-//!   Supporting TCP with Per-flow Queueing*, 1998). So nobody keeps others out, however long it holds on to what it has.
-//! * What cannot be refused, such as the response to a write, is charged anyway, and closes connections in the same way.
+//! * When the budget is used up, a client is not refused while another one holds more. Instead the
+//!   oldest connection of the heaviest client is *evicted*, that is, closed. This is "longest queue
+//!   drop": Suter et al., *Design Considerations for Supporting TCP with Per-flow Queueing*, 1998.
+//! * What cannot be refused, such as the response to a write, is charged anyway, and evicts
+//!   connections in the same way.
+//! * A permit that waits for memory holds none meanwhile.
+//!
+//! Eviction was chosen over fixed shares: one client alone can use most of a node, and yet no
+//! client can keep another one out, however long it holds on to what it has.
 
 use super::turns::Turns;
 use bytes::Bytes;
@@ -18,10 +23,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+/// The memory that a queued frame takes besides its data.
+const FRAME_OVERHEAD_BYTES: usize = 256;
+
 /// Who gets a share of a budget.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Client {
-    /// A user, from whichever addresses.
+    /// A user, from any address.
     User(Arc<str>),
     /// Everybody else at a [`network`] address.
     Address(IpAddr),
@@ -35,7 +43,8 @@ impl Client {
     }
 }
 
-/// Returns the address that stands for all addresses of one client: IPv6 networks have 64 bits.
+/// Returns the address that stands for all addresses of one client: the IPv4 address itself, or
+/// the /64 prefix of an IPv6 address.
 pub(crate) fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => {
@@ -45,7 +54,7 @@ pub(crate) fn network(address: IpAddr) -> IpAddr {
     }
 }
 
-/// Closes a connection.
+/// The signal with which a budget closes a connection.
 #[derive(Debug, Default)]
 pub(super) struct Closer {
     is_closed: AtomicBool,
@@ -71,9 +80,13 @@ pub struct Account {
     pub(super) closer: Arc<Closer>,
 }
 
+/// Identifies a connection by the address of its [`Closer`], which its [`Holding`] keeps alive.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+struct ConnectionId(usize);
+
 impl Account {
-    fn connection(&self) -> usize {
-        Arc::as_ptr(&self.closer).addr()
+    fn connection(&self) -> ConnectionId {
+        ConnectionId(Arc::as_ptr(&self.closer).addr())
     }
 }
 
@@ -84,13 +97,15 @@ pub struct Budget(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     capacity: usize,
+    /// The most that one client gets, unless it is forced.
     share: usize,
     ledger: Mutex<Ledger>,
-    /// Of the requests of a client that wait, only the first one watches for `released`.
+    /// Queues the waiting requests of each client, so that only its first waits for `released`.
     turns: Turns<Client>,
     released: Notify,
 }
 
+/// Who holds how much of a budget.
 #[derive(Debug, Default)]
 struct Ledger {
     used: usize,
@@ -98,18 +113,26 @@ struct Ledger {
     clients: HashMap<Client, Holdings>,
 }
 
-/// What a client holds, in all and on each connection.
+/// What a client holds, in total and on each connection.
 #[derive(Debug, Default)]
 struct Holdings {
     amount: usize,
-    connections: HashMap<usize, Holding>,
+    connections: HashMap<ConnectionId, Holding>,
 }
 
+/// What a client holds on one connection.
 #[derive(Debug)]
 struct Holding {
     amount: usize,
+    /// Since when the amount is not zero.
     since: Instant,
     closer: Arc<Closer>,
+}
+
+/// The connection to evict next.
+struct Victim {
+    account: Account,
+    since: Instant,
 }
 
 impl Ledger {
@@ -119,45 +142,55 @@ impl Ledger {
 
     fn add(&mut self, account: &Account, amount: usize) {
         let holdings = self.clients.entry(account.client.clone()).or_default();
-        let new = || Holding { amount: 0, since: Instant::now(), closer: account.closer.clone() };
-        holdings.connections.entry(account.connection()).or_insert_with(new).amount += amount;
+        let holding = holdings.connections.entry(account.connection()).or_insert_with(|| Holding {
+            amount: 0,
+            since: Instant::now(),
+            closer: account.closer.clone(),
+        });
+
+        holding.amount += amount;
         holdings.amount += amount;
         self.used += amount;
     }
 
-    /// Releases up to `amount`. An evicted connection holds nothing any more.
+    /// Releases up to `amount`. An evicted connection has nothing left to release.
     fn release(&mut self, account: &Account, amount: usize) {
         let Some(holdings) = self.clients.get_mut(&account.client) else { return };
         let Some(holding) = holdings.connections.get_mut(&account.connection()) else { return };
+
         let amount = amount.min(holding.amount);
         holding.amount -= amount;
+        holdings.amount -= amount;
+        self.used -= amount;
+
         if holding.amount == 0 {
             holdings.connections.remove(&account.connection());
         }
-        holdings.amount -= amount;
         if holdings.amount == 0 {
             self.clients.remove(&account.client);
         }
-        self.used -= amount;
     }
 
-    /// Returns the oldest connection of the client that holds most, if that is more than `amount`.
-    fn victim(&self, amount: usize) -> Option<(Account, Instant)> {
-        let heavier = self.clients.iter().filter(|(_, holdings)| holdings.amount > amount);
+    /// Returns the oldest connection of the heaviest client, if that holds more than `threshold`.
+    fn victim(&self, threshold: usize) -> Option<Victim> {
+        let heavier = self.clients.iter().filter(|(_, holdings)| holdings.amount > threshold);
         let candidates = heavier.flat_map(|(client, holdings)| {
             holdings.connections.values().map(move |holding| (client, holdings.amount, holding))
         });
         let (client, _, holding) =
-            candidates.max_by_key(|(_, amount, holding)| (*amount, Reverse(holding.since)))?;
-        Some((Account { client: client.clone(), closer: holding.closer.clone() }, holding.since))
+            candidates.max_by_key(|(_, total, holding)| (*total, Reverse(holding.since)))?;
+
+        let account = Account { client: client.clone(), closer: holding.closer.clone() };
+        Some(Victim { account, since: holding.since })
     }
 
-    /// Evicts clients that hold more than `amount` until at most `limit` is used. Returns whether that is so.
-    fn evict(&mut self, limit: usize, amount: usize) -> bool {
-        while self.used > limit {
-            let Some((victim, _)) = self.victim(amount) else { return false };
-            victim.closer.close();
-            self.release(&victim, usize::MAX);
+    /// Evicts connections until at most `used_max` is in use, but only those of clients that hold
+    /// more than `threshold`. Returns whether that was enough.
+    fn evict(&mut self, used_max: usize, threshold: usize) -> bool {
+        while self.used > used_max {
+            let Some(Victim { account, .. }) = self.victim(threshold) else { return false };
+            account.closer.close();
+            self.release(&account, usize::MAX);
             self.evictions += 1;
         }
         true
@@ -165,35 +198,44 @@ impl Ledger {
 }
 
 impl Budget {
-    /// Creates a budget of `capacity`, of which one client gets three quarters. The rest spares it an eviction whenever
-    /// another client needs a little.
+    /// Creates a budget of `capacity`, of which one client gets three quarters. The last quarter
+    /// spares that client an eviction whenever another one needs a little.
     #[must_use]
     pub fn new(capacity: usize) -> Self {
         Self::with_share(capacity, capacity / 4 * 3)
     }
 
     pub(super) fn with_share(capacity: usize, share: usize) -> Self {
-        let (ledger, turns, released) = Default::default();
-        Self(Arc::new(Shared { capacity, share, ledger, turns, released }))
+        Self(Arc::new(Shared {
+            capacity,
+            share,
+            ledger: Mutex::default(),
+            turns: Turns::default(),
+            released: Notify::new(),
+        }))
     }
 
     pub(crate) fn capacity(&self) -> usize {
         self.0.capacity
     }
 
-    /// Returns the amount in use, and how many connections were closed to make room.
+    /// Returns the amount in use, and how many connections were evicted.
     pub(crate) fn statistics(&self) -> (usize, u64) {
         let ledger = self.0.ledger.lock();
         (ledger.used, ledger.evictions)
     }
 
-    /// If the budget is used up, returns since when the connection that would be evicted next holds its part.
+    /// Returns since when the connection that would be evicted next holds its part, or `None` if
+    /// the budget is not used up.
     pub(super) fn next_eviction(&self) -> Option<Instant> {
         let ledger = self.0.ledger.lock();
-        (ledger.used >= self.0.capacity).then(|| ledger.victim(0)).flatten().map(|(_, since)| since)
+        if ledger.used < self.0.capacity {
+            return None;
+        }
+        ledger.victim(0).map(|victim| victim.since)
     }
 
-    /// Returns a permit for nothing yet.
+    /// Returns an empty permit.
     #[must_use]
     pub fn permit(&self, account: Account) -> Permit {
         Permit { budget: self.clone(), account, amount: 0 }
@@ -209,34 +251,50 @@ pub struct Permit {
 }
 
 impl Permit {
-    /// Changes its amount, unless that exceeds the client's share. Returns whether it did.
+    /// Changes the permit's amount, and returns whether it could.
+    ///
+    /// Growing fails beyond the client's share, on an evicted connection, and if the budget is used
+    /// up and no other client holds more than this one would.
     #[must_use]
     pub(crate) fn try_resize(&mut self, amount: usize) -> bool {
-        let Some(more) = self.shrink(amount) else { return true };
-        let Shared { capacity, share, ledger, .. } = &*self.budget.0;
-        let mut ledger = ledger.lock();
-        let own = ledger.held_by(&self.account.client) + more;
-        let fits = own <= *share && !self.is_closed() && ledger.evict(capacity - more, own);
-        if fits {
-            ledger.add(&self.account, more);
-            self.amount = amount;
+        if amount <= self.amount {
+            self.shrink_to(amount);
+            return true;
         }
-        fits
+
+        let Shared { capacity, share, ledger, .. } = &*self.budget.0;
+        let growth = amount - self.amount;
+        let mut ledger = ledger.lock();
+
+        let client_total = ledger.held_by(&self.account.client) + growth;
+        if client_total > *share || self.is_closed() {
+            return false;
+        }
+        if !ledger.evict(capacity - growth, client_total) {
+            return false;
+        }
+
+        ledger.add(&self.account, growth);
+        self.amount = amount;
+        true
     }
 
-    /// Returns its amount.
     pub(crate) const fn amount(&self) -> usize {
         self.amount
     }
 
-    /// Waits until `amount` is free, or else the client's whole share. It releases what it has first, so that nobody waits
-    /// for those who wait. Cancel safe.
+    /// Waits until the permit holds `amount`, or the client's whole share if that is less. Cancel
+    /// safe.
     pub(crate) async fn acquire(&mut self, amount: usize) {
-        self.shrink(0);
+        // Permits that kept their amounts while they wait could wait for each other.
+        self.shrink_to(0);
+
         let budget = self.budget.0.clone();
         let amount = amount.min(budget.share);
         let _turn = budget.turns.take(self.account.client.clone()).await;
+
         loop {
+            // Created before the attempt, so that a release right after it is not missed.
             let released = pin!(budget.released.notified());
             if self.try_resize(amount) {
                 return;
@@ -245,40 +303,38 @@ impl Permit {
         }
     }
 
-    /// Changes its amount, whatever the client's share. If that exceeds the budget, connections are closed.
+    /// Changes the permit's amount regardless of the client's share. If that exceeds the budget,
+    /// connections are evicted, possibly this one.
     pub(crate) fn force(&mut self, amount: usize) {
-        let Some(more) = self.shrink(amount) else { return };
-        let mut ledger = self.budget.0.ledger.lock();
-        if !self.is_closed() {
-            ledger.add(&self.account, more);
-            self.amount = amount;
-            ledger.evict(self.budget.0.capacity, 0);
+        if amount <= self.amount {
+            self.shrink_to(amount);
+            return;
         }
+
+        let mut ledger = self.budget.0.ledger.lock();
+        if self.is_closed() {
+            return;
+        }
+
+        ledger.add(&self.account, amount - self.amount);
+        self.amount = amount;
+        ledger.evict(self.budget.0.capacity, 0);
     }
 
-    /// Charges `bytes` for as long as a part of them is in memory, in whichever buffer of a library.
+    /// Charges `bytes` until the last slice of them is dropped, even inside a library's buffer.
     #[must_use]
     pub fn attach(mut self, bytes: Bytes) -> Bytes {
-        /// What it takes to queue a frame.
-        const OVERHEAD_BYTES: usize = 256;
-        struct Charged(Bytes, #[allow(dead_code, reason = "it is only dropped")] Permit);
-        impl AsRef<[u8]> for Charged {
-            fn as_ref(&self) -> &[u8] {
-                &self.0
-            }
-        }
-        self.force(bytes.len() + OVERHEAD_BYTES);
-        Bytes::from_owner(Charged(bytes, self))
+        self.force(bytes.len() + FRAME_OVERHEAD_BYTES);
+        Bytes::from_owner(ChargedBytes { bytes, _permit: self })
     }
 
-    /// Releases what it has beyond `amount`. Returns what is missing instead, if anything.
-    fn shrink(&mut self, amount: usize) -> Option<usize> {
+    /// Releases what the permit holds beyond `amount`.
+    fn shrink_to(&mut self, amount: usize) {
         if amount < self.amount {
             self.budget.0.ledger.lock().release(&self.account, self.amount - amount);
             self.amount = amount;
             self.budget.0.released.notify_waiters();
         }
-        (amount > self.amount).then(|| amount - self.amount)
     }
 
     fn is_closed(&self) -> bool {
@@ -288,7 +344,19 @@ impl Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        self.shrink(0);
+        self.shrink_to(0);
+    }
+}
+
+/// Bytes that keep their permit until they are dropped.
+struct ChargedBytes {
+    bytes: Bytes,
+    _permit: Permit,
+}
+
+impl AsRef<[u8]> for ChargedBytes {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
     }
 }
 
@@ -318,12 +386,15 @@ pub(super) mod tests {
         let budget = Budget::new(100);
         let greedy = [take(&budget, "a", 40).await, take(&budget, "a", 35).await];
         assert!(take(&budget, "a", 1).await.is_none(), "it has its share");
+
         let modest = [take(&budget, "b", 25).await];
         assert_eq!(closed(&greedy), [false; 2]);
+
         let late = [take(&budget, "c", 40).await];
         assert_eq!((closed(&greedy), closed(&modest)), ([true, false], [false]));
         assert!(take(&budget, "a", 10).await.is_none(), "nobody holds more than it would");
         assert_eq!((budget.statistics(), closed(&late)), ((100, 1), [false]));
+
         drop((greedy, modest, late));
         assert_eq!(budget.statistics().0, 0);
         assert!(budget.0.ledger.lock().clients.is_empty());
@@ -343,10 +414,14 @@ pub(super) mod tests {
     async fn requests_wait_for_their_own_client_only() {
         let budget = Budget::new(100);
         let held = take(&budget, "a", 70).await;
-        let (mut first, mut second) = (permit(&budget, "a"), permit(&budget, "a"));
-        let (mut first, mut second) = (pin!(first.acquire(50)), pin!(second.acquire(1)));
+        let mut first = permit(&budget, "a");
+        let mut second = permit(&budget, "a");
+
+        let mut first = pin!(first.acquire(50));
+        let mut second = pin!(second.acquire(1));
         assert!((&mut first).now_or_never().is_none() && (&mut second).now_or_never().is_none());
         assert!(permit(&budget, "b").acquire(10).now_or_never().is_some());
+
         drop(held);
         tokio::join!(first, second);
     }

@@ -1,12 +1,12 @@
-//! One connection: hyper on a socket, with deadlines.
+//! One HTTP/1.1 connection: hyper on a socket, with deadlines.
 //!
-//! Hyper's own timers cannot distinguish a client that is slow to send a head from one that is idle between
-//! two requests, and they allocate per request. Here one coarse timer per connection checks the current phase,
-//! which is kept in atomics. Guarantees:
+//! Hyper's own timers cannot distinguish a client that is slow to send a head from one that is idle
+//! between two requests, and they allocate per request. Here one coarse timer per connection checks
+//! the current [`Phase`]. Guarantees:
 //!
 //! * A phase lasts at most its limit plus half of the shortest limit.
-//! * A socket is closed only after the client's remaining bytes were drained (bounded). Otherwise the kernel
-//!   would reset the connection and discard our last response.
+//! * After the last response, the client's remaining bytes are drained, within bounds. Otherwise
+//!   the kernel would reset the connection and discard that response.
 
 use super::body::guarded;
 use super::drain::RequestBody;
@@ -33,51 +33,69 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-/// The slowest client that does not count as stalled. Its kernel buffers up to 32 MiB and then accepts
-/// nothing until the client has read a good part of them: at 100 kB/s there were pauses of 90 s.
+/// The rate of the slowest client that does not count as stalled. A client's kernel buffers up to
+/// 32 MiB, and then accepts nothing until the client has read a good part of them: at 100 kB/s
+/// there were pauses of 90 s.
 const READ_BYTES_PER_SECOND: u64 = 32 << 10;
-/// The longest extra time for reading buffered bytes.
+/// The longest extra time that a client gets for reading buffered bytes.
 const READ_AHEAD_MAX: Duration = Duration::from_mins(5);
 
 impl Timeouts {
+    /// Returns how often a connection checks its deadlines.
     fn tick(&self) -> Duration {
         self.head.min(self.idle).min(self.stall) / 2
     }
 }
 
-const FRESH: u8 = 0;
-const HEAD: u8 = 1;
-const BUSY: u8 = 2;
-const IDLE: u8 = 3;
+/// What a connection is waiting for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    /// The first byte of the first request.
+    Fresh,
+    /// The rest of a request head.
+    Head,
+    /// The end of a running request.
+    Busy,
+    /// The first byte of the next request.
+    Idle,
+}
 
-/// The phase of a connection and when it began. Shared by the socket, the requests and the timer, which all
-/// run in one task; so relaxed memory ordering is enough.
+impl Phase {
+    /// Indexed by discriminant.
+    const ALL: [Self; 4] = [Self::Fresh, Self::Head, Self::Busy, Self::Idle];
+}
+
+/// The progress of a connection, from which its deadlines follow.
+///
+/// The socket, the requests and the timer share it. They all run in one task, so relaxed memory
+/// ordering is enough. Times are milliseconds after `began`.
 #[derive(Debug)]
 struct Activity {
     began: Instant,
+    /// A [`Phase`].
     phase: AtomicU8,
-    /// Milliseconds after `began` at which the phase was entered.
-    since: AtomicU64,
-    /// When the client stopped accepting bytes, in milliseconds after `began`, plus 1; 0 if it accepts them.
-    stalled: AtomicU64,
-    /// Bytes that the client accepted since it last stalled.
-    accepted: AtomicU64,
-    /// Milliseconds after `began` at which a slow client has read the bytes accepted before it stalled.
-    read: AtomicU64,
-    /// Whether a request was accepted. Until then the client is unknown, and may not stay idle for long.
+    /// When the phase was entered.
+    phase_since: AtomicU64,
+    /// Whether the last write had to wait for the client.
+    is_stalled: AtomicBool,
+    /// The bytes that were written since the last stall began.
+    written_bytes: AtomicU64,
+    /// When the slowest acceptable client has read everything that was written before the stall.
+    read_by: AtomicU64,
+    /// Whether a request was accepted. Until then the client is unknown, and may not idle for long.
     accepted_request: AtomicBool,
 }
 
 /// Why a connection ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum End {
-    /// Hyper or the client closed it.
+    /// Hyper or the client closed the connection.
     Closed,
     /// The client speaks HTTP/2, which hyper does not answer.
     Http2,
     /// A head did not arrive in time.
     SlowHead,
-    /// It was idle, or did not accept its response, for too long.
+    /// The client was idle or stalled for too long, or is idle at a shutdown. Nothing is drained.
     Abandoned,
 }
 
@@ -85,11 +103,11 @@ impl Activity {
     fn new() -> Self {
         Self {
             began: Instant::now(),
-            phase: AtomicU8::new(FRESH),
-            since: AtomicU64::new(0),
-            stalled: AtomicU64::new(0),
-            accepted: AtomicU64::new(0),
-            read: AtomicU64::new(0),
+            phase: AtomicU8::new(Phase::Fresh as u8),
+            phase_since: AtomicU64::new(0),
+            is_stalled: AtomicBool::new(false),
+            written_bytes: AtomicU64::new(0),
+            read_by: AtomicU64::new(0),
             accepted_request: AtomicBool::new(false),
         }
     }
@@ -98,80 +116,93 @@ impl Activity {
         self.began.elapsed().as_millis() as u64
     }
 
-    fn phase(&self) -> u8 {
-        self.phase.load(Ordering::Relaxed)
+    fn phase(&self) -> Phase {
+        Phase::ALL[usize::from(self.phase.load(Ordering::Relaxed))]
     }
 
-    fn enter(&self, phase: u8) {
-        self.phase.store(phase, Ordering::Relaxed);
-        // A running request has its own deadlines: nobody reads when it began.
-        if phase != BUSY {
-            self.since.store(self.now(), Ordering::Relaxed);
+    fn enter(&self, phase: Phase) {
+        self.phase.store(phase as u8, Ordering::Relaxed);
+
+        // A running request has its own deadlines, so reading the clock for it would be wasted.
+        if phase != Phase::Busy {
+            self.phase_since.store(self.now(), Ordering::Relaxed);
         }
     }
 
     fn on_read(&self) {
-        if matches!(self.phase(), FRESH | IDLE) {
-            self.enter(HEAD);
+        if matches!(self.phase(), Phase::Fresh | Phase::Idle) {
+            self.enter(Phase::Head);
         }
     }
 
     fn on_write(&self, outcome: &Poll<io::Result<usize>>) {
-        let stalled = self.stalled.load(Ordering::Relaxed);
         if let Poll::Ready(Ok(bytes)) = outcome {
-            self.accepted.fetch_add(*bytes as u64, Ordering::Relaxed);
+            self.written_bytes.fetch_add(*bytes as u64, Ordering::Relaxed);
         }
-        if outcome.is_pending() && stalled == 0 {
-            let now = self.now();
-            let reads = self.accepted.swap(0, Ordering::Relaxed) * 1000 / READ_BYTES_PER_SECOND;
-            let read = self.read.load(Ordering::Relaxed).max(now) + reads;
-            self.read.store(read.min(now + READ_AHEAD_MAX.as_millis() as u64), Ordering::Relaxed);
-            self.stalled.store(now + 1, Ordering::Relaxed);
-        } else if outcome.is_ready() && stalled != 0 {
-            self.stalled.store(0, Ordering::Relaxed);
+
+        if outcome.is_ready() {
+            self.is_stalled.store(false, Ordering::Relaxed);
+        } else if !self.is_stalled.load(Ordering::Relaxed) {
+            self.begin_stall();
         }
     }
 
-    /// Returns how the connection ended, when hyper is done with it.
-    fn end(&self, outcome: &Result<(), hyper::Error>, stopping: bool) -> End {
+    /// Notes that the client accepts no more bytes, and grants it the time to read those it has.
+    fn begin_stall(&self) {
+        let now = self.now();
+        let written_bytes = self.written_bytes.swap(0, Ordering::Relaxed);
+        let read_millis = written_bytes * 1000 / READ_BYTES_PER_SECOND;
+
+        // The client may still be reading what was written before the previous stall.
+        let read_from = self.read_by.load(Ordering::Relaxed).max(now);
+        let read_by_max = now + READ_AHEAD_MAX.as_millis() as u64;
+
+        self.read_by.store((read_from + read_millis).min(read_by_max), Ordering::Relaxed);
+        self.is_stalled.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns how the connection ended, once hyper is done with it.
+    fn end(&self, outcome: &Result<(), hyper::Error>, is_stopping: bool) -> End {
         if outcome.as_ref().is_err_and(hyper::Error::is_parse_version_h2) {
             return End::Http2;
         }
-        // An idle connection has no unread bytes: a shutdown need not wait for the client to close it.
-        if stopping && self.phase() == IDLE { End::Abandoned } else { End::Closed }
+
+        // An idle connection has no unread bytes, so a shutdown need not wait for its client.
+        if is_stopping && self.phase() == Phase::Idle { End::Abandoned } else { End::Closed }
     }
 
-    /// Returns how the connection ends if its time is up.
+    /// Returns how the connection ends if one of its deadlines has passed.
     fn expired(&self, timeouts: &Timeouts) -> Option<End> {
         let now = self.now();
-        let over =
-            |since: u64, limit: Duration| now.saturating_sub(since) >= limit.as_millis() as u64;
-        let stalled = self.stalled.load(Ordering::Relaxed);
-        if stalled != 0 && over(self.read.load(Ordering::Relaxed), timeouts.stall) {
+        let has_elapsed = |limit: Duration, since: &AtomicU64| {
+            now.saturating_sub(since.load(Ordering::Relaxed)) >= limit.as_millis() as u64
+        };
+
+        if self.is_stalled.load(Ordering::Relaxed) && has_elapsed(timeouts.stall, &self.read_by) {
             return Some(End::Abandoned);
         }
-        let since = self.since.load(Ordering::Relaxed);
-        let known = self.accepted_request.load(Ordering::Relaxed);
-        let idle = if known { timeouts.idle } else { timeouts.idle.min(timeouts.head) };
+
+        let is_known = self.accepted_request.load(Ordering::Relaxed);
+        let idle = if is_known { timeouts.idle } else { timeouts.idle.min(timeouts.head) };
         match self.phase() {
-            HEAD if over(since, timeouts.head) => Some(End::SlowHead),
-            FRESH if over(since, timeouts.head) => Some(End::Abandoned),
-            IDLE if over(since, idle) => Some(End::Abandoned),
+            Phase::Fresh if has_elapsed(timeouts.head, &self.phase_since) => Some(End::Abandoned),
+            Phase::Head if has_elapsed(timeouts.head, &self.phase_since) => Some(End::SlowHead),
+            Phase::Idle if has_elapsed(idle, &self.phase_since) => Some(End::Abandoned),
             _ => None,
         }
     }
 }
 
-/// Ends the phase of a request when its response was handed over or dropped.
+/// Makes the connection idle when the response to a request was handed over or dropped.
 struct EndOfRequest(Arc<Activity>);
 
 impl Drop for EndOfRequest {
     fn drop(&mut self) {
-        self.0.enter(IDLE);
+        self.0.enter(Phase::Idle);
     }
 }
 
-/// The socket. Reports reads and writes to the activity.
+/// A socket that reports its reads and writes to an [`Activity`].
 struct ObservedSocket<S> {
     stream: S,
     activity: Arc<Activity>,
@@ -219,12 +250,10 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ObservedSocket<S> {
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let outcome = Pin::new(&mut self.stream).poll_flush(context);
-        // TLS has a buffer of its own.
-        self.activity.on_write(&if outcome.is_pending() {
-            Poll::Pending
-        } else {
-            Poll::Ready(Ok(0))
-        });
+
+        // TLS has a buffer of its own, so a stalled client may only show in a flush.
+        let as_write = if outcome.is_pending() { Poll::Pending } else { Poll::Ready(Ok(0)) };
+        self.activity.on_write(&as_write);
         outcome
     }
 
@@ -234,8 +263,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ObservedSocket<S> {
     }
 }
 
-/// Serves one connection to its end. `handle` answers requests. Once `draining` holds `true`, the connection ends with
-/// the running request.
+/// Serves one HTTP/1.1 connection to its end, answering its requests with `handle`.
+///
+/// Once `draining` is `true`, the connection ends after the running request.
 pub async fn drive<F, B>(
     stream: Socket,
     handle: impl Fn(Request<RequestBody>) -> F,
@@ -249,15 +279,18 @@ pub async fn drive<F, B>(
     let encryption = encryption(&stream);
     let activity = Arc::new(Activity::new());
     let io = ObservedSocket { stream, activity: activity.clone() };
+
     let service = service_fn(|mut request: Request<Incoming>| {
+        let end_of_request = EndOfRequest(activity.clone());
+        activity.enter(Phase::Busy);
+
         if let Some(encryption) = &encryption {
             request.extensions_mut().insert(encryption.clone());
         }
-        let end_of_request = EndOfRequest(activity.clone());
-        activity.enter(BUSY);
         let expects_continue = request.headers().contains_key(EXPECT);
         let (head, body) = request.into_parts();
         let (body, rest) = RequestBody::share(body);
+
         // Boxed: the block below would store this large future twice, and hyper would copy both.
         let handling = Box::pin(handle(Request::from_parts(head, body)));
         let activity = &activity;
@@ -266,42 +299,46 @@ pub async fn drive<F, B>(
             if !matches!(response.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
                 activity.accepted_request.store(true, Ordering::Relaxed);
             }
-            if !rest.read(expects_continue).await {
+
+            let is_reusable = rest.drain(expects_continue).await;
+            if !is_reusable {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
             Ok::<_, Infallible>(response.map(|body| guarded(body, end_of_request)))
         }
     });
+
     let mut connection = http1::Builder::new()
         .max_header_size(HEAD_BYTES_MAX)
         .max_buf_size(HEAD_BYTES_MAX)
-        // Otherwise it may copy a response, which then is no longer charged to a budget.
+        // Otherwise hyper may copy a response, and the copy is not charged to a budget.
         .writev(true)
         .serve_connection(TokioIo::new(io), service);
 
     let end = {
         let mut stop = pin!(drained(draining));
-        let mut stopping = false;
+        let mut is_stopping = false;
         let mut tick = pin!(sleep(timeouts.tick()));
         loop {
             tokio::select! {
                 biased;
-                outcome = Pin::new(&mut connection) => break activity.end(&outcome, stopping),
+                outcome = Pin::new(&mut connection) => break activity.end(&outcome, is_stopping),
                 () = &mut tick => match activity.expired(&timeouts) {
                     Some(end) => break end,
                     None => tick.as_mut().reset(Instant::now() + timeouts.tick()),
                 },
-                () = &mut stop, if !stopping => {
+                () = &mut stop, if !is_stopping => {
                     // Hyper would wait for the first request of a new connection.
-                    if activity.phase() == FRESH {
+                    if activity.phase() == Phase::Fresh {
                         break End::Abandoned;
                     }
-                    stopping = true;
+                    is_stopping = true;
                     Pin::new(&mut connection).graceful_shutdown();
                 }
             }
         }
     };
+
     let stream = connection.into_parts().io.into_inner().stream;
     let problem = match end {
         End::Abandoned => return,
@@ -340,7 +377,7 @@ mod tests {
             "further bytes do not extend the limit"
         );
 
-        activity.enter(BUSY);
+        activity.enter(Phase::Busy);
         wait(1000).await;
         assert_eq!(activity.expired(&timeouts), None, "a running request has its own deadlines");
         activity.on_write(&Poll::Pending);
@@ -361,7 +398,7 @@ mod tests {
         assert_eq!(activity.expired(&timeouts), Some(End::Abandoned));
         activity.on_write(&Poll::Ready(Ok(1)));
 
-        activity.enter(IDLE);
+        activity.enter(Phase::Idle);
         wait(10).await;
         assert_eq!(activity.expired(&timeouts), Some(End::Abandoned), "no request was accepted");
         activity.accepted_request.store(true, Ordering::Relaxed);

@@ -1,12 +1,13 @@
 //! Reads the rest of a request that is answered before all of it has arrived.
 //!
-//! Hyper sends such a response and then closes the connection without a `Connection: close` header. A client
-//! that reuses connections, such as a proxy, then sends its next request into a closed one. So the handler
-//! shares the body with the connection, which reads the rest of it before the response is sent. Guarantees:
+//! Hyper sends such a response and then closes the connection without a `Connection: close` header.
+//! A client that reuses connections, such as a proxy, then sends its next request into a closed
+//! one. So the handler shares the body with the connection, which drains it before the response is
+//! sent. Guarantees:
 //!
 //! * A response after which the connection closes has `Connection: close`.
-//! * At most [`REST_BYTES_MAX`] are read, for at most [`REST_TIMEOUT`]: saving the connection is not worth
-//!   more.
+//! * At most [`REST_BYTES_MAX`] are drained, for at most [`REST_TIMEOUT`]: saving the connection is
+//!   not worth more.
 //! * A client that sent `Expect: 100-continue` is not asked for a body that nobody reads.
 
 use super::Permit;
@@ -25,8 +26,9 @@ use tokio::time::timeout;
 const REST_BYTES_MAX: u64 = 64 << 10;
 const REST_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A request body. If one of HTTP/1.1 is dropped early, the rest of it is read before the response is sent, unless it
-/// is large.
+/// The body of a request, in any version of HTTP.
+///
+/// If a handler drops an HTTP/1.1 body early, a short rest is drained before the response is sent.
 #[derive(Debug, Default)]
 pub struct RequestBody(Source);
 
@@ -36,40 +38,43 @@ enum Source {
     Empty,
     Http1(Arc<Mutex<Incoming>>),
     Http2(RecvBody),
-    /// From the server of a host.
+    /// From the axum server of a process that nests Axon's routes.
     Nested(Mutex<axum::body::Body>),
 }
 
-/// The share of the connection in a request body.
+/// The connection's reference to a request body, for what the handler leaves unread.
 #[derive(Debug)]
 pub(crate) struct Rest(Option<Arc<Mutex<Incoming>>>);
 
 impl Rest {
-    /// Reads the rest of the body within bounds, after the handler has answered. Returns whether all of it has
-    /// arrived, so that the connection can be reused.
-    pub(crate) async fn read(self, expects_continue: bool) -> bool {
+    /// Discards the rest of the body, within bounds, after the handler has answered. Returns
+    /// whether all of it has arrived, so that the connection can be reused.
+    pub(crate) async fn drain(self, expects_continue: bool) -> bool {
         let Some(body) = self.0 else { return true };
-        // Otherwise the response still reads it, and the connection ends after both.
+
+        // If the body is still shared, the response is reading it. The connection ends after both.
         let Some(body) = Arc::into_inner(body) else { return false };
         let body = body.into_inner();
         if body.is_end_stream() {
             return true;
         }
+
         if expects_continue || body.size_hint().lower() > REST_BYTES_MAX {
             return false;
         }
-        timeout(REST_TIMEOUT, read(body)).await.unwrap_or(false)
+        timeout(REST_TIMEOUT, discard(body)).await.unwrap_or(false)
     }
 }
 
-/// Reads `body`; returns whether it ended within the limit.
-async fn read(mut body: Incoming) -> bool {
-    let mut left = REST_BYTES_MAX;
+/// Discards the frames of `body`. Returns whether it ended within [`REST_BYTES_MAX`].
+async fn discard(mut body: Incoming) -> bool {
+    let mut bytes = 0;
     while let Some(frame) = body.frame().await {
         let Ok(frame) = frame else { return false };
-        let bytes = frame.data_ref().map_or(0, |data| data.len() as u64);
-        let Some(remaining) = left.checked_sub(bytes) else { return false };
-        left = remaining;
+        bytes += frame.data_ref().map_or(0, |data| data.len() as u64);
+        if bytes > REST_BYTES_MAX {
+            return false;
+        }
     }
     true
 }
@@ -77,12 +82,16 @@ async fn read(mut body: Incoming) -> bool {
 impl RequestBody {
     /// Shares `body` between the handler and the connection.
     pub(crate) fn share(body: Incoming) -> (Self, Rest) {
-        let shared = (!body.is_end_stream()).then(|| Arc::new(Mutex::new(body)));
-        (Self(shared.clone().map_or(Source::Empty, Source::Http1)), Rest(shared))
+        if body.is_end_stream() {
+            return (Self(Source::Empty), Rest(None));
+        }
+
+        let shared = Arc::new(Mutex::new(body));
+        (Self(Source::Http1(shared.clone())), Rest(Some(shared)))
     }
 
-    /// Charges what arrives before it is read. With HTTP/1.1 that stays in the kernel, and needs no
-    /// `permit`.
+    /// Charges the bytes that arrive before the handler reads them. With HTTP/1.1 they stay in the
+    /// kernel, and need no `permit`.
     pub(crate) fn charge_unread(&self, permit: impl FnOnce() -> Permit) {
         if let Source::Http2(body) = &self.0 {
             body.charge_to(permit());
@@ -159,6 +168,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (stream, _) = listener.accept().await.unwrap();
+
         tokio::spawn(async move {
             let reject = |request: Request<super::RequestBody>| async {
                 drop(request);
@@ -192,6 +202,7 @@ mod tests {
             assert!(head.starts_with("HTTP/1.1 413"), "{head}");
             assert!(!head.contains("connection: close"), "{head}");
         }
+
         let chunk = b"PUT /a HTTP/1.1\r\ntransfer-encoding: chunked\r\n\r\n1\r\na\r\n";
         client.write_all(chunk).await.unwrap();
         sleep(Duration::from_millis(50)).await;
@@ -209,10 +220,12 @@ mod tests {
             let mut client = connect().await;
             let begun = Instant::now();
             client.write_all(format!("PUT /a HTTP/1.1\r\n{head}\r\n").as_bytes()).await.unwrap();
+
             let response = response(&mut client).await;
             assert!(response.starts_with("HTTP/1.1 413"), "{head}: {response}");
             assert!(response.contains("connection: close"), "{head}: {response}");
             assert!(begun.elapsed() < at_most, "{head}: {:?}", begun.elapsed());
+
             let mut more = Vec::new();
             client.read_to_end(&mut more).await.unwrap();
             assert_eq!(more, b"", "{head}: the connection is closed");

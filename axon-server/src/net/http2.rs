@@ -1,15 +1,19 @@
 //! HTTP/2 connections, which gRPC needs: the `h2` crate on a socket, with limits.
 //!
-//! A client begins with the preface of HTTP/2, without negotiation ("prior knowledge"), or negotiates it with TLS.
-//! Guarantees:
+//! Hyper's HTTP/2 server is not used: it has no deadline for the preface, and a response cannot
+//! close its connection.
+//!
+//! A client either begins with the HTTP/2 preface ("prior knowledge"), or negotiates HTTP/2 in the
+//! TLS handshake. Guarantees:
 //!
 //! * A client that does not send its preface in time is disconnected.
 //! * A client that does not answer a ping is disconnected after [`PING_TIMEOUT`].
-//! * A connection has at most [`STREAMS_MAX`] requests at once. Each is admitted or refused as it arrives, and a refused
-//!   one gets no task. Little is read at a time, so that few wait to be admitted.
-//! * A client that stops reading within a large message is disconnected, and so is one that sends more and more
-//!   requests without reading.
-//! * What a client has sent and no handler has read is charged to its request, but for
+//! * A connection has at most [`STREAMS_MAX`] requests at once. Each is admitted or refused as it
+//!   arrives, and a refused one gets no task. The socket is read in small steps, so that few
+//!   requests wait to be admitted.
+//! * A client that stops reading within a large message is disconnected, and so is one that keeps
+//!   sending requests without reading the responses.
+//! * Bytes that a client has sent and no handler has read are charged to their request, except for
 //!   [`UNCHARGED_BYTES`].
 //!
 //! An open connection may be idle: gRPC clients keep theirs for later calls.
@@ -37,17 +41,18 @@ use std::time::Duration;
 use stream::{SendError, send_body, send_head, unless_reset};
 use tokio::io::AsyncBufReadExt;
 use tokio::net::TcpStream;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::{sleep, timeout};
 use tokio_util::either::Either;
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// The pause before the next look at a preface that arrives in parts, which hardly ever happens.
+/// The pause before peeking again at a preface that arrives in parts, which hardly ever happens.
 const PEEK_INTERVAL: Duration = Duration::from_millis(5);
-/// How long a preface may arrive in parts. After that the connection counts as HTTP/1.1, which answers slow clients.
+/// How long a preface may take to arrive in parts. After that the connection is served as HTTP/1.1,
+/// which tells a slow client why it is closed.
 const PREFACE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Requests of a connection at once. A client opens one for each of its streams of watches.
+/// The most concurrent requests of a connection. Each stream of watches is one.
 const STREAMS_MAX: u32 = 10_000;
 /// Bytes of a request that may be in flight before the server has read any of them.
 const WINDOW_BYTES: u32 = 1 << 20;
@@ -57,27 +62,28 @@ const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 const UNCHARGED_BYTES: usize = 64 << 10;
 /// Bytes of a response that are queued for the socket. The rest waits in its body.
 const SEND_BUFFER_BYTES: usize = 64 << 10;
-/// Requests that may arrive while the client reads nothing, on an admitted connection and on a stranger's. The heads of
-/// their responses are queued in the `h2` crate, where no budget counts them.
+/// The most requests that may arrive while the client reads nothing. The heads of their responses
+/// are queued in the `h2` crate, where no budget counts them.
 const BACKLOG_MAX: usize = 1_024;
+/// The same for a connection that is not admitted.
 const STRANGER_BACKLOG_MAX: usize = 32;
-/// How long a stream stays open after an error response, for a client that still sends its body. If it is reset at once,
-/// curl drops the response.
+/// How long a stream stays open after an error response, for a client that still sends its body.
+/// If the stream is reset at once, curl drops the response.
 const LINGER: Duration = Duration::from_secs(1);
-/// Such streams of a connection.
+/// The most lingering streams of a connection.
 const LINGERING_MAX: usize = 4;
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Returns the version of HTTP that a new connection begins with; `None` if nothing arrives in time.
+/// Detects the HTTP version of a new connection. Returns `None` if nothing arrives in time.
 pub(crate) async fn version(
     socket: &mut Socket,
     timeouts: Timeouts,
     draining: watch::Receiver<bool>,
 ) -> Option<Version> {
-    let looking = async {
+    let detecting = async {
         match socket {
-            Either::Left(stream) => peek(stream).await,
+            Either::Left(stream) => peek_version(stream).await,
             // haproxy sends its health checks in HTTP/1.1 even after it has negotiated HTTP/2.
             Either::Right(stream) if stream.get_ref().1.alpn_protocol() == Some(HTTP_2) => {
                 let start = stream.fill_buf().await.ok()?;
@@ -87,16 +93,20 @@ pub(crate) async fn version(
             Either::Right(_) => Some(Version::HTTP_11),
         }
     };
+
     tokio::select! {
-        version = looking => version,
+        version = detecting => version,
         () = sleep(timeouts.head) => None,
         () = drained(draining) => None,
     }
 }
 
-async fn peek(stream: &TcpStream) -> Option<Version> {
+/// Compares the first bytes of a plaintext connection with the preface, without consuming them.
+async fn peek_version(stream: &TcpStream) -> Option<Version> {
+    let attempts = PREFACE_TIMEOUT.as_millis() / PEEK_INTERVAL.as_millis();
     let mut start = [0; PREFACE.len()];
-    for _ in 0..PREFACE_TIMEOUT.as_millis() / PEEK_INTERVAL.as_millis() {
+
+    for _ in 0..attempts {
         let bytes = stream.peek(&mut start).await.ok()?;
         if bytes == 0 {
             return None;
@@ -107,6 +117,8 @@ async fn peek(stream: &TcpStream) -> Option<Version> {
         if bytes == PREFACE.len() {
             return Some(Version::HTTP_2);
         }
+
+        // The bytes stay in the socket, so another peek would return at once.
         sleep(PEEK_INTERVAL).await;
     }
     Some(Version::HTTP_11)
@@ -122,13 +134,27 @@ enum End {
 /// What requests tell their connection.
 #[derive(Default)]
 struct Signals {
-    /// A response had `Connection: close`.
+    /// Notified when a response has `Connection: close`.
     closing: Notify,
+    /// Notified when the client stops reading within a large message.
     stalled: Notify,
 }
 
-/// Serves one HTTP/2 connection to its end. `handle` admits a request and returns what answers it, in a task of its own;
-/// or else its refusal. Once `draining` holds `true`, or after a response with `Connection: close`, the connection ends with the running requests.
+/// Counts the requests of a connection that have no response yet: each of them holds a clone.
+#[derive(Clone, Default)]
+struct Unanswered(Arc<()>);
+
+impl Unanswered {
+    fn is_empty(&self) -> bool {
+        Arc::strong_count(&self.0) == 1
+    }
+}
+
+/// Serves one HTTP/2 connection to its end.
+///
+/// `handle` either admits a request and returns the future of its response, which runs in a task of
+/// its own, or it returns a refusal. Once `draining` is `true`, or after a response with
+/// `Connection: close`, the connection ends after the running requests.
 pub(crate) async fn serve<F, B>(
     socket: Socket,
     client: &Connection,
@@ -141,11 +167,10 @@ pub(crate) async fn serve<F, B>(
 {
     let encryption = encryption(&socket);
     let socket = Corked::new(socket);
+    let unanswered = Unanswered::default();
     let signals = Arc::new(Signals::default());
-    // Each request without a response holds a reference.
-    let unanswered = Arc::new(());
-    // The same for each stream that lingers.
-    let lingering = Arc::new(());
+    let lingering = Arc::new(Semaphore::new(LINGERING_MAX));
+
     let serving = async {
         let handshake = builder().handshake(&socket);
         let connection = tokio::select! {
@@ -154,14 +179,16 @@ pub(crate) async fn serve<F, B>(
             () = drained(draining.clone()) => return,
         };
         let Ok(Ok(mut connection)) = connection else { return };
-        let pings = connection.ping_pong().expect("it is taken once");
+
         // Unlike branches of `select!`, these are not polled with each request.
+        let pings = connection.ping_pong().expect("it is taken once");
         let mut ends = FuturesUnordered::from_iter([
             drained(draining).map(|()| End::Graceful).boxed(),
             signals.closing.notified().map(|()| End::Graceful).boxed(),
             signals.stalled.notified().map(|()| End::Immediate).boxed(),
             unresponsive(pings).map(|()| End::Immediate).boxed(),
         ]);
+
         let mut bodies = Bodies::default();
         loop {
             tokio::select! {
@@ -172,22 +199,23 @@ pub(crate) async fn serve<F, B>(
                 },
                 accepted = connection.accept() => {
                     let Some(Ok((request, reply))) = accepted else { return };
-                    let backlog_max =
-                        if client.is_admitted() { BACKLOG_MAX } else { STRANGER_BACKLOG_MAX };
-                    if socket.count_backlog() > backlog_max {
+                    if socket.count_backlog() > backlog_max(client) {
                         return;
                     }
+
                     let (mut head, body) = request.into_parts();
                     if let Some(encryption) = &encryption {
                         head.extensions.insert(encryption.clone());
                     }
+
+                    let has_body = !body.is_end_stream();
                     let exchange = Exchange {
                         reply,
                         is_head_only: head.method == Method::HEAD,
                         stall: timeouts.stall,
                         signals: signals.clone(),
                         unanswered: unanswered.clone(),
-                        lingering: (!body.is_end_stream()).then(|| Arc::downgrade(&lingering)),
+                        lingering: has_body.then(|| Arc::downgrade(&lingering)),
                     };
                     let body = bodies.open(&head.headers, body).into();
                     exchange.start(handle(Request::from_parts(head, body)));
@@ -196,7 +224,11 @@ pub(crate) async fn serve<F, B>(
             }
         }
     };
-    socket.drive(serving, || Arc::strong_count(&unanswered) > 1).await;
+    socket.drive(serving, || !unanswered.is_empty()).await;
+}
+
+fn backlog_max(client: &Connection) -> usize {
+    if client.is_admitted() { BACKLOG_MAX } else { STRANGER_BACKLOG_MAX }
 }
 
 fn builder() -> Builder {
@@ -222,14 +254,17 @@ async fn unresponsive(mut pings: PingPong) {
 struct Exchange {
     reply: SendResponse<Bytes>,
     is_head_only: bool,
+    /// How long the client may stop reading within a large message.
     stall: Duration,
     signals: Arc<Signals>,
-    unanswered: Arc<()>,
-    /// `None` if the request has no body.
-    lingering: Option<Weak<()>>,
+    unanswered: Unanswered,
+    /// The permits for lingering streams, which end with the connection. `None` if the request has
+    /// no body, and so no reason to linger.
+    lingering: Option<Weak<Semaphore>>,
 }
 
 impl Exchange {
+    /// Answers an admitted request in a new task, and a refused one at once.
     fn start<F, B>(self, handling: Result<F, Box<Response<B>>>)
     where
         F: Future<Output = Response<B>> + Send + 'static,
@@ -238,38 +273,45 @@ impl Exchange {
         match handling {
             // Boxed: the runtime would copy this large future several times.
             Ok(handling) => drop(tokio::spawn(self.run(Box::pin(handling)))),
-            // If the client does not accept it at once, the stream is reset.
+            // If the client does not accept the refusal at once, the stream is reset.
             Err(refusal) => drop(self.run(ready(*refusal)).now_or_never()),
         }
     }
 
-    /// Sends the response that `handling` returns. Drops `handling` if the client resets the stream.
+    /// Sends the response that `handling` returns, or cancels it if the client resets the stream.
     async fn run<B: Body<Data = Bytes> + Unpin>(
         mut self,
         handling: impl Future<Output = Response<B>> + Unpin,
     ) {
+        let mut has_succeeded = false;
         let started = unless_reset(handling, |context| self.reply.poll_reset(context))
             .await
             .and_then(|mut response| {
-                // HTTP/2 forbids the header.
+                // HTTP/2 forbids this header, so it becomes a signal to the connection.
                 if response.headers_mut().remove(CONNECTION).is_some() {
                     self.signals.closing.notify_one();
                 }
-                self.lingering.take_if(|_| response.status().is_success());
+                has_succeeded = response.status().is_success();
                 send_head(&mut self.reply, response, self.is_head_only)
             });
         drop(self.unanswered);
+
         if let Ok(Some((stream, body))) = started
             && send_body(stream, body, self.stall).await == Err(SendError::Stalled)
         {
             self.signals.stalled.notify_one();
         }
-        let place = self.lingering.filter(|all| all.strong_count() <= LINGERING_MAX);
-        if let Some(place) = place.and_then(|all| all.upgrade()) {
-            let reply = self.reply;
-            tokio::spawn(sleep(LINGER).map(move |()| drop((reply, place))));
+
+        if !has_succeeded && let Some(permits) = self.lingering.as_ref().and_then(Weak::upgrade) {
+            linger(self.reply, permits);
         }
     }
+}
+
+/// Keeps a stream open for [`LINGER`], unless too many streams of its connection linger already.
+fn linger(reply: SendResponse<Bytes>, permits: Arc<Semaphore>) {
+    let Ok(permit) = permits.try_acquire_owned() else { return };
+    tokio::spawn(sleep(LINGER).map(move |()| drop((reply, permit))));
 }
 
 #[cfg(test)]
@@ -284,7 +326,9 @@ mod tests {
         let (near, far) = duplex(1 << 10);
         let (client, server) =
             tokio::join!(h2::client::handshake(far), h2::server::handshake(near));
-        let ((_requests, mut client), mut server) = (client.unwrap(), server.unwrap());
+        let (_requests, mut client) = client.unwrap();
+        let mut server = server.unwrap();
+
         let mut unresponsive = pin!(unresponsive(server.ping_pong().unwrap()));
         tokio::spawn(async move { server.accept().await.is_some() });
         tokio::select! {
@@ -292,6 +336,7 @@ mod tests {
             ended = &mut client => panic!("{ended:?}"),
             () = sleep(10 * PING_INTERVAL + PING_INTERVAL / 2) => {}
         }
+
         // The client is still connected, but no longer polled.
         timeout(PING_INTERVAL + PING_TIMEOUT, unresponsive).await.unwrap();
     }

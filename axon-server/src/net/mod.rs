@@ -1,16 +1,18 @@
-//! Connections of Axon's HTTP servers, the node's and the launcher's: hyper on a socket, with limits.
+//! The connections of Axon's HTTP servers, the node's and the launcher's: hyper on a socket, with
+//! limits.
 //!
-//! A server calls [`Connections::accept`] with a function that serves one connection through [`open`] and [`drive`].
-//! Everything that a slow or hostile client can hold on to is bounded here:
+//! A server calls [`Connections::accept`] with a function that serves one connection through
+//! [`open`] and [`drive`]. Everything that a slow or hostile client can hold on to is bounded here:
 //!
-//! * the number of connections, within the files that the process may open;
-//! * the time for a TLS handshake, for a request head, between requests, and for a response that is not read: [`Timeouts`];
+//! * the number of connections, within the limit on file descriptors: [`Connections`];
+//! * the time for a TLS handshake, for a request head, between requests, and for a response that
+//!   the client does not read: [`Timeouts`];
 //! * the time for a request body, for handlers that do not bound it themselves: [`Arrival`];
-//! * the rest of a request that is answered early: [`RequestBody`] reads it;
+//! * the unread rest of a request that is answered early: [`RequestBody`];
 //! * memory, over all connections and fairly between clients: [`Budget`].
 //!
-//! One port serves HTTP and HTTPS, told apart by the first byte of a connection. Without TLS only clients on this
-//! machine and in the given networks are served; others are told to use it.
+//! One port serves both HTTP and HTTPS; the first byte of a connection tells them apart. Plain HTTP
+//! is only for clients on this machine and in the configured networks. Others are told to use TLS.
 //!
 //! A request head that is malformed or too large gets hyper's 400, 414 or 431, without a body.
 //! HTTP/2 connections have limits of their own ([`http2`]). Routing is out of scope.
@@ -45,7 +47,7 @@ use tokio::sync::watch;
 /// The largest request head: a key of 4 KiB is 12 KiB when every byte is percent-encoded.
 pub const HEAD_BYTES_MAX: usize = 64 << 10;
 
-/// Waits until `draining` holds `true`: the server shuts down.
+/// Waits until the server begins to shut down, which it signals by setting `draining` to `true`.
 pub(crate) async fn drained(mut draining: watch::Receiver<bool>) {
     drop(draining.wait_for(|draining| *draining).await);
 }

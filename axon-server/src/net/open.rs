@@ -1,4 +1,4 @@
-//! The start of a connection, with TLS or without, and its end.
+//! Opens a connection, with or without TLS, and closes it.
 
 use super::drained;
 use crate::net::tls::{Tls, common_name};
@@ -14,8 +14,8 @@ use tokio::time::timeout;
 use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
 
-/// The first byte of a TLS connection. No request begins with it.
-const HANDSHAKE: u8 = 0x16;
+/// The first byte of a TLS connection. No HTTP request begins with it.
+const TLS_HANDSHAKE: u8 = 0x16;
 /// How long a closed connection is drained.
 const LINGER: Duration = Duration::from_secs(1);
 /// How much of a closed connection is drained.
@@ -24,37 +24,40 @@ const LINGER_BYTES_MAX: usize = 16 << 20;
 /// How long a client may take.
 #[derive(Debug, Clone, Copy)]
 pub struct Timeouts {
-    /// From the first byte of a request head, or the start of the connection, to the last byte of the head.
+    /// The time for a request head, from its first byte or from the start of the connection.
     /// Default 10 s.
     pub head: Duration,
-    /// Between two requests. Default 60 s.
+    /// The time between two requests. Default 60 s.
     pub idle: Duration,
-    /// Without accepting a byte of a response. The time begins when a client that reads 32 KiB/s would have
-    /// read everything that it accepted before. Default 30 s.
+    /// The time for which a client may accept no byte of a response. It begins when a client that
+    /// reads 32 KiB/s would have read everything that it accepted before. Default 30 s.
     pub stall: Duration,
 }
 
 impl Default for Timeouts {
     fn default() -> Self {
-        let [head, idle, stall] = [10, 60, 30].map(Duration::from_secs);
-        Self { head, idle, stall }
+        Self {
+            head: Duration::from_secs(10),
+            idle: Duration::from_mins(1),
+            stall: Duration::from_secs(30),
+        }
     }
 }
 
 /// A connection, encrypted or not.
 pub type Socket = Either<TcpStream, TlsStream<TcpStream>>;
 
-/// An extension of the requests of encrypted connections.
+/// A request extension that marks the requests of TLS connections.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Encrypted {
-    /// The common name in the client's certificate, if it has shown one. It was verified.
+    /// The common name in the client's verified certificate, if it has presented one.
     pub client: Option<String>,
 }
 
-/// Waits for the first byte of a new connection, and completes the handshake if the client speaks TLS.
+/// Waits for the first byte of a new connection, and completes the TLS handshake if there is one.
 ///
-/// `None` if the client cannot be served: it is too slow, does not use TLS although it is neither on this
-/// machine nor in a network of `plaintext`, or the server stops.
+/// Returns `None` if the client is too slow, the handshake fails or the server stops. So it does
+/// for a client without TLS that is neither on this machine nor in a network of `plaintext`.
 pub async fn open(
     stream: TcpStream,
     tls: Option<&Tls>,
@@ -63,17 +66,22 @@ pub async fn open(
     draining: watch::Receiver<bool>,
 ) -> Option<Socket> {
     tokio::select! {
-        opened = timeout(timeouts.head, begin(stream, tls, plaintext)) => opened.ok().flatten(),
+        opened = timeout(timeouts.head, negotiate(stream, tls, plaintext)) => {
+            opened.ok().flatten()
+        }
         () = drained(draining) => None,
     }
 }
 
-async fn begin(stream: TcpStream, tls: Option<&Tls>, plaintext: &[IpNet]) -> Option<Socket> {
+async fn negotiate(stream: TcpStream, tls: Option<&Tls>, plaintext: &[IpNet]) -> Option<Socket> {
     let mut first = [0];
     if stream.peek(&mut first).await.ok()? == 0 {
         return None;
     }
-    if let Some(tls) = tls.filter(|_| first[0] == HANDSHAKE) {
+
+    if first == [TLS_HANDSHAKE]
+        && let Some(tls) = tls
+    {
         return tls.accept(stream).await.map(Either::Right);
     }
 
@@ -82,8 +90,8 @@ async fn begin(stream: TcpStream, tls: Option<&Tls>, plaintext: &[IpNet]) -> Opt
         return Some(Either::Left(stream));
     }
 
-    let sentence = "remote clients must use https:// (`axon-server ca` prints the CA certificate)";
-    linger(stream, Some(&Problem::new(Code::Forbidden, sentence))).await;
+    let message = "remote clients must use https:// (`axon-server ca` prints the CA certificate)";
+    linger(stream, Some(&Problem::new(Code::Forbidden, message))).await;
     None
 }
 
@@ -91,18 +99,19 @@ async fn begin(stream: TcpStream, tls: Option<&Tls>, plaintext: &[IpNet]) -> Opt
 pub(super) fn encryption(socket: &Socket) -> Option<Encrypted> {
     let Either::Right(_) = socket else { return None };
 
-    // A certificate without a common name is valid, but no user has its empty name.
-    let certificate = client_chain(socket).first();
-    Some(Encrypted { client: certificate.map(|one| common_name(one).unwrap_or_default()) })
+    // A certificate without a common name is valid. It gets the empty name, which no user has.
+    let leaf = client_chain(socket).first();
+    Some(Encrypted { client: leaf.map(|leaf| common_name(leaf).unwrap_or_default()) })
 }
 
-/// Returns the certificate chain that the client has shown; it is empty if there is none.
+/// Returns the certificate chain that the client has presented. It is empty if there is none.
 pub(crate) fn client_chain(socket: &Socket) -> &[CertificateDer<'static>] {
     let Either::Right(stream) = socket else { return &[] };
     stream.get_ref().1.peer_certificates().unwrap_or_default()
 }
 
-/// Sends `problem`, if any, and closes once the client has stopped sending; bounded in time and bytes.
+/// Sends `problem`, if any, and closes the connection once the client has stopped sending. The wait
+/// is bounded in time and bytes.
 pub(super) async fn linger(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     problem: Option<&Problem>,
@@ -112,6 +121,7 @@ pub(super) async fn linger(
             stream.write_all(&problem.raw_response()).await?;
         }
         stream.shutdown().await?;
+
         let mut scratch = [0; 4096];
         let mut drained = 0;
         while drained < LINGER_BYTES_MAX {
@@ -122,6 +132,7 @@ pub(super) async fn linger(
         }
         io::Result::Ok(())
     };
+
     // The connection ends either way.
     let _ = timeout(LINGER, closing).await;
 }

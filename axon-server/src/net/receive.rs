@@ -18,7 +18,7 @@ use std::time::Duration;
 pub(crate) struct Received {
     bytes: Bytes,
     /// Whether `bytes` is a window into the connection's read buffer.
-    borrowed: bool,
+    is_borrowed: bool,
     _permit: Permit,
 }
 
@@ -29,11 +29,11 @@ impl Received {
 
     /// Returns `part`, which must be a slice of this body, for long-term use.
     ///
-    /// A body in one frame is a window into the connection's read buffer. Stored as it is, sixteen bytes
-    /// would keep all of that buffer alive. So such a body, which is small, is copied. A body of several
-    /// frames has its own buffer, which is shared.
+    /// A body in one frame is a window into the connection's read buffer, all of which even a short
+    /// slice would keep alive. So `part` is copied from such a body, which is small. A body of
+    /// several frames has its own buffer, which is shared.
     pub(crate) fn keep(&self, part: &[u8]) -> Bytes {
-        if self.borrowed { Bytes::copy_from_slice(part) } else { self.bytes.slice_ref(part) }
+        if self.is_borrowed { Bytes::copy_from_slice(part) } else { self.bytes.slice_ref(part) }
     }
 }
 
@@ -43,10 +43,12 @@ pub(crate) async fn in_time<T>(
     reading: impl Future<Output = T>,
 ) -> Result<T, Problem> {
     let mut reading = pin!(reading);
+
     // Most bodies arrive in one packet with the head and need no timer.
     if let Poll::Ready(read) = futures_util::poll!(reading.as_mut()) {
         return Ok(read);
     }
+
     Box::pin(tokio::time::timeout(limit, reading)).await.map_err(|_| {
         let error = format!("request body timed out after {} s", limit.as_secs_f64());
         Problem::new(Code::RequestTimeout, error).retryable()
@@ -55,11 +57,13 @@ pub(crate) async fn in_time<T>(
 
 /// Charges `bytes` of a request body to `permit`.
 pub(crate) fn charge(permit: &mut Permit, bytes: usize) -> Result<(), Problem> {
-    let overloaded = || Problem::overloaded("too many request bodies are in flight; retry shortly");
-    permit.try_resize(bytes).then_some(()).ok_or_else(overloaded)
+    if !permit.try_resize(bytes) {
+        return Err(Problem::overloaded("too many request bodies are in flight; retry shortly"));
+    }
+    Ok(())
 }
 
-/// Reads `body` to its end: at most `limit` bytes.
+/// Reads `body` to its end, and charges it to `permit`. Fails beyond `limit` bytes.
 pub(crate) async fn receive(
     body: impl HttpBody<Data = Bytes>,
     limit: usize,
@@ -69,32 +73,42 @@ pub(crate) async fn receive(
         return Err(Problem::body_too_large(limit));
     }
     let announced = body.size_hint().exact().map_or(0, |bytes| bytes as usize);
-    let mut body = pin!(body);
+
+    // The first frame is kept as it is. Only a second one makes a buffer necessary.
     let mut first = Bytes::new();
-    let mut gathered = Vec::new();
+    let mut buffer = Vec::new();
+
+    let mut body = pin!(body);
     while let Some(frame) = body.frame().await {
         let frame =
             frame.map_err(|_| Problem::bad_request("the body is truncated or malformed"))?;
         let Ok(data) = frame.into_data() else { continue };
-        let bytes = first.len() + gathered.len() + data.len();
+
+        let bytes_before = first.len() + buffer.len();
+        let bytes = bytes_before + data.len();
         if bytes > limit {
             return Err(Problem::body_too_large(limit));
         }
-        // The second frame allocates all that was announced.
-        charge(&mut permit, if bytes == data.len() { bytes } else { bytes.max(announced) })?;
-        if first.is_empty() && gathered.is_empty() {
+
+        if bytes_before == 0 {
+            charge(&mut permit, bytes)?;
             first = data;
             continue;
         }
-        if gathered.is_empty() {
-            gathered.reserve_exact(announced.max(bytes));
-            gathered.extend_from_slice(&std::mem::take(&mut first));
+
+        // The buffer is allocated for all that was announced, so that is charged.
+        let capacity = bytes.max(announced);
+        charge(&mut permit, capacity)?;
+        if buffer.is_empty() {
+            buffer.reserve_exact(capacity);
+            buffer.extend_from_slice(&std::mem::take(&mut first));
         }
-        gathered.extend_from_slice(&data);
+        buffer.extend_from_slice(&data);
     }
-    let borrowed = gathered.is_empty();
-    let bytes = if borrowed { first } else { Bytes::from(gathered) };
-    Ok(Received { bytes, borrowed, _permit: permit })
+
+    let is_borrowed = buffer.is_empty();
+    let bytes = if is_borrowed { first } else { Bytes::from(buffer) };
+    Ok(Received { bytes, is_borrowed, _permit: permit })
 }
 
 #[cfg(test)]

@@ -1,33 +1,35 @@
 //! Limits how many clients stream the whole store at the same time.
 //!
-//! A stream holds a snapshot, and disk space with it, for as long as its client takes to read. Guarantees:
+//! A stream holds a snapshot, and disk space with it, for as long as its client takes to read. So
+//! the number of streams is limited, and further ones are refused or wait their turn. When all
+//! permits are taken, a new stream may evict another one, whose response then breaks off:
 //!
-//! * The number of streams at once is limited. Further ones are refused, or wait their turn.
-//! * When all permits are taken, a new stream takes one from a client with more streams. So nobody can keep
-//!   others from their first stream, however fast or slow it reads and however often it connects again. A stream that
-//!   waits does so only after [`PATIENCE`], and only if it is its client's first.
-//! * Otherwise it takes the permit of the slowest one below [`BYTES_PER_SECOND_MIN`], except in its first
-//!   minute, and never from a client with fewer streams.
-//!
-//! A response that loses its permit breaks off.
+//! * It evicts a stream of a client that has at least two more than its own client. So nobody can
+//!   keep others from their first stream, however it reads and however often it reconnects. A
+//!   stream that can wait does so only after [`EVICTION_DELAY`], and only if it is its client's
+//!   first.
+//! * Or it evicts a stream below [`BYTES_PER_SECOND_MIN`], unless that is in its first minute or
+//!   its client has fewer streams.
 
 use super::{Client, Turns};
 use crate::wire::problem::Problem;
 use axon_core::Error;
 use parking_lot::{Mutex, MutexGuard};
+use std::cmp::Reverse;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
-/// How long a stream waits for a permit to become free, before it takes one from a client with more streams.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// How long a stream waits for a free permit before it evicts one of a client with more streams.
+const EVICTION_DELAY: Duration = Duration::from_secs(5);
 /// How long a stream keeps its permit, however slow its client is.
 const PROTECTED_FOR: Duration = Duration::from_mins(1);
 /// The average rate at which a stream keeps its permit when others wait for one.
 const BYTES_PER_SECOND_MIN: u64 = 1 << 20;
 
+/// The permits to stream from a node. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct StreamPermits(Arc<Shared>);
 
@@ -35,11 +37,12 @@ pub(crate) struct StreamPermits(Arc<Shared>);
 struct Shared {
     streams_max: usize,
     streams: Mutex<Vec<Arc<Progress>>>,
-    /// Of the streams of a client that wait, only the first one watches for `released`.
+    /// Queues the waiting streams of each client, so that only its first waits for `released`.
     turns: Turns<Client>,
     released: Notify,
 }
 
+/// How far a stream has come.
 #[derive(Debug)]
 struct Progress {
     client: Client,
@@ -58,6 +61,14 @@ impl Progress {
     }
 }
 
+/// When a new stream may evict one of a client that has more. Slow streams can always be evicted.
+#[derive(Debug, Clone, Copy)]
+enum Rebalance {
+    Always,
+    IfFirstStream,
+    Never,
+}
+
 /// The right to stream; released when dropped.
 #[derive(Debug)]
 pub(crate) struct StreamPermit {
@@ -73,49 +84,76 @@ impl StreamPermits {
     /// Returns a permit at once, or refuses it.
     pub(crate) fn acquire(&self, client: &Client) -> Result<StreamPermit, Problem> {
         let overloaded = || Problem::overloaded("too many concurrent backups; retry shortly");
-        self.take(client, |_| true).ok_or_else(overloaded)
+        self.take(client, Rebalance::Always).ok_or_else(overloaded)
     }
 
     /// Waits for a permit. Cancel safe.
     pub(crate) async fn wait(&self, client: &Client) -> StreamPermit {
         let _turn = self.0.turns.take(client.clone()).await;
         let begun = Instant::now();
+
         loop {
             let released = self.0.released.notified();
-            if let Some(permit) = self.take(client, |own| own == 0 && begun.elapsed() >= PATIENCE) {
+            let has_waited = begun.elapsed() >= EVICTION_DELAY;
+            let rebalance = if has_waited { Rebalance::IfFirstStream } else { Rebalance::Never };
+            if let Some(permit) = self.take(client, rebalance) {
                 return permit;
             }
-            // A stream may also become too slow.
-            let _ = timeout(PATIENCE, released).await;
+
+            // Time alone can make an eviction possible, so try again also without a release.
+            let _ = timeout(EVICTION_DELAY, released).await;
         }
     }
 
-    /// `insists` tells from the number of the client's streams whether it takes a permit from one who has more.
-    fn take(&self, client: &Client, insists: impl Fn(usize) -> bool) -> Option<StreamPermit> {
-        let (since, bytes) = (Instant::now(), AtomicU64::new(0));
-        let progress = Arc::new(Progress { client: client.clone(), since, bytes });
+    /// Takes a free permit, or that of an evicted stream.
+    fn take(&self, client: &Client, rebalance: Rebalance) -> Option<StreamPermit> {
+        let progress = Arc::new(Progress {
+            client: client.clone(),
+            since: Instant::now(),
+            bytes: AtomicU64::new(0),
+        });
+
         let mut streams = self.streams();
         if streams.len() >= self.0.streams_max {
-            let count =
-                |client: &Client| streams.iter().filter(|stream| stream.client == *client).count();
-            let own = count(client);
-            let candidates = streams.iter().enumerate().filter_map(|(at, stream)| {
-                let others = count(&stream.client);
-                let gives_way =
-                    (others > own + 1 && insists(own)) || (others >= own && stream.is_slow());
-                gives_way.then(|| (usize::MAX - others, stream.rate(), at))
-            });
-            let (_, _, chosen) = candidates.min()?;
-            streams.swap_remove(chosen);
+            let victim = choose_victim(&streams, client, rebalance)?;
+            streams.swap_remove(victim);
         }
         streams.push(progress.clone());
         drop(streams);
+
         Some(StreamPermit { progress, permits: self.clone() })
     }
 
     fn streams(&self) -> MutexGuard<'_, Vec<Arc<Progress>>> {
         self.0.streams.lock()
     }
+}
+
+/// Returns the index of the stream that a new one of `client` evicts: of those that it may, the
+/// slowest of the client with most streams.
+fn choose_victim(
+    streams: &[Arc<Progress>],
+    client: &Client,
+    rebalance: Rebalance,
+) -> Option<usize> {
+    let count = |client: &Client| streams.iter().filter(|stream| stream.client == *client).count();
+    let own = count(client);
+    let may_rebalance = match rebalance {
+        Rebalance::Always => true,
+        Rebalance::IfFirstStream => own == 0,
+        Rebalance::Never => false,
+    };
+
+    let may_evict = |stream: &Progress| {
+        let theirs = count(&stream.client);
+        let has_too_many = may_rebalance && theirs > own + 1;
+        let is_too_slow = theirs >= own && stream.is_slow();
+        has_too_many || is_too_slow
+    };
+    let candidates = streams.iter().enumerate().filter(|(_, stream)| may_evict(stream));
+    let (index, _) =
+        candidates.min_by_key(|(_, stream)| (Reverse(count(&stream.client)), stream.rate()))?;
+    Some(index)
 }
 
 impl StreamPermit {
@@ -125,6 +163,7 @@ impl StreamPermit {
         if self.permits.streams().iter().any(|stream| Arc::ptr_eq(stream, &self.progress)) {
             return Ok(());
         }
+
         tracing::warn!("evicted a slow backup or download: other clients are waiting");
         Err(Error::Overloaded { retry_after: PROTECTED_FOR })
     }
@@ -154,12 +193,14 @@ mod tests {
         let streams: Vec<StreamPermit> =
             (0..STREAMS_MAX).map(|number| permits.acquire(&client(number)).unwrap()).collect();
         assert!(permits.acquire(&client(10)).is_err(), "all are protected at first");
+
         tokio::time::advance(PROTECTED_FOR).await;
         for (number, stream) in streams.iter().enumerate() {
             let bytes = if number < 2 { 10 << 20 } else { 100 << 20 };
             stream.record(bytes).unwrap();
         }
         streams[1].record(1).unwrap();
+
         let new = [permits.acquire(&client(10)).unwrap(), permits.acquire(&client(11)).unwrap()];
         assert!(permits.acquire(&client(12)).is_err(), "fast streams keep their permits");
         for (number, stream) in streams.iter().enumerate() {
@@ -176,7 +217,8 @@ mod tests {
             (0..STREAMS_MAX).map(|_| permits.acquire(&client(1)).unwrap()).collect();
         let other = permits.acquire(&client(2)).unwrap();
         assert_eq!(many.iter().filter(|stream| stream.record(1).is_ok()).count(), STREAMS_MAX - 1);
-        // It connects again at once, and later, when the other stream is slow.
+
+        // The first client reconnects at once, and later, when the other stream is slow.
         assert!(permits.acquire(&client(1)).is_err());
         tokio::time::advance(2 * PROTECTED_FOR).await;
         let _again = permits.acquire(&client(1)).unwrap();

@@ -6,18 +6,29 @@ use std::hash::Hash;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The lines of one key at once. After them, there is one a second.
+/// The largest burst of lines for one key. After it, one line a second is logged.
 const BURST: u32 = 20;
 
-/// A token bucket for each key, so that the noise of one key does not hide the others. There must be few keys.
+/// A token bucket for each key, so that the noise of one key does not hide the others. Buckets are
+/// never removed, so there must be few keys.
 #[derive(Debug)]
 pub(crate) struct Throttle<K>(Mutex<HashMap<K, Bucket>>);
 
 #[derive(Debug)]
 struct Bucket {
-    left: u32,
+    tokens: u32,
     refilled: Instant,
+    /// The lines that were omitted since the last one that was logged.
     omitted: u64,
+}
+
+impl Bucket {
+    /// Adds a token for each whole second since the last refill.
+    fn refill(&mut self, now: Instant) {
+        let seconds = now.duration_since(self.refilled).as_secs();
+        self.refilled += Duration::from_secs(seconds);
+        self.tokens = self.tokens.saturating_add(seconds as u32).min(BURST);
+    }
 }
 
 impl<K> Default for Throttle<K> {
@@ -27,19 +38,19 @@ impl<K> Default for Throttle<K> {
 }
 
 impl<K: Eq + Hash> Throttle<K> {
-    /// Returns the number of lines of `key` that were omitted before this one; `None` if it is omitted as well.
+    /// Decides whether a line for `key` is logged. If so, returns how many were omitted before it.
     pub(crate) fn admit(&self, key: K) -> Option<u64> {
-        let (mut buckets, now) = (self.0.lock(), Instant::now());
+        let mut buckets = self.0.lock();
+        let now = Instant::now();
         let bucket =
-            buckets.entry(key).or_insert(Bucket { left: BURST, refilled: now, omitted: 0 });
-        let seconds = now.duration_since(bucket.refilled).as_secs();
-        bucket.refilled += Duration::from_secs(seconds);
-        bucket.left = bucket.left.saturating_add(seconds as u32).min(BURST);
-        if bucket.left == 0 {
+            buckets.entry(key).or_insert(Bucket { tokens: BURST, refilled: now, omitted: 0 });
+        bucket.refill(now);
+
+        if bucket.tokens == 0 {
             bucket.omitted += 1;
             return None;
         }
-        bucket.left -= 1;
+        bucket.tokens -= 1;
         Some(std::mem::take(&mut bucket.omitted))
     }
 }

@@ -25,9 +25,10 @@ impl Bodies {
     pub(super) fn open(&mut self, headers: &HeaderMap, stream: RecvStream) -> RecvBody {
         let buffer = Arc::new(Mutex::new(Buffer { stream, permit: None }));
 
+        // Dropped bodies are swept whenever the list would otherwise grow.
         if self.0.len() == self.0.capacity() {
             self.0.retain(|buffer| buffer.strong_count() > 0);
-            // With room for as many again, the next sweep is as far away as this one was long.
+            // Room for as many again keeps the cost of sweeps constant for each request.
             self.0.reserve(self.0.len());
         }
         self.0.push(Arc::downgrade(&buffer));
@@ -54,7 +55,7 @@ struct Buffer {
 impl Buffer {
     fn charge(&mut self) {
         if let Some(permit) = &mut self.permit {
-            // It has arrived already, so it cannot be refused.
+            // The bytes have arrived already, so they cannot be refused.
             permit.force(self.stream.flow_control().used_capacity());
         }
     }

@@ -1,10 +1,11 @@
 //! Combines the writes of an HTTP/2 connection.
 //!
-//! The `h2` crate writes and flushes after each data frame of 256 bytes or more. So most gRPC responses would take two
-//! system calls and two packets, one for the message and one for the trailers. Here everything that the connection
-//! writes in one poll is sent together.
+//! The `h2` crate writes and flushes after each data frame of 256 bytes or more. So most gRPC
+//! responses would take two system calls and two packets, one for the message and one for the
+//! trailers. Here everything that the connection writes in one poll is sent together.
 //!
-//! The crate also decodes everything that it can read before it returns the first request. Here a poll reads little.
+//! The crate also decodes everything that it can read before it returns the first request. So each
+//! poll may only read about [`READ_BYTES_MAX`].
 
 use parking_lot::Mutex;
 use std::future::poll_fn;
@@ -13,7 +14,7 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, BufWriter, ReadBuf};
 
-/// Larger writes are not copied. It is the size of a TLS record.
+/// The size of the write buffer, which is that of a TLS record. Larger writes bypass it.
 const BUFFER_BYTES: usize = 16 << 10;
 /// The bytes after which a poll of the connection reads no more.
 const READ_BYTES_MAX: usize = 64 << 10;
@@ -24,17 +25,30 @@ pub(super) struct Corked<S>(Mutex<State<S>>);
 struct State<S> {
     socket: BufWriter<S>,
     /// The bytes that were read in this poll.
-    read: usize,
+    read_in_poll: usize,
     /// The bytes that were read since [`Corked::received`] last completed.
     received: usize,
-    /// The requests since the socket stopped accepting bytes; `None` while it accepts them.
+    /// The requests that have arrived since writes began to block; `None` while they do not.
     backlog: Option<usize>,
 }
 
 impl<S> State<S> {
-    /// Records the outcome of a write.
-    fn wrote<T>(&mut self, outcome: Poll<T>) -> Poll<T> {
-        self.backlog = outcome.is_pending().then(|| self.backlog.unwrap_or(0));
+    /// Starts or ends the backlog, by the outcome of a write.
+    fn on_write<T>(&mut self, outcome: &Poll<T>) {
+        self.backlog = if outcome.is_pending() { self.backlog.or(Some(0)) } else { None };
+    }
+}
+
+impl<S: AsyncWrite + Unpin> State<S> {
+    fn poll_flush(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let was_empty = self.socket.buffer().is_empty();
+        let outcome = Pin::new(&mut self.socket).poll_flush(context);
+
+        // Flushing an empty buffer does not show that the socket accepts bytes: a large write,
+        // which bypasses the buffer, may be blocked.
+        if !was_empty {
+            self.on_write(&outcome);
+        }
         outcome
     }
 }
@@ -42,19 +56,20 @@ impl<S> State<S> {
 impl<S: AsyncWrite + Unpin> Corked<S> {
     pub(super) fn new(socket: S) -> Self {
         let socket = BufWriter::with_capacity(BUFFER_BYTES, socket);
-        Self(Mutex::new(State { socket, read: 0, received: 0, backlog: None }))
+        Self(Mutex::new(State { socket, read_in_poll: 0, received: 0, backlog: None }))
     }
 
-    /// Counts a request. Returns how many have arrived since the client last read anything, if it lets writes wait.
+    /// Counts a new request. Returns how many have arrived since writes began to block, or 0 if
+    /// they do not block.
     pub(super) fn count_backlog(&self) -> usize {
-        self.0.lock().backlog.as_mut().map_or(0, |backlog| {
-            *backlog += 1;
-            *backlog
-        })
+        let mut state = self.0.lock();
+        let Some(backlog) = &mut state.backlog else { return 0 };
+        *backlog += 1;
+        *backlog
     }
 
-    /// Completes once `bytes` were read since it last did. It wakes nobody: poll it after whatever
-    /// reads the socket.
+    /// Completes once `bytes` were read since the last completion. The future registers no waker,
+    /// so poll it after whatever reads the socket.
     pub(super) fn received(&self, bytes: usize) -> impl Future<Output = ()> {
         poll_fn(move |_| {
             let mut state = self.0.lock();
@@ -66,30 +81,36 @@ impl<S: AsyncWrite + Unpin> Corked<S> {
         })
     }
 
-    /// Runs `connection`, which uses this socket, and flushes whenever it waits. Ends with it, or when a flush fails.
+    /// Runs `connection`, which uses this socket, and flushes whenever it waits. Returns when the
+    /// connection ends or a flush fails.
     ///
-    /// While `expects_more` returns `true`, the tasks that are ready run before a flush: their responses share it.
+    /// While `expects_more` returns `true`, other ready tasks run before a flush, so that their
+    /// responses share it.
     pub(super) async fn drive(&self, connection: impl Future, expects_more: impl Fn() -> bool) {
         let mut connection = pin!(connection);
         let mut has_yielded = false;
+
         poll_fn(|context| {
             if connection.as_mut().poll(context).is_ready() {
                 return Poll::Ready(());
             }
+
+            // A read that hit the limit returned `Pending` without registering a waker.
             let mut state = self.0.lock();
-            if std::mem::take(&mut state.read) >= READ_BYTES_MAX {
+            if std::mem::take(&mut state.read_in_poll) >= READ_BYTES_MAX {
                 context.waker().wake_by_ref();
             }
-            has_yielded = !has_yielded && !state.socket.buffer().is_empty() && expects_more();
+
+            // Yield at most once before each flush. Not with `yield_now`: the first response would
+            // wake this task ahead of the others.
+            let may_yield = !has_yielded && !state.socket.buffer().is_empty();
+            has_yielded = may_yield && expects_more();
             if has_yielded {
-                // Not `yield_now`: the first response would wake this task ahead of the others.
                 context.waker().wake_by_ref();
                 return Poll::Pending;
             }
-            // An empty buffer does not mean that the socket accepts bytes: large writes bypass it.
-            let is_empty = state.socket.buffer().is_empty();
-            let flushed = Pin::new(&mut state.socket).poll_flush(context);
-            match if is_empty { flushed } else { state.wrote(flushed) } {
+
+            match state.poll_flush(context) {
                 Poll::Ready(Err(_)) => Poll::Ready(()),
                 Poll::Ready(Ok(())) | Poll::Pending => Poll::Pending,
             }
@@ -105,15 +126,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for &Corked<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let mut state = self.0.lock();
-        if state.read >= READ_BYTES_MAX {
+        if state.read_in_poll >= READ_BYTES_MAX {
             // `drive` wakes the task.
             return Poll::Pending;
         }
+
         let before = buffer.filled().len();
         let outcome = Pin::new(&mut state.socket).poll_read(context, buffer);
 
         let bytes = buffer.filled().len() - before;
-        state.read += bytes;
+        state.read_in_poll += bytes;
         state.received += bytes;
         outcome
     }
@@ -135,7 +157,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for &Corked<S> {
     ) -> Poll<io::Result<usize>> {
         let mut state = self.0.lock();
         let outcome = Pin::new(&mut state.socket).poll_write_vectored(context, slices);
-        state.wrote(outcome)
+        state.on_write(&outcome);
+        outcome
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -170,7 +193,8 @@ mod tests {
     async fn writes_are_sent_together_once_the_connection_waits() {
         for expects_more in [false, true] {
             let (socket, client) = duplex(64);
-            let (socket, client) = (&Corked::new(socket), Mutex::new(client));
+            let socket = &Corked::new(socket);
+            let client = Mutex::new(client);
             let connection = async {
                 for part in ["message", ", trailers"] {
                     { socket }.write_all(part.as_bytes()).await.unwrap();
@@ -179,6 +203,7 @@ mod tests {
                 }
                 pending::<()>().await;
             };
+
             let mut driven = pin!(socket.drive(connection, || expects_more));
             if expects_more {
                 assert!(driven.as_mut().now_or_never().is_none());
@@ -200,6 +225,7 @@ mod tests {
             };
             socket.drive(connection, || true).await;
         });
+
         let mut half = [0; 50];
         client.read_exact(&mut half).await.unwrap();
         assert_eq!(half, [7; 50]);

@@ -13,14 +13,15 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// The `h2` crate queues a frame of any size. In parts, a client that stops reading within a large one is
-/// noticed.
+/// The size of the parts in which a large frame is sent. The `h2` crate would queue a frame of any
+/// size, and a client that stops reading within it would go unnoticed.
 const PART_BYTES: usize = 64 << 10;
 
 /// Why a response was not sent completely.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum SendError {
-    /// The stream or the connection has ended, or the body has failed. Dropping the stream resets it.
+    /// The stream or the connection has ended, or the body has failed. Dropping the stream resets
+    /// it.
     Aborted,
     /// The client has stopped reading within a large frame.
     Stalled,
@@ -43,7 +44,7 @@ pub(super) fn unless_reset<F: Future + Unpin, R>(
     })
 }
 
-/// Sends the head of `response`. Returns the stream and the body if that must follow.
+/// Sends the head of `response`. Returns the stream and the body, unless the head is all.
 pub(super) fn send_head<B: Body>(
     reply: &mut SendResponse<Bytes>,
     response: Response<B>,
@@ -51,17 +52,22 @@ pub(super) fn send_head<B: Body>(
 ) -> Result<Option<(SendStream<Bytes>, B)>, SendError> {
     let (mut head, body) = response.into_parts();
     let is_empty = body.is_end_stream();
+
     // Proxies drop the trailers of a response with a length.
-    let has_trailers = head.headers.get(CONTENT_TYPE).is_some_and(|it| it == "application/grpc");
-    if let Some(bytes) = body.size_hint().exact().filter(|_| !is_empty && !has_trailers) {
+    let has_trailers =
+        head.headers.get(CONTENT_TYPE).is_some_and(|media_type| media_type == "application/grpc");
+    let wants_length = !is_empty && !has_trailers;
+    if wants_length && let Some(bytes) = body.size_hint().exact() {
         head.headers.insert(CONTENT_LENGTH, bytes.into());
     }
+
     let is_last = is_empty || is_head_only;
     let stream = reply.send_response(Response::from_parts(head, ()), is_last)?;
-    Ok((!is_last).then_some((stream, body)))
+    Ok(if is_last { None } else { Some((stream, body)) })
 }
 
-/// Sends `body` as fast as the client reads it. Within a large frame the client may pause for the time `stall`.
+/// Sends `body` as fast as the client reads it. Within a large frame the client may pause for at
+/// most `stall`.
 pub(super) async fn send_body(
     mut stream: SendStream<Bytes>,
     mut body: impl Body<Data = Bytes> + Unpin,
@@ -76,6 +82,7 @@ pub(super) async fn send_body(
             Ok(data) => data,
             Err(trailers) => return Ok(stream.send_trailers(trailers.unwrap_or_default())?),
         };
+
         let is_large = data.len() > PART_BYTES;
         while !data.is_empty() {
             let writable = writable(&mut stream);
@@ -85,6 +92,7 @@ pub(super) async fn send_body(
             } else {
                 writable.await?;
             }
+
             let part = data.split_to(PART_BYTES.min(data.len()));
             let is_last = data.is_empty() && body.is_end_stream();
             stream.send_data(part, is_last)?;

@@ -1,6 +1,6 @@
-//! The other end: clients that check the certificates of a cluster's nodes.
+//! TLS settings for clients that verify the certificates of a cluster's nodes.
 
-use super::authority::{Authority, anchor};
+use super::authority::{Authority, trust_anchor};
 use super::provider;
 use axon_core::config::Secret;
 use rustls::{ClientConfig, RootCertStore, version};
@@ -15,7 +15,7 @@ pub fn client_config(secret: &Secret) -> ClientConfig {
 /// Returns the settings of a client that trusts the authorities with these public keys.
 #[must_use]
 pub fn trusting<'a>(public_keys: impl Iterator<Item = &'a [u8]>) -> ClientConfig {
-    let roots = RootCertStore { roots: public_keys.map(anchor).collect() };
+    let roots = RootCertStore { roots: public_keys.map(trust_anchor).collect() };
     ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&version::TLS13])
         .expect("the provider supports TLS 1.3")

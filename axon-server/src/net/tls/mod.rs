@@ -1,16 +1,20 @@
 //! HTTPS: certificates for the API, and clients that check them.
 //!
-//! By default a cluster is its own authority, whose key follows from the cluster's secret. So a client has to know one
-//! certificate (`axon-server ca`), whichever node it connects to, and there is nothing to hand out or to renew. An
-//! operator can give a certificate of another authority instead, and one that clients' certificates come from.
+//! By default a cluster is its own certificate authority, whose key is derived from the cluster's
+//! secret, and each node issues its own certificates. So a client needs one CA certificate
+//! (`axon-server ca`) for all nodes, and there is nothing to distribute or renew. An invited node
+//! has no secret, and gets its certificate from a member that has it. An operator can configure a
+//! certificate of another authority instead, and a CA bundle for client certificates (mTLS).
 //!
-//! * TLS 1.3, and 1.2 only if that is allowed.
+//! * TLS 1.3 is required, unless 1.2 is allowed.
 //! * [`Tls::set`] replaces everything for new connections. Open ones continue, unless their
 //!   client's certificate is [no longer valid](Tls::distrusts).
 //! * The cluster's authority certifies only the names that the server was given, whatever a client
 //!   asks for.
-//! * A client that shows no certificate is served like one without TLS. One that shows a bad certificate is rejected.
-//! * Clients that ask for [`MEMBER`] get a certificate of the cluster's authority, whatever the operator has given.
+//! * A client without a certificate is served like one without TLS. One that presents an invalid
+//!   certificate is rejected.
+//! * Clients that ask for [`MEMBER`] get a certificate of the cluster's authority, even if the
+//!   operator has configured another one.
 
 mod authority;
 mod client;
@@ -31,6 +35,7 @@ use rustls::sign::CertifiedKey;
 use rustls::{AlertDescription, CertificateError, RootCertStore, ServerConfig, version};
 use std::fmt;
 use std::future::pending;
+use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -41,10 +46,11 @@ use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-/// The name by which an invited node asks for a member that has the cluster's secret, wherever that listens.
+/// The server name (SNI) by which an invited node asks for a member that has the cluster's secret,
+/// whatever that member's address.
 pub(crate) const MEMBER: &str = "member.axon.internal";
 
-/// The name of HTTP/2 in a handshake.
+/// The ALPN identifier of HTTP/2.
 pub(crate) const HTTP_2: &[u8] = b"h2";
 const HTTP_11: &[u8] = b"http/1.1";
 
@@ -58,7 +64,8 @@ pub enum Certificates {
     Cluster {
         /// The cluster's secret.
         secret: Secret,
-        /// The names and addresses that clients use, besides the address that the server listens on.
+        /// The names and addresses that clients use, besides the address that the server listens
+        /// on.
         hosts: Vec<String>,
     },
     /// From another member, for the key of an invited node.
@@ -70,7 +77,7 @@ pub enum Certificates {
     },
     /// From files in PEM.
     Files {
-        /// The certificate, and those between it and its authority.
+        /// The certificate chain.
         certificate: PathBuf,
         /// Its private key.
         key: PathBuf,
@@ -91,29 +98,35 @@ pub enum TlsVersion {
 
 /// Encrypts the connections of a server.
 pub struct Tls {
-    current: watch::Sender<Current>,
+    current: watch::Sender<Loaded>,
     version_min: TlsVersion,
-    /// The protocols that it offers, by preference.
+    /// The protocols that are offered with ALPN, the preferred one first.
     protocols: &'static [&'static [u8]],
-    /// Failed handshakes, by [`FAILURES`].
-    failures: [AtomicU64; FAILURES.len()],
-    logged: Throttle<usize>,
+    /// The number of failed handshakes, indexed by [`HandshakeFailure`].
+    failures: [AtomicU64; HandshakeFailure::ALL.len()],
+    log_throttle: Throttle<HandshakeFailure>,
 }
 
-/// Why a handshake fails. The certificate may be that of either end.
-const FAILURES: [&str; 3] = ["certificate_expired", "certificate_rejected", "other"];
+/// Why a handshake failed. The certificate may be that of either end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+enum HandshakeFailure {
+    CertificateExpired,
+    CertificateRejected,
+    Other,
+}
 
+/// Everything that [`Tls::set`] replaces.
 #[derive(Clone)]
-struct Current {
+struct Loaded {
     config: ServerConfig,
     verifier: Arc<dyn ClientCertVerifier>,
-    chooser: Chooser,
+    resolver: Resolver,
     secret: Option<Secret>,
 }
 
 impl Tls {
-    /// Loads `certificates`. With `client_ca`, clients may authenticate with certificates of the authorities in that
-    /// file.
+    /// Loads `certificates`. With `client_ca`, clients may authenticate with certificates of the
+    /// authorities in that file.
     ///
     /// # Errors
     /// One line, if a file cannot be used.
@@ -122,15 +135,14 @@ impl Tls {
         client_ca: Option<&Path>,
         version_min: TlsVersion,
     ) -> Result<Self, String> {
-        let current = watch::Sender::new(Current::load(certificates, client_ca, version_min)?);
-        // A proxy offers both, and can forward gRPC only over HTTP/2.
-        let protocols = &[HTTP_2, HTTP_11];
+        let loaded = Loaded::new(certificates, client_ca, version_min)?;
         Ok(Self {
-            current,
+            current: watch::Sender::new(loaded),
             version_min,
-            protocols,
+            // HTTP/2 comes first: a proxy offers both, and can forward gRPC only over HTTP/2.
+            protocols: &[HTTP_2, HTTP_11],
             failures: Default::default(),
-            logged: Throttle::default(),
+            log_throttle: Throttle::default(),
         })
     }
 
@@ -145,8 +157,8 @@ impl Tls {
     /// # Errors
     /// One line, if a file cannot be used. Nothing changes then.
     pub fn set(&self, certificates: &Certificates, client_ca: Option<&Path>) -> Result<(), String> {
-        let current = Current::load(certificates, client_ca, self.version_min)?;
-        self.current.send_replace(current);
+        let loaded = Loaded::new(certificates, client_ca, self.version_min)?;
+        self.current.send_replace(loaded);
         Ok(())
     }
 
@@ -157,12 +169,13 @@ impl Tls {
 
     /// Returns when the server's certificate expires, in Unix seconds; `None` if it issues its own.
     pub(crate) fn expires(&self) -> Option<u64> {
-        let given = self.current.borrow().chooser.given.clone()?;
+        let given = self.current.borrow().resolver.given.clone()?;
         let certificate = webpki::EndEntityCert::try_from(given.cert.first()?).ok()?;
-        // webpki tells the date only as the reason for a rejection.
-        let never = UnixTime::since_unix_epoch(Duration::MAX);
+
+        // webpki reveals the date only as the reason for a rejection, so provoke one.
+        let end_of_time = UnixTime::since_unix_epoch(Duration::MAX);
         let usage = webpki::KeyUsage::server_auth();
-        match certificate.verify_for_usage(&[], &[], &[], never, usage, None, None) {
+        match certificate.verify_for_usage(&[], &[], &[], end_of_time, usage, None, None) {
             Err(webpki::Error::CertExpired { not_after, .. }) => Some(not_after.as_secs()),
             _ => None,
         }
@@ -170,26 +183,41 @@ impl Tls {
 
     /// Returns how many handshakes have failed for each reason.
     pub(crate) fn failures(&self) -> impl Iterator<Item = (&'static str, u64)> {
-        FAILURES.into_iter().zip(self.failures.each_ref().map(|it| it.load(Ordering::Relaxed)))
+        let count = |failure: HandshakeFailure| {
+            (failure.label(), self.failures[failure as usize].load(Ordering::Relaxed))
+        };
+        HandshakeFailure::ALL.map(count).into_iter()
     }
 
     /// Completes the handshake with a client. A failure is logged and counted.
     pub(crate) async fn accept(&self, stream: TcpStream) -> Option<TlsStream<TcpStream>> {
-        let address = stream.local_addr().ok()?.ip().to_canonical();
+        let local_address = stream.local_addr().ok()?.ip().to_canonical();
         let client = stream.peer_addr().ok()?.ip().to_canonical();
-        let Current { mut config, chooser, .. } = self.current.borrow().clone();
-        config.cert_resolver = Arc::new(Chooser { address: Some(address), ..chooser });
+
+        // The certificate names the address that the client has connected to, which rustls does not
+        // tell a resolver. So each connection gets its own.
+        let Loaded { mut config, mut resolver, .. } = self.current.borrow().clone();
+        resolver.local_address = Some(local_address);
+        config.cert_resolver = Arc::new(resolver);
         config.alpn_protocols = self.protocols.iter().map(|name| name.to_vec()).collect();
-        let accepted = TlsAcceptor::from(Arc::new(config)).accept(stream).await;
-        let report = |error: &std::io::Error| {
-            let failure = failure(error.get_ref().and_then(|error| error.downcast_ref()));
-            self.failures[failure].fetch_add(1, Ordering::Relaxed);
-            if let Some(omitted) = self.logged.admit(failure) {
-                let reason = FAILURES[failure];
-                tracing::warn!(address = %client, reason, %error, omitted, "TLS handshake failed");
+
+        match TlsAcceptor::from(Arc::new(config)).accept(stream).await {
+            Ok(stream) => Some(stream),
+            Err(error) => {
+                self.report_failure(client, &error);
+                None
             }
-        };
-        accepted.inspect_err(report).ok()
+        }
+    }
+
+    fn report_failure(&self, client: IpAddr, error: &io::Error) {
+        let failure = HandshakeFailure::of(error);
+        self.failures[failure as usize].fetch_add(1, Ordering::Relaxed);
+
+        if let Some(omitted) = self.log_throttle.admit(failure) {
+            let reason = failure.label();
+            tracing::warn!(address = %client, reason, %error, omitted, "TLS handshake failed");
+        }
     }
 
     /// Waits until a client's certificate `chain` has expired, or its authority is withdrawn.
@@ -212,19 +240,34 @@ impl Tls {
     }
 }
 
-/// Returns the reason for a failed handshake, as an index into [`FAILURES`].
-fn failure(error: Option<&rustls::Error>) -> usize {
-    use AlertDescription::{BadCertificate, CertificateExpired, CertificateUnknown, UnknownCA};
-    use rustls::Error::{AlertReceived, InvalidCertificate};
-    match error {
-        Some(
-            InvalidCertificate(CertificateError::Expired | CertificateError::ExpiredContext { .. })
-            | AlertReceived(CertificateExpired),
-        ) => 0,
-        Some(
-            InvalidCertificate(_) | AlertReceived(BadCertificate | CertificateUnknown | UnknownCA),
-        ) => 1,
-        _ => 2,
+impl HandshakeFailure {
+    const ALL: [Self; 3] = [Self::CertificateExpired, Self::CertificateRejected, Self::Other];
+
+    fn of(error: &io::Error) -> Self {
+        use AlertDescription::{BadCertificate, CertificateExpired, CertificateUnknown, UnknownCA};
+        use CertificateError::{Expired, ExpiredContext};
+        use rustls::Error::{AlertReceived, InvalidCertificate};
+
+        let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
+        let Some(cause) = cause else { return Self::Other };
+        match cause {
+            InvalidCertificate(Expired | ExpiredContext { .. })
+            | AlertReceived(CertificateExpired) => Self::CertificateExpired,
+            InvalidCertificate(_)
+            | AlertReceived(BadCertificate | CertificateUnknown | UnknownCA) => {
+                Self::CertificateRejected
+            }
+            _ => Self::Other,
+        }
+    }
+
+    /// Returns its name in metrics and in the log.
+    const fn label(self) -> &'static str {
+        match self {
+            Self::CertificateExpired => "certificate_expired",
+            Self::CertificateRejected => "certificate_rejected",
+            Self::Other => "other",
+        }
     }
 }
 
@@ -234,110 +277,122 @@ impl fmt::Debug for Tls {
     }
 }
 
-impl Current {
-    fn load(
+impl Loaded {
+    fn new(
         certificates: &Certificates,
         client_ca: Option<&Path>,
         version_min: TlsVersion,
     ) -> Result<Self, String> {
-        let provider = provider();
+        let verifier = client_verifier(client_ca)?;
+        let resolver = Resolver::new(certificates)?;
+
         let versions: &[_] = match version_min {
             TlsVersion::V1_2 => &[&version::TLS13, &version::TLS12],
             TlsVersion::V1_3 => &[&version::TLS13],
         };
-        let builder = ServerConfig::builder_with_provider(provider.clone())
+        let mut config = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(versions)
-            .expect("the provider supports these versions");
-        let verifier = client_verifier(client_ca)?;
-        let builder = builder.with_client_cert_verifier(verifier.clone());
+            .expect("the provider supports these versions")
+            .with_client_cert_verifier(verifier.clone())
+            .with_cert_resolver(Arc::new(resolver.clone()));
 
-        let authority = |secret: &Secret| Arc::new(Authority::all_of(secret).swap_remove(0));
-        let (secret, chooser) = match certificates {
-            Certificates::Cluster { secret, hosts } => (
-                Some(secret),
-                Chooser {
-                    authority: Some(authority(secret)),
-                    // An IPv6 address has brackets.
-                    hosts: hosts
-                        .iter()
-                        .map(|host| host.trim_matches(['[', ']']).to_owned())
-                        .collect(),
-                    ..Chooser::default()
-                },
-            ),
-            Certificates::Invited { certificate, key } => {
-                let key = PrivateKeyDer::Pkcs8(key.0.clone().into());
-                let given =
-                    CertifiedKey::from_der(vec![certificate.clone().into()], key, &provider);
-                let given = given
-                    .map_err(|error| format!("this node's certificate is malformed: {error}"))?;
-                (None, Chooser { given: Some(Arc::new(given)), ..Chooser::default() })
-            }
-            Certificates::Files { certificate, key, secret } => {
-                let chooser = Chooser {
-                    authority: secret.as_ref().map(authority),
-                    given: Some(read_key(certificate, key)?),
-                    ..Chooser::default()
-                };
-                (secret.as_ref(), chooser)
-            }
-        };
-        let mut config = builder.with_cert_resolver(Arc::new(chooser.clone()));
-        // A ticket that a client never reads would have its system reset the connection when it closes it.
+        // If a client closes its connection with a session ticket unread, its kernel sends a reset.
         config.send_tls13_tickets = 0;
-        Ok(Self { config, verifier, chooser, secret: secret.cloned() })
+
+        let secret = match certificates {
+            Certificates::Cluster { secret, .. } => Some(secret.clone()),
+            Certificates::Invited { .. } => None,
+            Certificates::Files { secret, .. } => secret.clone(),
+        };
+        Ok(Self { config, verifier, resolver, secret })
     }
 }
 
-/// Returns what accepts the certificates of the authorities in the file `client_ca`, and clients
-/// that show none.
+/// Returns a verifier that accepts the certificates of the authorities in the file `client_ca`, and
+/// clients without a certificate.
 fn client_verifier(client_ca: Option<&Path>) -> Result<Arc<dyn ClientCertVerifier>, String> {
     let Some(file) = client_ca else { return Ok(WebPkiClientVerifier::no_client_auth()) };
 
     let roots = Arc::new(read_roots(file)?);
     let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider());
-    verifier.allow_unauthenticated().build().map_err(|error| format!("{}: {error}", file.display()))
+    verifier.allow_unauthenticated().build().map_err(|error| unusable(file, error))
 }
 
-/// Reads the certificates of authorities.
+/// Reads a CA bundle.
 fn read_roots(file: &Path) -> Result<RootCertStore, String> {
     let mut roots = RootCertStore::empty();
     for root in read_certificates(file)? {
-        roots.add(root).map_err(|error| format!("{}: {error}", file.display()))?;
+        roots.add(root).map_err(|error| unusable(file, error))?;
     }
     Ok(roots)
 }
 
-/// Reads a certificate and its private key.
-fn read_key(certificate: &Path, key: &Path) -> Result<Arc<CertifiedKey>, String> {
-    let unusable = |error: String| format!("{}: {error}", key.display());
-    let private = PrivateKeyDer::from_pem_file(key).map_err(|error| unusable(error.to_string()))?;
-    let key = CertifiedKey::from_der(read_certificates(certificate)?, private, &provider());
-    key.map(Arc::new).map_err(|error| unusable(error.to_string()))
+/// Reads a certificate chain and its private key.
+fn read_certified_key(chain_file: &Path, key_file: &Path) -> Result<Arc<CertifiedKey>, String> {
+    let key = PrivateKeyDer::from_pem_file(key_file).map_err(|error| unusable(key_file, error))?;
+    let chain = read_certificates(chain_file)?;
+
+    let certified = CertifiedKey::from_der(chain, key, &provider());
+    certified.map(Arc::new).map_err(|error| unusable(key_file, error))
 }
 
 fn read_certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    let unusable = |error: String| format!("{}: {error}", file.display());
-    let certificates =
-        CertificateDer::pem_file_iter(file).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-    let certificates = certificates.map_err(|error| unusable(error.to_string()))?;
+    let certificates = CertificateDer::pem_file_iter(file)
+        .and_then(Iterator::collect::<Result<Vec<_>, _>>)
+        .map_err(|error| unusable(file, error))?;
+
     if certificates.is_empty() {
-        return Err(unusable("no PEM certificate found".into()));
+        return Err(unusable(file, "no PEM certificate found"));
     }
     Ok(certificates)
 }
 
-/// Chooses the certificate of a connection: the operator's, or one for the address that the client has connected to
-/// and the server's names.
-#[derive(Clone, Default)]
-struct Chooser {
-    authority: Option<Arc<Authority>>,
-    given: Option<Arc<CertifiedKey>>,
-    hosts: Vec<String>,
-    address: Option<IpAddr>,
+fn unusable(file: &Path, reason: impl fmt::Display) -> String {
+    format!("{}: {reason}", file.display())
 }
 
-impl ResolvesServerCert for Chooser {
+/// Chooses the certificate of a connection: the given one, or a new one from the cluster's
+/// authority.
+#[derive(Clone, Default)]
+struct Resolver {
+    authority: Option<Arc<Authority>>,
+    /// The operator's certificate, or that of an invited node.
+    given: Option<Arc<CertifiedKey>>,
+    /// The server's names and addresses.
+    hosts: Vec<String>,
+    /// The address that the client has connected to.
+    local_address: Option<IpAddr>,
+}
+
+impl Resolver {
+    fn new(certificates: &Certificates) -> Result<Self, String> {
+        let authority_of = |secret: &Secret| Arc::new(Authority::all_of(secret).swap_remove(0));
+
+        let mut resolver = Self::default();
+        match certificates {
+            Certificates::Cluster { secret, hosts } => {
+                // A certificate has an IPv6 address without its brackets.
+                let hosts = hosts.iter().map(|host| host.trim_matches(['[', ']']).to_owned());
+                resolver.authority = Some(authority_of(secret));
+                resolver.hosts = hosts.collect();
+            }
+            Certificates::Invited { certificate, key } => {
+                let key = PrivateKeyDer::Pkcs8(key.0.clone().into());
+                let chain = vec![certificate.clone().into()];
+                let given = CertifiedKey::from_der(chain, key, &provider())
+                    .map_err(|error| format!("this node's certificate is malformed: {error}"))?;
+                resolver.given = Some(Arc::new(given));
+            }
+            Certificates::Files { certificate, key, secret } => {
+                resolver.authority = secret.as_ref().map(authority_of);
+                resolver.given = Some(read_certified_key(certificate, key)?);
+            }
+        }
+        Ok(resolver)
+    }
+}
+
+impl ResolvesServerCert for Resolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let asked = hello.server_name();
         if let Some(given) = &self.given
@@ -350,18 +405,18 @@ impl ResolvesServerCert for Chooser {
         let built_in = asked.filter(|name| [MEMBER, "localhost"].contains(name));
         let mut names = self.hosts.clone();
         names.extend(built_in.map(str::to_owned));
-        names.extend(self.address.map(|address| address.to_string()));
+        names.extend(self.local_address.map(|address| address.to_string()));
         Some(self.authority.as_ref()?.issue(names))
     }
 }
 
-impl fmt::Debug for Chooser {
+impl fmt::Debug for Resolver {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Chooser(..)")
+        f.write_str("Resolver(..)")
     }
 }
 
-/// The implementation of cryptography: the one that `axon-core` uses, too.
+/// Returns the crypto provider, which is the one that `axon-core` uses.
 #[allow(
     deprecated,
     reason = "it lacks post-quantum algorithms; the provider that has them needs cmake"
@@ -372,32 +427,40 @@ fn provider() -> Arc<CryptoProvider> {
 
 /// Returns the common name of the subject of a client's certificate, which was verified.
 pub(crate) fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
+    /// The object identifier 2.5.4.3.
     const COMMON_NAME: &[u8] = &[0x55, 4, 3];
+
     let certificate = webpki::EndEntityCert::try_from(certificate).ok()?;
-    let mut names = certificate.subject();
-    while !names.is_empty() {
-        // A set of sequences of an identifier and a text.
-        let mut attribute = take(&mut take(&mut names)?)?;
-        if take(&mut attribute)? == COMMON_NAME {
-            return String::from_utf8(take(&mut attribute)?.to_vec()).ok();
+    let mut subject = certificate.subject();
+
+    // Each part of the subject is a SET { SEQUENCE { identifier, text } }.
+    while !subject.is_empty() {
+        let mut set = take_der_value(&mut subject)?;
+        let mut attribute = take_der_value(&mut set)?;
+        if take_der_value(&mut attribute)? == COMMON_NAME {
+            let text = take_der_value(&mut attribute)?;
+            return String::from_utf8(text.to_vec()).ok();
         }
     }
     None
 }
 
-/// Removes the first value from its encoding (DER), and returns its content.
-fn take<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+/// Removes the first DER value from `bytes`, and returns its content without the tag and length.
+fn take_der_value<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     let (_tag, rest) = bytes.split_first()?;
     let (&first, mut rest) = rest.split_first()?;
+
+    // In the long form, the first byte says how many bytes the length has.
     let mut length = usize::from(first);
     if first > 0x80 {
         let (digits, after) = rest.split_at_checked(usize::from(first & 0x7f))?;
-        // Longer ones do not fit into a handshake.
-        length = digits
-            .iter()
-            .try_fold(0_usize, |sum, digit| Some(sum.checked_mul(256)? | usize::from(*digit)))?;
+        length = 0;
+        for digit in digits {
+            length = length.checked_mul(256)? | usize::from(*digit);
+        }
         rest = after;
     }
+
     let (content, rest) = rest.split_at_checked(length)?;
     *bytes = rest;
     Some(content)

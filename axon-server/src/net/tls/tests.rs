@@ -18,11 +18,12 @@ fn cluster(text: &str) -> Certificates {
     Certificates::Cluster { secret, hosts: vec!["node1.example".into()] }
 }
 
-/// Connects to `tls` as `name`; returns whether the client accepts the certificate, and its own common name as the
-/// server sees it.
+/// Connects to `tls` under the server name `name`. Returns the client's common name as the server
+/// sees it, or the client's error.
 async fn connect(tls: &Tls, client: ClientConfig, name: &str) -> Result<Option<String>, String> {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let name = ServerName::try_from(name.to_owned()).unwrap();
+
     let dial = async {
         let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let connected = TlsConnector::from(Arc::new(client)).connect(name, stream).await;
@@ -36,6 +37,7 @@ async fn connect(tls: &Tls, client: ClientConfig, name: &str) -> Result<Option<S
         let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
         shown.and_then(common_name)
     };
+
     let (dialed, seen) = tokio::join!(dial, accept);
     dialed.map(|_| seen)
 }
@@ -69,10 +71,12 @@ async fn certificates_are_replaced_between_connections() {
 async fn an_operator_can_give_certificates_and_have_clients_show_theirs() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name);
+
     let key = KeyPair::generate().unwrap();
     let mut root = CertificateParams::default();
     root.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     fs::write(path("ca"), root.self_signed(&key).unwrap().pem()).unwrap();
+
     let issuer = rcgen::Issuer::from_params(&root, &key);
     let issue = |host: &str, name: &str| {
         let mut params = CertificateParams::new([host.to_owned()]).unwrap();
@@ -83,6 +87,7 @@ async fn an_operator_can_give_certificates_and_have_clients_show_theirs() {
         let own = KeyPair::generate().unwrap();
         (params.signed_by(&own, &issuer).unwrap(), own)
     };
+
     let (certificate, own) = issue("node1.example", "node1");
     fs::write(path("certificate"), certificate.pem()).unwrap();
     fs::write(path("key"), own.serialize_pem()).unwrap();
@@ -129,6 +134,7 @@ async fn an_expired_certificate_is_noticed() {
     let key = Base64(key.serialize_der());
     let tls =
         Tls::new(&Certificates::Invited { certificate, key }, None, TlsVersion::V1_3).unwrap();
+
     assert_eq!(tls.expires(), Some(978_307_200));
     connect(&tls, client_config(&Secret::new(OLD).unwrap()), "localhost").await.unwrap_err();
     assert_eq!(tls.failures().next(), Some(("certificate_expired", 1)));
@@ -139,12 +145,14 @@ async fn an_older_version_is_accepted_only_if_it_is_allowed() {
     let mut roots = RootCertStore::empty();
     let issued = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     roots.add(issued.cert.der().clone()).unwrap();
-    let (certificate, key) =
-        (issued.cert.der().to_vec(), Base64(issued.signing_key.serialize_der()));
+    let certificate = issued.cert.der().to_vec();
+    let key = Base64(issued.signing_key.serialize_der());
     let certificates = Certificates::Invited { certificate, key };
+
     let client = ClientConfig::builder_with_provider(provider());
     let client = client.with_protocol_versions(&[&version::TLS12]).unwrap();
     let client = client.with_root_certificates(roots).with_no_client_auth();
+
     for (version, is_accepted) in [(TlsVersion::V1_3, false), (TlsVersion::V1_2, true)] {
         let tls = Tls::new(&certificates, None, version).unwrap();
         assert_eq!(connect(&tls, client.clone(), "localhost").await.is_ok(), is_accepted);
