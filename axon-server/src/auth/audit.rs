@@ -1,15 +1,16 @@
-//! The audit log: sign-ins, refusals and administrative actions, under the tracing target `axon_audit`.
+//! The audit log: sign-ins, refusals and administrative actions, under the tracing target
+//! `axon_audit`.
 //!
-//! With `--log-format json` each entry is a line of JSON. An entry has the user, the client's address and the
-//! route, never a secret, a key or a value. Refusals and failures, which anybody can cause, are limited for each user and
-//! route; the next entry counts the omitted ones.
+//! With `--log-format json` each entry is a line of JSON. An entry has the user, the client's
+//! address and the route, but never a secret, a key or a value. Anybody can cause refusals and
+//! failures, so they are throttled for each user and route; the next entry counts the omitted ones.
 
 use crate::net::Throttle;
 use std::net::IpAddr;
 
 /// The target of all entries.
 const TARGET: &str = "axon_audit";
-/// Longer than any valid names.
+/// The length at which the object of an action is truncated. Valid names are shorter.
 const OBJECT_BYTES_MAX: usize = 320;
 
 /// Who has sent which request.
@@ -26,6 +27,7 @@ pub struct Entry<'a> {
 /// The audit log of a node.
 #[derive(Debug, Default)]
 pub struct Audit {
+    /// By user and route.
     refusals: Throttle<(Option<String>, &'static str)>,
 }
 
@@ -34,6 +36,7 @@ impl Audit {
     pub fn record(&self, entry: Entry<'_>, action: &str, object: &str, status: u16) {
         let Entry { user, address, route } = entry;
         let object = &object[..object.floor_char_boundary(OBJECT_BYTES_MAX)];
+
         if status < 400 {
             tracing::info!(target: TARGET, user, %address, route, action, object, status, "done");
         } else if let Some(omitted) = self.refusals.admit((user.map(str::to_owned), route)) {
@@ -42,7 +45,8 @@ impl Audit {
     }
 
     /// Records that a request was refused for its credentials or its permissions.
-    pub fn refused(&self, Entry { user, address, route }: Entry<'_>, reason: &str) {
+    pub fn refused(&self, entry: Entry<'_>, reason: &str) {
+        let Entry { user, address, route } = entry;
         let Some(omitted) = self.refusals.admit((user.map(str::to_owned), route)) else { return };
         tracing::warn!(target: TARGET, user, %address, route, reason, omitted, "refused");
     }

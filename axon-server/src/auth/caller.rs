@@ -1,13 +1,15 @@
 //! Who sends a request, and what they may do.
 //!
-//! [`Authenticator::identify`] turns the credentials of a request into a [`Caller`]. Everything here decides at once, by
-//! what this replica has applied; [`service`](crate::service) knows when to catch up first. Guarantees:
+//! [`Authenticator::identify`] turns the credentials of a request into a [`Caller`]. All decisions
+//! here are immediate, and rest on what this replica has applied; [`service`](crate::service) knows
+//! when to catch up first. Guarantees:
 //!
-//! * Without users, the node's own token (`--token-file`) allows everything, and so does its absence. With
-//!   users, that token still does; everybody else needs a token of a user.
-//! * A replica that does not know the users yet identifies nobody but the holder of that token.
-//! * A request keeps its right to go on until it loses a permission that it has used, its named token ends, or its
-//!   user signs out. A session that merely ages ends no read.
+//! * The node's own token (`--token-file`) allows everything. Without it, a client needs the
+//!   credentials of a user, unless the node has no token and the cluster has no users.
+//! * A replica that does not know the users yet, because it has not joined, identifies nobody but
+//!   the holder of the node's token.
+//! * A running request may continue until it loses a permission that it has used, its named token
+//!   ends, or its user signs out. A session that merely expires ends no read.
 //! * A write carries its [`Authorization`] into the log, where every replica checks it again.
 
 use super::guard::{FORWARDED_FOR, Token, bearer, unauthorized};
@@ -25,17 +27,20 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
-/// How precisely the last use of a token is recorded, in seconds.
-const USE_SECONDS: u64 = 3600;
+/// How precisely the last use of a token is recorded.
+const LAST_USE_PRECISION_SECONDS: u64 = 3600;
 /// How many used permissions of one request are recorded one by one.
 const USED_MAX: usize = 4096;
-/// How often an idle stream is checked, at most. Each sign-in is a change that would wake all streams.
+/// The shortest time between two checks of an idle stream. Each sign-in is a change of access, and
+/// would otherwise wake all streams.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The longest time between two such checks. Timers cannot represent every duration.
+const RECHECK_INTERVAL_MAX: Duration = Duration::from_hours(24);
 
 /// Why a request without credentials is refused.
 pub(crate) const MISSING: &str = "a token is required: send `Authorization: Bearer TOKEN`";
-const WRONG: &str = "the token is invalid or expired";
-const UNKNOWN: &str = "no user matches the client certificate's common name";
+const INVALID_TOKEN: &str = "the token is invalid or expired";
+const UNKNOWN_USER: &str = "no user matches the client certificate's common name";
 
 /// Returns the time in Unix seconds.
 pub(crate) fn unix_seconds() -> u64 {
@@ -47,9 +52,10 @@ pub(crate) struct Authenticator {
     cluster: Cluster,
     /// The node's own token.
     owner: Option<Token>,
-    /// The token of the launcher that manages the node. Clients need no token because of it.
+    /// The token of the launcher that manages the node. Unlike `owner`, it does not make tokens
+    /// mandatory for other clients.
     launcher: Option<Token>,
-    /// Its permit allows to record the use of a token.
+    /// Has one permit, so that the use of only one token is being recorded at a time.
     recording: Arc<Semaphore>,
 }
 
@@ -64,22 +70,38 @@ pub(crate) enum Caller {
     User(User),
 }
 
-/// A user who has shown a token or a certificate.
+/// A user who has presented a token or a client certificate.
 pub(crate) struct User {
     name: Arc<str>,
-    /// `None`: a certificate.
-    token: Option<TokenDigest>,
-    is_session: bool,
+    proof: Proof,
     checked: Mutex<Checked>,
 }
 
-/// What a request has been allowed.
+/// How a user has authenticated.
+#[derive(Clone, Copy)]
+enum Proof {
+    Certificate,
+    /// The token of a sign-in.
+    Session(TokenDigest),
+    NamedToken(TokenDigest),
+}
+
+impl Proof {
+    fn token(self) -> Option<TokenDigest> {
+        match self {
+            Self::Certificate => None,
+            Self::Session(digest) | Self::NamedToken(digest) => Some(digest),
+        }
+    }
+}
+
+/// The result of the last check of a running request.
 struct Checked {
-    /// The permissions that it has used.
+    /// The permissions that the request has used.
     used: Vec<Permission>,
-    /// The last state in which it had them.
+    /// The state of users, roles and tokens that it was checked against.
     access: Weak<Access>,
-    /// When its user had last signed out, in the last state that had its session.
+    /// When its user had last signed out, according to that state.
     signed_out: LogIndex,
 }
 
@@ -88,15 +110,19 @@ impl Authenticator {
         Self { cluster, owner, launcher, recording: Arc::new(Semaphore::new(1)) }
     }
 
-    /// Returns the address of a client that connects from `address`: the one that the launcher reports, if it
-    /// forwards the request.
+    /// Returns the address of the client: the one that the launcher reports if it forwards the
+    /// request, and otherwise `address`, that of the connection.
     pub(crate) fn address(&self, headers: &HeaderMap, address: IpAddr) -> IpAddr {
-        let forwarded = || {
-            let launcher = self.launcher.as_ref()?;
-            let (token, client) = headers.get(FORWARDED_FOR)?.to_str().ok()?.split_once(' ')?;
-            client.parse().ok().filter(|_| launcher.is(token.as_bytes()))
-        };
-        forwarded().unwrap_or(address)
+        self.forwarded_address(headers).unwrap_or(address)
+    }
+
+    fn forwarded_address(&self, headers: &HeaderMap) -> Option<IpAddr> {
+        let launcher = self.launcher.as_ref()?;
+        let header = headers.get(FORWARDED_FOR)?.to_str().ok()?;
+        let (token, client) = header.split_once(' ')?;
+
+        let client = client.parse().ok()?;
+        if launcher.is(token.as_bytes()) { Some(client) } else { None }
     }
 
     /// Reports whether `caller` is the launcher that manages this node.
@@ -108,73 +134,97 @@ impl Authenticator {
 
     /// Identifies the sender of `request`.
     pub(crate) fn identify<B>(&self, request: &Request<B>) -> Result<Caller, Problem> {
-        let shown = token(request.headers());
-        let digest = shown.and_then(Token::digest);
-        let mut own = [&self.owner, &self.launcher].into_iter().flatten();
+        let token = presented_token(request.headers());
+        let digest = token.and_then(Token::digest);
+        let encrypted = request.extensions().get::<Encrypted>();
+        let common_name = encrypted.and_then(|encrypted| encrypted.client.as_deref());
+
+        // These two cases do not depend on the users, which a joining replica does not know yet.
         if let Some(digest) = digest
-            && let Some(own) = own.find(|own| own.has(&digest))
+            && let Some(own) = self.own_token(&digest)
         {
             return Ok(Caller::Owner(own.clone(), digest));
         }
-        let certified = request.extensions().get::<Encrypted>().and_then(|it| it.client.as_deref());
-        if self.owner.is_some() && shown.is_none() && certified.is_none() {
+        let has_credentials = token.is_some() || common_name.is_some();
+        if self.owner.is_some() && !has_credentials {
             return Err(unauthorized(MISSING));
         }
+
+        // Without users, only the node's own token is valid. A node that has none ignores tokens.
         let access = self.cluster.access()?;
         if !access.is_enforced() {
-            let is_wrong = self.owner.is_some() && shown.is_some();
-            return if is_wrong { Err(unauthorized(WRONG)) } else { Ok(Caller::Anonymous) };
-        }
-        let (name, is_session) = match (shown, certified) {
-            (None, None) => return Err(unauthorized(MISSING)),
-            (None, Some(name)) => (name, false),
-            (Some(_), _) => {
-                let digest = digest.ok_or_else(|| unauthorized(WRONG))?;
-                let token = access.token(&digest, unix_seconds());
-                let token = token.ok_or_else(|| unauthorized(WRONG))?;
-                if token.name.is_some() {
-                    self.record_use(digest, token.used);
-                }
-                (&*token.user, token.name.is_none())
+            if self.owner.is_some() && token.is_some() {
+                return Err(unauthorized(INVALID_TOKEN));
             }
+            return Ok(Caller::Anonymous);
+        }
+
+        // A token takes precedence over a certificate.
+        let user = if token.is_some() {
+            let digest = digest.ok_or_else(|| unauthorized(INVALID_TOKEN))?;
+            self.user_with_token(&access, digest)?
+        } else {
+            let name = common_name.ok_or_else(|| unauthorized(MISSING))?;
+            User::new(&access, name, Proof::Certificate)?
         };
-        let signed_out = access.users.get(name).ok_or_else(|| unauthorized(UNKNOWN))?.signed_out;
-        let checked = Checked { used: Vec::new(), access: Arc::downgrade(&access), signed_out };
-        let checked = Mutex::new(checked);
-        Ok(Caller::User(User { name: name.into(), token: digest, is_session, checked }))
+        Ok(Caller::User(user))
+    }
+
+    /// Returns the node's or the launcher's token, if `digest` belongs to one of them.
+    fn own_token(&self, digest: &TokenDigest) -> Option<&Token> {
+        [&self.owner, &self.launcher].into_iter().flatten().find(|own| own.has(digest))
+    }
+
+    fn user_with_token(&self, access: &Arc<Access>, digest: TokenDigest) -> Result<User, Problem> {
+        let Some(token) = access.token(&digest, unix_seconds()) else {
+            return Err(unauthorized(INVALID_TOKEN));
+        };
+
+        let proof = if token.name.is_some() {
+            self.record_use(digest, token.used);
+            Proof::NamedToken(digest)
+        } else {
+            Proof::Session(digest)
+        };
+        User::new(access, &token.user, proof)
     }
 
     /// Records in the background that a token is used, unless that is known for this hour.
-    fn record_use(&self, digest: TokenDigest, used: Option<u64>) {
-        let at = unix_seconds() / USE_SECONDS * USE_SECONDS;
-        if used >= Some(at) {
+    fn record_use(&self, digest: TokenDigest, last_used: Option<u64>) {
+        let at = unix_seconds() / LAST_USE_PRECISION_SECONDS * LAST_USE_PRECISION_SECONDS;
+        if last_used >= Some(at) {
             return;
         }
+
         let Ok(permit) = self.recording.clone().try_acquire_owned() else { return };
         let cluster = self.cluster.clone();
         tokio::spawn(async move {
-            // The next request tries again.
+            // After a failure, the next request tries again.
             let _ = cluster.edit_access(Edit::RecordUse { digest, at }).await;
             drop(permit);
         });
     }
 }
 
-/// Returns the token of a request. Clients of etcd send it as `token`, or over the JSON gateway without a scheme.
-fn token(headers: &HeaderMap) -> Option<&[u8]> {
-    bearer(headers).or_else(|| {
-        let value = headers.get("token").or_else(|| headers.get(AUTHORIZATION))?.as_bytes();
-        (!value.contains(&b' ')).then_some(value)
-    })
+/// Returns the token of a request.
+fn presented_token(headers: &HeaderMap) -> Option<&[u8]> {
+    if let Some(token) = bearer(headers) {
+        return Some(token);
+    }
+
+    // Clients of etcd send it as `token`, or over the JSON gateway without a scheme.
+    let value = headers.get("token").or_else(|| headers.get(AUTHORIZATION))?.as_bytes();
+    let has_scheme = value.contains(&b' ');
+    if has_scheme { None } else { Some(value) }
 }
 
 impl Caller {
-    /// Returns the name of the user, if it is one.
+    /// Returns the name of the caller, if it is a user.
     pub(crate) fn name(&self) -> Option<&Arc<str>> {
         if let Self::User(user) = self { Some(&user.name) } else { None }
     }
 
-    /// Reports whether it is the user `name`.
+    /// Reports whether the caller is the user `name`.
     pub(crate) fn is(&self, name: &str) -> bool {
         self.name().is_some_and(|own| **own == *name)
     }
@@ -186,27 +236,24 @@ impl Caller {
     /// Returns the token of a user who has signed in.
     pub(crate) fn session(&self) -> Option<TokenDigest> {
         match self {
-            Self::User(user) if user.is_session => user.token,
+            Self::User(User { proof: Proof::Session(digest), .. }) => Some(*digest),
             _ => None,
         }
     }
 
-    /// Returns the token of a user.
-    fn token(&self) -> Option<TokenDigest> {
-        if let Self::User(user) = self { user.token } else { None }
-    }
-
-    /// Returns whose share of the budgets it uses.
+    /// Returns the client whose share of the budgets the caller uses.
     pub(crate) fn client(&self, address: IpAddr) -> Client {
         self.name().map_or_else(|| Client::at(address), |name| Client::User(name.clone()))
     }
 
-    /// Returns the author that its commands name.
+    /// Returns the author that the caller's commands name.
     pub(crate) fn author(&self) -> Author {
         match self {
             Self::Stranger | Self::Anonymous => Author::Anonymous,
             Self::Owner(..) => Author::Trusted,
-            Self::User(user) => Author::User { name: (*user.name).into(), token: user.token },
+            Self::User(user) => {
+                Author::User { name: (*user.name).into(), token: user.proof.token() }
+            }
         }
     }
 
@@ -223,7 +270,7 @@ impl Caller {
     ) -> Authorization {
         let author = self.author();
         if self.name().is_none() {
-            // Nobody else has permissions to lose.
+            // Only users have permissions to lose.
             return Authorization::new(author, Vec::new());
         }
 
@@ -233,42 +280,30 @@ impl Caller {
         }
     }
 
-    /// Checks that it has the permissions `needed`, and records that the request depends on them.
+    /// Checks that the caller has the permissions `needed`, and records that the request depends on
+    /// them.
     pub(crate) fn check(&self, cluster: &Cluster, needed: &[Permission]) -> Result<(), Problem> {
         let user = match self {
             Self::Stranger if !needed.is_empty() => return Err(unauthorized(MISSING)),
             Self::User(user) => user,
             _ => return Ok(()),
         };
+
         let access = cluster.access()?;
         if let Some(missing) = needed.iter().find(|needed| !access.allows(&user.name, needed)) {
-            // A user who was removed a moment ago lacks more than a permission.
+            // A user who was removed a moment ago is told that, not which permission is missing.
             user.recheck(&access)?;
+            return Err(user.forbidden(missing));
+        }
 
-            let reason = match missing {
-                Permission::Read(_) => "may not read these keys",
-                Permission::Write(_) => "may not write these keys",
-                Permission::Monitor => "needs the permission `monitor`",
-                Permission::Operator => "needs the permission `operator`",
-                Permission::Admin => "needs the permission `admin`",
-            };
-            return Err(Problem::new(Code::Forbidden, format!("the user {} {reason}", user.name)));
-        }
-        let all = &mut user.checked.lock().used;
-        all.extend_from_slice(needed);
-        if all.len() > USED_MAX {
-            // One stream of etcd's API may create watches for ever. From now on it ends with any of the user's
-            // permissions.
-            all.retain(|permission| !access.allows(&user.name, permission));
-            all.extend(access.permissions(&user.name).cloned());
-        }
+        user.record_used(&access, needed);
         Ok(())
     }
 
-    /// Checks that the request may go on. Cheap while users, roles and tokens stay the same.
+    /// Checks that the request may continue. Cheap while users, roles and tokens stay the same.
     pub(crate) fn recheck(&self, cluster: &Cluster) -> Result<(), Problem> {
         match self {
-            Self::Owner(token, digest) if !token.has(digest) => Err(unauthorized(WRONG)),
+            Self::Owner(token, digest) if !token.has(digest) => Err(unauthorized(INVALID_TOKEN)),
             Self::Anonymous if cluster.access()?.is_enforced() => Err(unauthorized(MISSING)),
             Self::User(user) => user.recheck(&cluster.access()?),
             _ => Ok(()),
@@ -281,11 +316,13 @@ impl Caller {
             Self::Stranger => return pending().await,
             Self::Owner(token, digest) => {
                 token.replaced(digest).await;
-                return unauthorized(WRONG);
+                return unauthorized(INVALID_TOKEN);
             }
             Self::Anonymous | Self::User(_) => {}
         }
+
         loop {
+            // `changed` waits for any state after this one, so no change after the check is missed.
             let (changed, expires) = match cluster.access() {
                 Ok(access) => (cluster.access_after(&access), self.expires(&access)),
                 Err(error) => return error.into(),
@@ -293,41 +330,91 @@ impl Caller {
             if let Err(problem) = self.recheck(cluster) {
                 return problem;
             }
-            let left = expires.saturating_sub(unix_seconds());
-            if left == 0 {
-                return unauthorized(WRONG);
+
+            let seconds_left = expires.saturating_sub(unix_seconds());
+            if seconds_left == 0 {
+                return unauthorized(INVALID_TOKEN);
             }
+
+            let wait_max = Duration::from_secs(seconds_left).min(RECHECK_INTERVAL_MAX);
             sleep(RECHECK_INTERVAL).await;
-            // Timers cannot represent every duration.
-            let left = Duration::from_secs(left.min(24 * 3600)).saturating_sub(RECHECK_INTERVAL);
-            let _ = tokio::time::timeout(left, changed).await;
+            let _ = tokio::time::timeout(wait_max.saturating_sub(RECHECK_INTERVAL), changed).await;
         }
     }
 
-    /// Returns when its named token expires, in Unix seconds.
+    /// Returns when the caller's named token expires, in Unix seconds; `u64::MAX` if it has none.
     fn expires(&self, access: &Access) -> u64 {
-        let token = self.token().and_then(|digest| access.tokens.get(&digest));
-        token.filter(|token| token.name.is_some()).map_or(u64::MAX, |token| token.expires)
+        let Self::User(User { proof: Proof::NamedToken(digest), .. }) = self else {
+            return u64::MAX;
+        };
+        access.tokens.get(digest).map_or(u64::MAX, |token| token.expires)
     }
 }
 
 impl User {
+    /// Fails if there is no user `name`.
+    fn new(access: &Arc<Access>, name: &str, proof: Proof) -> Result<Self, Problem> {
+        let signed_out =
+            access.users.get(name).ok_or_else(|| unauthorized(UNKNOWN_USER))?.signed_out;
+        let checked = Checked { used: Vec::new(), access: Arc::downgrade(access), signed_out };
+        Ok(Self { name: name.into(), proof, checked: Mutex::new(checked) })
+    }
+
+    fn forbidden(&self, missing: &Permission) -> Problem {
+        let reason = match missing {
+            Permission::Read(_) => "may not read these keys",
+            Permission::Write(_) => "may not write these keys",
+            Permission::Monitor => "needs the permission `monitor`",
+            Permission::Operator => "needs the permission `operator`",
+            Permission::Admin => "needs the permission `admin`",
+        };
+        Problem::new(Code::Forbidden, format!("the user {} {reason}", self.name))
+    }
+
+    /// Records that the request depends on `permissions`.
+    fn record_used(&self, access: &Access, permissions: &[Permission]) {
+        let used = &mut self.checked.lock().used;
+        used.extend_from_slice(permissions);
+
+        // One stream of etcd's API may create watches without end. To bound the list, the user's
+        // own permissions replace those that they cover, so the stream ends if any of them is
+        // revoked.
+        if used.len() > USED_MAX {
+            used.retain(|permission| !access.allows(&self.name, permission));
+            used.extend(access.permissions(&self.name).cloned());
+        }
+    }
+
+    /// Checks that the user still exists, and has the credentials and permissions that it has used.
     fn recheck(&self, access: &Arc<Access>) -> Result<(), Problem> {
         let mut checked = self.checked.lock();
         if checked.access.as_ptr() == Arc::as_ptr(access) {
             return Ok(());
         }
-        let gone = || unauthorized(if self.token.is_some() { WRONG } else { UNKNOWN });
-        let signed_out = access.users.get(&*self.name).ok_or_else(gone)?.signed_out;
-        let has_token = self.token.is_none_or(|token| access.tokens.contains_key(&token));
-        let has_aged = self.is_session && signed_out == checked.signed_out;
-        if !has_token && !has_aged {
-            return Err(gone());
+
+        let invalid = || match self.proof {
+            Proof::Certificate => unauthorized(UNKNOWN_USER),
+            Proof::Session(_) | Proof::NamedToken(_) => unauthorized(INVALID_TOKEN),
+        };
+        let signed_out = access.users.get(&*self.name).ok_or_else(invalid)?.signed_out;
+        let is_valid = match self.proof {
+            Proof::Certificate => true,
+            Proof::NamedToken(digest) => access.tokens.contains_key(&digest),
+            // A session that is gone although its user has not signed out has merely expired.
+            Proof::Session(digest) => {
+                access.tokens.contains_key(&digest) || signed_out == checked.signed_out
+            }
+        };
+        if !is_valid {
+            return Err(invalid());
         }
+
         if !checked.used.iter().all(|permission| access.allows(&self.name, permission)) {
             return Err(Problem::new(Code::Forbidden, "the user's permission was revoked"));
         }
-        (checked.access, checked.signed_out) = (Arc::downgrade(access), signed_out);
+
+        checked.access = Arc::downgrade(access);
+        checked.signed_out = signed_out;
         Ok(())
     }
 }

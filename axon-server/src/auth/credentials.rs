@@ -1,8 +1,9 @@
 //! The key and the certificates of an invited node, which does not have the cluster's secret.
 //!
-//! The node makes one key, which never leaves it. A member that has the secret signs it twice: for the node's id between
-//! peers, and for its host with HTTPS. The node keeps asking such a member for current certificates. So it follows a
-//! replaced secret, and its certificate for HTTPS does not expire.
+//! The node generates one private key, which never leaves it. A member that has the secret signs
+//! the public key twice: for the node's id, which peers check, and for its host, which HTTPS
+//! clients check. The node keeps asking such a member for current certificates. So it follows a
+//! rotation of the secret, and its HTTPS certificate is renewed before it expires.
 
 use super::read_private;
 use crate::auth::caller::unix_seconds;
@@ -33,13 +34,14 @@ use tokio_rustls::TlsConnector;
 /// The file in the data directory, and its name while it is written.
 const FILE_NAME: &str = "credentials";
 const NEW_FILE_NAME: &str = "credentials.new";
-/// The age at which unchanged certificates are replaced, in seconds. The one for HTTPS is valid for 30 days.
+/// The age at which certificates are renewed even if the secret is unchanged. The one for HTTPS is
+/// valid for 30 days.
 const RENEW_AFTER_SECONDS: u64 = 24 * 3600;
 /// How long a member may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long after one member the next one is asked.
-const NEXT_MEMBER_AFTER: Duration = Duration::from_millis(250);
-/// Of an answer, and of the file.
+/// How long after one member the next one is asked as well.
+const HEDGE_DELAY: Duration = Duration::from_millis(250);
+/// The largest answer, and the largest file.
 const BYTES_MAX: usize = 16 << 10;
 
 type AnyError = Box<dyn std::error::Error + Send + Sync>;
@@ -59,12 +61,13 @@ impl Credentials {
         Self { private_key, certificates, received: unix_seconds() }
     }
 
-    /// Reads them from a data directory; `None` if it has none.
+    /// Reads the credentials from a data directory; `None` if it has none.
     pub(crate) fn load(directory: &Path) -> Result<Option<Self>, String> {
         let file = directory.join(FILE_NAME);
         if !file.exists() {
             return Ok(None);
         }
+
         let bytes = read_private(&file, 1, BYTES_MAX)?;
         let damaged = |_| {
             format!("{} is corrupt: empty the directory, and invite the node again", file.display())
@@ -72,7 +75,7 @@ impl Credentials {
         serde_json::from_slice(&bytes).map(Some).map_err(damaged)
     }
 
-    /// Creates the file that [`store`](Self::store) writes first.
+    /// Creates the temporary file that [`store`](Self::store) writes and then renames.
     pub(crate) fn create_file(directory: &Path) -> io::Result<File> {
         fs::create_dir_all(directory)?;
         OpenOptions::new()
@@ -88,6 +91,7 @@ impl Credentials {
         let mut file = Self::create_file(directory)?;
         file.write_all(&wire::encode(self))?;
         file.sync_all()?;
+
         fs::rename(directory.join(NEW_FILE_NAME), directory.join(FILE_NAME))?;
         File::open(directory)?.sync_all()
     }
@@ -104,42 +108,59 @@ impl Credentials {
         unix_seconds().abs_diff(self.received) >= RENEW_AFTER_SECONDS
     }
 
-    /// Asks the other members for current certificates, the oldest member first. `None` if these are as good.
+    /// Asks the other members for current certificates, the oldest member first. Returns `None` if
+    /// the present ones need no replacement.
     pub(crate) async fn renew(&self, cluster: &Cluster) -> Result<Option<Self>, String> {
         let NodeCertificates { peer, authorities, .. } = &self.certificates;
         let client = Arc::new(trusting(authorities.iter().map(|key| &key.0[..])));
         let body = wire::encode(&wire::RenewRequest { certificate: peer.clone() });
-        let own = Certificate::from_bytes(&peer.0).map(|own| own.node_id());
-        let members = cluster.members().map_err(|error| error.to_string())?.into_iter();
-        let others = members.filter(|other| Some(other.id) != own);
-        let addresses = others.filter_map(|other| other.member.address.parse::<HostPort>().ok());
-        let ask = |(address, position): (HostPort, u32)| {
-            let (client, body) = (client.clone(), body.clone());
-            Box::pin(async move {
-                sleep(NEXT_MEMBER_AFTER * position).await;
-                request(client, &address, "/v1/renew", body).await
-            })
-        };
-        let requests: Vec<_> = addresses.zip(0..).map(ask).collect();
-        if requests.is_empty() {
+
+        let addresses = self.other_members(cluster)?;
+        if addresses.is_empty() {
             return Err("there is no other member".into());
         }
+
+        // The requests start one after another, and the first success cancels the rest.
+        let requests = addresses.iter().zip(0_u32..).map(|(address, position)| {
+            let client = client.clone();
+            let body = body.clone();
+            Box::pin(async move {
+                sleep(HEDGE_DELAY * position).await;
+                request(client, address, "/v1/renew", body).await
+            })
+        });
+        let requests: Vec<_> = requests.collect();
         let (new, _) = select_ok(requests).await?;
-        Ok((new.peer != *peer || self.is_due()).then(|| Self::new(self.private_key.clone(), new)))
+
+        if new.peer == *peer && !self.is_due() {
+            return Ok(None);
+        }
+        Ok(Some(Self::new(self.private_key.clone(), new)))
+    }
+
+    /// Returns the API addresses of all members but this node.
+    fn other_members(&self, cluster: &Cluster) -> Result<Vec<HostPort>, String> {
+        let own_id = Certificate::from_bytes(&self.certificates.peer.0).map(|own| own.node_id());
+        let members = cluster.members().map_err(|error| error.to_string())?;
+
+        let others = members.into_iter().filter(|other| Some(other.id) != own_id);
+        Ok(others.filter_map(|other| other.member.address.parse().ok()).collect())
     }
 }
 
-/// Requests certificates from the member at `address`, which must prove that it has the cluster's secret.
+/// Requests certificates from the member at `address`, which must prove that it has the cluster's
+/// secret.
 pub(crate) async fn request(
     client: Arc<ClientConfig>,
     address: &HostPort,
     path: &str,
     body: Bytes,
 ) -> Result<NodeCertificates, String> {
-    let answer = timeout(ANSWER_TIMEOUT, post(client, address, path, body)).await;
-    let answer =
-        answer.unwrap_or_else(|_| Err(format!("timed out after {ANSWER_TIMEOUT:?}").into()));
-    answer.map_err(|error| format!("{address}: {error}"))
+    match timeout(ANSWER_TIMEOUT, post(client, address, path, body)).await {
+        Ok(Ok(certificates)) => Ok(certificates),
+        Ok(Err(error)) => Err(format!("{address}: {error}")),
+        Err(_) => Err(format!("{address}: timed out after {ANSWER_TIMEOUT:?}")),
+    }
 }
 
 async fn post(
@@ -151,23 +172,25 @@ async fn post(
     let stream = TcpStream::connect(address.to_string()).await?;
     let stream = TlsConnector::from(client).connect(ServerName::try_from(MEMBER)?, stream).await?;
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+
     let request = Request::post(path)
         .header(HOST, address.to_string())
         .header(CONTENT_TYPE, "application/json")
         .body(Full::new(body))?;
     let exchange = async {
         let answer = sender.send_request(request).await?;
-        let accepted = answer.status().is_success();
+        let is_success = answer.status().is_success();
         let body = Limited::new(answer.into_body(), BYTES_MAX).collect().await?.to_bytes();
-        if accepted {
+        if is_success {
             return Ok(serde_json::from_slice(&body)?);
         }
         let problem = serde_json::from_slice::<wire::ProblemDocument<'_>>(&body)?;
         Err::<_, AnyError>(problem.error.into_owned().into())
     };
+
     tokio::select! {
         answer = exchange => answer,
-        // Ends only after an error, or when the answer is complete.
+        // The connection must be polled. If it ends without an error, the answer is complete.
         Err(error) = connection => Err(error.into()),
     }
 }
@@ -188,6 +211,7 @@ impl SigningRequest {
     pub(crate) fn new(public_key: &[u8], host: &str) -> Result<Self, String> {
         let key = PublicKey::parse(public_key).ok_or("the public key is not a P-256 key")?;
         let host = canonical_host(host);
+
         // With that name, or a wildcard, a node would pass for one that has the secret.
         if host == MEMBER || ServerName::try_from(host.as_str()).is_err() {
             return Err(format!("cannot issue a certificate for the host {host:?}"));
@@ -195,7 +219,7 @@ impl SigningRequest {
         Ok(Self { key, host })
     }
 
-    /// Adds the certificate for HTTPS to the one for peers.
+    /// Issues the HTTPS certificate, and returns it together with the one for peers.
     pub(crate) fn sign(self, secret: &Secret, peer: &Certificate) -> NodeCertificates {
         let authorities = Authority::all_of(secret);
         NodeCertificates {

@@ -1,20 +1,20 @@
-//! Rejects requests of foreign web pages, before a route runs. [`caller`](super::caller) authenticates the
+//! Rejects cross-site requests before a route runs. [`caller`](super::caller) authenticates the
 //! others.
 //!
-//! The adversary is a page of another site in a browser that can reach the node, typically on a laptop:
+//! The adversary is a page of another site in a browser that can reach the node, typically on a
+//! laptop:
 //!
-//! * It can send requests here. So a request with an `Origin` other than the node's own is rejected, and without an
-//!   `Origin` one for which `Sec-Fetch-Site` reports another site. A link may still be followed: the other page cannot
-//!   read where it leads.
-//! * It can point its own host name to the node's address (DNS rebinding) and thereby become the same origin.
-//!   So without a token `Host` must be an address, `localhost` or one of its public hosts; if only this machine can
-//!   connect, an address of this machine. With a token any name is accepted, because such a page does not know the
-//!   token; a proxy may be in front.
-//! * It can display what it receives. Values are arbitrary bytes, so every response forbids the browser to
-//!   treat it as a page or a script.
+//! * The page can send requests here. So a request with an `Origin` other than the node's own is
+//!   rejected, and so is one without `Origin` for which `Sec-Fetch-Site` reports another site. A
+//!   link may still be followed, because the other page cannot read where it leads.
+//! * The page can point its own host name to the node's address (DNS rebinding), and thereby become
+//!   the same origin. So without a token, `Host` must be an address, `localhost` or one of the
+//!   node's public hosts; and if only this machine can connect, the address must be a loopback one.
+//!   With a token any name is accepted, such as a proxy's: the page does not know the token.
+//! * The page can display what it receives. Values are arbitrary bytes, so every response forbids
+//!   the browser to treat it as a page or a script.
 //!
-//! Programs other than browsers send neither header. Accepting a request allocates nothing. Only a digest of
-//! the node's own token is kept.
+//! Programs other than browsers send neither header. Accepting a request allocates nothing.
 
 use crate::wire::problem::{Code, Problem};
 use axon_core::access::TokenDigest;
@@ -29,17 +29,22 @@ use std::net::IpAddr;
 use subtle::ConstantTimeEq;
 use tokio::sync::watch;
 
-/// The header with which the launcher forwards a request: its token, a space and the address of the client.
+/// The header with which the launcher forwards a request: its token, a space and the address of the
+/// client.
 pub const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-axon-forwarded-for");
 
 const POLICY: HeaderValue =
     HeaderValue::from_static("default-src 'none'; frame-ancestors 'none'; sandbox");
 const NOSNIFF: HeaderValue = HeaderValue::from_static("nosniff");
 
-/// The secret that clients send in `Authorization: Bearer`. Clones share it, so that it can be replaced while a server
-/// runs. Meanwhile two texts may be valid.
+/// The secret that clients send in `Authorization: Bearer`. Only its digest is kept.
+///
+/// Clones share the token, so that it can be replaced while a server runs.
 #[derive(Clone)]
-pub struct Token(watch::Sender<[[u8; 32]; 2]>);
+pub struct Token(watch::Sender<ValidDigests>);
+
+/// The SHA-256 digests of the two texts that are valid during a rotation; otherwise the same twice.
+type ValidDigests = [[u8; 32]; 2];
 
 impl Token {
     /// The shortest token, in bytes.
@@ -47,13 +52,17 @@ impl Token {
     /// The longest token, in bytes.
     pub const BYTES_MAX: usize = 1024;
 
-    /// Creates a token. Returns `None` if `text` is too short or too long, or has other than printable ASCII
-    /// characters, the only ones that a header can carry.
+    /// Creates a token. Returns `None` if `text` is too short or too long, or has anything but
+    /// printable ASCII characters, the only ones that a header can carry.
     #[must_use]
     pub fn new(text: &str) -> Option<Self> {
-        let fits = (Self::BYTES_MIN..=Self::BYTES_MAX).contains(&text.len())
-            && text.bytes().all(|byte| byte.is_ascii_graphic());
-        fits.then(|| Self(watch::Sender::new([Sha256::digest(text).into(); 2])))
+        let has_valid_length = (Self::BYTES_MIN..=Self::BYTES_MAX).contains(&text.len());
+        if !has_valid_length || !text.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return None;
+        }
+
+        let digest = Sha256::digest(text).into();
+        Some(Self(watch::Sender::new([digest; 2])))
     }
 
     /// Returns a token for which `other` is valid as well.
@@ -72,11 +81,11 @@ impl Token {
         let _ = self.0.subscribe().wait_for(|valid| !valid.contains(&digest.0)).await;
     }
 
-    fn current(&self) -> [[u8; 32]; 2] {
+    fn current(&self) -> ValidDigests {
         *self.0.borrow()
     }
 
-    /// Reports whether `candidate` is the token. The time does not depend on how much of it matches.
+    /// Reports whether `candidate` is the token. The comparison takes constant time.
     #[must_use]
     pub fn is(&self, candidate: &[u8]) -> bool {
         Self::digest(candidate).is_some_and(|digest| self.has(&digest))
@@ -87,10 +96,12 @@ impl Token {
         self.current().iter().any(|valid| valid.ct_eq(&digest.0).into())
     }
 
-    /// Returns the hash of a token that a client has sent; `None` if it is too long.
+    /// Returns the digest of a token that a client has sent; `None` if it is too long.
     pub(crate) fn digest(candidate: &[u8]) -> Option<TokenDigest> {
-        let fits = candidate.len() <= Self::BYTES_MAX;
-        fits.then(|| TokenDigest(Sha256::digest(candidate).into()))
+        if candidate.len() > Self::BYTES_MAX {
+            return None;
+        }
+        Some(TokenDigest(Sha256::digest(candidate).into()))
     }
 }
 
@@ -115,8 +126,8 @@ impl fmt::Debug for Token {
     }
 }
 
-/// The values of `Host` that a server accepts. A page that gives its own name the server's address (DNS
-/// rebinding) sends that name.
+/// The values of `Host` that a server accepts. A page that points its own name to the server's
+/// address (DNS rebinding) sends that name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Hosts {
     /// Any: a token protects the server.
@@ -128,7 +139,7 @@ pub enum Hosts {
 }
 
 impl Hosts {
-    /// Returns the rule of a node. `local`: whether only this machine can connect.
+    /// Returns the rule of a node. It is `local` if only this machine can connect.
     pub(crate) fn of_node(has_token: bool, local: bool, public_hosts: Vec<String>) -> Self {
         match (has_token, local) {
             (true, _) => Self::Any,
@@ -142,88 +153,105 @@ impl Hosts {
     /// # Errors
     /// The answer: 400 without exactly one host, 403 otherwise.
     pub fn check<B>(&self, request: &Request<B>) -> Result<(), Problem> {
-        let headers = request.headers();
-        // Exactly one (RFC 9112, 3.2): of two, a proxy in front may have read the other one.
-        let hosts = headers.get_all(HOST).iter().count();
-        if hosts == 0 && request.version() == Version::HTTP_11 {
-            return Err(Problem::bad_request("an HTTP/1.1 request needs a `Host` header"));
+        // Every browser sends a host, so a request without one is no attack.
+        let host = host_of(request)?;
+        if host.is_some_and(|host| !self.accepts(host)) {
+            return Err(self.wrong_host());
         }
-        if hosts > 1 {
-            return Err(Problem::bad_request("the request has more than one `Host` header"));
+
+        if is_cross_site(request, host) {
+            return Err(Problem::new(Code::Forbidden, "cross-origin requests are not allowed"));
         }
-        // An absolute request line carries the host in the target instead.
-        let host = match request.uri().authority() {
-            Some(target) => Some(target.as_str().as_bytes()),
-            None => headers.get(HOST).map(HeaderValue::as_bytes),
-        };
-        // Every browser sends `Host`.
-        if host.is_some_and(|host| !self.accept(host)) {
-            let sentence = match self {
-                Self::Loopback(_) => {
-                    "the `Host` header does not name this machine: use localhost, or give the node \
-                     this name with --public-hosts"
-                }
-                _ => {
-                    "without a token, the `Host` header must be an IP address, localhost, or a host of \
-                     --advertise or --public-hosts"
-                }
-            };
-            return Err(Problem::new(Code::Forbidden, sentence));
-        }
-        let is_own = if let Some(origin) = headers.get(ORIGIN).map(HeaderValue::as_bytes) {
-            // A proxy in front may add TLS.
-            let origin = origin.strip_prefix(b"http://").or(origin.strip_prefix(b"https://"));
-            origin.zip(host).is_some_and(|(origin, host)| origin.eq_ignore_ascii_case(host))
-        } else {
-            let header = |name| headers.get(name).map(HeaderValue::as_bytes);
-            let follows_link = matches!(*request.method(), Method::GET | Method::HEAD)
-                && header("sec-fetch-mode") == Some(b"navigate")
-                && header("sec-fetch-dest") == Some(b"document");
-            follows_link
-                || matches!(header("sec-fetch-site"), None | Some(b"same-origin" | b"none"))
-        };
-        if is_own {
-            return Ok(());
-        }
-        Err(Problem::new(Code::Forbidden, "cross-origin requests are not allowed"))
+        Ok(())
     }
 
     /// Reports whether `host`, with or without a port, is accepted.
-    fn accept(&self, host: &[u8]) -> bool {
-        if *self == Self::Any {
+    fn accepts(&self, host: &[u8]) -> bool {
+        let (Self::Addresses(own_names) | Self::Loopback(own_names)) = self else { return true };
+        let Ok(host) = std::str::from_utf8(host) else { return false };
+
+        let name = without_port(host);
+        let is_name = |other: &str| other.eq_ignore_ascii_case(name);
+        if is_name("localhost") || own_names.iter().any(|own| is_name(own)) {
             return true;
         }
-        let Ok(host) = std::str::from_utf8(host) else { return false };
-        let name = without_port(host);
+
         let bare = name.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(name);
-        let (loopback_only, own) = match self {
-            Self::Loopback(own) => (true, &own[..]),
-            Self::Addresses(own) => (false, &own[..]),
-            Self::Any => (false, &[][..]),
+        let Ok(address) = bare.parse::<IpAddr>() else { return false };
+        address.is_loopback() || matches!(self, Self::Addresses(_))
+    }
+
+    fn wrong_host(&self) -> Problem {
+        let message = if matches!(self, Self::Loopback(_)) {
+            "the `Host` header does not name this machine: use localhost, or give the node this \
+             name with --public-hosts"
+        } else {
+            "without a token, the `Host` header must be an IP address, localhost, or a host of \
+             --advertise or --public-hosts"
         };
-        name.eq_ignore_ascii_case("localhost")
-            || bare.parse::<IpAddr>().is_ok_and(|address| !loopback_only || address.is_loopback())
-            || own.iter().any(|own| own.eq_ignore_ascii_case(name))
+        Problem::new(Code::Forbidden, message)
     }
 }
 
-/// Adds the headers that keep a browser from treating a response as a page of this node, unless it has a policy of its own.
+/// Returns the host that `request` is for, with its port if it has one.
+fn host_of<B>(request: &Request<B>) -> Result<Option<&[u8]>, Problem> {
+    // There must be exactly one (RFC 9112, 3.2): of two, a proxy may have read the other one.
+    let headers = request.headers();
+    let count = headers.get_all(HOST).iter().count();
+    if count == 0 && request.version() == Version::HTTP_11 {
+        return Err(Problem::bad_request("an HTTP/1.1 request needs a `Host` header"));
+    }
+    if count > 1 {
+        return Err(Problem::bad_request("the request has more than one `Host` header"));
+    }
+
+    // HTTP/2 and an absolute request line carry the host in the target instead.
+    Ok(match request.uri().authority() {
+        Some(authority) => Some(authority.as_str().as_bytes()),
+        None => headers.get(HOST).map(HeaderValue::as_bytes),
+    })
+}
+
+/// Reports whether a browser says that a page of another origin than `host` has sent `request`.
+fn is_cross_site<B>(request: &Request<B>, host: Option<&[u8]>) -> bool {
+    let headers = request.headers();
+    if let Some(origin) = headers.get(ORIGIN).map(HeaderValue::as_bytes) {
+        // The scheme is not compared, because a proxy in front may add TLS.
+        let origin = origin.strip_prefix(b"http://").or(origin.strip_prefix(b"https://"));
+        let (Some(origin), Some(host)) = (origin, host) else { return true };
+        return !origin.eq_ignore_ascii_case(host);
+    }
+
+    let header = |name| headers.get(name).map(HeaderValue::as_bytes);
+    let follows_link = matches!(*request.method(), Method::GET | Method::HEAD)
+        && header("sec-fetch-mode") == Some(b"navigate")
+        && header("sec-fetch-dest") == Some(b"document");
+    if follows_link {
+        return false;
+    }
+    !matches!(header("sec-fetch-site"), None | Some(b"same-origin" | b"none"))
+}
+
+/// Adds the headers that keep a browser from treating a response as a page of this node. A response
+/// with a content security policy of its own keeps that.
 pub(crate) fn add_security_headers(headers: &mut HeaderMap) {
     headers.insert(X_CONTENT_TYPE_OPTIONS, NOSNIFF);
     headers.entry(CONTENT_SECURITY_POLICY).or_insert(POLICY);
 }
 
-pub(crate) fn unauthorized(sentence: &'static str) -> Problem {
-    Problem::new(Code::Unauthorized, sentence)
+pub(crate) fn unauthorized(message: &'static str) -> Problem {
+    Problem::new(Code::Unauthorized, message)
         .header(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"))
 }
 
 /// Returns the bearer token of a request.
 #[must_use]
 pub fn bearer(headers: &HeaderMap) -> Option<&[u8]> {
+    const SCHEME: &[u8] = b"bearer ";
+
     let value = headers.get(AUTHORIZATION)?.as_bytes();
-    let (scheme, token) = value.split_at_checked(7)?;
-    scheme.eq_ignore_ascii_case(b"bearer ").then(|| token.trim_ascii())
+    let (scheme, token) = value.split_at_checked(SCHEME.len())?;
+    if scheme.eq_ignore_ascii_case(SCHEME) { Some(token.trim_ascii()) } else { None }
 }
 
 fn without_port(host: &str) -> &str {
@@ -278,6 +306,7 @@ mod tests {
                 assert_eq!(ask(&guard, "PUT", "/kv/a", &own), 200, "{origin}");
             }
         }
+
         let host = ("host", "localhost:9000");
         assert_eq!(ask(&guard, "GET", "/kv/a", &[host, ("sec-fetch-site", "none")]), 200);
         let link = [("sec-fetch-mode", "navigate"), ("sec-fetch-dest", "document")];
@@ -304,6 +333,7 @@ mod tests {
                 }
                 assert_eq!(ask(&guard, "GET", "/kv/a", &[("origin", origin)]), 403, "no host");
             }
+
             for site in ["cross-site", "same-site", "anything"] {
                 let headers = [host, ("sec-fetch-site", site)];
                 for method in ["GET", "HEAD", "DELETE"] {
@@ -331,6 +361,7 @@ mod tests {
             assert_eq!(elsewhere == 200, is_address, "{host}");
             assert_eq!(ask(&guard(true, true), "GET", "/livez", &headers), 200, "{host}");
         }
+
         let absolute = "http://evil.example/kv/a";
         assert_eq!(ask(&guard(false, true), "GET", absolute, &[("host", "localhost")]), 403);
     }
@@ -345,6 +376,7 @@ mod tests {
             let checked = guard(false, true).check(&request.body(()).unwrap());
             checked.map_or_else(|problem| problem.code().status().as_u16(), |()| 200)
         };
+
         let own = ("host", "127.0.0.1:9000");
         assert_eq!(ask(&[own]), 200);
         assert_eq!(ask(&[]), 400);
@@ -360,6 +392,7 @@ mod tests {
             headers.insert(AUTHORIZATION, HeaderValue::from_str(value).unwrap());
             bearer(&headers).is_some_and(|shown| token.is(shown))
         };
+
         for right in [format!("Bearer {TOKEN}"), format!("bearer  {TOKEN} ")] {
             assert!(accepts(&right), "{right}");
         }

@@ -1,20 +1,21 @@
 //! Hashes and verifies passwords, with bounded work.
 //!
-//! A hash is in the PHC string format: argon2id with the parameters of OWASP, which take 19 MiB and some
-//! 20 ms. A user who comes from etcd has a bcrypt hash until the first sign-in. Guarantees:
+//! A hash is in the PHC string format: argon2id with the parameters of OWASP, which take 19 MiB and
+//! some 20 ms. A user who was migrated from etcd has a bcrypt hash until the first sign-in.
+//! Guarantees:
 //!
-//! * One hash is computed at a time, on a thread that may block. Attempts wait for that, and addresses take turns.
-//!   Only an address whose last password was correct has a turn of its own. Those whose last one was wrong share one,
-//!   and so do all others.
-//! * After a wrong password, the next attempt of that address for that user waits [`FAILURE_PAUSE`]. So nobody guesses
-//!   fast, and whoever tries does not keep others from signing in.
+//! * One hash is computed at a time, on a thread that may block. Addresses take turns, but only one
+//!   whose last password was correct has a turn of its own. Those whose last password was wrong
+//!   share one turn, and so do all unknown ones. So guessing does not keep users from signing in.
+//! * After a wrong password, the next attempt of that address for that user waits
+//!   [`FAILURE_PAUSE`].
 //! * An unknown user takes as long as a wrong password of a user with an argon2id hash.
 
 use crate::net::{Turns, network};
 use crate::wire::problem::Problem;
 use argon2::{Argon2, PasswordHasher, PasswordVerifier};
 use rand::RngExt;
-use std::collections::HashMap;
+use std::collections::HashSet;
 use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -28,58 +29,92 @@ const BYTES_MAX: usize = 1024;
 /// How long an attempt waits for its turn. The budget of strangers bounds how many do.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(15);
 const FAILURE_PAUSE: Duration = Duration::from_millis(250);
-/// How many addresses are remembered, of those whose last password was correct and of the others.
+/// How many addresses each set of [`Outcomes`] holds.
 const ADDRESSES_MAX: usize = 10_000;
 
-/// Whether the last password from each address was correct.
-type Outcomes = Arc<parking_lot::Mutex<HashMap<IpAddr, bool>>>;
-
-/// Compared with the password of an unknown user.
-static NOBODY: LazyLock<String> = LazyLock::new(|| hash(b"nobody"));
+/// The hash that the password of an unknown user is compared with, so that it takes as long.
+static DUMMY_HASH: LazyLock<String> = LazyLock::new(|| hash(b"nobody"));
 
 /// Checks passwords for clients.
 #[derive(Debug, Default)]
 pub(crate) struct Passwords {
+    /// Queues the attempts of each address for each user. It is held during the failure pause.
+    attempts: Turns<(IpAddr, String)>,
+    /// Queues the attempts of each address.
+    addresses: Turns<IpAddr>,
+    /// Queues the addresses whose last password was wrong.
+    failed_addresses: Arc<Mutex<()>>,
+    /// Queues the addresses without an outcome.
+    new_addresses: Arc<Mutex<()>>,
     /// Its holder may compute a hash.
     hasher: Arc<Mutex<()>>,
-    addresses: Turns<IpAddr>,
-    outcomes: Outcomes,
-    /// The turn of the addresses whose last password was wrong.
-    suspects: Arc<Mutex<()>>,
-    /// The turn of the addresses without an outcome.
-    newcomers: Arc<Mutex<()>>,
-    /// By address and user.
-    attempts: Turns<(IpAddr, String)>,
+    outcomes: Arc<parking_lot::Mutex<Outcomes>>,
+}
+
+/// The addresses whose last password was correct, and those whose last one was wrong.
+#[derive(Debug, Default)]
+struct Outcomes {
+    correct: HashSet<IpAddr>,
+    wrong: HashSet<IpAddr>,
+}
+
+impl Outcomes {
+    fn record_correct(&mut self, address: IpAddr) {
+        self.wrong.remove(&address);
+        insert_bounded(&mut self.correct, address);
+    }
+
+    fn record_wrong(&mut self, address: IpAddr) {
+        self.correct.remove(&address);
+        insert_bounded(&mut self.wrong, address);
+    }
+}
+
+/// Adds `address` to a set, which starts over when it is full.
+fn insert_bounded(addresses: &mut HashSet<IpAddr>, address: IpAddr) {
+    if addresses.len() >= ADDRESSES_MAX {
+        addresses.clear();
+    }
+    addresses.insert(address);
 }
 
 /// The right to check one password.
 pub(crate) struct Turn {
+    /// The guards that are released once the hash is computed.
     hashing: Vec<OwnedMutexGuard<()>>,
+    /// The guard that is released after the failure pause.
     attempt: OwnedMutexGuard<()>,
     address: IpAddr,
-    outcomes: Outcomes,
+    outcomes: Arc<parking_lot::Mutex<Outcomes>>,
 }
 
 impl Turn {
-    /// Returns `hash` if `password` belongs to it. `None` is the hash of an unknown user, or one without a password.
+    /// Returns `hash` if `password` matches it. Pass `None` for an unknown user, or one without a
+    /// password.
     pub(crate) async fn verify(self, password: String, hash: Option<String>) -> Option<String> {
-        let Self { hashing, attempt, address, outcomes } = self;
         // A task of its own: a client that disconnects must not end its turn early.
-        let checking = tokio::spawn(async move {
-            let check = move || {
-                let matches = verify(password.as_bytes(), hash.as_deref().unwrap_or(&NOBODY));
-                hash.filter(|_| matches)
-            };
-            let matched = spawn_blocking(check).await.ok()?;
-            remember(&outcomes, address, matched.is_some());
-            drop(hashing);
-            if matched.is_none() {
-                sleep(FAILURE_PAUSE).await;
-            }
-            drop(attempt);
-            matched
-        });
-        checking.await.ok()?
+        tokio::spawn(self.verify_and_release(password, hash)).await.ok()?
+    }
+
+    async fn verify_and_release(self, password: String, hash: Option<String>) -> Option<String> {
+        let check = move || {
+            let is_match = verify(password.as_bytes(), hash.as_deref().unwrap_or(&DUMMY_HASH));
+            if is_match { hash } else { None }
+        };
+        let matched = spawn_blocking(check).await.ok()?;
+
+        if matched.is_some() {
+            self.outcomes.lock().record_correct(self.address);
+        } else {
+            self.outcomes.lock().record_wrong(self.address);
+        }
+        drop(self.hashing);
+
+        if matched.is_none() {
+            sleep(FAILURE_PAUSE).await;
+        }
+        drop(self.attempt);
+        matched
     }
 }
 
@@ -87,23 +122,36 @@ impl Passwords {
     /// Waits until a password for `user` from `address` can be checked. Cancel safe.
     pub(crate) async fn turn(&self, address: IpAddr, user: &str) -> Result<Turn, Problem> {
         let address = network(address);
+
+        // From the narrowest queue to the widest, so that each key has one attempt in the next.
         let waiting = async {
             let attempt = self.attempts.take((address, user.into())).await;
             let mut hashing = vec![self.addresses.take(address).await];
-            let outcome = self.outcomes.lock().get(&address).copied();
-            match outcome {
-                Some(true) => {}
-                Some(false) => hashing.push(self.suspects.clone().lock_owned().await),
-                None => hashing.push(self.newcomers.clone().lock_owned().await),
+            if let Some(queue) = self.shared_queue(address) {
+                hashing.push(queue.lock_owned().await);
             }
             hashing.push(self.hasher.clone().lock_owned().await);
             Turn { hashing, attempt, address, outcomes: self.outcomes.clone() }
         };
+
         let overloaded = |_| Problem::overloaded("too many sign-in attempts; retry shortly");
         timeout(QUEUE_TIMEOUT, waiting).await.map_err(overloaded)
     }
 
-    /// Returns the hash of a new password, or why it is rejected. It must have `characters_min`.
+    /// Returns the queue that `address` shares with others; `None` if it has a turn of its own.
+    fn shared_queue(&self, address: IpAddr) -> Option<Arc<Mutex<()>>> {
+        let outcomes = self.outcomes.lock();
+        if outcomes.correct.contains(&address) {
+            None
+        } else if outcomes.wrong.contains(&address) {
+            Some(self.failed_addresses.clone())
+        } else {
+            Some(self.new_addresses.clone())
+        }
+    }
+
+    /// Returns the hash of a new password, or why it is rejected: it must have at least
+    /// `characters_min` characters.
     pub(crate) async fn hash(
         &self,
         password: String,
@@ -114,6 +162,8 @@ impl Passwords {
                 "a password must have at least {characters_min} characters and at most {BYTES_MAX} bytes"
             ));
         }
+
+        // The guard moves to the thread, which goes on even if this future is dropped.
         let hashing = self.hasher.clone().lock_owned().await;
         let compute = move || {
             let _hashing = hashing;
@@ -121,14 +171,6 @@ impl Passwords {
         };
         spawn_blocking(compute).await.map_err(|error| format!("cannot hash the password: {error}"))
     }
-}
-
-fn remember(outcomes: &Outcomes, address: IpAddr, is_correct: bool) {
-    let mut outcomes = outcomes.lock();
-    if outcomes.values().filter(|known| **known == is_correct).count() >= ADDRESSES_MAX {
-        outcomes.retain(|_, known| *known != is_correct);
-    }
-    outcomes.insert(address, is_correct);
 }
 
 fn hash(password: &[u8]) -> String {
@@ -142,7 +184,7 @@ pub(crate) fn is_imported(hash: &str) -> bool {
     hash.starts_with("$2")
 }
 
-/// Reports whether `password` belongs to `hash`. A hash that cannot be parsed belongs to none.
+/// Reports whether `password` matches `hash`. Nothing matches a hash that cannot be parsed.
 fn verify(password: &[u8], hash: &str) -> bool {
     if is_imported(hash) {
         return bcrypt::verify(password, hash).unwrap_or(false);
@@ -166,6 +208,7 @@ mod tests {
         {
             assert!(!verify(b"correct horse", broken), "{broken}");
         }
+
         // Of the reference implementation.
         let known =
             "$argon2id$v=19$m=256,t=2,p=1$c29tZXNhbHQ$nf65EOgLrQMR/uIPnA4rEsF5h7TKyQwu9U1bMCHGi/4";
@@ -174,13 +217,15 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn wrong_passwords_delay_only_their_own_address_and_user() {
-        let (passwords, stored) = (Passwords::default(), hash(b"right"));
+        let passwords = Passwords::default();
+        let stored = hash(b"right");
         let begun = tokio::time::Instant::now();
         let attempt = async |last: u8, user, password: &str| {
             let turn = passwords.turn([10, 0, 0, last].into(), user).await.unwrap();
             let hash = (user != "nobody").then(|| stored.clone());
             (turn.verify(password.into(), hash).await.is_some(), begun.elapsed())
         };
+
         let attempts = tokio::join!(
             biased;
             attempt(1, "ada", "wrong"),
@@ -189,7 +234,9 @@ mod tests {
             attempt(1, "bob", "right"),
             attempt(2, "ada", "right"),
         );
-        let (wrong, right) = (|pauses| (false, FAILURE_PAUSE * pauses), (true, Duration::ZERO));
+
+        let wrong = |pauses| (false, FAILURE_PAUSE * pauses);
+        let right = (true, Duration::ZERO);
         assert_eq!(attempts, (wrong(1), wrong(2), wrong(1), right, right));
     }
 }
