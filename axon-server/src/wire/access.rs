@@ -64,16 +64,15 @@ impl PermissionDocument<'_> {
         let bytes = |name: &'static str, text: Option<Cow<'_, str>>| {
             text.map(|text| decode(name, text, key_encoding)).transpose()
         };
-        let (key, prefix) = (bytes("key", key)?, bytes("prefix", prefix)?);
-        let (start, end) = (bytes("start", start)?, bytes("end", end)?);
-        let has_range = [&key, &prefix, &start, &end].into_iter().any(Option::is_some);
-        let range = match key {
-            Some(_) if prefix.is_some() || start.is_some() || end.is_some() => {
-                return Err("`key` cannot be combined with `prefix`, `start` and `end`".into());
-            }
-            Some(key) => KeyRange::key(key),
-            None => key::range(prefix, start, end).map_err(|(_, reason)| reason.to_owned())?,
+        let bounds = Bounds {
+            key: bytes("key", key)?,
+            prefix: bytes("prefix", prefix)?,
+            start: bytes("start", start)?,
+            end: bytes("end", end)?,
         };
+        let has_range = bounds.given().next().is_some();
+        let range = bounds.into_range()?;
+
         match allow {
             Allowed::Read => Ok(Permission::Read(range)),
             Allowed::Write => Ok(Permission::Write(range)),
@@ -94,51 +93,78 @@ impl PermissionDocument<'_> {
             Permission::Operator => (Allowed::Operator, None),
             Permission::Admin => (Allowed::Admin, None),
         };
-        let [key, prefix, start, end] = range.map(members).unwrap_or_default();
-        let is_text = |bytes: &Bytes| std::str::from_utf8(bytes).is_ok();
-        let all_text = [&key, &prefix, &start, &end].into_iter().flatten().all(is_text);
-        let text = |bytes: Option<Bytes>| {
-            let bytes = bytes?;
-            Some(Cow::Owned(if all_text {
-                String::from_utf8_lossy(&bytes).into_owned()
+        let bounds = range.map(Bounds::of).unwrap_or_default();
+
+        // One encoding applies to all bounds.
+        let is_text = bounds.given().all(|bytes| std::str::from_utf8(bytes).is_ok());
+        let encode = |bytes: Bytes| -> Cow<'static, str> {
+            if is_text {
+                String::from_utf8_lossy(&bytes).into_owned().into()
             } else {
-                STANDARD.encode(&bytes)
-            }))
+                STANDARD.encode(&bytes).into()
+            }
         };
+
         PermissionDocument {
             allow,
-            key: text(key),
-            prefix: text(prefix),
-            start: text(start),
-            end: text(end),
-            key_encoding: (!all_text).then_some(Encoding::Base64),
+            key: bounds.key.map(encode),
+            prefix: bounds.prefix.map(encode),
+            start: bounds.start.map(encode),
+            end: bounds.end.map(encode),
+            key_encoding: if is_text { None } else { Some(Encoding::Base64) },
         }
     }
 }
 
-/// Returns the key, the prefix, the start and the end that describe a range.
-fn members(range: &KeyRange) -> [Option<Bytes>; 4] {
-    // The next key.
-    let after = |key: &Bytes| Bytes::from([key, &b"\0"[..]].concat());
-    let start = match &range.start {
-        Bound::Unbounded => None,
-        Bound::Included(start) => Some(start.clone()),
-        Bound::Excluded(start) => Some(after(start)),
-    };
-    if let Some(start) = &start {
-        if *range == KeyRange::key(start) {
-            return [Some(start.clone()), None, None, None];
+/// The members of a [`PermissionDocument`] that describe a range of keys.
+#[derive(Default)]
+struct Bounds {
+    key: Option<Bytes>,
+    prefix: Option<Bytes>,
+    start: Option<Bytes>,
+    end: Option<Bytes>,
+}
+
+impl Bounds {
+    /// Describes `range` in the simplest way: as a key, as a prefix, or by its start and end.
+    fn of(range: &KeyRange) -> Self {
+        let successor = |key: &Bytes| Bytes::from([key, &b"\0"[..]].concat());
+        let start = match &range.start {
+            Bound::Unbounded => None,
+            Bound::Included(start) => Some(start.clone()),
+            Bound::Excluded(start) => Some(successor(start)),
+        };
+
+        if let Some(start) = &start {
+            if *range == KeyRange::key(start) {
+                return Self { key: Some(start.clone()), ..Self::default() };
+            }
+            if *range == KeyRange::prefix(start) {
+                return Self { prefix: Some(start.clone()), ..Self::default() };
+            }
         }
-        if *range == KeyRange::prefix(start) {
-            return [None, Some(start.clone()), None, None];
+
+        let end = match &range.end {
+            Bound::Unbounded => None,
+            Bound::Included(end) => Some(successor(end)),
+            Bound::Excluded(end) => Some(end.clone()),
+        };
+        Self { start, end, ..Self::default() }
+    }
+
+    fn given(&self) -> impl Iterator<Item = &Bytes> {
+        [&self.key, &self.prefix, &self.start, &self.end].into_iter().flatten()
+    }
+
+    fn into_range(self) -> Result<KeyRange, String> {
+        match self {
+            Self { key: None, prefix, start, end } => {
+                key::range(prefix, start, end).map_err(|(_, reason)| reason.to_owned())
+            }
+            Self { key: Some(key), prefix: None, start: None, end: None } => Ok(KeyRange::key(key)),
+            _ => Err("`key` cannot be combined with `prefix`, `start` and `end`".into()),
         }
     }
-    let end = match &range.end {
-        Bound::Unbounded => None,
-        Bound::Included(end) => Some(after(end)),
-        Bound::Excluded(end) => Some(end.clone()),
-    };
-    [None, None, start, end]
 }
 
 /// The body of `PUT /v1/roles/{name}`.
@@ -293,6 +319,7 @@ impl<'a> Tokens<'a> {
     pub fn new(tokens: impl Iterator<Item = (&'a TokenDigest, &'a access::Token)>) -> Self {
         let mut tokens: Vec<_> = tokens.map(|(_, token)| token).collect();
         tokens.sort_by_key(|token| (&token.user, &token.name, token.created));
+
         let millis = |seconds: u64| seconds.saturating_mul(1000);
         let tokens = tokens.into_iter().map(|token| TokenEntry {
             user: &token.user,
@@ -343,8 +370,10 @@ mod tests {
         ] {
             assert_json(&PermissionDocument::new(&parse(json).unwrap()), json);
         }
-        let bounds = (Bound::Excluded(Bytes::from("a")), Bound::Included(Bytes::from("b")));
-        let unusual = Permission::Read(KeyRange { start: bounds.0, end: bounds.1 });
+
+        let start = Bound::Excluded(Bytes::from("a"));
+        let end = Bound::Included(Bytes::from("b"));
+        let unusual = Permission::Read(KeyRange { start, end });
         assert_json(
             &PermissionDocument::new(&unusual),
             r#"{"allow":"read","start":"a\u0000","end":"b\u0000"}"#,

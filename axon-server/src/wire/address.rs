@@ -93,17 +93,22 @@ impl FromStr for Advertise {
             }
             _ => (text, None),
         };
-        let in_brackets = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
-        let named = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
-        let valid = in_brackets.map_or_else(
-            || !host.is_empty() && host.chars().all(named),
-            |address| address.parse::<Ipv6Addr>().is_ok(),
-        );
-        if !valid {
+
+        if !is_host(host) {
             return Err(format!(
                 "{host:?} is not a host: use a name, an IPv4 address, or an IPv6 address in brackets"
             ));
         }
         Ok(Self { host: host.to_owned(), port })
     }
+}
+
+/// Reports whether `text` is a name, an IPv4 address, or an IPv6 address in brackets.
+fn is_host(text: &str) -> bool {
+    if let Some(address) = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+        return address.parse::<Ipv6Addr>().is_ok();
+    }
+
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
+    !text.is_empty() && text.chars().all(is_allowed)
 }

@@ -128,6 +128,7 @@ impl Members {
             version: found.version,
             applied_index: found.applied_index,
         };
+
         let convert_node = |seen: status::SeenNode| SeenNode {
             id: seen.id,
             name: seen.name,
@@ -139,6 +140,7 @@ impl Members {
             alive: seen.alive,
             last_heard_ms: seen.last_heard.map(|ago| ago.as_millis() as u64),
         };
+
         Self {
             members: members.into_iter().map(convert_member).collect(),
             seen: seen.into_iter().map(convert_node).collect(),
@@ -260,14 +262,17 @@ mod tests {
             alive: true,
             last_heard: Some(Duration::from_millis(120)),
         })];
+
         let documented = include_str!("../../tests/fixtures/members.json");
         assert_json(&Members::new(members.to_vec(), seen.to_vec()), documented);
+
         members[0].version = None;
         members[0].applied_index = None;
         let of_members = Members::new(members.to_vec(), Vec::new());
         let unknown = String::from_utf8(encode(&of_members).to_vec()).unwrap();
         let end = r#""version":null,"applied_index":null}],"seen":[]}"#;
         assert!(unknown.ends_with(end), "{unknown}");
+
         seen[0] = fill!(status::SeenNode {
             id: None,
             version: None,

@@ -1,8 +1,8 @@
 //! Parses keys and ranges of keys in requests.
 //!
-//! A key in a path is percent-decoded once and never normalized: `a%2Fb` and `a/b` name the same key, `%252F`
-//! is the three characters `%2F`, and `..` or `//` are part of the key. A `+` is a plus sign. Decoding never
-//! panics.
+//! A key in a path is percent-decoded once and never normalized: `a%2Fb` and `a/b` name the same
+//! key, `%252F` is the three characters `%2F`, and `..` or `//` are part of the key. A `+` is a
+//! plus sign. Decoding never panics.
 
 pub use axon_core::wire::range::range;
 
@@ -28,10 +28,12 @@ pub fn bytes(path: &str) -> Result<Cow<'_, [u8]>, Problem> {
 
 /// Decodes percent-encoding. The error is the position of an invalid `%`.
 pub(crate) fn decode(encoded: &[u8]) -> Result<Cow<'_, [u8]>, usize> {
+    // `percent_decode` would pass an invalid escape through.
     let is_valid = |at: usize| {
         let digits = encoded.get(at + 1..at + 3);
         digits.is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit))
     };
+
     let mut signs = (0..encoded.len()).filter(|at| encoded[*at] == b'%');
     match signs.find(|at| !is_valid(*at)) {
         Some(at) => Err(at),
@@ -107,13 +109,16 @@ mod tests {
             assert_eq!(range(nothing.clone(), nothing.clone(), nothing), Ok(all.clone()));
         }
         assert_eq!(range(text("a"), None, text("")), Ok(KeyRange::prefix("a")));
+
         let between = range(None, text("a"), text("c")).unwrap();
         assert!(between.contains(b"a") && between.contains(b"bz") && !between.contains(b"c"));
         assert!(range(None, text("b"), None).unwrap().contains(b"\xff"));
         assert!(range(None, None, text("b")).unwrap().contains(b"\0"));
+
         let both = ("prefix", "`prefix` cannot be combined with `start` and `end`");
         assert_eq!(range(text("a"), text("a"), None), Err(both));
         assert_eq!(range(text(""), None, text("a")), Err(both));
+
         let backwards = ("end", "`end` must be greater than `start`");
         for (start, end) in [("b", "a"), ("a", "a")] {
             assert_eq!(range(None, text(start), text(end)), Err(backwards));

@@ -12,12 +12,12 @@ use utoipa::ToSchema;
 
 /// The longest time to live: a year.
 pub const TTL_SECONDS_MAX: u64 = 365 * 24 * 60 * 60;
-/// The longest wait for a lock or an election, in seconds. The schema does not have it: the fuzzer would try it on
-/// locks that are held.
+/// The longest wait for a lock or an election. The schema omits this limit, because the fuzzer
+/// would try it on locks that are held.
 const WAIT_SECONDS_MAX: u64 = 60;
 const TTL_SECONDS_DEFAULT: u64 = 10;
 
-fn ttl(seconds: u64) -> Result<Duration, String> {
+fn checked_ttl(seconds: u64) -> Result<Duration, String> {
     if (1..=TTL_SECONDS_MAX).contains(&seconds) {
         return Ok(Duration::from_secs(seconds));
     }
@@ -38,8 +38,9 @@ pub(crate) struct GrantRequest {
 
 impl GrantRequest {
     pub(crate) fn parse(body: &[u8]) -> Result<(Option<LeaseId>, Duration), String> {
-        let Self { ttl: seconds, id } = parse_object(body, r#"{"ttl":SECONDS}"#)?;
-        Ok((id.map(|id| id.parse()).transpose()?, ttl(seconds)?))
+        let Self { ttl, id } = parse_object(body, r#"{"ttl":SECONDS}"#)?;
+        let id = id.map(|id| id.parse()).transpose()?;
+        Ok((id, checked_ttl(ttl)?))
     }
 }
 
@@ -78,12 +79,12 @@ pub(crate) struct Times {
 }
 
 impl Times {
-    fn new(seconds: Option<u64>, wait: Option<u64>) -> Result<Self, String> {
+    fn new(ttl: Option<u64>, wait: Option<u64>) -> Result<Self, String> {
         let wait = wait.unwrap_or(0);
         if wait > WAIT_SECONDS_MAX {
             return Err(format!("`wait` must be at most {WAIT_SECONDS_MAX} seconds"));
         }
-        let ttl = ttl(seconds.unwrap_or(TTL_SECONDS_DEFAULT))?;
+        let ttl = checked_ttl(ttl.unwrap_or(TTL_SECONDS_DEFAULT))?;
         Ok(Self { ttl, wait: Duration::from_secs(wait) })
     }
 }
@@ -114,7 +115,8 @@ impl CampaignRequest {
     pub(crate) fn parse(body: &[u8]) -> Result<(Bytes, Times), String> {
         let expected = r#"{"value":"...","ttl":SECONDS,"wait":SECONDS}"#;
         let Self { value, encoding, ttl, wait } = parse_object(body, expected)?;
-        Ok((decode("value", value.into(), encoding)?, Times::new(ttl, wait)?))
+        let value = decode("value", value.into(), encoding)?;
+        Ok((value, Times::new(ttl, wait)?))
     }
 }
 
@@ -211,6 +213,7 @@ mod tests {
             |ttl, wait| Times { ttl: Duration::from_secs(ttl), wait: Duration::from_secs(wait) };
         assert_eq!(LockRequest::parse(b"{}"), Ok(times(10, 0)));
         assert_eq!(LockRequest::parse(br#"{"ttl":5,"wait":60}"#), Ok(times(5, 60)));
+
         for wrong in [
             r#"{"ttl":0}"#,
             r#"{"ttl":-1}"#,
@@ -221,6 +224,7 @@ mod tests {
         ] {
             assert!(LockRequest::parse(wrong.as_bytes()).is_err(), "{wrong}");
         }
+
         for wrong in [r"{}", r#"{"ttl":1.5}"#, r#"{"ttl":5,"id":"0"}"#, r#"{"ttl":5,"id":"+1"}"#] {
             assert!(GrantRequest::parse(wrong.as_bytes()).is_err(), "{wrong}");
         }

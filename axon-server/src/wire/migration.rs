@@ -278,7 +278,9 @@ impl TryFrom<Finish<'_>> for Step {
         let mut accounts = Accounts::default();
 
         for (name, User { password_hash, roles }) in finish.users {
-            password_hash.as_deref().map_or(Ok(()), check_password_hash)?;
+            if let Some(hash) = &password_hash {
+                check_password_hash(hash)?;
+            }
             accounts.users.insert(name, Account { password: password_hash, roles });
         }
         for (name, documents) in finish.roles {

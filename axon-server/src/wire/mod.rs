@@ -1,10 +1,13 @@
 //! The JSON types of the HTTP API.
 //!
-//! The names and the order of the fields are part of the API; `tests/fixtures` has the documented form of
-//! each type. Types borrow their data, so that a response is encoded once, into the buffer that is sent.
-//! The types of keys are in [`axon_core::wire`], which the client shares. [`simple`] has those of `/kv`; [`lease`] those
-//! of leases, locks and elections; [`access`], [`cluster`], [`events`], [`migration`], [`settings`],
-//! [`usage`] and [`counters`] the others. [`problem`] has the errors.
+//! The names and the order of the fields are part of the API; `tests/fixtures` has the documented
+//! form of each type, and the OpenAPI description is generated from the types and their doc
+//! comments. Types borrow their data, so that a response is encoded once, into the buffer that is
+//! sent.
+//!
+//! The types of keys are in [`axon_core::wire`], which the client shares. [`simple`] has those of
+//! `/kv`; [`lease`] those of leases, locks and elections; [`access`], [`cluster`], [`events`],
+//! [`migration`], [`settings`], [`usage`] and [`counters`] the others. [`problem`] has the errors.
 
 pub mod access;
 mod address;
@@ -54,29 +57,31 @@ pub fn append(buffer: &mut Vec<u8>, value: &impl Serialize) {
     serde_json::to_writer(buffer, value).expect("the types of this module are valid JSON");
 }
 
-/// Parses a body, which must be the object that `expected` describes. Serde also accepts an array for a
-/// struct, but the API does not.
+/// Parses a body, which must be the JSON object that `expected` describes.
 pub(crate) fn parse_object<'a, T: Deserialize<'a>>(
     body: &'a [u8],
     expected: &str,
 ) -> Result<T, String> {
-    let parsed = if body.trim_ascii_start().starts_with(b"{") {
-        serde_json::from_slice(body).map_err(|error| error.to_string())
-    } else {
-        Err("not a JSON object".into())
-    };
-    parsed.map_err(|reason| format!("the body must be {expected}: {reason}"))
+    // Serde also accepts an array for a struct, but the API does not.
+    if !body.trim_ascii_start().starts_with(b"{") {
+        return Err(format!("the body must be {expected}: not a JSON object"));
+    }
+    serde_json::from_slice(body).map_err(|error| format!("the body must be {expected}: {error}"))
 }
 
-/// Counts the values in a JSON document: parsed, each takes a hundred times its size.
+/// Estimates the number of values in a JSON document, without parsing it. Once parsed, a small
+/// value takes a hundred times its size.
 pub(crate) fn count_values(document: &[u8]) -> usize {
-    let (mut values, mut is_text, mut is_escaped) = (0, false, false);
-    for byte in document {
+    let mut values = 0;
+    let mut is_in_string = false;
+
+    let mut bytes = document.iter();
+    while let Some(byte) = bytes.next() {
         match byte {
-            _ if std::mem::take(&mut is_escaped) => {}
-            b'\\' => is_escaped = true,
-            b'"' => is_text = !is_text,
-            b',' | b'[' | b'{' if !is_text => values += 1,
+            // Skip the escaped byte, which may be a quote.
+            b'\\' => _ = bytes.next(),
+            b'"' => is_in_string = !is_in_string,
+            b',' | b'[' | b'{' if !is_in_string => values += 1,
             _ => {}
         }
     }
@@ -89,6 +94,7 @@ pub(crate) fn check_complexity(document: &[u8]) -> Result<(), Problem> {
     if count_values(document) <= VALUES_MAX {
         return Ok(());
     }
+
     let what = "JSON values in a request";
     let problem = Problem::new(Code::TooLarge, format!("more than {VALUES_MAX} {what}"));
     Err(problem.detail("what", what).detail("limit", VALUES_MAX))

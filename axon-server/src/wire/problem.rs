@@ -1,7 +1,8 @@
 //! Errors as HTTP responses. Only this file maps errors to status codes.
 //!
 //! * Every error response to a request that parses as HTTP is a [`Problem`]: JSON, never empty.
-//! * `outcome` is `unknown` if core reports that a write may have entered the log. Its status is then never 4xx.
+//! * `outcome` is `unknown` if core reports that a write may have entered the log. The status is
+//!   then never 4xx.
 //! * A request that the server itself rejects never reached the log: `not_applied`.
 
 use crate::wire;
@@ -139,7 +140,7 @@ codes! {
 }
 
 /// An error, ready to be sent.
-// Boxed: it is rare, and part of every `Result` of the hot path.
+// Boxed: errors are rare, but their size is part of every `Result` of the hot path.
 #[derive(Debug)]
 pub struct Problem(Box<Fields>);
 
@@ -155,7 +156,8 @@ struct Fields {
 }
 
 impl Problem {
-    /// Creates a problem with `code` and the description `error`. It reports that no write happened.
+    /// Creates a problem with `code` and the description `error`. It reports that no write
+    /// happened.
     pub fn new(code: Code, error: impl Into<Cow<'static, str>>) -> Self {
         Self(Box::new(Fields {
             code,
@@ -271,6 +273,11 @@ impl Problem {
     /// Returns the JSON document.
     pub(crate) fn to_document(&self) -> wire::ProblemDocument<'static> {
         let Fields { code, error, retryable, outcome, details, .. } = self.0.as_ref();
+        let outcome = match outcome {
+            ErrorOutcome::NotApplied => wire::NOT_APPLIED,
+            ErrorOutcome::Unknown => "unknown",
+        };
+
         wire::ProblemDocument {
             r#type: "about:blank".into(),
             title: code.title().into(),
@@ -278,11 +285,7 @@ impl Problem {
             error: error.clone(),
             code: code.as_str().into(),
             retryable: *retryable,
-            outcome: match outcome {
-                ErrorOutcome::NotApplied => wire::NOT_APPLIED,
-                ErrorOutcome::Unknown => "unknown",
-            }
-            .into(),
+            outcome: outcome.into(),
             details: Cow::Owned(details.clone()),
         }
     }
@@ -292,6 +295,7 @@ impl Problem {
     pub(crate) fn raw_response(&self) -> Vec<u8> {
         let status = self.0.code.status();
         let document = self.document();
+
         let mut response = format!(
             "HTTP/1.1 {} {}\r\ncontent-type: {MEDIA_TYPE}\r\ncontent-length: {}\r\n\
              x-content-type-options: nosniff\r\nconnection: close\r\n\r\n",
@@ -316,15 +320,16 @@ impl IntoResponse for Problem {
     }
 }
 
-/// Returns the code of an error and its `details`: the values of the listed fields.
+/// Returns the code of an error and its `details`. Each line is `Variant => Code field...;`, and
+/// the listed fields of the variant become the details.
 macro_rules! describe {
     ($error:expr; $($kind:ident => $code:ident $($field:ident)*;)*) => {
         match $error {
             $(Error::$kind { $($field,)* .. } => {
                 (Code::$code, Map::from_iter([$((stringify!($field).to_owned(), json!($field))),*]))
             })*
-            // Errors of storage, transport and configuration, and those that a newer core may add, are not
-            // caused by the client.
+            // Errors of storage, transport and configuration, and those that a newer core may add,
+            // are not caused by the client.
             _ => (Code::Internal, Map::new()),
         }
     };
@@ -373,31 +378,40 @@ impl From<Error> for Problem {
             WouldLoseQuorum => Conflict alive needed voters;
             Conflict => Conflict;
         };
+
         let mut problem = Self::new(code, error.to_string());
         problem.0.retryable = error.is_retryable();
         problem.0.outcome = error.outcome();
         problem.0.details = details;
-        problem.0.cause = Some(error.clone());
-        match &error {
+
+        problem = problem.with_converted_details(&error);
+        problem.0.cause = Some(error);
+        problem
+    }
+}
+
+impl Problem {
+    /// Adds the headers of `error`, and the details that are not plain copies of its fields.
+    fn with_converted_details(self, error: &Error) -> Self {
+        match error {
             Error::Timeout { waited, .. } | Error::Contended { waited, .. } => {
-                problem.detail("waited_ms", waited.as_millis() as u64)
+                self.detail("waited_ms", waited.as_millis() as u64)
             }
             Error::Unauthenticated { .. } => {
-                problem.header(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"))
+                self.header(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"))
             }
-            Error::DuplicateKey { key } => problem.key_detail("key", key),
-            Error::QuotaExceeded { prefix, .. } => problem.key_detail("prefix", prefix),
+            Error::DuplicateKey { key } => self.key_detail("key", key),
+            Error::QuotaExceeded { prefix, .. } => self.key_detail("prefix", prefix),
             Error::Overloaded { retry_after } => {
                 // The header has whole seconds. 0 would make all clients retry immediately.
                 let seconds = retry_after.as_millis().div_ceil(1000).max(1) as u64;
-                problem
-                    .header(RETRY_AFTER, HeaderValue::from(seconds))
+                self.header(RETRY_AFTER, HeaderValue::from(seconds))
                     .detail("retry_after_ms", retry_after.as_millis() as u64)
             }
             Error::LeaseNotFound { lease }
             | Error::LeaseExists { lease }
-            | Error::Held { lease, .. } => problem.detail("lease", lease.to_string()),
-            _ => problem,
+            | Error::Held { lease, .. } => self.detail("lease", lease.to_string()),
+            _ => self,
         }
     }
 }
@@ -426,6 +440,7 @@ mod tests {
             let problem = Problem::from(error.clone());
             let back = problem.to_document().into_error();
             assert_eq!(back.outcome(), error.outcome(), "{sentence}");
+
             let is_for_client = !matches!(
                 code,
                 "internal"
@@ -438,6 +453,7 @@ mod tests {
                     | "result_lost"
             );
             assert!(back == error || !is_for_client || error == Error::ShutDown, "{back:?}");
+
             let document = parsed(&problem);
             assert_eq!(document["status"], status, "{sentence}");
             assert_eq!(document["code"], code, "{sentence}");
@@ -457,6 +473,7 @@ mod tests {
         let transport = TransportError::Timeout { waited: second };
         let config = ConfigError { setting: "s", reason: reason.clone() };
         let internal = (500, "internal", false, "not_applied");
+
         check([
             (Error::NoLeader { outcome: unknown }, (503, "no_leader", true, "unknown")),
             (
@@ -492,7 +509,10 @@ mod tests {
     fn data_errors_have_their_documented_status_and_code() {
         let reason = String::from("r");
         let rejected = |status, code| (status, code, false, "not_applied");
-        let (requested, oldest, newest) = (Revision(7), Revision(8), Revision(6));
+        let requested = Revision(7);
+        let oldest = Revision(8);
+        let newest = Revision(6);
+
         check([
             (Error::TooLarge { what: "key".into(), limit: 1, got: 2 }, rejected(413, "too_large")),
             (Error::TooMany { what: "operations".into(), limit: 1 }, rejected(413, "too_large")),
@@ -512,6 +532,7 @@ mod tests {
             (Error::DuplicateKey { key: "k".into() }, rejected(400, "duplicate_key")),
             (Error::IdempotencyMismatch, rejected(422, "idempotency_mismatch")),
         ]);
+
         let alone = Error::WouldLoseQuorum { reason: "why".into(), alive: 1, needed: 2, voters: 2 };
         let alone = parsed(&Problem::from(alone));
         assert_eq!(alone["details"], json!({ "alive": 1, "needed": 2, "voters": 2 }));
