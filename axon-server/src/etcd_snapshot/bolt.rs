@@ -1,5 +1,8 @@
 //! Reads a database file of bbolt, a B+tree in pages, in bounded memory.
 //!
+//! The ports of bbolt map or read the whole file, which counts as memory of the process. Reading
+//! needs only a walk of the tree, so that is written here.
+//!
 //! All numbers are little endian. A position counts from the start of its element.
 //!
 //! ```text
@@ -24,8 +27,9 @@ const VERSION: u32 = 2;
 const BRANCH: u16 = 1;
 const LEAF: u16 = 2;
 
-/// The header of a page, an element and the header of a bucket all have this size.
+/// The size of the header of a page, and of that of a bucket.
 const HEADER_BYTES: usize = 16;
+const ELEMENT_BYTES: usize = 16;
 /// The largest page with its overflow. A leaf has a few values, however large they are.
 const PAGE_BYTES_MAX: u64 = 128 << 20;
 /// No tree with pages of at least two elements is deeper.
@@ -66,11 +70,12 @@ impl Database {
     /// Returns the entries of the bucket `name`: none if it does not exist.
     pub(super) fn bucket(&self, name: &str) -> Result<Entries<'_>> {
         for entry in self.entries(Some(self.page(self.root)?)) {
-            let (key, bucket) = entry?;
+            let Entry { key, value: bucket } = entry?;
             if key != name {
                 continue;
             }
 
+            // A small bucket has no root page: its only page follows its header.
             let root = match u64::from_le_bytes(array(&bucket, 0)?) {
                 0 => slice(&bucket, HEADER_BYTES, bucket.len().saturating_sub(HEADER_BYTES))?,
                 root => self.page(root)?,
@@ -96,7 +101,8 @@ impl Database {
         let mut page = vec![0; self.page_bytes as usize];
         self.file.read_exact_at(&mut page, offset)?;
 
-        let pages = 1 + u64::from(u32::from_le_bytes(array(&page, 12)?));
+        let overflow_pages = u32::from_le_bytes(array(&page, 12)?);
+        let pages = 1 + u64::from(overflow_pages);
         if id + pages > self.pages || pages * self.page_bytes > PAGE_BYTES_MAX {
             return Err(out_of_range());
         }
@@ -112,8 +118,14 @@ pub(super) struct Entries<'a> {
     database: &'a Database,
     /// From the root to the current page.
     path: Vec<Position>,
-    /// A tree has each page at most once.
+    /// How many more pages may be read. A tree has each page at most once, so this ends a cycle.
     pages_left: u64,
+}
+
+/// A key with its value.
+pub(super) struct Entry {
+    pub(super) key: Bytes,
+    pub(super) value: Bytes,
 }
 
 struct Position {
@@ -123,7 +135,8 @@ struct Position {
 }
 
 impl Entries<'_> {
-    fn advance(&mut self) -> Result<Option<(Bytes, Bytes)>> {
+    /// Walks the tree depth first, up to the next element of a leaf.
+    fn advance(&mut self) -> Result<Option<Entry>> {
         while let Some(Position { page, next }) = self.path.last_mut() {
             let elements = u16::from_le_bytes(array(page, 10)?).into();
             if *next >= elements {
@@ -131,9 +144,11 @@ impl Entries<'_> {
                 continue;
             }
 
+            let element = HEADER_BYTES + *next * ELEMENT_BYTES;
             *next += 1;
-            let element = *next * HEADER_BYTES;
-            let child = match u16::from_le_bytes(array(page, 8)?) {
+
+            let flags = u16::from_le_bytes(array(page, 8)?);
+            let child = match flags {
                 LEAF => return leaf_entry(page, element).map(Some),
                 BRANCH => u64::from_le_bytes(array(page, element + 8)?),
                 _ => return Err(SnapshotError::Damaged("a page has an unknown type")),
@@ -150,22 +165,30 @@ impl Entries<'_> {
 }
 
 impl Iterator for Entries<'_> {
-    type Item = Result<(Bytes, Bytes)>;
+    type Item = Result<Entry>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.advance().inspect_err(|_| self.path.clear()).transpose()
+        let next = self.advance();
+        if next.is_err() {
+            // An error is the last item.
+            self.path.clear();
+        }
+        next.transpose()
     }
 }
 
-/// Returns the key and the value of the element at `element` in a leaf.
-fn leaf_entry(page: &Bytes, element: usize) -> Result<(Bytes, Bytes)> {
+/// Returns the entry of the element at the offset `element` in a leaf.
+fn leaf_entry(page: &Bytes, element: usize) -> Result<Entry> {
     let field =
         |offset| array(page, element + offset).map(|bytes| u32::from_le_bytes(bytes) as usize);
+    let position = field(4)?;
+    let key_bytes = field(8)?;
+    let value_bytes = field(12)?;
 
-    let start = element + field(4)?;
-    let key = slice(page, start, field(8)?)?;
-    let value = slice(page, start + key.len(), field(12)?)?;
-    Ok((key, value))
+    let start = element + position;
+    let key = slice(page, start, key_bytes)?;
+    let value = slice(page, start + key_bytes, value_bytes)?;
+    Ok(Entry { key, value })
 }
 
 fn slice(page: &Bytes, start: usize, len: usize) -> Result<Bytes> {

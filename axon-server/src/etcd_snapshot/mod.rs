@@ -20,7 +20,7 @@ use crate::api::etcd::messages::{KeyPermission, KeyValue, UserOptions};
 use axon_core::access::{Account, Accounts};
 use axon_core::migration::Change;
 use axon_core::{LeaseId, Revision};
-use bolt::Database;
+use bolt::{Database, Entry};
 use bytes::Bytes;
 use prost::Message;
 use sha2::{Digest, Sha256};
@@ -87,7 +87,7 @@ impl Snapshot {
         // A compaction counts from when it is scheduled.
         let mut compacted_revision = Revision::INITIAL;
         for entry in database.bucket("meta")? {
-            let (name, value) = entry?;
+            let Entry { key: name, value } = entry?;
             if name == "scheduledCompactRev" || name == "finishedCompactRev" {
                 compacted_revision = compacted_revision.max(Revision(number(&value)?));
             }
@@ -95,7 +95,7 @@ impl Snapshot {
 
         let mut revision = compacted_revision;
         for entry in database.bucket("key")? {
-            revision = revision.max(Revision(number(&entry?.0)?));
+            revision = revision.max(Revision(number(&entry?.key)?));
         }
         Ok(Self { database, bytes, compacted_revision, revision })
     }
@@ -106,25 +106,25 @@ impl Snapshot {
         self.bytes
     }
 
-    /// Returns its revision.
+    /// Returns the revision of the snapshot.
     #[must_use]
     pub const fn revision(&self) -> Revision {
         self.revision
     }
 
-    /// Returns the revision after which it has every change.
+    /// Returns the revision after which the snapshot has every change.
     #[must_use]
     pub const fn compacted_revision(&self) -> Revision {
         self.compacted_revision
     }
 
-    /// Returns the changes that it still has, in order.
+    /// Returns the changes that are not compacted, in the order of their revisions.
     pub fn changes(
         &self,
     ) -> Result<impl Iterator<Item = Result<Change, SnapshotError>>, SnapshotError> {
         let changes = self.database.bucket("key")?.map(|entry| {
-            let (position, record) = entry?;
-            decode_change(&position, &record)
+            let Entry { key, value } = entry?;
+            decode_change(&key, &value)
         });
         Ok(changes.filter_map(Result::transpose))
     }
@@ -133,7 +133,7 @@ impl Snapshot {
     pub fn leases(&self) -> Result<BTreeMap<LeaseId, u64>, SnapshotError> {
         let mut leases = BTreeMap::new();
         for entry in self.database.bucket("lease")? {
-            let Lease { id, ttl_seconds } = Lease::decode(entry?.1)?;
+            let Lease { id, ttl_seconds } = Lease::decode(entry?.value)?;
             leases.insert(LeaseId(id), ttl_seconds.saturating_mul(1_000));
         }
         Ok(leases)
@@ -152,7 +152,7 @@ impl Snapshot {
         }
 
         for entry in self.database.bucket("authRoles")? {
-            let Role { name, granted } = Role::decode(entry?.1)?;
+            let Role { name, granted } = Role::decode(entry?.value)?;
 
             // etcd 3.4 stores a permission that begins with the empty key, but it allows nothing.
             let granted = granted.iter().filter(|granted| !granted.key.is_empty());
@@ -164,7 +164,7 @@ impl Snapshot {
         accounts.roles.insert(ROOT.into(), root_permissions());
 
         for entry in self.database.bucket("authUsers")? {
-            let User { name, password_hash, roles, options } = User::decode(entry?.1)?;
+            let User { name, password_hash, roles, options } = User::decode(entry?.value)?;
             let has_password =
                 !password_hash.is_empty() && !options.unwrap_or_default().no_password;
 
@@ -177,7 +177,7 @@ impl Snapshot {
 
     fn auth_setting(&self, name: &str) -> Result<Option<Bytes>, SnapshotError> {
         for entry in self.database.bucket("auth")? {
-            let (key, value) = entry?;
+            let Entry { key, value } = entry?;
             if key == name {
                 return Ok(Some(value));
             }
@@ -186,7 +186,8 @@ impl Snapshot {
     }
 }
 
-/// Compares the digest at the end of `file` with the database before it. Returns the size of that.
+/// Compares the digest at the end of `file` with the database before it, and returns the size of
+/// the database.
 fn verify(file: &File) -> Result<u64, SnapshotError> {
     let file_bytes = file.metadata()?.len();
     if file_bytes % ALIGNMENT != DIGEST_BYTES {
@@ -213,9 +214,10 @@ fn verify(file: &File) -> Result<u64, SnapshotError> {
 /// Decodes an entry of the bucket `key`. Returns `None` for the empty one with which `etcdutl`
 /// raises the revision.
 fn decode_change(position: &[u8], record: &[u8]) -> Result<Option<Change>, SnapshotError> {
+    /// The revision, `_`, and the position in the revision.
     const POSITION_BYTES: usize = 17;
 
-    // Decoded from a slice, it does not keep its page in memory.
+    // Decoding from a slice copies, so that the key-value does not keep its page in memory.
     let stored = KeyValue::decode(record)?;
     if stored.key.is_empty() {
         return Ok(None);
