@@ -1,7 +1,8 @@
 //! Serves one Axon replica over HTTP and gRPC: the library of the `axon-server` program.
 //!
-//! [`serve`] answers requests on a listener until it is asked to stop. gRPC clients of etcd use the same port. A process
-//! that runs its own [`Cluster`] and its own axum server nests a [`router`] instead.
+//! [`serve`] answers requests on a listener until it is asked to stop. gRPC clients of etcd use the
+//! same port. A process that runs its own [`Cluster`] and its own axum server nests a [`router`]
+//! instead.
 //!
 //! Each module uses only those above it:
 //!
@@ -16,7 +17,8 @@
 //! | `embed` | all routes as a part of another server |
 //! | [`cli`] | the settings and the commands of the program |
 //!
-//! A setting is declared in `cli/args/table.rs`, a metric in `service/metrics.rs`, and a route in `api/table.rs`.
+//! A setting is declared in `cli/args/table.rs`, a metric in `service/metrics.rs`, and a route in
+//! `api/table.rs`.
 
 #![deny(missing_docs)]
 
@@ -82,15 +84,17 @@ pub mod exit_code {
 
 /// Serves `cluster` on `listener` until `shutdown` completes, then finishes the requests in flight.
 ///
-/// Returns how many connections were closed because they did not finish within [`Options::shutdown_grace`].
-/// The cluster keeps running. Dropping the future closes all connections.
+/// Returns how many connections were closed because they did not finish within
+/// [`Options::shutdown_grace`]. The cluster keeps running. Dropping the future closes all
+/// connections.
 pub fn serve(
     cluster: Cluster,
     listener: TcpListener,
     options: Options,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> BoxFuture<'static, usize> {
-    // The body of an `async fn` is compiled in each crate that awaits it, and this one contains every route.
+    // The body of an `async fn` is compiled in each crate that awaits it, and this one contains
+    // every route. Behind a boxed future it is compiled only here.
     serve_boxed(cluster, listener, options, Box::pin(shutdown))
 }
 
@@ -120,12 +124,14 @@ async fn serve_until(
             "the file descriptor limit allows fewer connections than configured: raise ulimit -n"
         );
     }
+
     let serve = |stream, connection| serve_connection(service.clone(), stream, connection);
     let mut tasks = JoinSet::new();
     tokio::select! {
         () = connections.accept(&listener, &mut tasks, serve) => {}
         () = service.node.run_until(shutdown) => {}
     }
+
     // The kernel refuses new connections from here on.
     drop(listener);
     let finished = async { while tasks.join_next().await.is_some() {} };
@@ -144,11 +150,12 @@ async fn serve_connection(service: Arc<Service>, stream: TcpStream, connection: 
 
     // A certificate authenticates all requests of its connection, so they end with its validity.
     let chain = net::client_chain(&socket).to_vec();
-    let tls = match &options.tls {
+    let tls = match tls {
         Some(tls) if !chain.is_empty() => tls,
         _ => return serve_requests(&service, socket, connection, draining).await,
     };
 
+    // This connection gets a signal of its own, which is also set when the server shuts down.
     let address = connection.address();
     let (close, closing) = watch::channel(false);
     let distrusted = async {
@@ -156,13 +163,16 @@ async fn serve_connection(service: Arc<Service>, stream: TcpStream, connection: 
             () = tls.distrusts(&chain) => {}
             () = net::drained(draining) => {
                 close.send_replace(true);
+                // A shutdown has its own grace period.
                 pending::<()>().await;
             }
         }
+
         tracing::info!(%address, "closing a connection: its client certificate is no longer valid");
         close.send_replace(true);
         tokio::time::sleep(DISTRUST_GRACE).await;
     };
+
     select(Box::pin(distrusted), Box::pin(serve_requests(&service, socket, connection, closing)))
         .await;
 }

@@ -1,14 +1,16 @@
-//! The `axon-server` program: one replica with signals, exit codes and one line for each fatal error.
+//! The `axon-server` program: one replica, with signals, exit codes and one line for each fatal
+//! error.
 //!
-//! At the start it binds the addresses before it opens the data directory, so that a second start of the same
-//! node, or a typing error, changes nothing on disk. At the end it transfers leadership while the requests in
-//! flight finish, and then stops the replica.
+//! It binds its addresses before it opens the data directory, so that a second start of the same
+//! node, or a typing error, changes nothing on disk. When it is stopped, it transfers leadership
+//! while the requests in flight finish, and then shuts the replica down.
 
 use axon_core::archive::ArchiveError;
 use axon_core::config::{Origin, Secret};
 use axon_core::status::Status;
 use axon_core::storage::StorageError;
-use axon_core::{Builder, Cluster, Config, Error};
+use axon_core::{Cluster, Config, Error};
+use axon_server::auth::invitation::Invitation;
 use axon_server::cli::args::{self, ArgsError, Command, LogFormat, Settings};
 use axon_server::cli::{archive, logging, offline, reload, systemd};
 use axon_server::net::tls::Authority;
@@ -21,18 +23,20 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 
-// Compared with the system's allocator, puts by 64 clients need about a tenth less CPU time, and memory
-// returns to the system after a load.
+// Compared with the system's allocator, puts by 64 clients need about a tenth less CPU time, and
+// memory returns to the system after a load.
 #[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// jemalloc's options. It returns the memory of a checkpoint before the next one needs as much again (the default is
-/// ten seconds), and threads reuse what others have freed, including the large blocks of a dropped overlay.
+/// jemalloc's options. It returns the memory of a checkpoint before the next one needs as much
+/// again (the default is ten seconds), and threads reuse what others have freed, including the
+/// large blocks of a dropped overlay.
 #[cfg(feature = "jemalloc")]
 #[allow(unsafe_code, reason = "jemalloc reads this symbol as a pointer to a C string")]
 #[unsafe(export_name = "_rjem_malloc_conf")]
@@ -46,8 +50,8 @@ static MALLOC_CONF: &u8 = &concat!(
 )
 .as_bytes()[0];
 
-/// How long a replica may take to transfer leadership and write its checkpoint. The log has whatever a
-/// checkpoint misses.
+/// How long a replica may take to transfer leadership and write its checkpoint. The log has
+/// whatever a checkpoint misses.
 const REPLICA_SHUTDOWN_MAX: Duration = Duration::from_secs(10);
 /// How long a replica may try to leave its cluster.
 const LEAVE_MAX: Duration = Duration::from_secs(10);
@@ -60,8 +64,12 @@ struct Failure {
 }
 
 impl Failure {
-    fn fault(line: impl Into<String>) -> Self {
+    fn new(line: impl Into<String>) -> Self {
         Self { code: exit_code::FAILED, line: line.into() }
+    }
+
+    fn usage(line: String) -> Self {
+        Self { code: exit_code::USAGE, line }
     }
 
     fn io(error: &io::Error, line: String) -> Self {
@@ -85,6 +93,7 @@ impl From<Error> for Failure {
             Error::Storage(error) if error.is_shortage() => exit_code::SHORTAGE,
             _ => exit_code::FAILED,
         };
+
         let line = match &error {
             Error::Removed { id } => {
                 format!("{error}; id {id} is not reused: rejoin with an empty directory")
@@ -99,7 +108,7 @@ impl From<ArchiveError> for Failure {
     fn from(error: ArchiveError) -> Self {
         match error {
             ArchiveError::Local(error) => error.into(),
-            error => Self::fault(archive::explain(&error)),
+            error => Self::new(archive::explain(&error)),
         }
     }
 }
@@ -130,29 +139,31 @@ fn main() -> ExitCode {
             let _ = io::stdout().write_all(text.as_bytes());
             return ExitCode::SUCCESS;
         }
-        Err(ArgsError::Usage(line)) => {
-            return end(Err(Failure { code: exit_code::USAGE, line }), LogFormat::Text);
-        }
+        Err(ArgsError::Usage(line)) => return exit(Err(Failure::usage(line)), LogFormat::Text),
     };
+
     let (log, format) = match &command {
         Command::Init(settings) | Command::Run(settings) => (&*settings.log, settings.log_format),
-        // Their output includes their errors.
+        // These commands print their results themselves.
         Command::Restore(_) | Command::Recover(_) | Command::Ca(_) | Command::Invite(_) => {
             ("error", LogFormat::Text)
         }
     };
-    end(execute(&command, log, format), format)
+    exit(execute(&command, log, format), format)
 }
 
+/// Sets up the process, and runs `command` on a new runtime.
 fn execute(command: &Command, log: &str, format: LogFormat) -> Result<(), Failure> {
     net::raise_open_files_limit();
     // Nobody else may read what this program writes.
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
-    logging::start(log, format).map_err(|line| Failure { code: exit_code::USAGE, line })?;
+    logging::start(log, format).map_err(Failure::usage)?;
+
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
         .map_err(|error| Failure::io(&error, format!("cannot start the runtime: {error}")))?;
+
     let result = runtime.block_on(async {
         match command {
             Command::Init(settings) => init(settings).await,
@@ -160,26 +171,23 @@ fn execute(command: &Command, log: &str, format: LogFormat) -> Result<(), Failur
             Command::Restore(restore) => Ok(offline::restore(restore).await?),
             Command::Recover(recover) => Ok(offline::recover(recover).await?),
             Command::Ca(secret) => ca(secret),
-            Command::Invite(invitation) => {
-                eprintln!(
-                    "to revoke this invitation: DELETE /v1/invitations/{}",
-                    invitation.id_and_expiry().0
-                );
-                print(&format!("{invitation}\n"))
-            }
+            Command::Invite(invitation) => invite(invitation),
         }
     });
+
     // A thread that hangs in a disk operation must not prevent the exit.
     runtime.shutdown_timeout(Duration::from_millis(500));
     result
 }
 
-/// Prints a fatal error in the format of the log, regardless of its filter.
-fn end(result: Result<(), Failure>, format: LogFormat) -> ExitCode {
+/// Flushes the log and returns the exit code. A failure is printed in the format of the log,
+/// regardless of its filter.
+fn exit(result: Result<(), Failure>, format: LogFormat) -> ExitCode {
     let Err(failure) = result else {
         logging::flush();
         return ExitCode::SUCCESS;
     };
+
     let line = failure.line.replace('\n', " ");
     match format {
         LogFormat::Text => logging::print(&format!("axon-server: {line}")),
@@ -193,6 +201,7 @@ fn json_line(message: &str, exit_code: u8) -> String {
     let mut timestamp = String::new();
     // Without a timestamp the line is still useful.
     let _ = SystemTime.format_time(&mut Writer::new(&mut timestamp));
+
     let line = serde_json::json!({
         "timestamp": timestamp,
         "level": "ERROR",
@@ -202,11 +211,13 @@ fn json_line(message: &str, exit_code: u8) -> String {
     line.to_string()
 }
 
+/// Creates a cluster, and prints its id.
 async fn init(settings: &Settings) -> Result<(), Failure> {
-    let cluster_id =
-        Cluster::builder().config(settings.config(settings.listen.port)).create_cluster().await?;
+    let config = settings.config(settings.listen.port);
+    let cluster_id = Cluster::builder().config(config).create_cluster().await?;
+
     writeln!(io::stdout(), "{cluster_id}").map_err(|error| {
-        Failure::fault(format!(
+        Failure::new(format!(
             "cluster {cluster_id} was created, but its id cannot be printed: {error}"
         ))
     })
@@ -219,27 +230,40 @@ fn ca(secret: &Secret) -> Result<(), Failure> {
     print(&certificates)
 }
 
-fn print(text: &str) -> Result<(), Failure> {
-    let printed = io::stdout().write_all(text.as_bytes());
-    printed.map_err(|error| Failure::fault(format!("cannot write to standard output: {error}")))
+fn invite(invitation: &Invitation) -> Result<(), Failure> {
+    let (id, _) = invitation.id_and_expiry();
+    eprintln!("to revoke this invitation: DELETE /v1/invitations/{id}");
+    print(&format!("{invitation}\n"))
 }
 
+fn print(text: &str) -> Result<(), Failure> {
+    let printed = io::stdout().write_all(text.as_bytes());
+    printed.map_err(|error| Failure::new(format!("cannot write to standard output: {error}")))
+}
+
+/// Starts the replica, and serves it until it stops.
 async fn run(settings: &Settings) -> Result<(), Failure> {
     let mut settings = settings.clone();
-    let hangups = handle(SignalKind::hangup())?;
+    // Installed first: without a handler, SIGHUP would end the process.
+    let hangups = install_handler(SignalKind::hangup())?;
+
     let listener = listen(&settings.listen, "--listen").await?;
-    // Core binds this one itself. Trying it first avoids opening the directory if the address is in use.
+    // Core binds the peer address itself. Trying it here finds a conflict before the disk is used.
     drop(listen(&settings.peer_listen, "--peer-listen").await?);
     let api = listener.local_addr().map_err(|error| {
-        Failure::fault(format!("cannot determine the port of {}: {error}", settings.listen))
+        Failure::new(format!("cannot determine the port of {}: {error}", settings.listen))
     })?;
-    settings.accept_invitation().await.map_err(Failure::fault)?;
+
+    settings.accept_invitation().await.map_err(Failure::new)?;
     let config = settings.config(api.port());
     check_something_to_run(&config)?;
-    let mut signals = Signals::new()?;
-
     let advertised = config.api_address.clone();
-    let builder = settings.archive.take().into_iter().fold(Cluster::builder(), Builder::archive);
+    let mut signals = StopSignals::new()?;
+
+    let mut builder = Cluster::builder();
+    if let Some(archive) = settings.archive.take() {
+        builder = builder.archive(archive);
+    }
     let cluster = tokio::select! {
         started = builder.config(config).start() => started?,
         // Recovery may take long. Interrupting it is as safe as a crash.
@@ -248,56 +272,75 @@ async fn run(settings: &Settings) -> Result<(), Failure> {
             return Ok(());
         }
     };
+
     let version = axon_server::wire::VERSION;
     tracing::info!(name = settings.options.name, %api, advertised, version, "serving");
     if settings.options.insecure {
         tracing::warn!("--insecure: every client that can connect may read and change all data");
     }
+    serve(&settings, &cluster, listener, signals, hangups).await
+}
 
-    let (stop, stopped) = oneshot::channel();
+/// Serves clients until a signal arrives, the replica stops or the server fails.
+async fn serve(
+    settings: &Settings,
+    cluster: &Cluster,
+    listener: TcpListener,
+    mut signals: StopSignals,
+    hangups: Signal,
+) -> Result<(), Failure> {
+    let (stop_server, stopped) = oneshot::channel();
     let shutdown = async {
         // A dropped sender means the same.
         let _: Result<(), _> = stopped.await;
     };
     let server = axon_server::serve(cluster.clone(), listener, settings.options.clone(), shutdown);
     let mut server = tokio::spawn(server);
-    let reloading = reload::follow(settings.clone(), cluster.clone(), hangups);
+
     tokio::select! {
-        never = reloading => match never {},
+        never = reload::follow(settings.clone(), cluster.clone(), hangups) => match never {},
         never = systemd::notify(cluster.clone()) => match never {},
         signal = signals.next() => {
             tracing::info!(signal, "stopping: finishing requests in flight");
-            let _ = stop.send(());
-            let clean_stop = async {
-                let (cut_off, ()) = tokio::join!(server, cluster.step_down());
-                if let Ok(cut_off @ 1..) = cut_off {
-                    tracing::warn!(connections = cut_off, "closed connections after the shutdown grace period");
-                }
-                if settings.leave_on_stop {
-                    leave(&cluster).await;
-                }
-                shut_down(&cluster).await
-            };
+            let _ = stop_server.send(());
             tokio::select! {
-                result = clean_stop => result,
-                signal = signals.next() => Err(Failure::fault(format!(
+                result = stop_gracefully(settings, cluster, server) => result,
+                signal = signals.next() => Err(Failure::new(format!(
                     "a second {signal}: stopped immediately; the next start recovers from the log"
                 ))),
             }
         }
         reason = cluster.stopped() => {
-            let _ = stop.send(());
-            // One of the requests in flight may be the one that has removed this member.
+            // Let the requests in flight finish: one of them may have removed this member.
+            let _ = stop_server.send(());
             let _ = server.await;
-            Err(halt_failure(&cluster, reason))
+            Err(halt_failure(cluster, reason))
         }
         result = &mut server => {
             let reason = result.err().map_or_else(String::new, |error| format!(": {error}"));
-            Err(Failure::fault(format!("the HTTP server ended unexpectedly{reason}")))
+            Err(Failure::new(format!("the HTTP server ended unexpectedly{reason}")))
         }
     }
 }
 
+/// Transfers leadership while `server` finishes its requests, and then stops the replica.
+async fn stop_gracefully(
+    settings: &Settings,
+    cluster: &Cluster,
+    server: JoinHandle<usize>,
+) -> Result<(), Failure> {
+    let (cut_off, ()) = tokio::join!(server, cluster.step_down());
+    if let Ok(connections @ 1..) = cut_off {
+        tracing::warn!(connections, "closed connections after the shutdown grace period");
+    }
+
+    if settings.leave_on_stop {
+        leave(cluster).await;
+    }
+    shut_down(cluster).await
+}
+
+/// Describes why the replica has stopped. A halt on a full disk gets the exit code of a full disk.
 fn halt_failure(cluster: &Cluster, reason: Error) -> Failure {
     let mut failure = Failure::from(reason);
     let is_full = |status: Status| status.disk.is_some_and(|disk| disk.low);
@@ -308,13 +351,15 @@ fn halt_failure(cluster: &Cluster, reason: Error) -> Failure {
 }
 
 async fn leave(cluster: &Cluster) {
-    let left = timeout(LEAVE_MAX, cluster.leave()).await;
-    match left.map_or(Err("timed out".into()), |left| left.map_err(|error| error.to_string())) {
-        Ok(()) => tracing::info!("left the cluster"),
-        Err(error) => {
-            tracing::warn!("cannot leave the cluster, and may still be a member: {error}");
+    let error = match timeout(LEAVE_MAX, cluster.leave()).await {
+        Ok(Ok(())) => {
+            tracing::info!("left the cluster");
+            return;
         }
-    }
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "timed out".to_owned(),
+    };
+    tracing::warn!("cannot leave the cluster, and may still be a member: {error}");
 }
 
 async fn shut_down(cluster: &Cluster) -> Result<(), Failure> {
@@ -324,21 +369,22 @@ async fn shut_down(cluster: &Cluster) -> Result<(), Failure> {
             Ok(())
         }
         Ok(Err(error)) => Err(error.into()),
-        Err(_) => Err(Failure::fault(format!(
+        Err(_) => Err(Failure::new(format!(
             "the replica did not stop within {} s; the next start recovers from the log",
             REPLICA_SHUTDOWN_MAX.as_secs()
         ))),
     }
 }
 
-async fn listen(address: &HostPort, option: &str) -> Result<TcpListener, Failure> {
+/// Binds `address`, which comes from `flag`.
+async fn listen(address: &HostPort, flag: &str) -> Result<TcpListener, Failure> {
     TcpListener::bind(address.to_string()).await.map_err(|error| {
         let advice = match error.kind() {
             ErrorKind::AddrInUse => "stop the program that uses it, or use another address",
             ErrorKind::PermissionDenied => "use a port above 1023",
             _ => "use an address of this machine",
         };
-        let line = format!("cannot listen on {address}: {error}; {advice} ({option})");
+        let line = format!("cannot listen on {address}: {error}; {advice} ({flag})");
         Failure::io(&error, line)
     })
 }
@@ -349,34 +395,45 @@ fn check_something_to_run(config: &Config) -> Result<(), Failure> {
         return Ok(());
     };
     let path = directory.display();
-    match std::fs::read_dir(directory).map(|mut entries| entries.next().is_none()) {
-        Ok(false) => Ok(()),
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(Failure::fault(format!(
-            "cannot read {path}: {error}; use a directory that this user owns (--data-dir)"
-        ))),
-        _ => Err(Failure::fault(format!(
-            "there is no replica in {path}: create a cluster with `axon-server init`, join one with --join, \
-             or list all replicas with --members"
-        ))),
+
+    let is_empty = match std::fs::read_dir(directory) {
+        Ok(mut entries) => entries.next().is_none(),
+        Err(error) if error.kind() == ErrorKind::NotFound => true,
+        Err(error) => {
+            return Err(Failure::new(format!(
+                "cannot read {path}: {error}; use a directory that this user owns (--data-dir)"
+            )));
+        }
+    };
+
+    if is_empty {
+        return Err(Failure::new(format!(
+            "there is no replica in {path}: create a cluster with `axon-server init`, join one \
+             with --join, or list all replicas with --members"
+        )));
     }
+    Ok(())
 }
 
-fn handle(kind: SignalKind) -> Result<Signal, Failure> {
-    signal(kind).map_err(|error| Failure::fault(format!("cannot install signal handlers: {error}")))
+fn install_handler(kind: SignalKind) -> Result<Signal, Failure> {
+    signal(kind).map_err(|error| Failure::new(format!("cannot install signal handlers: {error}")))
 }
 
 /// The signals that stop the process.
-struct Signals {
+struct StopSignals {
     terminate: Signal,
     interrupt: Signal,
 }
 
-impl Signals {
+impl StopSignals {
     fn new() -> Result<Self, Failure> {
-        let terminate = handle(SignalKind::terminate())?;
-        Ok(Self { terminate, interrupt: handle(SignalKind::interrupt())? })
+        Ok(Self {
+            terminate: install_handler(SignalKind::terminate())?,
+            interrupt: install_handler(SignalKind::interrupt())?,
+        })
     }
 
+    /// Waits for the next signal, and returns its name.
     async fn next(&mut self) -> &'static str {
         tokio::select! {
             _ = self.terminate.recv() => "SIGTERM",

@@ -1,4 +1,5 @@
-//! What `axon-server` and `axon` share about the archive: its flags, the progress of a restore, and remedies for errors.
+//! What `axon-server` and `axon` share about the archive: its flags, the progress of a restore, and
+//! remedies for errors.
 //!
 //! Each error is one line.
 
@@ -10,8 +11,9 @@ use std::path::Path;
 
 /// Reads the file of `--archive-key-file`.
 pub fn key(file: &Path) -> Result<Key, String> {
-    let parse = |text| Key::new(text).map_err(|it| format!("{} {}", file.display(), it.reason));
-    read_private(file, 1, 1024).and_then(parse).map_err(|it| format!("--archive-key-file: {it}"))
+    let invalid = |reason: String| format!("--archive-key-file: {reason}");
+    let text = read_private(file, 1, 1024).map_err(invalid)?;
+    Key::new(text).map_err(|error| invalid(format!("{} {}", file.display(), error.reason)))
 }
 
 /// Returns the archive of `--archive`, `--archive-key-file` and `--archive-plaintext`.
@@ -37,12 +39,15 @@ pub fn decrypted(file: Box<dyn Read + Send>, key: Option<Key>) -> Box<dyn Read> 
     }
 }
 
-/// Returns a progress bar for a restore. It is hidden without a terminal, and cleared when it is dropped.
+/// Returns a callback that shows the progress of a restore. The bar is hidden without a terminal,
+/// and cleared when the callback is dropped.
 pub fn progress_bar() -> impl Fn(Progress) + Sync {
     const STEPS: u64 = 1_000;
+
     let style = ProgressStyle::with_template("{msg} {wide_bar} {percent}%, {eta} left");
     let bar = ProgressBar::new(STEPS).with_style(style.expect("the template is valid"));
     let bar = bar.with_finish(ProgressFinish::AndClear);
+
     move |progress| {
         let (stage, fraction) = match progress {
             Progress::Base(fraction) => ("loading the base", fraction),
@@ -53,6 +58,7 @@ pub fn progress_bar() -> impl Fn(Progress) + Sync {
                 return;
             }
         };
+
         if bar.message() != stage {
             bar.set_message(stage);
             bar.reset();

@@ -1,9 +1,10 @@
 //! Parses the command line into a [`Command`].
 //!
-//! Every setting is declared in [`table`], and can be given as a flag (`--data-dir`), an environment variable
-//! (`AXON_DATA_DIR`) or a key in a TOML file (`data_dir`). The token is the exception: it comes from a file or from
-//! `AXON_TOKEN`, never from a flag. An error is one line that names the setting and a remedy. This module reads only
-//! the settings file, secrets, certificates and the memory limit.
+//! Every setting is declared in [`table`], and can be given as a flag (`--data-dir`), an
+//! environment variable (`AXON_DATA_DIR`) or a key in a TOML file (`data_dir`). The token is the
+//! exception: it comes from a file or from `AXON_TOKEN`, never from a flag. An error is one line
+//! that names the setting and a remedy. This module reads only the settings file, secrets,
+//! certificates and the memory limit.
 
 pub mod access;
 mod offline;
@@ -15,6 +16,7 @@ mod values;
 
 pub use offline::{Recover, Restore, RestoreSource};
 pub use settings::Settings;
+pub use syntax::format_size;
 pub use values::LogFormat;
 
 use crate::auth::invitation::{Invitation, VALID_FOR, VALID_FOR_MAX};
@@ -133,6 +135,7 @@ pub enum ArgsError {
     Usage(String),
 }
 
+/// Returns the error for a required setting that no source has.
 fn missing(flag: &str) -> ArgsError {
     ArgsError::Usage(format!("--{flag} is missing: pass it, or set {}", sources::variable(flag)))
 }
@@ -151,57 +154,78 @@ pub fn parse(
     sources::reject_typos(&known, environment).map_err(ArgsError::Usage)?;
 
     match verb {
-        "restore" => return Restore::from(flags, environment).map(Command::Restore),
-        "recover" => return Recover::from(flags, environment).map(Command::Recover),
-        "ca" => return ca(flags, environment),
-        _ => {}
+        "restore" => Restore::parse(flags, environment).map(Command::Restore),
+        "recover" => Recover::parse(flags, environment).map(Command::Recover),
+        "ca" => parse_ca(flags, environment).map(Command::Ca),
+        "init" => Settings::for_init(&read_all(flags, environment)?).map(Command::Init),
+        "invite" => parse_invite(flags, environment).map(Command::Invite),
+        _ => parse_run(flags, environment).map(Command::Run),
     }
+}
 
-    let init = verb == "init";
-    if !init && flags.contains_id("cluster-id") {
+fn parse_run(flags: &ArgMatches, environment: Environment<'_>) -> Result<Settings, ArgsError> {
+    reject_cluster_id(flags)?;
+    let values = read_all(flags, environment)?;
+
+    // An empty variable is an invalid token, unless there is a token file.
+    let token = environment.get(OsStr::new(access::TOKEN_VARIABLE));
+    let token = token.filter(|text| !text.is_empty() || values.token_file.is_none()).cloned();
+    Settings::for_run(&values, token)
+}
+
+fn parse_invite(flags: &ArgMatches, environment: Environment<'_>) -> Result<Invitation, ArgsError> {
+    reject_cluster_id(flags)?;
+    let values = read_all(flags, environment)?;
+
+    let valid_for = flags.get_one("valid-for").copied().unwrap_or(VALID_FOR);
+    Settings::invitation(&values, flags.get_one("host"), valid_for)
+}
+
+fn parse_ca(flags: &ArgMatches, environment: Environment<'_>) -> Result<Secret, ArgsError> {
+    let values = read_named(CA_FLAGS, flags, environment)?;
+    let file = values.secret_file.ok_or_else(|| missing("secret-file"))?;
+    access::given_secret(&file)
+}
+
+/// Rejects the flag `--cluster-id`. The environment and the file may have the setting, because
+/// `init` shares them.
+fn reject_cluster_id(flags: &ArgMatches) -> Result<(), ArgsError> {
+    if flags.contains_id("cluster-id") {
         return Err(ArgsError::Usage(
             "--cluster-id is an option of `init`: `run` does not create a cluster".into(),
         ));
     }
-
-    let all: Vec<_> = SETTINGS.iter().collect();
-    let values = sources::read(&all, flags, environment).map_err(ArgsError::Usage)?;
-    if verb == "invite" {
-        let valid_for = flags.get_one("valid-for").copied().unwrap_or(VALID_FOR);
-        return Settings::invitation(&values, flags.get_one("host"), valid_for)
-            .map(Command::Invite);
-    }
-
-    // An empty variable is an invalid token, unless there is another one.
-    let token = environment.get(OsStr::new(access::TOKEN_VARIABLE));
-    let token = token.filter(|text| !text.is_empty() || values.token_file.is_none()).cloned();
-    let settings = Settings::new(values, token, init)?;
-    Ok(if init { Command::Init(settings) } else { Command::Run(settings) })
+    Ok(())
 }
 
-fn ca(flags: &ArgMatches, environment: Environment<'_>) -> Result<Command, ArgsError> {
-    let file = read_only(CA_FLAGS, flags, environment)?.secret_file;
-    access::given_secret(&file.ok_or_else(|| missing("secret-file"))?).map(Command::Ca)
+/// Reads the settings of a command that takes all of them.
+fn read_all(flags: &ArgMatches, environment: Environment<'_>) -> Result<Values, ArgsError> {
+    let settings: Vec<_> = SETTINGS.iter().collect();
+    sources::read(&settings, flags, environment).map_err(ArgsError::Usage)
 }
 
-/// Returns the flags of a command that takes only the settings `names`.
-fn only(names: &[&str]) -> impl Iterator<Item = Arg> {
-    showing(names).filter(|arg| !arg.is_hide_set())
-}
-
-/// Reads the settings of a command that takes [`only`] some.
-fn read_only(
+/// Reads the settings of a command that takes only `names`.
+fn read_named(
     names: &[&str],
     flags: &ArgMatches,
     environment: Environment<'_>,
 ) -> Result<Values, ArgsError> {
-    let settings: Vec<_> = SETTINGS.iter().filter(|it| names.contains(&it.flag)).collect();
+    let settings: Vec<_> =
+        SETTINGS.iter().filter(|setting| names.contains(&setting.flag)).collect();
     sources::read(&settings, flags, environment).map_err(ArgsError::Usage)
 }
 
-/// Returns the flags of a command that takes all settings, and lists only `names` in its help.
-fn showing(names: &[&str]) -> impl Iterator<Item = Arg> {
-    SETTINGS.iter().map(|it| it.arg().help_heading(None).hide(!names.contains(&it.flag)))
+/// Returns the flags of a command that takes all settings, but lists only `names` in its help.
+fn all_args_showing(names: &[&str]) -> impl Iterator<Item = Arg> {
+    SETTINGS.iter().map(|setting| {
+        let is_shown = names.contains(&setting.flag);
+        setting.arg().help_heading(None).hide(!is_shown)
+    })
+}
+
+/// Returns the flags of a command that takes only the settings `names`.
+fn named_args(names: &[&str]) -> impl Iterator<Item = Arg> {
+    all_args_showing(names).filter(|arg| !arg.is_hide_set())
 }
 
 fn parser() -> Parser {
@@ -211,11 +235,12 @@ fn parser() -> Parser {
         .after_help(RUN_HELP);
     let init = Parser::new("init")
         .about("Create a cluster in an empty directory")
-        .args(showing(INIT_FLAGS))
+        .args(all_args_showing(INIT_FLAGS))
         .after_help(INIT_HELP);
     let ca = Parser::new("ca")
         .about("Print the cluster's CA certificate, which HTTPS clients must trust")
-        .args(only(CA_FLAGS));
+        .args(named_args(CA_FLAGS));
+
     Parser::new(PROGRAM)
         .version(crate::wire::VERSION)
         .about("One replica of an Axon cluster: a strongly consistent key-value store")
@@ -228,20 +253,23 @@ fn parser() -> Parser {
 }
 
 fn invite_parser() -> Parser {
-    let (default, max) = (format_duration(VALID_FOR), format_duration(VALID_FOR_MAX));
+    let default = format_duration(VALID_FOR);
+    let max = format_duration(VALID_FOR_MAX);
     let valid_for = Arg::new("valid-for")
         .long("valid-for")
         .value_name("DURATION")
         .value_parser(parse_duration)
         .help(format!("How long the invitation is valid, at most {max} [default: {default}]"));
+
     let host = Arg::new("host").long("host").value_name("HOST").help(
         "Host name or address that the new node advertises and gets a certificate for; by default the address it \
          connects from",
     );
+
     Parser::new("invite")
         .about("Print a single-use invitation for `run --join-token`")
         .args([host, valid_for])
-        .args(showing(INVITE_FLAGS))
+        .args(all_args_showing(INVITE_FLAGS))
         .after_help(INVITE_HELP)
 }
 
@@ -256,19 +284,23 @@ fn args_error(error: &clap::Error) -> ArgsError {
 fn one_line(error: &clap::Error) -> String {
     let text = error.to_string();
     let first = text.lines().next().unwrap_or_default();
-    let mut line = first.strip_prefix("error: ").unwrap_or(first).to_owned();
-    let similar = [ContextKind::SuggestedArg, ContextKind::SuggestedSubcommand]
-        .into_iter()
-        .find_map(|kind| match error.get(kind)? {
-            ContextValue::String(similar) => Some(similar.clone()),
-            // The best one is the last.
-            ContextValue::Strings(similar) => similar.last().cloned(),
-            _ => None,
-        });
-    if let Some(similar) = similar {
-        line = format!("{line} (did you mean {similar}?)");
+    let line = first.strip_prefix("error: ").unwrap_or(first);
+
+    let suggestion = best_suggestion(error, ContextKind::SuggestedArg)
+        .or_else(|| best_suggestion(error, ContextKind::SuggestedSubcommand));
+    match suggestion {
+        Some(similar) => format!("{line} (did you mean {similar}?)"),
+        None => line.to_owned(),
     }
-    line
+}
+
+fn best_suggestion(error: &clap::Error, kind: ContextKind) -> Option<&String> {
+    match error.get(kind)? {
+        ContextValue::String(similar) => Some(similar),
+        // clap lists the best one last.
+        ContextValue::Strings(similar) => similar.last(),
+        _ => None,
+    }
 }
 
 #[cfg(test)]

@@ -4,7 +4,6 @@ use crate::api::etcd::auth::ROOT;
 use crate::cli::archive::{decrypted, progress_bar};
 use crate::cli::args::{Recover, Restore, RestoreSource};
 use crate::etcd_snapshot::{self, Snapshot, SnapshotError};
-use axon_core::access::Token;
 use axon_core::archive::{ArchiveError, Users};
 use axon_core::recovery::{self, OfflineStatus, Recovered, Replica, Survey};
 use axon_core::status::ArchivePoint;
@@ -17,17 +16,17 @@ use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::path::Path;
 
-/// Creates a new cluster, and prints what it has reached, its id, revision and size, and who has access.
+/// Creates a new cluster from an archive or a file, and prints what was restored.
 ///
 /// # Errors
 /// As [`backup::restore`] and [`Archive::restore`](axon_core::archive::Archive::restore).
 pub async fn restore(restore: &Restore) -> Result<(), ArchiveError> {
     let Restore { options, source } = restore;
     let restored = match source.clone() {
-        RestoreSource::Archive(archive, selection, users) => {
+        RestoreSource::Archive { archive, selection, users } => {
             archive.restore(selection, users, options, progress_bar()).await?
         }
-        RestoreSource::File(path, key) => {
+        RestoreSource::File { path, key } => {
             let file = open(&path).map_err(StorageError::wrap("cannot open", &path))?;
             if etcd_snapshot::is_snapshot(&file) {
                 restore_etcd(file, &path, options).await?
@@ -36,16 +35,29 @@ pub async fn restore(restore: &Restore) -> Result<(), ArchiveError> {
             }
         }
     };
-    let backup::Restored { cluster_id, node_id, revision, .. } = restored;
-    let backup::Contents { keys, time, .. } = restored.contents;
-    let reached = ArchivePoint { revision: restored.contents.revision, time };
-    let access = restored_access(&restored, restore);
-    let (name, path) = (&options.name, options.data_dir.display());
-    let secret = if restored.contents.users.is_empty() { "" } else { " --secret-file FILE" };
-    Ok(print(&format!(
-        "restored: {reached}\ncluster_id: {cluster_id}\nnode_id: {node_id}\nrevision: {revision}\nkeys: {keys}\n{access}\
+    Ok(print(&describe_restored(&restored, restore))?)
+}
+
+fn describe_restored(restored: &backup::Restored, restore: &Restore) -> String {
+    let backup::Restored { cluster_id, node_id, revision, contents, .. } = restored;
+    let reached = ArchivePoint { revision: contents.revision, time: contents.time };
+    let keys = contents.keys;
+    let access = describe_access(restored, restore);
+
+    // A cluster with users needs a secret.
+    let secret = if contents.users.is_empty() { "" } else { " --secret-file FILE" };
+    let name = &restore.options.name;
+    let path = restore.options.data_dir.display();
+
+    format!(
+        "restored: {reached}\n\
+         cluster_id: {cluster_id}\n\
+         node_id: {node_id}\n\
+         revision: {revision}\n\
+         keys: {keys}\n\
+         {access}\
          Start it with: axon-server run --name {name} --data-dir {path}{secret}\n"
-    ))?)
+    )
 }
 
 /// Opens a file; standard input for `-`.
@@ -83,75 +95,91 @@ async fn restore_etcd(
 }
 
 /// Describes the users and tokens that a restore has brought back; empty if there are none.
-fn restored_access(restored: &backup::Restored, restore: &Restore) -> String {
+fn describe_access(restored: &backup::Restored, restore: &Restore) -> String {
     if restored.contents.users.is_empty() {
         return String::new();
     }
-    let (tokens, sessions): (Vec<_>, Vec<_>) =
-        restored.tokens.iter().partition(|token| token.name.is_some());
-    let name = |token: &&Token| Some(format!("{}/{}", token.user, token.name.as_ref()?));
-    let names = Vec::from_iter(tokens.iter().filter_map(name).collect::<BTreeSet<_>>());
+    let users = restored.contents.users.join(", ");
+
+    // A token without a name is a session.
+    let mut named = BTreeSet::new();
+    let mut sessions = 0_usize;
+    for token in &restored.tokens {
+        if let Some(name) = &token.name {
+            named.insert(format!("{}/{name}", token.user));
+        } else {
+            sessions += 1;
+        }
+    }
+    let tokens = if named.is_empty() { "none".into() } else { Vec::from_iter(named).join(", ") };
+
     let origin = match restore.source {
-        RestoreSource::File(..) => "those of the backup",
-        RestoreSource::Archive(.., Some(Users::Latest)) => "the newest in the archive",
-        RestoreSource::Archive(..) => "those of that moment",
+        RestoreSource::File { .. } => "those of the backup",
+        RestoreSource::Archive { users: Some(Users::Latest), .. } => "the newest in the archive",
+        RestoreSource::Archive { .. } => "those of that moment",
     };
     let notice = if restore.options.drop_tokens {
         "All tokens and sessions were dropped."
     } else {
         "So are tokens and sessions, even if they were revoked since: --drop-tokens drops them."
     };
+
     format!(
-        "users: {}\ntokens: {}\nsessions: {}\n\
-         Users, passwords and roles are {origin}.\n{notice}\n",
-        restored.contents.users.join(", "),
-        if names.is_empty() { "none".into() } else { names.join(", ") },
-        sessions.len()
+        "users: {users}\ntokens: {tokens}\nsessions: {sessions}\n\
+         Users, passwords and roles are {origin}.\n{notice}\n"
     )
 }
 
-/// Shows the surviving replicas of a cluster and, if confirmed, creates a new cluster from the best one.
+/// Shows the surviving replicas of a cluster and, if confirmed, creates a new cluster from the best
+/// one.
 ///
 /// # Errors
 /// As [`recovery::survey`] and [`Survey::recover`].
 pub async fn recover(args: &Recover) -> Result<(), Error> {
     let survey = recovery::survey(&args.data_dirs)?;
-    let (mut document, text) = (document(&survey), text(&survey, args));
+    let mut document = survey_json(&survey);
     if !args.json {
-        print(&text)?;
+        print(&describe_survey(&survey, args))?;
     }
+
     let recovered = match args.yes {
         Some(consent) => Some(survey.recover(consent, args.force).await?),
         None => None,
     };
+
     if args.json {
-        let recovered = recovered.map(|recovered| {
-            json!({
-                "data_dir": recovered.data_dir,
-                "kept": recovered.kept,
-                "cluster_id": recovered.cluster_id.to_string(),
-                "id": recovered.node_id,
-                "name": recovered.name,
-                "revision": recovered.revision,
-                "keys": recovered.keys,
-            })
-        });
-        document["recovered"] = json!(recovered);
-        return print(&format!("{document}\n"));
+        document["recovered"] = recovered.as_ref().map_or(Value::Null, recovered_json);
+        print(&format!("{document}\n"))?;
+    } else if let Some(recovered) = &recovered {
+        print(&describe_recovered(recovered))?;
     }
-    let Some(Recovered { data_dir, kept, cluster_id, node_id, name, revision, keys, .. }) =
-        recovered
-    else {
-        return Ok(());
-    };
-    print(&format!(
-        "\nDone. {name} is the only member of the new cluster {cluster_id}. It has the new id {node_id}, \
-         revision {revision} and {keys} keys.\nIts old files are in {}.\nStart it with its previous \
-         command line: axon-server run --name {name} --data-dir {} ...\nThen start the others with \
-         empty directories to join it. Never start a replica of the lost cluster again.\n",
+    Ok(())
+}
+
+fn recovered_json(recovered: &Recovered) -> Value {
+    json!({
+        "data_dir": recovered.data_dir,
+        "kept": recovered.kept,
+        "cluster_id": recovered.cluster_id.to_string(),
+        "id": recovered.node_id,
+        "name": recovered.name,
+        "revision": recovered.revision,
+        "keys": recovered.keys,
+    })
+}
+
+fn describe_recovered(recovered: &Recovered) -> String {
+    let Recovered { data_dir, kept, cluster_id, node_id, name, revision, keys, .. } = recovered;
+    format!(
+        "\nDone. {name} is the only member of the new cluster {cluster_id}. It has the new id \
+         {node_id}, revision {revision} and {keys} keys.\n\
+         Its old files are in {}.\n\
+         Start it with its previous command line: axon-server run --name {name} --data-dir {} ...\n\
+         Then start the others with empty directories to join it. Never start a replica of the \
+         lost cluster again.\n",
         kept.display(),
         data_dir.display()
-    ))
+    )
 }
 
 fn print(text: &str) -> Result<(), Error> {
@@ -159,7 +187,7 @@ fn print(text: &str) -> Result<(), Error> {
     Ok(written.map_err(|error| StorageError::io("cannot write to", "standard output", &error))?)
 }
 
-fn document(survey: &Survey) -> Value {
+fn survey_json(survey: &Survey) -> Value {
     let missing = survey
         .missing()
         .map(|(id, member, votes)| json!({ "id": id.0, "name": member.name, "votes": votes }));
@@ -168,12 +196,12 @@ fn document(survey: &Survey) -> Value {
         "majority": survey.has_majority(),
         "best": survey.best().map(|best| &best.data_dir),
         "unfinished": survey.replicas().iter().any(|replica| replica.unfinished),
-        "replicas": survey.replicas().iter().map(replica).collect::<Vec<_>>(),
+        "replicas": survey.replicas().iter().map(replica_json).collect::<Vec<_>>(),
         "missing": missing.collect::<Vec<_>>(),
     })
 }
 
-fn replica(replica: &Replica) -> Value {
+fn replica_json(replica: &Replica) -> Value {
     let identity = replica.identity.as_ref().ok();
     let status = replica.status.as_ref().ok();
     json!({
@@ -190,15 +218,21 @@ fn replica(replica: &Replica) -> Value {
     })
 }
 
+/// Returns why `replica` cannot be used. An interrupted recovery does not count as damage.
 fn damage(replica: &Replica) -> Option<String> {
+    if replica.unfinished {
+        return None;
+    }
+
     let error = replica.identity.as_ref().err().or(replica.status.as_ref().err())?;
-    (!replica.unfinished).then(|| error.to_string())
+    Some(error.to_string())
 }
 
 /// Describes the surviving replicas and the next step.
-fn text(survey: &Survey, args: &Recover) -> String {
+fn describe_survey(survey: &Survey, args: &Recover) -> String {
     let mut out = format!("Surviving replicas of cluster {}:\n\n", survey.cluster_id());
-    out.extend(survey.replicas().iter().map(|replica| describe(replica, survey.best())));
+    out.extend(survey.replicas().iter().map(|replica| describe_replica(replica, survey.best())));
+
     let Some(best) = survey.best() else {
         return out + "\nNone of them can be used. Restore a backup, if there is one.\n";
     };
@@ -210,6 +244,7 @@ fn text(survey: &Survey, args: &Recover) -> String {
     if args.yes.is_some() {
         return out + &state;
     }
+
     let what = if best.unfinished { "finish it" } else { "create a new cluster from it" };
     let paths = args.data_dirs.iter().map(|path| format!(" --data-dir {}", path.display()));
     let force = if survey.has_majority() { " --force" } else { "" };
@@ -221,25 +256,27 @@ fn text(survey: &Survey, args: &Recover) -> String {
     out + &state + &next
 }
 
-fn describe(replica: &Replica, best: Option<&Replica>) -> String {
+/// Describes one survivor, with a star if it is the `best`.
+fn describe_replica(replica: &Replica, best: Option<&Replica>) -> String {
     let who = match &replica.identity {
         Ok((_, id, name)) => format!("{name} (id {id})"),
         Err(_) => "unknown".to_owned(),
     };
     let mark = if best == Some(replica) { "*" } else { " " };
-    let state = match (&replica.status, damage(replica)) {
-        (
-            Ok(OfflineStatus {
-                term, last_index, committed_index, checkpoint_index, revision, ..
-            }),
-            None,
-        ) => format!(
+
+    let state = if let Some(damage) = damage(replica) {
+        format!("cannot be used: {damage}")
+    } else if let Ok(status) = &replica.status {
+        let OfflineStatus { term, last_index, committed_index, checkpoint_index, revision, .. } =
+            status;
+        format!(
             "last entry {last_index} of term {term}, known committed {committed_index}, checkpoint \
              {checkpoint_index} at revision {revision}"
-        ),
-        (_, Some(damage)) => format!("cannot be used: {damage}"),
-        (_, None) => "a recovery was interrupted here".to_owned(),
+        )
+    } else {
+        "a recovery was interrupted here".to_owned()
     };
+
     format!("{mark} {who}  {}\n    {state}\n", replica.data_dir.display())
 }
 
@@ -250,6 +287,7 @@ fn describe_best(survey: &Survey, best: &Replica) -> String {
         let votes = if *votes { "" } else { ", learner" };
         format!("{} (id {id}{votes})", member.name)
     });
+
     let missing = survey.missing().map(|(id, member, _)| format!("{} (id {id})", member.name));
     let missing: Vec<_> = missing.collect();
     let missing = if missing.is_empty() {
@@ -257,6 +295,7 @@ fn describe_best(survey: &Survey, best: &Replica) -> String {
     } else {
         format!("Missing or unusable: {}.\n", missing.join(", "))
     };
+
     let risk = if survey.has_majority() {
         "These replicas are a majority. Recovery is not needed: start them, and nothing is lost.\n"
             .to_owned()
@@ -267,6 +306,7 @@ fn describe_best(survey: &Survey, best: &Replica) -> String {
              that were never acknowledged.\n"
         )
     };
+
     format!(
         "\nThe best survivor is {name} (*): no other replica has a later last log entry.\nIts last \
          known membership: {}.\n{missing}{risk}",

@@ -1,10 +1,12 @@
-//! Reloads files that change while a node runs: its secret, its token and its certificates. An invited node also
-//! renews its [`Credentials`].
+//! Reloads the files that may change while a node runs: its secret, its tokens and its
+//! certificates. An invited node also renews its [`Credentials`].
 //!
 //! A file that cannot be used is reported once and changes nothing.
 
 use crate::auth::credentials::Credentials;
+use crate::auth::guard::Token;
 use crate::cli::args::{ArgsError, Settings, access};
+use crate::cli::watched_file::WatchedFile;
 use axon_core::Cluster;
 use std::convert::Infallible;
 use std::time::{Duration, UNIX_EPOCH};
@@ -12,32 +14,36 @@ use tokio::signal::unix::Signal;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
-/// The pause between two checks.
-const INTERVAL: Duration = Duration::from_secs(1);
-/// The pause between two requests for certificates. It bounds how fast the cluster's secret can be replaced.
+/// The pause between two checks of the files.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause between two requests for certificates. It bounds how fast the cluster's secret can be
+/// rotated.
 const RENEW_INTERVAL: Duration = Duration::from_secs(2);
 /// Certificates that are overdue are logged this often.
 const WARN_INTERVAL: Duration = Duration::from_hours(1);
 
-/// Reloads the changed files and certificates of a node, and all files at each of the `hangups`, until the future is
-/// dropped.
+/// Reloads the changed files and certificates of a node until the future is dropped. Each of the
+/// `hangups` reloads all files.
 pub async fn follow(settings: Settings, cluster: Cluster, hangups: Signal) -> Infallible {
     let (sender, renewed) = mpsc::channel(1);
     let credentials = settings.credentials.clone();
+
+    // Two loops, so that a member that does not answer delays no file.
     tokio::select! {
-        never = renew(credentials, &cluster, sender) => never,
-        never = check(settings, &cluster, renewed, hangups) => never,
+        never = renew_credentials(credentials, &cluster, sender) => never,
+        never = watch_files(settings, &cluster, renewed, hangups) => never,
     }
 }
 
-/// Sends each new version of the credentials. Separate, so that a member that does not answer delays no file.
-async fn renew(
+/// Keeps asking for current credentials, and sends each new version to `renewed`.
+async fn renew_credentials(
     credentials: Option<Credentials>,
     cluster: &Cluster,
     renewed: mpsc::Sender<Credentials>,
 ) -> Infallible {
     let Some(mut credentials) = credentials else { return std::future::pending().await };
     let mut warned: Option<Instant> = None;
+
     loop {
         sleep(RENEW_INTERVAL).await;
         match credentials.renew(cluster).await {
@@ -46,126 +52,161 @@ async fn renew(
                 // The receiver lives as long as this future.
                 let _ = renewed.send(new).await;
             }
-            Err(error)
-                if credentials.is_due()
-                    && warned.is_none_or(|at| at.elapsed() >= WARN_INTERVAL) =>
-            {
-                warned = Some(Instant::now());
-                tracing::warn!(
-                    "certificate renewal failed (needs a member with --secret-file): {error}"
-                );
+            Ok(None) => {}
+            Err(error) => {
+                let has_warned_recently = warned.is_some_and(|at| at.elapsed() < WARN_INTERVAL);
+                if credentials.is_due() && !has_warned_recently {
+                    warned = Some(Instant::now());
+                    tracing::warn!(
+                        "certificate renewal failed (needs a member with --secret-file): {error}"
+                    );
+                }
             }
-            _ => {}
         }
     }
 }
 
-async fn check(
-    mut settings: Settings,
+/// What the blocking thread works on at each check.
+struct Reloader {
+    settings: Settings,
+    cluster: Cluster,
+    /// Renewed credentials that are not stored yet.
+    unstored: Option<Unstored>,
+}
+
+struct Unstored {
+    credentials: Credentials,
+    /// Whether a failure to store them was logged.
+    has_warned: bool,
+}
+
+/// Puts changed files and `renewed` credentials into use.
+async fn watch_files(
+    settings: Settings,
     cluster: &Cluster,
     mut renewed: mpsc::Receiver<Credentials>,
     mut hangups: Signal,
 ) -> Infallible {
-    // Credentials that are not stored yet, and whether that was reported.
-    let mut pending = None;
+    let mut reloader = Reloader { settings, cluster: cluster.clone(), unstored: None };
     loop {
-        let expires = settings.options.tls.as_ref().and_then(|tls| tls.expires());
-        cluster.set_certificate_expiry(
-            expires.map(|seconds| UNIX_EPOCH + Duration::from_secs(seconds)),
-        );
+        reloader.report_certificate_expiry();
 
         tokio::select! {
-            () = sleep(INTERVAL) => {}
-            Some(credentials) = renewed.recv() => pending = Some((credentials, false)),
+            () = sleep(CHECK_INTERVAL) => {}
+            Some(credentials) = renewed.recv() => {
+                reloader.unstored = Some(Unstored { credentials, has_warned: false });
+            }
             Some(()) = hangups.recv() => {
                 tracing::info!("SIGHUP: reloading the secret, the tokens and the certificates");
-                settings.files.forget();
+                reloader.settings.files.forget();
             }
         }
-        let cluster = cluster.clone();
+
         // The disk may hang, and deriving keys takes a while.
         let check = tokio::task::spawn_blocking(move || {
-            reload(&mut settings, &cluster);
-            pending
-                .take_if(|(new, reported)| use_credentials(&mut settings, &cluster, new, reported));
-            (settings, pending)
+            reloader.reload_secret();
+            reloader.reload_tokens();
+            reloader.reload_certificate_files();
+            reloader.store_credentials();
+            reloader
         });
-        match check.await {
-            Ok(checked) => (settings, pending) = checked,
+        reloader = match check.await {
+            Ok(reloader) => reloader,
             // The runtime is shutting down.
             Err(_) => return std::future::pending().await,
-        }
+        };
     }
 }
 
-/// Returns whether the credentials are stored and in use.
-fn use_credentials(
-    settings: &mut Settings,
-    cluster: &Cluster,
-    new: &Credentials,
-    reported: &mut bool,
-) -> bool {
-    match settings.set_credentials(new.clone()) {
-        Ok(secret) => {
-            cluster.set_secret(&secret);
-            renew_certificates(settings, "this node's certificate");
-            true
-        }
-        Err(error) => {
-            if !std::mem::replace(reported, true) {
-                tracing::warn!("{error}; the old certificates stay in use");
-            }
-            false
-        }
+impl Reloader {
+    fn report_certificate_expiry(&self) {
+        let seconds = self.settings.options.tls.as_ref().and_then(|tls| tls.expires());
+        let expires = seconds.map(|seconds| UNIX_EPOCH + Duration::from_secs(seconds));
+        self.cluster.set_certificate_expiry(expires);
     }
-}
 
-fn reload(settings: &mut Settings, cluster: &Cluster) {
-    if let Some(file) = &mut settings.files.secret
-        && file.has_changed()
-    {
+    fn reload_secret(&mut self) {
+        let Some(file) = &mut self.settings.files.secret else { return };
+        if !file.has_changed() {
+            return;
+        }
+
         match access::secret(file.path()) {
             Ok(secret) => {
-                cluster.set_secret(&secret);
-                settings.set_secret(secret);
-                renew_certificates(settings, "--secret-file");
+                self.cluster.set_secret(&secret);
+                self.settings.set_secret(secret);
+                self.renew_certificates("--secret-file");
             }
             Err(error) => tracing::warn!("--secret-file: {error}; the old secret stays in use"),
         }
     }
-    let (files, options) = (&mut settings.files, &settings.options);
-    for (option, file, current) in [
-        ("--token-file", &mut files.token, &options.token),
-        ("--launcher-token-file", &mut files.launcher_token, &options.launcher_token),
-    ] {
-        let (Some(file), Some(current)) = (file, current) else { continue };
-        if !file.has_changed() {
-            continue;
+
+    fn reload_tokens(&mut self) {
+        let Settings { files, options, .. } = &mut self.settings;
+        if let (Some(file), Some(token)) = (&mut files.token, &options.token) {
+            reload_token("--token-file", file, token);
         }
-        match access::token(Some(file.path()), access::TOKEN_VARIABLE, None) {
-            Ok(Some((token, _))) => {
-                current.replace_by(&token);
-                tracing::info!("reloaded {option}");
+        if let (Some(file), Some(token)) = (&mut files.launcher_token, &options.launcher_token) {
+            reload_token("--launcher-token-file", file, token);
+        }
+    }
+
+    fn reload_certificate_files(&mut self) {
+        // Every file is checked, so that a change to several of them is reloaded only once.
+        let files = &mut self.settings.files;
+        let mut any_changed = false;
+        for file in
+            [&mut files.certificate, &mut files.key, &mut files.client_ca].into_iter().flatten()
+        {
+            any_changed |= file.has_changed();
+        }
+
+        if any_changed {
+            self.renew_certificates("--tls-cert");
+        }
+    }
+
+    /// Stores renewed credentials and puts them into use. After a failure, the next check retries.
+    fn store_credentials(&mut self) {
+        let Some(unstored) = &mut self.unstored else { return };
+
+        match self.settings.set_credentials(unstored.credentials.clone()) {
+            Ok(secret) => {
+                self.unstored = None;
+                self.cluster.set_secret(&secret);
+                self.renew_certificates("this node's certificate");
             }
-            Ok(None) => {}
-            Err(ArgsError::Usage(line) | ArgsError::Text(line)) => {
-                tracing::warn!("{line}; the old token stays in use");
+            Err(error) => {
+                if !unstored.has_warned {
+                    unstored.has_warned = true;
+                    tracing::warn!("{error}; the old certificates stay in use");
+                }
             }
         }
     }
-    // Every file is checked, so that one change is reloaded once.
-    let files = &mut settings.files;
-    let certificates = [&mut files.certificate, &mut files.key, &mut files.client_ca];
-    let changed =
-        certificates.into_iter().flatten().filter_map(|file| file.has_changed().then_some(()));
-    if changed.count() > 0 {
-        renew_certificates(settings, "--tls-cert");
+
+    /// Rebuilds the TLS settings, and logs that `changed` was reloaded.
+    fn renew_certificates(&self, changed: &str) {
+        match self.settings.renew_certificates() {
+            Ok(()) => tracing::info!("reloaded {changed}"),
+            Err(error) => tracing::warn!("{error}; the old certificates stay in use"),
+        }
     }
 }
 
-fn renew_certificates(settings: &Settings, option: &str) {
-    match settings.renew_certificates() {
-        Ok(()) => tracing::info!("reloaded {option}"),
-        Err(error) => tracing::warn!("{error}; the old certificates stay in use"),
+/// Replaces `token` if its `file`, which `flag` names, has changed.
+fn reload_token(flag: &str, file: &mut WatchedFile, token: &Token) {
+    if !file.has_changed() {
+        return;
+    }
+
+    match access::token_in_file(file.path()) {
+        Ok(new) => {
+            token.replace_by(&new);
+            tracing::info!("reloaded {flag}");
+        }
+        Err(ArgsError::Usage(line) | ArgsError::Text(line)) => {
+            tracing::warn!("{line}; the old token stays in use");
+        }
     }
 }

@@ -1,7 +1,8 @@
-//! Tells systemd that the node has started, that it is alive, and whether it is ready (`Type=notify`).
+//! Tells systemd that the node has started, that it is alive, and whether it is ready
+//! (`Type=notify`).
 //!
-//! A node has started once its API responds. It cannot wait for a quorum: the first of three would never start. For the same
-//! reason, the watchdog only proves that the process runs its tasks.
+//! A node has started once its API responds. It cannot wait for a quorum: the first of three would
+//! never start. For the same reason, the watchdog only proves that the process runs its tasks.
 
 use axon_core::Cluster;
 use sd_notify::NotifyState;
@@ -15,12 +16,17 @@ pub async fn notify(cluster: Cluster) -> Infallible {
     if std::env::var_os("NOTIFY_SOCKET").is_none() {
         return std::future::pending().await;
     }
-    let interval =
-        sd_notify::watchdog_enabled().map_or(INTERVAL_MAX, |it| INTERVAL_MAX.min(it / 4));
+
+    let interval = match sd_notify::watchdog_enabled() {
+        Some(watchdog_timeout) => INTERVAL_MAX.min(watchdog_timeout / 4),
+        None => INTERVAL_MAX,
+    };
+
     loop {
-        let status = cluster
-            .readiness()
-            .map_or_else(|it| it.to_string().replace('\n', " "), |()| "ready".into());
+        let status = match cluster.readiness() {
+            Ok(()) => "ready".to_owned(),
+            Err(reason) => reason.to_string().replace('\n', " "),
+        };
         let send = move || {
             sd_notify::notify(&[
                 NotifyState::Ready,
@@ -28,6 +34,7 @@ pub async fn notify(cluster: Cluster) -> Infallible {
                 NotifyState::Status(&status),
             ])
         };
+
         // The socket blocks while systemd is busy.
         if let Ok(Err(error)) = tokio::task::spawn_blocking(send).await {
             tracing::debug!(%error, "cannot notify systemd");

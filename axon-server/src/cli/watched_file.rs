@@ -8,17 +8,37 @@ use std::path::{Path, PathBuf};
 #[derive(Debug, Clone)]
 pub struct WatchedFile {
     path: PathBuf,
-    /// Its inode, length and time of change, in seconds and nanoseconds; `None` if it is missing.
-    seen: Option<(u64, u64, i64, i64)>,
+    /// The version at the last check; `None` if the file was missing.
+    seen: Option<Version>,
+}
+
+/// The metadata that changes when a file is written or replaced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Version {
+    inode: u64,
+    bytes: u64,
+    ctime_seconds: i64,
+    ctime_nanos: i64,
+}
+
+impl Version {
+    fn of(path: &Path) -> Option<Self> {
+        let metadata = fs::metadata(path).ok()?;
+        Some(Self {
+            inode: metadata.ino(),
+            bytes: metadata.len(),
+            ctime_seconds: metadata.ctime(),
+            ctime_nanos: metadata.ctime_nsec(),
+        })
+    }
 }
 
 impl WatchedFile {
-    /// Observes the file from now on. Create it before the file is read: then no change is missed.
+    /// Starts to watch a file. Call it before the file is read, so that no change is missed.
     #[must_use]
     pub fn new(path: PathBuf) -> Self {
-        let mut file = Self { path, seen: None };
-        file.has_changed();
-        file
+        let seen = Version::of(&path);
+        Self { path, seen }
     }
 
     /// Returns where the file is.
@@ -27,17 +47,15 @@ impl WatchedFile {
         &self.path
     }
 
-    /// Lets the file count as changed at the next check.
+    /// Makes the file count as changed at the next check.
     pub fn forget(&mut self) {
         self.seen = None;
     }
 
     /// Reports whether the file exists and has changed since the last call.
     pub fn has_changed(&mut self) -> bool {
-        let found = fs::metadata(&self.path).ok();
-        let found =
-            found.map(|found| (found.ino(), found.len(), found.ctime(), found.ctime_nsec()));
-        let changed = found != self.seen && found.is_some();
+        let found = Version::of(&self.path);
+        let changed = found.is_some() && found != self.seen;
         self.seen = found;
         changed
     }
@@ -54,12 +72,15 @@ mod tests {
         let path = directory.path().join("file");
         let mut file = WatchedFile::new(path.clone());
         assert!(!file.has_changed(), "it is missing");
+
         fs::write(&path, "one").unwrap();
         assert!(file.has_changed());
         assert!(!file.has_changed());
+
         fs::write(path.with_extension("new"), "two").unwrap();
         fs::rename(path.with_extension("new"), &path).unwrap();
         assert!(file.has_changed());
+
         fs::remove_file(&path).unwrap();
         assert!(!file.has_changed(), "what was read stays in use");
         fs::write(&path, "two").unwrap();

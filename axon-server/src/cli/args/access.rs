@@ -1,7 +1,7 @@
 //! Reads the cluster's secret and the token.
 //!
-//! Both come from files that other users cannot read, never from the command line, which every user of the
-//! machine can read. Errors contain a remedy but never the content of a file.
+//! Both come from files that other users cannot read, never from the command line, which every user
+//! of the machine can see. Errors contain a remedy, but never the content of a file.
 
 use super::ArgsError;
 use crate::auth::guard::Token;
@@ -27,8 +27,10 @@ pub(super) fn given_secret(file: &Path) -> Result<Secret, ArgsError> {
     secret(file).map_err(|error| ArgsError::Usage(format!("--secret-file: {error}")))
 }
 
-/// Reads the token from `file` or from `variable`, whose name is `name`. Returns it with its text. A second line is
-/// valid as well, during a rotation.
+/// Reads the token from `file`, or from `variable`, the value of the environment variable `name`.
+///
+/// Returns the token and its text. During a rotation there is a second line, which is valid as well
+/// but not part of the returned text.
 ///
 /// # Errors
 /// One line, if both are given or the token is invalid.
@@ -50,15 +52,24 @@ pub fn token(
         }
         (None, Some(text)) => (name, text.into_string().unwrap_or_default()),
     };
+
     let (first, second) = text.split_once('\n').unwrap_or((&text, &text));
     let first = first.strip_suffix('\r').unwrap_or(first);
-    match Token::new(first).zip(Token::new(second)) {
-        Some((token, other)) => Ok(Some((token.or(&other), first.to_owned()))),
-        None => usage(format!(
-            "{source}: a token must have {} to {} printable ASCII characters, without spaces: generate one with \
-             openssl rand -hex 32",
+
+    let (Some(token), Some(other)) = (Token::new(first), Token::new(second)) else {
+        return usage(format!(
+            "{source}: a token must have {} to {} printable ASCII characters, without spaces: \
+             generate one with openssl rand -hex 32",
             Token::BYTES_MIN,
             Token::BYTES_MAX
-        )),
-    }
+        ));
+    };
+    Ok(Some((token.or(&other), first.to_owned())))
+}
+
+/// Reads the token from `file`.
+pub(crate) fn token_in_file(file: &Path) -> Result<Token, ArgsError> {
+    let read = token(Some(file), TOKEN_VARIABLE, None)?;
+    let (token, _text) = read.expect("a file has a token, or is an error");
+    Ok(token)
 }

@@ -1,9 +1,10 @@
 //! The options of `restore` and `recover`, which work on the directories of stopped replicas.
 //!
-//! They do not read a settings file. The flags that they share with `run` can also come from the environment.
+//! They do not read a settings file. The flags that they share with `run` can also come from the
+//! environment.
 
 use super::values::Values;
-use super::{ArgsError, Environment, args_error, missing, only, read_only};
+use super::{ArgsError, Environment, args_error, missing, named_args, read_named};
 use crate::cli::archive;
 use axon_core::ClusterId;
 use axon_core::archive::{Archive, Key, RestorePoint, Selection, Users};
@@ -60,20 +61,34 @@ pub struct Restore {
 /// What `restore` reads.
 #[derive(Debug, Clone)]
 pub enum RestoreSource {
-    /// A backup file, or `-` for standard input; with its key if it is encrypted.
-    File(PathBuf, Option<Key>),
+    /// A backup, or a snapshot of etcd.
+    File {
+        /// The file, or `-` for standard input.
+        path: PathBuf,
+        /// The key of an encrypted backup.
+        key: Option<Key>,
+    },
     /// A moment of an archive.
-    Archive(Archive, Selection, Option<Users>),
+    Archive {
+        /// The archive to read.
+        archive: Archive,
+        /// The cluster and the moment.
+        selection: Selection,
+        /// Which users to restore, if they have changed since.
+        users: Option<Users>,
+    },
 }
 
 /// The flags of `restore` that are not settings.
 #[derive(Args)]
 struct RestoreArgs {
-    /// Backup file or snapshot file of etcd, or `-` for standard input, which is the default without --archive
+    /// Backup file or snapshot file of etcd, or `-` for standard input, which is the default
+    /// without --archive
     #[arg(long, value_name = "FILE", conflicts_with_all = ["archive", "at", "from_cluster", "users"])]
     from: Option<PathBuf>,
 
-    /// Moment of the archive: `latest`, a revision, or a time such as 10m (ago) or 2030-01-31T14:05:00Z
+    /// Moment of the archive: `latest`, a revision, or a time such as 10m (ago) or
+    /// 2030-01-31T14:05:00Z
     #[arg(long, value_name = "REV|TIME")]
     at: Option<RestorePoint>,
 
@@ -92,15 +107,22 @@ struct RestoreArgs {
 
 impl RestoreArgs {
     fn source(self, values: &Values) -> Result<RestoreSource, String> {
-        let selects = self.at.is_some() || self.from_cluster.is_some() || self.users.is_some();
-        if self.from.is_some() || (values.archive.is_none() && !selects) {
+        // Any flag that only makes sense for an archive selects it, unless a file is named.
+        let mentions_archive = values.archive.is_some()
+            || self.at.is_some()
+            || self.from_cluster.is_some()
+            || self.users.is_some();
+        if self.from.is_some() || !mentions_archive {
+            let path = self.from.unwrap_or_else(|| "-".into());
             let key = values.archive_key_file.as_deref().map(archive::key).transpose()?;
-            return Ok(RestoreSource::File(self.from.unwrap_or_else(|| "-".into()), key));
+            return Ok(RestoreSource::File { path, key });
         }
+
         let archive = values.archive()?.ok_or("--archive is missing")?;
         let at = self.at.ok_or("--at is missing: pass latest, a revision or a time")?;
-        let users = self.users.map(|it| if it == "then" { Users::Then } else { Users::Latest });
-        Ok(RestoreSource::Archive(archive, Selection { cluster_id: self.from_cluster, at }, users))
+        let selection = Selection { cluster_id: self.from_cluster, at };
+        let users = self.users.map(|when| if when == "then" { Users::Then } else { Users::Latest });
+        Ok(RestoreSource::Archive { archive, selection, users })
     }
 }
 
@@ -132,27 +154,31 @@ impl Restore {
     pub(super) fn parser() -> Parser {
         RestoreArgs::augment_args(Parser::new("restore"))
             .about("Create a new cluster from an archive or a backup")
-            .args(only(RESTORE_FLAGS))
-            .mut_arg("archive", |it| it.help("Archive to restore: s3://BUCKET/PATH or a directory"))
-            .mut_arg("archive-key-file", |it| {
-                it.help("Key of the archive, or of an encrypted backup")
+            .args(named_args(RESTORE_FLAGS))
+            .mut_arg("archive", |arg| {
+                arg.help("Archive to restore: s3://BUCKET/PATH or a directory")
+            })
+            .mut_arg("archive-key-file", |arg| {
+                arg.help("Key of the archive, or of an encrypted backup")
             })
             .after_help(RESTORE_HELP)
     }
 
-    pub(super) fn from(
+    pub(super) fn parse(
         flags: &ArgMatches,
         environment: Environment<'_>,
     ) -> Result<Self, ArgsError> {
-        let values = read_only(RESTORE_FLAGS, flags, environment)?;
+        let values = read_named(RESTORE_FLAGS, flags, environment)?;
         let args = RestoreArgs::from_arg_matches(flags).map_err(|error| args_error(&error))?;
+
         let options = RestoreOptions {
             data_dir: values.config.data_dir.clone().ok_or_else(|| missing("data-dir"))?,
             name: values.name.clone().ok_or_else(|| missing("name"))?,
             cluster_id: values.cluster_id,
             drop_tokens: args.drop_tokens,
         };
-        Ok(Self { options, source: args.source(&values).map_err(ArgsError::Usage)? })
+        let source = args.source(&values).map_err(ArgsError::Usage)?;
+        Ok(Self { options, source })
     }
 }
 
@@ -163,7 +189,7 @@ impl Recover {
             .after_help(RECOVER_HELP)
     }
 
-    pub(super) fn from(
+    pub(super) fn parse(
         flags: &ArgMatches,
         environment: Environment<'_>,
     ) -> Result<Self, ArgsError> {

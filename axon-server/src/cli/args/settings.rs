@@ -19,6 +19,8 @@ use std::time::Duration;
 
 /// With less, a page of a listing does not fit.
 const CLIENT_MEMORY_BYTES_MIN: usize = 64 << 20;
+/// The memory of an idle connection with TLS.
+const CONNECTION_BYTES: usize = 48 << 10;
 
 /// The settings of the program.
 #[derive(Debug, Clone)]
@@ -40,7 +42,7 @@ pub struct Settings {
     tls_version_min: TlsVersion,
     /// The options of the HTTP server.
     pub options: Options,
-    /// How the node gets its credentials, if it has neither these nor the cluster's secret.
+    /// The invitation to redeem, if the node has neither credentials nor the cluster's secret.
     invitation: Option<Invitation>,
     /// The key and the certificates of an invited node.
     pub(crate) credentials: Option<Credentials>,
@@ -74,7 +76,7 @@ impl Files {
         }
     }
 
-    /// Lets all of them count as changed.
+    /// Makes every file count as changed at its next check.
     pub(crate) fn forget(&mut self) {
         let Self { secret, token, launcher_token, certificate, key, client_ca } = self;
         let files = [secret, token, launcher_token, certificate, key, client_ca];
@@ -82,30 +84,44 @@ impl Files {
     }
 }
 
-/// Returns the addresses on which the API and the replica listen.
-fn listen_addresses(values: &Values) -> Result<(HostPort, HostPort), ArgsError> {
-    let listen = values.listen.clone();
-    let peer_listen = values.peer_listen.clone().or_else(|| listen.next_port());
-    let peer_listen = peer_listen.ok_or_else(|| {
+/// Returns the address on which the replica listens for its peers.
+fn peer_listen(values: &Values) -> Result<HostPort, ArgsError> {
+    let address = values.peer_listen.clone().or_else(|| values.listen.next_port());
+    address.ok_or_else(|| {
         ArgsError::Usage("the peer port cannot be derived from --listen: set --peer-listen".into())
-    })?;
-    Ok((listen, peer_listen))
+    })
 }
 
-/// Returns what the replica authenticates with: the given secret, or else the credentials in its data directory.
-fn secret(values: &Values) -> Result<(Option<Secret>, Option<Credentials>), ArgsError> {
-    if let Some(file) = &values.secret_file {
-        return Ok((Some(access::given_secret(file)?), None));
+/// Returns the address that clients are told, if the API listens on `listen`.
+fn api_address(listen: &HostPort, advertise: Option<&Advertise>) -> HostPort {
+    match advertise {
+        Some(Advertise { host, port }) => HostPort::new(host, port.unwrap_or(listen.port)),
+        None => listen.clone(),
     }
-    let credentials = values
-        .config
-        .data_dir
-        .as_deref()
-        .map_or(Ok(None), Credentials::load)
-        .map_err(ArgsError::Usage)?;
-    let secret =
-        credentials.as_ref().map(Credentials::secret).transpose().map_err(ArgsError::Usage)?;
-    Ok((secret, credentials))
+}
+
+/// What a node authenticates with to its peers.
+#[derive(Default)]
+struct PeerIdentity {
+    secret: Option<Secret>,
+    /// The credentials that `secret` is made of, if the node was invited.
+    credentials: Option<Credentials>,
+}
+
+impl PeerIdentity {
+    /// Reads the cluster's secret, or else the credentials in the data directory, if there are any.
+    fn load(values: &Values) -> Result<Self, ArgsError> {
+        if let Some(file) = &values.secret_file {
+            return Ok(Self { secret: Some(access::given_secret(file)?), credentials: None });
+        }
+
+        let Some(directory) = &values.config.data_dir else { return Ok(Self::default()) };
+        let Some(credentials) = Credentials::load(directory).map_err(ArgsError::Usage)? else {
+            return Ok(Self::default());
+        };
+        let secret = credentials.secret().map_err(ArgsError::Usage)?;
+        Ok(Self { secret: Some(secret), credentials: Some(credentials) })
+    }
 }
 
 /// Returns the history settings.
@@ -113,6 +129,7 @@ fn history(values: &Values) -> Result<History, ArgsError> {
     if !values.history_latest_only {
         return Ok(History::Keep { bytes: values.history_bytes, age: values.history_age });
     }
+
     if values.given.contains("history-bytes") || values.given.contains("history-age") {
         return Err(ArgsError::Usage(
             "--history-latest-only keeps no history: remove --history-bytes and --history-age"
@@ -122,61 +139,58 @@ fn history(values: &Values) -> Result<History, ArgsError> {
     Ok(History::LatestOnly)
 }
 
-/// Returns how the replica gets into a cluster.
-fn origin(values: &Values, init: bool) -> Origin {
+/// Returns how a replica that is run gets into its cluster.
+fn origin(values: &Values) -> Origin {
     let addresses = |list: &[HostPort]| list.iter().map(HostPort::to_string).collect();
-    match (&values.join_token, &values.members[..], &values.join[..]) {
-        _ if init => Origin::Init(values.cluster_id),
-        (Some(invitation), ..) => Origin::Join(vec![invitation.peer.to_string()]),
-        (None, [], []) => Origin::Resume,
-        (None, [], join) => Origin::Join(addresses(join)),
-        (None, members, _) => Origin::Members(addresses(members)),
+    if let Some(invitation) = &values.join_token {
+        Origin::Join(vec![invitation.peer.to_string()])
+    } else if !values.members.is_empty() {
+        Origin::Members(addresses(&values.members))
+    } else if !values.join.is_empty() {
+        Origin::Join(addresses(&values.join))
+    } else {
+        Origin::Resume
     }
 }
 
-/// Returns the address for other replicas, if it is not the listen address.
+/// Returns the address that peers are told, if it is not the listen address.
 fn peer_advertise(values: &Values, peer_listen: &HostPort) -> Option<HostPort> {
-    values.peer_advertise.clone().or_else(|| {
-        let Advertise { host, port } = values.advertise.as_ref()?;
-        // After the highest port there is none: fall back to the listen port.
-        let next = port.and_then(|port| port.checked_add(1));
-        Some(HostPort::new(host, next.unwrap_or(peer_listen.port)))
-    })
+    if let Some(address) = &values.peer_advertise {
+        return Some(address.clone());
+    }
+
+    // Peers use the port after the advertised one. If there is none, they use the listen port.
+    let Advertise { host, port } = values.advertise.as_ref()?;
+    let next_port = port.and_then(|port| port.checked_add(1));
+    Some(HostPort::new(host, next_port.unwrap_or(peer_listen.port)))
 }
 
-/// Returns the settings of the replica, without the address of its API.
-fn replica_config(
-    values: &Values,
-    secret: Option<Secret>,
-    peer_listen: &HostPort,
-    init: bool,
-) -> Result<Config, ArgsError> {
+/// Returns the settings of the replica, without its origin, its secret and the address of its API.
+fn replica_config(values: &Values, peer_listen: &HostPort) -> Result<Config, ArgsError> {
     let mut config = values.config.clone();
     config.name = values.name.clone().ok_or_else(|| missing("name"))?;
-    config.data_dir.as_ref().ok_or_else(|| missing("data-dir"))?;
+    if config.data_dir.is_none() {
+        return Err(missing("data-dir"));
+    }
+
     config.listen = Some(peer_listen.to_string());
     config.advertise = peer_advertise(values, peer_listen).map(|address| address.to_string());
-    config.origin = origin(values, init);
     config.history = history(values)?;
+    config.runtime = RuntimeChoice::Callers;
     if values.read_replica {
         config.promotion = Promotion::Never;
     }
-    config.secret = secret;
-    config.runtime = RuntimeChoice::Callers;
     Ok(config)
 }
 
 /// Returns the options of the server, without its tokens and certificates.
 fn server_options(values: &Values, config: &Config) -> Options {
-    /// The memory of an idle connection with TLS.
-    const CONNECTION_BYTES: usize = 48 << 10;
-
-    // Without --advertise, clients are told the host of --listen.
-    let advertised =
-        values.advertise.as_ref().map_or(&values.listen.host, |advertise| &advertise.host);
     let mut options = Options { name: config.name.clone(), ..values.options.clone() };
-    options.public_hosts.insert(0, advertised.clone());
+    let advertised = api_address(&values.listen, values.advertise.as_ref());
+    options.public_hosts.insert(0, advertised.host);
 
+    // The defaults shrink to fit a small machine: half of its memory is for clients, and a quarter
+    // of that for idle connections.
     if !values.given.contains("client-memory-bytes") {
         let half = axon_core::config::memory_limit().map_or(usize::MAX, |bytes| bytes / 2);
         options.client_memory_bytes =
@@ -190,78 +204,100 @@ fn server_options(values: &Values, config: &Config) -> Options {
 }
 
 impl Settings {
-    pub(super) fn new(
-        values: Values,
-        token: Option<OsString>,
-        init: bool,
+    /// Returns the settings of `init`, which reads no secrets, tokens or certificates.
+    pub(super) fn for_init(values: &Values) -> Result<Self, ArgsError> {
+        let mut settings = Self::new(values, peer_listen(values)?, Files::of(values))?;
+        settings.config.origin = Origin::Init(values.cluster_id);
+
+        settings.check_ranges().map_err(ArgsError::Usage)?;
+        Ok(settings)
+    }
+
+    /// Returns the settings of `run`. `token_variable` is the value of `AXON_TOKEN`.
+    pub(super) fn for_run(
+        values: &Values,
+        token_variable: Option<OsString>,
     ) -> Result<Self, ArgsError> {
-        let (listen, peer_listen) = listen_addresses(&values)?;
-        let files = Files::of(&values);
-        // `init` does not need it.
-        let (secret, credentials) = if init { (None, None) } else { secret(&values)? };
-        let config = replica_config(&values, secret, &peer_listen, init)?;
-        let token = if init {
-            None
-        } else {
-            access::token(values.token_file.as_deref(), access::TOKEN_VARIABLE, token)?
-        };
-        let launcher_token = match &values.launcher_token_file {
-            Some(file) if !init => access::token(Some(file), access::TOKEN_VARIABLE, None)?,
-            _ => None,
-        };
-        let options = Options {
-            token: token.map(|(token, _)| token),
-            launcher_token: launcher_token.map(|(token, _)| token),
-            ..server_options(&values, &config)
-        };
-        let mut settings = Self {
-            archive: if init { None } else { values.archive().map_err(ArgsError::Usage)? },
-            invitation: values.join_token.filter(|_| config.secret.is_none()),
-            credentials,
-            files,
-            listen,
-            peer_listen,
-            advertise: values.advertise,
-            leave_on_stop: values.leave_on_stop,
-            log: values.log,
-            log_format: values.log_format,
-            options,
-            tls_version_min: values.tls_version_min,
-            config,
-        };
-        settings.check(init).map_err(ArgsError::Usage)?;
-        if !init {
-            settings.load_certificates().map_err(ArgsError::Usage)?;
-            if settings.files.client_ca.is_some() {
-                settings.options.require_credentials();
-            }
+        let peer_listen = peer_listen(values)?;
+
+        // The files are watched before they are read, so that no change is missed.
+        let files = Files::of(values);
+        let PeerIdentity { secret, credentials } = PeerIdentity::load(values)?;
+
+        let mut settings = Self::new(values, peer_listen, files)?;
+        if secret.is_none() {
+            settings.invitation.clone_from(&values.join_token);
+        }
+        settings.credentials = credentials;
+        settings.config.secret = secret;
+        settings.config.origin = origin(values);
+
+        let token =
+            access::token(values.token_file.as_deref(), access::TOKEN_VARIABLE, token_variable)?;
+        settings.options.token = token.map(|(token, _text)| token);
+        if let Some(file) = &values.launcher_token_file {
+            settings.options.launcher_token = Some(access::token_in_file(file)?);
+        }
+        settings.archive = values.archive().map_err(ArgsError::Usage)?;
+
+        settings.check().map_err(ArgsError::Usage)?;
+        settings.load_certificates().map_err(ArgsError::Usage)?;
+        if settings.files.client_ca.is_some() {
+            settings.options.require_credentials();
         }
         Ok(settings)
     }
 
-    /// Returns where the certificate of the API comes from. Without a secret there is none.
+    /// Returns the settings that `init` and `run` have in common.
+    fn new(values: &Values, peer_listen: HostPort, files: Files) -> Result<Self, ArgsError> {
+        let config = replica_config(values, &peer_listen)?;
+        Ok(Self {
+            listen: values.listen.clone(),
+            peer_listen,
+            advertise: values.advertise.clone(),
+            leave_on_stop: values.leave_on_stop,
+            archive: None,
+            log: values.log.clone(),
+            log_format: values.log_format,
+            tls_version_min: values.tls_version_min,
+            options: server_options(values, &config),
+            invitation: None,
+            credentials: None,
+            files,
+            config,
+        })
+    }
+
+    /// Returns where the certificate of the API comes from; `None` if the node has no TLS.
     fn certificates(&self) -> Option<Certificates> {
-        let secret = self.config.secret.clone().filter(|_| self.credentials.is_none());
-        match (&self.files.certificate, &self.files.key, secret) {
-            (Some(certificate), Some(key), secret) => Some(Certificates::Files {
+        // What an invited node authenticates with is not the cluster's secret, and issues nothing.
+        let secret = if self.credentials.is_some() { None } else { self.config.secret.clone() };
+
+        if let (Some(certificate), Some(key)) = (&self.files.certificate, &self.files.key) {
+            return Some(Certificates::Files {
                 certificate: certificate.path().to_owned(),
                 key: key.path().to_owned(),
                 secret,
-            }),
-            (.., Some(secret)) => {
-                Some(Certificates::Cluster { secret, hosts: self.options.public_hosts.clone() })
-            }
-            _ => self.credentials.clone().map(|credentials| Certificates::Invited {
-                certificate: credentials.certificates.https.0,
-                key: credentials.private_key,
-            }),
+            });
         }
+        if let Some(secret) = secret {
+            return Some(Certificates::Cluster {
+                secret,
+                hosts: self.options.public_hosts.clone(),
+            });
+        }
+
+        let credentials = self.credentials.clone()?;
+        Some(Certificates::Invited {
+            certificate: credentials.certificates.https.0,
+            key: credentials.private_key,
+        })
     }
 
     fn load_certificates(&mut self) -> Result<(), String> {
         if let Some(certificates) = self.certificates() {
-            self.options.tls =
-                Some(Arc::new(Tls::new(&certificates, self.client_ca(), self.tls_version_min)?));
+            let tls = Tls::new(&certificates, self.client_ca(), self.tls_version_min)?;
+            self.options.tls = Some(Arc::new(tls));
         }
         Ok(())
     }
@@ -276,25 +312,26 @@ impl Settings {
         host: Option<&String>,
         valid_for: Duration,
     ) -> Result<Invitation, ArgsError> {
-        let (listen, peer_listen) = listen_addresses(values)?;
-        let secret = access::given_secret(
-            values.secret_file.as_ref().ok_or_else(|| missing("secret-file"))?,
-        )?;
+        let peer_listen = peer_listen(values)?;
+        let secret_file = values.secret_file.as_ref().ok_or_else(|| missing("secret-file"))?;
+        let secret = access::given_secret(secret_file)?;
+
+        let api = api_address(&values.listen, values.advertise.as_ref());
         let peer = peer_advertise(values, &peer_listen).unwrap_or(peer_listen);
-        let api = values.advertise.clone().map_or_else(
-            || listen.clone(),
-            |Advertise { host, port }| HostPort::new(&host, port.unwrap_or(listen.port)),
-        );
-        if let Some(address) = [&api, &peer].into_iter().find(|it| it.is_wildcard() || it.port == 0)
-        {
-            return Err(ArgsError::Usage(format!(
-                "the new node cannot connect to {address}: pass the member's own settings, or --advertise"
-            )));
+        for address in [&api, &peer] {
+            if address.is_wildcard() || address.port == 0 {
+                return Err(ArgsError::Usage(format!(
+                    "the new node cannot connect to {address}: pass the member's own settings, or \
+                     --advertise"
+                )));
+            }
         }
+
         if valid_for > VALID_FOR_MAX {
             let max = format_duration(VALID_FOR_MAX);
             return Err(ArgsError::Usage(format!("--valid-for: must be at most {max}")));
         }
+
         let host = host.map(|host| canonical_host(host));
         Ok(Invitation::new(&secret, api, peer, host.as_deref(), valid_for))
     }
@@ -305,13 +342,16 @@ impl Settings {
     /// One line. The invitation may have been redeemed.
     pub async fn accept_invitation(&mut self) -> Result<(), String> {
         let Some(invitation) = self.invitation.take() else { return Ok(()) };
-        // Before the invitation is redeemed.
+
+        // An invitation works only once, so first make sure that the credentials can be stored.
         if let Some(directory) = &self.config.data_dir {
             Cluster::check_data_dir(directory).map_err(|error| error.to_string())?;
         }
         self.in_data_dir(Credentials::create_file)?;
-        let host = self.advertise.as_ref().map_or(&self.listen.host, |advertise| &advertise.host);
-        self.set_credentials(invitation.accept(host.clone()).await?)?;
+
+        let host = api_address(&self.listen, self.advertise.as_ref()).host;
+        let credentials = invitation.accept(host).await?;
+        self.set_credentials(credentials)?;
         self.load_certificates()
     }
 
@@ -324,6 +364,7 @@ impl Settings {
         Ok(secret)
     }
 
+    /// Runs `write` on the data directory, and names the directory in its error.
     fn in_data_dir<T>(&self, write: impl FnOnce(&Path) -> std::io::Result<T>) -> Result<T, String> {
         let directory = self.config.data_dir.clone().unwrap_or_default();
         write(&directory)
@@ -346,90 +387,121 @@ impl Settings {
     }
 
     /// Validates the settings and their combinations. The error is one line.
-    fn check(&self, init: bool) -> Result<(), String> {
-        let Self { listen, peer_listen, config, options, .. } = self;
-        config
-            .validate()
-            .map_err(|error| format!("--{}: {}", error.setting.replace('_', "-"), error.reason))?;
-        if options.client_memory_bytes < CLIENT_MEMORY_BYTES_MIN {
-            let min = format_size(CLIENT_MEMORY_BYTES_MIN as u64);
-            return Err(format!("--client-memory-bytes: must be at least {min}"));
-        }
-        if options.connections_max == 0 {
-            return Err("--connections-max: must be at least 1".into());
-        }
-        if init {
-            return Ok(());
-        }
+    fn check(&self) -> Result<(), String> {
+        self.check_ranges()?;
         if self.files.certificate.is_some() != self.files.key.is_some() {
             return Err("--tls-cert and --tls-key must be set together".into());
         }
+        self.check_addresses()?;
+        self.check_client_credentials()?;
+
+        if self.config.secret.is_none() && self.invitation.is_none() {
+            self.check_without_secret()?;
+        }
+        Ok(())
+    }
+
+    fn check_ranges(&self) -> Result<(), String> {
+        if let Err(error) = self.config.validate() {
+            return Err(format!("--{}: {}", error.setting.replace('_', "-"), error.reason));
+        }
+        if self.options.client_memory_bytes < CLIENT_MEMORY_BYTES_MIN {
+            let min = format_size(CLIENT_MEMORY_BYTES_MIN as u64);
+            return Err(format!("--client-memory-bytes: must be at least {min}"));
+        }
+        if self.options.connections_max == 0 {
+            return Err("--connections-max: must be at least 1".into());
+        }
+        Ok(())
+    }
+
+    fn check_addresses(&self) -> Result<(), String> {
+        let Self { listen, peer_listen, .. } = self;
         if listen == peer_listen && listen.port != 0 {
             return Err(format!(
                 "--listen and --peer-listen are both {listen}: use different ports"
             ));
         }
-        // A guessed name would spread to the whole cluster, and the mistake would show only at the next
-        // election.
-        let addresses =
-            [(listen, self.advertise.is_none()), (peer_listen, config.advertise.is_none())];
-        let unreachable = |(address, alone): &(&HostPort, bool)| *alone && address.is_wildcard();
-        if let Some((wildcard, _)) = addresses.into_iter().find(unreachable) {
-            return Err(format!(
-                "{wildcard} is a wildcard address: set --advertise HOST, the name or \
-                 address at which others reach this node"
-            ));
+
+        // The node does not guess its name: a wrong one would spread to the whole cluster, and the
+        // mistake would show only at the next election.
+        let needs_advertise = |wildcard: &HostPort| {
+            format!(
+                "{wildcard} is a wildcard address: set --advertise HOST, the name or address at \
+                 which others reach this node"
+            )
+        };
+        if listen.is_wildcard() && self.advertise.is_none() {
+            return Err(needs_advertise(listen));
         }
-        let has_credentials = options.token.is_some() || self.files.client_ca.is_some();
-        if !options.insecure && !has_credentials && !listen.is_loopback() {
-            return Err(format!(
-                "anyone who can connect to {listen} could read and change all data: use --token-file FILE \
-                 (generated with openssl rand -hex 32), listen on 127.0.0.1 (--listen), or allow it with \
-                 --insecure"
-            ));
+        if peer_listen.is_wildcard() && self.config.advertise.is_none() {
+            return Err(needs_advertise(peer_listen));
         }
-        if config.secret.is_some() || self.invitation.is_some() {
+        Ok(())
+    }
+
+    /// Rejects an API that other machines could use without credentials.
+    fn check_client_credentials(&self) -> Result<(), String> {
+        let Self { listen, options, .. } = self;
+        let demands_credentials = options.token.is_some() || self.files.client_ca.is_some();
+        if demands_credentials || options.insecure || listen.is_loopback() {
             return Ok(());
         }
-        if self.files.client_ca.is_some() && self.files.certificate.is_none() {
-            return Err("--tls-client-ca: client certificates require TLS: use --secret-file or --tls-cert as \
-                        well".into());
+
+        Err(format!(
+            "anyone who can connect to {listen} could read and change all data: use --token-file \
+             FILE (generated with openssl rand -hex 32), listen on 127.0.0.1 (--listen), or allow \
+             it with --insecure"
+        ))
+    }
+
+    /// Rejects what is unsafe or impossible for a node that does not authenticate its peers.
+    fn check_without_secret(&self) -> Result<(), String> {
+        const HOW_TO_GENERATE: &str =
+            "(generated with openssl rand -hex 32, the same for every member)";
+
+        let Self { listen, peer_listen, options, .. } = self;
+        let has_tls = self.files.certificate.is_some();
+        let has_client_ca = self.files.client_ca.is_some();
+
+        if has_client_ca && !has_tls {
+            return Err("--tls-client-ca: client certificates require TLS: use --secret-file or \
+                        --tls-cert as well"
+                .into());
         }
         if !peer_listen.is_loopback() {
             return Err(format!(
-                "anyone who can connect to {peer_listen} could join the cluster: use --secret-file FILE \
-                 (generated with openssl rand -hex 32, the same for every member), or listen on 127.0.0.1 \
-                 (--peer-listen)"
+                "anyone who can connect to {peer_listen} could join the cluster: use --secret-file \
+                 FILE {HOW_TO_GENERATE}, or listen on 127.0.0.1 (--peer-listen)"
             ));
         }
-        if !listen.is_loopback() && self.files.certificate.is_none() {
+        if !listen.is_loopback() && !has_tls {
             return Err(format!(
-                "clients on other machines connect to {listen} with HTTPS: use --secret-file FILE (generated with \
-                 openssl rand -hex 32, the same for every member), from which the node issues its certificate, or \
-                 --tls-cert and --tls-key"
+                "clients on other machines connect to {listen} with HTTPS: use --secret-file FILE \
+                 {HOW_TO_GENERATE}, from which the node issues its certificate, or --tls-cert and \
+                 --tls-key"
             ));
         }
-        let demands_certificates = self.files.client_ca.is_some() && !options.insecure;
-        if options.token.is_some() || demands_certificates {
-            let credential = if options.token.is_some() { "the token" } else { "--tls-client-ca" };
-            return Err(format!(
-                "{credential} alone protects nothing, because any process on this machine could join the cluster \
-                 at {peer_listen}: use --secret-file FILE as well (generated with openssl rand -hex 32, the same \
-                 for every member)"
-            ));
-        }
-        Ok(())
+
+        let credential = if options.token.is_some() {
+            "the token"
+        } else if has_client_ca && !options.insecure {
+            "--tls-client-ca"
+        } else {
+            return Ok(());
+        };
+        Err(format!(
+            "{credential} alone protects nothing, because any process on this machine could join \
+             the cluster at {peer_listen}: use --secret-file FILE as well {HOW_TO_GENERATE}"
+        ))
     }
 
     /// Returns the settings of the replica. The API listens on `api_port`.
     #[must_use]
     pub fn config(&self, api_port: u16) -> Config {
-        let (host, port) = match &self.advertise {
-            Some(Advertise { host, port }) => (host, port.unwrap_or(api_port)),
-            None => (&self.listen.host, api_port),
-        };
+        let listen = HostPort::new(&self.listen.host, api_port);
         let mut config = self.config.clone();
-        config.api_address = format!("{host}:{port}");
+        config.api_address = api_address(&listen, self.advertise.as_ref()).to_string();
         config
     }
 }

@@ -1,4 +1,5 @@
-//! Reads settings from their three sources: flags override the environment, which overrides the settings file.
+//! Reads settings from their three sources: flags override the environment, which overrides the
+//! settings file.
 
 use super::syntax::Syntax;
 use super::values::Values;
@@ -11,6 +12,7 @@ use toml::{Spanned, Value};
 /// The environment variables.
 pub(super) type Environment<'a> = &'a BTreeMap<OsString, OsString>;
 
+/// Parses the text of a setting, and stores it in its field.
 type Assign = dyn Fn(&mut Values, &OsStr) -> Result<(), String> + Send + Sync;
 
 /// An entry of the [table](super::table).
@@ -140,56 +142,85 @@ pub(super) fn read(
     flags: &ArgMatches,
     environment: Environment<'_>,
 ) -> Result<Values, String> {
-    let overridden = |mut values: Values| {
-        for Setting { flag, assign, may_be_empty, .. } in settings {
-            let variable = variable(flag);
-            match environment.get(OsStr::new(&variable)) {
-                Some(text) if !text.is_empty() => {
-                    assign(&mut values, text).map_err(|error| format!("{variable}: {error}"))?;
-                }
-                Some(_) if !may_be_empty && flags.get_raw(flag).is_none() => {
-                    return Err(format!("{variable} is empty: set a value, or unset it"));
-                }
-                _ => {}
-            }
+    // The flags and the environment are applied twice: first to learn the name of the file, and
+    // then to override its content.
+    let mut values = Values::default();
+    apply_overrides(&mut values, settings, flags, environment)?;
+    let Some(path) = &values.settings_file else { return Ok(values) };
 
-            if let Some(texts) = flags.get_raw(flag) {
-                let text = texts.collect::<Vec<_>>().join(OsStr::new(","));
-                assign(&mut values, &text).map_err(|error| format!("--{flag}: {error}"))?;
+    let mut values = read_file(settings, path)?;
+    apply_overrides(&mut values, settings, flags, environment)?;
+    Ok(values)
+}
+
+/// Applies the variable of each setting to `values`, and then its flag.
+fn apply_overrides(
+    values: &mut Values,
+    settings: &[&Setting],
+    flags: &ArgMatches,
+    environment: Environment<'_>,
+) -> Result<(), String> {
+    for Setting { flag, assign, may_be_empty, .. } in settings {
+        let variable = variable(flag);
+        match environment.get(OsStr::new(&variable)) {
+            Some(text) if !text.is_empty() => {
+                assign(values, text).map_err(|error| format!("{variable}: {error}"))?;
             }
+            Some(_) if !may_be_empty && flags.get_raw(flag).is_none() => {
+                return Err(format!("{variable} is empty: set a value, or unset it"));
+            }
+            _ => {}
         }
-        Ok::<_, String>(values)
-    };
-    let values = overridden(Values::default())?;
-    match &values.settings_file {
-        Some(path) => overridden(read_file(settings, path)?),
-        None => Ok(values),
+
+        // A repeated flag is the same as a comma-separated list.
+        if let Some(texts) = flags.get_raw(flag) {
+            let text = texts.collect::<Vec<_>>().join(OsStr::new(","));
+            assign(values, &text).map_err(|error| format!("--{flag}: {error}"))?;
+        }
     }
+    Ok(())
 }
 
 fn read_file(settings: &[&Setting], path: &Path) -> Result<Values, String> {
-    let text = std::fs::read_to_string(path).map_err(|error| error.to_string());
-    text.and_then(|text| parse_file(settings, &text))
-        .map_err(|error| format!("invalid settings file {}: {error}", path.display()))
+    let invalid = |error: String| format!("invalid settings file {}: {error}", path.display());
+    let text = std::fs::read_to_string(path).map_err(|error| invalid(error.to_string()))?;
+    parse_file(settings, &text).map_err(invalid)
 }
 
 /// Parses the content of a settings file.
 pub(super) fn parse_file(settings: &[&Setting], text: &str) -> Result<Values, String> {
-    let at = |offset: usize, error: &str| {
+    let error_at = |offset: usize, error: &str| {
         let line = 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
         format!("line {line}: {}", error.replace('\n', " "))
     };
     let table: BTreeMap<Spanned<String>, Value> = toml::from_str(text)
-        .map_err(|error| at(error.span().map_or(0, |span| span.start), error.message()))?;
+        .map_err(|error| error_at(error.span().map_or(0, |span| span.start), error.message()))?;
+
     let mut values = Values::default();
     for (name, value) in &table {
-        let (offset, name) = (name.span().start, name.get_ref());
-        let setting = settings.iter().find(|it| key(it.flag) == *name && it.flag != "config");
-        let setting = setting.ok_or_else(|| at(offset, &format!("unknown setting {name:?}")))?;
-        let assigned = as_text(value).and_then(|text| (setting.assign)(&mut values, text.as_ref()));
-        assigned.map_err(|error| at(offset, &format!("{name}: {error}")))?;
+        let offset = name.span().start;
+        let name = name.get_ref();
+        assign_key(&mut values, settings, name, value).map_err(|error| error_at(offset, &error))?;
     }
     Ok(values)
+}
+
+/// Applies one key of a settings file to `values`.
+fn assign_key(
+    values: &mut Values,
+    settings: &[&Setting],
+    name: &str,
+    value: &Value,
+) -> Result<(), String> {
+    // A settings file cannot name another one.
+    let mut allowed = settings.iter().filter(|setting| setting.flag != "config");
+    let Some(setting) = allowed.find(|setting| key(setting.flag) == name) else {
+        return Err(format!("unknown setting {name:?}"));
+    };
+
+    let invalid = |error: String| format!("{name}: {error}");
+    let text = as_text(value).map_err(invalid)?;
+    (setting.assign)(values, text.as_ref()).map_err(invalid)
 }
 
 /// Returns a TOML value as a flag would have it.

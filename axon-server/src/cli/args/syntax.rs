@@ -1,4 +1,5 @@
-//! How the values of settings are written. Flags, variables and the settings file use the same syntax.
+//! How the values of settings are written. Flags, variables and the settings file use the same
+//! syntax.
 
 use super::values::LogFormat;
 use crate::net::tls::TlsVersion;
@@ -28,6 +29,7 @@ pub(super) struct Syntax<T> {
     pub(super) show: fn(&T) -> Option<String>,
 }
 
+/// Returns a flag that takes one value, which the help shows as `placeholder`.
 fn takes(placeholder: &'static str) -> Arg {
     Arg::default().value_name(placeholder)
 }
@@ -83,26 +85,39 @@ pub(super) fn networks() -> Syntax<Vec<IpNet>> {
 
 /// A number of bytes, with or without a unit.
 pub(super) fn size<T: Copy + TryFrom<u64> + TryInto<u64>>() -> Syntax<T> {
-    let parse = |text: &OsStr| {
-        // bytesize saturates on overflow.
-        let bytes = from_str(text).ok().filter(|ByteSize(bytes)| i64::try_from(*bytes).is_ok());
-        bytes.and_then(|ByteSize(bytes)| bytes.try_into().ok()).ok_or_else(|| {
-            let text = text.to_string_lossy();
-            format!("{text:?} is not a size: use for example 4096, 64KiB, 8MiB or 1GiB")
-        })
-    };
-    Syntax { arg: takes("SIZE"), parse, show: |&bytes| bytes.try_into().ok().map(format_size) }
+    Syntax {
+        arg: takes("SIZE"),
+        parse: parse_size,
+        show: |&bytes| bytes.try_into().ok().map(format_size),
+    }
 }
 
+/// A [`size`] without a default.
 pub(super) fn optional_size() -> Syntax<Option<usize>> {
-    Syntax { arg: takes("SIZE"), parse: |text| (size().parse)(text).map(Some), show: |_| None }
+    Syntax { arg: takes("SIZE"), parse: |text| parse_size(text).map(Some), show: |_| None }
 }
 
-pub(super) fn format_size(bytes: u64) -> String {
+fn parse_size<T: TryFrom<u64>>(text: &OsStr) -> Result<T, String> {
+    let invalid = || {
+        let text = text.to_string_lossy();
+        format!("{text:?} is not a size: use for example 4096, 64KiB, 8MiB or 1GiB")
+    };
+    let ByteSize(bytes) = from_str(text).map_err(|_| invalid())?;
+
+    // bytesize saturates on overflow, so a huge result is not what was written.
+    if i64::try_from(bytes).is_err() {
+        return Err(invalid());
+    }
+    T::try_from(bytes).map_err(|_| invalid())
+}
+
+/// Formats a size as a flag takes it: exactly, with the largest unit that divides it.
+#[must_use]
+pub fn format_size(bytes: u64) -> String {
     with_unit(bytes, &SIZE_UNITS)
 }
 
-/// A whole number with the unit `ms`, `s`, `m` or `h`.
+/// A whole number with the unit `ms`, `s`, `m`, `h` or `d`.
 pub(super) fn duration() -> Syntax<Duration> {
     Syntax {
         arg: takes("DURATION"),
@@ -118,11 +133,15 @@ pub(super) fn optional_duration() -> Syntax<Option<Duration>> {
 }
 
 pub(super) fn parse_duration(text: &str) -> Result<Duration, String> {
-    let (number, unit) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
-    let unit = TIME_UNITS.iter().find(|(name, _)| *name == unit);
-    let millis = unit.and_then(|(_, millis)| millis.checked_mul(number.parse().ok()?));
     let invalid = || format!("{text:?} is not a duration: use for example 500ms, 5s, 1m or 1h");
-    millis.map(Duration::from_millis).ok_or_else(invalid)
+
+    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
+    let (number, unit) = text.split_at(digits);
+    let number: u64 = number.parse().map_err(|_| invalid())?;
+    let (_, unit_millis) = TIME_UNITS.iter().find(|(name, _)| *name == unit).ok_or_else(invalid)?;
+
+    let millis = number.checked_mul(*unit_millis).ok_or_else(invalid)?;
+    Ok(Duration::from_millis(millis))
 }
 
 pub(super) fn format_duration(duration: Duration) -> String {
@@ -165,14 +184,20 @@ impl Choice for LogFormat {
 
 /// One of the names of a [`Choice`].
 pub(super) fn choice<T: Choice>(placeholder: &'static str) -> Syntax<T> {
-    let parse = |text: &OsStr| {
-        T::NAMES.iter().find(|(name, _)| text == *name).map(|(_, value)| *value).ok_or_else(|| {
-            let names: Vec<_> = T::NAMES.iter().map(|(name, _)| *name).collect();
-            format!("{:?} is not one of {}", text.to_string_lossy(), names.join(", "))
-        })
+    let show = |value: &T| {
+        let (name, _) = T::NAMES.iter().find(|(_, named)| named == value)?;
+        Some((*name).to_owned())
     };
-    let show = |value: &T| T::NAMES.iter().find(|it| it.1 == *value).map(|it| it.0.to_owned());
-    Syntax { arg: takes(placeholder), parse, show }
+    Syntax { arg: takes(placeholder), parse: parse_choice, show }
+}
+
+fn parse_choice<T: Choice>(text: &OsStr) -> Result<T, String> {
+    if let Some((_, value)) = T::NAMES.iter().find(|(name, _)| text == *name) {
+        return Ok(*value);
+    }
+
+    let names: Vec<_> = T::NAMES.iter().map(|(name, _)| *name).collect();
+    Err(format!("{:?} is not one of {}", text.to_string_lossy(), names.join(", ")))
 }
 
 /// A flag without a value, or with `=true` or `=false`.

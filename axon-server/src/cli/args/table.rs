@@ -1,9 +1,12 @@
 //! Every setting of a node, declared once.
 //!
-//! An entry has the help, the flag, the [syntax](super::syntax) of the value, and the field of [`Values`] that gets it.
-//! The environment variable and the key in the settings file are derived from the flag. The default is that of the
-//! field, so a setting of the library needs only its entry here. `common()` lists a setting in `axon-server --help`,
-//! with the first line of its help.
+//! An entry has the help, the flag, the [syntax](super::syntax) of the value, and the field of
+//! [`Values`] that gets it. The environment variable and the key in the settings file are derived
+//! from the flag, so the three cannot disagree. The default is that of the field, so a setting of
+//! `axon-core` needs only its entry here.
+//!
+//! `common()` lists a setting in `axon-server --help`, with the first line of its help, which
+//! must therefore be a complete summary.
 //!
 //! [`Values`]: super::values::Values
 
@@ -46,13 +49,14 @@ settings! {
         /// Peer address; by default --listen with its port + 1.
         "peer-listen": optional("HOST:PORT") => peer_listen, common();
         /// Address that clients and peers connect to, if not --listen.
-        /// Needed with a wildcard such as 0.0.0.0, in a container or behind NAT. HOST alone keeps the listen ports.
-        /// With PORT, clients connect to PORT and peers to PORT + 1.
+        /// Needed with a wildcard such as 0.0.0.0, in a container or behind NAT. HOST alone keeps
+        /// the listen ports. With PORT, clients connect to PORT and peers to PORT + 1.
         "advertise": optional("HOST[:PORT]") => advertise, common();
         /// Address that peers connect to; by default derived from --advertise.
         "peer-advertise": optional("HOST:PORT") => peer_advertise;
         /// Further names and addresses by which clients reach this node, such as a load balancer's.
-        /// They are accepted in `Host`, and are in the certificate that a node with --secret-file issues.
+        /// They are accepted in `Host`, and are in the certificate that a node with --secret-file
+        /// issues.
         "public-hosts": hosts() => options.public_hosts;
         /// Serve the dashboard at /ui, keep its history and send alerts.
         "dashboard": switch() => options.dashboard;
@@ -63,29 +67,33 @@ settings! {
         /// The node retries until it is accepted. Ignored once the replica is a member.
         "join": addresses() => join, common();
         /// Peer addresses of all replicas, instead of `init` and --join.
-        /// Use the same list on every node. With an empty directory, the replica joins the existing cluster. If all
-        /// replicas report that there is none, the one whose address sorts first creates it. A single node lists
-        /// itself.
+        /// Use the same list on every node. With an empty directory, the replica joins the existing
+        /// cluster. If all replicas report that there is none, the one whose address sorts first
+        /// creates it. A single node lists itself.
         "members": addresses() => members, common(), conflicts_with(&["join"]);
         /// Invitation printed by `axon-server invite`.
-        /// A node with an empty directory uses it to get certificates for its own key, and joins. Ignored once the node
-        /// has certificates.
+        /// A node with an empty directory uses it to get certificates for its own key, and joins.
+        /// Ignored once the node has certificates.
         "join-token": optional("TOKEN") => join_token, common(), conflicts_with(&["join", "members", "secret-file"]);
-        /// When joining, replace an unreachable member with the same --name and another peer address.
-        /// That member must never return. Not needed if only the data directory was lost.
+        /// When joining, replace an unreachable member with the same --name and another peer
+        /// address. That member must never return. Not needed if only the data directory was lost.
         "replace": switch() => config.replace;
-        /// When a learner is promoted to voter: `auto` (once it has caught up), `manual` or `never`.
+        /// When a learner is promoted to voter: `auto` (once it has caught up), `manual` or
+        /// `never`.
         "promotion": choice("WHEN") => config.promotion;
         /// Serve reads and watches and forward writes, but never vote: `--promotion never`.
-        /// The cluster does not wait for a read replica, and does not miss it. It need not be in --members.
+        /// The cluster does not wait for a read replica, and does not miss it. It need not be in
+        /// --members.
         "read-replica": switch() => read_replica, conflicts_with(&["promotion", "prefer-follower"]);
-        /// Vote, but hand leadership to another voter once that has caught up: for a small or distant machine.
+        /// Vote, but hand leadership to another voter once that has caught up: for a small or
+        /// distant machine.
         "prefer-follower": switch() => config.prefer_follower;
         /// Leave the cluster on SIGTERM and SIGINT.
-        /// For hosts that do not come back: the data directory cannot be used again. Stopping takes up to 10s longer.
+        /// For hosts that do not come back: the data directory cannot be used again. Stopping takes
+        /// up to 10s longer.
         "leave-on-stop": switch() => leave_on_stop;
-        /// Remove a member that no other has reached for this long, at least 5s; by default none is removed.
-        /// The leader's setting applies.
+        /// Remove a member that no other has reached for this long, at least 5s; by default none is
+        /// removed. The leader's setting applies.
         "remove-after": optional_duration() => config.remove_after;
         /// Number of voters that --remove-after always leaves.
         "voters-min": text("N") => config.voters_min;
@@ -95,14 +103,14 @@ settings! {
 
     "Security" {
         /// Cluster secret, which authenticates and encrypts peer traffic.
-        /// 16 to 1024 random characters, the same on every member, in a file that other users cannot read. A second
-        /// line holds the other secret during a rotation. Required with a token or users, and if --peer-listen is not a
-        /// loopback address. Reloaded on change.
+        /// 16 to 1024 random characters, the same on every member, in a file that other users
+        /// cannot read. A second line holds the other secret during a rotation. Required with a
+        /// token or users, and if --peer-listen is not a loopback address. Reloaded on change.
         "secret-file": path("FILE") => secret_file, common(), never_empty();
         /// Bearer token that clients must send.
-        /// 16 to 1024 printable ASCII characters without spaces, in a file that other users cannot read. A second line
-        /// holds the other token during a rotation. Required if --listen is not a loopback address,
-        /// unless there is a --tls-client-ca. Reloaded on change.
+        /// 16 to 1024 printable ASCII characters without spaces, in a file that other users cannot
+        /// read. A second line holds the other token during a rotation. Required if --listen is not
+        /// a loopback address, unless there is a --tls-client-ca. Reloaded on change.
         "token-file": path("FILE") => token_file, common(), never_empty();
         /// Token of the launcher that manages this node.
         "launcher-token-file": path("FILE") => launcher_token_file, hidden();
@@ -112,12 +120,14 @@ settings! {
         /// PEM private key of --tls-cert.
         "tls-key": path("FILE") => tls_key, common(), never_empty();
         /// CA bundle for client certificates (mTLS).
-        /// A client needs such a certificate, a token or a user, also without --token-file. Reloaded on change.
+        /// A client needs such a certificate, a token or a user, also without --token-file.
+        /// Reloaded on change.
         "tls-client-ca": path("FILE") => tls_client_ca, never_empty();
         /// Oldest version of TLS that clients may use: `1.3` or `1.2`. Peers always use 1.3.
         "tls-version-min": choice("VERSION") => tls_version_min;
         /// Networks whose clients are served without TLS, such as `10.0.0.0/8`.
-        /// Their tokens, passwords and data cross the network unencrypted. They still need credentials.
+        /// Their tokens, passwords and data cross the network unencrypted. They still need
+        /// credentials.
         "plaintext-clients": networks() => options.plaintext_clients;
         /// Minimum length of a new password, in characters.
         "password-length-min": text("N") => options.password_length_min;
@@ -127,8 +137,9 @@ settings! {
 
     "Logging" {
         /// Log level or filter.
-        /// `error`, `warn`, `info`, `debug`, `trace`, or a filter such as `info,axon_core=debug`. The log goes to
-        /// standard error. `openraft`, `h2` and `object_store` log only if the filter names them.
+        /// `error`, `warn`, `info`, `debug`, `trace`, or a filter such as `info,axon_core=debug`.
+        /// The log goes to standard error. `openraft`, `h2` and `object_store` log only if the
+        /// filter names them.
         "log": text("FILTER") => log, common();
         /// `text` or `json`.
         "log-format": choice("FORMAT") => log_format, common();
@@ -157,7 +168,8 @@ settings! {
 
     "History" {
         /// Maximum size of the history in a new cluster. Later, `axon config set` changes it.
-        /// The history serves watches, undo and reads at older revisions. The oldest revisions are compacted first.
+        /// The history serves watches, undo and reads at older revisions. The oldest revisions are
+        /// compacted first.
         "history-bytes": size() => history_bytes;
         /// Maximum age of the history in a new cluster. Later, `axon config set` changes it.
         "history-age": duration() => history_age;
@@ -166,9 +178,11 @@ settings! {
     }
 
     "Timing" {
-        /// Interval between the leader's heartbeats. Must be less than half of --election-timeout-min.
+        /// Interval between the leader's heartbeats. Must be less than half of
+        /// --election-timeout-min.
         "heartbeat-interval": duration() => config.heartbeat_interval;
-        /// Lower bound of the randomized election timeout. Three round trips to the most distant voter are added.
+        /// Lower bound of the randomized election timeout. Three round trips to the most distant
+        /// voter are added.
         "election-timeout-min": duration() => config.election_timeout_min;
         /// Upper bound of the randomized election timeout. Five round trips are added.
         "election-timeout-max": duration() => config.election_timeout_max;
@@ -181,16 +195,19 @@ settings! {
 
     "Storage" {
         /// Size of the Raft log retained on disk for lagging members.
-        /// For one that responds, the leader retains more, up to the size of the state. The log is deleted in segments of 32MiB.
+        /// For one that responds, the leader retains more, up to the size of the state. The log is
+        /// deleted in segments of 32MiB.
         "log-retention-bytes": size() => config.log_retention_bytes;
         /// Size of the in-memory cache of recent log entries.
         "log-cache-bytes": size() => config.log_cache_bytes;
         /// Memory budget for recent changes and for caches of the state.
-        /// The default is a sixteenth of the machine's or the container's memory, between 32MiB and 256MiB.
+        /// The default is a sixteenth of the machine's or the container's memory, between 32MiB and
+        /// 256MiB.
         "memory-bytes": optional_size() => config.memory_bytes;
         /// Age of the oldest change in memory that triggers a checkpoint.
         "checkpoint-interval": duration() => config.checkpoint_interval;
-        /// Disk space reserved in advance and released when the disk is full; at most 10% of the disk.
+        /// Disk space reserved in advance and released when the disk is full; at most 10% of the
+        /// disk.
         "disk-reserve-bytes": size() => config.disk_reserve_bytes;
         /// Free disk space below which the replica rejects writes; at most 5% of the disk.
         /// It is raised to what a delete needs, up to 36MiB.
@@ -199,16 +216,17 @@ settings! {
 
     "Archive" {
         /// Back up continuously to `s3://BUCKET/PATH` or a directory.
-        /// Use the same on every node. Credentials, region and endpoint come from the `AWS_` variables, the profile in `~/.aws`,
-        /// or the role of the pod, task or instance.
+        /// Use the same on every node. Credentials, region and endpoint come from the `AWS_`
+        /// variables, the profile in `~/.aws`, or the role of the pod, task or instance.
         "archive": optional("URL") => archive, common(), never_empty();
         /// Key that encrypts the archive.
-        /// 64 hexadecimal digits, the same on every node, in a file that other users cannot read. Keep a copy elsewhere:
-        /// nothing can be restored without it.
+        /// 64 hexadecimal digits, the same on every node, in a file that other users cannot read.
+        /// Keep a copy elsewhere: nothing can be restored without it.
         "archive-key-file": path("FILE") => archive_key_file, common(), never_empty();
         /// Use an archive without encryption, instead of --archive-key-file.
         "archive-plaintext": switch() => archive_plaintext;
-        /// Interval between uploads of the log. If all nodes are lost, so are the writes of this time and of one upload.
+        /// Interval between uploads of the log. If all nodes are lost, so are the writes of this
+        /// time and of one upload.
         "archive-interval": duration() => config.archive_interval;
         /// Interval between snapshots of the whole state, and between test restores.
         "archive-base-interval": duration() => config.archive_base_interval;

@@ -50,6 +50,7 @@ fn run_is_the_default_command() {
     assert_eq!(config.advertise, None);
     assert_eq!(config.origin, Origin::Resume);
     assert_eq!(config.runtime, RuntimeChoice::Callers);
+
     let explicit = parse_with(&["run", "--name", "n1", "--data-dir", "/d"], &[]);
     assert!(matches!(explicit, Ok(Command::Run(_))));
 }
@@ -62,6 +63,7 @@ fn flags_override_the_environment_which_overrides_the_file() {
     writeln!(file, "join = [\"a:1\", \"b:2\"]\nconnections_max = 7\nlog_format = \"json\"")
         .unwrap();
     let path = file.path().to_str().unwrap();
+
     let environment =
         [("AXON_NAME", "env"), ("AXON_LISTEN", "127.0.0.1:2000"), ("AXON_DATA_DIR", "/env")];
     let given = parse_with(&["--config", path, "--name", "flag"], &environment);
@@ -70,6 +72,7 @@ fn flags_override_the_environment_which_overrides_the_file() {
     assert_eq!(settings.listen.port, 2000);
     assert_eq!(settings.options.connections_max, 7);
     assert_eq!(settings.log_format, LogFormat::Json);
+
     let config = settings.config(2000);
     assert_eq!(config.data_dir.as_deref(), Some(Path::new("/env")));
     assert_eq!(config.request_timeout, Duration::from_secs(1));
@@ -93,10 +96,12 @@ fn the_list_of_members_must_include_the_replica() {
     let run = ["run", "--name", "n1", "--data-dir", "/d", "--listen", "127.0.0.1:2000"];
     let listed =
         |members: &'static str| parse_with(&[&run[..], &["--members", members]].concat(), &[]);
+
     let given = listed("127.0.0.1:2001,b:2001");
     let Ok(Command::Run(settings)) = given else { panic!("{given:?}") };
     let members = vec!["127.0.0.1:2001".into(), "b:2001".into()];
     assert_eq!(settings.config(2000).origin, Origin::Members(members));
+
     let Err(ArgsError::Usage(line)) = listed("a:2001,b:2001") else { panic!("accepted") };
     assert!(line.contains("--members") && line.contains("127.0.0.1:2001"), "{line}");
 }
@@ -111,6 +116,7 @@ fn only_init_accepts_a_cluster_id() {
     let Ok(Command::Init(settings)) = given else { panic!("{given:?}") };
     assert_eq!(settings.config(9000).origin, Origin::Init(Some(id.parse().unwrap())));
     assert!(line(&["--cluster-id", id], &[]).contains("option of `init`"));
+
     let from_environment = [("AXON_CLUSTER_ID", id), ("AXON_NAME", "n1"), ("AXON_DATA_DIR", "/d")];
     let given = parse_with(&["run"], &from_environment);
     let Ok(Command::Run(settings)) = given else { panic!("{given:?}") };
@@ -122,6 +128,7 @@ fn the_gossip_interval_comes_from_any_source() {
     let interval = |settings: Settings| settings.config(9000).gossip_interval;
     assert_eq!(interval(run(&[])), Duration::from_millis(500));
     assert_eq!(interval(run(&["--gossip-interval", "100ms"])), Duration::from_millis(100));
+
     let mut file = tempfile::NamedTempFile::new().unwrap();
     writeln!(file, "gossip_interval = \"2s\"\nname = \"n1\"\ndata_dir = \"/d\"").unwrap();
     let path = file.path().to_str().unwrap();
@@ -171,6 +178,7 @@ fn disk_limits_come_from_any_source() {
         }
         other => panic!("{other:?}"),
     };
+
     let mib = 1 << 20;
     let millis = Duration::from_millis;
     assert_eq!(given(&[], &[]), (64 * mib, 512 * mib, millis(500)));
@@ -198,6 +206,7 @@ fn integrity_checks_are_configurable() {
         }
         other => panic!("{other:?}"),
     };
+
     let hours = Duration::from_hours;
     assert_eq!(given(&[], &[]), (10_000, 64 << 20, (hours(24), 8 << 20)));
     let flags = ["--compare-revisions", "0", "--scrub-bytes-per-second", "65536"];
@@ -214,6 +223,7 @@ fn advertise_determines_both_advertised_addresses() {
         (config.api_address, config.advertise.unwrap_or_default())
     };
     let pair = |api: &str, peer: &str| (api.to_owned(), peer.to_owned());
+
     let secret = file(RANDOM, 0o600);
     let secret = secret.path().to_str().unwrap();
     let wild = ["--listen", "0.0.0.0:9000", "--insecure", "--secret-file", secret];
@@ -238,8 +248,9 @@ fn a_secret_and_a_token_from_files_allow_other_machines() {
     let long = RANDOM;
     let wanted = Secret::new(long).ok();
     for content in [long.to_owned(), format!("{long}\n"), format!("{long}\r\n")] {
-        let (secret, token) = (file(&content, 0o600), file(&content, 0o400));
-        let [secret, token] = [&secret, &token].map(|file| file.path().to_str().unwrap());
+        let files = [0o600, 0o400].map(|mode| file(&content, mode));
+        let [secret, token] = files.each_ref().map(|file| file.path().to_str().unwrap());
+
         let flags = ["--secret-file", secret, "--token-file", token, "--listen", "10.0.0.1:9000"];
         let settings = run(&flags);
         assert_eq!(settings.config(9000).secret, wanted, "{content:?}");
@@ -253,10 +264,12 @@ fn a_secret_and_a_token_from_files_allow_other_machines() {
         let Ok(Command::Run(settings)) = given else { panic!("{given:?}") };
         assert_eq!(settings.config(9000).secret, wanted);
         assert_eq!(settings.options.token, Token::new(long));
+
         // `init` ignores both, so the files may be missing.
         let elsewhere = ["init", "--name", "n1", "--data-dir", "/d", "--secret-file", "/nowhere"];
         assert!(matches!(parse_with(&elsewhere, &[]), Ok(Command::Init(_))));
     }
+
     let two_lines = format!("{long}\n{}\n", long.to_uppercase());
     let both = file(&two_lines, 0o600);
     let settings = run(&["--secret-file", both.path().to_str().unwrap()]);
@@ -272,13 +285,16 @@ fn the_token_can_come_from_the_environment_but_not_from_a_flag_or_the_config_fil
     let given = parse_with(&["--listen", "127.0.0.1:9000"], &[&here[..], &[token]].concat());
     let Ok(Command::Run(settings)) = given else { panic!("{given:?}") };
     assert_eq!(settings.options.token, Token::new(token.1));
+
     for wrong in ["short", "with a space in it", "ünicode-and-long-enough"] {
         let rejected = line(&[], &[&here[..], &[("AXON_TOKEN", wrong)]].concat());
         assert!(rejected.contains("AXON_TOKEN") && !rejected.contains(wrong), "{rejected}");
     }
+
     let file = file(token.1, 0o600);
     let twice = [&here[..], &[token, ("AXON_TOKEN_FILE", file.path().to_str().unwrap())]].concat();
     assert!(line(&[], &twice).contains("use only one of them"));
+
     assert!(line(&["--token", token.1], &here).contains("--token"));
     let toml = self::file(&format!("token = \"{}\"\n", token.1), 0o600);
     assert!(line(&["--config", toml.path().to_str().unwrap()], &here).contains("unknown setting"));
@@ -305,6 +321,7 @@ fn rejects_secret_files_that_are_accessible_to_others_or_have_a_wrong_length() {
             assert!(content.len() < 3 || !rejected.contains(content.trim()), "{rejected}");
         }
     }
+
     let guessable = file("aaaaaaaaaaaaaaaa", 0o600);
     let path = guessable.path().to_str().unwrap();
     let rejected = line(&["--name", "n1", "--data-dir", "/d", "--secret-file", path], &[]);
@@ -317,14 +334,17 @@ fn addresses_that_other_machines_reach_need_a_token_and_a_secret() {
     let path = long.path().to_str().unwrap();
     let here = ["--name", "n1", "--data-dir", "/d"];
     let rejected = |flags: &[&str]| line(&[&here, flags].concat(), &[]);
+
     let token_alone = ["--listen", "10.0.0.1:9000", "--token-file", path];
     assert!(rejected(&token_alone).contains("connect to 10.0.0.1:9001 could join"));
     let secret_alone = ["--listen", "10.0.0.1:9000", "--secret-file", path];
     assert!(rejected(&secret_alone).contains("connect to 10.0.0.1:9000 could read"));
     assert!(rejected(&["--token-file", path]).contains("the token alone protects nothing"));
+
     let insecure = ["--listen", "10.0.0.1:9000", "--insecure"];
     assert!(rejected(&insecure).contains("connect to 10.0.0.1:9001 could join"));
     run(&[&insecure[..], &["--secret-file", path]].concat());
+
     for loopback in ["127.0.0.1:9000", "127.8.9.10:9000", "[::1]:9000", "localhost:9000"] {
         run(&["--listen", loopback]);
     }
@@ -387,6 +407,7 @@ fn an_error_is_one_line_that_names_the_option() {
         (rejected(&["--history-latest-only=perhaps"]), &["perhaps", "--history-latest-only"]),
         (rejected(&["--config", "/nowhere/axon.toml"]), &["/nowhere/axon.toml", "No such file"]),
     ];
+
     for (line, parts) in cases {
         for part in parts {
             assert!(line.contains(part), "{part:?} is not in {line:?}");
@@ -399,6 +420,7 @@ fn an_invitation_needs_the_secret_and_addresses_that_others_reach() {
     let secret = file(RANDOM, 0o600);
     let secret = ["invite", "--secret-file", secret.path().to_str().unwrap()];
     let invite = |flags: &[&str]| parse_with(&[&secret, flags].concat(), &[]);
+
     for (flags, address) in [
         (&["--listen", "10.0.0.1:7000"][..], "10.0.0.1:7000"),
         (&["--listen", "0.0.0.0:7000", "--advertise", "n1.example"], "n1.example:7000"),
@@ -407,6 +429,7 @@ fn an_invitation_needs_the_secret_and_addresses_that_others_reach() {
         assert_eq!(format!("{invitation:?}"), format!("Invitation({address})"));
         assert_eq!(invitation.peer.port, 7001);
     }
+
     for (flags, part) in
         [(["--listen", "0.0.0.0:7000"], "--advertise"), (["--valid-for", "25h"], "at most 1d")]
     {
@@ -422,6 +445,7 @@ fn an_error_in_the_file_is_one_line_with_its_line_number() {
         file.write_all(text.as_bytes()).unwrap();
         line(&["--config", file.path().to_str().unwrap()], &[])
     };
+
     let unknown = rejected("name = \"n1\"\ndatadir = \"/d\"\n");
     assert!(unknown.contains("line 2") && unknown.contains("datadir"), "{unknown}");
     let wrong = rejected("name = \"n1\"\nlisten = \"x\"\n");

@@ -1,4 +1,5 @@
-//! Generates `docs/settings.md` from the table of settings, and compares the table with the library.
+//! Generates `docs/settings.md` from the table of settings, and compares the table with the
+//! library.
 
 use crate::cli::args::sources::key;
 use crate::cli::args::table::SETTINGS;
@@ -37,14 +38,20 @@ fn reference() -> String {
         if arg.is_hide_set() {
             continue;
         }
+
         let heading = arg.get_help_heading().unwrap_or_default().to_owned();
-        if group.replace(heading.clone()).as_ref() != Some(&heading) {
+        if group.as_ref() != Some(&heading) {
             lines
                 .push(format!("\n## {heading}\n\n| Flag | Default | Description |\n|---|---|---|"));
+            group = Some(heading);
         }
-        let value = arg.get_value_names().filter(|_| !arg.is_require_equals_set());
-        let value = value.map(|names| format!(" {}", names[0])).unwrap_or_default();
-        let default = setting.default.as_ref().map(|it| format!("`{it}`")).unwrap_or_default();
+
+        let is_switch = arg.is_require_equals_set();
+        let value = match arg.get_value_names() {
+            Some(names) if !is_switch => format!(" {}", names[0]),
+            _ => String::new(),
+        };
+        let default = setting.default.as_ref().map(|text| format!("`{text}`")).unwrap_or_default();
         lines.push(format!("| `--{}{value}` | {default} | {} |", setting.flag, setting.help()));
     }
     lines.join("\n") + "\n"
@@ -57,8 +64,8 @@ fn the_reference_of_settings_is_current() {
 
 #[test]
 fn every_setting_of_the_library_has_a_flag() {
-    /// Fields that the program derives: from `--join` and `--members`, `--advertise`, `--secret-file`, and its runtime. A
-    /// server is never in memory.
+    /// Fields that the program derives: from `--join` and `--members`, `--advertise`,
+    /// `--secret-file`, and its runtime. A server is never in memory.
     const DERIVED: [&str; 5] = ["in_memory", "origin", "api_address", "secret", "runtime"];
 
     // The flag has the name of the field, because the library's errors name the field.
@@ -66,6 +73,7 @@ fn every_setting_of_the_library_has_a_flag() {
     let config = format!("{:#?}", Config::default());
     let fields: Vec<_> = config.lines().filter_map(|line| line.trim().split_once(": ")).collect();
     assert!(fields.iter().any(|(field, _)| *field == "key_bytes_max"), "{config}");
+
     let mut outer = "";
     for (field, value) in fields {
         if value.ends_with('{') {
