@@ -5,7 +5,7 @@ use crate::failure::{Exit, Failure, Result, malformed};
 use crate::values::{self, quoted};
 use crate::{interrupt, terminal};
 use axon_core::client::{Client, Connect};
-use axon_core::{Error, Store};
+use axon_core::{ClusterId, Error, Store};
 use clap::Args;
 use futures_util::future::join_all;
 use serde::Serialize;
@@ -54,38 +54,60 @@ pub struct Options {
     idempotency_key: Option<String>,
 }
 
+/// The cluster that a command is meant for.
+pub struct Target {
+    /// The name of the stored context that is in use, if any.
+    pub name: Option<String>,
+    pub context: Context,
+}
+
 impl Options {
     /// Returns a variable of the environment, unless a flag has chosen a context.
     fn variable(&self, name: &str) -> Option<String> {
         std::env::var(name).ok().filter(|value| !value.is_empty() && self.context.is_none())
     }
 
-    /// Returns the context that is meant, and its name. The credentials of the current one go only to its addresses.
-    pub fn resolve(&self) -> Result<(Option<String>, Context)> {
-        let listed =
-            self.variable("AXON_ENDPOINTS").map(|list| list.split(',').map(Into::into).collect());
-        let endpoints: Option<Vec<String>> =
-            Some(self.endpoints.clone()).filter(|given| !given.is_empty()).or(listed);
+    /// Returns the cluster that the flags, the environment and the stored contexts select.
+    pub fn resolve(&self) -> Result<Target> {
+        // The file is needed even with explicit endpoints, which may belong to a context.
         let mut all = Contexts::load()?;
         let name = self.context.clone().or(self.variable("AXON_CONTEXT")).or(all.current.take());
-        let usage = |absent| Failure { exit: Exit::Usage, ..absent };
-        let stored = name.as_ref().map(|name| all.get(name).map_err(usage).cloned()).transpose()?;
-        let (name, context) = match (stored, endpoints) {
-            (Some(stored), None) => (name, stored),
-            (Some(stored), Some(endpoints)) if self.context.is_some() => {
-                (name, Context { endpoints, ..stored })
+        let endpoints = self.given_endpoints();
+
+        if let Some(name) = name {
+            let stored =
+                all.get(&name).map_err(|absent| Failure { exit: Exit::Usage, ..absent })?;
+            if let Some(context) = self.adapt(stored, endpoints.as_deref()) {
+                return Ok(Target { name: Some(name), context: self.with_credentials(context)? });
             }
-            (Some(stored), Some(given)) if given.iter().all(|it| stored.endpoint(it).is_some()) => {
-                let endpoints =
-                    given.iter().filter_map(|it| stored.endpoint(it)).cloned().collect();
-                (name, Context { endpoints, ..stored })
-            }
-            (_, endpoints) => {
-                let endpoints = endpoints.unwrap_or_else(|| vec![ENDPOINT_DEFAULT.into()]);
-                (None, Context { endpoints, ..Context::default() })
-            }
+        }
+
+        let endpoints = endpoints.unwrap_or_else(|| vec![ENDPOINT_DEFAULT.into()]);
+        let context = Context { endpoints, ..Context::default() };
+        Ok(Target { name: None, context: self.with_credentials(context)? })
+    }
+
+    /// Returns the addresses of `--endpoints`, or else those of `AXON_ENDPOINTS`.
+    fn given_endpoints(&self) -> Option<Vec<String>> {
+        if !self.endpoints.is_empty() {
+            return Some(self.endpoints.clone());
+        }
+        let list = self.variable("AXON_ENDPOINTS")?;
+        Some(list.split(',').map(Into::into).collect())
+    }
+
+    /// Returns the `stored` context with the `given` endpoints, or `None` if it does not apply.
+    ///
+    /// Its credentials go to other addresses than its own only if `--context` names it.
+    fn adapt(&self, stored: &Context, given: Option<&[String]>) -> Option<Context> {
+        let Some(given) = given else { return Some(stored.clone()) };
+
+        let endpoints = if self.context.is_some() {
+            given.to_vec()
+        } else {
+            given.iter().map(|address| stored.endpoint(address).cloned()).collect::<Option<_>>()?
         };
-        Ok((name, self.with_credentials(context)?))
+        Some(Context { endpoints, ..stored.clone() })
     }
 
     /// Replaces the credentials of `context` by those of the flags and the environment.
@@ -96,6 +118,7 @@ impl Options {
         if let (Some(certificate), Some(key)) = (&self.cert, &self.cert_key) {
             context.identity = Some((std::path::absolute(certificate)?, std::path::absolute(key)?));
         }
+
         let token = self.token_file.as_deref().map(terminal::secret).transpose()?;
         context.token = token.or(self.variable("AXON_TOKEN")).or(context.token);
         Ok(context)
@@ -108,57 +131,83 @@ impl Options {
             let invalid = |_| Exit::Failed.because("the context has an invalid cluster id");
             request = request.cluster_id(id.parse().map_err(invalid)?);
         }
+
         if let Some(ca) = &context.ca {
             request = request.ca(ca.as_bytes());
         }
         if let Some((certificate, key)) = &context.identity {
             request = request.identity(terminal::read(certificate)?, terminal::read(key)?);
         }
-        Ok(context.token.iter().fold(request, Connect::token))
+        if let Some(token) = &context.token {
+            request = request.token(token);
+        }
+        Ok(request)
     }
 
+    /// Connects to the cluster that is [meant](Self::resolve).
     pub async fn connect(&self) -> Result<Axon> {
-        let (name, context) = self.resolve()?;
+        let Target { name, context } = self.resolve()?;
         let client = self.request(&context)?.client().await?;
         if context.cluster_id.is_none() && context.endpoints.len() > 1 {
-            // Otherwise the first address that answers would decide.
-            let request = |endpoint: &String| {
-                let one = self
-                    .request(&Context { endpoints: vec![endpoint.clone()], ..context.clone() })?;
-                Ok(one.cluster_id(client.cluster_id()).timeout(CHECK_TIMEOUT).client())
-            };
-            for answer in
-                join_all(context.endpoints.iter().map(request).collect::<Result<Vec<_>>>()?).await
-            {
-                if let Err(error @ Error::OtherCluster { .. }) = answer {
-                    return Err(Failure::from(error).hint("give the addresses of one cluster only"));
-                }
-            }
+            self.check_same_cluster(&context, client.cluster_id()).await?;
         }
+
         let label = match name {
             Some(name) => format!("context {name} ({})", client.endpoint()),
             None => client.endpoint(),
         };
-        let (store, json, idempotency_key) =
-            (client.store(), self.json, self.idempotency_key.clone());
-        Ok(Axon { client, store, label, json, command: self.command(), idempotency_key })
+        Ok(Axon {
+            store: client.store(),
+            client,
+            label,
+            command: self.command(),
+            json: self.json,
+            idempotency_key: self.idempotency_key.clone(),
+        })
     }
 
-    /// Returns the beginning of a command for the same cluster.
+    /// Fails if an endpoint of `context` is of another cluster than `cluster_id`. Otherwise the
+    /// first address that answers would decide which cluster is changed.
+    async fn check_same_cluster(&self, context: &Context, cluster_id: ClusterId) -> Result {
+        let mut attempts = Vec::new();
+        for endpoint in &context.endpoints {
+            let single = Context { endpoints: vec![endpoint.clone()], ..context.clone() };
+            let request = self.request(&single)?.cluster_id(cluster_id).timeout(CHECK_TIMEOUT);
+            attempts.push(request.client());
+        }
+
+        for answer in join_all(attempts).await {
+            if let Err(error @ Error::OtherCluster { .. }) = answer {
+                return Err(Failure::from(error).hint("give the addresses of one cluster only"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns `axon` with the flags that reach the same cluster.
     fn command(&self) -> String {
-        let path = |path: &Option<PathBuf>| path.as_deref().and_then(Path::to_str).map(Into::into);
-        let flags: [(_, Option<String>); 6] = [
-            ("--context", self.context.clone()),
-            ("-e", (!self.endpoints.is_empty()).then(|| self.endpoints.join(","))),
-            ("--ca", path(&self.ca)),
-            ("--cert", path(&self.cert)),
-            ("--cert-key", path(&self.cert_key)),
-            ("--token-file", path(&self.token_file)),
-        ];
-        let given = flags
-            .into_iter()
-            .filter_map(|(flag, value)| Some([flag.into(), quoted(value?.as_bytes())]));
-        ["axon".to_owned()].into_iter().chain(given.flatten()).collect::<Vec<_>>().join(" ")
+        let mut words = vec!["axon".to_owned()];
+        let mut add = |flag: &str, value: &str| {
+            words.push(format!("{flag} {}", quoted(value.as_bytes())));
+        };
+
+        if let Some(name) = &self.context {
+            add("--context", name);
+        }
+        if !self.endpoints.is_empty() {
+            add("-e", &self.endpoints.join(","));
+        }
+        for (flag, path) in [
+            ("--ca", &self.ca),
+            ("--cert", &self.cert),
+            ("--cert-key", &self.cert_key),
+            ("--token-file", &self.token_file),
+        ] {
+            if let Some(path) = path.as_deref().and_then(Path::to_str) {
+                add(flag, path);
+            }
+        }
+        words.join(" ")
     }
 }
 
@@ -174,9 +223,10 @@ pub struct Axon {
     idempotency_key: Option<String>,
 }
 
-/// Sends a `GET`.
+/// Sends a `GET`, and decodes the JSON of its response.
 pub async fn get<T: DeserializeOwned>(client: &Client, target: &str) -> Result<T> {
-    serde_json::from_slice(&client.request("GET", target, None).await?).map_err(malformed)
+    let answer = client.request("GET", target, None).await?;
+    serde_json::from_slice(&answer).map_err(malformed)
 }
 
 impl Axon {
@@ -191,18 +241,22 @@ impl Axon {
         serde_json::from_slice(&answer).map_err(malformed)
     }
 
-    /// Runs the only write of this command. If its outcome is unknown, the report has a command that repeats it safely.
+    /// Runs the only write of this command, under an idempotency key. If its outcome is unknown,
+    /// the report has a command line that repeats it safely.
     pub async fn write_once<T>(
         &self,
         write: impl AsyncFnOnce(Store) -> Result<T, Error>,
     ) -> Result<T> {
         let mut words: Vec<_> =
             std::env::args_os().skip(1).map(|word| quoted(word.as_bytes())).collect();
-        let key = self.idempotency_key.clone().unwrap_or_else(|| {
+        let key = if let Some(key) = &self.idempotency_key {
+            key.clone()
+        } else {
             let key = format!("{:032x}", rand::random::<u128>());
             words.insert(0, format!("--idempotency-key {key}"));
             key
-        });
+        };
+
         let advice =
             format!("this repeats the write unless it was applied:\n  axon {}", words.join(" "));
         interrupt::writing(advice, write(self.store.with_idempotency_key(key)?)).await
@@ -234,11 +288,14 @@ impl Consent {
     /// Reports whether to do `action`, such as "delete 3 keys". Fails if the user declines.
     pub fn allows(&self, axon: &Axon, action: impl Display) -> Result<bool> {
         let action = format!("{action} in {}", axon.label);
-        match self {
-            Self { dry_run: true, .. } => terminal::say(format_args!("would {action}")),
-            Self { yes: true, .. } => {}
-            _ => terminal::confirm(&format!("{action}?"))?,
+        if self.dry_run {
+            terminal::say(format_args!("would {action}"));
+            return Ok(false);
         }
-        Ok(!self.dry_run)
+
+        if !self.yes {
+            terminal::confirm(&format!("{action}?"))?;
+        }
+        Ok(true)
     }
 }

@@ -9,17 +9,25 @@ pub type Result<T = (), E = Failure> = std::result::Result<T, E>;
 /// The exit code of a command that has not run to its end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exit {
+    /// Any failure without a code of its own.
     Failed,
+    /// The command line is invalid.
     Usage,
+    /// The key, or whatever else is named, does not exist.
     Absent,
+    /// A condition of the command does not hold.
     Condition,
+    /// Credentials or a permission are missing.
     Denied,
+    /// The cluster is unavailable, and the write was not applied.
     NotApplied,
+    /// The write may or may not have been applied.
     Unknown,
+    /// A signal has ended the command.
     Interrupted,
     /// Nobody reads the output any more.
     ClosedPipe,
-    /// That of a child process.
+    /// The exit code of a child process.
     Child(u8),
 }
 
@@ -44,6 +52,7 @@ impl Exit {
     }
 }
 
+/// Why a command has not run to its end.
 #[derive(Debug, Clone)]
 pub struct Failure {
     pub exit: Exit,
@@ -63,12 +72,15 @@ impl Failure {
         matches!(self.exit, Exit::NotApplied | Exit::Unknown)
     }
 
-    /// For a write whose outcome does not matter.
-    pub fn not_applied(self) -> Self {
-        Self { exit: if self.exit == Exit::Unknown { Exit::NotApplied } else { self.exit }, ..self }
+    /// Reports an unknown outcome as "not applied", for a write whose effect does not matter.
+    pub fn not_applied(mut self) -> Self {
+        if self.exit == Exit::Unknown {
+            self.exit = Exit::NotApplied;
+        }
+        self
     }
 
-    /// Returns the conversion of an error with the file at `path`.
+    /// Returns a function that turns an I/O error into a failure that names `path`.
     pub fn of_file(path: &Path) -> impl Fn(io::Error) -> Self {
         move |error| Exit::Failed.because(format!("{}: {error}", path.display()))
     }
@@ -83,7 +95,7 @@ impl From<io::Error> for Failure {
     }
 }
 
-/// The conversions of `wire` describe what is malformed.
+/// Returns the failure for a response that cannot be decoded.
 pub fn malformed(reason: impl std::fmt::Display) -> Failure {
     Exit::Failed.because(format!("malformed response: {reason}"))
 }
@@ -103,24 +115,10 @@ impl From<Error> for Failure {
     }
 }
 
+/// Returns what the user can do about `error`.
 fn hint(error: &Error) -> Option<&'static str> {
     Some(match error {
-        Error::Unreachable { stage, reason, .. } => match stage {
-            Stage::Dns => "check the host name in --endpoints, AXON_ENDPOINTS or `axon context ls`",
-            Stage::Tcp => {
-                "start a node at that address, or name another one with --endpoints HOST:PORT"
-            }
-            Stage::Tls if reason.contains("not valid for name") => {
-                "connect with a name that the certificate has"
-            }
-            Stage::Tls if reason.contains("certificate") => {
-                "pass the cluster's CA with --ca FILE; `axon-server ca --secret-file FILE` prints it"
-            }
-            Stage::Tls => "if the node has no TLS, use http://HOST:PORT",
-            Stage::Http => {
-                "check that the node runs, that this is the port of its API, and whether it needs https:// or --cert"
-            }
-        },
+        Error::Unreachable { stage, reason, .. } => connection_hint(*stage, reason),
         Error::OtherCluster { .. } => {
             "check the address; if the cluster was replaced on purpose, `axon context rm NAME` forgets the old one"
         }
@@ -143,4 +141,25 @@ fn hint(error: &Error) -> Option<&'static str> {
         Error::Indeterminate { cause } | Error::PartlyApplied { cause, .. } => return hint(cause),
         _ => return None,
     })
+}
+
+/// Returns what the user can do about a connection that has failed at `stage`.
+fn connection_hint(stage: Stage, reason: &str) -> &'static str {
+    match stage {
+        Stage::Dns => "check the host name in --endpoints, AXON_ENDPOINTS or `axon context ls`",
+        Stage::Tcp => {
+            "start a node at that address, or name another one with --endpoints HOST:PORT"
+        }
+        Stage::Tls if reason.contains("not valid for name") => {
+            "connect with a name that the certificate has"
+        }
+        Stage::Tls if reason.contains("certificate") => {
+            "pass the cluster's CA with --ca FILE; `axon-server ca --secret-file FILE` prints it"
+        }
+        Stage::Tls => "if the node has no TLS, use http://HOST:PORT",
+        Stage::Http => {
+            "check that the node runs, that this is the port of its API, and whether it needs \
+             https:// or --cert"
+        }
+    }
 }

@@ -3,38 +3,51 @@
 use crate::commands::Cli;
 use clap::{Command, CommandFactory};
 
-/// Paragraphs that begin with the command whose examples they have.
+/// A paragraph for each command: its name and a colon on the first line, and then its examples.
 const EXAMPLES: &str = include_str!("examples.txt");
 
 /// Returns the parser of the command line.
 pub fn parser() -> Command {
     let mut root = arrange(Cli::command().max_term_width(110), "axon");
-    // Copies the global options to the commands.
+
+    // Building copies the global options to the subcommands, whose help should not repeat them.
     root.build();
     root.mut_subcommands(hide_global_options)
 }
 
 fn hide_global_options(command: Command) -> Command {
     command
-        .mut_args(|it| if it.is_global_set() { it.hide(true) } else { it })
+        .mut_args(|arg| if arg.is_global_set() { arg.hide(true) } else { arg })
         .mut_subcommands(hide_global_options)
 }
 
-fn arrange(command: Command, path: &str) -> Command {
-    let mut sections = EXAMPLES.split("\n\n").filter_map(|section| section.split_once(":\n"));
-    let Some((_, examples)) = sections.find(|(name, _)| *name == path) else { return command };
+/// Lays out the help of `command` and its subcommands.
+///
+/// `path` is its full name, such as `axon user`.
+fn arrange(mut command: Command, path: &str) -> Command {
+    let Some(examples) = examples_of(path) else { return command };
+
+    // The examples are part of the template, whose text is not wrapped, so that they can be copied.
+    // They cannot contain braces.
     let heading = command.get_styles().get_header();
-    // The text of a template is not wrapped, so that examples can be copied. They cannot have braces.
     let examples = format!("{heading}Examples:{heading:#}\n{}", examples.trim_end());
     let template =
         ["{about}", &examples, "{usage-heading} {usage}", "{all-args}{after-help}"].join("\n\n");
+
+    // Only the first paragraph of the description stays at the top.
     let description = command.get_long_about().map(ToString::to_string).unwrap_or_default();
-    let command = match description.split_once("\n\n") {
-        Some((_, details)) => command.after_help(details.to_owned()),
-        None => command,
-    };
-    (command.long_about(None).help_template(template)).mut_subcommands(|it| {
-        let path = format!("{path} {}", it.get_name());
-        arrange(it, &path)
+    if let Some((_summary, details)) = description.split_once("\n\n") {
+        command = command.after_help(details.to_owned());
+    }
+
+    command.long_about(None).help_template(template).mut_subcommands(|subcommand| {
+        let path = format!("{path} {}", subcommand.get_name());
+        arrange(subcommand, &path)
     })
+}
+
+fn examples_of(path: &str) -> Option<&'static str> {
+    let mut sections = EXAMPLES.split("\n\n").filter_map(|section| section.split_once(":\n"));
+    let (_, examples) = sections.find(|(name, _)| *name == path)?;
+    Some(examples)
 }

@@ -1,10 +1,11 @@
 //! Ends a command early, with a true statement of what it has changed.
 //!
-//! A command keeps that statement up to date with [`set_state`]. It is printed after an error or a signal.
+//! A command keeps that statement up to date with [`set_state`]. It is printed after an error or a
+//! signal.
 
 use crate::failure::{Exit, Failure, Result};
 use crate::values::escaped_except;
-use console::style;
+use console::{StyledObject, style};
 use rustix::termios::{OptionalActions, Termios, tcsetattr};
 use std::io::{self, Write};
 use std::sync::Mutex;
@@ -15,13 +16,16 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 /// How long a command gets to run its destructors. One that waits for input or output cannot.
 const GRACE: Duration = Duration::from_millis(300);
 
+/// What the command has done so far.
 static STATE: Mutex<String> = Mutex::new(String::new());
 /// What to say about a write that has no result yet.
 static PENDING: Mutex<Option<String>> = Mutex::new(None);
+/// Whether the command handles signals itself.
 static IS_TAKEN_OVER: AtomicBool = AtomicBool::new(false);
-/// The settings of the terminal, while a prompt has changed them.
+/// The settings of the terminal to restore, while a prompt has changed them.
 pub static TERMINAL: Mutex<Option<Termios>> = Mutex::new(None);
 
+/// Locks `mutex`, even if it is poisoned.
 pub fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }
@@ -38,7 +42,9 @@ pub async fn writing<T, E: Into<Failure>>(
 ) -> Result<T> {
     *lock(&PENDING) = Some(advice.into());
     let result = write.await.map_err(Into::into);
-    if !result.as_ref().is_err_and(|failure| failure.exit == Exit::Unknown) {
+
+    let is_unknown = result.as_ref().is_err_and(|failure| failure.exit == Exit::Unknown);
+    if !is_unknown {
         *lock(&PENDING) = None;
     }
     result
@@ -46,49 +52,63 @@ pub async fn writing<T, E: Into<Failure>>(
 
 /// Prints `failure` and the state of the command. Returns the exit code.
 pub fn report(failure: &Failure) -> u8 {
-    let (state, pending) = (lock(&STATE), lock(&PENDING));
-    let mut lines = Vec::new();
+    let state = lock(&STATE);
+    let pending = lock(&PENDING);
+
     if failure.exit != Exit::ClosedPipe {
-        lines.push((style("error").red(), failure.message.as_str()));
-        lines.extend(
-            pending.iter().chain([&*state]).map(|text| (style("note").yellow(), text.as_str())),
-        );
-        lines.extend(failure.hint.iter().map(|text| (style("hint").cyan(), text.as_str())));
+        print_labeled(style("error").red(), &failure.message);
+        print_labeled(style("note").yellow(), pending.as_deref().unwrap_or_default());
+        print_labeled(style("note").yellow(), &state);
+        print_labeled(style("hint").cyan(), failure.hint.as_deref().unwrap_or_default());
     }
-    for (label, text) in lines.into_iter().filter(|(_, text)| !text.is_empty()) {
-        let text = escaped_except(text.as_bytes(), &['\n']);
-        let _ = writeln!(io::stderr(), "{}: {text}", label.bold().for_stderr());
-    }
+
+    // Whatever has ended the command, a write without a result makes its outcome unknown.
     if pending.is_some() { Exit::Unknown.code() } else { failure.exit.code() }
 }
 
+/// Prints a line to standard error, unless `text` is empty.
+fn print_labeled(label: StyledObject<&str>, text: &str) {
+    if !text.is_empty() {
+        let text = escaped_except(text.as_bytes(), &['\n']);
+        let _ = writeln!(io::stderr(), "{}: {text}", label.bold().for_stderr());
+    }
+}
+
 /// SIGINT, SIGTERM and SIGHUP.
-pub struct Signals([Signal; 3]);
+pub struct Signals {
+    interrupt: Signal,
+    terminate: Signal,
+    hangup: Signal,
+}
 
 impl Signals {
     fn new() -> io::Result<Self> {
-        let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
-        let [interrupt, terminate, hang_up] = kinds.map(signal);
-        Ok(Self([interrupt?, terminate?, hang_up?]))
+        Ok(Self {
+            interrupt: signal(SignalKind::interrupt())?,
+            terminate: signal(SignalKind::terminate())?,
+            hangup: signal(SignalKind::hangup())?,
+        })
     }
 
+    /// Waits for the next signal.
     pub async fn next(&mut self) -> rustix::process::Signal {
-        let [interrupt, terminate, hang_up] = &mut self.0;
         tokio::select! {
-            _ = interrupt.recv() => rustix::process::Signal::INT,
-            _ = terminate.recv() => rustix::process::Signal::TERM,
-            _ = hang_up.recv() => rustix::process::Signal::HUP,
+            _ = self.interrupt.recv() => rustix::process::Signal::INT,
+            _ = self.terminate.recv() => rustix::process::Signal::TERM,
+            _ = self.hangup.recv() => rustix::process::Signal::HUP,
         }
     }
 }
 
-/// Leaves the signals to the command until it is dropped.
-pub struct TakenOver(pub Signals);
+/// While this guard exists, signals do not end the process: the command handles them.
+pub struct TakenOver {
+    pub signals: Signals,
+}
 
 pub fn take_over() -> Result<TakenOver> {
     let signals = Signals::new()?;
     IS_TAKEN_OVER.store(true, Ordering::SeqCst);
-    Ok(TakenOver(signals))
+    Ok(TakenOver { signals })
 }
 
 impl Drop for TakenOver {
@@ -97,16 +117,20 @@ impl Drop for TakenOver {
     }
 }
 
-/// Returns a future that completes at a signal. The process ends soon after it, even if the future is not polled.
+/// Returns a future that completes at a signal. The process ends soon after the signal, even if the
+/// future is not polled.
 pub fn listen() -> Result<impl Future<Output = ()>> {
-    let (mut signals, (interrupt, interrupted)) =
-        (Signals::new()?, tokio::sync::oneshot::channel());
+    let mut signals = Signals::new()?;
+    let (interrupt, interrupted) = tokio::sync::oneshot::channel();
+
     tokio::spawn(async move {
         signals.next().await;
         while IS_TAKEN_OVER.load(Ordering::SeqCst) {
             signals.next().await;
         }
         let _ = interrupt.send(());
+
+        // If the process is still running after this, the command is blocked in input or output.
         tokio::time::sleep(GRACE).await;
         if let Some(settings) = &*lock(&TERMINAL) {
             let _ = tcsetattr(io::stdin(), OptionalActions::Now, settings);

@@ -28,17 +28,24 @@ use failure::{Exit, Result};
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    let cli =
-        Cli::from_arg_matches(&help::parser().get_matches()).unwrap_or_else(|error| error.exit());
+    let matches = help::parser().get_matches();
+    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+
+    // The output is flushed after a failure as well.
     let result = run(cli);
-    let Err(failure) = result.and(terminal::flush()) else { return ExitCode::SUCCESS };
-    interrupt::report(&failure).into()
+    let flushed = terminal::flush();
+    match result.and(flushed) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(failure) => interrupt::report(&failure).into(),
+    }
 }
 
 fn run(cli: Cli) -> Result {
-    // Commands block this thread with their input and output. The client and the signals need another one.
+    // Commands block this thread with their input and output, so the client and the signal handler
+    // need a worker.
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+
     let result = runtime.block_on(async {
         let interrupted = interrupt::listen()?;
         tokio::select! {
@@ -46,7 +53,8 @@ fn run(cli: Cli) -> Result {
             () = interrupted => Err(Exit::Interrupted.because("interrupted")),
         }
     });
-    // A DNS lookup may hang.
+
+    // Do not wait for blocking threads: a DNS lookup may hang.
     runtime.shutdown_background();
     result
 }

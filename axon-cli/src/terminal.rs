@@ -1,4 +1,5 @@
-//! Output, tables, progress bars and prompts. Data goes to standard output, all else to standard error.
+//! Output, tables, progress bars and prompts. Data goes to standard output, and everything else to
+//! standard error.
 
 use crate::failure::{Exit, Failure, Result};
 use crate::interrupt::{TERMINAL, lock};
@@ -14,7 +15,7 @@ use std::path::Path;
 use std::sync::{LazyLock, Mutex};
 use tempfile::NamedTempFile;
 
-/// More than any value or transaction has.
+/// The limit for a file that is read whole. No value or transaction is as large.
 const INPUT_BYTES_MAX: u64 = 64 << 20;
 
 static OUTPUT: LazyLock<Mutex<BufWriter<Stdout>>> =
@@ -60,8 +61,14 @@ pub fn json_line(document: &impl Serialize) -> String {
     if !text.contains(controls_terminal) {
         return text + "\n";
     }
-    let escape =
-        |it| if controls_terminal(it) { format!("\\u{:04x}", it as u32) } else { it.into() };
+
+    let escape = |character: char| {
+        if controls_terminal(character) {
+            format!("\\u{:04x}", character as u32)
+        } else {
+            character.into()
+        }
+    };
     text.chars().map(escape).collect::<String>() + "\n"
 }
 
@@ -69,7 +76,8 @@ pub fn json(document: &impl Serialize) -> Result {
     write(json_line(document).as_bytes())
 }
 
-/// Tells the user what happens.
+/// Tells the user what happens, on standard error. Buffered output is flushed first, to keep the
+/// order.
 pub fn say(text: impl Display) {
     let _ = flush();
     let _ = writeln!(io::stderr(), "{}", escaped_except(text.to_string().as_bytes(), &['\n']));
@@ -90,26 +98,31 @@ impl Table {
         Self { headings: headings.into(), rows: rows.collect() }
     }
 
+    /// Returns the width of each column.
     pub fn widths(&self) -> impl Iterator<Item = usize> {
         self.headings.iter().enumerate().map(|(column, heading)| {
-            self.rows
-                .iter()
-                .map(|row| measure_text_width(&row[column]))
-                .fold(heading.len(), usize::max)
+            let cell_widths = self.rows.iter().map(|row| measure_text_width(&row[column]));
+            cell_widths.fold(heading.len(), usize::max)
         })
     }
 
     pub fn print(&self) -> Result {
         let widths: Vec<_> = self.widths().collect();
-        let join = |cells: &mut dyn Iterator<Item = &str>| {
-            let padded = cells
-                .zip(&widths)
-                .map(|(cell, width)| pad_str(cell, *width, Alignment::Left, None));
-            padded.collect::<Vec<_>>().join("  ").trim_end().to_owned()
-        };
-        line(style(join(&mut self.headings.iter().copied())).bold())?;
-        self.rows.iter().try_for_each(|row| line(join(&mut row.iter().map(String::as_str))))
+        line(style(format_row(&self.headings, &widths)).bold())?;
+        for row in &self.rows {
+            line(format_row(row, &widths))?;
+        }
+        Ok(())
     }
+}
+
+fn format_row(cells: &[impl AsRef<str>], widths: &[usize]) -> String {
+    let padded: Vec<_> = cells
+        .iter()
+        .zip(widths)
+        .map(|(cell, width)| pad_str(cell.as_ref(), *width, Alignment::Left, None))
+        .collect();
+    padded.join("  ").trim_end().to_owned()
 }
 
 /// Returns the text of a cell that may be unknown.
@@ -119,10 +132,13 @@ pub fn cell(content: Option<impl Display>) -> String {
 
 /// Returns the beginning of a value, for a cell.
 pub fn preview(value: &[u8]) -> String {
-    console::truncate_str(&escaped(&value[..value.len().min(400)]), 80, "...").into()
+    // Only as much is escaped as can fill the cell.
+    let beginning = &value[..value.len().min(400)];
+    console::truncate_str(&escaped(beginning), 80, "...").into()
 }
 
-/// Returns a progress bar for `total` keys. It is hidden without a terminal, and cleared when it is dropped.
+/// Returns a progress bar for `total` keys. It is hidden without a terminal, and cleared when it is
+/// dropped.
 pub fn progress(total: u64) -> ProgressBar {
     bar(total, "{wide_bar} {human_pos}/{human_len} keys, {per_sec:1}, {eta} left")
 }
@@ -133,14 +149,17 @@ pub fn bar(total: u64, template: &str) -> ProgressBar {
     ProgressBar::new(total).with_style(style).with_finish(ProgressFinish::AndClear)
 }
 
+/// Shows `text` and reads a line. Without a terminal it fails, with `alternative` as the hint.
 fn prompt(text: &str, alternative: &str) -> Result<String> {
     if !io::stdin().is_terminal() {
         let message =
             format!("cannot ask without a terminal: {}", text.trim_end_matches([':', ' ']));
         return Err(Exit::Usage.because(message).hint(alternative));
     }
+
     flush()?;
     write!(io::stderr(), "{}", escaped(text))?;
+
     let mut answer = String::new();
     io::stdin().read_line(&mut answer)?;
     Ok(answer.trim_end_matches(['\r', '\n']).into())
@@ -148,7 +167,8 @@ fn prompt(text: &str, alternative: &str) -> Result<String> {
 
 /// Fails unless the user answers `question` with yes.
 pub fn confirm(question: &str) -> Result {
-    match prompt(&format!("{question} [y/N] "), "pass --yes")?.trim().to_lowercase().as_str() {
+    let answer = prompt(&format!("{question} [y/N] "), "pass --yes")?;
+    match answer.trim().to_lowercase().as_str() {
         "y" | "yes" => Ok(()),
         _ => Err(Exit::Failed.because("cancelled; nothing was changed")),
     }
@@ -159,12 +179,15 @@ pub fn password(file: Option<&Path>, question: &str) -> Result<String> {
     if let Some(file) = file {
         return secret(file);
     }
+
+    // The settings are published before they are changed, so that a signal can restore them.
     let settings = tcgetattr(io::stdin()).ok();
     lock(&TERMINAL).clone_from(&settings);
     if let Some(mut quiet) = settings {
         quiet.local_modes = (quiet.local_modes - LocalModes::ECHO) | LocalModes::ECHONL;
         tcsetattr(io::stdin(), OptionalActions::Now, &quiet).map_err(io::Error::from)?;
     }
+
     let answer = prompt(&format!("{question}: "), "pass it in a file; see --help");
     if let Some(settings) = lock(&TERMINAL).take() {
         tcsetattr(io::stdin(), OptionalActions::Now, &settings).map_err(io::Error::from)?;
@@ -196,24 +219,33 @@ pub fn read(path: &Path) -> Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// A file that only its owner can read, and that gets its name when it is complete; standard output for `-`.
+/// A file that only its owner can read, and that gets its name once it is complete. The path `-`
+/// means standard output.
 pub struct NewFile<'a> {
     path: &'a Path,
+    /// The temporary file in the same directory; `None` for standard output.
     partial: Option<BufWriter<NamedTempFile>>,
 }
 
 impl<'a> NewFile<'a> {
     pub fn create(path: &'a Path) -> Result<Self> {
-        if path.metadata().is_ok_and(|it| !it.is_file()) && path != "-" {
+        if path == "-" {
+            return Ok(Self { path, partial: None });
+        }
+        if path.metadata().is_ok_and(|metadata| !metadata.is_file()) {
             let message = format!("{} is not a regular file", path.display());
             return Err(Exit::Usage.because(message).hint("use - for standard output"));
         }
+
         let directory = path.parent().unwrap_or(path);
-        let partial = (path != "-").then(|| NamedTempFile::with_prefix_in(".axon-", directory));
-        Ok(Self {
-            path,
-            partial: partial.transpose().map_err(Failure::of_file(path))?.map(BufWriter::new),
-        })
+        let partial =
+            NamedTempFile::with_prefix_in(".axon-", directory).map_err(Failure::of_file(path))?;
+        Ok(Self { path, partial: Some(BufWriter::new(partial)) })
+    }
+
+    /// Returns what an interrupted command has left behind.
+    pub fn state_if_interrupted(&self) -> &'static str {
+        if self.partial.is_some() { "no file was written" } else { "the output is incomplete" }
     }
 
     pub fn write(&mut self, bytes: &[u8]) -> Result {
@@ -223,14 +255,20 @@ impl<'a> NewFile<'a> {
         }
     }
 
+    /// Gives the file its name. It is durable when this returns.
     pub fn finish(self) -> Result {
-        let Some(file) = self.partial else { return flush() };
-        let finish = || {
-            let file = file.into_inner()?;
-            file.as_file().sync_all()?;
-            file.persist(self.path)?;
-            File::open(std::path::absolute(self.path)?.with_file_name("."))?.sync_all()
-        };
-        finish().map_err(Failure::of_file(self.path))
+        match self.partial {
+            Some(file) => persist(file, self.path).map_err(Failure::of_file(self.path)),
+            None => flush(),
+        }
     }
+}
+
+fn persist(file: BufWriter<NamedTempFile>, path: &Path) -> io::Result<()> {
+    let file = file.into_inner()?;
+    file.as_file().sync_all()?;
+    file.persist(path)?;
+
+    let directory = std::path::absolute(path)?.with_file_name(".");
+    File::open(directory)?.sync_all()
 }

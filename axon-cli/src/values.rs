@@ -1,4 +1,6 @@
 //! Keys, times and durations: as arguments, and as text.
+//!
+//! Times are read and printed in UTC, so that one that is pasted on another machine means the same.
 
 use axon_core::{Bytes, Error, Revision, Store};
 use std::ffi::OsString;
@@ -32,7 +34,7 @@ impl AsRef<[u8]> for Raw {
     }
 }
 
-/// As a word of a shell.
+/// Formats the bytes as one word for a shell.
 impl Display for Raw {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&quoted(self))
@@ -44,7 +46,8 @@ pub fn controls_terminal(character: char) -> bool {
     character.is_control() || matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// Returns `bytes` as text that cannot control a terminal. Only the control characters in `kept` stay.
+/// Returns `bytes` as text that cannot control a terminal. Only the control characters in `kept`
+/// are not escaped.
 pub fn escaped_except(bytes: &[u8], kept: &[char]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
@@ -65,14 +68,19 @@ pub fn escaped(bytes: impl AsRef<[u8]>) -> String {
     escaped_except(bytes.as_ref(), &[])
 }
 
-/// Returns `bytes` as a word for a shell. Bytes that are not printable need one that knows `$'...'`.
+/// Returns `bytes` as one word for a shell. Bytes that are not printable are written as `$'...'`,
+/// which not every shell knows.
 pub fn quoted(bytes: &[u8]) -> String {
-    let text = std::str::from_utf8(bytes).ok().filter(|text| !text.contains(controls_terminal));
-    let word = text.and_then(|text| shlex::try_quote(text).ok());
-    word.map_or_else(|| format!("$'{}'", bytes.escape_ascii()), Into::into)
+    if let Ok(text) = std::str::from_utf8(bytes)
+        && !text.contains(controls_terminal)
+        && let Ok(word) = shlex::try_quote(text)
+    {
+        return word.into();
+    }
+    format!("$'{}'", bytes.escape_ascii())
 }
 
-/// Returns `bytes` for a path or a query.
+/// Percent-encodes `bytes` for a path or a query.
 pub fn encoded(bytes: &(impl AsRef<[u8]> + ?Sized)) -> impl Display {
     percent_encoding::percent_encode(bytes.as_ref(), percent_encoding::NON_ALPHANUMERIC)
 }
@@ -82,6 +90,7 @@ pub fn counted(number: u64, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
+/// Formats a size for people, rounded.
 pub fn size(bytes: u64) -> String {
     bytesize::ByteSize(bytes).to_string()
 }
@@ -98,8 +107,8 @@ pub fn bytes(text: &str) -> Result<u64, String> {
 /// Returns a time in the form that [`time`] parses.
 pub fn timestamp(time: SystemTime) -> String {
     // A node may report any number, but years have four digits.
-    let last = UNIX_EPOCH + Duration::from_secs(253_402_300_799);
-    humantime::format_rfc3339_millis(time.clamp(UNIX_EPOCH, last)).to_string()
+    let end_of_year_9999 = UNIX_EPOCH + Duration::from_secs(253_402_300_799);
+    humantime::format_rfc3339_millis(time.clamp(UNIX_EPOCH, end_of_year_9999)).to_string()
 }
 
 /// Parses a time: how long ago, or in UTC.
@@ -107,19 +116,26 @@ pub fn time(text: &str) -> Result<SystemTime, String> {
     if text == "now" {
         return Ok(SystemTime::now());
     }
-    let ago = humantime::parse_duration(text.trim_end_matches("ago")).ok();
-    let ago = ago
-        .filter(|_| text != "0")
-        .map(|ago| SystemTime::now().checked_sub(ago).unwrap_or(UNIX_EPOCH));
-    ago.or_else(|| humantime::parse_rfc3339(text).ok())
-        .ok_or_else(|| "expected a time such as 10m (ago) or 2030-01-31T14:05:00Z".into())
+
+    // humantime takes a bare 0 for a duration, but a number alone is not a time.
+    if text != "0"
+        && let Ok(ago) = humantime::parse_duration(text.trim_end_matches("ago"))
+    {
+        return Ok(SystemTime::now().checked_sub(ago).unwrap_or(UNIX_EPOCH));
+    }
+
+    humantime::parse_rfc3339(text)
+        .map_err(|_| "expected a time such as 10m (ago) or 2030-01-31T14:05:00Z".into())
 }
 
 /// Parses a duration of up to ten years.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    let parsed = humantime::parse_duration(text).ok();
-    let parsed = parsed.filter(|parsed| *parsed <= Duration::from_hours(10 * 366 * 24));
-    parsed.ok_or_else(|| "expected a duration such as 500ms, 30s or 2h, of up to ten years".into())
+    const TEN_YEARS: Duration = Duration::from_hours(10 * 366 * 24);
+
+    match humantime::parse_duration(text) {
+        Ok(duration) if duration <= TEN_YEARS => Ok(duration),
+        _ => Err("expected a duration such as 500ms, 30s or 2h, of up to ten years".into()),
+    }
 }
 
 /// A point in the history.
@@ -133,8 +149,11 @@ impl FromStr for Moment {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let revision = text.parse().map(|number| Self::Revision(Revision(number)));
-        (revision.or_else(|_| time(text).map(Self::Time)))
+        if let Ok(number) = text.parse() {
+            return Ok(Self::Revision(Revision(number)));
+        }
+        time(text)
+            .map(Self::Time)
             .map_err(|_| "expected a revision, or a time such as 10m (ago) or 2030-01-31T14:05:00Z")
     }
 }

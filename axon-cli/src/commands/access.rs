@@ -17,55 +17,99 @@ fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
+/// Describes the items of a JSON array, separated by commas.
 fn joined(list: &Value, describe: fn(&Value) -> String) -> String {
     items(list).map(describe).collect::<Vec<_>>().join(", ")
 }
 
-fn permission(it: &Value) -> String {
-    let allow = text(&it["allow"]);
-    match ["key", "prefix", "start", "end"].map(|name| it[name].as_str()) {
-        [Some(key), ..] => format!("{allow} {key}"),
-        [_, Some(prefix), ..] => format!("{allow} {prefix}*"),
-        [_, _, None, None] if allow == "read" || allow == "write" => format!("{allow} *"),
-        [_, _, None, None] => allow,
-        [_, _, start, end] => {
+/// Describes a permission in a few words, such as `read config/*`.
+fn describe_permission(permission: &Value) -> String {
+    let allow = text(&permission["allow"]);
+    if let Some(key) = permission["key"].as_str() {
+        return format!("{allow} {key}");
+    }
+    if let Some(prefix) = permission["prefix"].as_str() {
+        return format!("{allow} {prefix}*");
+    }
+
+    match (permission["start"].as_str(), permission["end"].as_str()) {
+        (None, None) if allow == "read" || allow == "write" => format!("{allow} *"),
+        (None, None) => allow,
+        (start, end) => {
             format!("{allow} {}..{}", start.unwrap_or_default(), end.unwrap_or_default())
         }
     }
 }
 
-/// Prints the list `member` of the document at `target`.
-async fn list<const N: usize>(
-    axon: &Axon,
-    (target, member): (&str, &str),
-    headings: [&'static str; N],
-    row: fn(&Value) -> [String; N],
-) -> Result {
-    let document: Value = axon.get(target).await?;
-    if axon.json {
-        terminal::json(&document)
-    } else {
-        Table::new(headings, items(&document[member]).map(row)).print()
+/// The users, the roles or the tokens, as the API lists them.
+struct Collection {
+    /// `user`, `role` or `token`. Its plural names both the path and the list in the response.
+    kind: &'static str,
+    /// The query of the request, with its `?`; or empty.
+    query: String,
+}
+
+impl Collection {
+    const USERS: Self = Self { kind: "user", query: String::new() };
+    const ROLES: Self = Self { kind: "role", query: String::new() };
+
+    /// Returns the tokens of `user`, or else those of the caller.
+    fn tokens(user: Option<&str>) -> Self {
+        let query = user.map(|user| format!("?user={}", encoded(user))).unwrap_or_default();
+        Self { kind: "token", query }
+    }
+
+    async fn fetch(&self, axon: &Axon) -> Result<Value> {
+        axon.get(&format!("/v1/{}s{}", self.kind, self.query)).await
+    }
+
+    fn entries<'a>(&self, document: &'a Value) -> impl Iterator<Item = &'a Value> {
+        items(&document[format!("{}s", self.kind)])
+    }
+
+    async fn print<const N: usize>(
+        &self,
+        axon: &Axon,
+        headings: [&'static str; N],
+        row: fn(&Value) -> [String; N],
+    ) -> Result {
+        let document = self.fetch(axon).await?;
+        if axon.json {
+            return terminal::json(&document);
+        }
+        Table::new(headings, self.entries(&document).map(row)).print()
+    }
+
+    /// Fails if `name` exists and is to be added, or is absent and is to be changed. The API itself
+    /// does not tell the two apart.
+    async fn check(&self, axon: &Axon, name: &str, intent: Intent) -> Result {
+        let document = self.fetch(axon).await?;
+        let exists = self.entries(&document).any(|entry| entry["name"] == name);
+
+        let kind = self.kind;
+        match intent {
+            Intent::Add if exists => Err(Exit::Condition
+                .because(format!("{kind} {name} exists"))
+                .hint(format!("`axon {kind} set` changes it"))),
+            Intent::Change if !exists => Err(Exit::Absent
+                .because(format!("no {kind} {name}"))
+                .hint(format!("`axon {kind} add` creates it"))),
+            _ => Ok(()),
+        }
+    }
+
+    async fn remove(&self, axon: &Axon, name: &str) -> Result {
+        let kind = self.kind;
+        let answer = axon.send("DELETE", &format!("/v1/{kind}s/{}", encoded(name)), None).await?;
+        axon.done(&answer, format_args!("removed {kind} {name}"))
     }
 }
 
-/// Fails unless the user, role or token `name` is new, or exists, as expected. A `PUT` does not tell them apart.
-async fn expect(axon: &Axon, kind: &str, query: &str, name: &str, is_new: bool) -> Result {
-    let document: Value = axon.get(&format!("/v1/{kind}s{query}")).await?;
-    match (items(&document[format!("{kind}s")]).any(|it| it["name"] == name), is_new) {
-        (true, true) => Err(Exit::Condition
-            .because(format!("{kind} {name} exists"))
-            .hint(format!("`axon {kind} set` changes it"))),
-        (false, false) => Err(Exit::Absent
-            .because(format!("no {kind} {name}"))
-            .hint(format!("`axon {kind} add` creates it"))),
-        _ => Ok(()),
-    }
-}
-
-async fn remove(axon: &Axon, kind: &str, name: &str) -> Result {
-    let answer = axon.send("DELETE", &format!("/v1/{kind}s/{}", encoded(name)), None).await?;
-    axon.done(&answer, format_args!("removed {kind} {name}"))
+/// Whether the subcommand is `add` or `set`.
+#[derive(Clone, Copy)]
+enum Intent {
+    Add,
+    Change,
 }
 
 /// Manage users
@@ -107,38 +151,57 @@ pub struct UserSettings {
 
 impl User {
     pub async fn run(self, axon: &Axon) -> Result {
-        let (is_new, UserSettings { name, roles, password, password_file, no_password }) =
-            match self {
-                Self::Ls => {
-                    let row = |it: &Value| {
-                        let password = if it["has_password"] == true { "yes" } else { "no" };
-                        [text(&it["name"]), password.into(), joined(&it["roles"], text)]
-                    };
-                    return list(axon, ("/v1/users", "users"), ["NAME", "PASSWORD", "ROLES"], row)
-                        .await;
-                }
-                Self::Rm { name } => return remove(axon, "user", &name).await,
-                Self::Add(settings) => (true, settings),
-                Self::Set(settings) => (false, settings),
-            };
-        expect(axon, "user", "", &name, is_new).await?;
-        let mut body = json!({ "roles": roles.map(|roles| roles.into_iter().filter(|it| !it.is_empty()).collect::<Vec<_>>()) });
-        if password || password_file.is_some() {
-            let given =
-                terminal::password(password_file.as_deref(), &format!("New password of {name}"))?;
-            if password && given != terminal::password(None, "Repeat the password")? {
-                return Err(Exit::Failed.because("the passwords differ; nothing was changed"));
+        match self {
+            Self::Ls => {
+                Collection::USERS.print(axon, ["NAME", "PASSWORD", "ROLES"], user_row).await
             }
-            body["password"] = given.into();
-        } else if no_password {
+            Self::Add(settings) => settings.store(axon, Intent::Add).await,
+            Self::Set(settings) => settings.store(axon, Intent::Change).await,
+            Self::Rm { name } => Collection::USERS.remove(axon, &name).await,
+        }
+    }
+}
+
+fn user_row(user: &Value) -> [String; 3] {
+    let has_password = if user["has_password"] == true { "yes" } else { "no" };
+    [text(&user["name"]), has_password.into(), joined(&user["roles"], text)]
+}
+
+impl UserSettings {
+    async fn store(mut self, axon: &Axon, intent: Intent) -> Result {
+        let name = &self.name;
+        Collection::USERS.check(axon, name, intent).await?;
+
+        // `--roles ''` removes all roles.
+        if let Some(roles) = &mut self.roles {
+            roles.retain(|role| !role.is_empty());
+        }
+
+        // A missing password leaves the old one, and null removes it.
+        let mut body = json!({ "roles": self.roles });
+        if self.password || self.password_file.is_some() {
+            body["password"] = self.read_password()?.into();
+        } else if self.no_password {
             body["password"] = Value::Null;
         }
-        let answer =
-            axon.send("PUT", &format!("/v1/users/{}", encoded(&name)), Some(&body)).await?;
-        axon.done(
-            &answer,
-            format_args!("{} user {name}", if is_new { "created" } else { "changed" }),
-        )
+
+        let answer = axon.send("PUT", &format!("/v1/users/{}", encoded(name)), Some(&body)).await?;
+        let verb = match intent {
+            Intent::Add => "created",
+            Intent::Change => "changed",
+        };
+        axon.done(&answer, format_args!("{verb} user {name}"))
+    }
+
+    /// Reads the new password from its file, or asks for it twice.
+    fn read_password(&self) -> Result<String> {
+        let question = format!("New password of {}", self.name);
+        let password = terminal::password(self.password_file.as_deref(), &question)?;
+
+        if self.password && password != terminal::password(None, "Repeat the password")? {
+            return Err(Exit::Failed.because("the passwords differ; nothing was changed"));
+        }
+        Ok(password)
     }
 }
 
@@ -169,35 +232,43 @@ pub struct Permissions {
     /// Allow changing the keys with this prefix; may be repeated
     #[arg(long, value_name = "PREFIX", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     write: Vec<String>,
-    /// Allow reading or writing all keys, seeing the status (monitor), changing members (operator), or managing users (admin)
+    /// Allow reading or writing all keys, seeing the status (monitor), changing members (operator),
+    /// or managing users (admin)
     #[arg(long, value_name = "WHAT,...", value_delimiter = ',', value_parser = ["read", "write", "monitor", "operator", "admin"])]
     allow: Vec<String>,
 }
 
 impl Role {
     pub async fn run(self, axon: &Axon) -> Result {
-        let (is_new, Permissions { name, read, write, allow }) = match self {
-            Self::Ls => {
-                let row = |it: &Value| [text(&it["name"]), joined(&it["permissions"], permission)];
-                return list(axon, ("/v1/roles", "roles"), ["NAME", "PERMISSIONS"], row).await;
-            }
-            Self::Rm { name } => return remove(axon, "role", &name).await,
-            Self::Add(permissions) => (true, permissions),
-            Self::Set(permissions) => (false, permissions),
-        };
-        expect(axon, "role", "", &name, is_new).await?;
-        let below = |allow, prefixes: Vec<_>| {
-            prefixes.into_iter().map(move |it| json!({ "allow": allow, "prefix": it }))
-        };
+        match self {
+            Self::Ls => Collection::ROLES.print(axon, ["NAME", "PERMISSIONS"], role_row).await,
+            Self::Add(permissions) => permissions.store(axon, Intent::Add).await,
+            Self::Set(permissions) => permissions.store(axon, Intent::Change).await,
+            Self::Rm { name } => Collection::ROLES.remove(axon, &name).await,
+        }
+    }
+}
+
+fn role_row(role: &Value) -> [String; 2] {
+    [text(&role["name"]), joined(&role["permissions"], describe_permission)]
+}
+
+impl Permissions {
+    async fn store(self, axon: &Axon, intent: Intent) -> Result {
+        let Self { name, read, write, allow } = self;
+        Collection::ROLES.check(axon, &name, intent).await?;
+
+        let reads = read.iter().map(|prefix| json!({ "allow": "read", "prefix": prefix }));
+        let writes = write.iter().map(|prefix| json!({ "allow": "write", "prefix": prefix }));
         let others = allow.iter().map(|allow| json!({ "allow": allow }));
-        let permissions: Value =
-            below("read", read).chain(below("write", write)).chain(others).collect();
-        let words = format!("role {name} allows: {}", joined(&permissions, permission));
+        let permissions: Value = reads.chain(writes).chain(others).collect();
+
         let body = json!({ "permissions": permissions });
-        axon.done(
-            &axon.send("PUT", &format!("/v1/roles/{}", encoded(&name)), Some(&body)).await?,
-            words,
-        )
+        let answer =
+            axon.send("PUT", &format!("/v1/roles/{}", encoded(&name)), Some(&body)).await?;
+
+        let allowed = joined(&permissions, describe_permission);
+        axon.done(&answer, format_args!("role {name} allows: {allowed}"))
     }
 }
 
@@ -240,50 +311,49 @@ pub struct NewToken {
 
 impl Token {
     pub async fn run(self, axon: &Axon) -> Result {
-        let query = |user: &Option<String>| {
-            user.as_ref().map(|it| format!("?user={}", encoded(it))).unwrap_or_default()
-        };
-        let (is_new, NewToken { token: TokenName { name, user }, days }) = match self {
+        match self {
             Self::Ls { user } => {
-                let row = |it: &Value| {
-                    let when = |name| cell(it[name].as_u64().map(time).map(timestamp));
-                    [
-                        text(&it["user"]),
-                        it["name"].as_str().unwrap_or("(session)").into(),
-                        when("expires"),
-                        when("used"),
-                    ]
-                };
-                let target = format!("/v1/tokens{}", query(&user));
-                return list(axon, (&target, "tokens"), ["USER", "NAME", "EXPIRES", "USED"], row)
-                    .await;
+                let headings = ["USER", "NAME", "EXPIRES", "USED"];
+                Collection::tokens(user.as_deref()).print(axon, headings, token_row).await
             }
-            Self::Rm(TokenName { name, user }) => {
-                let user =
-                    user.or(axon.get::<Value>("/v1/me").await?["user"].as_str().map(Into::into));
-                let user = user.ok_or_else(|| {
-                    Exit::Usage.because("you are not signed in as a user: pass --user")
-                })?;
-                let answer = axon
-                    .send(
-                        "DELETE",
-                        &format!("/v1/tokens/{}/{}", encoded(&user), encoded(&name)),
-                        None,
-                    )
-                    .await?;
-                return axon.done(&answer, format_args!("revoked token {name} of {user}"));
-            }
-            Self::Add(token) => (true, token),
-            Self::Set(token) => (false, token),
-        };
-        expect(axon, "token", &query(&user), &name, is_new).await?;
-        let body = json!({ "user": user, "name": name, "expires_in_days": days });
+            Self::Add(token) => token.create(axon, Intent::Add).await,
+            Self::Set(token) => token.create(axon, Intent::Change).await,
+            Self::Rm(token) => token.revoke(axon).await,
+        }
+    }
+}
+
+fn token_row(token: &Value) -> [String; 4] {
+    let name = token["name"].as_str().unwrap_or("(session)");
+    let when = |field: &str| cell(token[field].as_u64().map(time).map(timestamp));
+    [text(&token["user"]), name.into(), when("expires"), when("used")]
+}
+
+impl NewToken {
+    async fn create(self, axon: &Axon, intent: Intent) -> Result {
+        let TokenName { name, user } = self.token;
+        Collection::tokens(user.as_deref()).check(axon, &name, intent).await?;
+
+        let body = json!({ "user": user, "name": name, "expires_in_days": self.days });
         let answer = axon.send("POST", "/v1/tokens", Some(&body)).await?;
         if axon.json {
-            terminal::json(&answer)
-        } else {
-            terminal::line(escaped(text(&answer["token"])))
+            return terminal::json(&answer);
         }
+        terminal::line(escaped(text(&answer["token"])))
+    }
+}
+
+impl TokenName {
+    async fn revoke(self, axon: &Axon) -> Result {
+        let Self { name, user } = self;
+        let me: Value = axon.get("/v1/me").await?;
+        let Some(user) = user.as_deref().or(me["user"].as_str()) else {
+            return Err(Exit::Usage.because("you are not signed in as a user: pass --user"));
+        };
+
+        let target = format!("/v1/tokens/{}/{}", encoded(user), encoded(&name));
+        let answer = axon.send("DELETE", &target, None).await?;
+        axon.done(&answer, format_args!("revoked token {name} of {user}"))
     }
 }
 
@@ -292,13 +362,15 @@ pub async fn whoami(axon: &Axon) -> Result {
     if axon.json {
         return terminal::json(&me);
     }
+
     let permissions = if me["unrestricted"] == true {
         "all".into()
     } else {
-        joined(&me["permissions"], permission)
+        joined(&me["permissions"], describe_permission)
     };
-    let [label, user, permissions] =
-        [axon.label.clone(), text(&me["user"]), permissions].map(escaped);
-    terminal::line(format_args!("cluster      {} at {label}", axon.client.cluster_id()))?;
-    terminal::line(format_args!("user         {user}\npermissions  {permissions}"))
+    let cluster_id = axon.client.cluster_id();
+
+    terminal::line(format_args!("cluster      {cluster_id} at {}", escaped(&axon.label)))?;
+    terminal::line(format_args!("user         {}", escaped(text(&me["user"]))))?;
+    terminal::line(format_args!("permissions  {}", escaped(permissions)))
 }

@@ -1,16 +1,14 @@
 //! `backup status` and `backup restore`.
 
-use super::bulk::Writer;
-use super::cluster::Survey;
-use super::copy::{check_scope, report_leased};
-use super::history::print_values;
+use super::bulk::{Writer, check_scope, report_leased};
+use super::cluster::ClusterView;
+use super::history::Difference;
 use crate::connection::{Axon, Consent};
 use crate::failure::{Exit, Failure, Result};
 use crate::values::{Raw, counted, duration, escaped, timestamp};
 use crate::{interrupt, terminal};
 use axon_core::archive::{ArchivedStore, RestorePoint, Selection};
 use axon_core::status::{self, ArchiveWindow};
-use axon_core::wire::kv::Envelope;
 use axon_core::{
     Bytes, ClusterId, Compare, KeyLease, KeyRange, KeyValue, Relation, Revision, Snapshot,
 };
@@ -18,6 +16,8 @@ use axon_server::cli::archive::{explain, open, progress_bar};
 use clap::Args;
 use console::style;
 use futures_util::TryStreamExt;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 use std::fs::{File, Permissions};
 use std::io::{self, BufRead, BufReader, BufWriter, Seek, Write};
 use std::os::unix::fs::PermissionsExt;
@@ -27,15 +27,18 @@ use std::time::{Duration, Instant};
 /// How many differences are shown, unless it is a dry run.
 const SHOWN_KEYS: u64 = 20;
 
-/// Returns the archive as the member that has seen most of it knows it.
-pub fn best_view(survey: &Survey) -> Option<&status::ArchiveStatus> {
-    let views = survey.statuses().filter_map(|status| status.archive.as_ref());
-    views.max_by_key(|view| (view.windows.last().map(|window| window.to.time), view.verified))
+/// Returns the status of the archive from the member that has seen most of it.
+pub fn most_recent(cluster: &ClusterView) -> Option<&status::ArchiveStatus> {
+    let archives = cluster.statuses().filter_map(|status| status.archive.as_ref());
+    archives.max_by_key(|archive| {
+        let newest = archive.windows.last().map(|window| window.to.time);
+        (newest, archive.verified)
+    })
 }
 
 /// Returns what is wrong with the archive.
-fn problems(survey: &Survey) -> Vec<String> {
-    let findings = survey.health.findings.iter();
+fn problems(cluster: &ClusterView) -> Vec<String> {
+    let findings = cluster.health.findings.iter();
     let of_archive = findings.filter(|finding| finding.kind.starts_with("archive_"));
     of_archive.map(|finding| finding.text.clone()).collect()
 }
@@ -48,7 +51,9 @@ pub fn summary(archive: &status::ArchiveStatus) -> Vec<String> {
     };
 
     let mut lines: Vec<_> = archive.windows.iter().map(window).collect();
-    lines.extend(lines.is_empty().then(|| "restorable  nothing".into()));
+    if lines.is_empty() {
+        lines.push("restorable  nothing".into());
+    }
     lines.push(format!("lag         {:.1} s", archive.lag.as_secs_f64()));
     lines.push(format!("verified    {}", archive.verified.map_or("never".into(), timestamp)));
     lines
@@ -70,22 +75,22 @@ pub struct ArchiveStatus {
 
 impl ArchiveStatus {
     pub async fn run(self, axon: &Axon) -> Result {
-        let (mut survey, begun) = (Survey::take(axon).await?, Instant::now());
-        let revision = survey.statuses().map(|it| it.revision).max();
-        let is_behind = |survey: &Survey| {
-            best_view(survey)
-                .is_some_and(|view| view.windows.last().map(|last| last.to.revision) < revision)
+        let mut cluster = ClusterView::fetch(axon).await?;
+        let begun = Instant::now();
+
+        // Wait for the writes before this command, not for those that arrive meanwhile.
+        let revision = cluster.statuses().map(|status| status.revision).max();
+        let is_behind = |cluster: &ClusterView| {
+            let Some(archive) = most_recent(cluster) else { return false };
+            let archived = archive.windows.last().map(|window| window.to.revision);
+            archived < revision
         };
-        while self.wait > Some(begun.elapsed()) && is_behind(&survey) {
+        while self.wait.is_some_and(|wait| begun.elapsed() < wait) && is_behind(&cluster) {
             tokio::time::sleep(Duration::from_millis(250)).await;
-            survey = Survey::take(axon).await?;
+            cluster = ClusterView::fetch(axon).await?;
         }
 
-        let archive = best_view(&survey).ok_or_else(no_archive)?;
-        let mut problems = problems(&survey);
-        if self.wait.is_some() && is_behind(&survey) {
-            problems.push("the earlier writes were not archived in time".into());
-        }
+        let archive = most_recent(&cluster).ok_or_else(no_archive)?;
         if axon.json {
             terminal::json(archive)?;
         } else {
@@ -93,14 +98,20 @@ impl ArchiveStatus {
             terminal::line(format_args!("archive     {}, {encrypted}", escaped(&archive.url)))?;
             summary(archive).into_iter().try_for_each(terminal::line)?;
         }
+
+        let mut problems = problems(&cluster);
+        if self.wait.is_some() && is_behind(&cluster) {
+            problems.push("the earlier writes were not archived in time".into());
+        }
         if problems.is_empty() { Ok(()) } else { Err(Exit::Failed.because(problems.join("\n"))) }
     }
 }
 
 /// Bring a prefix back as it was at an archived moment
 ///
-/// Shows the difference first. Keys that were created since are deleted. Keys that have or had a lease stay as they are. It
-/// writes in steps, and exits with 4 instead of overwriting a change that is made meanwhile; it may be repeated.
+/// Shows the difference first. Keys that were created since are deleted. Keys that have or had a
+/// lease stay as they are. It writes in steps, and exits with 4 instead of overwriting a change
+/// that is made meanwhile; it may be repeated.
 ///
 /// This machine reads the archive itself, and needs space for the whole store below TMPDIR.
 #[derive(Args)]
@@ -133,17 +144,54 @@ pub struct RestorePrefix {
     consent: Consent,
 }
 
-/// A key that differs, and its mod revision now; 0 if it is absent.
-type Step = (Bytes, Revision);
+/// A key that differs from the archive.
+#[derive(Serialize, Deserialize)]
+struct Step {
+    key: Bytes,
+    /// The key's mod revision when the plan was made; 0 if it was absent.
+    mod_revision: Revision,
+}
 
 /// What a restore changes.
 struct Plan {
-    /// A [`Step`] on each line. The live keys may be compacted by the time that the user has answered.
-    steps: File,
+    /// A [`Step`] on each line. They cannot be computed again after the user has answered, because
+    /// the snapshot that they come from may be compacted by then.
+    steps: BufWriter<File>,
     created: u64,
     changed: u64,
     deleted: u64,
+    /// The keys that differ, but are left alone because they have or had a lease.
     leased: u64,
+}
+
+impl Plan {
+    fn new() -> io::Result<Self> {
+        let steps = BufWriter::new(tempfile::tempfile()?);
+        Ok(Self { steps, created: 0, changed: 0, deleted: 0, leased: 0 })
+    }
+
+    /// Returns the number of keys to write.
+    fn keys(&self) -> u64 {
+        self.created + self.changed + self.deleted
+    }
+
+    /// Adds the step that turns `difference.from` into `difference.to`, and returns its verb.
+    fn add(&mut self, key: &Bytes, difference: Difference<'_>) -> io::Result<&'static str> {
+        let mod_revision = difference.from.map(|live| live.mod_revision).unwrap_or_default();
+        let step = Step { key: key.clone(), mod_revision };
+        self.steps.write_all(terminal::json_line(&step).as_bytes())?;
+
+        if difference.from.is_none() {
+            self.created += 1;
+            Ok("create")
+        } else if difference.to.is_none() {
+            self.deleted += 1;
+            Ok("delete")
+        } else {
+            self.changed += 1;
+            Ok("change")
+        }
+    }
 }
 
 impl RestorePrefix {
@@ -152,110 +200,149 @@ impl RestorePrefix {
     }
 
     pub async fn run(self, axon: &Axon) -> Result {
-        check_scope(&self.prefix, self.all).and(check_scope(self.destination(), self.all))?;
+        check_scope(&self.prefix, self.all)?;
+        check_scope(self.destination(), self.all)?;
         interrupt::set_state("nothing was changed");
+
         // A missing permission should not show only after the download.
         axon.store.prefix(self.destination()).keys_only().limit(1).page().await?;
+
         let scratch =
             tempfile::Builder::new().permissions(Permissions::from_mode(0o700)).tempdir()?;
-        let then = self.read(axon, scratch.path()).await?;
-        let (revision, time) = (then.contents().revision, timestamp(then.contents().time));
+        let archived = self.read_archive(axon, scratch.path()).await?;
+        let revision = archived.contents().revision;
+        let time = timestamp(archived.contents().time);
         terminal::say(format_args!("read revision {revision} of {time} from the archive"));
-        let Plan { mut steps, created, changed, deleted, leased } =
-            self.plan(axon, &axon.store.snapshot().await?, &then).await?;
-        let count = created + changed + deleted;
-        if count > SHOWN_KEYS && !self.consent.dry_run && !axon.json {
-            terminal::say(format_args!("and {} more; --dry-run lists all", count - SHOWN_KEYS));
+
+        let plan = self.plan(axon, &axon.store.snapshot().await?, &archived).await?;
+        let shows_all = self.consent.dry_run || axon.json;
+        if plan.keys() > SHOWN_KEYS && !shows_all {
+            let more = plan.keys() - SHOWN_KEYS;
+            terminal::say(format_args!("and {more} more; --dry-run lists all"));
         }
-        report_leased(leased);
-        if count == 0 {
-            return axon
-                .done(&serde_json::json!({ "keys": 0, "revision": null }), "nothing to restore");
+        report_leased(plan.leased);
+        if plan.keys() == 0 {
+            return axon.done(&json!({ "keys": 0, "revision": null }), "nothing to restore");
         }
+
+        let Plan { created, changed, deleted, .. } = plan;
         let action =
             format!("create {created}, change {changed} and delete {}", counted(deleted, "key"));
         if !self.consent.allows(axon, action)? {
             return Ok(());
         }
-        let mut writer = Writer::new(axon, "restored", terminal::progress(count)).await?;
-        steps.rewind()?;
-        for line in BufReader::new(steps).lines() {
-            let (key, revision): Step = serde_json::from_str(&line?).map_err(io::Error::from)?;
-            let source = [&self.prefix, &key[self.destination().len()..]].concat();
-            let value = then.range(&KeyRange::key(source))?.next().transpose()?.map(|it| it.value);
-            writer.write(key.clone(), value, KeyLease::None).await?;
-            writer.only_if(Compare::mod_revision(&key, Relation::Equal, revision));
-        }
-        writer.finish().await
+        self.apply(axon, &plan, &archived).await
     }
 
-    async fn read(&self, axon: &Axon, scratch: &Path) -> Result<ArchivedStore> {
-        let url = if let Some(url) = &self.archive {
-            url.clone()
-        } else {
-            let survey = Survey::take(axon).await;
-            for problem in survey.iter().flat_map(problems) {
-                terminal::say(format_args!("warning: {}", escaped(problem)));
-            }
-
-            let url = survey.and_then(|survey| {
-                let archive = best_view(&survey).ok_or_else(no_archive)?;
-                Ok(archive.url.clone())
-            });
-            url.map_err(|failure| failure.hint("name the archive with --archive URL"))?
+    /// Loads the archived store into the directory `scratch`.
+    ///
+    /// This is not a route of the server, so that no node needs space for a second store, and the
+    /// writes pass the user's permissions.
+    async fn read_archive(&self, axon: &Axon, scratch: &Path) -> Result<ArchivedStore> {
+        let url = match &self.archive {
+            Some(url) => url.clone(),
+            None => archive_url(axon)
+                .await
+                .map_err(|failure| failure.hint("name the archive with --archive URL"))?,
         };
-        let archive = open(&url, self.archive_key_file.as_deref(), self.archive_plaintext);
-        let archive = archive.map_err(|line| Exit::Usage.because(line))?;
-        let cluster_id = self.from_cluster.or(Some(axon.client.cluster_id()));
-        let read =
-            archive.read(Selection { cluster_id, at: self.at }, scratch, progress_bar()).await;
+        let archive = open(&url, self.archive_key_file.as_deref(), self.archive_plaintext)
+            .map_err(|line| Exit::Usage.because(line))?;
+
+        let cluster_id = self.from_cluster.unwrap_or(axon.client.cluster_id());
+        let selection = Selection { cluster_id: Some(cluster_id), at: self.at };
+        let read = archive.read(selection, scratch, progress_bar()).await;
         read.map_err(|error| Exit::Failed.because(explain(&error)))
     }
 
-    /// Compares the keys, and shows how they differ.
-    async fn plan(&self, axon: &Axon, now: &Snapshot, then: &ArchivedStore) -> Result<Plan> {
-        let renamed = |it: KeyValue| KeyValue {
-            key: [self.destination(), &it.key[self.prefix.len()..]].concat().into(),
-            ..it
+    /// Compares the keys of `now` with the archived ones, and shows how they differ.
+    async fn plan(&self, axon: &Axon, now: &Snapshot, archive: &ArchivedStore) -> Result<Plan> {
+        let rename = |stored: KeyValue| KeyValue {
+            key: [self.destination(), &stored.key[self.prefix.len()..]].concat().into(),
+            ..stored
         };
-        let mut archived = then.range(&KeyRange::prefix(&self.prefix))?.map(|it| it.map(renamed));
+        let mut archived =
+            archive.range(&KeyRange::prefix(&self.prefix))?.map(|stored| stored.map(rename));
         let mut live = now.prefix(self.destination()).stream().await?;
-        let mut plan =
-            Plan { steps: tempfile::tempfile()?, created: 0, changed: 0, deleted: 0, leased: 0 };
-        let (mut steps, mut shown) = (BufWriter::new(plan.steps.try_clone()?), 0..SHOWN_KEYS);
-        let mut next = [live.try_next().await?, archived.next().transpose()?];
-        while let Some(key) = next.iter().flatten().map(|it| it.key.clone()).min() {
-            let [from, to] = next.each_mut().map(|side| side.take_if(|it| it.key == key));
+        let mut plan = Plan::new()?;
+
+        // Both sides are in key order, so each round takes the smallest key from either or both.
+        let mut next_live = live.try_next().await?;
+        let mut next_archived = archived.next().transpose()?;
+        while let Some(key) =
+            next_live.iter().chain(&next_archived).map(|next| next.key.clone()).min()
+        {
+            let from = next_live.take_if(|next| next.key == key);
+            let to = next_archived.take_if(|next| next.key == key);
             if from.is_some() {
-                next[0] = live.try_next().await?;
+                next_live = live.try_next().await?;
             }
             if to.is_some() {
-                next[1] = archived.next().transpose()?;
+                next_archived = archived.next().transpose()?;
             }
-            let pair = [from.as_ref(), to.as_ref()];
-            let (verb, count) = match pair {
-                [Some(from), Some(to)] if from.value == to.value => continue,
-                [_, None] if self.to.is_some() => continue,
-                _ if pair.iter().flatten().any(|it| it.lease.is_some()) => {
-                    plan.leased += 1;
-                    continue;
-                }
-                [None, _] => ("create", &mut plan.created),
-                [_, None] => ("delete", &mut plan.deleted),
-                _ => ("change", &mut plan.changed),
-            };
-            *count += 1;
-            if axon.json {
-                let [from, to] = pair.map(|side| side.map(Envelope::new));
-                terminal::json(&serde_json::json!({ "from": from, "to": to }))?;
-            } else if self.consent.dry_run || shown.next().is_some() {
-                terminal::line(style(format!("{verb} {}", escaped(&key))).bold())?;
-                print_values(pair)?;
-            }
-            let step: Step = (key, from.map(|it| it.mod_revision).unwrap_or_default());
-            steps.write_all(terminal::json_line(&step).as_bytes())?;
+
+            let difference = Difference { from: from.as_ref(), to: to.as_ref() };
+            self.plan_key(axon, &mut plan, &key, difference)?;
         }
-        steps.flush()?;
+
+        plan.steps.flush()?;
         Ok(plan)
     }
+
+    /// Adds `key` to the plan and shows it, unless it is to stay as it is.
+    fn plan_key(
+        &self,
+        axon: &Axon,
+        plan: &mut Plan,
+        key: &Bytes,
+        difference: Difference<'_>,
+    ) -> Result {
+        // With --to, no key is deleted.
+        let is_spared = difference.to.is_none() && self.to.is_some();
+        if difference.is_empty() || is_spared {
+            return Ok(());
+        }
+        if difference.from.into_iter().chain(difference.to).any(|side| side.lease.is_some()) {
+            plan.leased += 1;
+            return Ok(());
+        }
+
+        let verb = plan.add(key, difference)?;
+        if axon.json {
+            difference.print_json()?;
+        } else if self.consent.dry_run || plan.keys() <= SHOWN_KEYS {
+            terminal::line(style(format!("{verb} {}", escaped(key))).bold())?;
+            difference.print_values()?;
+        }
+        Ok(())
+    }
+
+    /// Writes the archived value of each key of `plan`, provided that the key has not changed
+    /// since.
+    async fn apply(&self, axon: &Axon, plan: &Plan, archive: &ArchivedStore) -> Result {
+        let mut writer = Writer::new(axon, "restored", terminal::progress(plan.keys())).await?;
+        let mut steps = plan.steps.get_ref();
+        steps.rewind()?;
+
+        for line in BufReader::new(steps).lines() {
+            let Step { key, mod_revision } =
+                serde_json::from_str(&line?).map_err(io::Error::from)?;
+            let source = [&self.prefix, &key[self.destination().len()..]].concat();
+            let stored = archive.range(&KeyRange::key(source))?.next().transpose()?;
+
+            writer.write(key.clone(), stored.map(|stored| stored.value), KeyLease::None).await?;
+            writer.only_if(Compare::mod_revision(&key, Relation::Equal, mod_revision));
+        }
+        writer.finish().await
+    }
+}
+
+/// Returns the URL of the cluster's archive, and warns of its problems.
+async fn archive_url(axon: &Axon) -> Result<String> {
+    let cluster = ClusterView::fetch(axon).await?;
+    for problem in problems(&cluster) {
+        terminal::say(format_args!("warning: {}", escaped(problem)));
+    }
+
+    let archive = most_recent(&cluster).ok_or_else(no_archive)?;
+    Ok(archive.url.clone())
 }

@@ -7,9 +7,11 @@ use crate::interrupt;
 use crate::terminal::{self, NewFile, cell};
 use crate::values::{escaped, size};
 use axon_core::archive::{Encryptor, Key};
+use axon_core::backup::Contents;
 use axon_server::cli::archive::{decrypted, key};
 use clap::Subcommand;
 use futures_util::TryStreamExt;
+use serde_json::json;
 use std::path::{Path, PathBuf};
 
 /// Save and check backups, and restore keys from the archive
@@ -41,24 +43,30 @@ pub enum Backup {
 
 impl Backup {
     pub async fn run(self, options: &Options) -> Result {
-        let read_key = |file: Option<PathBuf>| {
-            file.as_deref().map(key).transpose().map_err(|line| Exit::Usage.because(line))
-        };
         match self {
-            Self::Status(it) => it.run(&options.connect().await?).await,
-            Self::Restore(it) => it.run(&options.connect().await?).await,
+            Self::Status(status) => status.run(&options.connect().await?).await,
+            Self::Restore(restore) => restore.run(&options.connect().await?).await,
             Self::Save { file, archive_key_file } => {
-                let key_path = archive_key_file.as_ref().and_then(|it| it.canonicalize().ok());
-                if key_path.is_some() && key_path == file.canonicalize().ok() {
+                let key_file = archive_key_file.as_deref();
+                if key_file.is_some_and(|key_file| is_same_file(key_file, &file)) {
                     return Err(Exit::Usage.because("the backup would replace its own key"));
                 }
-                save(&options.connect().await?, &file, read_key(archive_key_file)?).await
+                save(&options.connect().await?, &file, read_key(key_file)?).await
             }
             Self::Inspect { file, archive_key_file } => {
-                inspect(&file, read_key(archive_key_file)?, options.json)
+                inspect(options, &file, read_key(archive_key_file.as_deref())?)
             }
         }
     }
+}
+
+fn is_same_file(one: &Path, other: &Path) -> bool {
+    let (Ok(one), Ok(other)) = (one.canonicalize(), other.canonicalize()) else { return false };
+    one == other
+}
+
+fn read_key(file: Option<&Path>) -> Result<Option<Key>> {
+    file.map(key).transpose().map_err(|line| Exit::Usage.because(line))
 }
 
 async fn save(axon: &Axon, path: &Path, key: Option<Key>) -> Result {
@@ -66,20 +74,20 @@ async fn save(axon: &Axon, path: &Path, key: Option<Key>) -> Result {
         return Err(Exit::Usage.because("a backup is not for a terminal: name a file"));
     }
     let mut file = NewFile::create(path)?;
-    interrupt::set_state(if path == "-" {
-        "the output is incomplete"
-    } else {
-        "no file was written"
-    });
+    interrupt::set_state(file.state_if_interrupted());
+
     let bar = terminal::bar(0, "{spinner} {bytes}, {bytes_per_sec}");
     let mut parts = axon.client.download("/v1/backup").await?;
     let mut encryptor = key.map(Encryptor::new);
-    while let Some(part) = parts.try_next().await? {
-        let part = encryptor.as_mut().map(|it| it.encrypt(&part)).unwrap_or(part);
+    while let Some(mut part) = parts.try_next().await? {
+        if let Some(encryptor) = &mut encryptor {
+            part = encryptor.encrypt(&part);
+        }
         file.write(&part)?;
         bar.inc(part.len() as u64);
     }
     file.finish()?;
+
     let bytes = bar.position();
     drop(bar);
     let encrypted = if encryptor.is_some() { "encrypted" } else { "not encrypted" };
@@ -87,22 +95,22 @@ async fn save(axon: &Axon, path: &Path, key: Option<Key>) -> Result {
     Ok(())
 }
 
-fn inspect(path: &Path, key: Option<Key>, json: bool) -> Result {
-    let found = axon_core::backup::inspect(decrypted(terminal::open(path)?, key))?;
-    let (cluster, revision) = (found.cluster_id.map(|id| id.to_string()), found.revision);
-    if json {
-        let (keys, users) = (found.keys, found.users);
+fn inspect(options: &Options, path: &Path, key: Option<Key>) -> Result {
+    let contents = axon_core::backup::inspect(decrypted(terminal::open(path)?, key))?;
+    let Contents { cluster_id, revision, keys, users, .. } = contents;
+    let cluster_id = cluster_id.map(|id| id.to_string());
+
+    if options.json {
         return terminal::json(
-            &serde_json::json!({ "cluster_id": cluster, "revision": revision, "keys": keys, "users": users }),
+            &json!({ "cluster_id": cluster_id, "revision": revision, "keys": keys, "users": users }),
         );
     }
-    let users = (!found.users.is_empty()).then(|| escaped(found.users.join(", ")));
-    terminal::line(format_args!(
-        "cluster   {}\nrevision  {revision}\nkeys      {}\nusers     {}",
-        cell(cluster),
-        found.keys,
-        cell(users)
-    ))?;
+
+    let users = if users.is_empty() { None } else { Some(escaped(users.join(", "))) };
+    terminal::line(format_args!("cluster   {}", cell(cluster_id)))?;
+    terminal::line(format_args!("revision  {revision}"))?;
+    terminal::line(format_args!("keys      {keys}"))?;
+    terminal::line(format_args!("users     {}", cell(users)))?;
     terminal::say("the backup is complete and undamaged");
     Ok(())
 }

@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 
 /// Measure puts and gets a second
 ///
-/// Each task writes its own key below axon-bench/, then reads it. The keys are deleted afterwards, but the writes push
-/// older changes out of the history.
+/// Each task writes its own key below axon-bench/, then reads it. The keys are deleted afterwards,
+/// but the writes push older changes out of the history.
 #[derive(Args)]
 pub struct Bench {
     /// Calls at the same time
@@ -30,13 +30,18 @@ pub struct Bench {
     consent: Consent,
 }
 
+/// How fast one kind of call is.
+struct Measurement {
+    call: &'static str,
+    per_second: f64,
+    p50_ms: f64,
+    p99_ms: f64,
+}
+
 impl Bench {
     pub async fn run(self, axon: &Axon) -> Result {
-        let action = format!(
-            "run {} tasks at full speed for {}",
-            self.tasks,
-            humantime::format_duration(self.duration * 2)
-        );
+        let total = humantime::format_duration(self.duration * 2);
+        let action = format!("run {} tasks at full speed for {total}", self.tasks);
         if !self.consent.allows(axon, action)? {
             return Ok(());
         }
@@ -47,31 +52,27 @@ impl Bench {
         let value = Bytes::from(vec![b'v'; self.size as usize]);
         let key = |task| format!("axon-bench/{}/{task}", lease.id());
 
-        let puts = self
-            .measure(async |task| {
-                axon.store.put(key(task), value.clone()).lease(&lease).await.map(drop)
-            })
-            .await?;
-        let gets = self.measure(async |task| axon.store.get(key(task)).await.map(drop)).await?;
+        let put = async |task: u16| {
+            axon.store.put(key(task), value.clone()).lease(&lease).await.map(drop)
+        };
+        let get = async |task: u16| axon.store.get(key(task)).await.map(drop);
+        let puts = self.measure("put", put).await?;
+        let gets = self.measure("get", get).await?;
         lease.revoke().await?;
 
-        let mut results = [("put", puts), ("get", gets)].into_iter();
-        if axon.json {
-            return results.try_for_each(|(call, [rate, p50, p99])| {
-                terminal::json(&serde_json::json!({ "call": call, "per_second": rate, "p50_ms": p50, "p99_ms": p99 }))
-            });
-        }
-        let rows = results.map(|(call, [rate, p50, p99])| {
-            [call.into(), format!("{rate:.0}"), format!("{p50:.2} ms"), format!("{p99:.2} ms")]
-        });
-        Table::new(["CALL", "PER SECOND", "MEDIAN", "P99"], rows).print()
+        print(axon, [puts, gets])
     }
 
-    /// Returns the calls a second, and their median and 99th percentile in milliseconds.
-    async fn measure(&self, call: impl AsyncFn(u16) -> Result<(), Error>) -> Result<[f64; 3]> {
+    /// Repeats `call` in each task for the duration. Its argument is the number of the task.
+    async fn measure(
+        &self,
+        name: &'static str,
+        call: impl AsyncFn(u16) -> Result<(), Error>,
+    ) -> Result<Measurement> {
         let micros = RefCell::new(
             Histogram::<u64>::new_with_max(3_600_000_000, 3).expect("the bounds are valid"),
         );
+
         let begun = Instant::now();
         let task = async |task| loop {
             let sent = Instant::now();
@@ -82,10 +83,36 @@ impl Bench {
             }
         };
         try_join_all((0..self.tasks).map(task)).await?;
+
         let micros = micros.into_inner();
         let millis = |quantile| micros.value_at_quantile(quantile) as f64 / 1e3;
-        Ok([micros.len() as f64 / begun.elapsed().as_secs_f64(), millis(0.5), millis(0.99)])
+        Ok(Measurement {
+            call: name,
+            per_second: micros.len() as f64 / begun.elapsed().as_secs_f64(),
+            p50_ms: millis(0.5),
+            p99_ms: millis(0.99),
+        })
     }
+}
+
+fn print(axon: &Axon, measurements: [Measurement; 2]) -> Result {
+    if axon.json {
+        for Measurement { call, per_second, p50_ms, p99_ms } in measurements {
+            terminal::json(&serde_json::json!({
+                "call": call,
+                "per_second": per_second,
+                "p50_ms": p50_ms,
+                "p99_ms": p99_ms,
+            }))?;
+        }
+        return Ok(());
+    }
+
+    let rows = measurements.map(|Measurement { call, per_second, p50_ms, p99_ms }| {
+        let per_second = format!("{per_second:.0}");
+        [call.into(), per_second, format!("{p50_ms:.2} ms"), format!("{p99_ms:.2} ms")]
+    });
+    Table::new(["CALL", "PER SECOND", "MEDIAN", "P99"], rows).print()
 }
 
 /// Warns if the figures will understate Axon, because the server or this program is unoptimised.

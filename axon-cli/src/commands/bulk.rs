@@ -1,143 +1,199 @@
-//! Writes any number of keys in transactions, and keeps track of what was written.
+//! What the commands on many keys share: a preview, and a [`Writer`] that changes any number of
+//! keys in transactions and keeps track of what was written.
 
+use super::list::none_below;
 use crate::connection::Axon;
 use crate::failure::{Exit, Result};
-use crate::values::{counted, quoted};
+use crate::values::{Raw, counted, quoted};
 use crate::{interrupt, terminal};
 use axon_core::limits::{COMPARES_MAX, OPERATIONS_MAX};
-use axon_core::{Bytes, Compare, KeyLease, KeyValue, Op, Relation, Revision};
+use axon_core::{Bytes, Compare, KeyLease, KeyValue, Op, Query, Relation, Revision};
 use axon_server::wire::access::Me;
 use indicatif::ProgressBar;
 use std::collections::BTreeMap;
 
-/// Bytes in a transaction, unless a single key-value is larger.
+/// The most bytes in a transaction, unless a single key-value is larger.
 const BYTES_MAX: usize = 1 << 20;
+/// How many keys a preview shows.
+pub const PREVIEW_KEYS: usize = 10;
 
-/// A change of many keys. It is not atomic, and may be repeated.
+/// A change of many keys, in steps of one transaction each. It is not atomic, and may be repeated.
 pub struct Writer<'a> {
     axon: &'a Axon,
     /// The past participle, such as "copied".
     verb: &'static str,
     bar: ProgressBar,
-    /// The next transaction. The last change of a key counts.
+    /// The user who writes, if the cluster has users.
+    user: Option<String>,
+    next: Step,
+    /// The number of keys that the committed steps have written.
+    pub written: u64,
+    committed: Option<Committed>,
+    /// The common prefix of the keys that were passed to [`write`](Self::write).
+    written_prefix: Option<Bytes>,
+    /// The common prefix of the keys that were passed to [`take_from`](Self::take_from).
+    taken_prefix: Option<Bytes>,
+}
+
+/// A transaction that is being collected.
+#[derive(Default)]
+struct Step {
+    /// By key, so that the last change of a key counts.
     ops: BTreeMap<Bytes, Op>,
     compares: Vec<Compare>,
     bytes: usize,
-    /// The keys of the next transaction, and of those before it.
-    pending: u64,
-    pub written: u64,
-    /// The first and the last revision that it has made.
-    revisions: Option<(Revision, Revision)>,
+    /// The number of calls of [`Writer::write`].
+    keys: u64,
+}
+
+/// The steps that have succeeded.
+#[derive(Clone, Copy)]
+struct Committed {
+    first: Revision,
+    last: Revision,
     steps: u64,
-    user: Option<String>,
-    /// What the keys that it stores have in common, and those that it moves away.
-    prefixes: [Option<Bytes>; 2],
+}
+
+/// Whether the outcome of all steps so far is known.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    Known,
+    /// The last step is in flight, or has failed without an answer.
+    Unknown,
 }
 
 impl<'a> Writer<'a> {
     pub async fn new(axon: &'a Axon, verb: &'static str, bar: ProgressBar) -> Result<Self> {
         interrupt::set_state("nothing was changed");
         let user = axon.get::<Me>("/v1/me").await?.user.map(Into::into);
-        let (ops, compares, bytes, pending, written, revisions, steps, prefixes) =
-            Default::default();
+
         Ok(Self {
             axon,
             verb,
             bar,
-            ops,
-            compares,
-            bytes,
-            pending,
-            written,
-            revisions,
-            steps,
             user,
-            prefixes,
+            next: Step::default(),
+            written: 0,
+            committed: None,
+            written_prefix: None,
+            taken_prefix: None,
         })
     }
 
-    /// Stores a value, or deletes the key.
+    /// Stores a value, or deletes the key if there is none.
     pub async fn write(&mut self, key: Bytes, value: Option<Bytes>, lease: KeyLease) -> Result {
         let bytes = key.len() + value.as_ref().map_or(0, Bytes::len);
-        let is_full = self.ops.len() + 2 > OPERATIONS_MAX || self.compares.len() == COMPARES_MAX;
-        if is_full || self.bytes + bytes > BYTES_MAX {
+
+        // A second operation and a compare may follow, and must be in the same transaction.
+        let is_full =
+            self.next.ops.len() + 2 > OPERATIONS_MAX || self.next.compares.len() == COMPARES_MAX;
+        if is_full || self.next.bytes + bytes > BYTES_MAX {
             self.flush().await?;
         }
-        narrow(&mut self.prefixes[0], &key);
-        let op = value.map_or_else(|| Op::delete(&key), |value| Op::put_leased(&key, value, lease));
-        self.ops.insert(key, op);
-        self.bytes += bytes;
-        self.pending += 1;
+
+        narrow(&mut self.written_prefix, &key);
+        let op = match value {
+            Some(value) => Op::put_leased(&key, value, lease),
+            None => Op::delete(&key),
+        };
+        self.next.ops.insert(key, op);
+        self.next.bytes += bytes;
+        self.next.keys += 1;
         Ok(())
     }
 
     /// Lets the last write fail unless `condition` holds.
     pub fn only_if(&mut self, condition: Compare) {
-        self.compares.push(condition);
+        self.next.compares.push(condition);
     }
 
     /// Deletes `source` together with the last write, which fails if `source` has changed.
     pub fn take_from(&mut self, source: &KeyValue) {
-        narrow(&mut self.prefixes[1], &source.key);
+        narrow(&mut self.taken_prefix, &source.key);
         self.only_if(Compare::mod_revision(&source.key, Relation::Equal, source.mod_revision));
-        self.ops.insert(source.key.clone(), Op::delete(&source.key));
+        self.next.ops.insert(source.key.clone(), Op::delete(&source.key));
     }
 
+    /// Commits what was written since the last flush.
     pub async fn flush(&mut self) -> Result {
-        let Some(first) = self.ops.keys().next().map(|key| quoted(key)) else { return Ok(()) };
-        let (ops, compares) = (std::mem::take(&mut self.ops), std::mem::take(&mut self.compares));
+        let Some(first_key) = self.next.ops.keys().next() else { return Ok(()) };
+        let keys = format!("{} from {} on", counted(self.next.keys, "key"), quoted(first_key));
+
+        let ops = std::mem::take(&mut self.next.ops);
+        let compares = std::mem::take(&mut self.next.compares);
         let txn = self.axon.store.txn().when(compares).then(ops.into_values());
-        let keys = format!("{} from {first} on", counted(self.pending, "key"));
-        self.set_state(true);
-        let done =
-            interrupt::writing(format!("{keys} may have been {}", self.verb), txn.commit()).await;
-        let done = done.map_err(|mut failure| {
-            self.set_state(failure.exit == Exit::Unknown);
-            failure.message = format!("cannot write {keys}: {}", failure.message);
-            failure
-        })?;
+
+        self.set_state(Outcome::Unknown);
+        let advice = format!("{keys} may have been {}", self.verb);
+        let done = match interrupt::writing(advice, txn.commit()).await {
+            Ok(done) => done,
+            Err(mut failure) => {
+                if failure.exit != Exit::Unknown {
+                    self.set_state(Outcome::Known);
+                }
+                failure.message = format!("cannot write {keys}: {}", failure.message);
+                return Err(failure);
+            }
+        };
         if !done.succeeded {
-            self.set_state(false);
+            self.set_state(Outcome::Known);
             return Err(Exit::Condition.because(format!("one of {keys} was changed meanwhile")));
         }
-        self.bar.inc(self.pending);
-        self.written += std::mem::take(&mut self.pending);
-        self.bytes = 0;
-        self.revisions =
-            Some((self.revisions.map_or(done.revision, |(first, _)| first), done.revision));
-        self.steps += 1;
-        self.set_state(false);
+
+        self.record_step(done.revision);
+        self.set_state(Outcome::Known);
         Ok(())
     }
 
-    fn set_state(&self, is_writing: bool) {
-        let (keys, when) =
-            (counted(self.written, "key"), if is_writing { "before that" } else { "so far" });
-        let undo = self.undo(is_writing);
+    fn record_step(&mut self, revision: Revision) {
+        let step = std::mem::take(&mut self.next);
+        self.bar.inc(step.keys);
+        self.written += step.keys;
+
+        let committed =
+            self.committed.get_or_insert(Committed { first: revision, last: revision, steps: 0 });
+        committed.last = revision;
+        committed.steps += 1;
+    }
+
+    /// Sets what the user is told if the command ends now.
+    fn set_state(&self, outcome: Outcome) {
+        let keys = counted(self.written, "key");
+        let when = match outcome {
+            Outcome::Known => "so far",
+            Outcome::Unknown => "before that",
+        };
+        let undo = self.undo_advice(outcome);
+
         interrupt::set_state(format!(
             "{} {keys} {when}; the command may be repeated for the rest{undo}",
             self.verb
         ));
     }
 
-    /// Returns the lines that say how to take back what was written, and what is being written.
-    fn undo(&self, is_writing: bool) -> String {
-        let Some((first, last)) = self.revisions else { return String::new() };
+    /// Returns the lines that say how to take back what was written, or may have been.
+    fn undo_advice(&self, outcome: Outcome) -> String {
+        let Some(Committed { first, last, steps }) = self.committed else { return String::new() };
+        let is_known = outcome == Outcome::Known;
         let command = format!("{} undo {first}", self.axon.command);
-        if first == last && !is_writing {
+        if is_known && first == last {
             return format!("\nto undo: {command}");
         }
-        let until = if is_writing { "now".into() } else { last.to_string() };
-        let user = self
-            .user
-            .as_ref()
-            .map(|user| format!(" --user {}", quoted(user.as_bytes())))
-            .unwrap_or_default();
+
+        // Others may have written between the steps, so select by user and prefix as well.
+        let until = if is_known { last.to_string() } else { "now".into() };
+        let user = match &self.user {
+            Some(user) => format!(" --user {}", quoted(user.as_bytes())),
+            None => String::new(),
+        };
         let line = |prefix: &Bytes| {
             format!("\nto undo: {command} --until {until}{user} --prefix {}", quoted(prefix))
         };
-        let lines: String = self.prefixes.iter().rev().flatten().map(line).collect();
-        if !is_writing && last.0 - first.0 < self.steps {
+        let lines: String =
+            self.taken_prefix.iter().chain(&self.written_prefix).map(line).collect();
+
+        let has_consecutive_revisions = last.0 - first.0 < steps;
+        if is_known && has_consecutive_revisions {
             return lines;
         }
         let whose =
@@ -147,12 +203,15 @@ impl<'a> Writer<'a> {
         )
     }
 
-    /// Writes the rest, and reports all.
+    /// Writes the rest, and reports the whole change.
     pub async fn finish(mut self) -> Result {
         self.flush().await?;
         self.bar.finish_and_clear();
-        let (keys, revision) = (self.written, self.revisions.map(|(_, last)| last));
-        let words = format!("{} {}{}", self.verb, counted(keys, "key"), self.undo(false));
+
+        let keys = self.written;
+        let revision = self.committed.map(|committed| committed.last);
+        let undo = self.undo_advice(Outcome::Known);
+        let words = format!("{} {}{undo}", self.verb, counted(keys, "key"));
         self.axon.done(&serde_json::json!({ "keys": keys, "revision": revision }), words)
     }
 }
@@ -160,15 +219,49 @@ impl<'a> Writer<'a> {
 /// Shortens `prefix` to what it has in common with `key`.
 fn narrow(prefix: &mut Option<Bytes>, key: &Bytes) {
     let prefix = prefix.get_or_insert_with(|| key.clone());
-    prefix.truncate(prefix.iter().zip(key).take_while(|(one, other)| one == other).count());
+    let common = prefix.iter().zip(key).take_while(|(one, other)| one == other).count();
+    prefix.truncate(common);
 }
 
-/// How many keys a preview shows.
-pub const PREVIEW_KEYS: usize = 10;
+/// Rejects an empty prefix, unless the user has passed `--all`.
+pub fn check_scope(prefix: &Raw, all: bool) -> Result {
+    if prefix.is_empty() && !all {
+        return Err(Exit::Usage
+            .because("an empty prefix means all keys")
+            .hint("pass --all if you mean that"));
+    }
+    Ok(())
+}
+
+/// Tells the user how many keys were skipped because they had a lease.
+pub fn report_leased(keys: u64) {
+    if keys > 0 {
+        terminal::say(format_args!("left out {} with a lease", counted(keys, "key")));
+    }
+}
+
+/// Shows the first keys of `query` with `describe`, and returns the number of all. Fails if there
+/// are none below `prefix`.
+pub async fn preview_query(
+    query: Query,
+    prefix: &Raw,
+    describe: impl Fn(&[u8]) -> String,
+) -> Result<u64> {
+    let count = query.clone().count().await?.count;
+    if count == 0 {
+        return Err(none_below(prefix));
+    }
+
+    let first = query.keys_only().limit(PREVIEW_KEYS).page().await?.items;
+    preview(first.iter().map(|found| describe(&found.key)), count);
+    Ok(count)
+}
 
 /// Shows the first `lines` of `total`.
 pub fn preview(lines: impl IntoIterator<Item = String>, total: u64) {
-    lines.into_iter().take(PREVIEW_KEYS).for_each(|line| terminal::say(format_args!("  {line}")));
+    for line in lines.into_iter().take(PREVIEW_KEYS) {
+        terminal::say(format_args!("  {line}"));
+    }
     if let Some(more @ 1..) = total.checked_sub(PREVIEW_KEYS as u64) {
         terminal::say(format_args!("  and {more} more"));
     }

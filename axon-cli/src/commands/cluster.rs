@@ -33,16 +33,25 @@ pub async fn ask<T: DeserializeOwned>(
 }
 
 /// The cluster as its members see it.
-pub struct Survey {
+pub struct ClusterView {
     /// The status of the leader if that answers, or else of the node that reaches most voters.
-    pub view: Status,
+    pub status: Status,
     /// The verdict of the same node.
     pub health: Health,
-    pub members: Vec<(MemberStatus, Result<Status>)>,
+    pub members: Vec<MemberView>,
 }
 
-impl Survey {
-    pub async fn take(axon: &Axon) -> Result<Self> {
+/// A member, and what it says about itself.
+pub struct MemberView {
+    /// Its entry in the list of members.
+    pub member: MemberStatus,
+    /// Its own status, or why it has not answered.
+    pub status: Result<Status>,
+}
+
+impl ClusterView {
+    /// Asks any node for the members, and then each member for its status.
+    pub async fn fetch(axon: &Axon) -> Result<Self> {
         let (first, Members { members, .. }): (NodeStatus, _) =
             tokio::try_join!(axon.get("/v1/status"), axon.get("/v1/members"))?;
 
@@ -60,37 +69,49 @@ impl Survey {
         };
         let answers = join_all(members.iter().map(ask_member)).await;
 
-        let best = answers.iter().flatten().max_by_key(|node| node.status.recency());
-        let NodeStatus { status: view, health } = best.cloned().unwrap_or(first);
+        let most_recent = answers.iter().flatten().max_by_key(|node| node.status.recency());
+        let NodeStatus { status, health } = most_recent.cloned().unwrap_or(first);
 
-        let statuses = answers.into_iter().map(|answer| answer.map(|node| node.status));
-        Ok(Self { view, health, members: members.into_iter().zip(statuses).collect() })
+        let members = members
+            .into_iter()
+            .zip(answers)
+            .map(|(member, answer)| MemberView { member, status: answer.map(|node| node.status) });
+        Ok(Self { status, health, members: members.collect() })
+    }
+
+    /// Returns the members that have answered.
+    pub fn responsive(&self) -> impl Iterator<Item = &MemberStatus> {
+        self.members.iter().filter(|view| view.status.is_ok()).map(|view| &view.member)
     }
 
     /// Returns the status of each member that has answered.
     pub fn statuses(&self) -> impl Iterator<Item = &Status> {
-        self.members.iter().filter_map(|(_, status)| status.as_ref().ok())
+        self.members.iter().filter_map(|view| view.status.as_ref().ok())
     }
 
     /// Reports whether the cluster hears from `member`.
     pub fn is_alive(&self, member: &MemberStatus) -> bool {
-        self.view.peers.iter().find(|peer| peer.id == member.id).is_none_or(|peer| peer.alive)
+        self.status.peers.iter().find(|peer| peer.id == member.id).is_none_or(|peer| peer.alive)
     }
 
-    pub fn state(&self, member: &MemberStatus, status: &Result<Status>) -> String {
-        match status {
-            Ok(_) if !self.is_alive(member) => "cut off".into(),
-            Ok(status) => status.raft_state.as_str().into(),
-            Err(_) if self.is_alive(member) => "no answer".into(),
+    /// Returns the state of a member in a word or two.
+    pub fn state(&self, view: &MemberView) -> String {
+        let is_alive = self.is_alive(&view.member);
+        match &view.status {
+            Ok(status) if is_alive => status.raft_state.as_str().into(),
+            Ok(_) => "cut off".into(),
+            Err(_) if is_alive => "no answer".into(),
             Err(_) => "down".into(),
         }
     }
 
+    /// Returns the state of the cluster in one line.
     pub fn headline(&self) -> String {
-        let Status { cluster_id, leader, revision, .. } = &self.view;
-        let leader = leader
-            .as_ref()
-            .map_or("no leader".into(), |leader| format!("leader {}", escaped(&leader.name)));
+        let Status { cluster_id, leader, revision, .. } = &self.status;
+        let leader = match leader {
+            Some(leader) => format!("leader {}", escaped(&leader.name)),
+            None => "no leader".into(),
+        };
 
         let outage = match self.health.state {
             HealthState::NoQuorum => ", NO QUORUM",
@@ -107,30 +128,18 @@ pub async fn status(axon: &Axon) -> Result {
     if axon.json {
         return terminal::json(&axon.get::<Value>("/v1/status").await?);
     }
-    let survey = Survey::take(axon).await?;
-    terminal::line(survey.headline())?;
-    let rows = survey.members.iter().map(|(member, status)| {
-        let MemberStatus { id, name, membership, address, version, .. } = member.clone();
-        let (state, status) = (survey.state(member, status), status.as_ref().ok());
-        let free = status.and_then(|it| it.disk.as_ref()).map(|disk| size(disk.free));
-        [
-            id.to_string(),
-            name,
-            address,
-            membership,
-            state,
-            cell(status.map(|it| it.revision)),
-            cell(free),
-            cell(version),
-        ]
-    });
-    Table::new(["ID", "NAME", "ADDRESS", "ROLE", "STATE", "REVISION", "FREE", "VERSION"], rows)
-        .print()?;
 
-    // The cluster hears from these members, so the cause is on this side.
-    for (member, status) in &survey.members {
+    let cluster = ClusterView::fetch(axon).await?;
+    terminal::line(cluster.headline())?;
+
+    let headings = ["ID", "NAME", "ADDRESS", "ROLE", "STATE", "REVISION", "FREE", "VERSION"];
+    let rows = cluster.members.iter().map(|view| status_row(&cluster, view));
+    Table::new(headings, rows).print()?;
+
+    // If the cluster hears from a member that has not answered, the cause is on this side.
+    for MemberView { member, status } in &cluster.members {
         if let Err(failure) = status
-            && survey.is_alive(member)
+            && cluster.is_alive(member)
         {
             terminal::say(format_args!("{}: {}", member.name, failure.message));
             if let Some(hint) = &failure.hint {
@@ -139,10 +148,21 @@ pub async fn status(axon: &Axon) -> Result {
         }
     }
 
-    if survey.health.state != HealthState::Healthy {
+    if cluster.health.state != HealthState::Healthy {
         terminal::say("something is wrong: `axon doctor` says what to do");
     }
     Ok(())
+}
+
+fn status_row(cluster: &ClusterView, view: &MemberView) -> [String; 8] {
+    let MemberStatus { id, name, membership, address, version, .. } = view.member.clone();
+    let state = cluster.state(view);
+
+    let status = view.status.as_ref().ok();
+    let revision = status.map(|status| status.revision);
+    let free = status.and_then(|status| status.disk.as_ref()).map(|disk| size(disk.free));
+
+    [id.to_string(), name, address, membership, state, cell(revision), cell(free), cell(version)]
 }
 
 /// Show elections, membership changes, disk errors and other events
@@ -158,73 +178,107 @@ pub struct Events {
     follow: bool,
 }
 
+/// The last event of a member that was read.
+#[derive(Default)]
+struct Position {
+    /// Identifies the start of the member. Its events are numbered anew after each start.
+    boot: u64,
+    seq: u64,
+}
+
+/// An event, with the name of the member that has reported it.
+struct MemberEvent {
+    member: String,
+    event: wire::events::Event<'static>,
+}
+
 impl Events {
     pub async fn run(self, axon: &Axon) -> Result {
-        // The start and the number of each member's last event.
-        let (mut seen, mut limit) = (BTreeMap::<NodeId, (u64, u64)>::new(), self.limit);
+        let mut positions = BTreeMap::new();
+        let mut limit = self.limit;
+
         loop {
-            let Members { members, .. } = axon.get("/v1/members").await?;
-            let logs =
-                join_all(members.iter().map(|it| ask::<wire::Events>(axon, it, "/v1/events")))
-                    .await;
-            let (mut events, is_first) = (Vec::new(), seen.is_empty());
-            for (member, log) in members.iter().zip(logs) {
-                let last = seen.entry(member.id).or_default();
-                match log {
-                    Ok(log) => {
-                        for event in log.events {
-                            if last.0 != log.boot || last.1 < event.seq {
-                                *last = (log.boot, event.seq);
-                                events.push((&member.name, event));
-                            }
-                        }
-                    }
-                    Err(failure) if is_first => {
-                        terminal::say(format_args!("{}: {}", member.name, failure.message));
-                    }
-                    Err(_) => {}
-                }
-            }
-            events.sort_by_key(|(_, event)| event.time);
-            for (member, event) in &events[events.len().saturating_sub(limit)..] {
-                let wire::events::Event { seq, time: millis, kind, text } = event;
-                if axon.json {
-                    terminal::json(
-                        &json!({ "member": member, "seq": seq, "time": millis, "kind": kind, "text": text }),
-                    )?;
-                } else {
-                    let [member, kind, text] = [member.as_str(), kind, text].map(escaped);
-                    terminal::line(format_args!(
-                        "{} {member} {}: {text}",
-                        timestamp(time(*millis)),
-                        style(kind).bold()
-                    ))?;
-                }
+            let events = fetch_new_events(axon, &mut positions).await?;
+            for event in &events[events.len().saturating_sub(limit)..] {
+                event.print(axon)?;
             }
             if !self.follow {
                 return Ok(());
             }
-            terminal::flush()?;
+
+            // The limit applies only to the events of the past.
             limit = usize::MAX;
+            terminal::flush()?;
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
     }
 }
 
+/// Returns the events of all members after their `positions`, oldest first, and advances these.
+async fn fetch_new_events(
+    axon: &Axon,
+    positions: &mut BTreeMap<NodeId, Position>,
+) -> Result<Vec<MemberEvent>> {
+    let Members { members, .. } = axon.get("/v1/members").await?;
+    let requests = members.iter().map(|member| ask::<wire::Events>(axon, member, "/v1/events"));
+    let logs = join_all(requests).await;
+
+    let is_first_round = positions.is_empty();
+    let mut events = Vec::new();
+    for (member, log) in members.iter().zip(logs) {
+        let position = positions.entry(member.id).or_default();
+        match log {
+            Ok(log) => {
+                for event in log.events {
+                    if log.boot != position.boot || event.seq > position.seq {
+                        *position = Position { boot: log.boot, seq: event.seq };
+                        events.push(MemberEvent { member: member.name.clone(), event });
+                    }
+                }
+            }
+            Err(failure) if is_first_round => {
+                terminal::say(format_args!("{}: {}", member.name, failure.message));
+            }
+            Err(_) => {}
+        }
+    }
+
+    events.sort_by_key(|reported| reported.event.time);
+    Ok(events)
+}
+
+impl MemberEvent {
+    fn print(&self, axon: &Axon) -> Result {
+        let member = &self.member;
+        let wire::events::Event { seq, time: millis, kind, text } = &self.event;
+        if axon.json {
+            return terminal::json(
+                &json!({ "member": member, "seq": seq, "time": millis, "kind": kind, "text": text }),
+            );
+        }
+
+        let when = timestamp(time(*millis));
+        let [member, kind, text] = [member.as_str(), kind, text].map(escaped);
+        terminal::line(format_args!("{when} {member} {}: {text}", style(kind).bold()))
+    }
+}
+
 /// Add, remove and replace members
 ///
-/// To replace a dead member: `axon member remove NAME`, then `axon member invite`, which prints how to start the new node.
-/// Change one member at a time, and wait until `axon status` shows the new one as a voter.
+/// To replace a dead member: `axon member remove NAME`, then `axon member invite`, which prints how
+/// to start the new node. Change one member at a time, and wait until `axon status` shows the new
+/// one as a voter.
 #[derive(Subcommand)]
 pub enum Member {
     /// List the members
     Ls,
     /// Prepare the start of a new member, and print its command line
     ///
-    /// If the cluster has a secret, that includes an invitation for one node and one hour. The node becomes a voter when it
-    /// has caught up.
+    /// If the cluster has a secret, that includes an invitation for one node and one hour. The node
+    /// becomes a voter when it has caught up.
     Invite {
-        /// The name or address that the new node advertises. Default: the address from which it connects
+        /// The name or address that the new node advertises. Default: the address from which it
+        /// connects
         #[arg(long)]
         host: Option<String>,
     },
@@ -262,42 +316,58 @@ impl Member {
             Self::Ls => list(axon).await,
             Self::Invite { host } => invite(axon, host).await,
             Self::Invitations => invitations(axon).await,
-            Self::Uninvite { id } => {
-                let target = format!("/v1/invitations/{}", encoded(&id));
-                axon.done(&axon.send("DELETE", &target, None).await?, "revoked the invitation")
-            }
-            Self::Promote { member } => {
-                let answer = axon
-                    .send("POST", &format!("/v1/members/{}/promote", encoded(&member)), None)
-                    .await?;
-                axon.done(&answer, format_args!("{member} is a voter"))
-            }
+            Self::Uninvite { id } => uninvite(axon, &id).await,
+            Self::Promote { member } => promote(axon, &member).await,
             Self::Remove { member, consent } => remove(axon, &member, consent).await,
-            Self::Lead { member } => {
-                let to = match member {
-                    Some(member) => Some(find(axon, &member).await?.id),
-                    None => None,
-                };
-                let answer =
-                    axon.send("POST", "/v1/leader/transfer", Some(&json!({ "to": to }))).await?;
-                axon.done(&answer, format_args!("id {} is the leader", answer["leader"]))
-            }
+            Self::Lead { member } => transfer_leadership(axon, member.as_deref()).await,
+        }
+    }
+}
+
+async fn uninvite(axon: &Axon, id: &str) -> Result {
+    let answer = axon.send("DELETE", &format!("/v1/invitations/{}", encoded(id)), None).await?;
+    axon.done(&answer, "revoked the invitation")
+}
+
+async fn promote(axon: &Axon, member: &str) -> Result {
+    let target = format!("/v1/members/{}/promote", encoded(member));
+    let answer = axon.send("POST", &target, None).await?;
+    axon.done(&answer, format_args!("{member} is a voter"))
+}
+
+async fn transfer_leadership(axon: &Axon, member: Option<&str>) -> Result {
+    let to = match member {
+        Some(member) => Some(find(axon, member).await?.id),
+        None => None,
+    };
+
+    let answer = axon.send("POST", "/v1/leader/transfer", Some(&json!({ "to": to }))).await?;
+    axon.done(&answer, format_args!("id {} is the leader", answer["leader"]))
+}
+
+/// A member to remove, or a node that is admitted and has not joined yet.
+struct Removable {
+    id: NodeId,
+    name: String,
+    /// What the user should know before confirming.
+    state: String,
+}
+
+async fn find_removable(axon: &Axon, member: &str) -> Result<Removable> {
+    match find(axon, member).await {
+        Ok(MemberStatus { id, name, membership, alive, .. }) => {
+            let state = if alive { "running" } else { "down" };
+            Ok(Removable { id, name, state: format!("id {id}, {membership}, {state}") })
+        }
+        Err(failure) => {
+            let id = find_joining(axon, member).await.ok_or(failure)?;
+            Ok(Removable { id, name: format!("id {id}"), state: "not joined yet".to_owned() })
         }
     }
 }
 
 async fn remove(axon: &Axon, member: &str, consent: Consent) -> Result {
-    let (id, name, state) = match find(axon, member).await {
-        Ok(MemberStatus { id, name, membership, alive, .. }) => {
-            let state = if alive { "running" } else { "down" };
-            (id, name, format!("id {id}, {membership}, {state}"))
-        }
-        Err(failure) => {
-            let Some(id) = find_joining(axon, member).await else { return Err(failure) };
-            (id, format!("id {id}"), "not joined yet".to_owned())
-        }
-    };
-
+    let Removable { id, name, state } = find_removable(axon, member).await?;
     if consent.dry_run {
         check_removal(axon, &name).await?;
     }
@@ -332,10 +402,12 @@ async fn find_joining(axon: &Axon, text: &str) -> Option<NodeId> {
     joining.contains(&id).then_some(id)
 }
 
+/// Returns the member with the name or the id `member`.
 async fn find(axon: &Axon, member: &str) -> Result<MemberStatus> {
     let Members { mut members, .. } = axon.get("/v1/members").await?;
     let id = member.strip_prefix("id:").unwrap_or(member);
     members.retain(|known| known.name == member || known.id.to_string() == id);
+
     match &members[..] {
         [one] => Ok(one.clone()),
         [] => Err(Exit::Absent
@@ -351,44 +423,38 @@ async fn list(axon: &Axon) -> Result {
     if axon.json {
         return terminal::json(&document);
     }
-    let rows = document.members.into_iter().map(|it| {
-        let state = if !it.alive {
-            "down"
-        } else if it.leader {
-            "leader"
-        } else {
-            "up"
+
+    let rows = document.members.into_iter().map(|member| {
+        let MemberStatus { id, name, membership, address, peer_address, alive, leader, .. } =
+            member;
+        let state = match (alive, leader) {
+            (false, _) => "down",
+            (true, true) => "leader",
+            (true, false) => "up",
         };
-        [it.id.to_string(), it.name, it.membership, state.into(), it.address, it.peer_address]
+        [id.to_string(), name, membership, state.into(), address, peer_address]
     });
     Table::new(["ID", "NAME", "ROLE", "STATE", "ADDRESS", "PEER ADDRESS"], rows).print()
 }
 
 async fn invite(axon: &Axon, host: Option<String>) -> Result {
-    let survey = Survey::take(axon).await?;
-    let start = start_command(&survey, host.as_deref().unwrap_or("HOST"));
-    let running =
-        || survey.members.iter().filter(|(_, status)| status.is_ok()).map(|(member, _)| member);
-    // Only a node with the secret can invite.
-    for member in running() {
-        let (node, body) = (axon.client.member(&member.address)?, json!({ "host": host }));
-        let invitation: Value = match node.request("POST", "/v1/invitations", Some(&body)).await {
-            Ok(answer) => serde_json::from_slice(&answer).map_err(malformed)?,
-            Err(error) if error.kind() == axon_core::ErrorKind::Conflict => continue,
-            Err(error) => return Err(error.into()),
-        };
+    let cluster = ClusterView::fetch(axon).await?;
+    let start = start_command(&cluster, host.as_deref().unwrap_or("HOST"));
+
+    if let Some(invitation) = request_invitation(axon, &cluster, host.as_deref()).await? {
         if axon.json {
             return terminal::json(&invitation);
         }
         terminal::say(
-            "start the new node within an hour; on another machine, or if the others have a token, add --token-file FILE:",
+            "start the new node within an hour; on another machine, or if the others have a token, \
+             add --token-file FILE:",
         );
-        return terminal::line(format_args!(
-            "{start} --join-token {}",
-            escaped(invitation["token"].as_str().unwrap_or_default())
-        ));
+        let token = escaped(invitation["token"].as_str().unwrap_or_default());
+        return terminal::line(format_args!("{start} --join-token {token}"));
     }
-    let peers = running().map(|member| escaped(&member.peer_address)).collect::<Vec<_>>().join(",");
+
+    let peers: Vec<_> = cluster.responsive().map(|member| escaped(&member.peer_address)).collect();
+    let peers = peers.join(",");
     if axon.json {
         return terminal::json(&json!({ "join": peers }));
     }
@@ -398,10 +464,29 @@ async fn invite(axon: &Axon, host: Option<String>) -> Result {
     terminal::line(format_args!("{start} --join {peers}"))
 }
 
+/// Asks one member after another for an invitation. Returns `None` if none of them has the secret.
+async fn request_invitation(
+    axon: &Axon,
+    cluster: &ClusterView,
+    host: Option<&str>,
+) -> Result<Option<Value>> {
+    let body = json!({ "host": host });
+    for member in cluster.responsive() {
+        let node = axon.client.member(&member.address)?;
+        match node.request("POST", "/v1/invitations", Some(&body)).await {
+            Ok(answer) => return serde_json::from_slice(&answer).map(Some).map_err(malformed),
+            // This member does not have the secret.
+            Err(error) if error.kind() == axon_core::ErrorKind::Conflict => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(None)
+}
+
 /// Returns the command that starts a new member on `host`, without the flag by which it joins.
-fn start_command(survey: &Survey, host: &str) -> String {
+fn start_command(cluster: &ClusterView, host: &str) -> String {
     let run = format!("axon-server run --name NAME --data-dir EMPTY_DIR --listen {host}:PORT");
-    let Some(archive) = survey.statuses().find_map(|status| status.archive.as_ref()) else {
+    let Some(archive) = cluster.statuses().find_map(|status| status.archive.as_ref()) else {
         return run;
     };
 

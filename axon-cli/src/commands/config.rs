@@ -4,6 +4,7 @@ use crate::connection::{Axon, Consent};
 use crate::failure::{Exit, Result, malformed};
 use crate::terminal::{self, Table};
 use crate::values::{self, escaped};
+use axon_server::cli::args::format_size;
 use axon_server::wire::settings::{Settings, SettingsChange};
 use clap::{Subcommand, ValueEnum};
 use serde::Deserialize;
@@ -63,14 +64,14 @@ impl Setting {
     fn show(self, settings: &Settings) -> String {
         match self {
             Self::Name => escaped(&settings.name),
-            Self::KeyBytesMax => exact_size(settings.key_bytes_max as u64),
-            Self::ValueBytesMax => exact_size(settings.value_bytes_max as u64),
-            Self::HistoryBytes => exact_size(settings.history_bytes),
+            Self::KeyBytesMax => format_size(settings.key_bytes_max as u64),
+            Self::ValueBytesMax => format_size(settings.value_bytes_max as u64),
+            Self::HistoryBytes => format_size(settings.history_bytes),
             Self::HistoryAge => {
                 let age = Duration::from_secs(settings.history_age_seconds);
                 humantime::format_duration(age).to_string()
             }
-            Self::IdempotencyBytes => exact_size(settings.idempotency_bytes),
+            Self::IdempotencyBytes => format_size(settings.idempotency_bytes),
             Self::LeasesPerUser => settings.leases_per_user.to_string(),
             Self::ArchiveExpected => settings.archive_expected.to_string(),
         }
@@ -98,15 +99,6 @@ impl Setting {
             }
         }
         Ok(change)
-    }
-}
-
-/// Formats `bytes` with the largest unit that divides them.
-fn exact_size(bytes: u64) -> String {
-    let units = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
-    match units.into_iter().find(|(_, unit)| bytes.is_multiple_of(*unit)) {
-        Some((name, unit)) => format!("{}{name}", bytes / unit),
-        None => bytes.to_string(),
     }
 }
 

@@ -1,6 +1,6 @@
 //! `login`, `logout` and `context`.
 
-use crate::connection::{Options, get};
+use crate::connection::{Options, Target, get};
 use crate::context::{Context, Contexts};
 use crate::failure::{Exit, Result, malformed};
 use crate::terminal::{self, Table, cell};
@@ -9,10 +9,11 @@ use axon_core::wire::Endpoints;
 use axon_server::wire::access::NewToken;
 use clap::{Args, Subcommand};
 use serde_json::json;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-/// Adds what `client` has found to `context`: the cluster's id, and further members for when a node is down.
-async fn learn(client: &Client, context: &mut Context) -> Result {
+/// Adds the cluster's id to `context`, and the addresses of further members for when a node is
+/// down.
+async fn discover(client: &Client, context: &mut Context) -> Result {
     let found: Endpoints = get(client, "/v1/endpoints").await?;
     for member in found.members {
         if context.endpoint(&member).is_none() {
@@ -25,8 +26,8 @@ async fn learn(client: &Client, context: &mut Context) -> Result {
 
 /// Sign in, and make the cluster the current context
 ///
-/// The context has the addresses of all members, the cluster's id, the CA, and a token: that of --token-file, or of a
-/// session of 12 hours. The password is not stored.
+/// The context has the addresses of all members, the cluster's id, the CA, and a token: that of
+/// --token-file, or of a session of 12 hours. The password is not stored.
 #[derive(Args)]
 pub struct Login {
     /// The address of a node. Default: the cluster that other commands would use
@@ -44,75 +45,105 @@ pub struct Login {
 
 impl Login {
     pub async fn run(self, mut options: Options) -> Result {
-        options.endpoints = self.url.map_or(options.endpoints, |url| vec![url]);
-        let (name, mut context) = options.resolve()?;
-        context.token.take_if(|_| self.user.is_some());
-        let mut request = options.request(&context)?;
-        let mut credentials = None;
-        if let Some(user) = self.user {
-            // A wrong address must fail before anybody types a password.
-            match request.clone().client().await {
-                Err(error) if error.kind() != axon_core::ErrorKind::Denied => {
-                    return Err(error.into());
-                }
-                _ => {}
-            }
-            let password =
-                terminal::password(self.password_file.as_deref(), &format!("Password of {user}"))?;
-            credentials = Some(json!({ "user": user, "password": password }));
-            request = request.password(user, password);
+        if let Some(url) = self.url {
+            options.endpoints = vec![url];
         }
-        let client = request.client().await?;
-        learn(&client, &mut context).await?;
-        if let Some(credentials) = credentials {
-            let answer = client.request("POST", "/v1/login", Some(&credentials)).await?;
-            context.token =
-                Some(serde_json::from_slice::<NewToken>(&answer).map_err(malformed)?.token);
-            // The client has a session of its own, unless the cluster asks for none.
-            let _ = client.request("POST", "/v1/logout", None).await;
+        let Target { name: name_in_use, mut context } = options.resolve()?;
+
+        if let Some(user) = &self.user {
+            sign_in(&options, &mut context, user, self.password_file.as_deref()).await?;
+        } else {
+            let client = options.request(&context)?.client().await?;
+            discover(&client, &mut context).await?;
         }
-        Contexts::update(|all| {
-            let known = all
-                .contexts
-                .iter()
-                .find(|(_, it)| it.cluster_id == context.cluster_id)
-                .map(|(name, _)| name.clone());
-            let name = self.name.or(name).or(known).unwrap_or_else(|| context.endpoints[0].clone());
-            let pinned = all.contexts.get(&name).and_then(|it| it.cluster_id.clone());
-            if pinned.is_some() && pinned != context.cluster_id {
-                let message = format!("context {name} is for another cluster");
-                return Err(Exit::Condition
-                    .because(message)
-                    .hint("choose another --name, or `axon context rm` it"));
-            }
-            terminal::say(format_args!("signed in; the current context is {name}"));
-            all.contexts.insert(name.clone(), context);
-            all.current = Some(name);
-            Ok(())
-        })
+
+        Contexts::update(|all| store_as_current(all, self.name.or(name_in_use), context))
     }
 }
 
+/// Signs in with a password, and puts the token of the new session into `context`.
+async fn sign_in(
+    options: &Options,
+    context: &mut Context,
+    user: &str,
+    password_file: Option<&Path>,
+) -> Result {
+    context.token = None;
+    let request = options.request(context)?;
+
+    // A wrong address must fail before anybody types a password.
+    if let Err(error) = request.clone().client().await
+        && error.kind() != axon_core::ErrorKind::Denied
+    {
+        return Err(error.into());
+    }
+
+    let password = terminal::password(password_file, &format!("Password of {user}"))?;
+    let credentials = json!({ "user": user, "password": password });
+    let client = request.password(user, password).client().await?;
+    discover(&client, context).await?;
+
+    let answer = client.request("POST", "/v1/login", Some(&credentials)).await?;
+    let session: NewToken = serde_json::from_slice(&answer).map_err(malformed)?;
+    context.token = Some(session.token);
+
+    // End the second session, which the client has opened for itself if the cluster asked for one.
+    let _ = client.request("POST", "/v1/logout", None).await;
+    Ok(())
+}
+
+/// Stores `context` and makes it the current one. Without a `name`, it replaces a context of the
+/// same cluster, or else is named after its first address.
+fn store_as_current(all: &mut Contexts, name: Option<String>, context: Context) -> Result {
+    let same_cluster =
+        all.contexts.iter().find(|(_, stored)| stored.cluster_id == context.cluster_id);
+    let name = name
+        .or_else(|| same_cluster.map(|(name, _)| name.clone()))
+        .unwrap_or_else(|| context.endpoints[0].clone());
+
+    if let Some(stored) = all.contexts.get(&name)
+        && stored.cluster_id.is_some()
+        && stored.cluster_id != context.cluster_id
+    {
+        return Err(Exit::Condition
+            .because(format!("context {name} is for another cluster"))
+            .hint("choose another --name, or `axon context rm` it"));
+    }
+
+    terminal::say(format_args!("signed in; the current context is {name}"));
+    all.contexts.insert(name.clone(), context);
+    all.current = Some(name);
+    Ok(())
+}
+
 pub async fn logout(options: &Options) -> Result {
-    let (name, context) = options.resolve()?;
+    let Target { name, context } = options.resolve()?;
     let name = name.ok_or_else(|| Exit::Usage.because("no context is in use"))?;
-    Contexts::update(|all| all.get(&name).map(|stored| stored.token = None))?;
+
+    // The token is forgotten first, so that this works without the cluster.
+    Contexts::update(|all| {
+        all.get(&name)?.token = None;
+        Ok(())
+    })?;
     terminal::say(format_args!("context {name} has no token any more"));
+
     let request = options.request(&context)?;
-    match async { request.client().await?.request("POST", "/v1/logout", None).await }.await {
+    let end_session = async { request.client().await?.request("POST", "/v1/logout", None).await };
+    match end_session.await {
         Err(error) if error.is_retryable() => {
             crate::interrupt::set_state("the session stays valid until it expires");
             Err(error.into())
         }
-        // Only sessions can be ended, and only once.
+        // Other errors are expected: only sessions can be ended, and only once.
         _ => Ok(()),
     }
 }
 
 /// Name clusters, and switch between them
 ///
-/// A context remembers the id of its cluster: commands fail if another one answers at its addresses. Contexts are in
-/// ~/.config/axon/contexts.json, or in the file that AXON_CONTEXTS_FILE names.
+/// A context remembers the id of its cluster: commands fail if another one answers at its
+/// addresses. Contexts are in ~/.config/axon/contexts.json, or in the file that AXON_CONTEXTS_FILE
+/// names.
 #[derive(Subcommand)]
 pub enum Command {
     /// Connect to a cluster, and store it with --ca, --cert and --token-file
@@ -140,19 +171,7 @@ pub enum Command {
 impl Command {
     pub async fn run(self, options: &Options) -> Result {
         match self {
-            Self::Add { name, addresses } => {
-                let mut context = options
-                    .with_credentials(Context { endpoints: addresses, ..Context::default() })?;
-                learn(&options.request(&context)?.client().await?, &mut context).await?;
-                Contexts::update(|all| match all.contexts.insert(name.clone(), context) {
-                    Some(_) => Err(Exit::Condition.because(format!("context {name} exists"))),
-                    None => Ok(()),
-                })?;
-                terminal::say(format_args!(
-                    "added; `axon context use {name}` makes it the current one"
-                ));
-                Ok(())
-            }
+            Self::Add { name, addresses } => add(options, &name, addresses).await,
             Self::Use { name } => Contexts::update(|all| {
                 all.get(&name)?;
                 all.current = Some(name);
@@ -164,26 +183,47 @@ impl Command {
                 all.current.take_if(|current| *current == name);
                 Ok(())
             }),
-            Self::Ls => {
-                let Contexts { current, contexts } = Contexts::load()?;
-                let mut all = contexts
-                    .into_iter()
-                    .map(|(name, it)| (current.as_ref() == Some(&name), name, it));
-                if options.json {
-                    return all.try_for_each(|(is_current, name, Context { endpoints, cluster_id, .. })| {
-                        terminal::json(&json!({ "name": name, "current": is_current, "endpoints": endpoints, "cluster_id": cluster_id }))
-                    });
-                }
-                let rows = all.map(|(is_current, name, it)| {
-                    [
-                        if is_current { "*" } else { "" }.into(),
-                        name,
-                        cell(it.cluster_id),
-                        it.endpoints.join(","),
-                    ]
-                });
-                Table::new(["", "NAME", "CLUSTER", "ENDPOINTS"], rows).print()
-            }
+            Self::Ls => list(options),
         }
     }
+}
+
+async fn add(options: &Options, name: &str, endpoints: Vec<String>) -> Result {
+    let mut context = options.with_credentials(Context { endpoints, ..Context::default() })?;
+    let client = options.request(&context)?.client().await?;
+    discover(&client, &mut context).await?;
+
+    Contexts::update(|all| {
+        if all.contexts.contains_key(name) {
+            return Err(Exit::Condition.because(format!("context {name} exists")));
+        }
+        all.contexts.insert(name.to_owned(), context);
+        Ok(())
+    })?;
+
+    terminal::say(format_args!("added; `axon context use {name}` makes it the current one"));
+    Ok(())
+}
+
+fn list(options: &Options) -> Result {
+    let Contexts { current, contexts } = Contexts::load()?;
+    let is_current = |name: &str| current.as_deref() == Some(name);
+
+    if options.json {
+        for (name, context) in &contexts {
+            terminal::json(&json!({
+                "name": name,
+                "current": is_current(name),
+                "endpoints": context.endpoints,
+                "cluster_id": context.cluster_id,
+            }))?;
+        }
+        return Ok(());
+    }
+
+    let rows = contexts.into_iter().map(|(name, context)| {
+        let mark = if is_current(&name) { "*" } else { "" };
+        [mark.into(), name, cell(context.cluster_id), context.endpoints.join(",")]
+    });
+    Table::new(["", "NAME", "CLUSTER", "ENDPOINTS"], rows).print()
 }

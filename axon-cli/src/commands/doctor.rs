@@ -1,7 +1,7 @@
 //! `doctor`: the findings about the cluster, each with its remedy.
 
 use super::archive;
-use super::cluster::Survey;
+use super::cluster::ClusterView;
 use crate::connection::Axon;
 use crate::failure::{Exit, Result};
 use crate::terminal;
@@ -10,24 +10,23 @@ use axon_core::status::{Finding, Severity};
 use console::style;
 
 pub async fn run(axon: &Axon) -> Result {
-    let survey = Survey::take(axon).await?;
-    let findings = &survey.health.findings;
+    let cluster = ClusterView::fetch(axon).await?;
+    let findings = &cluster.health.findings;
 
     if axon.json {
         findings.iter().try_for_each(terminal::json)?;
     } else {
-        terminal::line(survey.headline())?;
-        terminal::line(escaped(&survey.health.summary))?;
+        terminal::line(cluster.headline())?;
+        terminal::line(escaped(&cluster.health.summary))?;
         findings.iter().try_for_each(print_finding)?;
-        print_archive(&survey)?;
+        print_archive(&cluster)?;
     }
 
-    match findings.iter().filter(|finding| finding.severity > Severity::Info).count() {
-        0 => Ok(()),
-        problems => {
-            Err(Exit::Failed.because(format!("found {}", counted(problems as u64, "problem"))))
-        }
+    let problems = findings.iter().filter(|finding| finding.severity > Severity::Info).count();
+    if problems > 0 {
+        return Err(Exit::Failed.because(format!("found {}", counted(problems as u64, "problem"))));
     }
+    Ok(())
 }
 
 fn print_finding(finding: &Finding) -> Result {
@@ -42,8 +41,8 @@ fn print_finding(finding: &Finding) -> Result {
     terminal::line(format_args!("{severity}  {kind}: {text}\n          {remedy}"))
 }
 
-fn print_archive(survey: &Survey) -> Result {
-    let Some(archive) = archive::best_view(survey) else {
+fn print_archive(cluster: &ClusterView) -> Result {
+    let Some(archive) = archive::most_recent(cluster) else {
         return terminal::line("archive   off: --archive turns continuous backup on");
     };
 

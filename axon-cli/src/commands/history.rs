@@ -12,7 +12,6 @@ use clap::Args;
 use console::style;
 use futures_util::TryStreamExt;
 use similar::{ChangeTag, TextDiff};
-use std::cmp::Ordering;
 use std::time::{Duration, SystemTime};
 
 /// How many keys of a plan are shown, unless it is a dry run.
@@ -39,30 +38,45 @@ pub struct History {
 impl History {
     pub async fn run(self, axon: &Axon) -> Result {
         let snapshot = values::snapshot(&axon.store, self.at).await?;
-        let mut versions = snapshot.history(&self.key, None, usize::from(self.limit) + 1).await?;
+
+        // One more than the limit tells whether there are older versions.
+        let limit = usize::from(self.limit);
+        let mut versions = snapshot.history(&self.key, None, limit + 1).await?;
         if versions.is_empty() {
             return Err(absent(&self.key).hint("the history has no version of it"));
         }
+
         versions.retain(|version| match self.since {
             Some(Moment::Revision(since)) => version.revision > since,
             Some(Moment::Time(since)) => version.time > Some(since),
             None => true,
         });
-        let older = versions.get(usize::from(self.limit)).map(|version| version.revision);
-        versions.truncate(self.limit.into());
+        let older = versions.get(limit).map(|version| version.revision);
+        versions.truncate(limit);
+
         if axon.json {
-            return versions
-                .iter()
-                .try_for_each(|it| terminal::json(&kv::HistoryEntry::new(&self.key, it)));
+            for version in &versions {
+                terminal::json(&kv::HistoryEntry::new(&self.key, version))?;
+            }
+            return Ok(());
         }
-        let row = |KeyVersion { revision, key_value, user, time }| {
-            let value = key_value.map_or("(deleted)".into(), |it| terminal::preview(&it.value));
-            [revision.to_string(), cell(time.map(timestamp)), cell(user), value]
-        };
-        Table::new(["REVISION", "TIME", "USER", "VALUE"], versions.into_iter().map(row)).print()?;
-        older.inspect(|older| terminal::say(format_args!("for older versions, pass --at {older}")));
+
+        let rows = versions.into_iter().map(version_row);
+        Table::new(["REVISION", "TIME", "USER", "VALUE"], rows).print()?;
+        if let Some(older) = older {
+            terminal::say(format_args!("for older versions, pass --at {older}"));
+        }
         Ok(())
     }
+}
+
+fn version_row(version: KeyVersion) -> [String; 4] {
+    let KeyVersion { revision, key_value, user, time } = version;
+    let value = match key_value {
+        Some(stored) => terminal::preview(&stored.value),
+        None => "(deleted)".into(),
+    };
+    [revision.to_string(), cell(time.map(timestamp)), cell(user), value]
 }
 
 /// Show how the keys of a prefix differ between two moments
@@ -82,61 +96,94 @@ impl Diff {
     pub async fn run(self, axon: &Axon) -> Result {
         let read =
             async |at| values::snapshot(&axon.store, at).await?.prefix(&self.prefix).stream().await;
-        let (mut earlier, mut later) = (read(Some(self.from)).await?, read(self.to).await?);
-        let (mut old, mut new) = (earlier.try_next().await?, later.try_next().await?);
-        loop {
-            let order = match (&old, &new) {
-                (None, None) => return Ok(()),
-                (Some(_), None) => Ordering::Less,
-                (None, Some(_)) => Ordering::Greater,
-                (Some(old), Some(new)) => old.key.cmp(&new.key),
-            };
-            let pair =
-                [old.as_ref().filter(|_| order.is_le()), new.as_ref().filter(|_| order.is_ge())];
-            if pair[0].map(|it| &it.value) != pair[1].map(|it| &it.value) {
-                print_difference(axon, pair)?;
+        let mut earlier = read(Some(self.from)).await?;
+        let mut later = read(self.to).await?;
+
+        // Both sides are in key order, so each round takes the smallest key from either or both.
+        let mut next_earlier = earlier.try_next().await?;
+        let mut next_later = later.try_next().await?;
+        while let Some(key) =
+            next_earlier.iter().chain(&next_later).map(|next| next.key.clone()).min()
+        {
+            let from = next_earlier.take_if(|next| next.key == key);
+            let to = next_later.take_if(|next| next.key == key);
+
+            let difference = Difference { from: from.as_ref(), to: to.as_ref() };
+            if !difference.is_empty() {
+                difference.print(axon)?;
             }
-            if order.is_le() {
-                old = earlier.try_next().await?;
+
+            if from.is_some() {
+                next_earlier = earlier.try_next().await?;
             }
-            if order.is_ge() {
-                new = later.try_next().await?;
+            if to.is_some() {
+                next_later = later.try_next().await?;
             }
         }
+        Ok(())
     }
 }
 
-fn print_difference(axon: &Axon, pair: [Option<&KeyValue>; 2]) -> Result {
-    if axon.json {
-        let [from, to] = pair.map(|side| side.map(kv::Envelope::new));
-        return terminal::json(&serde_json::json!({ "from": from, "to": to }));
-    }
-    let heading = match pair {
-        [Some(old), None] => format!("{} (deleted)", escaped(&old.key)),
-        [None, Some(new)] => {
-            format!("{} (created at revision {})", escaped(&new.key), new.create_revision)
-        }
-        [Some(_), Some(new)] => {
-            format!("{} (changed at revision {})", escaped(&new.key), new.mod_revision)
-        }
-        [None, None] => return Ok(()),
-    };
-    terminal::line(style(heading).bold())?;
-    print_values(pair)
+/// Two versions of a key. A side is `None` if the key does not exist there.
+#[derive(Clone, Copy)]
+pub struct Difference<'a> {
+    pub from: Option<&'a KeyValue>,
+    pub to: Option<&'a KeyValue>,
 }
 
-/// Shows the lines that differ between two versions of a key.
-pub fn print_values(pair: [Option<&KeyValue>; 2]) -> Result {
-    let [old, new] = pair.map(|side| side.map_or(&[][..], |it| &it.value));
-    let (Ok(old), Ok(new)) = (std::str::from_utf8(old), std::str::from_utf8(new)) else {
-        let [old, new] = [old, new].map(|value| size(value.len() as u64));
-        return terminal::line(format_args!("  binary, {old} -> {new}"));
-    };
+impl Difference<'_> {
+    /// Reports whether both sides have the same value.
+    pub fn is_empty(self) -> bool {
+        self.from.map(|from| &from.value) == self.to.map(|to| &to.value)
+    }
+
+    fn print(self, axon: &Axon) -> Result {
+        if axon.json {
+            return self.print_json();
+        }
+
+        let heading = match (self.from, self.to) {
+            (Some(old), None) => format!("{} (deleted)", escaped(&old.key)),
+            (None, Some(new)) => {
+                format!("{} (created at revision {})", escaped(&new.key), new.create_revision)
+            }
+            (Some(_), Some(new)) => {
+                format!("{} (changed at revision {})", escaped(&new.key), new.mod_revision)
+            }
+            (None, None) => return Ok(()),
+        };
+        terminal::line(style(heading).bold())?;
+        self.print_values()
+    }
+
+    pub fn print_json(self) -> Result {
+        let from = self.from.map(kv::Envelope::new);
+        let to = self.to.map(kv::Envelope::new);
+        terminal::json(&serde_json::json!({ "from": from, "to": to }))
+    }
+
+    /// Shows the lines that differ, or the sizes of binary values.
+    pub fn print_values(self) -> Result {
+        let old = self.from.map_or(&[][..], |from| &from.value);
+        let new = self.to.map_or(&[][..], |to| &to.value);
+        if let (Ok(old), Ok(new)) = (std::str::from_utf8(old), std::str::from_utf8(new)) {
+            return print_changed_lines(old, new);
+        }
+
+        let old_size = size(old.len() as u64);
+        let new_size = size(new.len() as u64);
+        terminal::line(format_args!("  binary, {old_size} -> {new_size}"))
+    }
+}
+
+/// Shows the lines that differ between two texts, with two lines of context.
+fn print_changed_lines(old: &str, new: &str) -> Result {
     let diff = TextDiff::configure().timeout(Duration::from_secs(1)).diff_lines(old, new);
     for (number, group) in diff.grouped_ops(2).iter().enumerate() {
         if number > 0 {
             terminal::line(style("  ...").dim())?;
         }
+
         for change in group.iter().flat_map(|op| diff.iter_changes(op)) {
             let text = escaped_except(change.value().trim_end_matches('\n').as_bytes(), &['\t']);
             let line = style(format!("{} {text}", change.tag()));
@@ -152,11 +199,11 @@ pub fn print_values(pair: [Option<&KeyValue>; 2]) -> Result {
 
 /// Take back a revision, or the changes since a time
 ///
-/// Shows its plan first. It never overwrites a later change that is not part of the selection, and undoes a
-/// revision whole or not at all; it exits with 4 if it skips a key for these reasons. An undo is a change like any
-/// other, and can be undone.
+/// Shows its plan first. It never overwrites a later change that is not part of the selection, and
+/// undoes a revision whole or not at all; it exits with 4 if it skips a key for these reasons. An
+/// undo is a change like any other, and can be undone.
 #[derive(Args)]
-pub struct TakeBack {
+pub struct UndoChanges {
     /// The revision, as `axon history` shows it
     #[arg(value_name = "REV", required_unless_present = "since")]
     revision: Option<u64>,
@@ -181,47 +228,65 @@ pub struct TakeBack {
     consent: Consent,
 }
 
-impl TakeBack {
+impl UndoChanges {
     pub async fn run(self, axon: &Axon) -> Result {
-        let revision = || Undo::revision(Revision(self.revision.unwrap_or_default()));
-        let undo =
-            self.since.map_or_else(revision, Undo::since).prefix(self.prefix.unwrap_or_default());
-        let mut undo = self.user.into_iter().fold(undo, Undo::user);
+        let selection = self.selection(axon).await?;
+        let mut plan = axon.store.undo(selection).await?;
+        if !axon.json {
+            let limit = if self.consent.dry_run { usize::MAX } else { PLAN_KEYS };
+            print_plan(&plan, limit)?;
+        }
+
+        let action = format!("restore {}", counted(plan.restore.len() as u64, "key"));
+        if plan.restore.is_empty() {
+            terminal::say("nothing to restore");
+        } else if self.consent.allows(axon, action)? {
+            plan = apply(axon, plan).await?;
+        }
+
+        if axon.json {
+            terminal::json(&wire::undo::Undo::new(&plan, usize::MAX))?;
+        }
+        if self.consent.dry_run { Ok(()) } else { check_complete(&plan) }
+    }
+
+    /// Returns the changes that the arguments select.
+    async fn selection(&self, axon: &Axon) -> Result<Undo> {
+        let mut undo = match self.since {
+            Some(since) => Undo::since(since),
+            None => Undo::revision(Revision(self.revision.unwrap_or_default())),
+        };
+
+        undo = undo.prefix(self.prefix.clone().unwrap_or_default());
+        if let Some(user) = &self.user {
+            undo = undo.user(user.clone());
+        }
         if let Some(until) = self.until {
             undo = undo.until(until.revision(&axon.store).await?);
         }
         if self.partial {
             undo = undo.partial();
         }
-
-        let mut plan = axon.store.undo(undo).await?;
-        let planned = plan.revision;
-        if !axon.json {
-            print_plan(&plan, if self.consent.dry_run { usize::MAX } else { PLAN_KEYS })?;
-        }
-        let restore = format!("restore {}", counted(plan.restore.len() as u64, "key"));
-        if plan.restore.is_empty() {
-            terminal::say("nothing to restore");
-        } else if self.consent.allows(axon, restore)? {
-            let advice =
-                "some of the keys may have been restored: run the command again for the rest";
-            plan = interrupt::writing::<_, Error>(advice, plan.apply()).await?;
-            let (restored, skipped) =
-                (counted(plan.restore.len() as u64, "key"), plan.skipped.len());
-            terminal::say(format_args!(
-                "restored {restored} at revision {}, skipped {skipped}",
-                plan.revision
-            ));
-            if plan.revision == planned.next() && !plan.restore.is_empty() {
-                terminal::say(format_args!("to undo: {} undo {}", axon.command, plan.revision));
-            }
-        }
-        if axon.json {
-            terminal::json(&wire::undo::Undo::new(&plan, usize::MAX))?;
-        }
-
-        if self.consent.dry_run { Ok(()) } else { check_complete(&plan) }
+        Ok(undo)
     }
+}
+
+/// Applies `plan`, and reports and returns what was done.
+async fn apply(axon: &Axon, plan: UndoPlan) -> Result<UndoPlan> {
+    let planned_at = plan.revision;
+    let advice = "some of the keys may have been restored: run the command again for the rest";
+    let done = interrupt::writing::<_, Error>(advice, plan.apply()).await?;
+
+    let revision = done.revision;
+    let restored = counted(done.restore.len() as u64, "key");
+    let skipped = done.skipped.len();
+    terminal::say(format_args!("restored {restored} at revision {revision}, skipped {skipped}"));
+
+    // The undo is known to be a single revision only if that directly follows the plan.
+    if revision == planned_at.next() && !done.restore.is_empty() {
+        terminal::say(format_args!("to undo: {} undo {revision}", axon.command));
+    }
+    Ok(done)
 }
 
 /// Fails if the undo has skipped keys that the user can still restore.
@@ -246,33 +311,41 @@ fn check_complete(plan: &UndoPlan) -> Result {
     Ok(())
 }
 
+/// Shows at most `limit` keys to restore, and as many to skip.
 fn print_plan(plan: &UndoPlan, limit: usize) -> Result {
-    let restored = plan.restore.iter().take(limit).map(|it| {
-        let action =
-            if it.deletes { "delete".into() } else { format!("restore to revision {}", it.to) };
-        [escaped(&it.key), action]
-    });
-    let skipped = plan.skipped.iter().take(limit).map(|it| {
-        let reason = match &it.reason {
-            SkipReason::Changed { revision, user: None } => {
-                format!("changed at revision {revision}")
-            }
-            SkipReason::Changed { revision, user: Some(user) } => {
-                format!("changed at revision {revision} by {user}")
-            }
-            SkipReason::Linked => "changed together with a key that has changed again".into(),
-            SkipReason::TooLarge => "changed together with too many keys for one step".into(),
-            SkipReason::LeaseEnded => "its lease has ended".into(),
-            SkipReason::Lock => "part of a lock".into(),
+    let restored = plan.restore.iter().take(limit).map(|restore| {
+        let action = if restore.deletes {
+            "delete".into()
+        } else {
+            format!("restore to revision {}", restore.to)
         };
-        [escaped(&it.key), format!("skip: {reason}")]
+        [escaped(&restore.key), action]
     });
+    let skipped = plan.skipped.iter().take(limit).map(|skipped| {
+        [escaped(&skipped.key), format!("skip: {}", describe_skip(&skipped.reason))]
+    });
+
     let table = Table::new(["KEY", "PLAN"], restored.chain(skipped));
     if !table.rows.is_empty() {
         table.print()?;
     }
-    if let more @ 1.. = plan.restore.len() + plan.skipped.len() - table.rows.len() {
+
+    let more = plan.restore.len() + plan.skipped.len() - table.rows.len();
+    if more > 0 {
         terminal::say(format_args!("and {more} more; --dry-run lists all"));
     }
     Ok(())
+}
+
+fn describe_skip(reason: &SkipReason) -> String {
+    match reason {
+        SkipReason::Changed { revision, user: None } => format!("changed at revision {revision}"),
+        SkipReason::Changed { revision, user: Some(user) } => {
+            format!("changed at revision {revision} by {user}")
+        }
+        SkipReason::Linked => "changed together with a key that has changed again".into(),
+        SkipReason::TooLarge => "changed together with too many keys for one step".into(),
+        SkipReason::LeaseEnded => "its lease has ended".into(),
+        SkipReason::Lock => "part of a lock".into(),
+    }
 }

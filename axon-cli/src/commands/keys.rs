@@ -39,6 +39,7 @@ impl Get {
             at => values::snapshot(&axon.store, at).await?.get(&self.key).await?,
         };
         let found = found.ok_or_else(|| absent(&self.key))?;
+
         if axon.json {
             terminal::json(&kv::Envelope::new(&found))
         } else {
@@ -82,21 +83,26 @@ impl Put {
         };
         let lease = match (self.ttl, self.lease) {
             (Some(ttl), _) => KeyLease::New { ttl_millis: ttl.as_millis() as u64 },
-            (None, lease) => lease.map_or(KeyLease::None, KeyLease::Attached),
+            (None, Some(lease)) => KeyLease::Attached(lease),
+            (None, None) => KeyLease::None,
         };
-        let expected = self.if_revision.map(|revision| Expect::ModRevision(Revision(revision)));
+        let expected = match self.if_revision {
+            Some(revision) => Some(Expect::ModRevision(Revision(revision))),
+            None if self.if_absent => Some(Expect::Absent),
+            None => None,
+        };
+
         let key = &self.key;
-        let put = axon.write_once(async |store| {
-            match expected.or(self.if_absent.then_some(Expect::Absent)) {
-                Some(expected) => store.put_if(key, expected, value).key_lease(lease).await,
-                None => store.put(key, value).key_lease(lease).await.map(Swap::Done),
-            }
+        let put = axon.write_once(async |store| match expected {
+            Some(expected) => store.put_if(key, expected, value).key_lease(lease).await,
+            None => store.put(key, value).key_lease(lease).await.map(Swap::Done),
         });
-        stored(axon, key, put.await?)
+        report_put(axon, key, put.await?)
     }
 }
 
-fn stored(axon: &Axon, key: &Raw, swap: Swap) -> Result {
+/// Reports a put, or fails if its condition did not hold.
+fn report_put(axon: &Axon, key: &Raw, swap: Swap) -> Result {
     let state = match swap {
         Swap::Done(Written { revision, previous }) => {
             let document = kv::Put { revision, previous_revision: previous };
@@ -112,8 +118,8 @@ fn stored(axon: &Axon, key: &Raw, swap: Swap) -> Result {
 
 /// Change a value in your editor
 ///
-/// The editor is $VISUAL or $EDITOR. The key keeps its lease. If somebody else changes it meanwhile, nothing is stored,
-/// and your text stays in a file.
+/// The editor is $VISUAL or $EDITOR. The key keeps its lease. If somebody else changes it
+/// meanwhile, nothing is stored, and your text stays in a file.
 #[derive(Args)]
 pub struct Edit {
     /// The key; it may be new
@@ -129,40 +135,61 @@ impl Edit {
             }
             None => (Expect::Absent, Bytes::new()),
         };
-        // Editors choose their syntax by it.
-        let extension = self.key.rsplit(|byte| *byte == b'.').next().unwrap_or_default();
-        let is_extension = extension.len() <= 8 && extension.iter().all(u8::is_ascii_alphanumeric);
-        let suffix = format!(".{}", if is_extension { escaped(extension) } else { "txt".into() });
+
+        let suffix = file_suffix(&self.key);
         let mut file = tempfile::Builder::new().prefix("axon-").suffix(&suffix).tempfile()?;
         file.write_all(&old)?;
         run_editor(file.path())?;
+
+        // Editors end a file with a newline. It is removed unless the old value had one.
         let mut new = terminal::read(file.path())?;
-        // Editors end a file with a newline.
-        new.pop_if(|last| *last == b'\n' && !old.ends_with(b"\n"));
+        if new.ends_with(b"\n") && !old.ends_with(b"\n") {
+            new.pop();
+        }
         if new == old {
             terminal::say("unchanged");
             return Ok(());
         }
+
+        // The file stays until its text is known to be stored.
         file.disable_cleanup(true);
         interrupt::set_state(format!("your text is in {}", file.path().display()));
         let advice = "the value may have been stored: check with `axon history`";
         let swap = interrupt::writing(advice, axon.store.put_if(&self.key, expected, new)).await?;
-        file.disable_cleanup(matches!(swap, Swap::Conflict(_)));
-        stored(axon, &self.key, swap)
+        if matches!(swap, Swap::Done(_)) {
+            file.disable_cleanup(false);
+        }
+        report_put(axon, &self.key, swap)
     }
+}
+
+/// Returns the extension of `key` with its dot, or `.txt`. Editors choose their syntax by it.
+fn file_suffix(key: &[u8]) -> String {
+    let extension = key.rsplit(|byte| *byte == b'.').next().unwrap_or_default();
+    let is_plausible = extension.len() <= 8 && extension.iter().all(u8::is_ascii_alphanumeric);
+    if is_plausible { format!(".{}", escaped(extension)) } else { ".txt".into() }
 }
 
 fn run_editor(path: &Path) -> Result {
     let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
-    let default = || std::io::stdin().is_terminal().then(|| "vi".into());
-    let editor = variable("VISUAL").or_else(|| variable("EDITOR")).or_else(default);
-    let editor = editor.ok_or_else(|| Exit::Usage.because("no terminal, and EDITOR is not set"))?;
+    let editor = match variable("VISUAL").or_else(|| variable("EDITOR")) {
+        Some(editor) => editor,
+        None if std::io::stdin().is_terminal() => "vi".into(),
+        None => return Err(Exit::Usage.because("no terminal, and EDITOR is not set")),
+    };
+
+    // Ctrl-C in the editor must not end this process.
     let _signals = interrupt::take_over()?;
+
+    // A shell runs the editor, because the variable may include arguments.
     let script = format!("{editor} \"$0\"");
     let status = std::process::Command::new("sh").args(["-c", &script]).arg(path).status()?;
-    let failed =
-        || Exit::Failed.because(format!("{editor} has failed ({status}); nothing was changed"));
-    status.success().then_some(()).ok_or_else(failed)
+
+    if !status.success() {
+        let message = format!("{editor} has failed ({status}); nothing was changed");
+        return Err(Exit::Failed.because(message));
+    }
+    Ok(())
 }
 
 /// Add to a counter, and print the sum
@@ -182,6 +209,7 @@ impl Add {
         let [OpResult::Add { value }] = done.results[..] else {
             return Err(crate::failure::malformed("not a sum"));
         };
+
         if axon.json {
             terminal::json(&kv::Added { value, revision: done.revision })
         } else {
@@ -192,7 +220,8 @@ impl Add {
 
 /// Run a transaction
 ///
-/// The input and the output are the JSON of POST /v1/txn. Exits with 4 if the compares do not hold. For example:
+/// The input and the output are the JSON of POST /v1/txn. Exits with 4 if the compares do not hold.
+/// For example:
 ///
 /// {"success": [{"add": {"key": "a", "amount": -5}}, {"add": {"key": "b", "amount": 5}}]}
 #[derive(Args)]
@@ -209,13 +238,17 @@ impl Transact {
                 .because(format!("invalid transaction at `{}`: {}", fault.place, fault.reason))
         };
         let txn = txn::parse(&terminal::read(&self.file)?).map_err(invalid)?;
+
         let commit = axon.write_once(async |store| {
             store.txn().when(txn.when).then(txn.then).or_else(txn.or_else).commit().await
         });
         let done = commit.await?;
         terminal::json(&txn::TxnAnswer::from(&done))?;
-        let failed = || Exit::Condition.because("the compares do not hold; `failure` was applied");
-        done.succeeded.then_some(()).ok_or_else(failed)
+
+        if !done.succeeded {
+            return Err(Exit::Condition.because("the compares do not hold; `failure` was applied"));
+        }
+        Ok(())
     }
 }
 
@@ -246,36 +279,39 @@ impl Watch {
             from => values::snapshot(&axon.store, from).await?.revision().next(),
         };
         let mut watcher = watch.from(next).start().await?;
+
         loop {
             interrupt::set_state(format!("to resume, pass --from {next}"));
             let Some(event) = watcher.try_next().await? else { return Ok(()) };
-            next = match &event {
-                WatchEvent::Progress(revision) => next.max(revision.next()),
+
+            match &event {
+                WatchEvent::Progress(revision) => next = next.max(revision.next()),
                 WatchEvent::Resync { from, to } => {
                     interrupt::set_state(format!("to skip them, pass --from {}", to.next()));
-                    let missed = format!(
-                        "revisions {from} to {to} were compacted before they were read, or are too large"
-                    );
-                    return Err(Exit::Failed.because(missed));
-                }
-                WatchEvent::Batch { revision, .. } if axon.json => {
-                    terminal::json(&EventLine::from(&event))?;
-                    revision.next()
+                    return Err(Exit::Failed.because(format!(
+                        "revisions {from} to {to} were compacted before they were read, or are too \
+                         large"
+                    )));
                 }
                 WatchEvent::Batch { revision, changes, user, .. } => {
-                    changes
-                        .iter()
-                        .try_for_each(|change| print_change(*revision, user.as_deref(), change))?;
-                    revision.next()
+                    if axon.json {
+                        terminal::json(&EventLine::from(&event))?;
+                    } else {
+                        for change in changes {
+                            print_change(*revision, user.as_deref(), change)?;
+                        }
+                    }
+                    next = revision.next();
                 }
-            };
+            }
             terminal::flush()?;
         }
     }
 }
 
 fn print_change(revision: Revision, user: Option<&str>, change: &WatchChange) -> Result {
-    let (user, key) = (escaped(user.unwrap_or("-")), escaped(change.key()));
+    let user = escaped(user.unwrap_or("-"));
+    let key = escaped(change.key());
     terminal::line(match change {
         WatchChange::Put { key_value, .. } => {
             let value = escaped(&key_value.value);

@@ -8,6 +8,7 @@ use crate::values::{self, counted, escaped};
 use axon_core::wire::{kv, lease};
 use axon_core::{Error, LeaseId};
 use clap::Subcommand;
+use serde_json::json;
 use std::time::{Duration, Instant};
 
 /// The keys that are shown of each lease.
@@ -46,70 +47,73 @@ impl Lease {
     pub async fn run(self, axon: &Axon) -> Result {
         match self {
             Self::Ls => list(axon).await,
-            Self::Grant { ttl, id } => {
-                let id = axon.write_once(async |store| store.leases().grant(id, ttl).await).await?;
-                let document = serde_json::json!({ "id": id.to_string(), "ttl": ttl.as_secs() });
-                if axon.json { terminal::json(&document) } else { terminal::line(id) }
-            }
-            Self::Keep { id, once } => keep(axon, id, once).await,
-            Self::Revoke { id } => {
-                let advice = "the lease may have been revoked; the command is safe to repeat";
-                let done = interrupt::writing(advice, axon.store.leases().revoke(id)).await?;
-                let document = kv::Delete { deleted: done.deleted, revision: done.revision };
-                axon.done(
-                    &document,
-                    format_args!("revoked, and deleted {}", counted(done.deleted, "key")),
-                )
-            }
+            Self::Grant { ttl, id } => grant(axon, id, ttl).await,
+            Self::Keep { id, once: true } => renew(axon, id).await.map(drop),
+            Self::Keep { id, once: false } => keep_alive(axon, id).await,
+            Self::Revoke { id } => revoke(axon, id).await,
         }
     }
 }
 
+/// Formats a duration in whole seconds.
 fn seconds(duration: Duration) -> String {
     humantime::format_duration(Duration::from_secs(duration.as_secs())).to_string()
 }
 
 async fn list(axon: &Axon) -> Result {
-    let (leases, mut rows, mut after) = (axon.store.leases(), Vec::new(), None);
+    let leases = axon.store.leases();
+    let mut rows = Vec::new();
+    let mut after = None;
+
     loop {
         let page = leases.list(after, axon_core::limits::LEASE_LIMIT_MAX).await?;
         let Some(last) = page.last() else { break };
         after = Some(last.id);
+
         for status in page {
+            // One more key tells whether the list is complete.
             let keys = leases.keys(status.id, None, KEYS_SHOWN + 1).await?;
             if axon.json {
                 terminal::json(&lease::Lease::new(&status, &keys, KEYS_SHOWN))?;
                 continue;
             }
-            let names = keys
-                .iter()
-                .take(KEYS_SHOWN)
-                .map(escaped)
-                .chain(keys.get(KEYS_SHOWN).map(|_| "...".into()));
-            let names = names.collect::<Vec<_>>().join(" ");
-            rows.push([
-                status.id.to_string(),
-                seconds(status.ttl),
-                seconds(status.remaining),
-                names,
-            ]);
+
+            let mut names: Vec<_> = keys.iter().take(KEYS_SHOWN).map(escaped).collect();
+            if keys.len() > KEYS_SHOWN {
+                names.push("...".into());
+            }
+            let id = status.id.to_string();
+            rows.push([id, seconds(status.ttl), seconds(status.remaining), names.join(" ")]);
         }
     }
+
     if axon.json { Ok(()) } else { Table::new(["ID", "TTL", "REMAINING", "KEYS"], rows).print() }
 }
 
-async fn keep(axon: &Axon, id: LeaseId, once: bool) -> Result {
-    let (leases, mut renewed) = (axon.store.leases(), Instant::now());
-    let ttl = leases.keep_alive(id).await?.ttl;
-    axon.done(
-        &serde_json::json!({ "ttl": ttl.as_secs() }),
-        format_args!("renewed for {}", seconds(ttl)),
-    )?;
-    terminal::flush()?;
-    if once {
-        return Ok(());
+async fn grant(axon: &Axon, id: Option<LeaseId>, ttl: Duration) -> Result {
+    let id = axon.write_once(async |store| store.leases().grant(id, ttl).await).await?;
+    if axon.json {
+        return terminal::json(&json!({ "id": id.to_string(), "ttl": ttl.as_secs() }));
     }
+    terminal::line(id)
+}
+
+/// Renews a lease once, and reports and returns its TTL.
+async fn renew(axon: &Axon, id: LeaseId) -> Result<Duration> {
+    let ttl = axon.store.leases().keep_alive(id).await?.ttl;
+    axon.done(&json!({ "ttl": ttl.as_secs() }), format_args!("renewed for {}", seconds(ttl)))?;
+    terminal::flush()?;
+    Ok(ttl)
+}
+
+/// Renews a lease four times in each TTL. Errors that may pass are ignored while the lease lasts.
+async fn keep_alive(axon: &Axon, id: LeaseId) -> Result {
+    // A TTL counts from before its request was sent.
+    let mut renewed = Instant::now();
+    let ttl = renew(axon, id).await?;
     interrupt::set_state(format!("the lease ends within {}, unless it is renewed", seconds(ttl)));
+
+    let leases = axon.store.leases();
     let mut ticks = tokio::time::interval(ttl / 4);
     loop {
         let begun = ticks.tick().await.into_std();
@@ -122,4 +126,12 @@ async fn keep(axon: &Axon, id: LeaseId, once: bool) -> Result {
             Err(error) => return Err(error.into()),
         }
     }
+}
+
+async fn revoke(axon: &Axon, id: LeaseId) -> Result {
+    let advice = "the lease may have been revoked; the command is safe to repeat";
+    let done = interrupt::writing(advice, axon.store.leases().revoke(id)).await?;
+
+    let document = kv::Delete { deleted: done.deleted, revision: done.revision };
+    axon.done(&document, format_args!("revoked, and deleted {}", counted(done.deleted, "key")))
 }

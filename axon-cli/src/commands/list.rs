@@ -19,7 +19,7 @@ pub fn none_below(prefix: &Raw) -> Failure {
 }
 
 /// Calls `visit` with each page of `GET /v1/kv` for `prefix` and the further `parameters`.
-async fn pages(
+async fn for_each_page(
     axon: &Axon,
     prefix: &Raw,
     parameters: &str,
@@ -27,12 +27,12 @@ async fn pages(
 ) -> Result {
     let target = format!("/v1/kv?prefix={}&limit={PAGE_KEYS}&{parameters}", encoded(prefix));
     let mut page: Page = axon.get(&target).await?;
-    if !prefix.is_empty()
-        && page.items.is_empty()
-        && page.prefixes.as_ref().is_none_or(Vec::is_empty)
-    {
+
+    let is_empty = page.items.is_empty() && page.prefixes.as_ref().is_none_or(Vec::is_empty);
+    if is_empty && !prefix.is_empty() {
         return Err(none_below(prefix));
     }
+
     loop {
         let next = page.next.take();
         visit(page)?;
@@ -41,10 +41,17 @@ async fn pages(
     }
 }
 
-/// Returns a key without its value, and the size of that.
-fn sized(envelope: Envelope) -> Result<(KeyValue, u64)> {
-    let bytes = envelope.value_bytes().unwrap_or_default() as u64;
-    Ok((envelope.into_key_value().map_err(malformed)?, bytes))
+/// A listed key, with the size of its value instead of the value.
+struct Listed {
+    key_value: KeyValue,
+    value_bytes: u64,
+}
+
+impl Listed {
+    fn decode(envelope: Envelope) -> Result<Self> {
+        let value_bytes = envelope.value_bytes().unwrap_or_default() as u64;
+        Ok(Self { key_value: envelope.into_key_value().map_err(malformed)?, value_bytes })
+    }
 }
 
 /// List keys and folders
@@ -65,64 +72,100 @@ pub struct List {
     at: Option<Moment>,
 }
 
+/// A line of a listing. Lines are ordered by name.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Line {
+    name: Bytes,
+    is_folder: bool,
+    /// What `-l` shows before the name; otherwise empty.
+    columns: String,
+}
+
+impl Line {
+    /// Prints the name escaped for a person, and exactly into a pipe.
+    fn print(&self) -> Result {
+        if !terminal::is_terminal() {
+            return terminal::write(&[self.columns.as_bytes(), &self.name, b"\n"].concat());
+        }
+
+        let mut name = style(escaped(&self.name));
+        if self.is_folder {
+            name = name.blue().bold();
+        }
+        terminal::line(format_args!("{}{name}", self.columns))
+    }
+}
+
 impl List {
     pub async fn run(self, axon: &Axon) -> Result {
-        let mut parameters =
-            vec![if self.long { "preview=0" } else { "keys_only=true" }.to_owned()];
-        parameters.extend((!self.recursive).then(|| "delimiter=/".into()));
+        let parameters = self.parameters(axon).await?;
+        let prefix = self.prefix.clone().unwrap_or_default();
+
+        // The headings wait for the first page, so that a failure prints none.
+        let mut needs_headings = self.long && terminal::is_terminal();
+        let print = |page: Page| {
+            let folders = page.prefixes.unwrap_or_default();
+            if axon.json {
+                folders.iter().try_for_each(terminal::json)?;
+                return page.items.iter().try_for_each(terminal::json);
+            }
+
+            if needs_headings {
+                needs_headings = false;
+                terminal::line(style(columns("SIZE", "REVISION", "LEASE") + "KEY").bold())?;
+            }
+            self.print(page.items, folders)
+        };
+        for_each_page(axon, &prefix, &parameters, print).await
+    }
+
+    /// Returns the parameters of the query, besides the prefix and the limit.
+    async fn parameters(&self, axon: &Axon) -> Result<String> {
+        // An empty preview has the size of the value.
+        let content = if self.long { "preview=0" } else { "keys_only=true" };
+
+        let mut parameters = vec![content.to_owned()];
+        if !self.recursive {
+            parameters.push("delimiter=/".into());
+        }
         if let Some(moment) = self.at {
             parameters.push(format!("revision={}", moment.revision(&axon.store).await?));
         }
-        let mut needs_headings = self.long && terminal::is_terminal();
-        let print = |Page { items, prefixes, .. }: Page| {
-            let folders = prefixes.unwrap_or_default();
-            if axon.json {
-                return folders
-                    .iter()
-                    .try_for_each(terminal::json)
-                    .and(items.iter().try_for_each(terminal::json));
-            }
-            if std::mem::take(&mut needs_headings) {
-                terminal::line(style(columns("SIZE", "REVISION", "LEASE") + "KEY").bold())?;
-            }
-            self.print(items, folders)
-        };
-        pages(axon, &self.prefix.clone().unwrap_or_default(), &parameters.join("&"), print).await
+        Ok(parameters.join("&"))
     }
 
+    /// Prints the keys and the folders of one page, merged by name.
     fn print(&self, items: Vec<Envelope>, folders: Vec<Folder>) -> Result {
         let mut lines = Vec::with_capacity(items.len() + folders.len());
         for folder in folders {
-            let Child { prefix, count } = folder.into_child().map_err(malformed)?;
-            let more = if count >= Child::COUNT_MAX { ">=" } else { "" };
-            lines.push((
-                prefix,
-                true,
-                self.long.then(|| columns(&format!("{more}{}", counted(count, "key")), "-", "-")),
-            ));
+            lines.push(self.folder_line(folder.into_child().map_err(malformed)?));
         }
         for item in items {
-            let (KeyValue { key, mod_revision, lease, .. }, bytes) = sized(item)?;
-            lines.push((
-                key,
-                false,
-                self.long.then(|| columns(&size(bytes), &mod_revision.to_string(), &cell(lease))),
-            ));
+            lines.push(self.key_line(Listed::decode(item)?));
         }
+
         lines.sort();
-        for (name, is_folder, columns) in lines {
-            let columns = columns.unwrap_or_default();
-            if terminal::is_terminal() {
-                let name = style(escaped(name));
-                terminal::line(format_args!(
-                    "{columns}{}",
-                    if is_folder { name.blue().bold() } else { name }
-                ))?;
-            } else {
-                terminal::write(&[columns.as_bytes(), &name, b"\n"].concat())?;
-            }
-        }
-        Ok(())
+        lines.iter().try_for_each(Line::print)
+    }
+
+    fn folder_line(&self, folder: Child) -> Line {
+        let columns = if self.long {
+            let at_least = if folder.count >= Child::COUNT_MAX { ">=" } else { "" };
+            columns(&format!("{at_least}{}", counted(folder.count, "key")), "-", "-")
+        } else {
+            String::new()
+        };
+        Line { name: folder.prefix, is_folder: true, columns }
+    }
+
+    fn key_line(&self, listed: Listed) -> Line {
+        let KeyValue { key, mod_revision, lease, .. } = listed.key_value;
+        let columns = if self.long {
+            columns(&size(listed.value_bytes), &mod_revision.to_string(), &cell(lease))
+        } else {
+            String::new()
+        };
+        Line { name: key, is_folder: false, columns }
     }
 }
 
@@ -142,7 +185,7 @@ pub struct Usage {
     limit: u16,
 }
 
-/// A folder, or a key outside of any.
+/// A folder, or a key outside of any. Entries are ordered by size.
 #[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Entry {
     bytes: u64,
@@ -150,44 +193,77 @@ struct Entry {
     name: Bytes,
 }
 
+/// Sums the sizes of keys that arrive in key order, and keeps only the largest entries.
+#[derive(Default)]
+struct Tally {
+    limit: usize,
+    /// The smallest of them is at the top.
+    largest: BinaryHeap<Reverse<Entry>>,
+    /// The entry of the last key. The keys of a folder are adjacent, so the earlier ones are final.
+    current: Entry,
+    total: Entry,
+}
+
+impl Tally {
+    /// Counts a key of `bytes` for the entry `name`.
+    fn add(&mut self, name: Bytes, bytes: u64) {
+        if name != self.current.name {
+            self.close_current();
+            self.current.name = name;
+        }
+
+        for entry in [&mut self.current, &mut self.total] {
+            entry.bytes += bytes;
+            entry.keys += 1;
+        }
+    }
+
+    fn close_current(&mut self) {
+        let entry = std::mem::take(&mut self.current);
+        if entry.keys > 0 {
+            self.largest.push(Reverse(entry));
+        }
+        if self.largest.len() > self.limit {
+            self.largest.pop();
+        }
+    }
+}
+
+/// Returns the folder of `key` directly below `prefix`, or the key itself if it is in none.
+fn entry_name(key: &Bytes, prefix: &[u8]) -> Bytes {
+    match key.iter().skip(prefix.len()).position(|byte| *byte == b'/') {
+        Some(slash) => key.slice(..=prefix.len() + slash),
+        None => key.clone(),
+    }
+}
+
 impl Usage {
     pub async fn run(self, axon: &Axon) -> Result {
         let prefix = self.prefix.unwrap_or_default();
         let bar = terminal::progress(axon.store.prefix(&prefix).count().await?.count);
-        let (mut largest, mut current, mut total) =
-            (BinaryHeap::new(), Entry::default(), Entry::default());
-        let mut close = |entry: Entry| {
-            largest.extend((entry.keys > 0).then_some(Reverse(entry)));
-            if largest.len() > self.limit.into() {
-                largest.pop();
-            }
-        };
-        // The keys of a folder are adjacent.
+
+        let mut tally = Tally { limit: self.limit.into(), ..Tally::default() };
         let count = |page: Page| {
             bar.inc(page.items.len() as u64);
             for item in page.items {
-                let (KeyValue { key, .. }, value_bytes) = sized(item)?;
-                let slash = key.iter().skip(prefix.len()).position(|byte| *byte == b'/');
-                let name = key.slice(..slash.map_or(key.len(), |at| prefix.len() + at + 1));
-                if name != current.name {
-                    close(std::mem::replace(&mut current, Entry { name, ..Entry::default() }));
-                }
-                for entry in [&mut current, &mut total] {
-                    entry.bytes += key.len() as u64 + value_bytes;
-                    entry.keys += 1;
-                }
+                let Listed { key_value: KeyValue { key, .. }, value_bytes } = Listed::decode(item)?;
+                tally.add(entry_name(&key, &prefix), key.len() as u64 + value_bytes);
             }
             Ok(())
         };
-        pages(axon, &prefix, "preview=0", count).await?;
-        close(current);
+        for_each_page(axon, &prefix, "preview=0", count).await?;
+        tally.close_current();
         drop(bar);
-        let mut entries = largest.into_sorted_vec().into_iter().map(|it| it.0);
+
+        let Tally { largest, total, .. } = tally;
+        let entries = largest.into_sorted_vec().into_iter().map(|Reverse(entry)| entry);
         if axon.json {
-            return entries.try_for_each(|Entry { bytes, keys, name }| {
-                terminal::json(&json!({ "name": escaped(name), "keys": keys, "bytes": bytes }))
-            });
+            for Entry { bytes, keys, name } in entries {
+                terminal::json(&json!({ "name": escaped(name), "keys": keys, "bytes": bytes }))?;
+            }
+            return Ok(());
         }
+
         let row = |Entry { bytes, keys, name }| {
             let share = format!("{:.0}%", 100.0 * bytes as f64 / total.bytes as f64);
             [size(bytes), share, keys.to_string(), escaped(name)]

@@ -1,7 +1,8 @@
 //! `lock` and `elect`: run a job while a lease lasts, and never longer.
 //!
-//! When the lease cannot be renewed, the job's processes get SIGTERM. A second process, the watchdog, sends SIGKILL before
-//! the lease can end: also if this one is stopped or killed.
+//! When the lease cannot be renewed, the job's processes get SIGTERM. A second process, the
+//! [watchdog](Watchdog), sends SIGKILL before the lease can end. It is a process of its own because
+//! the job must also end in time if `axon` itself is stopped or killed.
 
 use crate::connection::Axon;
 use crate::failure::{Exit, Failure, Result};
@@ -17,25 +18,32 @@ use std::fs;
 use std::io::{self, IsTerminal};
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
-use std::process::Stdio;
+use std::process::{ExitStatus, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
-use tokio::process::Command;
+use tokio::process::{Child, ChildStdin, Command};
 
-/// The parts of the TTL that are left at SIGTERM and at SIGKILL, and between two checks.
-const TERMINATE_AT: u32 = 4;
-const KILL_AT: u32 = 16;
-const CHECK_EVERY: u32 = 32;
+/// The job gets SIGTERM when 1/4 of the TTL is left.
+const TERMINATE_DIVISOR: u32 = 4;
+/// The job gets SIGKILL when 1/16 of the TTL is left.
+const KILL_DIVISOR: u32 = 16;
+/// How often the lease is checked in each TTL.
+const CHECKS_PER_TTL: u32 = 32;
+/// The wait without `--wait`: a hundred years.
+const FOREVER: Duration = Duration::from_hours(100 * 365 * 24);
+/// What the watchdog is told instead of a process group, before the job has one.
+const NO_GROUP: i32 = 0;
 
 /// Run a command on one machine at a time
 ///
-/// Waits for the lock, runs the command, releases the lock, and exits with the command's code. The command gets
-/// AXON_FENCING_TOKEN, which grows with each holder, and no input from a terminal.
+/// Waits for the lock, runs the command, releases the lock, and exits with the command's code. The
+/// command gets AXON_FENCING_TOKEN, which grows with each holder, and no input from a terminal.
 ///
-/// If the lock cannot be renewed, the command and all that it has started get SIGTERM, and SIGKILL before anybody else can
-/// get the lock. Then the exit code is 1. Nothing helps if the whole machine is paused, or if both processes of axon get
-/// SIGKILL: let what the command changes check the token.
+/// If the lock cannot be renewed, the command and all that it has started get SIGTERM, and SIGKILL
+/// before anybody else can get the lock. Then the exit code is 1. Nothing helps if the whole
+/// machine is paused, or if both processes of axon get SIGKILL: let what the command changes check
+/// the token.
 #[derive(Args)]
 pub struct Lock {
     /// The name of the lock
@@ -47,18 +55,16 @@ pub struct Lock {
 impl Lock {
     pub async fn run(self, axon: &Axon) -> Result {
         let Self { name, job } = self;
-        let acquire = async |lease: &Lease, wait| {
-            let guard = axon.store.lock_within(&name, wait).lease(lease).await?;
-            Ok((guard.token(), guard))
-        };
+        let acquire =
+            async |lease: &Lease, wait| axon.store.lock_within(&name, wait).lease(lease).await;
         job.run(axon, acquire).await
     }
 }
 
 /// Run a command while this machine is the leader
 ///
-/// Like `axon lock`, with a value that others can read, such as the leader's address. It is that of the oldest key below
-/// NAME/, and GET /v1/elections/NAME returns it.
+/// Like `axon lock`, with a value that others can read, such as the leader's address. It is that of
+/// the oldest key below NAME/, and GET /v1/elections/NAME returns it.
 #[derive(Args)]
 pub struct Elect {
     /// The name of the election
@@ -74,8 +80,7 @@ impl Elect {
         let Self { name, value, job } = self;
         let acquire = async |lease: &Lease, wait| {
             let election = axon.store.election(&name).lease(lease);
-            let leadership = election.campaign_within(value.0.clone(), wait).await?;
-            Ok((leadership.token(), leadership))
+            election.campaign_within(value.0.clone(), wait).await
         };
         job.run(axon, acquire).await
     }
@@ -96,94 +101,80 @@ struct Job {
 }
 
 impl Job {
-    /// `acquire` returns the fencing token, and what must not be dropped while the job runs.
-    async fn run<T>(
+    /// Takes a lease, waits for `acquire` with it, runs the job, and revokes the lease.
+    async fn run<T: Held>(
         self,
         axon: &Axon,
-        acquire: impl AsyncFnOnce(&Lease, Duration) -> Result<(Revision, T), Error>,
-    ) -> Result
-    where
-        T: Held,
-    {
+        acquire: impl AsyncFnOnce(&Lease, Duration) -> Result<T, Error>,
+    ) -> Result {
+        // An unknown outcome leaves at most a lease behind, which ends by itself.
         interrupt::set_state("the command was not run");
-        // Only a lease may be left, which ends by itself.
         let not_run = |error| Failure::from(error).not_applied();
         let lease = axon.store.lease(self.ttl).await.map_err(not_run)?;
-        let signals = &mut interrupt::take_over()?.0;
-        let waiting = async {
+
+        // From here on a signal must not end this process before it has revoked the lease.
+        let mut taken_over = interrupt::take_over()?;
+        let signals = &mut taken_over.signals;
+
+        let announce_wait = async {
             tokio::time::sleep(Duration::from_secs(1)).await;
             terminal::say("waiting for the lock");
             std::future::pending().await
         };
         let acquired = tokio::select! {
-            acquired = acquire(&lease, self.wait.unwrap_or(Duration::from_hours(100 * 365 * 24))) => acquired.map_err(not_run),
+            acquired = acquire(&lease, self.wait.unwrap_or(FOREVER)) => acquired.map_err(not_run),
             _ = signals.next() => Err(Exit::Interrupted.because("interrupted")),
-            never = waiting => never,
+            never = announce_wait => never,
         };
-        let (result, _held) = match acquired {
-            Ok((token, held)) => {
-                (self.supervise(&lease, token, held.lost(), signals).await, Some(held))
-            }
-            Err(failure) => (Err(failure), None),
+
+        let result = match &acquired {
+            Ok(held) => self.supervise(&lease, held, signals).await,
+            Err(failure) => Err(failure.clone()),
         };
-        let released = tokio::select! {
+
+        // Revoking the lease releases the lock, or gives up the place in its queue.
+        let is_released = tokio::select! {
             revoked = lease.revoke() => revoked.is_ok(),
             _ = signals.next() => false,
         };
-        if !released {
-            terminal::say(format_args!(
-                "cannot release the lock; it ends within {}",
-                humantime::format_duration(self.ttl)
-            ));
+        if !is_released {
+            let ttl = humantime::format_duration(self.ttl);
+            terminal::say(format_args!("cannot release the lock; it ends within {ttl}"));
         }
         result
     }
 
-    async fn supervise(
-        &self,
-        lease: &Lease,
-        token: Revision,
-        lost: impl Future<Output = ()>,
-        signals: &mut Signals,
-    ) -> Result {
+    /// Runs the job to its end, forwards signals to it, and ends it if the lock is in danger.
+    async fn supervise(&self, lease: &Lease, held: &impl Held, signals: &mut Signals) -> Result {
         let marker = format!("AXON_LEASE_{}", lease.id());
-        let mut watchdog = Command::new(std::env::current_exe()?);
-        watchdog
-            .args(["watchdog", &marker])
-            .process_group(0)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null());
-        let mut orders = watchdog.spawn()?.stdin.take().expect("it is piped");
-        let order = |group: u32| {
-            let deadline = uptime() + lease.remaining().saturating_sub(self.ttl / KILL_AT);
-            format!("{group} {}\n", deadline.as_millis())
-        };
-        // This process may be stopped or killed as soon as the job runs.
-        orders.write_all(order(0).as_bytes()).await?;
-        let mut command = Command::new(&self.command[0]);
-        command
-            .args(&self.command[1..])
-            .env("AXON_FENCING_TOKEN", token.to_string())
-            .env(&marker, "1")
-            .process_group(0);
-        // Reading from the terminal would stop a group in the background.
-        command.stdin(if io::stdin().is_terminal() { Stdio::null() } else { Stdio::inherit() });
-        let mut child = command.spawn().map_err(Failure::of_file(Path::new(&self.command[0])))?;
+        let kill_at = || uptime() + lease.remaining().saturating_sub(self.ttl / KILL_DIVISOR);
+
+        // Arm the watchdog first: this process may be stopped or killed as soon as the job runs.
+        let mut watchdog = WatchdogInput::spawn(&marker)?;
+        watchdog.arm(NO_GROUP, kill_at()).await?;
+
+        let mut child = self.spawn(held.token(), &marker)?;
         interrupt::set_state("");
-        let id = child.id().expect("it was not waited for");
-        let signal = |signal| signal_job(id.cast_signed(), &marker, signal);
-        let (mut checks, mut is_lost) = (tokio::time::interval(self.ttl / CHECK_EVERY), false);
-        let mut lost = std::pin::pin!(lost);
+        let group = child.id().expect("it was not waited for").cast_signed();
+        let signal = |signal| signal_job(group, &marker, signal);
+
+        let mut checks = tokio::time::interval(self.ttl / CHECKS_PER_TTL);
+        let mut lost = std::pin::pin!(held.lost());
+        let mut is_lost = false;
         let status = loop {
             tokio::select! {
                 biased;
                 _ = checks.tick() => {
-                    // Nobody else would stop the job.
-                    if !is_lost && orders.write_all(order(id).as_bytes()).await.is_err() {
+                    // Once the lock counts as lost, the watchdog keeps its last deadline.
+                    if is_lost {
+                        continue;
+                    }
+
+                    if watchdog.arm(group, kill_at()).await.is_err() {
+                        // The watchdog is gone, so nothing would stop the job if this process died.
                         signal(Signal::KILL);
                         is_lost = true;
-                    }
-                    if !is_lost && lease.remaining() < self.ttl / TERMINATE_AT {
+                    } else if lease.remaining() < self.ttl / TERMINATE_DIVISOR {
                         signal(Signal::TERM);
                         is_lost = true;
                     }
@@ -197,64 +188,164 @@ impl Job {
                 received = signals.next() => signal(received),
             }
         };
+
         // What the job has left behind must not outlast the lock.
         signal(Signal::KILL);
-        let _ = orders.write_all(b"done\n").await;
-        match status.code().or(status.signal().map(|signal| 128 + signal)) {
-            _ if is_lost => Err(Exit::Failed
-                .because("the lock was lost, or could not be renewed; the command was ended")),
-            Some(0) => Ok(()),
-            code => Err(Exit::Child(code.unwrap_or(1) as u8).because("")),
+        watchdog.disarm().await;
+
+        if is_lost {
+            let message = "the lock was lost, or could not be renewed; the command was ended";
+            return Err(Exit::Failed.because(message));
         }
+        exit_like(status)
+    }
+
+    /// Starts the job in a process group of its own, with the variable `marker`.
+    fn spawn(&self, token: Revision, marker: &str) -> Result<Child> {
+        // Reading from the terminal would stop a group in the background.
+        let stdin = if io::stdin().is_terminal() { Stdio::null() } else { Stdio::inherit() };
+
+        let program = &self.command[0];
+        Command::new(program)
+            .args(&self.command[1..])
+            .env("AXON_FENCING_TOKEN", token.to_string())
+            .env(marker, "1")
+            .process_group(0)
+            .stdin(stdin)
+            .spawn()
+            .map_err(Failure::of_file(Path::new(program)))
+    }
+}
+
+/// Returns the result that gives this process the exit code of a job, as a shell would report it.
+fn exit_like(status: ExitStatus) -> Result {
+    let code = status.code().or(status.signal().map(|signal| 128 + signal));
+    match code {
+        Some(0) => Ok(()),
+        code => Err(Exit::Child(code.unwrap_or(1) as u8).because("")),
     }
 }
 
 /// A lock or a leadership.
 trait Held {
+    /// Returns the fencing token.
+    fn token(&self) -> Revision;
+
+    /// Waits until it is no longer held.
     async fn lost(&self);
 }
 
 impl Held for axon_core::LockGuard {
+    fn token(&self) -> Revision {
+        self.token()
+    }
+
     async fn lost(&self) {
         self.lost().await;
     }
 }
 
 impl Held for axon_core::Leadership {
+    fn token(&self) -> Revision {
+        self.token()
+    }
+
     async fn lost(&self) {
         self.lost().await;
     }
 }
 
-/// Sends `signal` to the process group of a job, and to the processes that have left it, as `timeout` and `setsid` do. These
-/// are found by the variable `marker`, which they inherit, where there is `/proc`.
+/// Sends `signal` to the process group of a job, and to the processes that have left the group, as
+/// those of `timeout` and `setsid` do. These are found by the variable `marker`, which they
+/// inherit.
 fn signal_job(group: i32, marker: &str, signal: Signal) {
     let group = Pid::from_raw(group);
-    let _ = group.map(|group| kill_process_group(group, signal));
-    let variable = format!("{marker}=1");
-    let (mut signalled, mut empty_scans) = (HashSet::new(), 0);
+    if let Some(group) = group {
+        let _ = kill_process_group(group, signal);
+    }
+
+    // SIGKILL must reach everything. A process may start another one during a scan, and shows no
+    // variables during an `exec`, so the scan is repeated until it has found nothing twice in a
+    // row.
+    let mut signalled = HashSet::new();
+    let mut empty_scans = 0;
     while empty_scans < 2 {
-        let processes = fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(|entry| {
-            let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
-            let environment = fs::read(entry.path().join("environ")).ok()?;
-            let is_marked =
-                environment.split(|byte| *byte == 0).any(|it| it == variable.as_bytes());
-            (is_marked && getpgid(Some(pid)).ok() != group && signalled.insert(pid)).then_some(pid)
-        });
-        let found = processes.filter(|pid| kill_process(*pid, signal).is_ok()).count();
+        let mut found_any = false;
+        for pid in marked_processes(marker) {
+            let has_left_group = getpgid(Some(pid)).ok() != group;
+            if has_left_group && signalled.insert(pid) {
+                found_any |= kill_process(pid, signal).is_ok();
+            }
+        }
         if signal != Signal::KILL {
             return;
         }
-        // A process may have started another one meanwhile, and shows no variables during an `exec`.
-        empty_scans = if found == 0 { empty_scans + 1 } else { 0 };
+
+        empty_scans = if found_any { 0 } else { empty_scans + 1 };
         std::thread::sleep(Duration::from_millis(10));
     }
 }
 
-/// The monotonic clock, which processes share.
+/// Returns the processes that have the variable `marker`; none on a system without `/proc`.
+fn marked_processes(marker: &str) -> impl Iterator<Item = Pid> {
+    let wanted = format!("{marker}=1");
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+
+    entries.filter_map(move |entry| {
+        let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
+        let environment = fs::read(entry.path().join("environ")).ok()?;
+        let mut variables = environment.split(|byte| *byte == 0);
+        variables.any(|variable| variable == wanted.as_bytes()).then_some(pid)
+    })
+}
+
+/// Reads the monotonic clock, which processes share.
 fn uptime() -> Duration {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
     Duration::try_from(now).unwrap_or_default()
+}
+
+/// The pipe to a [`Watchdog`]. If it is dropped while the watchdog is armed, the job is killed.
+struct WatchdogInput(ChildStdin);
+
+impl WatchdogInput {
+    /// Starts a watchdog, in a process group of its own so that signals to `axon`'s group spare it.
+    fn spawn(marker: &str) -> io::Result<Self> {
+        let mut watchdog = Command::new(std::env::current_exe()?)
+            .args(["watchdog", marker])
+            .process_group(0)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .spawn()?;
+        Ok(Self(watchdog.stdin.take().expect("it is piped")))
+    }
+
+    /// Has the job killed at the [`uptime`] `deadline`, unless another order arrives before.
+    async fn arm(&mut self, group: i32, deadline: Duration) -> io::Result<()> {
+        let line = format!("{group} {}\n", deadline.as_millis());
+        self.0.write_all(line.as_bytes()).await
+    }
+
+    async fn disarm(mut self) {
+        let _ = self.0.write_all(b"done\n").await;
+    }
+}
+
+/// A line that [`WatchdogInput::arm`] has written.
+struct Order {
+    group: i32,
+    deadline: Duration,
+}
+
+impl Order {
+    fn parse(line: &str) -> Option<Self> {
+        let (group, millis) = line.split_once(' ')?;
+        let group = group.parse().ok()?;
+        let deadline = Duration::from_millis(millis.parse().ok()?);
+
+        // To kill(2), the group 1 means all processes.
+        matches!(group, NO_GROUP | 2..).then_some(Self { group, deadline })
+    }
 }
 
 /// Kill a job at a deadline, or when standard input ends
@@ -264,22 +355,28 @@ pub struct Watchdog {
 }
 
 impl Watchdog {
-    /// Each line of the input has the group, 0 before the job has one, and a new deadline. Any other line ends the watch.
+    /// Follows the orders on standard input. Any other line ends the watchdog, and spares the job.
     pub fn run(self) -> Result {
         let _signals = interrupt::take_over()?;
-        let (sender, orders) = mpsc::sync_channel(1);
+
+        // A thread reads, because standard input has no timeout.
+        let (sender, lines) = mpsc::sync_channel(1);
         std::thread::spawn(move || {
             io::stdin().lines().map_while(Result::ok).try_for_each(|line| sender.send(line))
         });
-        let (mut group, mut left) = (None, Duration::MAX);
-        while let Ok(order) = orders.recv_timeout(left) {
-            let parsed = order
-                .split_once(' ')
-                .and_then(|(id, millis)| id.parse().ok().zip(millis.parse().ok()));
-            let Some((id @ (0 | 2..), deadline)) = parsed else { return Ok(()) };
-            (group, left) = (Some(id), Duration::from_millis(deadline).saturating_sub(uptime()));
+
+        let mut group = None;
+        let mut time_left = Duration::MAX;
+        while let Ok(line) = lines.recv_timeout(time_left) {
+            let Some(order) = Order::parse(&line) else { return Ok(()) };
+            group = Some(order.group);
+            time_left = order.deadline.saturating_sub(uptime());
         }
-        group.inspect(|group| signal_job(*group, &self.marker, Signal::KILL));
+
+        // The deadline has passed, or `axon` is gone.
+        if let Some(group) = group {
+            signal_job(group, &self.marker, Signal::KILL);
+        }
         Ok(())
     }
 }

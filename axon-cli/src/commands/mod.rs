@@ -11,6 +11,7 @@ mod config;
 mod contexts;
 mod copy;
 mod doctor;
+mod export;
 mod history;
 mod keys;
 mod lease;
@@ -28,13 +29,15 @@ use clap::{Parser, Subcommand};
 
 /// Read, write and operate an Axon cluster
 ///
-/// The cluster is that of --endpoints or --context, else of AXON_ENDPOINTS or AXON_CONTEXT, else the current context,
-/// else 127.0.0.1:9000. The credentials of the current context go only to its own addresses. An address without a scheme uses TLS, unless it is on this machine and there is no CA.
+/// The cluster is that of --endpoints or --context, else of AXON_ENDPOINTS or AXON_CONTEXT, else
+/// the current context, else 127.0.0.1:9000. The credentials of the current context go only to its
+/// own addresses. An address without a scheme uses TLS, unless it is on this machine and there is
+/// no CA.
 ///
 /// Times are now, durations ago, such as 10m, or in UTC, such as 2030-01-31T14:05:00Z.
 ///
-/// Exit codes: 0 done; 1 failed; 2 usage; 3 absent; 4 a condition does not hold; 5 denied; 6 cluster unavailable, not
-/// applied; 7 outcome unknown; 130 interrupted.
+/// Exit codes: 0 done; 1 failed; 2 usage; 3 absent; 4 a condition does not hold; 5 denied; 6
+/// cluster unavailable, not applied; 7 outcome unknown; 130 interrupted.
 #[derive(Parser)]
 #[command(name = "axon", version)]
 pub struct Cli {
@@ -57,11 +60,11 @@ enum Command {
     Watch(keys::Watch),
     Add(keys::Add),
     Txn(keys::Transact),
-    Export(copy::Export),
-    Import(copy::Import),
+    Export(export::Export),
+    Import(export::Import),
     History(history::History),
     Diff(history::Diff),
-    Undo(history::TakeBack),
+    Undo(history::UndoChanges),
     Lock(lock::Lock),
     Elect(lock::Elect),
     #[command(subcommand)]
@@ -110,53 +113,55 @@ enum Command {
 }
 
 impl Cli {
+    /// Runs the command. `parser` is passed in for completion scripts, because it depends on `Cli`.
     pub async fn run(self, parser: fn() -> clap::Command) -> Result {
         let Self { command, options } = self;
-        let axon = async || options.connect().await;
+        let connect = async || options.connect().await;
+
         match command {
-            Command::Get(it) => it.run(&axon().await?).await,
-            Command::Put(it) => it.run(&axon().await?).await,
-            Command::Rm(it) => it.run(&axon().await?).await,
-            Command::Ls(it) => it.run(&axon().await?).await,
-            Command::Du(it) => it.run(&axon().await?).await,
-            Command::Edit(it) => it.run(&axon().await?).await,
-            Command::Cp(it) => it.run(&axon().await?).await,
-            Command::Mv(it) => it.run(&axon().await?).await,
-            Command::Watch(it) => it.run(&axon().await?).await,
-            Command::Add(it) => it.run(&axon().await?).await,
-            Command::Txn(it) => it.run(&axon().await?).await,
-            Command::Export(it) => it.run(&axon().await?).await,
-            Command::Import(it) => it.run(&axon().await?).await,
-            Command::History(it) => it.run(&axon().await?).await,
-            Command::Diff(it) => it.run(&axon().await?).await,
-            Command::Undo(it) => it.run(&axon().await?).await,
-            Command::Lock(it) => it.run(&axon().await?).await,
-            Command::Elect(it) => it.run(&axon().await?).await,
-            Command::Lease(it) => it.run(&axon().await?).await,
-            Command::Status => cluster::status(&axon().await?).await,
-            Command::Doctor => doctor::run(&axon().await?).await,
-            Command::Top(it) => it.run(&axon().await?).await,
-            Command::Events(it) => it.run(&axon().await?).await,
-            Command::Bench(it) => it.run(&axon().await?).await,
-            Command::Member(it) => it.run(&axon().await?).await,
-            Command::Config(it) => it.run(&axon().await?).await,
-            Command::Quota(it) => it.run(&axon().await?).await,
-            Command::Backup(it) => it.run(&options).await,
-            Command::Migrate(it) => it.run(&axon().await?).await,
-            Command::Upgrade(it) => it.run(&axon().await?).await,
-            Command::User(it) => it.run(&axon().await?).await,
-            Command::Role(it) => it.run(&axon().await?).await,
-            Command::Token(it) => it.run(&axon().await?).await,
-            Command::Login(it) => it.run(options).await,
+            Command::Get(args) => args.run(&connect().await?).await,
+            Command::Put(args) => args.run(&connect().await?).await,
+            Command::Rm(args) => args.run(&connect().await?).await,
+            Command::Ls(args) => args.run(&connect().await?).await,
+            Command::Du(args) => args.run(&connect().await?).await,
+            Command::Edit(args) => args.run(&connect().await?).await,
+            Command::Cp(args) => args.run(&connect().await?).await,
+            Command::Mv(args) => args.run(&connect().await?).await,
+            Command::Watch(args) => args.run(&connect().await?).await,
+            Command::Add(args) => args.run(&connect().await?).await,
+            Command::Txn(args) => args.run(&connect().await?).await,
+            Command::Export(args) => args.run(&connect().await?).await,
+            Command::Import(args) => args.run(&connect().await?).await,
+            Command::History(args) => args.run(&connect().await?).await,
+            Command::Diff(args) => args.run(&connect().await?).await,
+            Command::Undo(args) => args.run(&connect().await?).await,
+            Command::Lock(args) => args.run(&connect().await?).await,
+            Command::Elect(args) => args.run(&connect().await?).await,
+            Command::Lease(args) => args.run(&connect().await?).await,
+            Command::Status => cluster::status(&connect().await?).await,
+            Command::Doctor => doctor::run(&connect().await?).await,
+            Command::Top(args) => args.run(&connect().await?).await,
+            Command::Events(args) => args.run(&connect().await?).await,
+            Command::Bench(args) => args.run(&connect().await?).await,
+            Command::Member(args) => args.run(&connect().await?).await,
+            Command::Config(args) => args.run(&connect().await?).await,
+            Command::Quota(args) => args.run(&connect().await?).await,
+            Command::Backup(args) => args.run(&options).await,
+            Command::Migrate(args) => args.run(&connect().await?).await,
+            Command::Upgrade(args) => args.run(&connect().await?).await,
+            Command::User(args) => args.run(&connect().await?).await,
+            Command::Role(args) => args.run(&connect().await?).await,
+            Command::Token(args) => args.run(&connect().await?).await,
+            Command::Login(args) => args.run(options).await,
             Command::Logout => contexts::logout(&options).await,
-            Command::Whoami => access::whoami(&axon().await?).await,
-            Command::Context(it) => it.run(&options).await,
+            Command::Whoami => access::whoami(&connect().await?).await,
+            Command::Context(args) => args.run(&options).await,
             Command::Completion { shell } => {
                 let mut script = Vec::new();
                 clap_complete::generate(shell, &mut parser(), "axon", &mut script);
                 terminal::write(&script)
             }
-            Command::Watchdog(it) => it.run(),
+            Command::Watchdog(args) => args.run(),
         }
     }
 }

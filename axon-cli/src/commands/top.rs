@@ -1,13 +1,13 @@
 //! `top`: a live view of the members, their rates, and who causes the load.
 
-use super::cluster::{Survey, ask};
+use super::cluster::{ClusterView, ask};
 use crate::connection::Axon;
 use crate::failure::Result;
 use crate::terminal::{self, Table, cell};
 use crate::values::{escaped, size};
 use axon_core::NodeId;
 use axon_server::wire::counters::{Counters, Latencies};
-use axon_server::wire::usage::{Consumer, Usage};
+use axon_server::wire::usage::{Consumer, Load, Usage};
 use clap::Args;
 use futures_util::future::join_all;
 use ratatui::crossterm::event::{self, Event, KeyCode, KeyModifiers};
@@ -15,18 +15,22 @@ use ratatui::layout::{Constraint, Layout};
 use ratatui::style::Stylize;
 use ratatui::widgets::{self, Block, Borders, Row, Sparkline};
 use ratatui::{DefaultTerminal, Frame};
+use serde_json::json;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Rows for each kind of consumer.
-const CONSUMERS: usize = 5;
-/// Rates in the chart: more than a terminal has columns.
-const HISTORY: usize = 1_000;
+/// How often the keyboard is read while a sample is awaited.
+const INPUT_INTERVAL: Duration = Duration::from_millis(100);
+/// The number of rows for each kind of consumer.
+const CONSUMER_ROWS: usize = 5;
+/// The number of rates that are kept for the chart: more than a terminal has columns.
+const CHART_POINTS: usize = 1_000;
 
 /// Show live rates of the members, and which users, clients and prefixes cause the load
 ///
-/// The rates of members are those of the last second; the others are averages of the last minute. q quits.
+/// The rates of members are those of the last second; the others are averages of the last minute. q
+/// quits.
 #[derive(Args)]
 pub struct Top {
     /// Print one sample and exit, as it does without a terminal
@@ -37,129 +41,184 @@ pub struct Top {
 /// What the members report at one time.
 struct Sample {
     time: Instant,
-    survey: Survey,
-    loads: BTreeMap<NodeId, (Counters, Usage)>,
+    cluster: ClusterView,
+    reports: BTreeMap<NodeId, Report>,
+}
+
+/// The load on one member.
+struct Report {
+    counters: Counters,
+    usage: Usage,
 }
 
 /// What is shown.
 struct View {
     headline: String,
-    /// Reads and writes a second.
+    /// Reads and writes a second, over all members.
     rate: u64,
     tables: [Table; 4],
+}
+
+/// The requests of one kind that a member has served between two samples. A figure is `None` if it
+/// is unknown.
+#[derive(Default)]
+struct Traffic {
+    per_second: Option<u64>,
+    p99_millis: Option<f64>,
+}
+
+impl Traffic {
+    fn p99_cell(&self) -> String {
+        cell(self.p99_millis.map(|millis| format!("{millis:.1} ms")))
+    }
+}
+
+/// The load of one consumer, each second.
+#[derive(Default)]
+struct Rates {
+    requests: f64,
+    errors: f64,
+    received_bytes: f64,
+    sent_bytes: f64,
+}
+
+impl Rates {
+    /// Adds the `load` that a member has counted in `seconds`.
+    fn add(&mut self, load: &Load, seconds: u64) {
+        let per_second = |count: u64| count as f64 / seconds.max(1) as f64;
+        self.requests += per_second(load.requests);
+        self.errors += per_second(load.errors);
+        self.received_bytes += per_second(load.received_bytes);
+        self.sent_bytes += per_second(load.sent_bytes);
+    }
+
+    /// As on a node, a request weighs as much as 1 KiB.
+    fn weight(&self) -> f64 {
+        self.requests * 1_024.0 + self.received_bytes + self.sent_bytes
+    }
 }
 
 impl Top {
     pub async fn run(self, axon: &Axon) -> Result {
         let first = Sample::take(axon).await?;
+
         if axon.json {
-            return first.loads.iter().try_for_each(|(id, (counters, usage))| {
-                terminal::json(
-                    &serde_json::json!({ "id": id, "counters": counters, "usage": usage }),
-                )
-            });
+            for (id, Report { counters, usage }) in &first.reports {
+                terminal::json(&json!({ "id": id, "counters": counters, "usage": usage }))?;
+            }
+            Ok(())
+        } else if self.once || !terminal::is_terminal() {
+            print_once(axon, &first).await
+        } else {
+            Screen(ratatui::try_init()?).run(axon, first).await
         }
-        if self.once || !terminal::is_terminal() {
-            tokio::time::sleep(INTERVAL).await;
-            let view = Sample::take(axon).await?.view(&first);
-            terminal::line(view.headline)?;
-            return view.tables.iter().try_for_each(|table| terminal::line("").and(table.print()));
-        }
-        Screen(ratatui::try_init()?).run(axon, first).await
     }
+}
+
+/// Prints the rates between the `first` sample and a second one.
+async fn print_once(axon: &Axon, first: &Sample) -> Result {
+    tokio::time::sleep(INTERVAL).await;
+    let view = Sample::take(axon).await?.view(first);
+
+    terminal::line(view.headline)?;
+    for table in &view.tables {
+        terminal::line("")?;
+        table.print()?;
+    }
+    Ok(())
 }
 
 impl Sample {
     async fn take(axon: &Axon) -> Result<Self> {
-        let survey = Survey::take(axon).await?;
+        let cluster = ClusterView::fetch(axon).await?;
         let time = Instant::now();
-        let loads =
-            survey.members.iter().filter(|(_, status)| status.is_ok()).map(async |(member, _)| {
-                let load = tokio::try_join!(
-                    ask(axon, member, "/v1/counters"),
-                    ask(axon, member, "/v1/usage")
-                );
-                Some((member.id, load.ok()?))
-            });
-        let loads = join_all(loads).await.into_iter().flatten().collect();
-        Ok(Self { time, survey, loads })
+
+        // A member that does not answer is left out.
+        let requests = cluster.responsive().map(async |member| {
+            let answers =
+                tokio::try_join!(ask(axon, member, "/v1/counters"), ask(axon, member, "/v1/usage"));
+            let (counters, usage) = answers.ok()?;
+            Some((member.id, Report { counters, usage }))
+        });
+        let reports = join_all(requests).await.into_iter().flatten().collect();
+
+        Ok(Self { time, cluster, reports })
     }
 
+    /// Returns what to show for the time since the sample `before`.
     fn view(&self, before: &Self) -> View {
-        let seconds = (self.time - before.time).max(INTERVAL / 2).as_secs_f64();
-        let rate = |requests: &Latencies| (requests.count() as f64 / seconds).round() as u64;
-        let mut total = 0;
-        let members = self.survey.members.iter().map(|(member, status)| {
-            let both = self.loads.get(&member.id).zip(before.loads.get(&member.id));
-            let since = |of: fn(&Counters) -> &Latencies| {
-                both.map(|((now, _), (then, _))| of(now).since(of(then)))
-            };
-            let kinds = [since(|it| &it.reads), since(|it| &it.writes), since(|it| &it.errors)];
-            let [reads, writes, errors] = kinds.each_ref().map(|kind| kind.as_ref().map(rate));
-            let p99 = |kind: usize| {
-                cell(
-                    kinds[kind]
-                        .as_ref()
-                        .and_then(|it| it.quantile(0.99))
-                        .map(|ms| format!("{ms:.1} ms")),
-                )
-            };
-            total += reads.unwrap_or(0) + writes.unwrap_or(0);
-            let lag = self
-                .survey
-                .view
-                .peers
-                .iter()
-                .find(|peer| peer.id == member.id)
-                .and_then(|peer| peer.lag);
-            let state = self.survey.state(member, status);
-            [
+        let mut rate = 0;
+        let mut rows = Vec::new();
+        for view in &self.cluster.members {
+            let member = &view.member;
+            let reads = self.traffic(before, member.id, |counters| &counters.reads);
+            let writes = self.traffic(before, member.id, |counters| &counters.writes);
+            let errors = self.traffic(before, member.id, |counters| &counters.errors);
+            rate += reads.per_second.unwrap_or(0) + writes.per_second.unwrap_or(0);
+
+            let peer = self.cluster.status.peers.iter().find(|peer| peer.id == member.id);
+            rows.push([
                 member.name.clone(),
-                state,
-                cell(lag),
-                cell(reads),
-                p99(0),
-                cell(writes),
-                p99(1),
-                cell(errors),
-            ]
-        });
+                self.cluster.state(view),
+                cell(peer.and_then(|peer| peer.lag)),
+                cell(reads.per_second),
+                reads.p99_cell(),
+                cell(writes.per_second),
+                writes.p99_cell(),
+                cell(errors.per_second),
+            ]);
+        }
+
         let headings =
             ["MEMBER", "STATE", "LAG", "READS/S", "READ P99", "WRITES/S", "WRITE P99", "ERRORS/S"];
         let tables = [
-            Table::new(headings, members),
+            Table::new(headings, rows),
             self.consumers("USER", |usage| &usage.users),
             self.consumers("CLIENT", |usage| &usage.addresses),
             self.consumers("PREFIX", |usage| &usage.prefixes),
         ];
-        View { headline: self.survey.headline(), rate: total, tables }
+        View { headline: self.cluster.headline(), rate, tables }
     }
 
-    /// Returns the heaviest consumers of one kind, over all members.
-    fn consumers(&self, heading: &'static str, of: fn(&Usage) -> &[Consumer]) -> Table {
-        let mut rates = BTreeMap::<&str, [f64; 4]>::new();
-        for (_, usage) in self.loads.values() {
-            for Consumer { name, load } in of(usage) {
-                let counts = [load.requests, load.errors, load.received_bytes, load.sent_bytes];
-                for (sum, count) in rates.entry(name).or_default().iter_mut().zip(counts) {
-                    *sum += count as f64 / usage.seconds.max(1) as f64;
-                }
+    /// Returns the requests of one `kind` that `member` has served since the sample `before`.
+    fn traffic(&self, before: &Self, member: NodeId, kind: fn(&Counters) -> &Latencies) -> Traffic {
+        let (Some(now), Some(then)) = (self.reports.get(&member), before.reports.get(&member))
+        else {
+            return Traffic::default();
+        };
+
+        // The first view compares a sample with itself, so the time needs a lower bound.
+        let seconds = (self.time - before.time).max(INTERVAL / 2).as_secs_f64();
+        let requests = kind(&now.counters).since(kind(&then.counters));
+        Traffic {
+            per_second: Some((requests.count() as f64 / seconds).round() as u64),
+            p99_millis: requests.quantile(0.99),
+        }
+    }
+
+    /// Returns the heaviest consumers of one `kind`, over all members.
+    fn consumers(&self, heading: &'static str, kind: fn(&Usage) -> &[Consumer]) -> Table {
+        let mut by_name = BTreeMap::<&str, Rates>::new();
+        for Report { usage, .. } in self.reports.values() {
+            for Consumer { name, load } in kind(usage) {
+                by_name.entry(name).or_default().add(load, usage.seconds);
             }
         }
-        // As on a node, a request weighs as much as 1 KiB.
-        let weight = |[requests, _, received, sent]: [f64; 4]| requests * 1_024.0 + received + sent;
-        let mut rates = Vec::from_iter(rates);
-        rates.sort_by(|one, other| weight(other.1).total_cmp(&weight(one.1)));
-        let rows =
-            rates.into_iter().take(CONSUMERS).map(|(name, [requests, errors, received, sent])| {
-                [
-                    if name.is_empty() { "(all keys)" } else { name }.into(),
-                    format!("{requests:.1}"),
-                    format!("{errors:.1}"),
-                    size(received as u64),
-                    size(sent as u64),
-                ]
-            });
+
+        let mut heaviest = Vec::from_iter(by_name);
+        heaviest.sort_by(|(_, one), (_, other)| other.weight().total_cmp(&one.weight()));
+        heaviest.truncate(CONSUMER_ROWS);
+
+        let rows = heaviest.into_iter().map(|(name, rates)| {
+            let name = if name.is_empty() { "(all keys)" } else { name };
+            [
+                name.into(),
+                format!("{:.1}", rates.requests),
+                format!("{:.1}", rates.errors),
+                size(rates.received_bytes as u64),
+                size(rates.sent_bytes as u64),
+            ]
+        });
         Table::new([heading, "REQUESTS/S", "ERRORS/S", "IN/S", "OUT/S"], rows)
     }
 }
@@ -174,33 +233,40 @@ impl Drop for Screen {
 }
 
 impl Screen {
+    /// Shows a new sample each second, until the user quits.
     async fn run(&mut self, axon: &Axon, mut last: Sample) -> Result {
-        let (mut view, mut rates) = (last.view(&last), VecDeque::new());
+        let mut view = last.view(&last);
+        let mut rates = VecDeque::new();
+
         loop {
             let mut next = std::pin::pin!(async {
                 tokio::time::sleep(INTERVAL).await;
                 Sample::take(axon).await
             });
+
+            // A slow cluster must not keep the user from quitting.
             let sample = loop {
                 self.0.draw(|frame| draw(frame, &view, &rates))?;
                 if wants_to_quit()? {
                     return Ok(());
                 }
-                if let Ok(sample) =
-                    tokio::time::timeout(Duration::from_millis(100), &mut next).await
-                {
+                if let Ok(sample) = tokio::time::timeout(INPUT_INTERVAL, &mut next).await {
                     break sample;
                 }
             };
+
             match sample {
-                Ok(sample) => (view, last) = (sample.view(&last), sample),
+                Ok(sample) => {
+                    view = sample.view(&last);
+                    last = sample;
+                }
                 Err(failure) => {
-                    (view.headline, view.rate) =
-                        (format!("NOT CURRENT: {}", escaped(failure.message)), 0);
+                    view.headline = format!("NOT CURRENT: {}", escaped(failure.message));
+                    view.rate = 0;
                 }
             }
             rates.push_front(view.rate);
-            rates.truncate(HISTORY);
+            rates.truncate(CHART_POINTS);
         }
     }
 }
@@ -216,24 +282,29 @@ fn wants_to_quit() -> Result<bool> {
     Ok(false)
 }
 
+/// Draws the headline, the tables, and in the remaining space a chart of `rates`, newest first.
 fn draw(frame: &mut Frame, view: &View, rates: &VecDeque<u64>) {
-    let heights = view.tables.iter().map(|table| Constraint::Max(table.rows.len() as u16 + 2));
-    let constraints =
-        [Constraint::Length(2)].into_iter().chain(heights).chain([Constraint::Fill(1)]);
-    let areas = Layout::vertical(constraints).split(frame.area());
-    frame.render_widget(view.headline.as_str().bold(), areas[0]);
-    for (table, area) in view.tables.iter().zip(&areas[1..]) {
+    let mut heights = vec![Constraint::Length(2)];
+    heights.extend(view.tables.iter().map(|table| Constraint::Max(table.rows.len() as u16 + 2)));
+    heights.push(Constraint::Fill(1));
+    let areas = Layout::vertical(heights).split(frame.area());
+    let [headline_area, table_areas @ .., chart_area] = &*areas else { return };
+
+    frame.render_widget(view.headline.as_str().bold(), *headline_area);
+
+    for (table, area) in view.tables.iter().zip(table_areas) {
         let widths = table.widths().map(|width| width.min(40) as u16);
-        let widget =
-            widgets::Table::new(table.rows.iter().cloned().map(Row::new), widths).column_spacing(2);
-        frame.render_widget(widget.header(Row::new(table.headings.clone()).reversed()), *area);
+        let rows = table.rows.iter().cloned().map(Row::new);
+        let header = Row::new(table.headings.clone()).reversed();
+        let widget = widgets::Table::new(rows, widths).column_spacing(2).header(header);
+        frame.render_widget(widget, *area);
     }
+
     let title = format!("{} requests/s; q quits ", view.rate);
     let chart = Sparkline::default()
         .data(rates.iter().copied())
-        .direction(widgets::RenderDirection::RightToLeft);
-    frame.render_widget(
-        chart.cyan().block(Block::new().borders(Borders::TOP).title(title)),
-        areas[5],
-    );
+        .direction(widgets::RenderDirection::RightToLeft)
+        .cyan()
+        .block(Block::new().borders(Borders::TOP).title(title));
+    frame.render_widget(chart, *chart_area);
 }

@@ -9,7 +9,8 @@ use clap::Subcommand;
 
 /// Follow and finish an upgrade
 ///
-/// Restart the nodes with the new program, one at a time. Until the upgrade is finished, each can go back to the old one.
+/// Restart the nodes with the new program, one at a time. Until the upgrade is finished, each can
+/// go back to the old one.
 #[derive(Subcommand)]
 pub enum Upgrade {
     /// Show what each member runs, and what holds the upgrade up
@@ -21,36 +22,59 @@ pub enum Upgrade {
 impl Upgrade {
     pub async fn run(self, axon: &Axon) -> Result {
         let status: wire::Upgrade = axon.get("/v1/upgrade").await?;
-        let wire::Upgrade { current, target, obstacles } = &status;
-        let summary = if current == target {
-            format!("cluster version {current}: there is nothing to finish")
-        } else if obstacles.is_empty() {
-            format!("cluster version {current}: `axon upgrade finish` raises it to {target}")
-        } else {
-            format!("cluster version {current}: {target} is held up")
-        };
-        let mut lines = [&summary].into_iter().chain(obstacles).map(escaped);
         match self {
-            Self::Status if axon.json => terminal::json(&status),
-            Self::Status => {
-                let members = axon.get::<Members>("/v1/members").await?.members.into_iter();
-                let rows = members.map(|it| [it.name, cell(it.version.filter(|_| it.alive))]);
-                Table::new(["NAME", "VERSION"], rows).print()?;
-                lines.try_for_each(terminal::line)
-            }
-            Self::Finish(_) if current == target => axon.done(&status, &summary),
-            Self::Finish(_) if !obstacles.is_empty() => {
-                Err(Exit::Condition.because(lines.collect::<Vec<_>>().join("\n")))
-            }
-            Self::Finish(consent) => {
-                if !consent
-                    .allows(axon, format_args!("raise the cluster version to {target} for good"))?
-                {
-                    return Ok(());
-                }
-                let done = axon.send("POST", "/v1/upgrade", None).await?;
-                axon.done(&done, format_args!("the cluster version is {}", done["current"]))
-            }
+            Self::Status => print_status(axon, &status).await,
+            Self::Finish(consent) => finish(axon, &status, &consent).await,
         }
     }
+}
+
+async fn print_status(axon: &Axon, status: &wire::Upgrade) -> Result {
+    if axon.json {
+        return terminal::json(status);
+    }
+
+    // A member that is down may come back with another version.
+    let Members { members, .. } = axon.get("/v1/members").await?;
+    let rows = members.into_iter().map(|member| {
+        let version = if member.alive { member.version } else { None };
+        [member.name, cell(version)]
+    });
+    Table::new(["NAME", "VERSION"], rows).print()?;
+
+    terminal::line(describe(status))
+}
+
+async fn finish(axon: &Axon, status: &wire::Upgrade, consent: &Consent) -> Result {
+    let wire::Upgrade { current, target, obstacles } = status;
+    if current == target {
+        return axon.done(status, summary(status));
+    }
+    if !obstacles.is_empty() {
+        return Err(Exit::Condition.because(describe(status)));
+    }
+
+    if !consent.allows(axon, format_args!("raise the cluster version to {target} for good"))? {
+        return Ok(());
+    }
+    let done = axon.send("POST", "/v1/upgrade", None).await?;
+    axon.done(&done, format_args!("the cluster version is {}", done["current"]))
+}
+
+fn summary(status: &wire::Upgrade) -> String {
+    let wire::Upgrade { current, target, obstacles } = status;
+    if current == target {
+        format!("cluster version {current}: there is nothing to finish")
+    } else if obstacles.is_empty() {
+        format!("cluster version {current}: `axon upgrade finish` raises it to {target}")
+    } else {
+        format!("cluster version {current}: {target} is held up")
+    }
+}
+
+/// Returns the summary, and a line for each obstacle.
+fn describe(status: &wire::Upgrade) -> String {
+    let mut lines = vec![summary(status)];
+    lines.extend(status.obstacles.iter().map(escaped));
+    lines.join("\n")
 }

@@ -201,7 +201,7 @@ impl Import<'_> {
 
     /// Copies changes until a signal, and then the last ones. A second signal aborts.
     async fn follow_until_interrupted(&mut self) -> Result {
-        let signals = &mut interrupt::take_over()?.0;
+        let signals = &mut interrupt::take_over()?.signals;
         terminal::say(format_args!("{}; now copying changes until Ctrl-C", self.summary()));
 
         let stop = Notify::new();
