@@ -8,7 +8,7 @@ use axon_testkit::harness::http::{Answer as Response, Call, Http};
 use axon_testkit::harness::{Check, v1};
 use axon_testkit::history::{Action, Answer, Condition, Found, History, Known, OpId, Outcome};
 use bytes::Bytes;
-use hyper::{Method, StatusCode};
+use hyper::Method;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::net::SocketAddr;
@@ -258,9 +258,9 @@ fn bytes(text: &str) -> Bytes {
 
 /// Returns the outcome of a write.
 fn write_outcome(answer: &Response) -> Check<Outcome> {
-    let body = answer.json()?;
+    let body = answer.try_json()?;
     match answer.status {
-        StatusCode::OK | StatusCode::CREATED => {
+        200 | 201 => {
             let found = |found: bool| {
                 if found { Found::Present(Known::default()) } else { Found::Absent }
             };
@@ -277,17 +277,14 @@ fn write_outcome(answer: &Response) -> Check<Outcome> {
             let revision = Some(Revision(v1::revision(answer)?));
             Ok(Outcome::Ok(Answer::Done { revision, before }))
         }
-        StatusCode::PRECONDITION_FAILED => {
+        412 => {
             let current = body["details"]["current_revision"].as_u64();
             let found = current.map_or(Found::Absent, |revision| {
                 Found::Present(Known { mod_revision: Some(Revision(revision)), ..Known::default() })
             });
             Ok(Outcome::Ok(Answer::Conflict { revision: None, found }))
         }
-        StatusCode::TOO_MANY_REQUESTS
-        | StatusCode::SERVICE_UNAVAILABLE
-        | StatusCode::GATEWAY_TIMEOUT
-        | StatusCode::INSUFFICIENT_STORAGE => match body["outcome"].as_str() {
+        429 | 503 | 504 | 507 => match body["outcome"].as_str() {
             Some("not_applied") => Ok(Outcome::Failed),
             Some("unknown") => Ok(Outcome::Unknown),
             _ => Err(format!("a rejection without an outcome: {}", answer.brief())),
@@ -299,7 +296,7 @@ fn write_outcome(answer: &Response) -> Check<Outcome> {
 /// Returns the outcome of a read.
 fn read_outcome(answer: &Response) -> Check<Outcome> {
     match answer.status {
-        StatusCode::OK => {
+        200 => {
             let known = Known {
                 value: Some(answer.body.clone()),
                 mod_revision: Some(Revision(v1::etag(answer)?)),
@@ -307,12 +304,8 @@ fn read_outcome(answer: &Response) -> Check<Outcome> {
             };
             Ok(Outcome::Ok(Answer::Got(Found::Present(known))))
         }
-        StatusCode::NOT_FOUND if answer.code() == "not_found" => {
-            Ok(Outcome::Ok(Answer::Got(Found::Absent)))
-        }
-        StatusCode::TOO_MANY_REQUESTS
-        | StatusCode::SERVICE_UNAVAILABLE
-        | StatusCode::GATEWAY_TIMEOUT => Ok(Outcome::Failed),
+        404 if answer.code() == "not_found" => Ok(Outcome::Ok(Answer::Got(Found::Absent))),
+        429 | 503 | 504 => Ok(Outcome::Failed),
         _ => Err(format!("a read was answered with {}", answer.brief())),
     }
 }

@@ -10,7 +10,7 @@ use axon_testkit::harness::cluster::{Cluster, NODES, Setup};
 use axon_testkit::harness::http::Call;
 use axon_testkit::harness::{Check, WAIT_MAX, clocks, v1};
 use axon_testkit::try_until;
-use hyper::{Method, StatusCode};
+use hyper::Method;
 use std::time::{Duration, Instant};
 
 /// Longer than history and idle sessions are kept.
@@ -76,7 +76,7 @@ async fn jump(cluster: &Cluster, nodes: &[usize], seconds: i64) -> Check {
 async fn until_shown(cluster: &Cluster, node: usize, seconds: i64) -> Check {
     try_until("the clock has jumped", WAIT_MAX, async || {
         let answer = cluster.http.get(cluster.nodes[node].address(), "/livez").await?;
-        let date = answer.headers.get("date").and_then(|date| date.to_str().ok());
+        let date = answer.header("date");
         let offset = clocks::offset(date.unwrap_or_default())?;
         let jumped = (offset - seconds).abs() <= TOLERANCE_SECONDS;
         ensure!(jumped, "the clock of node{} is {offset} s off, not {seconds}", node + 1);
@@ -100,7 +100,7 @@ async fn check(cluster: &Cluster, first: u64, when: &str) -> Check {
     for node in cluster.addresses() {
         let path = format!("{}?revision={first}", v1::kv_path(KEY));
         let answer = cluster.http.send(node, Call::new(Method::GET, path)).await?;
-        let found = answer.status == StatusCode::OK && answer.body == "first";
+        let found = answer.status == 200 && answer.body == "first";
         ensure!(found, "{when}: revision {first} is {}", answer.brief());
         let again = v1::put(KEY, "first").header("idempotency-key", IDEMPOTENCY_KEY);
         let revision = v1::revision(&cluster.http.write(node, &again).await?)?;

@@ -36,7 +36,7 @@ impl Measured {
             let (http, latencies) = (http.clone(), recorded.clone());
             async move {
                 let answer = http.send(node, call(number)).await?;
-                ensure!(answer.status.is_success(), "a request failed: {}", answer.brief());
+                ensure!(answer.is_success(), "a request failed: {}", answer.brief());
                 latencies.lock().unwrap_or_else(PoisonError::into_inner).record(due.elapsed());
                 Ok(())
             }

@@ -10,7 +10,7 @@ use axon_testkit::harness::cluster::{Cluster, NODES, Setup};
 use axon_testkit::harness::http::Call;
 use axon_testkit::harness::ledger::Ledger;
 use axon_testkit::harness::stream::Stream;
-use hyper::{Method, StatusCode};
+use hyper::Method;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::fs;
@@ -70,7 +70,7 @@ async fn serves(cluster: &mut Cluster, node: usize, ledger: &Ledger) -> Check<bo
             ledger.check_sent(&pairs)?;
         }
         let ready = cluster.http.send(address, Call::new(Method::GET, "/readyz")).await;
-        if ready.is_ok_and(|answer| answer.status == StatusCode::OK) {
+        if ready.is_ok_and(|answer| answer.status == 200) {
             return reads_all(cluster, node, ledger).await;
         }
         tokio::time::sleep(Duration::from_millis(200)).await;

@@ -186,7 +186,7 @@ impl Kubernetes {
     pub async fn create(&self, path: &str, object: &Value) -> Check {
         let call = Call::new(Method::POST, path).header("content-type", "application/json");
         let answer = self.http.send(self.address, call.body(object.to_string())).await?;
-        ensure!([201, 409].contains(&answer.status.as_u16()), "POST {path}: {}", answer.brief());
+        ensure!([201, 409].contains(&answer.status), "POST {path}: {}", answer.brief());
         Ok(())
     }
 
@@ -221,8 +221,8 @@ impl Kubernetes {
             ..Call::new(Method::GET, path).header("accept", only_metadata)
         };
         let answer = self.http.send(self.address, call).await?;
-        ensure!(answer.status.is_success(), "list of {kind}: {}", answer.brief());
-        Ok(answer.json()?["items"].as_array().map_or(0, Vec::len))
+        ensure!(answer.is_success(), "list of {kind}: {}", answer.brief());
+        Ok(answer.try_json()?["items"].as_array().map_or(0, Vec::len))
     }
 
     /// Checks that the controllers create the pods of a new deployment, and that all objects are there.

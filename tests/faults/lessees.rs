@@ -8,7 +8,7 @@ use axon_testkit::harness::cluster::Setup;
 use axon_testkit::harness::http::{Answer, Call, Http};
 use axon_testkit::harness::{Check, v1};
 use axon_testkit::try_until;
-use hyper::{Method, StatusCode};
+use hyper::Method;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
@@ -130,7 +130,7 @@ impl Lessee {
             call = call.header("content-type", "application/json").body(body.to_string());
         }
         let answer = self.http.send(node, call).await.ok()?;
-        (!matches!(answer.status.as_u16(), 429 | 500..)).then_some(answer)
+        (!matches!(answer.status, 429 | 500..)).then_some(answer)
     }
 
     async fn hold_lease(&mut self, key: &str) -> Check {
@@ -138,7 +138,7 @@ impl Lessee {
         let ttl = Duration::from_secs(seconds);
         let granted = self.ask(Method::POST, "/v1/leases", &json!({ "ttl": seconds })).await;
         let Some(granted) = granted else { return Ok(()) };
-        let id = granted.json()?["id"].as_str().unwrap_or_default().to_owned();
+        let id = granted.try_json()?["id"].as_str().unwrap_or_default().to_owned();
         let put = format!("{}?lease={id}", v1::kv_path(key));
         if !self.ask(Method::PUT, &put, &Value::Null).await.is_some_and(|put| v1::is_done(&put)) {
             return Ok(());
@@ -155,7 +155,7 @@ impl Lessee {
                 (Method::POST, format!("/v1/leases/{id}/keepalive"))
             };
             let Some(answer) = self.ask(method, &path, &Value::Null).await else { continue };
-            if answer.status == StatusCode::NOT_FOUND {
+            if answer.status == 404 {
                 let early = safe_until.saturating_duration_since(Instant::now());
                 ensure!(early.is_zero(), "lease {id} of {ttl:?} ended {early:?} early: {path}");
                 return Ok(());
@@ -180,11 +180,11 @@ impl Lessee {
         let Some(lock) = self.ask(Method::POST, queue, &wanted).await else {
             return Ok(());
         };
-        ensure!(lock.status != StatusCode::BAD_REQUEST, "{queue}: {}", lock.brief());
-        if lock.status != StatusCode::OK {
+        ensure!(lock.status != 400, "{queue}: {}", lock.brief());
+        if lock.status != 200 {
             return Ok(());
         }
-        let lock = lock.json()?;
+        let lock = lock.try_json()?;
         let (token, lease) = (lock["token"].as_u64().unwrap_or(0), lock["lease"].as_str());
         let place = format!("chaos/{}", lease.unwrap_or_default());
         let write = json!({
@@ -195,7 +195,7 @@ impl Lessee {
         for _ in 0..self.rng.random_range(0..8) {
             self.pause(2 * PAUSE_MS_MAX).await;
             let Some(answer) = self.ask(Method::POST, "/v1/txn", &write).await else { continue };
-            let answer = answer.json()?;
+            let answer = answer.try_json()?;
             if answer["succeeded"] == true {
                 self.accept(answer["revision"].as_u64().unwrap_or(0), token)?;
             }

@@ -332,8 +332,8 @@ pub async fn add_users(cluster: &Cluster, users: [(&str, &str); 2]) -> Check<[Ve
             call = call.header("authorization", format!("Bearer {token}"));
         }
         let answer = cluster.http.send(node, call.body(body.to_string())).await?;
-        ensure!(answer.status.is_success(), "{}", answer.brief());
-        answer.json()
+        ensure!(answer.is_success(), "{}", answer.brief());
+        answer.try_json()
     };
 
     // Returns a token of the new user.

@@ -6,7 +6,7 @@ use axon_testkit::harness::cluster::{Cluster, NODES, Setup};
 use axon_testkit::harness::http::Call;
 use axon_testkit::harness::{Check, v1};
 use axon_testkit::try_until;
-use hyper::{Method, StatusCode};
+use hyper::Method;
 use rustix::process::Signal;
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
@@ -65,7 +65,7 @@ async fn pause(cluster: &mut Cluster, key: &str) -> Check<(usize, usize)> {
     let (mut fresh, mut rejected) = (0, 0);
     while let Some(read) = reads.join_next().await {
         match read.map_err(|error| error.to_string())? {
-            Ok(answer) if answer.status == StatusCode::OK => {
+            Ok(answer) if answer.status == 200 => {
                 ensure!(answer.body == "after", "a stale read: {}", answer.brief());
                 fresh += 1;
             }

@@ -117,10 +117,9 @@ async fn put_until(
         number += 1;
         match http.send(node, put).await {
             Ok(answer) => {
-                let status = answer.status.as_u16();
                 let mut by_status =
                     answers.by_status.lock().unwrap_or_else(PoisonError::into_inner);
-                *by_status.entry(status).or_default() += 1;
+                *by_status.entry(answer.status).or_default() += 1;
                 if v1::is_done(&answer) {
                     answers.acknowledged.fetch_add(1, Ordering::Relaxed);
                 }

@@ -10,7 +10,7 @@ use axon_testkit::harness::proc::memory_mib;
 use axon_testkit::harness::{Check, v1};
 use bytes::Bytes;
 use http_body_util::BodyExt;
-use hyper::{Method, StatusCode};
+use hyper::Method;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde_json::Value;
@@ -136,7 +136,7 @@ fn writes(
         async move {
             let answer = http.write(node, &call).await?;
             // Deleting an absent key does not create a revision.
-            if value.is_some() || answer.json()?["deleted"] == 1 {
+            if value.is_some() || answer.try_json()?["deleted"] == 1 {
                 let revision = v1::revision(&answer)?;
                 let value = value.as_deref().map(fingerprint);
                 let mut written = written.lock().map_err(|_| "a writer panicked")?;
@@ -255,7 +255,7 @@ async fn lines(
 async fn read_lines(http: &Http, node: SocketAddr) -> Check<Vec<Bytes>> {
     let call = Call::new(Method::GET, "/v1/kv").header("accept", "application/x-ndjson");
     let response = http.open(node, call).await?;
-    ensure!(response.status() == StatusCode::OK, "the lines: {}", response.status());
+    ensure!(response.status() == 200, "the lines: {}", response.status());
     let (mut body, mut text) = (response.into_body(), Vec::new());
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| format!("the lines were interrupted: {error}"))?;

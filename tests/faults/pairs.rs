@@ -8,7 +8,7 @@ use axon_testkit::harness::http::{Call, Http, encoded};
 use axon_testkit::harness::ledger::Ledger;
 use axon_testkit::harness::{Check, v1};
 use futures_util::stream::{self, TryStreamExt};
-use hyper::{Method, StatusCode};
+use hyper::Method;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde_json::json;
@@ -96,11 +96,11 @@ async fn get(http: &Http, node: SocketAddr, key: &str, json: bool) -> Check<Opti
         return Ok(found.map(|(_, value)| String::from_utf8_lossy(&value).into_owned()));
     }
     let answer = http.send(node, Call::new(Method::GET, format!("/kv/{}", encoded(key)))).await?;
-    if answer.status == StatusCode::NOT_FOUND && answer.code() == "not_found" {
+    if answer.status == 404 && answer.code() == "not_found" {
         return Ok(None);
     }
-    let body = answer.json()?;
-    let valid = answer.status == StatusCode::OK && body["key"] == key && body["value"].is_string();
+    let body = answer.try_json()?;
+    let valid = answer.status == 200 && body["key"] == key && body["value"].is_string();
     ensure!(valid, "GET of {key:?}: {}", answer.brief());
     Ok(body["value"].as_str().map(str::to_owned))
 }

@@ -34,7 +34,7 @@ pub async fn run(run: &Run) -> Check<String> {
 async fn increment(http: &Http, node: SocketAddr) -> Check<u64> {
     let (mut known, mut done) = (None, 0);
     for tries in 1..=TRIES_MAX {
-        let answer = http.write(node, &v1::txn(&transaction(known))).await?.json()?;
+        let answer = http.write(node, &v1::txn(&transaction(known))).await?.try_json()?;
         if answer["succeeded"] == true {
             known = Some((known.map_or(0, |(value, _)| value) + 1, answer["revision"].as_u64()));
             done += 1;

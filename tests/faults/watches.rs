@@ -193,7 +193,7 @@ impl Writers {
                     let name = format!("{writer}-{number}");
                     let (write, requested) = random_write(&mut rng, &name);
                     let answer = http.retry(&nodes, number, &write, &name).await?;
-                    let applied = applied(&answer.json()?, requested)?;
+                    let applied = applied(&answer.try_json()?, requested)?;
                     if !applied.is_empty() {
                         changes.fetch_add(applied.len() as u64, Ordering::Relaxed);
                         let revision = v1::revision(&answer)?;

@@ -67,7 +67,7 @@ impl Observers {
         let settings = json!({"webhook": {"url": format!("http://{webhook}/")}});
         let call = Call::new(Method::PUT, "/api/v1/alerts").body(settings.to_string());
         let answer = http.send(node, call.header("content-type", "application/json")).await?;
-        ensure!(answer.status.is_success(), "the webhook is rejected: {}", answer.brief());
+        ensure!(answer.is_success(), "the webhook is rejected: {}", answer.brief());
 
         Ok(Self { http, node, ca, prometheus, _prometheus_process: process, incidents })
     }

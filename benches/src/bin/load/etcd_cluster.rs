@@ -94,7 +94,7 @@ impl EtcdCluster {
     /// Removes a running member, and adds a new one with its name and addresses.
     pub async fn replace_member(&self, at: usize) -> Check {
         let status = Call::new(Method::POST, "/v3/maintenance/status");
-        let status = Http::default().send(self.addresses[at], status).await?.json()?;
+        let status = Http::default().send(self.addresses[at], status).await?.try_json()?;
         let id = status["header"]["member_id"].as_str().and_then(|id| id.parse::<u64>().ok());
         let (id, other) = (id.ok_or("no member id")?, self.addresses[(at + 1) % NODES]);
         let etcdctl = program("etcdctl")?;

@@ -16,7 +16,7 @@ use axon_testkit::harness::http::{self, Answer, Call};
 use axon_testkit::harness::node::Node;
 use axon_testkit::harness::process::Process;
 use axon_testkit::harness::{binary, proc};
-use hyper::{Method, StatusCode};
+use hyper::Method;
 use std::any::Any;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -166,7 +166,7 @@ impl System {
             call = call.header("authorization", authorization);
         }
         let answer = self.http.send(node, call).await?;
-        ensure!(answer.status == StatusCode::OK, "GET /metrics: {}", answer.brief());
+        ensure!(answer.status == 200, "GET /metrics: {}", answer.brief());
         Ok(answer)
     }
 

@@ -9,7 +9,7 @@ use super::relay::Relay;
 use super::{Check, WAIT_MAX, clocks, ports};
 use crate::ensure;
 use crate::try_until;
-use hyper::{Method, StatusCode};
+use hyper::Method;
 use rustix::process::Signal;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -197,8 +197,8 @@ impl Cluster {
         let mut call = Call::new(Method::GET, "/v1/status");
         call.wait_max = Duration::from_secs(1);
         let answer = self.http.send(self.nodes[node].address(), call).await?;
-        ensure!(answer.status == StatusCode::OK, "GET /v1/status: {}", answer.brief());
-        answer.json()
+        ensure!(answer.status == 200, "GET /v1/status: {}", answer.brief());
+        answer.try_json()
     }
 
     /// Returns a number in a node's status.
@@ -244,7 +244,7 @@ impl Cluster {
             for node in &self.nodes {
                 let ready = Call::new(Method::GET, "/readyz");
                 let answer = self.http.send(node.address(), ready).await?;
-                let is_ready = answer.status == StatusCode::OK;
+                let is_ready = answer.status == 200;
                 ensure!(is_ready, "{}: {}", node.name, answer.brief());
             }
             Ok(Some(()))

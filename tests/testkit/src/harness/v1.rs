@@ -5,7 +5,7 @@ use super::http::{Answer, Call, Http, encoded};
 use crate::ensure;
 use bytes::Bytes;
 use futures_util::stream::{self, TryStreamExt};
-use hyper::{Method, StatusCode};
+use hyper::Method;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -37,30 +37,30 @@ pub fn txn(body: &Value) -> Call {
 
 /// Returns the revision in the body of an acknowledged write.
 pub fn revision(answer: &Answer) -> Check<u64> {
-    let body = answer.json()?;
+    let body = answer.try_json()?;
     body["revision"].as_u64().ok_or_else(|| format!("no revision in {body}"))
 }
 
 /// Returns the revision in an answer's `ETag`.
 pub fn etag(answer: &Answer) -> Check<u64> {
-    let tag = answer.headers.get("etag").and_then(|tag| tag.to_str().ok());
+    let tag = answer.header("etag");
     let number = tag.and_then(|tag| tag.strip_prefix('"')?.strip_suffix('"')?.parse().ok());
     number.ok_or_else(|| format!("the ETag {tag:?} is not a revision"))
 }
 
 /// Reports whether a write is acknowledged.
 pub fn is_done(answer: &Answer) -> bool {
-    matches!(answer.status, StatusCode::OK | StatusCode::CREATED)
+    matches!(answer.status, 200 | 201)
 }
 
 impl Http {
     /// Reads a key: its revision and value, if it exists.
     pub async fn read(&self, node: SocketAddr, key: &str) -> Check<Option<(u64, Bytes)>> {
         let answer = self.send(node, Call::new(Method::GET, kv_path(key))).await?;
-        if answer.status == StatusCode::NOT_FOUND && answer.code() == "not_found" {
+        if answer.status == 404 && answer.code() == "not_found" {
             return Ok(None);
         }
-        ensure!(answer.status == StatusCode::OK, "GET of {key:?}: {}", answer.brief());
+        ensure!(answer.status == 200, "GET of {key:?}: {}", answer.brief());
         Ok(Some((etag(&answer)?, answer.body)))
     }
 
@@ -89,7 +89,7 @@ impl Http {
                 Ok(answer) if is_done(&answer) => return Ok(answer),
                 Ok(answer) => {
                     reason = answer.brief();
-                    let retryable = matches!(answer.status.as_u16(), 429 | 503 | 504);
+                    let retryable = matches!(answer.status, 429 | 503 | 504);
                     ensure!(retryable, "{what}: {reason}");
                 }
                 Err(error) => reason = error.reason,
@@ -119,7 +119,7 @@ impl Http {
                 });
                 let txn = txn(&json!({"success": puts.collect::<Vec<_>>()}));
                 let answer = self.write(nodes[batch as usize % nodes.len()], &txn).await?;
-                ensure!(answer.json()?["succeeded"] == true, "filling: {}", answer.brief());
+                ensure!(answer.try_json()?["succeeded"] == true, "filling: {}", answer.brief());
                 Ok(())
             })
             .await

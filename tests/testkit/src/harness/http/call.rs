@@ -1,0 +1,69 @@
+//! A request with its deadline.
+
+use bytes::Bytes;
+use hyper::Method;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use std::time::Duration;
+
+/// The default deadline. It is longer than a server's request timeout, so that the server gives up
+/// first.
+const DEFAULT_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// The characters that are escaped in a key: all but the unreserved ones of RFC 3986.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
+/// A request that can be sent to any node.
+#[derive(Debug, Clone)]
+pub struct Call {
+    pub method: Method,
+    /// The path and the query.
+    pub path: String,
+    pub headers: Vec<(String, String)>,
+    pub body: Bytes,
+    /// How long to wait for the response.
+    pub wait_max: Duration,
+}
+
+impl Call {
+    /// Creates a request without headers or a body.
+    pub fn new(method: Method, path: impl Into<String>) -> Self {
+        Self {
+            method,
+            path: path.into(),
+            headers: Vec::new(),
+            body: Bytes::new(),
+            wait_max: DEFAULT_WAIT_MAX,
+        }
+    }
+
+    /// Adds a header.
+    pub fn header(mut self, name: &str, value: impl Into<String>) -> Self {
+        self.headers.push((name.to_owned(), value.into()));
+        self
+    }
+
+    /// Adds several headers.
+    pub fn headers(mut self, headers: &[(&str, &str)]) -> Self {
+        for &(name, value) in headers {
+            self = self.header(name, value);
+        }
+        self
+    }
+
+    /// Sets the body.
+    pub fn body(mut self, body: impl Into<Bytes>) -> Self {
+        self.body = body.into();
+        self
+    }
+
+    /// Sets how long to wait for the response.
+    pub fn wait_max(mut self, wait_max: Duration) -> Self {
+        self.wait_max = wait_max;
+        self
+    }
+}
+
+/// Percent-encodes a key for a path, including its slashes.
+pub fn encoded(key: &str) -> String {
+    utf8_percent_encode(key, ESCAPED).to_string()
+}
