@@ -8,7 +8,8 @@ use axon_core::migration::{Migration, Step};
 use axon_core::{KeyRange, LeaseId, Op, Revision, Store};
 use axon_testkit::gateway::{call, encoded};
 use axon_testkit::harness::etcd::Etcd;
-use axon_testkit::server::{Client, Server};
+use axon_testkit::harness::http::Client;
+use axon_testkit::server::Server;
 use axon_testkit::until;
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -61,7 +62,7 @@ impl Stores {
 
     /// Calls etcd, which must succeed.
     async fn call(&self, method: &str, request: Value) -> Value {
-        let answer = call(&mut Client::to(self.etcd.address).await, method, &request).await;
+        let answer = call(&mut Client::to(self.etcd.address), method, &request).await;
         assert!(answer["header"].is_object(), "{method}: {answer}");
         answer
     }
@@ -88,7 +89,7 @@ impl Stores {
 
 /// Returns the revision, the keys, and the time to live of each lease below 1,000.
 async fn contents(address: SocketAddr) -> Value {
-    let mut client = Client::to(address).await;
+    let mut client = Client::to(address);
     let mut all = call(&mut client, "kv/range", &json!({"key": "AA==", "range_end": "AA=="})).await;
 
     let leases = call(&mut client, "lease/leases", &json!({})).await;
@@ -237,8 +238,7 @@ async fn a_copy_resumes_unless_etcd_has_lost_what_it_needs() {
     stores.compact(&stores.put("third", "1").await).await;
 
     // It was interrupted before the base, and its snapshot is gone.
-    let status =
-        Client::to(stores.etcd.address).await.call("POST", "/v3/maintenance/status", "{}").await;
+    let status = Client::to(stores.etcd.address).call("POST", "/v3/maintenance/status", "{}").await;
     let source = status.json()["header"]["cluster_id"].as_str().unwrap().parse().unwrap();
     let migration = Migration { source, base: Revision(4) };
     let begin = Step::Begin { migration, revision: Revision::INITIAL };

@@ -4,7 +4,8 @@ use crate::help::PASSWORD;
 use crate::shell::Shell;
 use axon_testkit::gateway::{call, encoded};
 use axon_testkit::harness::etcd::Etcd;
-use axon_testkit::server::{Client, Server};
+use axon_testkit::harness::http::Client;
+use axon_testkit::server::Server;
 use axon_testkit::until;
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -15,7 +16,7 @@ use tokio::sync::watch;
 
 /// Lets the cluster at `address` require the user `root`.
 pub async fn with_root(address: SocketAddr) {
-    let mut client = Client::to(address).await;
+    let mut client = Client::to(address);
     for (method, request) in [
         ("auth/role/add", json!({"name": "root"})),
         ("auth/user/add", json!({"name": "root", "password": PASSWORD})),
@@ -30,7 +31,7 @@ pub async fn with_root(address: SocketAddr) {
 /// Returns all keys with their values.
 async fn pairs(address: SocketAddr) -> Vec<Value> {
     let all = json!({"key": "AA==", "range_end": "AA=="});
-    let mut answer = call(&mut Client::to(address).await, "kv/range", &all).await;
+    let mut answer = call(&mut Client::to(address), "kv/range", &all).await;
     let pairs = answer["kvs"].as_array_mut().map(std::mem::take).unwrap_or_default();
     pairs.into_iter().map(|pair| json!([pair["key"], pair["value"]])).collect()
 }
@@ -50,7 +51,7 @@ async fn copies(from: SocketAddr) {
         shell.expect(&line, code, part).await
     };
 
-    let mut client = Client::to(from).await;
+    let mut client = Client::to(from);
     for number in 0..1_200 {
         put(&mut client, &format!("key{number}"), "value", 0).await;
     }

@@ -3,8 +3,9 @@
 use axon_core::config::Secret;
 use axon_server::net::tls::client_config;
 use axon_server::{Options, Token};
+use axon_testkit::harness::http::{Answer, Connection};
 use axon_testkit::harness::running::{Running, run_to_end};
-use axon_testkit::server::{Answer, Client, Server, WAIT_MAX};
+use axon_testkit::server::{Server, WAIT_MAX};
 use axon_testkit::within;
 use rustls::client::WebPkiServerVerifier;
 use rustls::pki_types::CertificateDer;
@@ -33,7 +34,7 @@ async fn only_health_and_version_need_no_token() {
     let options = Options { token: Token::new(TOKEN), ..Options::default() };
     let server = Server::with(options).await;
     let right = format!("Bearer {TOKEN}");
-    let mut client = server.client().await;
+    let mut client = server.connect().await;
     let document =
         client.call_with("GET", "/openapi.json", &[("authorization", &right)], b"").await;
     assert_eq!(document.status, 200);
@@ -51,7 +52,7 @@ async fn only_health_and_version_need_no_token() {
             ["/livez", "/readyz", "/health", "/version", "/v1/login"].contains(&path.as_str());
         for wrong in ["Bearer another-token-of-some-length", "Basic YWxhZGRpbjpzZXNhbWU="] {
             let headers = [("authorization", wrong)];
-            let answer = server.client().await.call_with(method, &path, &headers, b"").await;
+            let answer = server.client().call_with(method, &path, &headers, b"").await;
             assert_eq!(answer.status == 401, !open, "{path}: {answer:?}");
         }
         let answer = server.call(method, &path, "").await;
@@ -93,16 +94,16 @@ async fn pages_of_other_sites_can_neither_read_nor_write() {
             ("POST", "/v1/leader/transfer"),
             ("DELETE", "/v1/members/1"),
         ] {
-            let mut client = server.client().await;
+            let mut client = server.client();
             let headers = [foreign, ("content-type", "text/plain")];
             let answer = client.call_with(method, path, &headers, b"new").await;
             assert_eq!((answer.status, problem(&answer).as_str()), (403, "forbidden"), "{path}");
         }
     }
     // DNS rebinding: the host name of the site resolves to this address.
-    let mut client = server.client().await;
+    let mut client = server.connect().await;
     client.send(b"GET /kv/k HTTP/1.1\r\nhost: evil.example\r\n\r\n").await;
-    assert_eq!(client.answer(false).await.unwrap().status, 403);
+    assert_eq!(client.answer().await.unwrap().status, 403);
     assert_eq!(server.cluster.store().get("k").await.unwrap().unwrap().value, "old");
 }
 
@@ -138,7 +139,7 @@ async fn a_node_requires_its_token_and_never_logs_it() {
         [&node[..], &["--token-file", &file, "--secret-file", &secret, "--log", "trace"]].concat();
     let server = Running::start(&guarded);
     let (right, wrong) = (format!("Bearer {TOKEN}"), "Bearer a-token-of-another-length");
-    let mut client = Client::to(server.api).await;
+    let mut client = Connection::to(server.api).await;
     for (shown, status) in [(right.as_str(), 200), (wrong, 401), (right.as_str(), 200)] {
         let answer = client.call_with("GET", "/v1/status", &[("authorization", shown)], b"").await;
         assert_eq!(answer.status, status);

@@ -5,13 +5,13 @@ use axon_core::config::Origin;
 use axon_core::{Cluster, Config};
 use axon_server::{Options, serve};
 use axon_testkit::fill;
+use axon_testkit::harness::http::{Answer, Client, Connection};
 use axon_testkit::harness::running::{Running, run_to_end};
-use axon_testkit::server::{Answer, Client, Server, WAIT_MAX};
+use axon_testkit::server::{Server, WAIT_MAX};
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
-use tokio::io::AsyncWriteExt;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 
 /// The maximum number of concurrent backups.
 const BACKUPS_MAX: usize = 8;
@@ -21,7 +21,7 @@ async fn backup(server: &Server) -> Answer {
 }
 
 async fn put(server: &Server, key: &str, bytes: usize) {
-    let mut client = server.client().await;
+    let mut client = server.client();
     let value = vec![b'v'; bytes];
     let path = format!("/v1/kv/{key}");
     let answer = client.call_with("PUT", &path, &[], &value).await;
@@ -87,7 +87,7 @@ async fn after_a_restore_etags_and_event_ids_of_lost_writes_are_invalid() {
     let address = listener.local_addr().unwrap();
     tokio::spawn(serve(cluster, listener, Options::default(), std::future::pending()));
 
-    let mut client = Client::to(address).await;
+    let mut client = Client::to(address);
     let path = "/v1/kv/color";
     let known = client.call_with("GET", path, &[("if-none-match", "\"2\"")], b"").await;
     assert_eq!(known.status, 304, "an older entity tag is still valid");
@@ -135,14 +135,15 @@ async fn stalled_backups_are_limited_and_do_not_block_writes() {
             *byte = ((at as u64 * 2_654_435_761) >> 13) as u8 ^ (at >> 8) as u8;
         }
         let path = format!("/v1/kv/k{number}");
-        let answer = server.client().await.call_with("PUT", &path, &[], &random).await;
+        let answer = server.client().call_with("PUT", &path, &[], &random).await;
         assert!(answer.status < 300, "{answer:?}");
     }
     let mut idle = Vec::new();
     for _ in 0..BACKUPS_MAX {
-        let (head, stream) = server.client().await.open("/v1/backup", &[]).await;
-        assert_eq!(head.status, 200);
-        idle.push(stream);
+        let mut connection = server.connect().await;
+        connection.send_request("GET", "/v1/backup", &[], b"").await;
+        assert_eq!(connection.head().await.unwrap().status, 200);
+        idle.push(connection);
     }
     backup(&server).await.is_problem(429, "overloaded");
     put(&server, "meanwhile", 3).await;
@@ -187,11 +188,9 @@ async fn an_error_during_a_backup_leaves_the_body_incomplete() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     tokio::spawn(serve(cluster, listener, Options::default(), std::future::pending()));
-    let mut stream = TcpStream::connect(address).await.unwrap();
-    stream.write_all(b"GET /v1/backup HTTP/1.1\r\nhost: localhost\r\n\r\n").await.unwrap();
-    let mut answer = Vec::new();
-    let read = tokio::io::AsyncReadExt::read_to_end(&mut stream, &mut answer);
-    let _ = tokio::time::timeout(WAIT_MAX, read).await.expect("it is closed");
+    let mut connection = Connection::to(address).await;
+    connection.send(b"GET /v1/backup HTTP/1.1\r\nhost: localhost\r\n\r\n").await;
+    let answer = connection.closed().await;
     assert!(answer.starts_with(b"HTTP/1.1 200 OK\r\n"));
     assert!(!answer.ends_with(b"0\r\n\r\n"), "the body has no terminating chunk");
 }

@@ -39,10 +39,10 @@ async fn malformed_requests_get_a_complete_response() {
         format!("{long}{long} / HTTP/1.1\r\n\r\n"),
     ];
     for head in heads {
-        let mut client = server.client().await;
+        let mut client = server.connect().await;
         client.send(head.as_bytes()).await;
         let shown = head.chars().take(60).collect::<String>();
-        let answer = client.answer(false).await.unwrap_or_else(|| panic!("no answer to {shown:?}"));
+        let answer = client.answer().await.unwrap_or_else(|| panic!("no answer to {shown:?}"));
         assert!(matches!(answer.status, 400 | 414 | 431), "{shown:?}: {answer:?}");
         assert_eq!(answer.header("connection"), Some("close"), "{shown:?}: {answer:?}");
         assert_eq!(client.closed().await, b"", "nothing follows: {shown:?}");
@@ -109,7 +109,7 @@ async fn every_error_is_a_problem_document() {
         for &method in METHODS {
             for body in bodies {
                 let case = format!("{method} {path} {body:?}");
-                let answer = server.call(method, path, body).await;
+                let answer = server.connect().await.call(method, path, body).await;
                 if answer.status < 400 {
                     let json = answer.header("content-type") == Some("application/json");
                     let raw = ["/", "/metrics"].contains(&path) || path.starts_with("/v1/kv/");
@@ -138,7 +138,7 @@ async fn rejects_deeply_nested_and_oversized_bodies() {
     let nested = format!(r#"{{"x":{}"#, "[".repeat(100_000));
     server.call("PUT", "/kv/a", &nested).await.is_problem(400, "bad_request");
 
-    let mut client = server.client().await;
+    let mut client = server.connect().await;
     client
         .send(b"PUT /kv/a HTTP/1.1\r\nhost: localhost\r\ntransfer-encoding: chunked\r\n\r\n")
         .await;
@@ -146,25 +146,25 @@ async fn rejects_deeply_nested_and_oversized_bodies() {
     for _ in 0..11 {
         client.send(chunk.as_bytes()).await;
     }
-    client.answer(false).await.unwrap().is_problem(413, "too_large");
+    client.answer().await.unwrap().is_problem(413, "too_large");
 
-    let mut client = server.client().await;
+    let mut client = server.connect().await;
     client
         .send(b"PUT /kv/a HTTP/1.1\r\nhost: localhost\r\ntransfer-encoding: chunked\r\n\r\nzz\r\n")
         .await;
-    client.answer(false).await.unwrap().is_problem(400, "bad_request");
+    client.answer().await.unwrap().is_problem(400, "bad_request");
 
-    let mut client = server.client().await;
+    let mut client = server.connect().await;
     client
         .send(b"PUT /kv/a HTTP/1.1\r\nhost: localhost\r\ncontent-length: 99999999999999\r\n\r\n")
         .await;
-    client.answer(false).await.unwrap().is_problem(413, "too_large");
+    client.answer().await.unwrap().is_problem(413, "too_large");
 }
 
 #[tokio::test]
 async fn pipelined_requests_are_answered_in_order() {
     let server = Server::start().await;
-    let mut client = server.client().await;
+    let mut client = server.connect().await;
     let put = format!(
         "PUT /kv/a HTTP/1.1\r\nhost: localhost\r\ncontent-length: {}\r\n\r\n{VALUE}",
         VALUE.len()
@@ -176,9 +176,9 @@ async fn pipelined_requests_are_answered_in_order() {
         r#"{"key":"a","value":"v"}"#,
         r#"{"key":"a","value":"v"}"#,
     ] {
-        assert_eq!(client.answer(false).await.unwrap().text(), body);
+        assert_eq!(client.answer().await.unwrap().text(), body);
     }
-    assert_eq!(client.answer(false).await.unwrap().status, 400);
+    assert_eq!(client.answer().await.unwrap().status, 400);
     assert_eq!(client.closed().await, b"");
 }
 
@@ -192,16 +192,16 @@ fn short_timeouts() -> Options {
 #[tokio::test]
 async fn slow_and_idle_connections_are_closed() {
     let server = Server::with(short_timeouts()).await;
-    let mut silent = server.client().await;
-    let mut slow_head = server.client().await;
+    let mut silent = server.connect().await;
+    let mut slow_head = server.connect().await;
     slow_head.send(b"GET /kv/a HT").await;
-    let mut slow_body = server.client().await;
+    let mut slow_body = server.connect().await;
     slow_body.send(b"PUT /kv/a HTTP/1.1\r\nhost: localhost\r\ncontent-length: 9\r\n\r\n{").await;
-    let mut idle = server.client().await;
+    let mut idle = server.connect().await;
     assert_eq!(idle.call("GET", "/livez", "").await.status, 200);
 
-    slow_head.answer(false).await.unwrap().is_problem(408, "request_timeout");
-    slow_body.answer(false).await.unwrap().is_problem(408, "request_timeout");
+    slow_head.answer().await.unwrap().is_problem(408, "request_timeout");
+    slow_body.answer().await.unwrap().is_problem(408, "request_timeout");
     for client in [&mut silent, &mut slow_head, &mut slow_body, &mut idle] {
         assert_eq!(client.closed().await, b"", "closed without further output");
     }
@@ -222,7 +222,7 @@ async fn broken_tls_handshakes_are_closed() {
         (&old, Some(&0x15)),
         (&b"\x16ET /kv/a HTTP/1.1\r\n\r\n"[..], Some(&0x15)),
     ] {
-        let mut client = server.client().await;
+        let mut client = server.connect().await;
         client.send(sent).await;
         assert_eq!(client.closed().await.first(), answer, "an alert, or nothing: {sent:?}");
     }
@@ -239,9 +239,9 @@ async fn a_client_that_reads_nothing_is_disconnected() {
     for number in 0..32 {
         store.put(format!("key{number}"), value.clone()).await.unwrap();
     }
-    let mut stalled = server.client().await;
+    let mut stalled = server.connect().await;
     stalled.send(b"GET /kv HTTP/1.1\r\nhost: localhost\r\n\r\n").await;
-    let mut other = server.client().await;
+    let mut other = server.connect().await;
     until("the stalled client is disconnected", async || {
         let metrics = other.call("GET", "/metrics", "").await;
         metrics.text().contains("\naxon_http_connections 1\n").then_some(())
@@ -259,7 +259,7 @@ async fn a_slow_client_gets_the_complete_response() {
     for number in 0..32 {
         server.cluster.store().put(format!("key{number}"), value.clone()).await.unwrap();
     }
-    let mut slow = server.client().await;
+    let mut slow = server.connect().await;
     slow.send(b"GET /kv HTTP/1.1\r\nhost: localhost\r\n\r\n").await;
     // 640 kB/s for longer than the stall timeout.
     let mut part = vec![0; 64_000];
@@ -276,22 +276,24 @@ async fn a_slow_client_gets_the_complete_response() {
 #[tokio::test]
 async fn connections_over_the_maximum_serve_only_health_checks() {
     let server = Server::with(Options { connections_max: 2, ..Options::default() }).await;
-    let mut first = server.client().await;
-    let mut second = server.client().await;
+    let mut first = server.connect().await;
+    let mut second = server.connect().await;
     assert_eq!(first.call("GET", "/livez", "").await.status, 200);
     assert_eq!(second.call("GET", "/livez", "").await.status, 200);
-    let rejected = server.call("GET", "/kv/a", "").await;
+    let rejected = server.connect().await.call("GET", "/kv/a", "").await;
     rejected.is_problem(503, "too_many_connections");
     assert_eq!(rejected.header("connection"), Some("close"));
     for path in ["/livez", "/readyz", "/metrics"] {
-        let health = server.call("GET", path, "").await;
+        let health = server.connect().await.call("GET", path, "").await;
         assert_eq!((health.status, health.header("connection")), (200, Some("close")), "{path}");
     }
     drop(first);
     // The server notices the closed connection a moment later.
-    timeout(WAIT_MAX, async { while server.call("GET", "/kv", "").await.status != 200 {} })
-        .await
-        .expect("a connection is available again");
+    timeout(WAIT_MAX, async {
+        while server.connect().await.call("GET", "/kv", "").await.status != 200 {}
+    })
+    .await
+    .expect("a connection is available again");
     assert_eq!(second.call("GET", "/livez", "").await.status, 200);
 }
 
@@ -299,10 +301,10 @@ async fn connections_over_the_maximum_serve_only_health_checks() {
 async fn a_shutdown_finishes_requests_in_flight_and_rejects_new_connections() {
     let server = Server::start().await;
     let address = server.address;
-    let mut idle = server.client().await;
+    let mut idle = server.connect().await;
     assert_eq!(idle.call("GET", "/livez", "").await.status, 200);
-    let fresh = server.client().await;
-    let mut in_flight = server.client().await;
+    let fresh = server.connect().await;
+    let mut in_flight = server.connect().await;
     let head =
         format!("PUT /kv/a HTTP/1.1\r\nhost: localhost\r\ncontent-length: {}\r\n", VALUE.len());
     // `100 Continue` shows that the request is in flight.
@@ -318,7 +320,7 @@ async fn a_shutdown_finishes_requests_in_flight_and_rejects_new_connections() {
         "the server does not listen any more"
     );
     in_flight.send(VALUE.as_bytes()).await;
-    let answer = in_flight.answer(false).await.unwrap();
+    let answer = in_flight.answer().await.unwrap();
     assert_eq!(answer.status, 200, "{answer:?}");
     assert_eq!(in_flight.closed().await, b"");
     drop(fresh);
@@ -330,7 +332,7 @@ async fn a_shutdown_finishes_requests_in_flight_and_rejects_new_connections() {
 async fn a_shutdown_waits_only_for_the_grace_period() {
     let grace = Duration::from_millis(200);
     let server = Server::with(Options { shutdown_grace: grace, ..Options::default() }).await;
-    let mut stuck = server.client().await;
+    let mut stuck = server.connect().await;
     stuck
         .send(b"PUT /kv/a HTTP/1.1\r\nhost: localhost\r\ncontent-length: 9\r\nexpect: 100-continue\r\n\r\n")
         .await;

@@ -7,8 +7,8 @@
 use axon_core::Revision;
 use axon_server::etcd_snapshot::{Snapshot, SnapshotError};
 use axon_testkit::harness::cluster::write_secret;
+use axon_testkit::harness::http::{Answer, Client};
 use axon_testkit::harness::running::{Running, run_to_end};
-use axon_testkit::server::{Answer, Client};
 use futures_util::future::join_all;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -33,12 +33,12 @@ fn restore(snapshot: &[u8], directory: &Path) -> (i32, String, String) {
 
 async fn sign_in(node: SocketAddr, user: &str, password: &str) -> Answer {
     let body = json!({ "user": user, "password": password }).to_string();
-    Client::to(node).await.call("POST", "/v1/login", &body).await
+    Client::to(node).call("POST", "/v1/login", &body).await
 }
 
 async fn call(node: SocketAddr, session: &Answer, method: &str, path: &str) -> Answer {
     let bearer = format!("Bearer {}", session.json()["token"].as_str().unwrap());
-    Client::to(node).await.call_with(method, path, &[("authorization", &bearer)], b"").await
+    Client::to(node).call_with(method, path, &[("authorization", &bearer)], b"").await
 }
 
 #[tokio::test]

@@ -61,7 +61,7 @@ async fn every_example_of_a_body_is_accepted() {
             {
                 let headers = [("content-type", media_type.as_str())];
                 let example_body = body["example"].to_string();
-                let mut client = server.client().await;
+                let mut client = server.client();
                 let answer = client
                     .call_with(
                         &method.to_uppercase(),

@@ -1,7 +1,8 @@
 //! Users, roles and tokens. `attacks/table.rs` checks who may use which route.
 
 use axon_core::access::{Edit, NewToken, TokenDigest};
-use axon_testkit::server::{Answer, Server};
+use axon_testkit::harness::http::{Answer, Event};
+use axon_testkit::server::Server;
 use futures_util::future::try_join_all;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -61,7 +62,7 @@ impl Guarded {
     pub async fn call(&self, client: &str, method: &str, path: &str, body: &str) -> Answer {
         let headers = self.headers(client);
         let headers: Vec<_> = headers.iter().map(|(name, value)| (*name, value.as_str())).collect();
-        self.server.client().await.call_with(method, path, &headers, body.as_bytes()).await
+        self.server.client().call_with(method, path, &headers, body.as_bytes()).await
     }
 }
 
@@ -77,7 +78,7 @@ async fn a_condition_on_a_write_reads_the_key() {
         } else {
             [&headers[..2], &[("if-match", "*")]].concat()
         };
-        let mut client = guarded.server.client().await;
+        let mut client = guarded.server.client();
         client.call_with(method, "/v1/kv/a/1", &headers, b"").await.is_problem(403, "forbidden");
     }
 }
@@ -88,19 +89,18 @@ async fn a_stream_ends_with_its_permission_or_its_token() {
     let open = async |client: &str| {
         let headers = guarded.headers(client);
         let headers: Vec<_> = headers.iter().map(|(name, value)| (*name, value.as_str())).collect();
-        let (head, stream) =
-            guarded.server.client().await.open("/v1/watch?prefix=a/", &headers).await;
+        let (head, stream) = guarded.server.client().open("/v1/watch?prefix=a/", &headers).await;
         assert_eq!(head.status, 200);
         stream
     };
     let (mut first, mut second) = (open("reader").await, open("reader").await);
     guarded.server.cluster.store().as_user("ada").put("a/1", "v").await.unwrap();
-    assert_eq!(first.event().await.unwrap().0, "change");
-    assert_eq!(second.event().await.unwrap().0, "change");
+    assert_eq!(first.event().await.unwrap().name, "change");
+    assert_eq!(second.event().await.unwrap().name, "change");
     let role = r#"{"permissions":[{"allow":"read","prefix":"a/b/"}]}"#;
     assert_eq!(guarded.call("root", "PUT", "/v1/roles/reader", role).await.status, 200);
     for stream in [&mut first, &mut second] {
-        let (name, _, problem) = stream.event().await.unwrap();
+        let Event { name, data: problem, .. } = stream.event().await.unwrap();
         assert_eq!((name.as_str(), &problem["code"]), ("error", &json!("forbidden")));
         assert!(stream.event().await.is_none());
     }
@@ -108,7 +108,7 @@ async fn a_stream_ends_with_its_permission_or_its_token() {
     assert_eq!(guarded.call("root", "PUT", "/v1/roles/reader", role).await.status, 200);
     let mut third = open("reader").await;
     assert_eq!(guarded.call("reader", "POST", "/v1/logout", "").await.status, 200);
-    let (name, _, problem) = third.event().await.unwrap();
+    let Event { name, data: problem, .. } = third.event().await.unwrap();
     assert_eq!((name.as_str(), &problem["code"]), ("error", &json!("unauthorized")));
 }
 
@@ -116,7 +116,7 @@ async fn a_stream_ends_with_its_permission_or_its_token() {
 async fn a_stream_outlasts_its_session() {
     let guarded = Guarded::start().await;
     let token = format!("Bearer {}", guarded.tokens["reader"]);
-    let client = guarded.server.client().await;
+    let client = guarded.server.client();
     let (_, mut stream) = client.open("/v1/watch?prefix=a/", &[("authorization", &token)]).await;
     let created = UNIX_EPOCH.elapsed().unwrap().as_secs() + 1;
     let sign_ins = (0..1_000).map(|_| {
@@ -127,7 +127,7 @@ async fn a_stream_outlasts_its_session() {
     try_join_all(sign_ins).await.unwrap();
     assert_eq!(guarded.call("reader", "GET", "/v1/me", "").await.status, 401);
     guarded.server.cluster.store().put("a/1", "v").await.unwrap();
-    assert_eq!(stream.event().await.unwrap().0, "change");
+    assert_eq!(stream.event().await.unwrap().name, "change");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -138,7 +138,7 @@ async fn the_first_user_ends_open_access() {
         me,
         json!({"user": null, "unrestricted": true, "enforced": false, "permissions": []})
     );
-    let (_, mut watch) = server.client().await.open("/v1/watch", &[]).await;
+    let (_, mut watch) = server.client().open("/v1/watch", &[]).await;
     let role = r#"{"permissions":[{"allow":"admin"}]}"#;
     assert_eq!(server.call("PUT", "/v1/roles/admin", role).await.status, 200);
     let user = |password: &str| json!({"password": password, "roles": ["admin"]}).to_string();
@@ -150,7 +150,7 @@ async fn the_first_user_ends_open_access() {
     assert_eq!(server.call("PUT", "/v1/users/ada", &user(PASSWORD)).await.status, 200);
     server.call("GET", "/v1/users", "").await.is_problem(401, "unauthorized");
     server.call("GET", "/kv/a", "").await.is_problem(401, "unauthorized");
-    let (name, _, problem) = watch.event().await.unwrap();
+    let Event { name, data: problem, .. } = watch.event().await.unwrap();
     assert_eq!((name.as_str(), &problem["code"]), ("error", &json!("unauthorized")));
     let wrong = json!({"user": "ada", "password": "wrong password"}).to_string();
     server.call("POST", "/v1/login", &wrong).await.is_problem(401, "unauthorized");
@@ -167,7 +167,7 @@ async fn two_tokens_are_valid_during_rotation() {
     let tokens = [create().await, create().await, create().await];
     for (token, status) in tokens.iter().zip([401, 200, 200]) {
         let headers = [("authorization", token.as_str())];
-        let mut client = guarded.server.client().await;
+        let mut client = guarded.server.client();
         assert_eq!(client.call_with("GET", "/v1/kv?prefix=a/", &headers, b"").await.status, status);
     }
     let listed = guarded.call("reader", "GET", "/v1/tokens", "").await.json();
@@ -176,7 +176,7 @@ async fn two_tokens_are_valid_during_rotation() {
     assert_eq!(names, [&Value::Null, &json!("ci"), &json!("ci")]);
     let removed = guarded.call("reader", "DELETE", "/v1/tokens/reader/ci", "").await;
     assert_eq!(removed.status, 200);
-    let mut client = guarded.server.client().await;
+    let mut client = guarded.server.client();
     let headers = [("authorization", tokens[2].as_str())];
     assert_eq!(client.call_with("GET", "/v1/me", &headers, b"").await.status, 401);
 }

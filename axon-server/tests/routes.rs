@@ -12,7 +12,7 @@ fn put(value: &str) -> String {
 #[tokio::test]
 async fn a_pair_can_be_written_read_and_deleted() {
     let server = Server::start().await;
-    let mut client = server.client().await;
+    let mut client = server.connect().await;
     let written = client.call("PUT", "/kv/greeting", &put("hello")).await;
     assert_eq!((written.status, written.text()), (200, r#"{"status":"success","revision":2}"#));
     assert_eq!(written.header("x-axon-revision"), Some("2"));
@@ -41,7 +41,7 @@ async fn a_pair_can_be_written_read_and_deleted() {
 #[tokio::test]
 async fn reads_return_the_revision_of_the_store() {
     let server = Server::start().await;
-    let mut client = server.client().await;
+    let mut client = server.client();
     let absent = client.call("GET", "/kv/a", "").await;
     absent.is_problem(404, "not_found");
     assert_eq!(absent.header("x-axon-revision"), Some("1"));
@@ -68,7 +68,7 @@ async fn reads_return_the_revision_of_the_store() {
 #[tokio::test]
 async fn keys_are_percent_decoded_once() {
     let server = Server::start().await;
-    let mut client = server.client().await;
+    let mut client = server.client();
     let keys = [
         ("a%20b", "a b"),
         ("a/b/c", "a/b/c"),
@@ -101,7 +101,7 @@ async fn keys_are_percent_decoded_once() {
 #[tokio::test]
 async fn values_are_any_text_up_to_the_limit() {
     let server = Server::start().await;
-    let mut client = server.client().await;
+    let mut client = server.connect().await;
     let longest = "x".repeat(1 << 20);
     let escaped = "\u{1}".repeat(1 << 20);
     for value in ["", "\u{1f980} \"quoted\"\n\0", &longest, &escaped] {
@@ -117,7 +117,7 @@ async fn values_are_any_text_up_to_the_limit() {
     rejected.is_problem(413, "too_large");
     assert_eq!(rejected.json()["details"]["limit"], 3 << 19);
     let huge = "x".repeat(10 << 20);
-    server.call("PUT", "/kv/k", &put(&huge)).await.is_problem(413, "too_large");
+    server.connect().await.call("PUT", "/kv/k", &put(&huge)).await.is_problem(413, "too_large");
     let long_key = format!("/kv/{}", "k".repeat(4097));
     server.call("PUT", &long_key, &put("v")).await.is_problem(413, "too_large");
     let long_key = format!("/kv/{}", "%41".repeat(4096));
@@ -134,7 +134,7 @@ async fn a_value_that_looks_like_an_error_response_is_not_changed() {
     let server = Server::start().await;
     let value = "HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\n\r\n".repeat(20_000);
     assert_eq!(server.call("PUT", "/kv/k", &put(&value)).await.status, 200);
-    let mut client = server.client().await;
+    let mut client = server.connect().await;
     for _ in 0..3 {
         assert_eq!(client.call("GET", "/kv/k", "").await.json()["value"], value.as_str());
     }
@@ -143,7 +143,7 @@ async fn a_value_that_looks_like_an_error_response_is_not_changed() {
 #[tokio::test]
 async fn rejects_invalid_keys_methods_and_bodies() {
     let server = Server::start().await;
-    let mut client = server.client().await;
+    let mut client = server.connect().await;
     for path in ["/kv/", "/kv/%", "/kv/%4", "/kv/%zz", "/kv/%FF"] {
         for method in ["GET", "PUT", "DELETE"] {
             client.call(method, path, &put("v")).await.is_problem(400, "bad_request");
@@ -230,7 +230,7 @@ async fn a_large_store_is_streamed_as_one_object() {
         store.put(format!("key/{number:04}"), value.clone()).await.unwrap();
     }
     store.put("binary", &b"\xff"[..]).await.unwrap();
-    let mut client = server.client().await;
+    let mut client = server.client();
     let all = client.call_with("GET", "/kv", &[("te", "trailers")], b"").await;
     assert_eq!(all.header("content-length"), None, "streamed");
     assert_eq!(all.header("trailer"), Some("x-axon-skipped"));
@@ -245,7 +245,7 @@ async fn a_large_store_is_streamed_as_one_object() {
 #[tokio::test]
 async fn every_response_has_a_request_id_and_the_name_of_the_node() {
     let server = Server::start().await;
-    let mut client = server.client().await;
+    let mut client = server.client();
     for path in ["/kv/absent", "/kv", "/v1/status", "/nowhere", "/livez"] {
         let answer = client.call_with("GET", path, &[("x-request-id", "mine-1")], b"").await;
         assert_eq!(answer.header("x-request-id"), Some("mine-1"), "{path}");
@@ -288,7 +288,7 @@ async fn status_and_members_have_the_documented_form() {
 #[tokio::test]
 async fn events_can_be_read_after_any_number() {
     let server = Server::start().await;
-    let mut client = server.client().await;
+    let mut client = server.client();
     // A task of its own records the events, possibly after the replica is ready.
     let begun = Instant::now();
     let answer = loop {
@@ -320,7 +320,7 @@ async fn events_can_be_read_after_any_number() {
 #[tokio::test]
 async fn rejects_impossible_changes_of_the_cluster() {
     let server = Server::start().await;
-    let mut client = server.client().await;
+    let mut client = server.client();
     client.call("POST", "/v1/members/99/promote", "").await.is_problem(404, "not_found");
     client.call("DELETE", "/v1/members/node9", "").await.is_problem(404, "not_found");
     client.call("DELETE", "/v1/members/99", "").await.is_problem(404, "not_found");
@@ -341,7 +341,7 @@ async fn rejects_impossible_changes_of_the_cluster() {
 #[tokio::test]
 async fn health_version_and_metrics_are_served() {
     let server = Server::start().await;
-    let mut client = server.client().await;
+    let mut client = server.client();
     client.call("PUT", "/kv/a", &put("1")).await;
     client.call("GET", "/kv/none", "").await;
     assert_eq!(client.call("GET", "/livez", "").await.text(), r#"{"status":"ok"}"#);

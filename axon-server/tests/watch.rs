@@ -4,6 +4,7 @@ use axon_core::Op;
 use axon_core::config::{History, Limits};
 use axon_server::Options;
 use axon_server::net::Timeouts;
+use axon_testkit::harness::http::{Event, Events};
 use axon_testkit::server::{Server, WAIT_MAX};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -12,13 +13,10 @@ use tokio::time::timeout;
 const NDJSON: [(&str, &str); 1] = [("accept", "application/x-ndjson")];
 
 /// Reads changes up to `revision`; returns them with their ids.
-async fn changes_up_to(
-    stream: &mut axon_testkit::server::Stream,
-    revision: u64,
-) -> Vec<(Option<u64>, Value)> {
+async fn changes_up_to(stream: &mut Events, revision: u64) -> Vec<(Option<u64>, Value)> {
     let mut changes = Vec::new();
     loop {
-        let (name, id, data) = stream.event().await.expect("the stream has not ended");
+        let Event { name, id, data } = stream.event().await.expect("the stream has not ended");
         match name.as_str() {
             "progress" => continue,
             "change" => changes.push((id, data.clone())),
@@ -34,7 +32,7 @@ async fn changes_up_to(
 async fn each_revision_arrives_once_and_in_order() {
     let server = Server::start().await;
     let store = server.cluster.store();
-    let (head, mut stream) = server.client().await.open("/v1/watch", &[]).await;
+    let (head, mut stream) = server.client().open("/v1/watch", &[]).await;
     assert_eq!(head.status, 200);
     assert_eq!(head.header("content-type"), Some("text/event-stream"));
     assert_eq!(head.header("cache-control"), Some("no-store"));
@@ -70,14 +68,14 @@ async fn a_client_that_resumes_misses_nothing() {
     for number in 0..5 {
         store.put("k", number.to_string()).await.unwrap();
     }
-    let (_, mut stream) = server.client().await.open("/v1/watch?from=3", &[]).await;
+    let (_, mut stream) = server.client().open("/v1/watch?from=3", &[]).await;
     let seen = changes_up_to(&mut stream, 4).await;
     assert_eq!(seen.iter().map(|(id, _)| id.unwrap()).collect::<Vec<_>>(), [3, 4]);
     drop(stream);
     store.put("k", "while away").await.unwrap();
     for query in ["from=3", "initial=true", ""] {
         let path = format!("/v1/watch?{query}");
-        let (_, mut stream) = server.client().await.open(&path, &[("last-event-id", "4")]).await;
+        let (_, mut stream) = server.client().open(&path, &[("last-event-id", "4")]).await;
         let seen = changes_up_to(&mut stream, 7).await;
         assert_eq!(
             seen.iter().map(|(id, _)| id.unwrap()).collect::<Vec<_>>(),
@@ -95,10 +93,10 @@ async fn a_watch_can_start_with_the_existing_pairs() {
         store.put(key, "v").await.unwrap();
     }
     store.delete("a/2").await.unwrap();
-    let (_, mut stream) = server.client().await.open("/v1/watch?prefix=a/&initial=true", &[]).await;
+    let (_, mut stream) = server.client().open("/v1/watch?prefix=a/&initial=true", &[]).await;
     let mut keys = Vec::new();
     let progress = loop {
-        let (name, id, data) = stream.event().await.unwrap();
+        let Event { name, id, data } = stream.event().await.unwrap();
         if name == "progress" {
             assert_eq!(data, json!({ "revision": 6 }));
             break id;
@@ -120,7 +118,7 @@ async fn a_transaction_is_one_event_with_the_previous_pairs_on_request() {
     let server = Server::start().await;
     let store = server.cluster.store();
     store.put("a", "old").await.unwrap();
-    let (_, mut stream) = server.client().await.open("/v1/watch?previous=true", &[]).await;
+    let (_, mut stream) = server.client().open("/v1/watch?previous=true", &[]).await;
     store.txn().then([Op::put("a", "new"), Op::put("b", "1")]).commit().await.unwrap();
     let changes = changes_up_to(&mut stream, 3).await;
     assert_eq!(changes.len(), 1);
@@ -136,12 +134,11 @@ async fn ndjson_and_server_sent_events_have_the_same_data() {
     let store = server.cluster.store();
     store.put("a", "1").await.unwrap();
     store.delete("a").await.unwrap();
-    let (head, mut lines) =
-        server.client().await.open("/v1/watch?from=1&progress=1", &NDJSON).await;
+    let (head, mut lines) = server.client().open("/v1/watch?from=1&progress=1", &NDJSON).await;
     assert_eq!(head.header("content-type"), Some("application/x-ndjson"));
-    let (_, mut events) = server.client().await.open("/v1/watch?from=1&progress=1", &[]).await;
+    let (_, mut events) = server.client().open("/v1/watch?from=1&progress=1", &[]).await;
     for _ in 0..3 {
-        let (name, id, data) = events.event().await.unwrap();
+        let Event { name, id, data } = events.event().await.unwrap();
         let mut line = lines.document().await.unwrap();
         assert_eq!(line.as_object_mut().unwrap().remove("type").unwrap(), name);
         assert_eq!((Some(&line), id), (Some(&data), data["revision"].as_u64()));
@@ -153,7 +150,7 @@ async fn rejects_invalid_watches_before_the_first_event() {
     let server = Server::start().await;
     let store = server.cluster.store();
     store.put("a", "1").await.unwrap();
-    let mut client = server.client().await;
+    let mut client = server.client();
     for (query, status, code) in [
         ("from=0", 400, "bad_request"),
         ("from=9", 400, "future_revision"),
@@ -181,7 +178,7 @@ async fn a_watch_of_compacted_history_is_answered_410() {
     }
     let is_swept = || server.cluster.metrics().swept_revision.0 == 5;
     axon_testkit::until("the history is swept", async || is_swept().then_some(())).await;
-    let mut client = server.client().await;
+    let mut client = server.client();
     let gone = client.call("GET", "/v1/watch?from=4", "").await;
     gone.is_problem(410, "compacted");
     assert_eq!(gone.json()["details"], json!({"requested": 4, "oldest": 5}));
@@ -196,10 +193,10 @@ async fn timeouts_do_not_end_a_stream_that_is_read() {
     let short = Duration::from_millis(200);
     let timeouts = Timeouts { head: short, idle: short, stall: short };
     let server = Server::with(Options { timeouts, ..Options::default() }).await;
-    let (_, mut stream) = server.client().await.open("/v1/watch?progress=1", &[]).await;
+    let (_, mut stream) = server.client().open("/v1/watch?progress=1", &[]).await;
     // Two progress intervals are ten times the idle timeout.
     for _ in 0..2 {
-        assert_eq!(stream.event().await.unwrap().0, "progress");
+        assert_eq!(stream.event().await.unwrap().name, "progress");
     }
     server.cluster.store().put("a", "1").await.unwrap();
     changes_up_to(&mut stream, 2).await;
@@ -208,11 +205,11 @@ async fn timeouts_do_not_end_a_stream_that_is_read() {
 #[tokio::test]
 async fn a_shutdown_ends_a_stream_with_a_retryable_error() {
     let server = Server::start().await;
-    let (_, mut events) = server.client().await.open("/v1/watch", &[]).await;
-    let (_, mut lines) = server.client().await.open("/v1/watch", &NDJSON).await;
+    let (_, mut events) = server.client().open("/v1/watch", &[]).await;
+    let (_, mut lines) = server.client().open("/v1/watch", &NDJSON).await;
     let begun = std::time::Instant::now();
     let stopped = server.stop();
-    let (name, id, problem) = events.event().await.unwrap();
+    let Event { name, id, data: problem } = events.event().await.unwrap();
     assert_eq!((name.as_str(), id), ("error", None));
     assert_eq!((&problem["code"], &problem["retryable"]), (&json!("not_ready"), &json!(true)));
     assert_eq!(lines.document().await.unwrap(), json!({ "type": "error", "problem": problem }));
@@ -231,9 +228,11 @@ async fn a_stalled_client_is_disconnected_and_does_not_delay_others() {
     let options = Options { timeouts, ..Options::default() };
     let server = Server::with(options).await;
     let store = server.cluster.store();
-    let (_, mut stalled) = server.client().await.open("/v1/watch", &[]).await;
-    let (_, mut reader) = server.client().await.open("/v1/watch", &[]).await;
-    let mut monitor = server.client().await;
+    let mut stalled = server.connect().await;
+    stalled.send_request("GET", "/v1/watch", &[], b"").await;
+    stalled.head().await.unwrap();
+    let (_, mut reader) = server.client().open("/v1/watch", &[]).await;
+    let mut monitor = server.connect().await;
     let value = vec![b'v'; Limits::default().value_bytes_max];
     let mut stored = 0;
     // Until the buffers of the stalled socket are full and its timeout has passed.
@@ -251,6 +250,6 @@ async fn a_stalled_client_is_disconnected_and_does_not_delay_others() {
     })
     .await
     .expect("the stalled client is disconnected");
-    let rest = timeout(WAIT_MAX, stalled.closed()).await.expect("its connection is closed");
+    let rest = stalled.closed().await.len();
     assert!(rest < stored as usize * value.len(), "{rest} bytes of {stored} values");
 }

@@ -10,8 +10,8 @@ mod requests;
 use super::encoded;
 use axon_testkit::harness::WAIT_MAX;
 use axon_testkit::harness::etcd::Etcd;
+use axon_testkit::harness::http::Client;
 use axon_testkit::harness::running::{Running, run_to_end};
-use axon_testkit::server::Client;
 use requests::{REVISIONS_BACK_MAX, ROLES, ROOT, Random, Scene, USERS};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -48,7 +48,7 @@ struct Side {
 impl Side {
     /// Creates the users and roles, and enables them.
     async fn prepare(address: SocketAddr) -> Self {
-        let mut side = Self { address, client: connect(address).await, tokens: BTreeMap::new() };
+        let mut side = Self { address, client: connect(address), tokens: BTreeMap::new() };
         let users = || USERS.into_iter().chain([ROOT]);
         let sign_in = |name| json!({"name": name, "password": "a password"});
         let roles =
@@ -85,8 +85,7 @@ impl Side {
 
     /// Returns the events of a watch up to revision `now`, or the compacted revision that cancels it.
     async fn events(&self, watch: &Value, now: u64) -> Result<Vec<Value>, Value> {
-        let (client, body) =
-            (connect(self.address).await, json!({"create_request": watch}).to_string());
+        let (client, body) = (connect(self.address), json!({"create_request": watch}).to_string());
         let headers = [("authorization", &*self.tokens[ROOT])];
         let (_, mut stream) = client.open_with("POST", "/v3/watch", &headers, &body).await;
         let mut events = Vec::<Value>::new();
@@ -102,8 +101,8 @@ impl Side {
     }
 }
 
-async fn connect(address: SocketAddr) -> Client {
-    let mut client = Client::to(address).await;
+fn connect(address: SocketAddr) -> Client {
+    let mut client = Client::to(address);
     // A transaction may return tens of thousands of keys several times.
     client.wait_max = WAIT_MAX;
     client

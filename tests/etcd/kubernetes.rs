@@ -1,8 +1,8 @@
 //! What the API server of Kubernetes asks of etcd, with 1,000 objects, and a restart of the node that it talks to.
 
 use super::{call, encoded, keys};
+use axon_testkit::harness::http::Client;
 use axon_testkit::harness::running::{Running, run_to_end};
-use axon_testkit::server::Client;
 use serde_json::{Value, json};
 
 const OBJECTS: usize = 1_000;
@@ -18,19 +18,19 @@ fn revision(answer: &Value) -> u64 {
     answer["header"]["revision"].as_str().unwrap().parse().unwrap()
 }
 
-/// The server, and a connection to it.
+/// The server, and a client of it.
 struct ApiServer {
     node: Running,
     client: Client,
 }
 
 impl ApiServer {
-    async fn start(directory: &str) -> Self {
+    fn start(directory: &str) -> Self {
         let node =
             Running::start(&["--name", "n1", "--data-dir", directory, "--listen", "127.0.0.1:0"]);
         // Waits for the leader.
         node.call("GET", "/readyz", "");
-        let client = Client::to(node.api).await;
+        let client = Client::to(node.api);
         Self { node, client }
     }
 
@@ -76,7 +76,7 @@ impl ApiServer {
             "prev_kv": true, "progress_notify": true,
         });
         let body = json!({"create_request": create}).to_string();
-        let client = Client::to(self.node.api).await;
+        let client = Client::to(self.node.api);
         let headers = [("hasleader", "true")];
         let (_, mut stream) = client.open_with("POST", "/v3/watch", &headers, &body).await;
         let mut events = Vec::new();
@@ -95,7 +95,7 @@ async fn kubernetes_keeps_its_objects() {
     let directory = parent.path().join("data");
     let directory = directory.to_str().unwrap();
     assert_eq!(run_to_end(&["init", "--name", "n1", "--data-dir", directory]).0, 0);
-    let mut api = ApiServer::start(directory).await;
+    let mut api = ApiServer::start(directory);
 
     // Objects that expire together share a lease.
     api.call("lease/grant", json!({"ID": 7, "TTL": 3_600})).await;
@@ -122,7 +122,7 @@ async fn kubernetes_keeps_its_objects() {
     let deleted = api.guarded(&name(999), created[999], delete(999)).await;
     assert_eq!(deleted["succeeded"], true);
     api.node.kill();
-    api = ApiServer::start(directory).await;
+    api = ApiServer::start(directory);
     let all: Vec<String> = (0..OBJECTS).map(name).collect();
     assert_eq!(api.rest(first, listed).await, all);
 

@@ -4,8 +4,7 @@
 use crate::Run;
 use axon_testkit::ensure;
 use axon_testkit::harness::cluster::{Cluster, Setup};
-use axon_testkit::harness::events::{Event, Events, OpenError};
-use axon_testkit::harness::http::{Call, Http};
+use axon_testkit::harness::http::{Call, Event, Events, Http, OpenError};
 use axon_testkit::harness::{Check, WAIT_MAX, v1};
 use axon_testkit::try_until;
 use rand::rngs::StdRng;
@@ -107,7 +106,7 @@ impl Watcher {
             match Events::open(&self.http, node, "/v1/watch?prefix=w/&from=1", last).await {
                 Ok(mut events) => {
                     opened += 1;
-                    while let Ok(Some(event)) = events.next().await {
+                    while let Ok(Some(event)) = events.try_event().await {
                         latest = Instant::now();
                         take(event, &mut last, &mut received)?;
                         if end.borrow().is_some_and(|end| last >= Some(end)) {

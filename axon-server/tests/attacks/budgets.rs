@@ -2,7 +2,8 @@
 
 use super::Site;
 use crate::permissions::PASSWORD;
-use axon_testkit::server::{Client, WAIT_MAX};
+use axon_testkit::harness::http::{Client, Connection};
+use axon_testkit::server::WAIT_MAX;
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, join_all};
 use futures_util::{FutureExt, StreamExt, stream};
@@ -112,12 +113,12 @@ fn field(tag: u8, content: &[u8]) -> Vec<u8> {
     [field, content.into()].concat()
 }
 
-async fn unfinished_sign_ins(site: &Site) -> Vec<Client> {
+async fn unfinished_sign_ins(site: &Site) -> Vec<Connection> {
     let head = "POST /v1/login HTTP/1.1\r\nhost: localhost\r\ncontent-length: 1048576\r\n\r\n";
     let request = [head.as_bytes(), &vec![b' '; (1 << 20) - 1]].concat();
     let mut clients = Vec::new();
     for bytes in [[request.len(); 70], [request.len() / 16; 70]].concat() {
-        clients.push(Client::to(site.node.api).await);
+        clients.push(Connection::to(site.node.api).await);
         clients.last_mut().unwrap().send(&request[..bytes]).await;
     }
     clients
@@ -230,13 +231,13 @@ async fn guess(site: &Site) {
         for third in (0..=255).cycle() {
             let socket = TcpSocket::new_v4().unwrap();
             socket.bind(([127, 0, third, last], 0).into()).unwrap();
-            let mut client = Client::from(socket.connect(site.node.api).await.unwrap());
+            let mut client = Connection::from(socket.connect(site.node.api).await.unwrap());
             let body = r#"{"user":"other","password":"wrong password"}"#;
             let head = format!("host: localhost\r\ncontent-length: {}", body.len());
             client
                 .send(format!("POST /v1/login HTTP/1.1\r\n{head}\r\n\r\n{body}").as_bytes())
                 .await;
-            client.answer(false).await;
+            client.answer().await;
         }
     });
     join_all(guesses).await;
@@ -263,11 +264,11 @@ fn status(site: &Site, name: &str) -> usize {
 
 /// Checks that another user can write and watch, and that the node has never had `mebibytes` of memory.
 async fn assert_unharmed(site: &Site, mebibytes: usize) {
-    let client = Client::to(site.node.api).await;
+    let client = Client::to(site.node.api);
     let (head, mut watch) = client.open("/v1/watch?key=b/1", &site.headers("other")).await;
     assert_eq!(head.status, 200);
     site.ok("other", "PUT", "/v1/kv/b/1", &json!("v".repeat(1_000_000))).await;
-    assert_eq!(watch.event().await.unwrap().0, "change");
+    assert_eq!(watch.event().await.unwrap().name, "change");
     let (peak, threads) = (status(site, "VmHWM:") >> 10, status(site, "Threads:"));
     println!("{peak} MiB, {threads} threads");
     assert!(peak < mebibytes && threads < 64, "{peak} MiB, {threads} threads");
@@ -302,7 +303,7 @@ fn all_attacks_at_once_delay_no_put_and_take_no_lock() {
     let work = async || {
         let lock = site.ok("other", "POST", "/v1/locks/b/job", &json!({"ttl": 5})).await;
         let keep_alive = format!("/v1/leases/{}/keepalive", lock["lease"].as_str().unwrap());
-        let (mut client, headers) = (Client::to(site.node.api).await, site.headers("other"));
+        let (mut client, headers) = (Connection::to(site.node.api).await, site.headers("other"));
         let (begun, mut latencies) = (Instant::now(), Vec::new());
         while begun.elapsed() < TIME {
             let sent = Instant::now();

@@ -2,8 +2,9 @@
 
 use super::Site;
 use crate::access::private;
+use axon_testkit::harness::http::{Client, Connection};
 use axon_testkit::harness::running::{Running, run_to_end};
-use axon_testkit::server::{Client, WAIT_MAX};
+use axon_testkit::server::WAIT_MAX;
 use axon_testkit::until;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use rustix::process::Signal;
@@ -52,7 +53,7 @@ async fn a_deleted_user_writes_nothing_at_a_replica_that_was_paused() {
     follower.signal(Signal::CONT);
 
     for (client, (request, _)) in clients.iter_mut().zip(requests) {
-        let answer = client.answer(false).await.unwrap();
+        let answer = client.answer().await.unwrap();
         let is_refused = answer.status == 401 || answer.text().contains(r#""status":401"#);
         assert!(is_refused, "{request}: {}", answer.text());
     }
@@ -84,15 +85,15 @@ async fn the_header_of_a_write_at_a_lagging_replica_has_the_writes_before_it() {
         client.send(grant.as_bytes()).await;
         follower.signal(Signal::CONT);
 
-        let granted = client.answer(false).await.unwrap().json();
+        let granted = client.answer().await.unwrap().json();
         assert_eq!(granted["header"]["revision"], written["revision"].to_string(), "{granted}");
     }
 }
 
 /// Returns a connection on which `node` has just applied a write of the user `other`.
-async fn served_client(site: &Site, node: &Running) -> Client {
+async fn served_client(site: &Site, node: &Running) -> Connection {
     until("the node serves", async || {
-        let mut client = Client::to(node.api).await;
+        let mut client = Connection::to(node.api).await;
         let answer = client.call_with("PUT", "/v1/kv/b/0", &site.headers("other"), b"v").await;
         (answer.status < 300).then_some(client)
     })
@@ -128,7 +129,7 @@ async fn the_token_of_a_node_neither_forges_an_actor_nor_acts_as_the_launcher() 
 
     let settings = site.ok("owner", "GET", "/api/v1/alerts", &Value::Null).await.to_string();
     let headers = [site.headers("owner"), vec![("x-axon-actor", "root")]].concat();
-    let mut client = Client::to(site.node.api).await;
+    let mut client = Client::to(site.node.api);
     assert_eq!(
         client.call_with("PUT", "/api/v1/alerts", &headers, settings.as_bytes()).await.status,
         200

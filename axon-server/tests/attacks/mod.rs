@@ -11,8 +11,9 @@ mod unsure;
 
 use crate::access::private;
 use crate::permissions::PASSWORD;
+use axon_testkit::harness::http::{Answer, Client};
 use axon_testkit::harness::running::{Running, run_to_end};
-use axon_testkit::server::{Answer, Client, WAIT_MAX};
+use axon_testkit::server::WAIT_MAX;
 use axon_testkit::within;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -86,7 +87,7 @@ impl Site {
 
     /// Sends a request of `user` to the first node, on a new connection.
     async fn call(&self, user: &str, method: &str, path: &str, body: &str) -> Answer {
-        let mut client = Client::to(self.node.api).await;
+        let mut client = Client::to(self.node.api);
         client.call_with(method, path, &self.headers(user), body.as_bytes()).await
     }
 

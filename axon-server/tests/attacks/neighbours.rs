@@ -1,8 +1,8 @@
 //! One user does not reach what belongs to another one.
 
 use super::Site;
+use axon_testkit::harness::http::Client;
 use axon_testkit::harness::running::run_to_end;
-use axon_testkit::server::Client;
 use serde_json::{Value, json};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -39,7 +39,7 @@ async fn each_user_has_its_own_idempotency_keys() {
     let site = Site::start(&[]).await;
     for (user, path) in [("writer", "/v1/kv/a/1"), ("other", "/v1/kv/b/1")] {
         let headers = [site.headers(user), vec![("idempotency-key", "1")]].concat();
-        let answer = Client::to(site.node.api).await.call_with("PUT", path, &headers, b"v").await;
+        let answer = Client::to(site.node.api).call_with("PUT", path, &headers, b"v").await;
         assert_eq!(answer.status, 201, "{user}: {}", answer.text());
     }
 }

@@ -1,7 +1,7 @@
 //! What happens to a node shows in its logs and its metrics, whichever API was used.
 
 use super::Site;
-use axon_testkit::server::Client;
+use axon_testkit::harness::http::{Client, Connection};
 use serde_json::{Value, json};
 
 /// Waits for a line of the log that has all `parts`.
@@ -41,7 +41,7 @@ async fn each_method_of_etcds_api_is_counted_with_its_outcome() {
     let put = [0, 0, 0, 0, 4, 0x0a, 2, b'a', b'/'];
     for user in ["writer", "writer", "reader"] {
         let headers = [site.headers(user), vec![("content-type", "application/grpc")]].concat();
-        let mut client = Client::to(site.node.api).await;
+        let mut client = Client::to(site.node.api);
         client.call_with("POST", "/etcdserverpb.KV/Put", &headers, &put).await;
     }
     let series = r#"axon_http_requests_total{method="POST",route="/etcdserverpb.KV/Put",status="#;
@@ -54,7 +54,7 @@ async fn each_method_of_etcds_api_is_counted_with_its_outcome() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failed_handshake_is_logged_and_counted() {
     let site = Site::start(&[]).await;
-    let mut client = Client::to(site.node.api).await;
+    let mut client = Connection::to(site.node.api).await;
     client.send(b"\x16\x03\x01\x00\x04none").await;
     client.closed().await;
     assert_logged(&site, &["handshake", "127.0.0.1"]);
@@ -64,7 +64,7 @@ async fn a_failed_handshake_is_logged_and_counted() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_refusal_of_a_user_is_logged_among_the_noise_of_others() {
     let site = Site::start(&[]).await;
-    let mut stranger = Client::to(site.node.api).await;
+    let mut stranger = Client::to(site.node.api);
     for _ in 0..200 {
         assert_eq!(stranger.call("GET", "/v1/users", "").await.status, 401);
         site.call("other", "DELETE", &format!("/v1/tokens/other/{}", "x".repeat(9_000)), "").await;

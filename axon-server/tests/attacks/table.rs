@@ -2,7 +2,8 @@
 
 use super::Site;
 use axon_server::{Access, Class, Route, routes, routes_at};
-use axon_testkit::server::{Client, WAIT_MAX};
+use axon_testkit::harness::http::Client;
+use axon_testkit::server::WAIT_MAX;
 use axon_testkit::within;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -50,20 +51,19 @@ impl Line {
     /// Returns the status of the response. etcd's errors have that of the same error in Axon's own API.
     async fn send(&self, site: &Site, node: SocketAddr, client: &str) -> u16 {
         let (method, headers) = (self.route.method.as_str(), site.headers(client));
-        let mut connection = Client::to(node).await;
+        let mut http = Client::to(node);
         let is_endless =
             ["watch", "observe", "stream"].iter().any(|it| self.target.to_lowercase().contains(it));
         let (status, text) = if is_endless {
             let (head, mut stream) =
-                connection.open_with(method, self.target, &headers, &self.body).await;
+                http.open_with(method, self.target, &headers, &self.body).await;
             match (head.status, method) {
-                (200, "POST") => (200, stream.until("\n").await.unwrap()),
+                (200, "POST") => (200, stream.line().await.unwrap()),
                 (400, "POST") => return 401,
                 (status, _) => return status,
             }
         } else {
-            let answer =
-                connection.call_with(method, self.target, &headers, self.body.as_bytes()).await;
+            let answer = http.call_with(method, self.target, &headers, self.body.as_bytes()).await;
             (answer.status, String::from_utf8_lossy(&answer.body).into())
         };
         match status {

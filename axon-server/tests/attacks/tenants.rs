@@ -1,7 +1,7 @@
 //! Users who share a cluster: what one stores or holds does not break the promises to another.
 
 use super::Site;
-use axon_testkit::server::{Answer, Client};
+use axon_testkit::harness::http::{Answer, Client};
 use axon_testkit::until;
 use serde_json::{Value, json};
 
@@ -9,7 +9,7 @@ impl Site {
     /// Sends a request of `user` under an idempotency key.
     async fn call_once(&self, user: &str, method: &str, path: &str, body: &str) -> Answer {
         let headers = [self.headers(user), vec![("idempotency-key", path)]].concat();
-        Client::to(self.node.api).await.call_with(method, path, &headers, body.as_bytes()).await
+        Client::to(self.node.api).call_with(method, path, &headers, body.as_bytes()).await
     }
 
     async fn grant(&self, user: &str) -> String {
@@ -73,7 +73,7 @@ async fn the_flags_of_a_node_do_not_change_the_settings_of_its_cluster() {
     .await;
 
     for node in [&site.node, &other] {
-        let mut client = Client::to(node.api).await;
+        let mut client = Client::to(node.api);
         let answer = client.call_with("PUT", "/v1/kv/k", &site.headers("root"), b"longer").await;
         assert_eq!(answer.status, 200, "{}", answer.text());
     }

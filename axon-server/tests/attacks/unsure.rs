@@ -2,8 +2,9 @@
 
 use super::Site;
 use crate::permissions::PASSWORD;
+use axon_testkit::harness::http::{Client, Connection};
 use axon_testkit::harness::running::{Running, run_to_end};
-use axon_testkit::server::{Client, WAIT_MAX};
+use axon_testkit::server::WAIT_MAX;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -20,7 +21,7 @@ async fn a_joining_node_serves_no_stranger() {
         ("GET", "/v1/status", ""),
     ];
     let attempts = attempts.map(async |(method, path, body)| {
-        let mut client = Client::to(joining.api).await;
+        let mut client = Client::to(joining.api);
         loop {
             let answer = client.call(method, path, body).await;
             assert!(answer.status >= 400, "{method} {path}: {}", answer.text());
@@ -56,7 +57,7 @@ async fn a_request_whose_body_arrives_after_its_user_was_deleted_changes_nothing
     ] {
         let (token, length, begun) = (&site.tokens["eve"], body.len(), &body[..body.len() - 1]);
         let head = format!("host: localhost\r\nauthorization: {token}\r\ncontent-length: {length}");
-        let mut client = Client::to(site.node.api).await;
+        let mut client = Connection::to(site.node.api).await;
         client.send(format!("{request} HTTP/1.1\r\n{head}\r\n\r\n{begun}").as_bytes()).await;
         unfinished.push(client);
     }
@@ -64,7 +65,7 @@ async fn a_request_whose_body_arrives_after_its_user_was_deleted_changes_nothing
     site.ok("root", "DELETE", "/v1/users/eve", &Value::Null).await;
     for mut client in unfinished {
         client.send(b"}").await;
-        let answer = client.answer(false).await.unwrap();
+        let answer = client.answer().await.unwrap();
         assert_eq!(answer.status, 401, "{}", answer.text());
     }
 }

@@ -15,7 +15,7 @@ async fn the_history_names_the_user_of_a_put() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_of_etcd_signs_in_with_a_password() {
     let guarded = Guarded::start().await;
-    let mut client = guarded.server.client().await;
+    let mut client = guarded.server.client();
     let sign_in = |password: &str| json!({"name": "reader", "password": password}).to_string();
     let wrong = client.call("POST", "/v3/auth/authenticate", &sign_in("wrong password")).await;
     assert_eq!(wrong.status, 400, "{wrong:?}");

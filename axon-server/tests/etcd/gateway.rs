@@ -246,7 +246,7 @@ async fn transactions_are_nested_deeply() {
 async fn a_lock_is_passed_on_in_order() {
     let mut etcd = Gateway::start().await;
     let first = etcd.call("lock/lock", json!({"name": encoded("l")})).await;
-    let mut other = etcd.server.client().await;
+    let mut other = etcd.server.client();
     let request = json!({"name": encoded("l")});
     let waiting = tokio::spawn(async move { super::call(&mut other, "lock/lock", &request).await });
     let places =

@@ -3,20 +3,21 @@
 use super::{Gateway, encoded};
 use axon_core::config::History;
 use axon_server::Options;
-use axon_testkit::server::{Server, Stream};
+use axon_testkit::harness::http::Events;
+use axon_testkit::server::Server;
 use axon_testkit::until;
 use serde_json::{Value, json};
 
 /// Opens a watch; returns its stream after the first response.
-async fn watch(etcd: &Gateway, request: Value) -> (Value, Stream) {
+async fn watch(etcd: &Gateway, request: Value) -> (Value, Events) {
     let body = json!({"create_request": request}).to_string();
-    let client = etcd.server.client().await;
+    let client = etcd.server.client();
     let (head, mut stream) = client.open_with("POST", "/v3/watch", &[], &body).await;
     assert_eq!(head.status, 200);
     (next(&mut stream).await, stream)
 }
 
-async fn next(stream: &mut Stream) -> Value {
+async fn next(stream: &mut Events) -> Value {
     stream.document().await.expect("the stream goes on")["result"].take()
 }
 
@@ -100,7 +101,7 @@ async fn a_watch_starts_at_the_compacted_revision() {
 #[tokio::test]
 async fn a_watch_resumes_in_the_compacted_history_unless_it_has_missed_a_change() {
     let server = Server::with_history(History::LatestOnly, Options::default()).await;
-    let mut etcd = Gateway { client: server.client().await, server };
+    let mut etcd = Gateway { client: server.client(), server };
     for key in ["idle/a", "put/a", "deleted/a"] {
         etcd.put(key, "old").await;
     }
@@ -143,8 +144,7 @@ async fn a_watch_catches_up_with_few_responses() {
 async fn a_body_creates_several_watches() {
     let etcd = Gateway::start().await;
     let create = |key| json!({"create_request": {"key": encoded(key)}});
-    let (client, body) =
-        (etcd.server.client().await, format!("{}\n{}\n", create("a"), create("b")));
+    let (client, body) = (etcd.server.client(), format!("{}\n{}\n", create("a"), create("b")));
     let (_, mut stream) = client.open_with("POST", "/v3beta/watch", &[], &body).await;
     assert_eq!(next(&mut stream).await["created"], true);
     assert_eq!(next(&mut stream).await["watch_id"], "1");

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 #[tokio::test]
 async fn a_history_lists_versions_and_deletions_newest_first() {
     let server = Server::start().await;
-    let mut client = server.client().await;
+    let mut client = server.client();
     client.call_with("PUT", "/v1/kv/a/k", &[], b"1").await;
     client.call_with("PUT", "/v1/kv/a/k", &[], b"\xff").await;
     client.call_with("PUT", "/v1/kv/other", &[], b"").await;
@@ -56,7 +56,7 @@ async fn the_size_of_a_history_page_is_limited() {
         let value = vec![b'a' + number; 1 << 20];
         server.cluster.store().put("k", value).await.unwrap();
     }
-    let mut client = server.client().await;
+    let mut client = server.client();
     let (mut revisions, mut path) = (Vec::new(), String::from("/v1/history/k"));
     loop {
         let page = request(&mut client, "GET", &path, &[]).await.json();
@@ -74,7 +74,7 @@ async fn the_size_of_a_history_page_is_limited() {
 #[tokio::test]
 async fn rejects_invalid_parameters_and_methods() {
     let server = Server::start().await;
-    let mut client = server.client().await;
+    let mut client = server.client();
     for (query, parameter) in [
         ("limit=0", "limit"),
         ("limit=1001", "limit"),

@@ -2,7 +2,6 @@
 
 use axon_testkit::server::Server;
 use serde_json::json;
-use tokio::io::AsyncReadExt;
 
 #[tokio::test]
 async fn a_lock_has_one_holder_and_a_fair_queue() {
@@ -52,18 +51,9 @@ async fn a_lock_has_one_holder_and_a_fair_queue() {
 async fn an_election_shows_its_leader_and_streams_each_next_one() {
     let server = Server::start().await;
     let path = "/v1/elections/scheduler";
-    let mut events = server.client().await;
-    let head =
-        format!("GET {path} HTTP/1.1\r\nhost: localhost\r\naccept: text/event-stream\r\n\r\n");
-    events.send(head.as_bytes()).await;
-    let mut received = String::new();
+    let (_, mut events) = server.client().open(path, &[("accept", "text/event-stream")]).await;
     let mut next = async |wanted: &str| {
-        while !received.contains(wanted) {
-            let mut buffer = [0; 4096];
-            let count = events.stream.read(&mut buffer).await.unwrap();
-            assert!(count > 0, "the stream ended: {received}");
-            received.push_str(std::str::from_utf8(&buffer[..count]).unwrap());
-        }
+        while !events.line().await.expect("the stream has not ended").contains(wanted) {}
     };
     next(r#"data: {"leader":null}"#).await;
 

@@ -9,7 +9,7 @@ mod range;
 mod txn;
 mod undo;
 
-use axon_testkit::server::{Answer, Client};
+use axon_testkit::harness::http::{Answer, Client};
 
 const JSON: (&str, &str) = ("accept", "application/json");
 const NDJSON: (&str, &str) = ("accept", "application/x-ndjson");

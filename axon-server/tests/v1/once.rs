@@ -10,7 +10,7 @@ fn key(key: &str) -> [(&str, &str); 1] {
 #[tokio::test]
 async fn a_repeated_write_is_applied_once_and_has_the_same_response() {
     let server = Server::start().await;
-    let mut client = server.client().await;
+    let mut client = server.client();
     let longest = "k".repeat(128);
     let writes: [(&str, &str, &str, &[u8]); 8] = [
         ("put", "PUT", "/v1/kv/a", b"1"),
@@ -48,7 +48,7 @@ async fn a_repeated_write_is_applied_once_and_has_the_same_response() {
 #[tokio::test]
 async fn a_failed_condition_is_repeated_in_the_response() {
     let server = Server::start().await;
-    let mut client = server.client().await;
+    let mut client = server.client();
     client.call_with("PUT", "/v1/kv/a", &[], b"1").await;
     let headers = [("idempotency-key", "x"), ("if-none-match", "*")];
     for _ in 0..2 {
@@ -63,7 +63,7 @@ async fn a_failed_condition_is_repeated_in_the_response() {
 #[tokio::test]
 async fn rejects_a_key_that_was_used_for_another_request() {
     let server = Server::start().await;
-    let mut client = server.client().await;
+    let mut client = server.client();
     assert_eq!(client.call_with("PUT", "/v1/kv/a", &key("x"), b"1").await.status, 201);
     let others: [(&str, &str, &[u8]); 6] = [
         ("PUT", "/v1/kv/a", b"2"),
@@ -86,7 +86,7 @@ async fn rejects_a_key_that_was_used_for_another_request() {
 #[tokio::test]
 async fn rejects_invalid_keys_on_every_route() {
     let server = Server::start().await;
-    let mut client = server.client().await;
+    let mut client = server.client();
     let too_long = "k".repeat(129);
     for bad in ["", "a b", "\u{e9}", &too_long] {
         for (method, path, body) in [

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 #[tokio::test]
 async fn values_are_any_bytes_and_entity_tags_are_revisions() {
     let server = Server::start().await;
-    let mut client = server.client().await;
+    let mut client = server.client();
     let every_byte: Vec<u8> = (0..=255).collect();
     let path = "/v1/kv/a%FF/b";
     let created = client.call_with("PUT", path, &[], &every_byte).await;
@@ -62,7 +62,7 @@ async fn values_are_any_bytes_and_entity_tags_are_revisions() {
 #[tokio::test]
 async fn both_apis_show_the_same_keys() {
     let server = Server::start().await;
-    let mut client = server.client().await;
+    let mut client = server.client();
     for (path, key) in
         [("a%20b", "a b"), ("a/b", "a/b"), ("%252F", "%2F"), ("a+b", "a+b"), ("..", "..")]
     {
@@ -78,7 +78,7 @@ async fn both_apis_show_the_same_keys() {
 #[tokio::test]
 async fn a_write_is_applied_only_if_its_condition_holds() {
     let server = Server::start().await;
-    let mut client = server.client().await;
+    let mut client = server.client();
     let absent = ("if-none-match", "*");
     let created = client.call_with("PUT", "/v1/kv/k", &[absent], b"1").await;
     assert_eq!((created.status, created.header("etag")), (201, Some("\"2\"")));
@@ -131,7 +131,7 @@ async fn concurrent_compare_and_swap_loses_no_update() {
     let server = Server::start().await;
     server.cluster.store().put("counter", "0").await.unwrap();
     let count = async || {
-        let mut client = server.client().await;
+        let mut client = server.client();
         let mut done = 0;
         while done < EACH {
             let read = request(&mut client, "GET", "/v1/kv/counter", &[]).await;
@@ -153,7 +153,7 @@ async fn concurrent_compare_and_swap_loses_no_update() {
 #[tokio::test]
 async fn an_unmodified_value_is_answered_304() {
     let server = Server::start().await;
-    let mut client = server.client().await;
+    let mut client = server.client();
     client.call_with("PUT", "/v1/kv/k", &[], b"1").await;
     for tags in ["\"2\"", "W/\"2\"", "\"9\", \"2\"", "*"] {
         let known = request(&mut client, "GET", "/v1/kv/k", &[("if-none-match", tags)]).await;
@@ -175,7 +175,7 @@ async fn an_unmodified_value_is_answered_304() {
 #[tokio::test]
 async fn a_read_has_the_requested_consistency_and_revision() {
     let server = Server::start().await;
-    let mut client = server.client().await;
+    let mut client = server.client();
     for value in ["1", "2"] {
         client.call_with("PUT", "/v1/kv/k", &[], value.as_bytes()).await;
     }
@@ -219,7 +219,7 @@ async fn a_read_has_the_requested_consistency_and_revision() {
 #[tokio::test]
 async fn rejects_unsupported_headers_and_parameters_of_writes() {
     let server = Server::start().await;
-    let mut client = server.client().await;
+    let mut client = server.client();
     for method in ["PUT", "DELETE"] {
         for headers in [
             &[("if-match", "W/\"1\"")][..],
@@ -259,7 +259,7 @@ async fn rejects_unsupported_headers_and_parameters_of_writes() {
 #[tokio::test]
 async fn rejects_keys_and_values_over_the_limits() {
     let server = Server::with_limits(Limits { key_bytes_max: 3, value_bytes_max: 5 }).await;
-    let mut client = server.client().await;
+    let mut client = server.client();
     assert_eq!(client.call_with("PUT", "/v1/kv/%00%00%00", &[], b"12345").await.status, 201);
     for (method, path, body) in [
         ("PUT", "/v1/kv/abc", &b"123456"[..]),
@@ -271,13 +271,13 @@ async fn rejects_keys_and_values_over_the_limits() {
         client.call_with(method, path, &[], body).await.is_problem(413, "too_large");
     }
     let chunked = b"PUT /v1/kv/a HTTP/1.1\r\nhost: localhost\r\ntransfer-encoding: chunked\r\n\r\n";
-    let mut client = server.client().await;
+    let mut client = server.connect().await;
     client.send(chunked).await;
     client.send(b"3\r\nabc\r\n3\r\ndef\r\n0\r\n\r\n").await;
-    client.answer(false).await.unwrap().is_problem(413, "too_large");
-    let mut client = server.client().await;
+    client.answer().await.unwrap().is_problem(413, "too_large");
+    let mut client = server.connect().await;
     client.send(chunked).await;
     client.send(b"2\r\nab\r\n3\r\ncde\r\n0\r\n\r\n").await;
-    assert_eq!(client.answer(false).await.unwrap().status, 201);
+    assert_eq!(client.answer().await.unwrap().status, 201);
     assert_eq!(server.call("GET", "/v1/kv/a", "").await.text(), "abcde");
 }

@@ -4,7 +4,8 @@ use super::{NDJSON, rejects_parameter, request};
 use axon_core::Op;
 use axon_core::config::History;
 use axon_server::Options;
-use axon_testkit::server::{Client, Server, WAIT_MAX};
+use axon_testkit::harness::http::Client;
+use axon_testkit::server::{Server, WAIT_MAX};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
@@ -44,7 +45,7 @@ async fn all_pages_show_one_revision() {
     fill(&server, "k/", 25).await;
     fill(&server, "l/", 3).await;
     let keys: Vec<String> = (0..25).map(|number| format!("k/{number:05}")).collect();
-    let mut client = server.client().await;
+    let mut client = server.client();
     let (paged, revision) = keys_of_pages(&mut client, "prefix=k/&limit=10").await;
     assert_eq!((paged, revision), (keys.clone(), 3));
     let at = "prefix=k/&limit=7&revision=3&consistency=local";
@@ -64,7 +65,7 @@ async fn items_have_the_requested_parts() {
     let store = server.cluster.store();
     store.put("a b+", "h\u{e9}llo").await.unwrap();
     store.put(&b"\xff"[..], &b"\xfe\xfd"[..]).await.unwrap();
-    let mut client = server.client().await;
+    let mut client = server.client();
     let items = async |client: &mut Client, query: &str| {
         let page = request(client, "GET", &format!("/v1/kv?{query}"), &[]).await;
         assert_eq!(page.header("content-type"), Some("application/json"));
@@ -104,7 +105,7 @@ async fn the_size_of_a_page_is_limited() {
     for number in 0..5 {
         server.cluster.store().put(format!("k{number}"), value.clone()).await.unwrap();
     }
-    let mut client = server.client().await;
+    let mut client = server.client();
     let page = request(&mut client, "GET", "/v1/kv", &[]).await.json();
     assert_eq!(page["items"].as_array().map(Vec::len), Some(3), "4 MiB, the keys included");
     assert!(page["next"].is_string());
@@ -119,7 +120,7 @@ async fn folders_are_listed_with_their_key_counts() {
     for key in ["root", "a/1", "a/2", "a/b/3", "a/c/4", "b/5", "a/z"] {
         store.put(key, "v").await.unwrap();
     }
-    let mut client = server.client().await;
+    let mut client = server.client();
     let listed = async |client: &mut Client, query: &str| {
         let page = request(client, "GET", &format!("/v1/kv?delimiter=/&{query}"), &[]).await.json();
         let keys = page["items"].as_array().unwrap().iter().map(|item| item["key"].clone());
@@ -150,7 +151,7 @@ async fn folders_are_listed_with_their_key_counts() {
 #[tokio::test]
 async fn ndjson_streams_all_pairs_of_one_revision() {
     let server = Server::start().await;
-    let mut client = server.client().await;
+    let mut client = server.client();
     let none = request(&mut client, "GET", "/v1/kv", &[NDJSON]).await;
     assert_eq!((none.status, none.body.len()), (200, 0));
     assert_eq!(none.header("content-type"), Some("application/x-ndjson"));
@@ -202,7 +203,7 @@ async fn the_number_of_concurrent_streams_is_limited() {
     // As many as this much memory has permits for.
     let mut stalled = Vec::new();
     for number in 0..4 {
-        let mut client = server.client().await;
+        let mut client = server.connect().await;
         let path = if number % 2 == 0 { "/v1/kv" } else { "/kv" };
         let head = format!(
             "GET {path} HTTP/1.1\r\nhost: localhost\r\naccept: application/x-ndjson\r\n\r\n"
@@ -212,8 +213,8 @@ async fn the_number_of_concurrent_streams_is_limited() {
         timeout(WAIT_MAX, client.stream.readable()).await.unwrap().unwrap();
         stalled.push(client);
     }
-    let mut client = server.client().await;
-    let mut next = server.client().await;
+    let mut client = server.client();
+    let mut next = server.client();
     let waiting = tokio::spawn(async move { request(&mut next, "GET", "/v1/kv", &[NDJSON]).await });
     assert_eq!(
         request(&mut client, "GET", "/v1/kv?limit=1", &[]).await.status,
@@ -237,7 +238,7 @@ async fn small_listings_are_not_limited_like_streams() {
     let server = Server::start().await;
     server.cluster.store().put("k", "v").await.unwrap();
     let clients = (0..32).map(async |_| {
-        let mut client = server.client().await;
+        let mut client = server.client();
         for path in ["/v1/kv", "/kv"].into_iter().cycle().take(40) {
             assert_eq!(request(&mut client, "GET", path, &[NDJSON]).await.status, 200);
         }
@@ -248,7 +249,7 @@ async fn small_listings_are_not_limited_like_streams() {
 #[tokio::test]
 async fn rejects_invalid_parameters_by_name() {
     let server = Server::start().await;
-    let mut client = server.client().await;
+    let mut client = server.client();
     for (query, parameter) in [
         ("limit=0", "limit"),
         ("limit=10001", "limit"),
@@ -293,7 +294,7 @@ async fn rejects_invalid_parameters_by_name() {
 async fn a_cursor_is_valid_only_for_its_query_and_store() {
     let server = Server::start().await;
     fill(&server, "k/", 3).await;
-    let mut client = server.client().await;
+    let mut client = server.client();
     let page = request(&mut client, "GET", "/v1/kv?prefix=k/&limit=1", &[]).await.json();
     let cursor = page["next"].as_str().unwrap();
     for query in ["prefix=k", "", "prefix=k/&reverse=true", "prefix=k/&delimiter=/"] {
@@ -311,7 +312,7 @@ async fn a_cursor_is_valid_only_for_its_query_and_store() {
 #[tokio::test]
 async fn reads_of_compacted_revisions_are_answered_410() {
     let server = Server::with_history(History::LatestOnly, Options::default()).await;
-    let mut client = server.client().await;
+    let mut client = server.client();
     for (key, value) in [("a", "1"), ("b", "1"), ("a", "2")] {
         client.call_with("PUT", &format!("/v1/kv/{key}"), &[], value.as_bytes()).await;
     }
@@ -344,7 +345,7 @@ async fn deleting_every_key_needs_a_confirmation() {
     let server = Server::start().await;
     fill(&server, "k/", 2500).await;
     fill(&server, "l/", 4).await;
-    let mut client = server.client().await;
+    let mut client = server.client();
     for (query, parameter) in [
         ("", "confirm"),
         ("prefix=", "confirm"),

@@ -1,6 +1,7 @@
 //! Tests transactions.
 
-use axon_testkit::server::{Answer, Server};
+use axon_testkit::harness::http::Answer;
+use axon_testkit::server::Server;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
 
@@ -107,7 +108,7 @@ async fn rejects_invalid_transactions_with_specific_codes() {
     let twice = commit(&server, &format!(r#"{{"success":[{put},{put}]}}"#)).await;
     assert_eq!(twice.json()["details"]["key"], "a");
 
-    let mut client = server.client().await;
+    let mut client = server.client();
     let text = [("content-type", "text/plain")];
     let rejected = client.call_with("POST", "/v1/txn", &text, b"{}").await;
     rejected.is_problem(415, "unsupported_media_type");
@@ -138,7 +139,7 @@ async fn a_transaction_can_have_megabytes() {
     let encoded = BASE64_STANDARD.encode(&value);
     let is_complete = |result: &Value| result["get"]["kv"]["value"] == encoded.as_str();
     assert!(read["results"].as_array().unwrap().iter().all(is_complete));
-    commit(&server, &puts(7)).await.is_problem(413, "too_large");
+    server.connect().await.call("POST", "/v1/txn", &puts(7)).await.is_problem(413, "too_large");
 }
 
 #[tokio::test]

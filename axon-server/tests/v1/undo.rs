@@ -19,8 +19,8 @@ async fn histories_watches_and_revisions_have_the_same_time() {
         get("/v1/revision?time=2001-01-01T00:00:00Z").await,
         json!({"revision": 1, "time": null})
     );
-    let (_, mut events) = server.client().await.open("/v1/watch?from=2&time=true", &[]).await;
-    assert_eq!(events.event().await.unwrap().2["time"], time);
+    let (_, mut events) = server.client().open("/v1/watch?from=2&time=true", &[]).await;
+    assert_eq!(events.event().await.unwrap().data["time"], time);
 }
 
 #[tokio::test]

@@ -7,9 +7,9 @@ use axon_testkit::ensure;
 use axon_testkit::gateway::{call, encoded};
 use axon_testkit::harness::cluster::Setup;
 use axon_testkit::harness::etcd::Etcd;
+use axon_testkit::harness::http::Client;
 use axon_testkit::harness::process::Process;
 use axon_testkit::harness::{Check, proc};
-use axon_testkit::server::Client;
 use serde_json::json;
 use std::time::{Duration, Instant};
 
@@ -50,7 +50,7 @@ pub async fn run(run: &Run) -> Check<String> {
 
 /// Writes the keys, and compacts the first half of their revisions.
 async fn fill(etcd: &Etcd, megabytes: usize) -> Check {
-    let mut client = Client::to(etcd.address).await;
+    let mut client = Client::to(etcd.address);
     let values = VALUE_BYTES.map(|bytes| encoded("v".repeat(bytes)));
 
     for megabyte in 0..megabytes {

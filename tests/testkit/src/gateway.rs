@@ -1,6 +1,7 @@
 //! A client of etcd's JSON gateway, which Axon and etcd both serve.
 
-use crate::server::{Client, Server};
+use crate::harness::http::Client;
+use crate::server::Server;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value, json};
@@ -31,7 +32,7 @@ pub struct Gateway {
 impl Gateway {
     pub async fn start() -> Self {
         let server = Server::start().await;
-        let client = server.client().await;
+        let client = server.client();
         Self { server, client }
     }
 

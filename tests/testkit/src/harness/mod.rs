@@ -2,14 +2,13 @@
 //!
 //! * [`process`]: any child process, on which the rest builds; [`ports`]: free ports for it;
 //! * [`running`]: one `axon-server` with the arguments of a test; [`cluster`]: a cluster of them; [`etcd`];
-//! * [`http`], [`v1`], [`events`]: clients of the API;
+//! * [`http`], [`v1`]: the client of the API;
 //! * [`load`], [`stream`], [`ledger`]: writers, and the check that no acknowledged write is lost;
 //! * [`network`], [`relay`], [`lossy`], [`mount`], [`clocks`]: what surrounds a node, so that it can fail.
 
 pub mod clocks;
 pub mod cluster;
 pub mod etcd;
-pub mod events;
 pub mod http;
 pub mod ledger;
 pub mod load;

@@ -33,7 +33,7 @@ pub struct Answer {
 }
 
 impl Answer {
-    pub(in crate::harness) fn new(head: Parts, body: Bytes) -> Self {
+    pub(super) fn new(head: Parts, body: Bytes) -> Self {
         Self { status: head.status.as_u16(), headers: head.headers, body }
     }
 

@@ -5,12 +5,18 @@ use hyper::Method;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use std::time::Duration;
 
+/// How long a test waits for a server that is expected to respond. It allows for a busy machine.
+pub const WAIT_MAX: Duration = Duration::from_secs(20);
+
 /// The default deadline. It is longer than a server's request timeout, so that the server gives up
 /// first.
 const DEFAULT_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The characters that are escaped in a key: all but the unreserved ones of RFC 3986.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
+/// The header of a request with a JSON body.
+pub(super) const JSON: (&str, &str) = ("content-type", "application/json");
 
 /// A request that can be sent to any node.
 #[derive(Debug, Clone)]
@@ -34,6 +40,20 @@ impl Call {
             body: Bytes::new(),
             wait_max: DEFAULT_WAIT_MAX,
         }
+    }
+
+    /// Creates a request to a server on this machine, with the deadline [`WAIT_MAX`].
+    ///
+    /// Its host is `localhost`, whichever address the server listens on. It states its length even
+    /// if its body is empty.
+    pub fn local(method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Self {
+        let method = Method::from_bytes(method.as_bytes()).expect("a valid method");
+        Self::new(method, path)
+            .header("host", "localhost")
+            .headers(headers)
+            .header("content-length", body.len().to_string())
+            .body(Bytes::copy_from_slice(body))
+            .wait_max(WAIT_MAX)
     }
 
     /// Adds a header.

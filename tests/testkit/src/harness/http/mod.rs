@@ -1,11 +1,25 @@
 //! The HTTP client of the tests.
 //!
-//! [`Http`] sends a [`Call`] to any node and returns an [`Answer`]. Every call has a deadline.
+//! [`Http`] sends a [`Call`] to any node and returns an [`Answer`], or an error for a test that
+//! expects faults. [`Events`] reads a response that is a stream. Every call has a deadline.
+//!
+//! [`Client`] is a shorthand for tests of one server: it uses `Http`, and panics if there is no
+//! response.
+//!
+//! `Http` sends only well-formed requests, and opens connections as it needs them. A test that
+//! sends malformed or unfinished requests, reads slowly, or depends on one particular connection
+//! uses a bare [`Connection`].
 
 mod answer;
 mod call;
+mod client;
+mod connection;
+mod events;
 mod pool;
 
 pub use answer::{Answer, NoAnswer};
-pub use call::{Call, encoded};
+pub use call::{Call, WAIT_MAX, encoded};
+pub use client::Client;
+pub use connection::Connection;
+pub use events::{Event, Events, OpenError};
 pub use pool::{Http, SECRET};
