@@ -1,6 +1,6 @@
 //! A shell in a temporary directory, with `axon` in its path.
 
-use axon_testkit::harness::node::clear_settings;
+use axon_testkit::harness::process::clear_settings;
 use axon_testkit::until;
 use rustix::process::{Pid, Signal, kill_process_group};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};

@@ -182,7 +182,7 @@ async fn only_nodes_with_the_secret_can_join() {
     let another = start("n3", &["--join", &member, "--secret-file", &other]);
     for node in [&without, &another] {
         node.logged("the secrets differ: give every member the same one (--secret-file)");
-        assert_eq!(node.request("GET", "/readyz", "", WAIT_MAX).unwrap().0, 503);
+        assert_eq!(node.request("GET", "/readyz", "").unwrap().status, 503);
     }
     first.logged("peer authentication failed");
     let second = start("n4", &["--join", &member, "--secret-file", &secret]);
@@ -199,19 +199,19 @@ pub fn start_first(root: &Path, more: &[&str]) -> (Running, String) {
     let token = private(&root.join("token"), TOKEN);
     let data = root.join("n1").to_str().unwrap().to_owned();
     let node = ["--name", "n1", "--data-dir", &data, "--secret-file", &secret];
-    assert_eq!(run_to_end(&[&["init"], &node[..]].concat()).0, 0);
-    (Running::start(&[&node[..], &["--token-file", &token], more].concat()), secret)
+    (Running::create(&node, &[&["--token-file", &token], more].concat()), secret)
 }
 
-fn bearer() -> String {
-    format!("authorization: Bearer {TOKEN}\r\n")
+/// Sends a request with `token` and without a body.
+fn request_as(token: &str, node: &Running, method: &str, path: &str) -> Option<Answer> {
+    node.request_with(method, path, &[("authorization", &format!("Bearer {token}"))], "")
 }
 
 /// Repeats a request with the token until it succeeds, since an election may be in progress.
 pub fn call(node: &Running, method: &str, path: &str) -> serde_json::Value {
     within(WAIT_MAX, path, || {
-        let (status, body) = node.request_with(method, path, &bearer(), "", WAIT_MAX)?;
-        (status == 200).then(|| serde_json::from_str(&body).unwrap())
+        let answer = request_as(TOKEN, node, method, path)?;
+        (answer.status == 200).then(|| answer.json())
     })
 }
 
@@ -220,9 +220,9 @@ async fn an_invitation_admits_one_node_until_it_expires() {
     let root = tempfile::tempdir().unwrap();
     let (first, secret) = start_first(root.path(), &["--listen", "127.0.0.1:0"]);
     let member = within(WAIT_MAX, "the first is a member", || {
-        let (status, body) = first.request_with("GET", "/v1/members", &bearer(), "", WAIT_MAX)?;
-        let members: serde_json::Value = serde_json::from_str(&body).ok()?;
-        let member = (status == 200).then(|| members["members"][0].clone())?;
+        let answer = request_as(TOKEN, &first, "GET", "/v1/members")?;
+        let members = answer.try_json().ok()?;
+        let member = (answer.status == 200).then(|| members["members"][0].clone())?;
         let address = |name: &str| member[name].as_str().map(str::to_owned);
         Some([address("address")?, address("peer_address")?])
     });
@@ -261,7 +261,7 @@ async fn an_invitation_admits_one_node_until_it_expires() {
     second.kill();
     let second = Running::start(&options);
     second.call("GET", "/readyz", "");
-    assert_eq!(second.request("POST", "/v1/invitations", "", WAIT_MAX).unwrap().0, 409);
+    assert_eq!(second.request("POST", "/v1/invitations", "").unwrap().status, 409);
 
     let made = call(&first, "POST", "/v1/invitations");
     call(&first, "DELETE", &format!("/v1/invitations/{}", made["id"].as_str().unwrap()));
@@ -282,8 +282,8 @@ async fn connect_like_another_machine(server: SocketAddr) -> Option<TcpStream> {
 
 /// Sends a request with the token on `stream` and returns the answer.
 async fn ask(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> String {
-    let request =
-        format!("GET /version HTTP/1.1\r\nhost: x\r\n{}connection: close\r\n\r\n", bearer());
+    let headers = format!("host: x\r\nauthorization: Bearer {TOKEN}\r\nconnection: close");
+    let request = format!("GET /version HTTP/1.1\r\n{headers}\r\n\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut answer = String::new();
     timeout(WAIT_MAX, stream.read_to_string(&mut answer)).await.unwrap().unwrap();
@@ -366,10 +366,7 @@ async fn replaced_files_are_taken_up_without_a_restart() {
     connect(first.api, new).await.unwrap();
     connect(first.api, old).await.unwrap_err();
 
-    let status = |token: &str| {
-        let header = format!("authorization: Bearer {token}\r\n");
-        first.request_with("GET", "/v1/status", &header, "", WAIT_MAX).map(|(status, _)| status)
-    };
+    let status = |token: &str| Some(request_as(token, &first, "GET", "/v1/status")?.status);
     for (file, old) in [("token", TOKEN), ("launcher-token", LAUNCHER_TOKEN)] {
         let new = format!("another-{file}-of-some-length");
         assert_eq!((status(old), status(&new)), (Some(200), Some(401)));

@@ -91,20 +91,20 @@ impl Node {
     /// Sends one put; returns whether it was acknowledged.
     fn put(&self, key: &str, value: &str) -> bool {
         let body = json!({ "value": value }).to_string();
-        let answer = self.running().request("PUT", &format!("/kv/{key}"), &body, WAIT_MAX);
-        answer.is_some_and(|(status, _)| status == 200)
+        let answer = self.running().request("PUT", &format!("/kv/{key}"), &body);
+        answer.is_some_and(|answer| answer.status == 200)
     }
 
     /// Reads a value. Repeats the request during an election.
     #[track_caller]
     fn get(&self, key: &str) -> Option<String> {
         let path = format!("/kv/{key}");
-        let (status, body) = within(WAIT_MAX, "a definite answer", || {
-            let answer = self.running().request("GET", &path, "", WAIT_MAX)?;
-            [200, 404].contains(&answer.0).then_some(answer)
+        let answer = within(WAIT_MAX, "a definite answer", || {
+            let answer = self.running().request("GET", &path, "")?;
+            [200, 404].contains(&answer.status).then_some(answer)
         });
-        let pair: Value = serde_json::from_str(&body).unwrap();
-        (status == 200).then(|| pair["value"].as_str().unwrap().to_owned())
+        let pair = answer.json();
+        (answer.status == 200).then(|| pair["value"].as_str().unwrap().to_owned())
     }
 
     /// Checks that `method` on a key fails without a quorum, within 2 s.
@@ -112,11 +112,15 @@ impl Node {
     fn fails_without_quorum(&self, method: &str, body: &str) {
         let limit = Duration::from_secs(2);
         let started = Instant::now();
-        let answer = self.running().request(method, "/kv/k", body, WAIT_MAX);
+        let answer = self.running().request(method, "/kv/k", body);
         let took = started.elapsed();
-        let (status, problem) = answer.expect("a response");
-        let problem: Value = serde_json::from_str(&problem).unwrap();
-        assert_eq!((status, &problem["code"]), (503, &json!("no_quorum")), "{method}: {problem}");
+        let answer = answer.expect("a response");
+        let problem = answer.json();
+        assert_eq!(
+            (answer.status, &problem["code"]),
+            (503, &json!("no_quorum")),
+            "{method}: {problem}"
+        );
         assert!(took < limit, "{method} failed after {took:?}");
     }
 }
@@ -299,8 +303,8 @@ fn lose_and_restore_the_quorum(survivor_leads: bool) {
     }
     for (path, expected) in [("/readyz", 503), ("/health", 503), ("/health?serializable=true", 200)]
     {
-        let (status, body) = last.running().request("GET", path, "", WAIT_MAX).unwrap();
-        assert_eq!(status, expected, "{path}: {body}");
+        let answer = last.running().request("GET", path, "").unwrap();
+        assert_eq!(answer.status, expected, "{path}: {}", answer.text());
     }
     assert_eq!(last.status().unwrap()["leader"], Value::Null, "there is no leader");
     assert_eq!(

@@ -5,8 +5,8 @@
 #![cfg(target_os = "linux")]
 
 use crate::cluster::Node;
+use axon_testkit::harness::http::{Answer, Call, send_blocking};
 use axon_testkit::harness::mount::Mount;
-use axon_testkit::harness::running::request;
 use axon_testkit::server::WAIT_MAX;
 use axon_testkit::within;
 use serde_json::Value;
@@ -44,10 +44,12 @@ impl Node {
     }
 
     /// Sends a request for a key. Returns 200 for 201.
-    fn request(&self, method: &str, key: &str, body: &str) -> Option<(u16, String)> {
-        let (status, body) =
-            self.running().request(method, &format!("/v1/kv/{key}"), body, WAIT_MAX)?;
-        Some((if status == 201 { 200 } else { status }, body))
+    fn request(&self, method: &str, key: &str, body: &str) -> Option<Answer> {
+        let mut answer = self.running().request(method, &format!("/v1/kv/{key}"), body)?;
+        if answer.status == 201 {
+            answer.status = 200;
+        }
+        Some(answer)
     }
 
     /// Fills the disk completely.
@@ -83,11 +85,14 @@ impl Load {
                     break;
                 }
                 let path = format!("/v1/kv/load{acknowledged}");
-                match request(*node, "PUT", &path, &value, WAIT_MAX) {
-                    Some((200 | 201, _)) => acknowledged += 1,
-                    // The disk is full or there is an election.
-                    Some((503 | 504 | 507, _)) | None => {}
-                    Some((status, body)) => panic!("{path} is answered {status}: {body}"),
+                let put = Call::local("PUT", &path, &[], value.as_bytes());
+                if let Ok(answer) = send_blocking(*node, put) {
+                    match answer.status {
+                        200 | 201 => acknowledged += 1,
+                        // The disk is full or there is an election.
+                        503 | 504 | 507 => {}
+                        _ => panic!("{path} is answered {}", answer.brief()),
+                    }
                 }
                 std::thread::sleep(Duration::from_millis(5));
             }
@@ -117,8 +122,8 @@ fn all_answer(nodes: &[Node], method: &str, key: &str, status: u16) -> String {
     let mut last = String::new();
     for node in nodes {
         last = within(WAIT_MAX, &format!("{method} at {} answers {status}", node.name), || {
-            let (found, body) = node.request(method, key, "value")?;
-            (found == status).then_some(body)
+            let answer = node.request(method, key, "value")?;
+            (answer.status == status).then(|| answer.text().to_owned())
         });
     }
     last
@@ -146,11 +151,10 @@ fn full_disks_stop_only_writes_until_there_is_space_again() {
     within(WAIT_MAX, "the full node reports it", || nodes[full].is_low().then_some(()));
     let next = within(WAIT_MAX, "a new leader", || leader(&nodes).filter(|next| *next != full));
     for number in 0..30 {
-        let (status, body) =
-            nodes[number % 3].request("PUT", &format!("key{number}"), "v").unwrap();
-        assert_eq!(status, 200, "{body}");
+        let answer = nodes[number % 3].request("PUT", &format!("key{number}"), "v").unwrap();
+        assert_eq!(answer.status, 200, "{}", answer.text());
     }
-    assert_eq!(nodes[next].request("GET", "key29", "").unwrap().0, 200);
+    assert_eq!(nodes[next].request("GET", "key29", "").unwrap().status, 200);
 
     // All disks are full: writes are rejected, reads work on all nodes.
     within(WAIT_MAX, "all nodes report it", || {
@@ -189,8 +193,8 @@ fn full_disks_stop_only_writes_until_there_is_space_again() {
     within(WAIT_MAX, "the nodes are equal", equal);
     eprintln!("{acknowledged} writes were acknowledged under load");
     for number in 0..acknowledged {
-        let (status, _) = nodes[0].request("GET", &format!("load{number}"), "").unwrap();
-        assert_eq!(status, 200, "write {number} was acknowledged");
+        let answer = nodes[0].request("GET", &format!("load{number}"), "").unwrap();
+        assert_eq!(answer.status, 200, "write {number} was acknowledged");
     }
     within(WAIT_MAX, "no disk is low", || (!nodes.iter().any(Node::is_low)).then_some(()));
 }

@@ -1,14 +1,15 @@
 //! Tests what operators meet on real hosts: orchestrators, changing members, and neighbours that fail.
 
 use axon_testkit::harness::cluster::write_secret;
+use axon_testkit::harness::http::{Answer, Call, Client, Connection, send_blocking};
 use axon_testkit::harness::ports;
-use axon_testkit::harness::running::{Running, program, request, run_to_end, wait};
+use axon_testkit::harness::running::{Running, program, run_to_end, wait};
 use axon_testkit::server::WAIT_MAX;
 use axon_testkit::within;
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 use serde_json::{Value, json};
 use std::fs::{self, Permissions};
-use std::io::{BufRead, BufReader, Write};
+use std::io::Write;
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
@@ -89,31 +90,6 @@ fn until_finding(node: &Running, kind: &str, part: &str) {
     node.logged(kind);
 }
 
-/// The lines of a streamed response.
-struct Lines(BufReader<TcpStream>, Instant);
-
-impl Lines {
-    fn open(node: &Running, path: &str) -> Self {
-        let mut stream = TcpStream::connect(node.api).unwrap();
-        stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
-        write!(stream, "GET {path} HTTP/1.0\r\naccept: text/event-stream\r\n\r\n").unwrap();
-        let mut lines = Self(BufReader::new(stream), Instant::now());
-        lines.until("200 OK");
-        lines
-    }
-
-    /// Reads up to the line with `part`, and returns all that was read.
-    #[track_caller]
-    fn until(&mut self, part: &str) -> String {
-        let mut text = String::new();
-        while !text.contains(part) {
-            let is_open = self.0.read_line(&mut text).unwrap() > 0;
-            assert!(is_open && self.1.elapsed() < WAIT_MAX, "no {part:?} in {text}");
-        }
-        text
-    }
-}
-
 #[test]
 fn a_log_that_is_closed_or_not_read_drops_lines_and_stops_nothing() {
     for is_closed in [true, false] {
@@ -122,20 +98,20 @@ fn a_log_that_is_closed_or_not_read_drops_lines_and_stops_nothing() {
         let mut node = program(&words(&site.line("run", 1, "--access-log"))).spawn().unwrap();
         let _reader = node.stderr.take().filter(|_| !is_closed);
         let api = site.address(1, 0).parse().unwrap();
-        let call = |method, path| request(api, method, path, "v", Duration::from_secs(5));
+        let call = |method, path| {
+            let call = Call::local(method, path, &[], b"v").wait_max(Duration::from_secs(5));
+            send_blocking(api, call).ok()
+        };
         let outcome = std::panic::catch_unwind(|| {
-            within(WAIT_MAX, "a put", || call("PUT", "/v1/kv/k").filter(|it| it.0 < 300));
+            within(WAIT_MAX, "a put", || call("PUT", "/v1/kv/k").filter(Answer::is_success));
             // Three times as many lines as the buffer holds.
             let has_dropped = (0..100).any(|_| {
-                (0..200).for_each(|_| assert_eq!(call("GET", "/readyz").unwrap().0, 200));
-                let (_, metrics) = call("GET", "/metrics").unwrap();
-                let mut counts = metrics
-                    .lines()
-                    .filter_map(|line| line.strip_prefix("axon_logging_dropped_lines_total "));
-                counts.next().is_some_and(|count| count != "0")
+                (0..200).for_each(|_| assert_eq!(call("GET", "/readyz").unwrap().status, 200));
+                let metrics = call("GET", "/metrics").unwrap();
+                metrics.metric("axon_logging_dropped_lines_total").is_some_and(|count| count > 0.0)
             });
             assert!(has_dropped);
-            assert_eq!(call("PUT", "/v1/kv/k").unwrap().0, 200);
+            assert_eq!(call("PUT", "/v1/kv/k").unwrap().status, 200);
         });
         kill_process(Pid::from_child(&node), Signal::TERM).unwrap();
         assert!(wait(&mut node).success() && outcome.is_ok(), "closed: {is_closed}");
@@ -151,17 +127,18 @@ fn clusters_behind_one_list_take_no_writes_until_one_is_left() {
         site.run(node, &site.members(3))
     });
     for node in &nodes {
-        let (_, reason) = within(WAIT_MAX, "the node is not ready", || {
-            let answer = node.request("GET", "/readyz", "", WAIT_MAX);
-            answer.filter(|(_, reason)| reason.contains("different clusters"))
+        let answer = within(WAIT_MAX, "the node is not ready", || {
+            let answer = node.request("GET", "/readyz", "");
+            answer.filter(|answer| answer.text().contains("different clusters"))
         });
+        let reason = answer.text();
         assert!(reason.contains("`axon doctor` has the remedy"), "{reason}");
-        assert_eq!(node.request("PUT", "/v1/kv/k", "v", WAIT_MAX).unwrap().0, 503);
+        assert_eq!(node.request("PUT", "/v1/kv/k", "v").unwrap().status, 503);
     }
     // A node does not forget it while the others are down.
     nodes.iter_mut().for_each(Running::kill);
     nodes[2] = site.run(3, &site.members(3));
-    assert_eq!(nodes[2].request("PUT", "/v1/kv/k", "v", WAIT_MAX).unwrap().0, 503);
+    assert_eq!(nodes[2].request("PUT", "/v1/kv/k", "v").unwrap().status, 503);
     nodes[0] = site.run(1, &site.members(3));
     let kept = until_status(&nodes[2], "a status", |_| true)["cluster_id"].clone();
     until_finding(&nodes[2], "other_cluster", &site.address(2, 1));
@@ -201,9 +178,9 @@ fn members_leave_are_removed_by_name_and_are_missed() {
     // A member that is removed through itself answers first, in both APIs.
     let id = |node: &Running| until_status(node, "a status", |_| true)["node_id"].clone();
     let (path, body) = (format!("/v1/members/{}", id(&third)), json!({ "ID": id(&second) }));
-    assert_eq!(third.request("DELETE", &path, "", WAIT_MAX).unwrap().0, 200);
-    let removed = second.request("POST", "/v3/cluster/member/remove", &body.to_string(), WAIT_MAX);
-    assert_eq!(removed.unwrap().0, 200);
+    assert_eq!(third.request("DELETE", &path, "").unwrap().status, 200);
+    let removed = second.request("POST", "/v3/cluster/member/remove", &body.to_string());
+    assert_eq!(removed.unwrap().status, 200);
     assert_eq!((third.exit_code(), second.exit_code()), (Some(4), Some(4)));
     until_finding(&first, "membership_differs", "which is not a member");
 }
@@ -215,7 +192,7 @@ fn a_number_that_is_an_id_and_another_name_removes_nobody() {
     let first = Running::start(&words(&first));
     let second = site.run(2, &format!("--join {}", site.address(1, 1)));
     until_voters(&second, 2);
-    assert_eq!(first.request("DELETE", "/v1/members/2", "", WAIT_MAX).unwrap().0, 409);
+    assert_eq!(first.request("DELETE", "/v1/members/2", "").unwrap().status, 409);
 
     first.call("DELETE", "/v1/members/id:2", "");
     assert_eq!(until_voters(&first, 1)["voters"][0], 1);
@@ -231,27 +208,29 @@ fn a_lease_ends_while_leadership_keeps_moving() {
         nodes[0].call("POST", "/v1/leader/transfer", "");
         // The length of a term.
         std::thread::sleep(Duration::from_millis(150));
-        nodes[0].request("GET", "/v1/kv/k", "", WAIT_MAX).filter(|(status, _)| *status == 404)
+        nodes[0].request("GET", "/v1/kv/k", "").filter(|answer| answer.status == 404)
     });
     assert!(begun.elapsed() >= Duration::from_secs(3));
 }
 
-#[test]
-fn streams_outlast_an_election_and_end_without_a_quorum() {
+#[tokio::test]
+async fn streams_outlast_an_election_and_end_without_a_quorum() {
     let site = Site::new();
     let [mut first, mut second, third] = site.three("");
-    let mut watch = Lines::open(&third, "/v1/watch?progress=1");
-    let mut leaders = Lines::open(&third, "/v1/elections/e");
-    let head = watch.until("\r\n\r\n");
+    let accept = [("accept", "text/event-stream")];
+    let (head, mut watch) = Client::to(third.api).open("/v1/watch?progress=1", &accept).await;
+    let (election, mut leaders) = Client::to(third.api).open("/v1/elections/e", &accept).await;
+    assert_eq!((head.status, election.status), (200, 200));
     first.kill();
     third.call("PUT", "/v1/kv/k", "after an election");
-    assert!(!watch.until("event: change").contains("event: error"));
+    let seen = watch.until("a change", |event| event.name == "change").await;
+    assert!(seen.iter().all(|event| event.name != "error"));
     second.kill();
     for stream in [&mut watch, &mut leaders] {
-        stream.until("event: error");
-        assert!(stream.until("}").contains("no_quorum"));
+        let error = stream.until("an error", |event| event.name == "error").await.pop().unwrap();
+        assert!(error.data.to_string().contains("no_quorum"));
     }
-    assert!(head.contains("x-accel-buffering: no"), "nginx would hold the events back");
+    assert_eq!(head.header("x-accel-buffering"), Some("no"), "nginx would hold the events back");
 }
 
 #[test]
@@ -263,8 +242,8 @@ fn a_stopping_node_does_not_wait_for_its_clients() {
     write!(silent, "PUT /v1/kv/k HTTP/1.1\r\nhost: localhost\r\ncontent-length: 9\r\n\r\n")
         .unwrap();
     let api = leader.api;
-    let wait = move || request(api, "POST", "/v1/locks/l", r#"{"ttl":60,"wait":50}"#, WAIT_MAX);
-    let waiter = std::thread::spawn(wait);
+    let wait = Call::local("POST", "/v1/locks/l", &[], br#"{"ttl":60,"wait":50}"#);
+    let waiter = std::thread::spawn(move || send_blocking(api, wait));
     let queue = || other.get_json("/v1/locks/l").map(|lock| lock["queue"].clone());
     within(WAIT_MAX, "the client waits", || queue().filter(|queue| *queue != json!([])));
     let begun = Instant::now();
@@ -272,12 +251,12 @@ fn a_stopping_node_does_not_wait_for_its_clients() {
     assert_eq!(leader.exit_code(), Some(0));
     // About a second. The bound allows for a busy machine.
     assert!(begun.elapsed() < Duration::from_secs(8), "{:?}", begun.elapsed());
-    assert_eq!(waiter.join().unwrap().unwrap().0, 503);
+    assert_eq!(waiter.join().unwrap().unwrap().status, 503);
     within(WAIT_MAX, "the waiter has left", || queue().filter(|queue| *queue == json!([])));
 }
 
-#[test]
-fn a_single_node_runs_as_an_orchestrator_starts_it() {
+#[tokio::test]
+async fn a_single_node_runs_as_an_orchestrator_starts_it() {
     let site = Site::new();
     let secret = site.path("secret");
     write_secret(secret.as_ref()).unwrap();
@@ -295,8 +274,9 @@ fn a_single_node_runs_as_an_orchestrator_starts_it() {
     let node = Running::start(&words(&line));
     assert_eq!(node.call("GET", "/v1/kv/k", ""), "v");
     for (host, status) in [("axon.example", 200), ("other.example", 403)] {
-        let answer = node.request("GET", &format!("http://{host}/livez"), "", WAIT_MAX);
-        assert_eq!(answer.unwrap().0, status, "{host}");
+        let mut connection = Connection::to(node.api).await;
+        let answer = connection.call_with("GET", &format!("http://{host}/livez"), &[], b"").await;
+        assert_eq!(answer.status, status, "{host}");
     }
 }
 
@@ -308,15 +288,16 @@ fn a_restore_lists_the_tokens_that_it_brings_back_and_can_drop_them() {
     site.init(1, "");
     let flags = format!("--secret-file {secret}");
     let node = site.run(1, &flags);
-    // Returns the header for the token in the response, if there is one.
+    // Returns the `authorization` header for the token in the response, if there is one.
     let send = |node: &Running, method, path, bearer: &str, body: Value| {
-        let headers = format!("content-type: application/json\r\n{bearer}");
-        let (_, body) = within(WAIT_MAX, path, || {
-            let answer = node.request_with(method, path, &headers, &body.to_string(), WAIT_MAX);
-            answer.filter(|(status, _)| *status < 300)
+        let mut headers = vec![("content-type", "application/json")];
+        if !bearer.is_empty() {
+            headers.push(("authorization", bearer));
+        }
+        let answer = within(WAIT_MAX, path, || {
+            node.request_with(method, path, &headers, &body.to_string()).filter(Answer::is_success)
         });
-        let token = &serde_json::from_str::<Value>(&body).unwrap()["token"];
-        format!("authorization: Bearer {}\r\n", token.as_str().unwrap_or_default())
+        format!("Bearer {}", answer.json()["token"].as_str().unwrap_or_default())
     };
     let permissions =
         json!([{ "allow": "admin" }, { "allow": "operator" }, { "allow": "read", "prefix": "" }]);
@@ -326,11 +307,8 @@ fn a_restore_lists_the_tokens_that_it_brings_back_and_can_drop_them() {
     let login = json!({ "user": "ann", "password": password });
     let session = send(&node, "POST", "/v1/login", "", login.clone());
     let ci = send(&node, "POST", "/v1/tokens", &session, json!({ "name": "ci" }));
-    let mut stream = TcpStream::connect(node.api).unwrap();
-    write!(stream, "GET /v1/backup HTTP/1.0\r\n{ci}\r\n").unwrap();
-    let mut response = Lines(BufReader::new(stream), Instant::now());
-    response.until("\r\n\r\n");
-    std::io::copy(&mut response.0, &mut fs::File::create(&backup).unwrap()).unwrap();
+    let ci = [("authorization", ci.as_str())];
+    fs::write(&backup, node.request_with("GET", "/v1/backup", &ci, "").unwrap().body).unwrap();
 
     for (node, flag, listed, status) in
         [(2, "", "tokens: ann/ci\nsessions: 1", 200), (3, "--drop-tokens", "tokens: none", 401)]
@@ -342,7 +320,7 @@ fn a_restore_lists_the_tokens_that_it_brings_back_and_can_drop_them() {
         assert!(out.contains("users: ann") && out.contains(listed), "{out}{err}");
         let restored = site.run(node, &flags);
         send(&restored, "POST", "/v1/login", "", login.clone());
-        assert_eq!(restored.request_with("GET", "/v1/me", &ci, "", WAIT_MAX).unwrap().0, status);
+        assert_eq!(restored.request_with("GET", "/v1/me", &ci, "").unwrap().status, status);
     }
 }
 

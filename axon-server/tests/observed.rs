@@ -212,12 +212,12 @@ fn a_request_id_appears_in_the_logs_of_both_nodes() {
         Some(if leader == "n1" { (&first, &second) } else { (&second, &first) })
     });
     within(WAIT_MAX, "a write through the follower", || {
-        let named = "x-request-id: order-4711\r\n";
+        let named = [("x-request-id", "order-4711")];
         let body = r#"{"value":"v"}"#;
-        let (status, _) = follows.request_with("PUT", "/kv/k", named, body, WAIT_MAX)?;
-        (status == 200).then_some(())
+        let answer = follows.request_with("PUT", "/kv/k", &named, body)?;
+        (answer.status == 200).then_some(())
     });
-    assert_eq!(follows.request("PUT", "/kv/k", r#"{"value":"w"}"#, WAIT_MAX).unwrap().0, 200);
+    assert_eq!(follows.request("PUT", "/kv/k", r#"{"value":"w"}"#).unwrap().status, 200);
     let line = |node: &Running, message: &str| -> Value {
         let log = node.logged(message);
         let lines = log.iter().filter(|line| line.contains(message));
@@ -271,7 +271,7 @@ fn status_shows_replication_on_the_leader_and_contact_on_a_follower() {
     }
     let node = if leads["name"] == "n1" { &first } else { &second };
     let id = follows["node_id"].to_string();
-    let page = Page::parse(&node.request("GET", "/metrics", "", WAIT_MAX).unwrap().1);
+    let page = Page::parse(node.request("GET", "/metrics", "").unwrap().text());
     page.check();
     assert!(page.value("axon_replication_lag_entries", &[("peer", &id)]).is_some());
     assert!(page.value("axon_raft_elections_total", &[]).unwrap() >= 1.0, "there was an election");

@@ -1,7 +1,7 @@
 //! Tests the process: start, errors at the start, stop and restart.
 
+use axon_testkit::harness::http::Connection;
 use axon_testkit::harness::running::{Running, program, run_to_end, wait};
-use axon_testkit::server::WAIT_MAX;
 use rustix::process::Signal;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -210,17 +210,14 @@ fn reports_a_data_directory_in_use() {
 }
 
 /// Stores a value of half a megabyte over an open connection.
-fn put(client: &mut TcpStream, key: usize) {
-    let head =
-        format!("PUT /v1/kv/{key} HTTP/1.1\r\nhost: localhost\r\ncontent-length: 500000\r\n\r\n");
-    client.write_all(&[head.as_bytes(), &vec![b'x'; 500_000]].concat()).unwrap();
-    let mut answer = [0; 4096];
-    let bytes = client.read(&mut answer).unwrap();
-    assert!(answer.starts_with(b"HTTP/1.1 201"), "{}", String::from_utf8_lossy(&answer[..bytes]));
+async fn put(connection: &mut Connection, key: usize) {
+    let value = vec![b'x'; 500_000];
+    let answer = connection.call_with("PUT", &format!("/v1/kv/{key}"), &[], &value).await;
+    assert_eq!(answer.status, 201, "{answer:?}");
 }
 
-#[test]
-fn idle_clients_leave_descriptors_for_the_log_and_health_checks() {
+#[tokio::test]
+async fn idle_clients_leave_descriptors_for_the_log_and_health_checks() {
     let directory = tempfile::tempdir().unwrap();
     init(&directory.path().join("data"));
     let data = directory.path().join("data");
@@ -228,26 +225,24 @@ fn idle_clients_leave_descriptors_for_the_log_and_health_checks() {
         ["--name", "n1", "--data-dir", data.to_str().unwrap(), "--listen", "127.0.0.1:0"];
     let mut server = Running::start_within(256, &arguments);
     server.call("GET", "/readyz", "");
-    let mut writer = TcpStream::connect(server.api).unwrap();
-    writer.set_read_timeout(Some(WAIT_MAX)).unwrap();
-    put(&mut writer, 0);
-    let watch = b"GET /v1/watch HTTP/1.1\r\nhost: localhost\r\n\r\n";
-    let idle = (0..400).map(|_| {
-        let mut client = TcpStream::connect(server.api).unwrap();
-        client.write_all(watch).unwrap();
-        client
-    });
-    let idle: Vec<TcpStream> = idle.collect();
+    let mut writer = Connection::to(server.api).await;
+    put(&mut writer, 0).await;
+    let mut idle = Vec::new();
+    for _ in 0..400 {
+        let mut client = Connection::to(server.api).await;
+        client.send(b"GET /v1/watch HTTP/1.1\r\nhost: localhost\r\n\r\n").await;
+        idle.push(client);
+    }
     // More than the first segments of the log.
     for key in 1..60 {
-        put(&mut writer, key);
+        put(&mut writer, key).await;
     }
     for path in ["/livez", "/readyz", "/metrics"] {
-        let (status, body) = server.request("GET", path, "", WAIT_MAX).unwrap();
-        assert_eq!(status, 200, "{path}: {body}");
+        let answer = server.request("GET", path, "").unwrap();
+        assert_eq!(answer.status, 200, "{path}: {}", answer.text());
     }
-    let (status, body) = server.request("GET", "/v1/kv/1", "", WAIT_MAX).unwrap();
-    assert!(status == 503 && body.contains("too_many_connections"), "{status}: {body}");
+    let answer = server.request("GET", "/v1/kv/1", "").unwrap();
+    assert!(answer.status == 503 && answer.text().contains("too_many_connections"), "{answer:?}");
     drop(idle);
     server.call("GET", "/v1/kv/1", "");
     server.signal(Signal::TERM);

@@ -59,8 +59,8 @@ fn check_old_member(
         "rejects this replica: cluster id mismatch: got {found}, expected {lost}"
     ));
     within(WAIT_MAX, "it rejects requests", || {
-        let (status, _) = old.request("GET", "/kv/k0", "", WAIT_MAX)?;
-        (status == 503).then_some(())
+        let answer = old.request("GET", "/kv/k0", "")?;
+        (answer.status == 503).then_some(())
     });
     running[0].call("PUT", "/kv/after", r#"{"value":"w"}"#);
     let status = running[0].get_json("/v1/status").unwrap();

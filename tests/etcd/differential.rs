@@ -11,7 +11,7 @@ use super::encoded;
 use axon_testkit::harness::WAIT_MAX;
 use axon_testkit::harness::etcd::Etcd;
 use axon_testkit::harness::http::Client;
-use axon_testkit::harness::running::{Running, run_to_end};
+use axon_testkit::harness::running::Running;
 use requests::{REVISIONS_BACK_MAX, ROLES, ROOT, Random, Scene, USERS};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -30,10 +30,9 @@ fn start_axon(directory: &Path) -> Running {
     let (data, secret) = (directory.join("data"), secret.keep().unwrap().1);
     let (data, secret) = (data.to_str().unwrap(), secret.to_str().unwrap());
     let node = ["--name", "axon", "--data-dir", data, "--secret-file", secret];
-    assert_eq!(run_to_end(&[&["init"], &node[..]].concat()).0, 0);
     // Large writes take seconds on a busy machine.
     let flags = ["--listen", "127.0.0.1:0", "--request-timeout", "1m"];
-    let running = Running::start(&[&node[..], &flags].concat());
+    let running = Running::create(&node, &flags);
     running.call("GET", "/readyz", "");
     running
 }

@@ -4,7 +4,7 @@ use crate::Run;
 use axon_core::{Op, Store};
 use axon_testkit::ensure;
 use axon_testkit::harness::cluster::Setup;
-use axon_testkit::harness::node::clear_settings;
+use axon_testkit::harness::process::clear_settings;
 use axon_testkit::harness::{Check, WAIT_MAX, binary};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use std::fs;

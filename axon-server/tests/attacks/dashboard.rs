@@ -52,11 +52,9 @@ async fn one_node_sends_each_alert_and_so_does_a_node_without_a_quorum() {
         ["member_unreachable", "n3"]
     );
     // The second node knows the same incident, and that its alert was sent.
-    let header = format!("authorization: {}\r\n", site.tokens["root"]);
     let is_shared = async || {
-        let (_, body) =
-            second.request_with("GET", "/api/v1/incidents", &header, "", super::WAIT_MAX)?;
-        let incidents: Value = serde_json::from_str(&body).ok()?;
+        let answer = second.request_with("GET", "/api/v1/incidents", &site.headers("root"), "")?;
+        let incidents = answer.try_json().ok()?;
         (incidents[0]["alerted"] != Value::Null).then_some(incidents)
     };
     let incidents = until("the second node knows of the alert", is_shared).await;

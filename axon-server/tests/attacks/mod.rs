@@ -12,7 +12,7 @@ mod unsure;
 use crate::access::private;
 use crate::permissions::PASSWORD;
 use axon_testkit::harness::http::{Answer, Client};
-use axon_testkit::harness::running::{Running, run_to_end};
+use axon_testkit::harness::running::Running;
 use axon_testkit::server::WAIT_MAX;
 use axon_testkit::within;
 use serde_json::{Value, json};
@@ -35,8 +35,7 @@ impl Site {
         let secret = private(&root.path().join("secret"), "86a3f7d0c1e95b24d1e0937ab5c2f846\n");
         let data = root.path().join("n1").to_str().unwrap().to_owned();
         let node = ["--name", "n1", "--data-dir", &data, "--secret-file", &secret];
-        assert_eq!(run_to_end(&[&["init"], &node[..]].concat()).0, 0);
-        let node = Running::start(&[&node[..], &["--listen", "127.0.0.1:0"], flags].concat());
+        let node = Running::create(&node, &[&["--listen", "127.0.0.1:0"], flags].concat());
         node.call("GET", "/readyz", "");
         let mut site = Self { node, tokens: BTreeMap::new(), secret, root };
         for (user, allowed, prefix) in [
@@ -64,10 +63,9 @@ impl Site {
 
     /// Starts another node, which joins through the first.
     fn join(&self, name: &str, flags: &[&str]) -> Running {
-        let header = format!("authorization: {}\r\n", self.tokens["root"]);
         let peer = within(WAIT_MAX, "the first node is a member", || {
-            let (_, body) = self.node.request_with("GET", "/v1/members", &header, "", WAIT_MAX)?;
-            let members: Value = serde_json::from_str(&body).ok()?;
+            let answer = self.node.request_with("GET", "/v1/members", &self.headers("root"), "")?;
+            let members = answer.try_json().ok()?;
             Some(members["members"][0]["peer_address"].as_str()?.to_owned())
         });
         self.start_node(name, &[&["--join", &peer], flags].concat())

@@ -153,10 +153,9 @@ async fn a_joining_node_serves_only_health_checks() {
 async fn a_node_without_a_quorum_changes_nothing_and_allows_no_more() {
     let mut site = site().await;
     let node = site.join("n2", &["--request-timeout", "100ms"]);
-    let header = format!("authorization: {}\r\n", site.tokens["root"]);
     within(WAIT_MAX, "it is a voter", || {
-        let (_, status) = node.request_with("GET", "/v1/status", &header, "", WAIT_MAX)?;
-        let status: Value = serde_json::from_str(&status).ok()?;
+        let answer = node.request_with("GET", "/v1/status", &site.headers("root"), "")?;
+        let status = answer.try_json().ok()?;
         (status["membership"] == "voter").then_some(())
     });
     site.node.kill();

@@ -3,7 +3,7 @@
 use super::Site;
 use crate::permissions::PASSWORD;
 use axon_testkit::harness::http::{Client, Connection};
-use axon_testkit::harness::running::{Running, run_to_end};
+use axon_testkit::harness::running::Running;
 use axon_testkit::server::WAIT_MAX;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
@@ -37,12 +37,11 @@ async fn a_joining_node_serves_no_stranger() {
 fn a_cluster_without_a_secret_gets_no_users() {
     let root = tempfile::tempdir().unwrap();
     let node = ["--name", "n1", "--data-dir", root.path().to_str().unwrap()];
-    assert_eq!(run_to_end(&[&["init"], &node[..]].concat()).0, 0);
-    let node = Running::start(&[&node[..], &["--listen", "127.0.0.1:0"]].concat());
+    let node = Running::create(&node, &["--listen", "127.0.0.1:0"]);
     node.call("PUT", "/v1/roles/admin", r#"{"permissions":[{"allow":"admin"}]}"#);
     let user = json!({"password": PASSWORD, "roles": ["admin"]}).to_string();
-    let (status, body) = node.request("PUT", "/v1/users/ada", &user, WAIT_MAX).unwrap();
-    assert!(status == 400 && body.contains("secret"), "{status}: {body}");
+    let answer = node.request("PUT", "/v1/users/ada", &user).unwrap();
+    assert!(answer.status == 400 && answer.text().contains("secret"), "{answer:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -3,7 +3,7 @@
 use super::grpc::{connect, framed, request};
 use axon_server::Options;
 use axon_server::net::Timeouts;
-use axon_testkit::harness::running::{Running, run_to_end};
+use axon_testkit::harness::running::Running;
 use axon_testkit::server::{Server, WAIT_MAX};
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
@@ -30,9 +30,8 @@ async fn idle_watches_need_little_memory() {
     let parent = tempfile::tempdir().unwrap();
     let directory = parent.path().join("data");
     let directory = directory.to_str().unwrap();
-    assert_eq!(run_to_end(&["init", "--name", "n1", "--data-dir", directory]).0, 0);
     let node =
-        Running::start(&["--name", "n1", "--data-dir", directory, "--listen", "127.0.0.1:0"]);
+        Running::create(&["--name", "n1", "--data-dir", directory], &["--listen", "127.0.0.1:0"]);
     node.call("GET", "/readyz", "");
     let before = memory_bytes(&node);
 

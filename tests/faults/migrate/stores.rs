@@ -3,8 +3,7 @@
 use axon_testkit::ensure;
 use axon_testkit::harness::cluster::{Cluster, NODES, write_private};
 use axon_testkit::harness::etcd::Etcd;
-use axon_testkit::harness::node::clear_settings;
-use axon_testkit::harness::process::Process;
+use axon_testkit::harness::process::{Process, clear_settings};
 use axon_testkit::harness::{Check, profile_directory};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use std::net::SocketAddr;

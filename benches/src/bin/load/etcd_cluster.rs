@@ -3,8 +3,7 @@
 use crate::Check;
 use axon_testkit::harness::cluster::NODES;
 use axon_testkit::harness::http::{Call, Http};
-use axon_testkit::harness::node::clear_settings;
-use axon_testkit::harness::process::Process;
+use axon_testkit::harness::process::{Process, clear_settings};
 use axon_testkit::harness::{WAIT_MAX, command, ports, profile_directory};
 use axon_testkit::{ensure, try_until};
 use hyper::Method;

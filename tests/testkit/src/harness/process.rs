@@ -17,43 +17,53 @@ const KILL_MAX: Duration = Duration::from_secs(10);
 /// Lines of output in the error about a process that exited.
 const SHOWN_LINES: usize = 4;
 
-/// A running process. Dropping it kills the process and waits for its end, so that its directory can be
-/// removed afterwards. A failing test prints its output.
+/// A child process. A failing test prints its output.
+///
+/// Dropping it kills the process and waits until it has exited, so that its directory can be
+/// removed afterwards.
 pub struct Process {
     name: String,
-    /// Open, so that it stays readable after its directory is removed.
+    /// Kept open, so that it stays readable after its directory is removed.
     output: File,
+    /// The bytes that earlier processes have written to the same file.
+    earlier_bytes: u64,
     child: Mutex<Child>,
     terminate_on_drop: bool,
 }
 
 impl Process {
-    /// Starts a process; its output is appended to the file `output`.
+    /// Starts a process whose output is appended to the file `output`.
     pub fn spawn(name: &str, command: &mut Command, output: &Path) -> Check<Self> {
-        let open = || -> std::io::Result<[File; 3]> {
-            let file = OpenOptions::new().create(true).read(true).append(true).open(output)?;
-            Ok([file.try_clone()?, file.try_clone()?, file])
-        };
-        let [out, err, output] =
-            open().map_err(|error| format!("{}: {error}", output.display()))?;
-        let spawned = command.stdin(Stdio::null()).stdout(out).stderr(err).spawn();
-        let child = spawned.map_err(|error| format!("cannot start {name}: {error}"))?;
+        let failed = |error: std::io::Error| format!("{}: {error}", output.display());
+        let file = OpenOptions::new().create(true).read(true).append(true).open(output);
+        let file = file.map_err(failed)?;
+        let earlier_bytes = file.metadata().map_err(failed)?.len();
+
+        command.stdin(Stdio::null());
+        command.stdout(file.try_clone().map_err(failed)?);
+        command.stderr(file.try_clone().map_err(failed)?);
+        let child = command.spawn().map_err(|error| format!("cannot start {name}: {error}"))?;
+
         Ok(Self {
             name: name.to_owned(),
-            output,
+            output: file,
+            earlier_bytes,
             child: Mutex::new(child),
             terminate_on_drop: false,
         })
     }
 
-    /// Makes dropping the process send `SIGTERM` first: a launcher stops its nodes then.
+    /// Sends `SIGTERM` before `SIGKILL` on drop, so that a launcher can stop its nodes.
     pub fn terminate_on_drop(&mut self) {
         self.terminate_on_drop = true;
     }
 
     /// Returns the process id while the process runs.
     pub fn id(&self) -> Option<u32> {
-        self.exit_status().is_none().then(|| self.child().id())
+        if self.exit_status().is_some() {
+            return None;
+        }
+        Some(self.child().id())
     }
 
     /// Returns the exit status once the process has exited.
@@ -78,7 +88,7 @@ impl Process {
     }
 
     /// Sends a signal that ends the process, and waits until it exits.
-    pub async fn end(self, signal: Signal) -> Check<ExitStatus> {
+    pub async fn end(&self, signal: Signal) -> Check<ExitStatus> {
         self.signal(signal)?;
         self.wait(EXIT_MAX).await
     }
@@ -93,16 +103,29 @@ impl Process {
     /// Returns an error with the last lines of output if the process has exited.
     pub fn check_running(&self) -> Check {
         let Some(status) = self.exit_status() else { return Ok(()) };
+
         let output = self.output();
         let lines: Vec<&str> = output.lines().collect();
         let last = lines[lines.len().saturating_sub(SHOWN_LINES)..].join("\n");
         Err(format!("{} exited with {status}:\n{last}", self.name))
     }
 
-    /// Returns everything the process has printed.
+    /// Returns the whole output file, including what earlier processes have written to it.
     pub fn output(&self) -> String {
-        let mut bytes = vec![0; self.output.metadata().map_or(0, |file| file.len() as usize)];
-        self.output.read_exact_at(&mut bytes, 0).expect("the file only grows");
+        self.output_from(0)
+    }
+
+    /// Returns the complete lines that this process has printed.
+    pub fn lines(&self) -> Vec<String> {
+        let output = self.output_from(self.earlier_bytes);
+        let lines = output.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
+        lines.map(str::to_owned).collect()
+    }
+
+    fn output_from(&self, offset: u64) -> String {
+        let length = self.output.metadata().map_or(0, |metadata| metadata.len());
+        let mut bytes = vec![0; length.saturating_sub(offset) as usize];
+        self.output.read_exact_at(&mut bytes, offset).expect("the file only grows");
         String::from_utf8_lossy(&bytes).into_owned()
     }
 }
@@ -119,7 +142,18 @@ impl Drop for Process {
     }
 }
 
-/// Blocks until `child` exits, for at most `limit`. Does not panic, because it is called during a drop.
+/// Removes the settings of Axon and etcd from the environment of `command`, so that a test does not
+/// depend on the shell that runs it.
+pub fn clear_settings(command: &mut Command) {
+    for (name, _) in std::env::vars_os() {
+        let text = name.to_string_lossy();
+        if text.starts_with("AXON_") || text.starts_with("ETCD_") {
+            command.env_remove(&name);
+        }
+    }
+}
+
+/// Blocks until `child` exits, for at most `limit`. Does not panic, because it is called on drop.
 pub(super) fn wait_blocking(child: &mut Child, limit: Duration) -> Option<ExitStatus> {
     let begun = Instant::now();
     while matches!(child.try_wait(), Ok(None)) && begun.elapsed() < limit {

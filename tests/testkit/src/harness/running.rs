@@ -1,24 +1,25 @@
-//! Runs the `axon-server` binary as a child process, with a blocking HTTP client.
+//! The `axon-server` program, and a process that runs it.
+//!
+//! Everything here blocks the thread and panics on failure, so that a test needs no runtime.
 
-use super::node::clear_settings;
-use super::process::{Process, wait_blocking};
-use crate::server::WAIT_MAX;
+use super::Check;
+use super::http::{Answer, Call, WAIT_MAX, send_blocking};
+use super::process::{Process, clear_settings, wait_blocking};
 use crate::within;
 use rustix::process::Signal;
 use serde_json::Value;
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
-use std::path::PathBuf;
+use std::io::read_to_string;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::time::{Duration, Instant};
 
-/// Returns the server program: the one in `AXON_SERVER_BIN`, or the one that was built with the test.
+/// Returns the path of the server: `AXON_SERVER_BIN`, or the binary that was built with the test.
 pub fn server() -> PathBuf {
     let given = std::env::var_os("AXON_SERVER_BIN").map(PathBuf::from);
     super::binary(given.as_deref(), "axon-server").unwrap()
 }
 
-/// Prepares the program with `arguments`.
+/// Returns a command that runs the server with `arguments`, with its output piped.
 pub fn program(arguments: &[&str]) -> Command {
     let mut command = Command::new(server());
     command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -26,14 +27,14 @@ pub fn program(arguments: &[&str]) -> Command {
     command
 }
 
-/// Runs the program to its end; returns exit code, standard output and standard error.
+/// Runs the server until it exits. Returns its exit code, standard output and standard error.
 pub fn run_to_end(arguments: &[&str]) -> (i32, String, String) {
     let mut child = program(arguments).spawn().unwrap();
-    let status = wait(&mut child);
-    let (mut out, mut err) = (String::new(), String::new());
-    child.stdout.unwrap().read_to_string(&mut out).unwrap();
-    child.stderr.unwrap().read_to_string(&mut err).unwrap();
-    (status.code().expect("not killed"), out, err)
+    let code = wait(&mut child).code().expect("the server is not killed");
+
+    let out = read_to_string(child.stdout.unwrap()).unwrap();
+    let err = read_to_string(child.stderr.unwrap()).unwrap();
+    (code, out, err)
 }
 
 /// Waits for a child to exit. Kills it and fails the test if it does not.
@@ -46,59 +47,30 @@ pub fn wait(child: &mut Child) -> ExitStatus {
     status
 }
 
-/// Sends one request and returns status and body. `None` without a complete response within `limit`.
-pub fn request(
-    api: SocketAddr,
-    method: &str,
-    path: &str,
-    body: &str,
-    limit: Duration,
-) -> Option<(u16, String)> {
-    request_with(api, method, path, "", body, limit)
-}
-
-fn request_with(
-    api: SocketAddr,
-    method: &str,
-    path: &str,
-    headers: &str,
-    body: &str,
-    limit: Duration,
-) -> Option<(u16, String)> {
-    let deadline = Instant::now() + limit;
-    let mut stream = TcpStream::connect_timeout(&api, limit).ok()?;
-    let length = body.len();
-    let request = format!(
-        "{method} {path} HTTP/1.1\r\nhost: localhost\r\n{headers}content-length: {length}\r\nconnection: close\r\n\r\n{body}"
-    );
-    stream.write_all(request.as_bytes()).ok()?;
-    let mut answer = Vec::new();
-    let mut part = [0; 16 << 10];
-    loop {
-        let left = deadline.checked_duration_since(Instant::now())?;
-        stream.set_read_timeout(Some(left.max(Duration::from_millis(1)))).unwrap();
-        match stream.read(&mut part).ok()? {
-            0 => break,
-            bytes => answer.extend_from_slice(&part[..bytes]),
-        }
-    }
-    let answer = String::from_utf8(answer).unwrap();
-    let (head, body) = answer.split_once("\r\n\r\n")?;
-    let status = head.split(' ').nth(1)?.parse().ok()?;
-    Some((status, body.to_owned()))
-}
-
-/// A running server. It is killed when dropped; a failing test prints its log.
+/// A running `axon-server`. It is killed when dropped, and a failing test prints its log.
+///
+/// A test that needs a particular command line starts one directly. A
+/// [`Node`](super::node::Node) starts one each time that it is started.
 pub struct Running {
     process: Process,
+    /// The address of its API.
     pub api: SocketAddr,
 }
 
 impl Running {
-    /// Starts the program with `arguments` and waits until it logs its address.
+    /// Starts the server with `arguments`, and waits until it logs its address.
     #[track_caller]
     pub fn start(arguments: &[&str]) -> Self {
         Self::launch(program(arguments))
+    }
+
+    /// Creates a cluster of one node with `init` and the flags `identity`, such as `--name` and
+    /// `--data-dir`. Then starts that node with the same flags and the additional `flags`.
+    #[track_caller]
+    pub fn create(identity: &[&str], flags: &[&str]) -> Self {
+        let (code, _, err) = run_to_end(&[&["init"], identity].concat());
+        assert_eq!(code, 0, "{err}");
+        Self::start(&[identity, flags].concat())
     }
 
     /// Like [`start`](Self::start), with a hard limit of `files` open files.
@@ -115,15 +87,24 @@ impl Running {
     fn launch(mut command: Command) -> Self {
         let output = tempfile::NamedTempFile::new().unwrap();
         let process = Process::spawn("axon-server", &mut command, output.path()).unwrap();
-        let address = |line: &String| {
-            let word = line.split_whitespace().find_map(|word| word.strip_prefix("api="));
-            let json = line.split_once(r#""api":""#).and_then(|(_, rest)| rest.split('"').next());
-            word.or(json)?.parse().ok()
-        };
-        let api = within(WAIT_MAX, "the server logs its address", || {
-            log(&process).iter().find_map(address)
-        });
+        let api = logged_address(&process);
         Self { process, api }
+    }
+
+    /// Starts a server whose address is known, and does not wait for it.
+    pub(super) fn spawn(
+        name: &str,
+        command: &mut Command,
+        output: &Path,
+        api: SocketAddr,
+    ) -> Check<Self> {
+        let process = Process::spawn(name, command, output)?;
+        Ok(Self { process, api })
+    }
+
+    /// Returns the process.
+    pub fn process(&self) -> &Process {
+        &self.process
     }
 
     /// Returns the process id.
@@ -138,68 +119,73 @@ impl Running {
         self.process.signal(signal).unwrap();
     }
 
-    /// Waits until the log has a line with `part`; returns all lines.
-    #[track_caller]
-    pub fn logged(&self, part: &str) -> Vec<String> {
-        within(WAIT_MAX, &format!("a log line with {part:?}"), || {
-            let log = log(&self.process);
-            log.iter().any(|line| line.contains(part)).then_some(log)
-        })
-    }
-
     /// Kills the process and waits until it has exited.
     pub fn kill(&mut self) {
         self.process.kill();
     }
 
-    /// Waits until the process exits; returns its exit code.
+    /// Waits until the process exits. Returns its exit code, or `None` if a signal killed it.
     #[track_caller]
     pub fn exit_code(&mut self) -> Option<i32> {
         within(WAIT_MAX, "the server exits", || self.process.exit_status()).code()
     }
 
-    /// Sends one request to this server, like [`request`].
-    pub fn request(
-        &self,
-        method: &str,
-        path: &str,
-        body: &str,
-        limit: Duration,
-    ) -> Option<(u16, String)> {
-        self.request_with(method, path, "", body, limit)
+    /// Waits until a line of the log contains `part`, and returns all lines.
+    #[track_caller]
+    pub fn logged(&self, part: &str) -> Vec<String> {
+        within(WAIT_MAX, &format!("a log line with {part:?}"), || {
+            let lines = self.process.lines();
+            let is_logged = lines.iter().any(|line| line.contains(part));
+            is_logged.then_some(lines)
+        })
     }
 
-    /// Like [`request`](Self::request), with additional header lines.
+    /// Sends one request on a new connection. Returns `None` if there is no complete response.
+    pub fn request(&self, method: &str, path: &str, body: &str) -> Option<Answer> {
+        self.request_with(method, path, &[], body)
+    }
+
+    /// Like [`request`](Self::request), with additional headers.
     pub fn request_with(
         &self,
         method: &str,
         path: &str,
-        headers: &str,
+        headers: &[(&str, &str)],
         body: &str,
-        limit: Duration,
-    ) -> Option<(u16, String)> {
-        request_with(self.api, method, path, headers, body, limit)
+    ) -> Option<Answer> {
+        send_blocking(self.api, Call::local(method, path, headers, body.as_bytes())).ok()
     }
 
-    /// Repeats a request until it is answered 200, since an election may be in progress; returns the body.
+    /// Repeats a request until its status is 200, since an election may be in progress. Returns the
+    /// body.
     #[track_caller]
     pub fn call(&self, method: &str, path: &str, body: &str) -> String {
-        within(WAIT_MAX, &format!("{method} {path} answers 200"), || {
-            let (status, body) = self.request(method, path, body, WAIT_MAX)?;
-            (status == 200).then_some(body)
-        })
+        let answer = within(WAIT_MAX, &format!("{method} {path} answers 200"), || {
+            self.request(method, path, body).filter(|answer| answer.status == 200)
+        });
+        answer.text().to_owned()
     }
 
-    /// Returns the JSON response of `GET path` if its status is 200.
+    /// Sends `GET path` once, and returns the body as JSON if the status is 200.
     pub fn get_json(&self, path: &str) -> Option<Value> {
-        let (status, body) = self.request("GET", path, "", WAIT_MAX)?;
-        (status == 200).then(|| serde_json::from_str(&body).unwrap())
+        let answer = self.request("GET", path, "").filter(|answer| answer.status == 200)?;
+        Some(answer.json())
     }
 }
 
-/// Returns the complete lines that `process` has printed.
-fn log(process: &Process) -> Vec<String> {
-    let output = process.output();
-    let lines = output.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
-    lines.map(str::to_owned).collect()
+/// Waits until a server logs the address of its API, and returns that address.
+#[track_caller]
+pub(super) fn logged_address(process: &Process) -> SocketAddr {
+    within(WAIT_MAX, "the server logs its address", || {
+        process.lines().iter().find_map(|line| api_field(line)?.parse::<SocketAddr>().ok())
+    })
+}
+
+/// Returns the field `api` of a log line, in the text format or in the JSON format.
+fn api_field(line: &str) -> Option<&str> {
+    if let Some(value) = line.split_whitespace().find_map(|word| word.strip_prefix("api=")) {
+        return Some(value);
+    }
+    let (_, rest) = line.split_once(r#""api":""#)?;
+    rest.split('"').next()
 }

@@ -3,8 +3,8 @@
 //! [`Http`] sends a [`Call`] to any node and returns an [`Answer`], or an error for a test that
 //! expects faults. [`Events`] reads a response that is a stream. Every call has a deadline.
 //!
-//! [`Client`] is a shorthand for tests of one server: it uses `Http`, and panics if there is no
-//! response.
+//! There are two shorthands for `Http`. [`Client`] is for tests of one server, and panics if there
+//! is no response. [`send_blocking`] is for tests without a runtime.
 //!
 //! `Http` sends only well-formed requests, and opens connections as it needs them. A test that
 //! sends malformed or unfinished requests, reads slowly, or depends on one particular connection
@@ -22,4 +22,4 @@ pub use call::{Call, WAIT_MAX, encoded};
 pub use client::Client;
 pub use connection::Connection;
 pub use events::{Event, Events, OpenError};
-pub use pool::{Http, SECRET};
+pub use pool::{Http, SECRET, send_blocking};

@@ -129,6 +129,20 @@ impl Http {
     }
 }
 
+/// Sends a request on a new connection, and blocks until the whole response has arrived.
+///
+/// The request runs on a thread and a runtime of its own, so this works inside a runtime as well as
+/// outside one. The server must not run on the thread that is blocked.
+pub fn send_blocking(node: SocketAddr, call: Call) -> Result<Answer, NoAnswer> {
+    let call = call.header("connection", "close");
+    let exchange = std::thread::spawn(move || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let http = Http::default();
+        runtime.block_on(http.send(node, call))
+    });
+    exchange.join().expect("a request does not panic")
+}
+
 /// Returns the URL of `path` at a node. A node serves other machines with HTTPS only.
 fn url(node: SocketAddr, path: &str) -> String {
     // A connection to 0.0.0.0 goes over the loopback interface.
