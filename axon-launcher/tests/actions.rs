@@ -2,9 +2,8 @@
 //!
 //! Needs the `axon-server` binary, as `cluster.rs` does.
 
-use crate::support::{Launcher, Site};
-use axon_launcher::AccessToken;
-use axon_launcher::NodeClient;
+use crate::support::{Launcher, Site, json_call, local};
+use axon_testkit::harness::http::Http;
 use axon_testkit::until;
 use hyper::Method;
 use serde_json::{Value, json};
@@ -36,7 +35,7 @@ impl Writer {
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
         let task = tokio::spawn(async move {
-            let client = NodeClient::new(AccessToken::random());
+            let http = Http::default();
             let mut written = Written { acknowledged: 0, slowest: Duration::ZERO };
             let mut attempts = 0;
             while !stopped.load(Ordering::Relaxed) {
@@ -46,8 +45,8 @@ impl Writer {
                 let begun = Instant::now();
                 loop {
                     let port = ports[attempts % ports.len()];
-                    let sent = client.send(Method::PUT, port, &path, body.to_string(), TRY).await;
-                    if sent.is_ok_and(|answer| answer.status.is_success()) {
+                    let put = json_call(Method::PUT, &path, &body.to_string()).wait_max(TRY);
+                    if http.send(local(port), put).await.is_ok_and(|answer| answer.is_success()) {
                         break;
                     }
                     // This node is down, or knows no leader: try the next one.
@@ -74,8 +73,7 @@ async fn all_there(site: &Site, port: u16, written: &Written) {
     let last = format!("w{}", written.acknowledged - 1);
     // Linearizable, so that what the node holds after it has everything that was acknowledged.
     assert!(site.get(port, &last).await.is_some());
-    let answer = site.send(Method::GET, port, "/kv", "").await;
-    let pairs: Value = serde_json::from_slice(&answer.body).unwrap();
+    let pairs = site.send(Method::GET, port, "/kv", "").await.json();
     for number in 0..written.acknowledged {
         assert_eq!(pairs[format!("w{number}")], number.to_string(), "acknowledged and lost");
     }

@@ -341,7 +341,7 @@ async fn an_interrupted_deletion_is_finished_by_the_next_launcher() {
             assert_eq!(launcher.control("stop/node4", "").await.0, 200);
             let path = format!("/v1/members/{id}");
             let removed = site.send(hyper::Method::DELETE, site.base_port, &path, "").await;
-            assert!(removed.status.is_success(), "{}", removed.error());
+            assert!(removed.is_success(), "{}", removed.brief());
         }
         assert_eq!(launcher.stop().await.code(), Some(0));
         let mut manifest = site.manifest();

@@ -1,39 +1,26 @@
 //! The launcher with a token and real servers: which clients are served.
 
-use crate::support::Site;
+use crate::support::{Site, local};
+use axon_testkit::harness::http::{Answer, Call, Connection, WAIT_MAX, send_blocking};
 use axon_testkit::until;
-use serde_json::Value;
 use std::fs;
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
-use std::time::Duration;
 
 const TOKEN: &str = "a-token-for-this-test-alone";
-const WAIT_MAX: Duration = Duration::from_secs(20);
 
-/// Sends a request without credentials of its own; returns the status, the head and the body.
-fn ask(port: u16, line: &str, headers: &[&str], body: &str) -> (u16, String, String) {
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
-    let mut lines = headers.join("\r\n");
-    if !lines.is_empty() {
-        lines.push_str("\r\n");
+/// Sends a request with the given header lines, and without credentials of its own.
+fn ask(port: u16, line: &str, headers: &[&str], body: &str) -> Answer {
+    let (method, path) = line.split_once(' ').unwrap();
+    let mut call = Call::new(method.parse().unwrap(), path).body(body.to_owned());
+    for header in headers {
+        let (name, value) = header.split_once(": ").unwrap();
+        call = call.header(name, value);
     }
-    let length = body.len();
-    let request = format!(
-        "{line} HTTP/1.1\r\nhost: 127.0.0.1:{port}\r\n{lines}content-length: {length}\r\nconnection: close\r\n\r\n{body}"
-    );
-    stream.write_all(request.as_bytes()).unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
-    let status = head.split(' ').nth(1).unwrap().parse().unwrap();
-    (status, head.to_owned(), body.to_owned())
+    send_blocking(local(port), call.wait_max(WAIT_MAX)).unwrap()
 }
 
 fn status(port: u16, line: &str, headers: &[&str]) -> u16 {
-    ask(port, line, headers, "").0
+    ask(port, line, headers, "").status
 }
 
 #[tokio::test]
@@ -48,11 +35,10 @@ async fn a_token_protects_the_launcher_and_its_nodes() {
         "POST /api/control/stop/node1",
         "GET /api/v1/stream",
     ] {
-        let (status, head, _) = ask(port, line, &[], "");
-        assert_eq!(status, 401, "{line}");
-        assert!(
-            head.contains("www-authenticate: Bearer") && head.contains("x-frame-options: DENY")
-        );
+        let answer = ask(port, line, &[], "");
+        assert_eq!(answer.status, 401, "{line}");
+        assert!(answer.header("www-authenticate").unwrap().starts_with("Bearer"));
+        assert_eq!(answer.header("x-frame-options"), Some("DENY"));
     }
     assert_eq!(status(port, "GET /api/control/nodes", &[&bearer]), 200);
     let foreign = [bearer.as_str(), "origin: http://evil.example"];
@@ -68,13 +54,10 @@ async fn a_token_protects_the_launcher_and_its_nodes() {
     assert_eq!(site.put(node, "k", "v").await, 200);
 
     // The peer port reveals nothing to a client without the secret.
-    let mut peer = TcpStream::connect(("127.0.0.1", node + 1)).unwrap();
-    peer.set_read_timeout(Some(WAIT_MAX)).unwrap();
+    let mut peer = Connection::to(local(node + 1)).await;
     let term = site.status(node).await["term"].clone();
-    peer.write_all(&[0; 64]).unwrap();
-    let mut received = Vec::new();
-    // An aborted connection is as good as a closed one.
-    peer.take(1 << 20).read_to_end(&mut received).ok();
+    peer.send(&[0; 64]).await;
+    let received = peer.closed().await;
     let cluster = site.manifest()["cluster_id"].as_str().unwrap().to_owned();
     let received = String::from_utf8_lossy(&received);
     assert!(!received.contains("node1") && !received.contains(&cluster), "{received}");
@@ -163,8 +146,8 @@ async fn users_of_the_cluster_sign_in_and_do_what_their_roles_say() {
     let port = launcher.port();
     let json = "content-type: application/json";
     let put = |path: &str, headers: &[&str], body: &str| {
-        let (status, _, answer) = ask(port, &format!("PUT {path}"), headers, body);
-        assert_eq!(status, 200, "{answer}");
+        let answer = ask(port, &format!("PUT {path}"), headers, body);
+        assert_eq!(answer.status, 200, "{}", answer.text());
     };
     let permissions = r#"{"permissions":[{"allow":"admin"},{"allow":"operator"}]}"#;
     put("/v1/roles/root", &[json], permissions);
@@ -177,8 +160,7 @@ async fn users_of_the_cluster_sign_in_and_do_what_their_roles_say() {
 
     let sign_in = |user: &str, password: &str| {
         let login = serde_json::json!({ "user": user, "password": password }).to_string();
-        let session: Value =
-            serde_json::from_str(&ask(port, "POST /v1/login", &[json], &login).2).unwrap();
+        let session = ask(port, "POST /v1/login", &[json], &login).json();
         Some(format!("authorization: Bearer {}", session["token"].as_str()?))
     };
     assert_eq!(sign_in("ada", "wrong horse"), None);
@@ -202,8 +184,12 @@ async fn users_of_the_cluster_sign_in_and_do_what_their_roles_say() {
     }
     assert_eq!(status(port, "POST /v1/logout", &[&bob]), 200);
     assert_eq!(status(port, "GET /v1/me", &[&bob]), 401);
-    let (_, _, nodes) = ask(port, "GET /api/control/nodes", &[&ada], "");
-    assert_eq!(nodes.matches(r#""status":"online""#).count(), 3, "the launcher still manages them");
+    let nodes = ask(port, "GET /api/control/nodes", &[&ada], "");
+    assert_eq!(
+        nodes.text().matches(r#""status":"online""#).count(),
+        3,
+        "the launcher still manages them"
+    );
     put("/v1/roles/root", &[json, &ada], r#"{"permissions":[{"allow":"admin"}]}"#);
     assert_eq!(status(port, "POST /api/control/stop/missing", &[&ada]), 403, "at once");
     assert_eq!(launcher.stop().await.code(), Some(0));
@@ -218,16 +204,15 @@ async fn a_client_that_no_node_vouches_for_is_no_operator() {
         ("roles/root", r#"{"permissions":[{"allow":"admin"}]}"#),
         ("users/ada", r#"{"password":"correct horse","roles":["root"]}"#),
     ] {
-        assert_eq!(ask(site.base_port, &format!("PUT /v1/{path}"), &[], body).0, 200);
+        assert_eq!(ask(site.base_port, &format!("PUT /v1/{path}"), &[], body).status, 200);
     }
     // Each byte takes three on its way to the node, which rejects the head as too large.
     let mut request = b"POST /api/control/restart/node1 HTTP/1.1\r\nhost: localhost\r\n".to_vec();
     request.extend([&b"authorization: Bearer "[..], &vec![0xff; 30_000], b"\r\n\r\n"].concat());
-    let mut stream = TcpStream::connect(("127.0.0.1", launcher.port())).unwrap();
-    stream.write_all(&request).unwrap();
-    let mut head = [0; 12];
-    stream.read_exact(&mut head).unwrap();
-    assert!([&b"401"[..], b"503"].contains(&&head[9..]), "{}", head.escape_ascii());
+    let mut connection = Connection::to(local(launcher.port())).await;
+    connection.send(&request).await;
+    let head = connection.head().await.unwrap();
+    assert!([401, 503].contains(&head.status), "{head:?}");
 
     let marker = site.data().join("users");
     until("the launcher knows of the user", async || marker.exists().then_some(())).await;
@@ -264,10 +249,9 @@ async fn every_route_of_the_launcher_is_for_operators_and_monitors_only_look() {
     let launcher = site.launch().await;
     let owner = format!("authorization: Bearer {TOKEN}");
     let send = |line: &str, body: &str| {
-        let (status, _, answer) =
-            ask(launcher.port(), line, &[&owner, "content-type: application/json"], body);
-        assert_eq!(status, 200, "{line}: {answer}");
-        serde_json::from_str::<Value>(&answer).unwrap()
+        let answer = ask(launcher.port(), line, &[&owner, "content-type: application/json"], body);
+        assert_eq!(answer.status, 200, "{line}: {}", answer.text());
+        answer.json()
     };
     let mut clients = vec![("nobody", String::new(), Some(401))];
     for (name, permission, refused) in [
@@ -294,20 +278,17 @@ async fn every_route_of_the_launcher_is_for_operators_and_monitors_only_look() {
         for path in own_paths() {
             for method in ["GET", "POST", "PUT"] {
                 // The body is invalid, so that nothing happens. Only the status is read: some responses never end.
-                let mut stream = TcpStream::connect(("127.0.0.1", launcher.port())).unwrap();
-                stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
+                let mut connection = Connection::to(local(launcher.port())).await;
                 let request = format!(
                     "{method} {path} HTTP/1.1\r\nhost: x\r\n{header}content-length: 1\r\n\r\n!"
                 );
-                stream.write_all(request.as_bytes()).unwrap();
-                let mut head = [0; 12];
-                stream.read_exact(&mut head).unwrap();
-                let status: u16 = str::from_utf8(&head[9..]).unwrap().parse().unwrap();
+                connection.send(request.as_bytes()).await;
+                let status = connection.head().await.unwrap().status;
                 let is_secret = ["/logs", "/plan", "/alerts"].iter().any(|end| path.ends_with(end));
                 let looks = name == "monitor" && method == "GET" && !is_secret;
                 if looks && status == 403 {
                     let operator = ask(launcher.port(), &format!("GET {path}"), &[&owner], "");
-                    assert_eq!(operator.0, 405, "a monitor may not see {path}");
+                    assert_eq!(operator.status, 405, "a monitor may not see {path}");
                     continue;
                 }
                 assert_eq!(

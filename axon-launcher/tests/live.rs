@@ -1,15 +1,52 @@
 //! The stream, the events, the logs and the proxy, with real servers.
 
-use crate::support::feed::{Feed, Message, ask, get};
-use crate::support::{Launcher, Site};
+use crate::support::{Launcher, Site, local};
+use axon_testkit::harness::http::{Answer, Call, Event, Events, Http};
 use axon_testkit::until;
-use axum::body::Body;
+use hyper::Method;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use std::io::Write;
 use std::time::{Duration, Instant};
 
 const STREAM: &str = "/api/v1/stream";
+
+/// The longest wait for a response or a message.
+const SOON: Duration = Duration::from_secs(30);
+
+/// A server-sent event of the launcher, whose ids are not numbers.
+type Message = Event<String>;
+
+/// Sends a request without a token, on a new connection.
+async fn ask(
+    port: u16,
+    method: Method,
+    path: &str,
+    headers: &[(&str, &str)],
+    body: &[u8],
+) -> Answer {
+    let call = Call::new(method, path).headers(headers).body(body.to_vec()).wait_max(SOON);
+    Http::default().send(local(port), call).await.unwrap()
+}
+
+/// Requests JSON, and returns the status and the document.
+async fn get(port: u16, path: &str) -> (u16, Value) {
+    let answer = ask(port, Method::GET, path, &[], b"").await;
+    (answer.status, answer.json())
+}
+
+/// Opens a stream of server-sent events, after the message with the id `seen`.
+async fn open(port: u16, path: &str, seen: Option<&str>) -> Events<String> {
+    let mut call = Call::new(Method::GET, path).wait_max(SOON);
+    if let Some(id) = seen {
+        call = call.header("last-event-id", id);
+    }
+
+    let response = Http::default().open(local(port), call).await.unwrap();
+    let (head, feed) = Events::split(response, SOON);
+    assert_eq!((head.status, head.header("content-type")), (200, Some("text/event-stream")));
+    feed
+}
 
 async fn complete(launcher: &Launcher<'_>) {
     for name in ["node1", "node2", "node3"] {
@@ -19,15 +56,15 @@ async fn complete(launcher: &Launcher<'_>) {
     // Without readers, the monitor polls only once a second. Reports are a tick old, too.
     let is_complete = |cluster: &Value| cluster["online"] == 3 && cluster["health"] == "healthy";
     let shows_it = |m: &Message| is_complete(&m.data) || is_complete(&m.data["cluster"]);
-    Feed::open(launcher.port, STREAM, None).await.until("three voters", shows_it).await;
+    open(launcher.port, STREAM, None).await.until("three voters", shows_it).await;
 }
 
 fn health(message: &Message) -> Option<&str> {
-    (message.event == "cluster").then(|| message.data["health"].as_str())?
+    (message.name == "cluster").then(|| message.data["health"].as_str())?
 }
 
 fn number(message: &Message) -> u64 {
-    message.id.rsplit('-').next().unwrap().parse().unwrap()
+    message.id.as_ref().unwrap().rsplit('-').next().unwrap().parse().unwrap()
 }
 
 #[tokio::test]
@@ -35,9 +72,9 @@ async fn a_stream_shows_a_crash_and_a_restart_and_can_be_resumed() {
     let site = Site::new();
     let launcher = site.launch().await;
     complete(&launcher).await;
-    let mut feed = Feed::open(launcher.port, STREAM, None).await;
-    let snapshot = feed.next().await.unwrap();
-    assert_eq!(snapshot.event, "snapshot");
+    let mut feed = open(launcher.port, STREAM, None).await;
+    let snapshot = feed.event().await.unwrap();
+    assert_eq!(snapshot.name, "snapshot");
     assert_eq!(snapshot.data["cluster"]["health"], "healthy", "{}", snapshot.data["cluster"]);
     let leader = snapshot.data["cluster"]["leader"].as_str().unwrap();
     let nodes = snapshot.data["nodes"].as_array().unwrap();
@@ -50,12 +87,12 @@ async fn a_stream_shows_a_crash_and_a_restart_and_can_be_resumed() {
 
     let about = |m: &Message, field: &str| m.data[field] == id;
     let crashed =
-        |m: &Message| m.event == "event" && m.data["kind"] == "crashed" && about(m, "node");
-    let down = |m: &Message| m.event == "node" && m.data["state"] == "crashed" && about(m, "id");
+        |m: &Message| m.name == "event" && m.data["kind"] == "crashed" && about(m, "node");
+    let down = |m: &Message| m.name == "node" && m.data["state"] == "crashed" && about(m, "id");
     let degraded = |m: &Message| health(m) == Some("degraded");
     let mut seen = Vec::new();
     while !(seen.iter().any(crashed) && seen.iter().any(down) && seen.iter().any(degraded)) {
-        seen.push(feed.next().await.unwrap());
+        seen.push(feed.event().await.unwrap());
         assert!(begun.elapsed() < Duration::from_secs(3), "{seen:?}");
     }
     let cluster = seen.iter().find(|m| degraded(m)).unwrap();
@@ -75,21 +112,21 @@ async fn a_stream_shows_a_crash_and_a_restart_and_can_be_resumed() {
     assert_eq!(get(launcher.port, "/api/v1/metrics?since=yesterday").await.0, 400);
     let (_, latest) = get(launcher.port, "/v1/revision").await;
     assert_eq!(latest, serde_json::json!({"revision": 1, "time": null}), "nothing was written");
-    let ticks = feed.until("a second passes", |m| m.event == "tick").await;
+    let ticks = feed.until("a second passes", |m| m.name == "tick").await;
     assert!(ticks[ticks.len() - 1].data["nodes"][0]["rss"].as_u64().unwrap() > 1_000_000);
     seen.extend(ticks);
 
     // A resumed stream has exactly the messages after the given one.
     let middle = seen.len() / 2;
-    let mut again = Feed::open(launcher.port, STREAM, Some(&seen[middle].id)).await;
+    let mut again = open(launcher.port, STREAM, seen[middle].id.as_deref()).await;
     for missed in &seen[middle + 1..] {
-        assert_eq!(again.next().await.as_ref(), Some(missed));
+        assert_eq!(again.event().await.as_ref(), Some(missed));
     }
     let numbers: Vec<u64> = seen.iter().map(number).collect();
     assert!(numbers.windows(2).all(|pair| pair[1] == pair[0] + 1), "{numbers:?}");
     assert_eq!(numbers[0], snapshot.data["seq"].as_u64().unwrap() + 1);
-    let malformed = Feed::open(launcher.port, STREAM, Some("no-id")).await.next().await.unwrap();
-    assert_eq!(malformed.event, "snapshot");
+    let malformed = open(launcher.port, STREAM, Some("no-id")).await.event().await.unwrap();
+    assert_eq!(malformed.name, "snapshot");
     assert_eq!(launcher.stop().await.code(), Some(0));
 }
 
@@ -99,8 +136,8 @@ async fn events_survive_the_launcher_and_a_stream_starts_again() {
     let launcher = site.launch().await;
     complete(&launcher).await;
     assert_eq!(launcher.control("stop/node3", "").await.0, 200);
-    let mut feed = Feed::open(launcher.port, STREAM, None).await;
-    let first = feed.next().await.unwrap();
+    let mut feed = open(launcher.port, STREAM, None).await;
+    let first = feed.event().await.unwrap();
     let stopped = "/api/v1/events?kind=stopped&node=node3&limit=1";
     let (status, page) = get(launcher.port, stopped).await;
     assert_eq!((status, &page["events"][0]["actor"]), (200, &json!("launcher")), "{page}");
@@ -117,23 +154,24 @@ async fn events_survive_the_launcher_and_a_stream_starts_again() {
     assert_eq!(terms.len(), count, "an election is recorded once: {elections:?}");
     assert_eq!(get(launcher.port, "/api/v1/events?severity=loud").await.0, 400);
     assert_eq!(launcher.stop().await.code(), Some(0));
-    let rest = feed.until("the last message", |m| m.event == "bye").await;
+    let rest = feed.until("the last message", |m| m.name == "bye").await;
     assert_eq!(rest[rest.len() - 1].data["retry_ms"], 1000);
-    assert_eq!(feed.next().await, None, "nothing follows the last message");
-    assert!(rest.iter().any(|m| m.event == "node" && m.data["state"] == "stopped"), "{rest:#?}");
+    assert_eq!(feed.event().await, None, "nothing follows the last message");
+    assert!(!feed.is_broken());
+    assert!(rest.iter().any(|m| m.name == "node" && m.data["state"] == "stopped"), "{rest:#?}");
 
     let launcher = site.launch().await;
     let until = format!("{stopped}&until={}", before["t"]);
     assert_eq!(get(launcher.port, &until).await.1["events"][0], before, "stored");
     let lines = [("accept", "application/x-ndjson")];
-    let (_, _, export) = ask(launcher.port, "GET", "/api/v1/events", &lines, Body::empty()).await;
+    let export = ask(launcher.port, Method::GET, "/api/v1/events", &lines, b"").await.body;
     let lines = export.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
     let events = lines.map(|line| serde_json::from_slice::<Value>(line).unwrap());
     let ids: Vec<u64> = events.map(|event| event["id"].as_u64().unwrap()).collect();
     assert!(ids.windows(2).all(|pair| pair[0] == pair[1] + 1) && ids.last() == Some(&1), "{ids:?}");
-    let mut again = Feed::open(launcher.port, STREAM, Some(&rest[0].id)).await;
-    let snapshot = again.next().await.unwrap();
-    assert_eq!(snapshot.event, "snapshot");
+    let mut again = open(launcher.port, STREAM, rest[0].id.as_deref()).await;
+    let snapshot = again.event().await.unwrap();
+    assert_eq!(snapshot.name, "snapshot");
     assert_ne!(snapshot.data["epoch"], first.data["epoch"]);
     let newest = snapshot.data["events"].as_array().unwrap();
     assert!(newest.iter().any(|event| event["id"] == before["id"]), "with earlier events");
@@ -159,25 +197,24 @@ async fn a_log_is_followed_across_its_rotation() {
     write(line("WARN", "marker two"));
     let url = "/api/v1/nodes/node2/logs";
     let asked = format!("{url}?q=MARKER&lines=5");
-    let (status, _, text) = ask(port, "GET", &asked, &[], Body::empty()).await;
+    let log_lines = ask(port, Method::GET, &asked, &[], b"").await;
     let both = line("INFO", "marker one") + &line("WARN", "marker two");
-    assert_eq!((status, std::str::from_utf8(&text).unwrap()), (200, both.as_str()));
+    assert_eq!((log_lines.status, log_lines.text()), (200, both.as_str()));
     let lines = [("accept", "application/x-ndjson")];
     let asked = format!("{url}?level=warn&q=marker");
-    let (_, _, text) = ask(port, "GET", &asked, &lines, Body::empty()).await;
-    let found: Value = serde_json::from_slice(&text).unwrap();
+    let found = ask(port, Method::GET, &asked, &lines, b"").await.json();
     assert_eq!(found["level"], "warn");
     assert_eq!(found["time"], 1_767_323_045_678_u64);
 
     let follow = format!("{url}?follow=true&lines=1&q=marker");
-    let mut feed = Feed::open(port, &follow, None).await;
-    assert!(texts(&feed.next().await.unwrap())[0].contains("marker two"));
+    let mut feed = open(port, &follow, None).await;
+    assert!(texts(&feed.event().await.unwrap())[0].contains("marker two"));
     write(line("INFO", "marker three"));
-    assert!(texts(&feed.next().await.unwrap())[0].contains("marker three"));
+    assert!(texts(&feed.event().await.unwrap())[0].contains("marker three"));
     // More than can be sent in time: dropped lines are counted.
     let filler = line("INFO", &"x".repeat(400));
     write(filler.repeat((9 << 20) / filler.len()));
-    let gap = feed.until("a gap", |m| m.event == "gap").await;
+    let gap = feed.until("a gap", |m| m.name == "gap").await;
     assert!(gap[gap.len() - 1].data["dropped"].as_u64().unwrap() > 1_000);
     let aside = path.with_extension("log.1");
     until("the log is rotated", async || {
@@ -185,11 +222,11 @@ async fn a_log_is_followed_across_its_rotation() {
     })
     .await;
     write(line("INFO", "marker four"));
-    let after = feed.until("the new file is read", |m| m.event == "lines").await.pop().unwrap();
+    let after = feed.until("the new file is read", |m| m.name == "lines").await.pop().unwrap();
     assert!(texts(&after)[0].contains("marker four"));
-    let mut resumed = Feed::open(port, &follow, Some(&after.id)).await;
+    let mut resumed = open(port, &follow, after.id.as_deref()).await;
     write(line("INFO", "marker five"));
-    assert!(texts(&resumed.next().await.unwrap())[0].contains("marker five"));
+    assert!(texts(&resumed.event().await.unwrap())[0].contains("marker five"));
 
     assert_eq!(get(port, "/api/v1/nodes/nobody/logs").await.0, 404);
     assert_eq!(get(port, &format!("{url}?level=loud")).await.0, 400);
@@ -205,40 +242,37 @@ async fn the_launcher_forwards_requests_for_data_to_the_cluster() {
     let value: Vec<u8> = (0..300_000_u32).map(|n| (n * 7 % 256) as u8).collect();
     let pair = "/v1/kv/bin%00ary%2F%ff";
     let absent = [("if-none-match", "*"), ("cookie", "secret"), ("x-request-id", "mine")];
-    let (status, headers, _) = ask(port, "PUT", pair, &absent, value.clone()).await;
-    assert_eq!((status, headers["x-request-id"].to_str().unwrap()), (201, "mine"));
-    let etag = headers["etag"].to_str().unwrap().to_owned();
-    let (status, _, problem) = ask(port, "PUT", pair, &absent, value.clone()).await;
-    let problem: Value = serde_json::from_slice(&problem).unwrap();
-    assert_eq!((status, &problem["code"]), (412, &json!("precondition_failed")));
+    let created = ask(port, Method::PUT, pair, &absent, &value).await;
+    assert_eq!((created.status, created.header("x-request-id")), (201, Some("mine")));
+    let etag = created.header("etag").unwrap();
+    let again = ask(port, Method::PUT, pair, &absent, &value).await;
+    assert_eq!((again.status, again.code().as_str()), (412, "precondition_failed"));
     for node in ["node1", "node2", "node3"] {
-        let path = format!("{pair}?node={node}");
-        let (status, headers, got) = ask(port, "GET", &path, &[], Body::empty()).await;
-        assert_eq!((status, headers["etag"].to_str().unwrap()), (200, etag.as_str()));
-        assert!(got == value, "byte-equal through {node}");
+        let got = ask(port, Method::GET, &format!("{pair}?node={node}"), &[], b"").await;
+        assert_eq!((got.status, got.header("etag")), (200, Some(etag)));
+        assert!(got.body == value, "byte-equal through {node}");
     }
-    let known = [("if-none-match", etag.as_str())];
-    assert_eq!(ask(port, "GET", pair, &known, Body::empty()).await.0, 304);
-    let (status, headers, body) = ask(port, "HEAD", pair, &[], Body::empty()).await;
+    let known = [("if-none-match", etag)];
+    assert_eq!(ask(port, Method::GET, pair, &known, b"").await.status, 304);
+    let head = ask(port, Method::HEAD, pair, &[], b"").await;
     assert_eq!(
-        (status, body.len(), headers["content-length"].as_bytes()),
-        (200, 0, &b"300000"[..])
+        (head.status, head.body.len(), head.header("content-length")),
+        (200, 0, Some("300000"))
     );
 
-    let mut watch = Feed::open(port, "/v1/watch?prefix=w/", None).await;
+    let mut watch = open(port, "/v1/watch?prefix=w/", None).await;
     for n in 1..=3 {
-        assert_eq!(ask(port, "PUT", &format!("/v1/kv/w/{n}"), &[], "x").await.0, 201);
+        assert_eq!(ask(port, Method::PUT, &format!("/v1/kv/w/{n}"), &[], b"x").await.status, 201);
     }
     for n in 1..=3 {
-        let change = watch.until("a change", |m| m.event == "change").await.pop().unwrap();
+        let change = watch.until("a change", |m| m.name == "change").await.pop().unwrap();
         assert_eq!(change.data["changes"][0]["key"], format!("w/{n}"));
     }
     let compare = json!([{"key": "w/1", "target": "value", "op": "=", "value": "x"}]);
     let txn = json!({"compare": compare, "success": [{"delete": {"key": "w/1"}}]}).to_string();
     let kind = [("content-type", "application/json")];
-    let (status, _, done) = ask(port, "POST", "/v1/txn", &kind, txn).await;
-    let done: Value = serde_json::from_slice(&done).unwrap();
-    assert_eq!((status, &done["succeeded"]), (200, &json!(true)));
+    let done = ask(port, Method::POST, "/v1/txn", &kind, txn.as_bytes()).await;
+    assert_eq!((done.status, &done.json()["succeeded"]), (200, &json!(true)));
     let (_, page) = get(port, "/v1/kv?prefix=w/&keys_only=true").await;
     assert_eq!(page["items"].as_array().unwrap().len(), 2);
     let (_, history) = get(port, "/v1/history/w/1").await;
@@ -260,7 +294,7 @@ async fn a_request_for_an_unknown_or_silent_node_is_rejected() {
         let logs = format!("/api/v1/nodes/{}/logs", bad.replace('/', "%2f"));
         assert_eq!(get(port, &logs).await.0, 400);
     }
-    assert_eq!(ask(port, "POST", "/v1/members", &[], Body::empty()).await.0, 405);
+    assert_eq!(ask(port, Method::POST, "/v1/members", &[], b"").await.status, 405);
     assert_eq!(launcher.control("stop/node2", "").await.0, 200);
     let (status, problem) = get(port, "/v1/kv/w/2?node=node2").await;
     assert_eq!((status, &problem["code"]), (503, &json!("not_ready")));
@@ -268,9 +302,9 @@ async fn a_request_for_an_unknown_or_silent_node_is_rejected() {
     for name in ["node1", "node3"] {
         assert_eq!(launcher.control(&format!("stop/{name}"), "").await.0, 200);
     }
-    let (status, _, problem) = ask(port, "PUT", "/v1/kv/w/2", &[], "y").await;
-    let problem: Value = serde_json::from_slice(&problem).unwrap();
-    assert_eq!((status, &problem["code"]), (503, &json!("not_ready")));
+    let put = ask(port, Method::PUT, "/v1/kv/w/2", &[], b"y").await;
+    let problem = put.json();
+    assert_eq!((put.status, &problem["code"]), (503, &json!("not_ready")));
     assert_eq!(problem["retryable"], true);
     until("the lost quorum is recorded", async || {
         let (_, page) = get(port, "/api/v1/events?kind=quorum_lost").await;

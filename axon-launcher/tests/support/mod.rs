@@ -1,11 +1,7 @@
 //! A real launcher with real servers, with their own directory and ports.
 
-pub mod feed;
-
-use axon_launcher::AccessToken;
-use axon_launcher::{Answer, NodeClient};
-use axon_server::Token;
 use axon_server::wire::Members;
+use axon_testkit::harness::http::{Answer, Call, Http};
 use axon_testkit::harness::ports;
 use axon_testkit::harness::process::Process;
 pub use axon_testkit::harness::running::server;
@@ -14,6 +10,7 @@ use hyper::Method;
 use rustix::process::Signal;
 use serde_json::Value;
 use std::fs;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
@@ -26,6 +23,17 @@ const ANSWER: Duration = Duration::from_secs(45);
 /// A site has ports for this many nodes.
 const NODES_MAX: usize = 9;
 
+/// Returns the address of a port of this machine.
+pub fn local(port: u16) -> SocketAddr {
+    (Ipv4Addr::LOCALHOST, port).into()
+}
+
+/// Returns a request that sends and accepts JSON.
+pub fn json_call(method: Method, path: &str, body: &str) -> Call {
+    let headers = [("accept", "application/json"), ("content-type", "application/json")];
+    Call::new(method, path).headers(&headers).body(body.to_owned()).wait_max(ANSWER)
+}
+
 /// The directory and ports of a cluster, for one launcher after the other.
 pub struct Site {
     pub base_port: u16,
@@ -37,7 +45,7 @@ pub struct Site {
     /// Further variables of their environment.
     pub environment: Vec<(&'static str, &'static str)>,
     directory: TempDir,
-    client: NodeClient,
+    http: Http,
 }
 
 /// A running launcher.
@@ -56,12 +64,15 @@ impl Site {
 
     /// For `nodes` nodes.
     pub fn of(nodes: u8) -> Self {
-        let base_port = ports::find(NODES_MAX).unwrap();
-        let directory = tempfile::tempdir().unwrap();
-        let (flags, environment, client) =
-            (Vec::new(), Vec::new(), NodeClient::new(AccessToken::random()));
-        let server = server();
-        Self { base_port, server, nodes, flags, environment, directory, client }
+        Self {
+            base_port: ports::find(NODES_MAX).unwrap(),
+            server: server(),
+            nodes,
+            flags: Vec::new(),
+            environment: Vec::new(),
+            directory: tempfile::tempdir().unwrap(),
+            http: Http::default(),
+        }
     }
 
     /// For launchers that listen on all addresses and require `token`.
@@ -72,8 +83,7 @@ impl Site {
         fs::set_permissions(&file, fs::Permissions::from_mode(0o600)).unwrap();
         let file = file.to_str().unwrap();
         site.flags = ["--listen", "0.0.0.0:0", "--token-file", file].map(str::to_owned).to_vec();
-        site.client =
-            NodeClient::new(AccessToken::new((Token::new(token).unwrap(), token.to_owned())));
+        site.http.token = Some(token.to_owned());
         site
     }
 
@@ -136,33 +146,34 @@ impl Site {
     }
 
     pub async fn send(&self, method: Method, port: u16, path: &str, body: &str) -> Answer {
-        self.client.send(method, port, path, body.to_owned(), ANSWER).await.unwrap()
+        self.http.send(local(port), json_call(method, path, body)).await.unwrap()
     }
 
     /// Writes through a node and returns the status.
     pub async fn put(&self, port: u16, key: &str, value: &str) -> u16 {
         let body = serde_json::json!({ "value": value }).to_string();
-        self.send(Method::PUT, port, &format!("/kv/{key}"), &body).await.status.as_u16()
+        self.send(Method::PUT, port, &format!("/kv/{key}"), &body).await.status
     }
 
     /// Reads through a node.
     pub async fn get(&self, port: u16, key: &str) -> Option<String> {
         let answer = self.send(Method::GET, port, &format!("/kv/{key}"), "").await;
-        let found: Value = serde_json::from_slice(&answer.body).ok()?;
+        let found = answer.try_json().ok()?;
         Some(found.get("value")?.as_str()?.to_owned())
     }
 
     /// Returns the status of the node at `port`; `null` when it does not answer.
     pub async fn status(&self, port: u16) -> Value {
-        let sent = self.client.send(Method::GET, port, "/v1/status", "", ANSWER).await;
-        let answer = sent.map(|answer| answer.body).unwrap_or_default();
-        serde_json::from_slice(&answer).unwrap_or_default()
+        match self.http.send(local(port), json_call(Method::GET, "/v1/status", "")).await {
+            Ok(answer) => answer.try_json().unwrap_or_default(),
+            Err(_) => Value::Null,
+        }
     }
 
     /// Returns the names of the members, as the node at `port` reports them.
     pub async fn members(&self, port: u16) -> Vec<String> {
-        let found = self.client.get::<Members>(port, "/v1/members").await;
-        let Ok(found) = found else { return Vec::new() };
+        let Ok(answer) = self.http.get(local(port), "/v1/members").await else { return Vec::new() };
+        let found: Members = serde_json::from_slice(&answer.body).unwrap();
         let mut names: Vec<String> = found.members.into_iter().map(|member| member.name).collect();
         names.sort();
         names
@@ -219,20 +230,17 @@ impl Launcher<'_> {
     pub async fn control(&self, path: &str, body: &str) -> (u16, Value) {
         let path = format!("/api/control/{path}");
         let answer = self.site.send(Method::POST, self.port, &path, body).await;
-        let body = serde_json::from_slice(&answer.body).expect("every answer is JSON");
-        (answer.status.as_u16(), body)
+        (answer.status, answer.json())
     }
 
     /// Sends a request to `/api/v1`, and returns the status and the body.
     pub async fn api(&self, method: Method, path: &str, body: &str) -> (u16, Value) {
         let answer = self.site.send(method, self.port, &format!("/api/v1/{path}"), body).await;
-        let body = serde_json::from_slice(&answer.body).expect("every answer is JSON");
-        (answer.status.as_u16(), body)
+        (answer.status, answer.json())
     }
 
     pub async fn nodes(&self) -> Value {
-        let answer = self.site.send(Method::GET, self.port, "/api/control/nodes", "").await;
-        serde_json::from_slice(&answer.body).unwrap()
+        self.site.send(Method::GET, self.port, "/api/control/nodes", "").await.json()
     }
 
     /// Waits until a node is as `wanted`, and returns it.
