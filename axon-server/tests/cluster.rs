@@ -1,13 +1,14 @@
 //! Tests clusters of three processes: formation, crashes, removal and replacement.
 
 use axon_testkit::harness::cluster::write_secret;
+use axon_testkit::harness::node::Node;
 use axon_testkit::harness::ports;
-use axon_testkit::harness::running::{Running, run_to_end};
+use axon_testkit::harness::running::{run_to_end, server};
 use axon_testkit::server::WAIT_MAX;
 use axon_testkit::within;
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -17,85 +18,57 @@ struct Cluster {
     _root: tempfile::TempDir,
 }
 
-/// A node that keeps its ports and its directory across restarts.
-pub struct Node {
-    pub name: String,
-    pub directory: PathBuf,
-    flags: Vec<String>,
-    pub process: Option<Running>,
+/// Describes three nodes with directories under `root`, each of which joins the others. Starts
+/// nothing.
+pub fn three_nodes(root: &Path) -> Vec<Node> {
+    let base = ports::find(3).unwrap();
+    let mut nodes = Vec::new();
+    for at in 0..3 {
+        nodes.push(Node::new(&server(), root, &format!("node{}", at + 1), base + at * ports::STEP));
+    }
+
+    let peers: Vec<String> = nodes.iter().map(|node| node.peer_address().to_string()).collect();
+    for (at, node) in nodes.iter_mut().enumerate() {
+        let others = format!("{},{}", peers[(at + 1) % 3], peers[(at + 2) % 3]);
+        node.args = vec!["--join".into(), others.into()];
+    }
+    nodes
 }
 
-impl Node {
-    /// Describes three nodes with directories under `root`, each of which joins the others. Starts nothing.
-    pub fn three(root: &Path) -> Vec<Self> {
-        let base = ports::find(3).unwrap();
-        let address = |at: u16, offset| format!("127.0.0.1:{}", base + at * ports::STEP + offset);
-        let node = |at: u16| {
-            let name = format!("node{}", at + 1);
-            let (api, peer) = (address(at, 0), address(at, 1));
-            let others = [1, 2].map(|other| address((at + other) % 3, 1)).join(",");
-            let flags = [
-                "run",
-                "--name",
-                &name,
-                "--listen",
-                &api,
-                "--peer-listen",
-                &peer,
-                "--join",
-                &others,
-            ];
-            let flags = flags.map(String::from).to_vec();
-            Self { directory: root.join(&name), name, flags, process: None }
-        };
-        (0..3).map(node).collect()
-    }
+/// Creates a cluster of `node` alone, and returns its id.
+#[track_caller]
+pub fn create_cluster(node: &Node) -> String {
+    let directory = node.directory.to_str().unwrap();
+    let (code, out, err) = run_to_end(&["init", "--name", &node.name, "--data-dir", directory]);
+    assert_eq!(code, 0, "{err}");
+    out.trim().to_owned()
+}
 
-    /// Creates a cluster of this node alone, and returns its id.
-    #[track_caller]
-    pub fn init(&self) -> String {
-        let directory = self.directory.to_str().unwrap();
-        let (code, out, err) = run_to_end(&["init", "--name", &self.name, "--data-dir", directory]);
-        assert_eq!(code, 0, "{err}");
-        out.trim().to_owned()
-    }
+/// The requests that these tests send to a node.
+pub trait Requests {
+    fn status(&self) -> Option<Value>;
 
-    /// Returns the arguments that run the node with the data in `directory`.
-    pub fn arguments<'a>(&'a self, directory: &'a Path) -> Vec<&'a str> {
-        let flags = self.flags.iter().map(String::as_str);
-        flags.chain(["--data-dir", directory.to_str().unwrap()]).collect()
-    }
+    /// Sends one put; returns whether it was acknowledged.
+    fn put(&self, key: &str, value: &str) -> bool;
 
-    /// Starts a process that the caller owns.
-    pub fn run(&self) -> Running {
-        Running::start(&self.arguments(&self.directory))
-    }
+    /// Reads a value. Repeats the request during an election.
+    fn get(&self, key: &str) -> Option<String>;
 
-    pub fn start(&mut self) {
-        self.process = Some(self.run());
-    }
+    /// Checks that `method` on a key fails without a quorum, within 2 s.
+    fn fails_without_quorum(&self, method: &str, body: &str);
+}
 
-    #[track_caller]
-    pub fn running(&self) -> &Running {
-        self.process.as_ref().expect("the node runs")
-    }
-
-    fn kill(&mut self) {
-        self.process.take().expect("the node runs").kill();
-    }
-
-    pub fn status(&self) -> Option<Value> {
+impl Requests for Node {
+    fn status(&self) -> Option<Value> {
         self.running().get_json("/v1/status")
     }
 
-    /// Sends one put; returns whether it was acknowledged.
     fn put(&self, key: &str, value: &str) -> bool {
         let body = json!({ "value": value }).to_string();
         let answer = self.running().request("PUT", &format!("/kv/{key}"), &body);
         answer.is_some_and(|answer| answer.status == 200)
     }
 
-    /// Reads a value. Repeats the request during an election.
     #[track_caller]
     fn get(&self, key: &str) -> Option<String> {
         let path = format!("/kv/{key}");
@@ -107,7 +80,6 @@ impl Node {
         (answer.status == 200).then(|| pair["value"].as_str().unwrap().to_owned())
     }
 
-    /// Checks that `method` on a key fails without a quorum, within 2 s.
     #[track_caller]
     fn fails_without_quorum(&self, method: &str, body: &str) {
         let limit = Duration::from_secs(2);
@@ -132,11 +104,11 @@ impl Cluster {
         let root = tempfile::tempdir().unwrap();
         let secret = root.path().join("secret");
         write_secret(&secret).unwrap();
-        let mut nodes = Node::three(root.path());
+        let mut nodes = three_nodes(root.path());
         for node in &mut nodes {
-            node.flags.extend(["--secret-file", secret.to_str().unwrap()].map(String::from));
+            node.args.extend(["--secret-file".into(), secret.clone().into()]);
         }
-        nodes[0].init();
+        create_cluster(&nodes[0]);
         Self { nodes, _root: root }
     }
 
@@ -144,7 +116,7 @@ impl Cluster {
     #[track_caller]
     fn start() -> Self {
         let mut cluster = Self::init();
-        cluster.nodes.iter_mut().for_each(Node::start);
+        cluster.nodes.iter_mut().for_each(Node::run);
         cluster
     }
 
@@ -157,7 +129,7 @@ impl Cluster {
     }
 
     fn alive(&self) -> impl Iterator<Item = &Node> {
-        self.nodes.iter().filter(|node| node.process.is_some())
+        self.nodes.iter().filter(|node| node.running.is_some())
     }
 
     /// Waits until every running node reports three voters and the same leader. Returns the leader's index.
@@ -263,7 +235,7 @@ fn a_killed_leader_is_replaced_without_losing_acknowledged_writes() {
         eprintln!("no put was acknowledged for {pause:?}");
         assert!(pause < Duration::from_millis(2500), "no put was acknowledged for {pause:?}");
     }
-    victim.start();
+    victim.run();
     cluster.nodes.push(victim);
     cluster.settle();
     for node in &cluster.nodes {
@@ -312,7 +284,7 @@ fn lose_and_restore_the_quorum(survivor_leads: bool) {
         "before"
     );
 
-    cluster.nodes[victims[0]].start();
+    cluster.nodes[victims[0]].run();
     let back = [survivor, victims[0]].map(|place| &cluster.nodes[place]);
     within(Duration::from_secs(5), "a quorum of two nodes", || {
         back[0].put("k", "after").then_some(())
@@ -345,7 +317,7 @@ fn a_stopping_leader_transfers_leadership_first() {
         cluster.nodes[0].put("k", "v").then_some(())
     });
     eprintln!("the next put was acknowledged after {:?}", signalled.elapsed());
-    assert_eq!(retiring.process.as_mut().unwrap().exit_code(), Some(0));
+    assert_eq!(retiring.running.as_mut().unwrap().exit_code(), Some(0));
     assert!(cluster.nodes[1].put("k", "w"), "there is a new leader");
     let status = cluster.nodes[1].status().unwrap();
     assert_ne!(status["leader"]["name"], retiring.name.as_str());
@@ -361,23 +333,24 @@ fn a_removed_node_exits_and_cannot_return() {
     let id = cluster.nodes[removed].status().unwrap()["node_id"].clone();
     // Any node accepts the request.
     cluster.nodes[other].running().call("DELETE", &format!("/v1/members/{id}"), "");
-    assert_eq!(cluster.nodes[removed].process.as_mut().unwrap().exit_code(), Some(4));
-    cluster.nodes[removed].process = None;
+    assert_eq!(cluster.nodes[removed].running.as_mut().unwrap().exit_code(), Some(4));
+    cluster.nodes[removed].running = None;
     for place in [leader, other] {
         within(WAIT_MAX, "two members are left", || {
             (cluster.members(place).len() == 2).then_some(())
         });
         assert!(cluster.members(place).iter().all(|member| member["id"] != id));
     }
-    let term = |place: usize| cluster.nodes[place].status().unwrap()["term"].clone();
-    let before = [term(leader), term(other)];
+    let terms = |cluster: &Cluster| {
+        [leader, other].map(|place| cluster.nodes[place].status().unwrap()["term"].clone())
+    };
+    let before = terms(&cluster);
     // If it starts again, it exits again and does not disturb the others.
-    let flags = cluster.nodes[removed].arguments(&cluster.nodes[removed].directory);
-    let (code, _, err) = run_to_end(&flags);
-    assert_eq!(code, 4, "{err}");
+    cluster.nodes[removed].start(&[]).unwrap();
+    assert_eq!(cluster.nodes[removed].running.take().unwrap().exit_code(), Some(4));
     let until = Instant::now() + Duration::from_secs(5);
     while Instant::now() < until {
-        assert_eq!([term(leader), term(other)], before, "the term moved");
+        assert_eq!(terms(&cluster), before, "the term moved");
         assert!(cluster.nodes[other].put("k", "v"));
         std::thread::sleep(Duration::from_millis(100));
     }
@@ -387,15 +360,15 @@ fn a_removed_node_exits_and_cannot_return() {
 #[test]
 fn a_removed_learner_exits() {
     let mut cluster = Cluster::init();
-    cluster.nodes[2].flags.extend(["--promotion", "manual"].map(String::from));
-    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.nodes[2].args.extend(["--promotion".into(), "manual".into()]);
+    cluster.nodes.iter_mut().for_each(Node::run);
     let learner = within(WAIT_MAX, "two voters and a learner", || {
         let status = cluster.nodes[2].status()?;
         let two = status["voters"].as_array().unwrap().len() == 2;
         (two && status["membership"] == "learner").then(|| status["node_id"].clone())
     });
     cluster.nodes[0].running().call("DELETE", &format!("/v1/members/{learner}"), "");
-    assert_eq!(cluster.nodes[2].process.as_mut().unwrap().exit_code(), Some(4));
+    assert_eq!(cluster.nodes[2].running.as_mut().unwrap().exit_code(), Some(4));
     assert_eq!(cluster.members(0).len(), 2);
     assert!(cluster.nodes[1].put("k", "v"));
 }
@@ -409,7 +382,7 @@ fn a_node_without_its_directory_replaces_its_old_member() {
     let old = cluster.nodes[lost].status().unwrap()["node_id"].as_u64().unwrap();
     cluster.nodes[lost].kill();
     std::fs::remove_dir_all(&cluster.nodes[lost].directory).unwrap();
-    cluster.nodes[lost].start();
+    cluster.nodes[lost].run();
     let name = cluster.nodes[lost].name.clone();
     for place in [leader, other, lost] {
         let new = within(WAIT_MAX, "the new member has replaced the old one", || {
@@ -441,7 +414,7 @@ fn an_embedded_store_can_become_a_cluster_of_servers() {
         id
     });
     drop(runtime);
-    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.nodes.iter_mut().for_each(Node::run);
     cluster.settle();
     for node in &cluster.nodes {
         assert_eq!(node.get("since").as_deref(), Some("the first day"));

@@ -4,9 +4,10 @@
 //! test. This needs Linux, and root or the permission to create user namespaces.
 #![cfg(target_os = "linux")]
 
-use crate::cluster::Node;
+use crate::cluster::{Requests, create_cluster, three_nodes};
 use axon_testkit::harness::http::{Answer, Call, send_blocking};
 use axon_testkit::harness::mount::Mount;
+use axon_testkit::harness::node::Node;
 use axon_testkit::server::WAIT_MAX;
 use axon_testkit::within;
 use serde_json::Value;
@@ -38,33 +39,31 @@ fn mount(node: &mut Node) -> Mount {
     mount
 }
 
-impl Node {
-    fn is_low(&self) -> bool {
-        self.status().is_some_and(|status| status["disk"]["low"] == true)
-    }
+fn is_low(node: &Node) -> bool {
+    node.status().is_some_and(|status| status["disk"]["low"] == true)
+}
 
-    /// Sends a request for a key. Returns 200 for 201.
-    fn request(&self, method: &str, key: &str, body: &str) -> Option<Answer> {
-        let mut answer = self.running().request(method, &format!("/v1/kv/{key}"), body)?;
-        if answer.status == 201 {
-            answer.status = 200;
-        }
-        Some(answer)
+/// Sends a request for a key. Returns 200 for 201.
+fn request(node: &Node, method: &str, key: &str, body: &str) -> Option<Answer> {
+    let mut answer = node.running().request(method, &format!("/v1/kv/{key}"), body)?;
+    if answer.status == 201 {
+        answer.status = 200;
     }
+    Some(answer)
+}
 
-    /// Fills the disk completely.
-    fn fill(&self) {
-        let path = self.directory.with_file_name("filler");
-        let mut file = fs::OpenOptions::new().append(true).create(true).open(path).unwrap();
-        for size in [1 << 20, 4 << 10, 1] {
-            let part = vec![1; size];
-            while file.write_all(&part).is_ok() {}
-        }
+/// Fills the disk completely.
+fn fill(node: &Node) {
+    let path = node.directory.with_file_name("filler");
+    let mut file = fs::OpenOptions::new().append(true).create(true).open(path).unwrap();
+    for size in [1 << 20, 4 << 10, 1] {
+        let part = vec![1; size];
+        while file.write_all(&part).is_ok() {}
     }
+}
 
-    fn free(&self) {
-        fs::remove_file(self.directory.with_file_name("filler")).unwrap();
-    }
+fn free(node: &Node) {
+    fs::remove_file(node.directory.with_file_name("filler")).unwrap();
 }
 
 /// Writes steadily through all nodes, and repeats each write until it is acknowledged.
@@ -108,8 +107,8 @@ impl Load {
 }
 
 fn start(nodes: &mut [Node]) {
-    nodes[0].init();
-    nodes.iter_mut().for_each(Node::start);
+    create_cluster(&nodes[0]);
+    nodes.iter_mut().for_each(Node::run);
     within(WAIT_MAX, "three voters", || {
         let voters = |node: &Node| Some(node.status()?["voters"].as_array()?.len());
         nodes.iter().all(|node| voters(node) == Some(3)).then_some(())
@@ -122,7 +121,7 @@ fn all_answer(nodes: &[Node], method: &str, key: &str, status: u16) -> String {
     let mut last = String::new();
     for node in nodes {
         last = within(WAIT_MAX, &format!("{method} at {} answers {status}", node.name), || {
-            let answer = node.request(method, key, "value")?;
+            let answer = request(node, method, key, "value")?;
             (answer.status == status).then(|| answer.text().to_owned())
         });
     }
@@ -136,7 +135,7 @@ fn full_disks_stop_only_writes_until_there_is_space_again() {
         return;
     }
     let root = tempfile::tempdir().unwrap();
-    let mut nodes = Node::three(root.path());
+    let mut nodes = three_nodes(root.path());
     let _mounts: Vec<Mount> = nodes.iter_mut().map(mount).collect();
     start(&mut nodes);
     all_answer(&nodes, "PUT", "before", 200);
@@ -147,20 +146,20 @@ fn full_disks_stop_only_writes_until_there_is_space_again() {
         nodes.iter().position(|node| node.status().is_some_and(|s| s["raft_state"] == "leader"))
     };
     let full = within(WAIT_MAX, "a leader", || leader(&nodes));
-    nodes[full].fill();
-    within(WAIT_MAX, "the full node reports it", || nodes[full].is_low().then_some(()));
+    fill(&nodes[full]);
+    within(WAIT_MAX, "the full node reports it", || is_low(&nodes[full]).then_some(()));
     let next = within(WAIT_MAX, "a new leader", || leader(&nodes).filter(|next| *next != full));
     for number in 0..30 {
-        let answer = nodes[number % 3].request("PUT", &format!("key{number}"), "v").unwrap();
+        let answer = request(&nodes[number % 3], "PUT", &format!("key{number}"), "v").unwrap();
         assert_eq!(answer.status, 200, "{}", answer.text());
     }
-    assert_eq!(nodes[next].request("GET", "key29", "").unwrap().status, 200);
+    assert_eq!(request(&nodes[next], "GET", "key29", "").unwrap().status, 200);
 
     // All disks are full: writes are rejected, reads work on all nodes.
     within(WAIT_MAX, "all nodes report it", || {
         // A node that deletes old log segments has space again.
-        nodes.iter().for_each(Node::fill);
-        nodes.iter().all(Node::is_low).then_some(())
+        nodes.iter().for_each(fill);
+        nodes.iter().all(is_low).then_some(())
     });
     let problem: Value = serde_json::from_str(&all_answer(&nodes, "PUT", "rejected", 507)).unwrap();
     assert_eq!(
@@ -173,15 +172,15 @@ fn full_disks_stop_only_writes_until_there_is_space_again() {
     assert!(metrics.contains("\naxon_disk_low 1\n"), "{metrics}");
 
     // The released reserves are used up too, and a killed node can still restart.
-    nodes.iter().for_each(Node::fill);
+    nodes.iter().for_each(fill);
     let killed = (full + 1) % 3;
-    nodes[killed].process.take().expect("the node runs").kill();
-    nodes[killed].start();
+    nodes[killed].kill();
+    nodes[killed].run();
     all_answer(&nodes, "GET", "key29", 200);
     all_answer(&nodes, "PUT", "rejected", 507);
 
     // Free space is enough; no restart is needed.
-    nodes.iter().for_each(Node::free);
+    nodes.iter().for_each(free);
     all_answer(&nodes, "PUT", "after", 200);
     all_answer(&nodes, "GET", "after", 200);
     let equal = || {
@@ -193,8 +192,8 @@ fn full_disks_stop_only_writes_until_there_is_space_again() {
     within(WAIT_MAX, "the nodes are equal", equal);
     eprintln!("{acknowledged} writes were acknowledged under load");
     for number in 0..acknowledged {
-        let answer = nodes[0].request("GET", &format!("load{number}"), "").unwrap();
+        let answer = request(&nodes[0], "GET", &format!("load{number}"), "").unwrap();
         assert_eq!(answer.status, 200, "write {number} was acknowledged");
     }
-    within(WAIT_MAX, "no disk is low", || (!nodes.iter().any(Node::is_low)).then_some(()));
+    within(WAIT_MAX, "no disk is low", || (!nodes.iter().any(is_low)).then_some(()));
 }

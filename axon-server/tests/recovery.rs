@@ -1,6 +1,7 @@
 //! Tests the recovery of a cluster from one of three nodes.
 
-use crate::cluster::Node;
+use crate::cluster::{create_cluster, three_nodes};
+use axon_testkit::harness::node::Node;
 use axon_testkit::harness::running::{Running, run_to_end};
 use axon_testkit::server::WAIT_MAX;
 use axon_testkit::within;
@@ -37,60 +38,59 @@ fn recover(directory: &Path, more: &[&str]) -> (i32, String, String) {
     run_to_end(&[&["recover", "--data-dir", directory.to_str().unwrap()], more].concat())
 }
 
-/// Starts a member of the old cluster at the address of `node`, the second of the new cluster in `running`.
+/// Starts a member of the old cluster at the address of the second of the new cluster's `nodes`.
 /// Both sides must reject each other, and the new cluster must not be disturbed.
-fn check_old_member(
-    node: &Node,
-    old_directory: &Path,
-    running: &mut [Running],
-    (lost, found): (&str, &str),
-) {
-    running[1].kill();
+fn check_old_member(nodes: &mut [Node], old_directory: &Path, (lost, found): (&str, &str)) {
+    nodes[1].kill();
     let settled = within(WAIT_MAX, "two of three agree on a leader", || {
-        running[0].call("PUT", "/kv/two", r#"{"value":"of three"}"#);
-        let statuses = [0, 2].map(|at| running[at].get_json("/v1/status"));
+        nodes[0].running().call("PUT", "/kv/two", r#"{"value":"of three"}"#);
+        let statuses = [0, 2].map(|at| nodes[at].running().get_json("/v1/status"));
         let [Some(one), Some(two)] = statuses else { return None };
         let agreed = one["term"] == two["term"] && one["leader"]["id"] == two["leader"]["id"];
         (agreed && one["leader"]["id"] != json!(null)).then_some(one)
     });
-    let old = Running::start(&node.arguments(old_directory));
+    let new_directory = std::mem::replace(&mut nodes[1].directory, old_directory.to_owned());
+    nodes[1].run();
+    let old = nodes[1].running();
     old.logged(&format!("rejects this replica: cluster id mismatch: got {lost}, expected {found}"));
-    running[0].logged(&format!(
+    nodes[0].running().logged(&format!(
         "rejects this replica: cluster id mismatch: got {found}, expected {lost}"
     ));
     within(WAIT_MAX, "it rejects requests", || {
         let answer = old.request("GET", "/kv/k0", "")?;
         (answer.status == 503).then_some(())
     });
-    running[0].call("PUT", "/kv/after", r#"{"value":"w"}"#);
-    let status = running[0].get_json("/v1/status").unwrap();
+    nodes[0].running().call("PUT", "/kv/after", r#"{"value":"w"}"#);
+    let status = nodes[0].running().get_json("/v1/status").unwrap();
     assert_eq!((&status["term"], &status["voters"]), (&settled["term"], &settled["voters"]));
     assert_eq!(old.get_json("/kv").unwrap().get("after"), None);
-    drop(old);
-    running[1] = node.run();
-    three_voters(&running[1]);
-    assert!(running[1].call("GET", "/kv/after", "").contains('w'));
+    nodes[1].kill();
+    nodes[1].directory = new_directory;
+    nodes[1].run();
+    three_voters(nodes[1].running());
+    assert!(nodes[1].running().call("GET", "/kv/after", "").contains('w'));
 }
 
 #[test]
 fn one_of_three_nodes_restores_acknowledged_writes_and_old_members_are_rejected() {
     let root = tempfile::tempdir().unwrap();
-    let nodes = Node::three(root.path());
-    let lost = nodes[0].init();
+    let mut nodes = three_nodes(root.path());
+    let lost = create_cluster(&nodes[0]);
     let lost = lost.as_str();
-    let mut running: Vec<Running> = nodes.iter().map(Node::run).collect();
-    three_voters(&running[0]);
+    nodes.iter_mut().for_each(Node::run);
+    three_voters(nodes[0].running());
     for number in 0..30 {
         let body = json!({ "value": format!("v{number}") }).to_string();
-        running[number % 3].call("PUT", &format!("/kv/k{number}"), &body);
+        nodes[number % 3].running().call("PUT", &format!("/kv/k{number}"), &body);
     }
     let (code, _, err) = recover(&nodes[0].directory, &[]);
     assert!(code == 1 && err.contains("in use by process"), "{err}");
 
     // A follower may learn of the last commit later, but this test needs that write.
-    within(WAIT_MAX, "node1 has all writes", || running[0].get_json("/kv")?.get("k29").cloned());
-    running.iter_mut().for_each(Running::kill);
-    drop(running);
+    within(WAIT_MAX, "node1 has all writes", || {
+        nodes[0].running().get_json("/kv")?.get("k29").cloned()
+    });
+    nodes.iter_mut().for_each(Node::kill);
     let old_directory = root.path().join("old");
     copy(&nodes[1].directory, &old_directory);
     for node in &nodes[1..] {
@@ -113,8 +113,8 @@ fn one_of_three_nodes_restores_acknowledged_writes_and_old_members_are_rejected(
     assert_eq!((made["id"].as_u64(), made["keys"].as_u64()), (Some(4), Some(30)));
     assert_ne!(found, lost);
 
-    let mut running: Vec<Running> = nodes.iter().map(Node::run).collect();
-    for server in &running {
+    nodes.iter_mut().for_each(Node::run);
+    for server in nodes.iter().map(Node::running) {
         let status = three_voters(server);
         assert_eq!(status["cluster_id"], found);
         for number in 0..30 {
@@ -123,10 +123,10 @@ fn one_of_three_nodes_restores_acknowledged_writes_and_old_members_are_rejected(
             assert_eq!(pair["value"], format!("v{number}"));
         }
     }
-    let ids = running[0].get_json("/v1/status").unwrap()["voters"].clone();
+    let ids = nodes[0].running().get_json("/v1/status").unwrap()["voters"].clone();
     assert_eq!(ids, json!([4, 5, 6]), "ids are not reused");
 
-    check_old_member(&nodes[1], &old_directory, &mut running, (lost, found));
+    check_old_member(&mut nodes, &old_directory, (lost, found));
 }
 
 #[test]
