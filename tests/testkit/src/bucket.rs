@@ -13,24 +13,60 @@ use tokio::time::{Instant, sleep};
 
 type Result<T> = std::result::Result<T, ArchiveError>;
 type Objects = BTreeMap<String, Bytes>;
-type LateRequest = (Instant, Box<dyn Fn(&mut Objects) + Send>);
+
+/// A request that takes effect after its caller has moved on.
+struct LateRequest {
+    due: Instant,
+    apply: Box<dyn Fn(&mut Objects) + Send>,
+}
+
+/// What happens to one request.
+#[derive(Clone, Copy)]
+enum Fate {
+    /// It takes effect and is answered.
+    Delivered,
+    /// It fails without an effect.
+    RequestLost,
+    /// It takes effect, but fails.
+    ResponseLost,
+    /// It fails, and takes effect later.
+    Delayed,
+    /// It takes effect and is answered, and takes effect again later.
+    Duplicated,
+}
+
+impl Fate {
+    /// Draws the fate of a request to a [flaky](Behaviour::Flaky) bucket.
+    fn random() -> Self {
+        match runtime::random_u128() % 50 {
+            0 => Self::RequestLost,
+            1 => Self::ResponseLost,
+            2 => Self::Delayed,
+            3..=6 => Self::Duplicated,
+            _ => Self::Delivered,
+        }
+    }
+}
 
 /// How a [`FaultyBucket`] responds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Behaviour {
     #[default]
     Healthy,
-    /// Requests are slow. Some fail before or after they take effect, and some take effect seconds later, or twice.
+    /// Requests are slow. Some fail before or after they take effect, and some take effect seconds
+    /// later, or twice.
     Flaky,
+    /// No request ever ends.
     Hangs,
     /// Each get takes ten minutes, in which bytes keep arriving.
     Trickles,
     /// Uploads run at 40 kB a second.
     SlowUploads,
+    /// Every request is denied.
     Denies,
     /// Conditional writes overwrite.
     Overwrites,
-    /// Deletes fail after so many.
+    /// This many deletes succeed, and all later ones fail.
     Deletes(usize),
 }
 
@@ -54,6 +90,7 @@ impl FaultyBucket {
         Self { objects: Arc::new(Mutex::new(self.objects().clone())), ..Self::default() }
     }
 
+    /// Sets the behaviour of this connection.
     pub fn set(&self, behaviour: Behaviour) {
         *self.behaviour.lock().unwrap() = behaviour;
     }
@@ -71,6 +108,7 @@ impl FaultyBucket {
         self.objects().keys().filter(|path| path.contains(part)).cloned().collect()
     }
 
+    /// Returns an archive in this bucket, with the key [`ARCHIVE_KEY`].
     pub fn archive(&self) -> Archive {
         Archive::new(Arc::new(self.clone()), Key::new(ARCHIVE_KEY).unwrap())
     }
@@ -82,35 +120,43 @@ impl FaultyBucket {
         }
     }
 
+    /// Applies `request` to the objects, with the faults of the current behaviour.
     async fn send<T>(
         &self,
         path: &str,
         request: impl Fn(&mut Objects, &str) -> T + Send + 'static,
     ) -> Result<T> {
-        let mut fate = None;
-        match self.behaviour() {
+        let fate = match self.behaviour() {
             Behaviour::Hangs => std::future::pending().await,
             Behaviour::Denies => return Err(ArchiveError::Denied("no credentials".into())),
             Behaviour::Flaky => {
                 sleep(runtime::jitter(Duration::from_millis(30))).await;
-                fate = Some(runtime::random_u128() % 50);
+                Fate::random()
             }
-            _ => {}
-        }
-        let (objects, mut late) = (&mut *self.objects(), self.late.lock().unwrap());
-        late.extract_if(.., |(due, _)| *due <= Instant::now()).for_each(|(_, it)| it(objects));
-        let (lands_now, lands_later, is_answered) = match fate {
-            Some(0) => (false, false, false),
-            Some(1) => (true, false, false),
-            Some(2) => (false, true, false),
-            Some(3..=6) => (true, true, true),
-            _ => (true, false, true),
+            _ => Fate::Delivered,
         };
-        let response = lands_now.then(|| request(objects, path)).filter(|_| is_answered);
-        if lands_later {
-            let (due, path) =
-                (Instant::now() + runtime::jitter(Duration::from_secs(4)), path.to_owned());
-            late.push((due, Box::new(move |objects| drop(request(objects, &path)))));
+
+        // Late requests have no timer. They take effect before the first request after their time.
+        let mut objects = self.objects();
+        let mut late = self.late.lock().unwrap();
+        for overdue in late.extract_if(.., |waiting| waiting.due <= Instant::now()) {
+            (overdue.apply)(&mut objects);
+        }
+
+        let response = match fate {
+            Fate::Delivered | Fate::Duplicated => Some(request(&mut objects, path)),
+            Fate::ResponseLost => {
+                request(&mut objects, path);
+                None
+            }
+            Fate::RequestLost | Fate::Delayed => None,
+        };
+
+        if matches!(fate, Fate::Delayed | Fate::Duplicated) {
+            let due = Instant::now() + runtime::jitter(Duration::from_secs(4));
+            let path = path.to_owned();
+            let apply = Box::new(move |objects: &mut Objects| drop(request(objects, &path)));
+            late.push(LateRequest { due, apply });
         }
         response.ok_or_else(|| ArchiveError::Unavailable("connection reset".into()))
     }
@@ -148,7 +194,9 @@ impl Bucket for FaultyBucket {
         let overwrites = self.behaviour() == Behaviour::Overwrites;
         self.send(path, move |objects, path| {
             let writes = overwrites || !objects.contains_key(path);
-            objects.extend(writes.then(|| (path.into(), object.clone())));
+            if writes {
+                objects.insert(path.into(), object.clone());
+            }
             writes
         })
         .await
@@ -165,14 +213,16 @@ impl Bucket for FaultyBucket {
 
     async fn list(&self, folder: &str) -> Result<Vec<String>> {
         self.send(&format!("{folder}/"), |objects, folder| {
-            objects.keys().rev().filter_map(|it| Some(it.strip_prefix(folder)?.into())).collect()
+            let names = objects.keys().rev().filter_map(|path| path.strip_prefix(folder));
+            names.map(str::to_owned).collect()
         })
         .await
     }
 
     async fn folders(&self) -> Result<Vec<String>> {
         self.send("", |objects, _| {
-            let names: BTreeSet<_> = objects.keys().filter_map(|it| it.split('/').next()).collect();
+            let names: BTreeSet<_> =
+                objects.keys().filter_map(|path| path.split('/').next()).collect();
             names.into_iter().map(Into::into).collect()
         })
         .await

@@ -6,21 +6,23 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value, json};
 
-/// Encodes bytes as in JSON messages.
+/// Encodes bytes as base64, as in etcd's JSON messages.
 pub fn encoded(bytes: impl AsRef<[u8]>) -> String {
     STANDARD.encode(bytes)
 }
 
-/// Calls a method over the JSON gateway.
+/// Calls a method such as `kv/put`, and returns its response.
+///
+/// Only the revision is kept of the response's header. The other fields describe the server, and
+/// would make the responses of two servers differ.
 pub async fn call(client: &mut Client, method: &str, request: &Value) -> Value {
     let path = format!("/v3/{method}");
-    let answer = client.call("POST", &path, &request.to_string()).await;
-    let mut answer = answer.json();
-    // What a server says about itself.
-    if let Some(header) = answer.get_mut("header").and_then(Value::as_object_mut) {
+    let mut response = client.call("POST", &path, &request.to_string()).await.json();
+
+    if let Some(header) = response.get_mut("header").and_then(Value::as_object_mut) {
         header.retain(|name, _| name == "revision");
     }
-    answer
+    response
 }
 
 /// A server with a client.
@@ -40,13 +42,14 @@ impl Gateway {
         call(&mut self.client, method, &request).await
     }
 
+    /// Puts a key, and asserts that the put succeeds.
     pub async fn put(&mut self, key: &str, value: &str) {
         let request = json!({"key": encoded(key), "value": encoded(value)});
         let answer = self.call("kv/put", request).await;
         assert!(answer["header"]["revision"].is_string(), "{answer}");
     }
 
-    /// Reads keys; `options` are further fields of the request.
+    /// Reads the keys from `key` to `end`. `options` has additional fields of the request.
     pub async fn range(&mut self, key: &str, end: &str, options: Value) -> Value {
         let mut request = Map::from_iter([
             ("key".to_owned(), encoded(key).into()),

@@ -1,14 +1,19 @@
 //! What Axon's own tests and benchmarks share.
 //!
 //! * [`until`]: waits for a condition;
-//! * `simulate` (feature `simulation`): runs a test in simulated time, from a seed; `bucket`: an object store for it;
 //! * [`replicas`]: a cluster in this process;
 //! * [`history`]: the linearizability checker.
 //!
+//! With the feature `simulation`:
+//!
+//! * `simulate`: runs a test in simulated time, from a seed;
+//! * `bucket`: an object store in memory that fails on request.
+//!
 //! With the feature `server`:
 //!
-//! * `server`: a server in this process; `gateway`: a client of etcd's API;
-//! * `harness`: real processes.
+//! * `server`: a server in this process;
+//! * `harness`: real processes, and the HTTP client of all tests;
+//! * `gateway`: calls of etcd's JSON API.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 #[cfg(feature = "simulation")]
@@ -37,23 +42,29 @@ pub fn simulate<F: Future>(seed: u64, test: F) -> F::Output {
 
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_time().start_paused(true).build().unwrap();
+
     let output = runtime.block_on(async {
         simulation::begin(seed);
         test.await
     });
+
     // Tasks that are dropped with the runtime are still part of the simulation.
     drop(runtime);
     simulation::end();
     output
 }
 
-/// Returns the size of a randomised test: `quick`, or `deep` if `AXON_DEEP` is set, as in `make test-deep`.
+/// Returns the size of a randomised test: `quick`, or `deep` if `AXON_DEEP` is set, as it is by
+/// `make test-deep`.
 pub fn size<T>(quick: T, deep: T) -> T {
     if std::env::var_os("AXON_DEEP").is_some() { deep } else { quick }
 }
 
-/// Runs the test at the path `test` again, alone in a process that the command `wrapper` starts, if
-/// any. Returns `true` in that process, and `false` once it has passed.
+/// Runs the test at the path `test` again, alone in a new process. The command `wrapper`, which may
+/// be empty, starts that process.
+///
+/// Returns `true` in the new process, where the test should go on. Returns `false` in the original
+/// process, once the test has passed in the new one.
 pub fn rerun_isolated(test: &str, wrapper: &[&str]) -> bool {
     if std::env::var_os("AXON_TEST_ISOLATED").is_some() {
         return true;
@@ -69,20 +80,23 @@ pub fn rerun_isolated(test: &str, wrapper: &[&str]) -> bool {
     false
 }
 
-/// Checks that the file at `path` in the repository contains `text`. With `UPDATE` set, writes the file instead.
+/// Asserts that the content of the file at `path` in the repository is `text`. If `UPDATE` is set,
+/// writes the file first.
 #[track_caller]
 pub fn assert_current(path: &str, text: &str) {
     let file = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path);
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(&file, text).expect("the repository is writable");
     }
+
     assert!(
         std::fs::read_to_string(file).is_ok_and(|found| found == text),
         "{path} is stale; regenerate it with: UPDATE=1 cargo test --workspace the_reference_of"
     );
 }
 
-/// A struct expression for a `#[non_exhaustive]` type. Fields that are not named are those of `..base`, or the defaults.
+/// A struct expression for a `#[non_exhaustive]` type. Fields that are not named come from
+/// `..base`, or have their default values.
 #[macro_export]
 macro_rules! fill {
     ($type:path { $($field:ident $(: $value:expr)?),+ $(, ..$base:expr)? $(,)? }) => {{

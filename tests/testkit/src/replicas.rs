@@ -1,7 +1,9 @@
 //! Clusters of replicas in this process.
 //!
-//! Unlike [`TestCluster`](axon_core::testing::TestCluster), which is for the tests of a service, this
-//! leaves settings, disks and network to the test, and hands it the replicas: dropping one is a crash.
+//! [`TestCluster`](axon_core::testing::TestCluster) is for the tests of a service. This module
+//! instead leaves settings, disks and network to the test, and hands it the replicas. Dropping a
+//! replica simulates a crash.
+//!
 //! Replicas are numbered from 1, and replica `number` is at index `number - 1`.
 
 use crate::fill;
@@ -31,14 +33,17 @@ pub fn on_disk(root: &Path, number: u64) -> Builder {
     Cluster::builder().config(config(root, &format!("node{number}"), Origin::Resume))
 }
 
-/// Describes the replica `node{number}` with its data in memory, at the address `n{number}` of `network`.
+/// Describes the replica `node{number}` with its data in memory, at the address `n{number}` of
+/// `network`.
 pub fn in_memory(network: &MemNetwork, number: u64) -> Builder {
     let transport = Arc::new(network.transport(&format!("n{number}")));
     Cluster::builder().name(format!("node{number}")).in_memory().transport(transport)
 }
 
-/// Starts the `count` replicas that `describe` returns. The first one creates the cluster, and the others join it.
-/// Returns when all of them are ready and vote. In a simulation, each runs on the node with its number.
+/// Starts the `count` replicas that `describe` returns, and waits until all are ready and vote.
+///
+/// The first replica creates the cluster, and the others join it. In a simulation, each replica
+/// runs on the node with its number.
 pub async fn start(count: u64, describe: impl Fn(u64) -> Builder) -> Vec<Cluster> {
     let mut replicas: Vec<Cluster> = Vec::new();
     for number in 1..=count {
@@ -50,6 +55,7 @@ pub async fn start(count: u64, describe: impl Fn(u64) -> Builder) -> Vec<Cluster
         replica.wait_ready(DEADLINE).await.unwrap();
         replicas.push(replica);
     }
+
     until_all_vote(&replicas).await;
     replicas
 }
@@ -61,6 +67,7 @@ async fn create(builder: Builder) -> Builder {
     if !has_directory {
         return builder.init();
     }
+
     builder.clone().create_cluster().await.unwrap();
     builder
 }
@@ -89,16 +96,15 @@ pub async fn restart(config: Config) -> Cluster {
     .await
 }
 
-/// Waits until each replica knows exactly `replicas` as the voters, and no change of the membership is in progress.
+/// Waits until each replica knows exactly `replicas` as the voters, and no membership change is in
+/// progress.
 pub async fn until_all_vote(replicas: &[Cluster]) {
     until("all replicas vote", async || {
         let statuses = statuses(replicas)?;
         let is_settled = |status: &Status| {
             let all_vote = statuses.iter().all(|other| status.voters.contains(&other.node_id));
-            all_vote
-                && status.voters.len() == replicas.len()
-                && status.learners.is_empty()
-                && !status.joint
+            let has_no_others = status.voters.len() == replicas.len() && status.learners.is_empty();
+            all_vote && has_no_others && !status.joint
         };
         statuses.iter().all(is_settled).then_some(())
     })
@@ -112,17 +118,16 @@ pub async fn leader(replicas: &[Cluster]) -> usize {
     until("a replica is the leader", async || replicas.iter().position(is_leader)).await
 }
 
-/// Waits until all replicas have applied the same entries, and checks that their states are equal. Returns the
-/// status of the first one.
+/// Waits until all replicas have applied the same entries, and asserts that their states are
+/// equal. Returns the status of the first one.
 pub async fn converge<'a>(replicas: impl IntoIterator<Item = &'a Cluster> + Clone) -> Status {
     let mut statuses = until("all replicas have applied the same entries", async || {
         let statuses = statuses(replicas.clone())?;
-        statuses
-            .windows(2)
-            .all(|two| two[0].applied_index == two[1].applied_index)
-            .then_some(statuses)
+        let is_equal = statuses.windows(2).all(|two| two[0].applied_index == two[1].applied_index);
+        is_equal.then_some(statuses)
     })
     .await;
+
     let state = |status: &Status| (status.state_hash, status.revision, status.compacted_revision);
     for status in &statuses {
         assert_eq!(state(status), state(&statuses[0]), "{statuses:?}");

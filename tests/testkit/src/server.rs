@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 
 pub use crate::harness::http::WAIT_MAX;
 
-/// A server, by default of a single replica in a temporary directory.
+/// A server on a free port. By default it serves a single replica in a temporary directory.
 pub struct Server {
     pub address: SocketAddr,
     pub cluster: Cluster,
@@ -22,34 +22,36 @@ pub struct Server {
 }
 
 impl Server {
+    /// Starts a server with the default settings.
     pub async fn start() -> Self {
         Self::with(Options::default()).await
     }
 
+    /// Starts a server with `options`.
     pub async fn with(options: Options) -> Self {
         Self::with_history(History::default(), options).await
     }
 
+    /// Starts a server with `options`, whose replica keeps `history`.
     pub async fn with_history(history: History, options: Options) -> Self {
         Self::with_config(fill!(Config { history }), options).await
     }
 
+    /// Starts a server whose replica has `limits`.
     pub async fn with_limits(limits: Limits) -> Self {
         Self::with_config(fill!(Config { limits }), Options::default()).await
     }
 
     async fn with_config(config: Config, options: Options) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let cluster = Cluster::builder()
-            .config(fill!(Config {
-                data_dir: Some(directory.path().join("data")),
-                origin: Origin::Init(None),
-                api_address: "127.0.0.1:9000".into(),
-                ..config
-            }))
-            .start()
-            .await
-            .expect("a single replica starts");
+        let config = fill!(Config {
+            data_dir: Some(directory.path().join("data")),
+            origin: Origin::Init(None),
+            api_address: "127.0.0.1:9000".into(),
+            ..config
+        });
+        let cluster =
+            Cluster::builder().config(config).start().await.expect("a single replica starts");
         cluster.wait_ready(WAIT_MAX).await.expect("a single replica becomes ready");
 
         let mut server = Self::of(cluster, options).await;
@@ -61,6 +63,7 @@ impl Server {
     pub async fn of(cluster: Cluster, options: Options) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
+
         let (stop, stopped) = oneshot::channel::<()>();
         let shutdown = async { drop(stopped.await) };
         let task = tokio::spawn(serve(cluster.clone(), listener, options, shutdown));
@@ -82,7 +85,8 @@ impl Server {
         self.client().call(method, path, body).await
     }
 
-    /// Asks the server to stop, without waiting.
+    /// Asks the server to stop. Returns its task, which yields the number of connections that were
+    /// cut off.
     pub fn stop(self) -> JoinHandle<usize> {
         let _ = self.stop.send(());
         self.task

@@ -3,7 +3,8 @@
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a test waits for a condition. It allows for a busy machine: a test that waits longer is stuck.
+/// How long a test waits for a condition. This allows for a busy machine, so a test that waits
+/// longer is stuck.
 pub const DEADLINE: Duration = Duration::from_mins(1);
 
 /// Returns the pause before the next poll. It grows, because polls take CPU from what they wait

@@ -1,12 +1,11 @@
-//! Wall clocks that jump, one a node, by libfaketime. The monotonic clock is not changed.
+//! Gives each node a wall clock that can jump, with libfaketime. The monotonic clock is unchanged.
 
 use super::Check;
-use crate::ensure;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-/// Where distributions install the library; the star is the architecture.
+/// Where distributions install the library. The star stands for the architecture.
 const PLACES: [&str; 3] = ["/usr/lib/*/faketime", "/usr/lib/faketime", "/usr/local/lib/faketime"];
 const LIBRARY: &str = "libfaketimeMT.so.1";
 
@@ -17,7 +16,8 @@ pub fn library() -> Option<PathBuf> {
     places.map(|place| Path::new(&place).join(LIBRARY)).find(|path| path.is_file())
 }
 
-/// Writes a script into `directory` that runs `server` with the clock of the node in its arguments.
+/// Writes a wrapper script for `server` into `directory`, and returns its path. The script runs
+/// the server with the clock of the node that `--name` names.
 pub fn wrap(library: &Path, server: &Path, directory: &Path) -> Check<PathBuf> {
     let script = format!(
         "#!/bin/sh\n\
@@ -29,6 +29,7 @@ pub fn wrap(library: &Path, server: &Path, directory: &Path) -> Check<PathBuf> {
         directory.display(),
         server.display(),
     );
+
     let path = directory.join("server-with-a-clock");
     let written = fs::write(&path, script)
         .and_then(|()| fs::set_permissions(&path, fs::Permissions::from_mode(0o755)));
@@ -39,19 +40,21 @@ pub fn wrap(library: &Path, server: &Path, directory: &Path) -> Check<PathBuf> {
 /// Sets the clock of a node to the system's time plus `offset_seconds`.
 pub fn set(directory: &Path, node: &str, offset_seconds: i64) -> Check {
     let path = directory.join(format!("clock-{node}"));
-    // Renamed, so that the library never reads half an offset.
+    // The file is replaced atomically, so that the library never reads half an offset.
     let fresh = directory.join(format!("clock-{node}.new"));
     fs::write(&fresh, format!("{offset_seconds:+}\n"))
         .and_then(|()| fs::rename(&fresh, &path))
         .map_err(|error| format!("{}: {error}", path.display()))
 }
 
-/// Returns the seconds between a `Date` header and the system's time.
+/// Returns by how many seconds a `Date` header is ahead of the system's time.
 pub fn offset(date: &str) -> Check<i64> {
     let output = std::process::Command::new("date").args(["-u", "+%s", "-d", date]).output();
-    let seconds = output.ok().and_then(|output| String::from_utf8(output.stdout).ok());
-    let theirs = seconds.and_then(|text| text.trim().parse::<i64>().ok());
-    let ours = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-    ensure!(theirs.is_some() && ours.is_ok(), "the Date of an answer is {date:?}");
-    Ok(theirs.unwrap_or_default() - ours.map_or(0, |ours| ours.as_secs().cast_signed()))
+    let printed = output.ok().and_then(|output| String::from_utf8(output.stdout).ok());
+    let Some(theirs) = printed.and_then(|text| text.trim().parse::<i64>().ok()) else {
+        return Err(format!("the Date of an answer is {date:?}"));
+    };
+
+    let ours = std::time::UNIX_EPOCH.elapsed().expect("the system's time is after 1970");
+    Ok(theirs - ours.as_secs().cast_signed())
 }

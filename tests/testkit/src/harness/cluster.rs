@@ -7,8 +7,7 @@ use super::network::Network;
 use super::node::Node;
 use super::relay::Relay;
 use super::{Check, WAIT_MAX, clocks, ports};
-use crate::ensure;
-use crate::try_until;
+use crate::{ensure, try_until};
 use hyper::Method;
 use rustix::process::Signal;
 use serde_json::Value;
@@ -21,34 +20,34 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// Voters of a cluster.
+/// The number of nodes that a cluster starts with.
 pub const NODES: usize = 3;
 /// The node whose disk can be filled.
 pub const SMALL_DISK: usize = 2;
-/// Enough for the segments of the log.
+/// The size of that disk, which is enough for the segments of the log.
 pub const SMALL_DISK_MIB: usize = 512;
 
-/// What a cluster consists of.
+/// How a cluster is set up.
 #[derive(Debug, Clone, Default)]
 pub struct Setup {
-    /// Further arguments of each node.
+    /// Additional arguments of each node.
     pub args: Vec<String>,
     /// The command that the command line of each node is appended to, such as `env`.
     pub prefix: Vec<String>,
-    /// The number of a network namespace of its own.
+    /// Puts the nodes on a [`Network`] with this number, instead of the loopback interface.
     pub network: Option<u8>,
     /// The library that gives each node a wall clock of its own.
     pub clocks: Option<PathBuf>,
-    /// Whether one node has a small disk.
+    /// Whether the node [`SMALL_DISK`] has a small disk of its own.
     pub small_disk: bool,
-    /// The size in MiB of a disk of its own for each node.
+    /// Gives each node a disk of its own, with this size in MiB.
     pub disk_mib: Option<usize>,
-    /// With it, nodes reach each other through relays, which begin with this round trip.
+    /// Makes the nodes reach each other through relays, with this initial round-trip time.
     pub round_trip: Option<Duration>,
 }
 
 impl Setup {
-    /// The default setup with further arguments of each node.
+    /// Returns the default setup with additional arguments for each node.
     pub fn with_args(args: &[&str]) -> Self {
         Self { args: args.iter().map(|arg| (*arg).to_owned()).collect(), ..Self::default() }
     }
@@ -67,46 +66,14 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts a cluster with its data under `parent`, and waits until all nodes are voters and ready.
+    /// Starts a cluster with its data under `parent`, and waits until all nodes are voters and
+    /// ready.
     pub async fn start(binary: &Path, parent: &Path, setup: &Setup) -> Check<Self> {
-        let directory = tempfile::Builder::new().prefix("axon-cluster-").tempdir_in(parent);
-        let directory = directory.map_err(|error| format!("{}: {error}", parent.display()))?;
-        let root = directory.path();
-        let mut binary = binary.to_owned();
-        if let Some(library) = &setup.clocks {
-            (1..=NODES).try_for_each(|at| clocks::set(root, &format!("node{at}"), 0))?;
-            binary = clocks::wrap(library, &binary, root)?;
-        }
-        let network = setup.network.map(|number| Network::open(NODES, number)).transpose()?;
-        if network.is_some() {
-            write_secret(&root.join("secret"))?;
-        }
-        // One more, for a node that is added.
-        let base = ports::find(NODES + 1)?;
-        let (http, nodes, disks, relays) = Default::default();
-        let mut cluster =
-            Self { http, nodes, small_disk: None, disks, network, relays, binary, directory };
-        for at in 0..NODES {
-            let mut node = cluster.describe(at, base + at as u16 * ports::STEP, &setup.args);
-            node.prefix.extend(setup.prefix.iter().map(Into::into));
-            cluster.relays.extend(setup.round_trip.map(|_| node.relay()).transpose()?);
-            cluster.nodes.push(node);
-        }
-        cluster.set_round_trip(setup.round_trip.unwrap_or_default());
+        let mut cluster = Self::prepare(binary, parent, setup)?;
+        cluster.describe_nodes(setup)?;
+        cluster.mount_disks(setup)?;
 
-        let mount = |node: &Node, mib| {
-            fs::create_dir(&node.directory)
-                .map_err(|error| format!("{}: {error}", node.directory.display()))?;
-            Mount::over(&node.directory, mib)
-        };
-        if setup.small_disk {
-            cluster.small_disk = Some(mount(&cluster.nodes[SMALL_DISK], SMALL_DISK_MIB)?);
-        }
-        if let Some(mib) = setup.disk_mib {
-            let disks = cluster.nodes.iter().map(|node| mount(node, mib));
-            cluster.disks = disks.collect::<Check<_>>()?;
-        }
-
+        // The first node creates the cluster, and the others join one at a time.
         cluster.nodes[0].init().await?;
         for node in 0..NODES {
             cluster.start_node(node)?;
@@ -116,8 +83,69 @@ impl Cluster {
         Ok(cluster)
     }
 
+    /// Creates the directory, the clocks and the network of a cluster that has no nodes yet.
+    fn prepare(binary: &Path, parent: &Path, setup: &Setup) -> Check<Self> {
+        let directory = tempfile::Builder::new().prefix("axon-cluster-").tempdir_in(parent);
+        let directory = directory.map_err(|error| format!("{}: {error}", parent.display()))?;
+        let root = directory.path();
+
+        let mut binary = binary.to_owned();
+        if let Some(library) = &setup.clocks {
+            for node in 0..NODES {
+                clocks::set(root, &node_name(node), 0)?;
+            }
+            binary = clocks::wrap(library, &binary, root)?;
+        }
+
+        let mut network = None;
+        if let Some(number) = setup.network {
+            network = Some(Network::open(NODES, number)?);
+            write_secret(&root.join("secret"))?;
+        }
+
+        Ok(Self {
+            http: Http::default(),
+            nodes: Vec::new(),
+            small_disk: None,
+            disks: Vec::new(),
+            network,
+            relays: Vec::new(),
+            binary,
+            directory,
+        })
+    }
+
+    /// Describes the initial nodes, and starts their relays.
+    fn describe_nodes(&mut self, setup: &Setup) -> Check {
+        // The extra ports are for `add_node`.
+        let base = ports::find(NODES + 1)?;
+        for at in 0..NODES {
+            let mut node = self.describe(at, base + at as u16 * ports::STEP, &setup.args);
+            node.prefix.extend(setup.prefix.iter().map(Into::into));
+            if setup.round_trip.is_some() {
+                self.relays.push(node.relay()?);
+            }
+            self.nodes.push(node);
+        }
+
+        self.set_round_trip(setup.round_trip.unwrap_or_default());
+        Ok(())
+    }
+
+    fn mount_disks(&mut self, setup: &Setup) -> Check {
+        if setup.small_disk {
+            self.small_disk = Some(mount_disk(&self.nodes[SMALL_DISK], SMALL_DISK_MIB)?);
+        }
+        if let Some(mib) = setup.disk_mib {
+            for node in &self.nodes {
+                self.disks.push(mount_disk(node, mib)?);
+            }
+        }
+        Ok(())
+    }
+
     fn describe(&self, at: usize, port: u16, args: &[String]) -> Node {
-        let mut node = Node::new(&self.binary, self.root(), &format!("node{}", at + 1), port);
+        let mut node = Node::new(&self.binary, self.root(), &node_name(at), port);
         node.args = args.iter().map(Into::into).collect();
         if let Some(network) = &self.network {
             node.host = network.address(at);
@@ -128,7 +156,7 @@ impl Cluster {
         node
     }
 
-    /// Starts one more node, which joins the others; waits until it is a voter.
+    /// Starts one more node, which joins the others, and waits until it is a voter.
     pub async fn add_node(&mut self) -> Check {
         let at = self.nodes.len();
         let port = self.nodes[at - 1].port + ports::STEP;
@@ -139,7 +167,9 @@ impl Cluster {
 
     /// Sets the round trip between the nodes, if they have [relays](Setup::round_trip).
     pub fn set_round_trip(&self, round_trip: Duration) {
-        self.relays.iter().for_each(|relay| relay.set_round_trip(round_trip));
+        for relay in &self.relays {
+            relay.set_round_trip(round_trip);
+        }
     }
 
     /// Returns the directory of the data and the output of all nodes.
@@ -186,16 +216,18 @@ impl Cluster {
         let failed = |error: std::io::Error| format!("{}: {error}", directory.display());
         for entry in fs::read_dir(directory).map_err(failed)? {
             let path = entry.map_err(failed)?.path();
-            if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }
-                .map_err(failed)?;
+            if path.is_dir() {
+                fs::remove_dir_all(path).map_err(failed)?;
+            } else {
+                fs::remove_file(path).map_err(failed)?;
+            }
         }
         Ok(())
     }
 
     /// Returns a node's `/v1/status`.
     pub async fn status(&self, node: usize) -> Check<Value> {
-        let mut call = Call::new(Method::GET, "/v1/status");
-        call.wait_max = Duration::from_secs(1);
+        let call = Call::new(Method::GET, "/v1/status").wait_max(Duration::from_secs(1));
         let answer = self.http.send(self.nodes[node].address(), call).await?;
         ensure!(answer.status == 200, "GET /v1/status: {}", answer.brief());
         answer.try_json()
@@ -207,7 +239,8 @@ impl Cluster {
         status[field].as_u64().ok_or_else(|| format!("no {field} in {status}"))
     }
 
-    /// Returns the node that reports to be the leader in the latest term.
+    /// Returns the leader, if any. A deposed leader may still claim the role, so the latest term
+    /// wins.
     pub async fn leader(&self) -> Option<usize> {
         let mut leader = None;
         for node in 0..self.nodes.len() {
@@ -225,6 +258,7 @@ impl Cluster {
         try_until("a node is the leader", WAIT_MAX, async || Ok(self.leader().await)).await
     }
 
+    /// Waits until each of the first `count` nodes knows `count` voters.
     async fn until_voters(&self, count: usize) -> Check {
         try_until(&format!("{count} nodes are voters"), WAIT_MAX, async || {
             for node in 0..count {
@@ -244,8 +278,7 @@ impl Cluster {
             for node in &self.nodes {
                 let ready = Call::new(Method::GET, "/readyz");
                 let answer = self.http.send(node.address(), ready).await?;
-                let is_ready = answer.status == 200;
-                ensure!(is_ready, "{}: {}", node.name, answer.brief());
+                ensure!(answer.status == 200, "{}: {}", node.name, answer.brief());
             }
             Ok(Some(()))
         })
@@ -258,6 +291,7 @@ impl Cluster {
         for node in 0..self.nodes.len() {
             committed = committed.max(self.status_number(node, "committed_index").await?);
         }
+
         try_until("every node has caught up", WAIT_MAX, async || {
             for node in 0..self.nodes.len() {
                 let applied = self.status_number(node, "applied_index").await?;
@@ -268,7 +302,8 @@ impl Cluster {
         .await
     }
 
-    /// Waits until every node holds all acknowledged pairs of `ledger`, and no pair that was never sent.
+    /// Waits until every node holds all acknowledged puts of `ledger`, and nothing that was never
+    /// sent.
     pub async fn until_complete(&self, ledger: &Ledger) -> Check {
         try_until("every node holds every pair", WAIT_MAX, async || {
             for node in &self.nodes {
@@ -280,36 +315,42 @@ impl Cluster {
         .await
     }
 
-    /// Waits until all nodes have applied the same log index, and checks that their state hashes were equal
-    /// at every index at which two of them were seen.
+    /// Waits until all nodes have applied the same log index, and returns a sentence about it.
+    ///
+    /// Fails at once if two nodes report different state hashes for any one index.
     pub async fn until_equal(&self) -> Check<String> {
-        let mut hashes: BTreeMap<u64, (String, String)> = BTreeMap::new();
+        // For each log index, the first node that was seen there, and its state hash.
+        let mut first_seen: BTreeMap<u64, (String, String)> = BTreeMap::new();
+
+        // The probe's own error means "not yet", so a difference is returned as its value.
         try_until("every node has applied the same log index", WAIT_MAX, async || {
-            let mut last = BTreeSet::new();
+            let mut positions = BTreeSet::new();
             for (at, node) in self.nodes.iter().enumerate() {
                 let status = self.status(at).await?;
-                let found = status["applied_index"].as_u64().zip(status["state_hash"].as_str());
-                let (index, hash) = found.ok_or("no state hash in a status")?;
-                let known = hashes.entry(index);
+                let index = status["applied_index"].as_u64().ok_or("no log index in a status")?;
+                let hash = status["state_hash"].as_str().ok_or("no state hash in a status")?;
+
                 let (other, expected) =
-                    known.or_insert_with(|| (node.name.clone(), hash.to_owned()));
+                    first_seen.entry(index).or_insert_with(|| (node.name.clone(), hash.to_owned()));
                 if expected != hash {
                     let what =
                         format!("{other} has the state hash {expected}, {} {hash}", node.name);
                     return Ok(Some(Err(format!("at log index {index} {what}"))));
                 }
-                last.insert((index, hash.to_owned()));
+                positions.insert((index, hash.to_owned()));
             }
-            let equal = last.len() == 1;
-            let figures = |(index, hash): (u64, String)| {
-                format!("equal state hashes {hash:.8} at log index {index}")
-            };
-            Ok(last.pop_first().filter(|_| equal).map(figures).map(Ok))
+
+            match positions.pop_first() {
+                Some((index, hash)) if positions.is_empty() => {
+                    Ok(Some(Ok(format!("equal state hashes {hash:.8} at log index {index}"))))
+                }
+                _ => Ok(None),
+            }
         })
         .await?
     }
 
-    /// Stops every process in order.
+    /// Stops one node after the other with `SIGTERM`.
     pub async fn stop(mut self) -> Check {
         for node in &mut self.nodes {
             if node.pid().is_some() {
@@ -320,6 +361,18 @@ impl Cluster {
     }
 }
 
+/// Returns the name of the node at index `at`.
+fn node_name(at: usize) -> String {
+    format!("node{}", at + 1)
+}
+
+/// Creates the directory of `node` as a file system of its own.
+fn mount_disk(node: &Node, mib: usize) -> Check<Mount> {
+    let directory = &node.directory;
+    fs::create_dir(directory).map_err(|error| format!("{}: {error}", directory.display()))?;
+    Mount::over(directory, mib)
+}
+
 /// Writes the secret of a cluster whose nodes listen on a network.
 pub fn write_secret(path: &Path) -> Check {
     write_private(path, SECRET)
@@ -327,7 +380,7 @@ pub fn write_secret(path: &Path) -> Check {
 
 /// Writes a file that only its owner can read.
 pub fn write_private(path: &Path, text: &str) -> Check {
-    let options = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
-    let written = options.and_then(|mut file| file.write_all(text.as_bytes()));
+    let file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
+    let written = file.and_then(|mut file| file.write_all(text.as_bytes()));
     written.map_err(|error| format!("{}: {error}", path.display()))
 }

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::Command;
 use tokio::net::TcpStream;
 
-/// A real etcd: the one in the path. It is killed when dropped.
+/// A cluster of one process of the `etcd` in `PATH`. It is killed when dropped.
 pub struct Etcd {
     process: Process,
     pub address: SocketAddr,
@@ -17,11 +17,12 @@ pub struct Etcd {
 }
 
 impl Etcd {
+    /// Starts etcd, and waits until it listens.
     pub async fn start() -> Self {
         Self::start_with(&[]).await
     }
 
-    /// Starts it with further flags. With `--cert-file` it serves only TLS.
+    /// Starts etcd with additional flags. With `--cert-file` it serves only TLS.
     pub async fn start_with(flags: &[&str]) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let address = SocketAddr::from(([127, 0, 0, 1], ports::find(1).unwrap()));
@@ -32,13 +33,13 @@ impl Etcd {
         Self { process, address, scheme, directory }
     }
 
-    /// Kills it, and starts it again with `flags`.
+    /// Kills etcd, and starts it again with `flags`.
     pub async fn restart(&mut self, flags: &[&str]) {
         self.process.kill();
         self.process = spawn(self.scheme, self.address, self.directory.path(), flags).await;
     }
 
-    /// Kills it, and starts it without data. It keeps its cluster id, as after a restore.
+    /// Kills etcd, and starts it without data. It keeps its cluster id, as after a restore.
     pub async fn wipe(&mut self) {
         self.process.kill();
         std::fs::remove_dir_all(self.directory.path().join("data")).unwrap();

@@ -1,13 +1,13 @@
-//! The pairs that every node must hold.
+//! Records the puts of a test, to check that no node loses one or invents one.
 //!
-//! A put without an answer may have been applied, or may still be. Each key is put once in a run, so any
-//! other value under it is an error.
+//! A put without a response may have been applied, or may still be. Each key is put only once, so
+//! any other value under it is an error.
 
 use super::Check;
 use crate::ensure;
 use std::collections::BTreeMap;
 
-/// The pairs of a run.
+/// The keys and values that were put.
 #[derive(Debug, Default)]
 pub struct Ledger {
     acknowledged: BTreeMap<String, String>,
@@ -30,8 +30,12 @@ impl Ledger {
 
     /// Adds everything in `other`.
     pub fn merge(&mut self, other: Self) {
-        other.acknowledged.into_iter().for_each(|(key, value)| self.acknowledge(key, value));
-        other.unknown.into_iter().for_each(|(key, value)| self.add_unknown(key, value));
+        for (key, value) in other.acknowledged {
+            self.acknowledge(key, value);
+        }
+        for (key, value) in other.unknown {
+            self.add_unknown(key, value);
+        }
     }
 
     /// Returns the acknowledged pairs.
@@ -47,8 +51,7 @@ impl Ledger {
             let Some(sent) = sent else {
                 return Err(format!("holds {key:?}, which was never put"));
             };
-            let (found, expected) = (short(value), short(sent));
-            ensure!(sent == value, "holds {found:?} under {key:?}, not {expected:?}");
+            ensure!(sent == value, "holds {:?} under {key:?}, not {:?}", short(value), short(sent));
         }
         Ok(())
     }
@@ -56,9 +59,11 @@ impl Ledger {
     /// Checks that `found` has every acknowledged pair, and none that was never sent.
     pub fn check_complete(&self, found: &BTreeMap<String, String>) -> Check {
         self.check_sent(found)?;
+
         let mut missing = self.acknowledged.keys().filter(|key| !found.contains_key(*key));
         let Some(first) = missing.next() else { return Ok(()) };
-        let (count, all) = (1 + missing.count(), self.acknowledged.len());
+        let count = 1 + missing.count();
+        let all = self.acknowledged.len();
         Err(format!("lacks {count} of {all} acknowledged pairs, for example {first:?}"))
     }
 }

@@ -1,18 +1,18 @@
 //! Calls at a steady rate, and their latencies.
 //!
-//! Open loop: a call begins when it is due, whether or not earlier ones have ended, and its latency counts
-//! from then, so that every call delayed by a stall shows it. With [`IN_FLIGHT_MAX`] calls in flight the next
-//! one waits, and its latency still counts from when it was due.
+//! The load is an open loop: a call begins when it is due, whether or not earlier ones have ended.
+//! Its latency counts from that moment, so a stall shows in every call that it delays. With
+//! [`IN_FLIGHT_MAX`] calls in flight the next one waits, and that wait is part of its latency.
 
 use super::Check;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::task::{JoinError, JoinHandle, JoinSet};
 
 const IN_FLIGHT_MAX: usize = 512;
 
-/// Calls at a steady rate, until it ends.
+/// A task that makes calls at a steady rate, until [`end`](Self::end) is called or a call fails.
 pub struct Load {
     stop: Arc<AtomicBool>,
     calls: JoinHandle<Check<u64>>,
@@ -29,30 +29,36 @@ impl Load {
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
         let begun = Instant::now();
+
         let calls = tokio::spawn(async move {
             let mut calls = JoinSet::new();
             let mut number = 0;
             while !stopped.load(Ordering::Relaxed) {
                 let due = begun + Duration::from_secs(number) / rate;
                 tokio::time::sleep_until(due.into()).await;
+
+                // Collects the calls that have ended, and waits for one if too many are in flight.
                 while calls.len() >= IN_FLIGHT_MAX {
-                    ended(calls.join_next().await)?;
+                    outcome(calls.join_next().await.expect("calls are in flight"))?;
                 }
-                while let Some(call) = calls.try_join_next() {
-                    ended(Some(call))?;
+                while let Some(ended) = calls.try_join_next() {
+                    outcome(ended)?;
                 }
+
                 calls.spawn(call(number, due));
                 number += 1;
             }
-            while let Some(call) = calls.join_next().await {
-                ended(Some(call))?;
+
+            while let Some(ended) = calls.join_next().await {
+                outcome(ended)?;
             }
             Ok(number)
         });
         Self { stop, calls, begun }
     }
 
-    /// Waits for the calls in flight. Returns the calls a second, or the first error of any.
+    /// Stops, and waits for the calls in flight. Returns the achieved rate in calls a second, or
+    /// the error of the first call that failed.
     pub async fn end(self) -> Check<f64> {
         self.stop.store(true, Ordering::Relaxed);
         let seconds = self.begun.elapsed().as_secs_f64();
@@ -60,40 +66,46 @@ impl Load {
         Ok(calls as f64 / seconds)
     }
 
-    /// Reports whether a call has failed.
+    /// Returns whether a call has failed.
     pub fn has_failed(&self) -> bool {
         self.calls.is_finished()
     }
 }
 
-fn ended(call: Option<Result<Check, tokio::task::JoinError>>) -> Check {
-    call.unwrap_or(Ok(Ok(()))).map_err(|error| format!("a call panicked: {error}"))?
+/// Returns the result of a call's task. A panic becomes an error.
+fn outcome(ended: Result<Check, JoinError>) -> Check {
+    ended.map_err(|error| format!("a call panicked: {error}"))?
 }
 
 /// The latencies of calls.
 #[derive(Debug, Clone, Default)]
-pub struct Latencies(Vec<u32>);
+pub struct Latencies {
+    micros: Vec<u32>,
+}
 
 impl Latencies {
     pub fn record(&mut self, latency: Duration) {
-        self.0.push(u32::try_from(latency.as_micros()).unwrap_or(u32::MAX));
+        self.micros.push(u32::try_from(latency.as_micros()).unwrap_or(u32::MAX));
     }
 
-    /// Returns a quantile in milliseconds.
+    /// Returns the quantile `share`, from 0 to 1, in milliseconds, or 0 if there were no calls.
     pub fn at(&mut self, share: f64) -> f64 {
-        self.0.sort_unstable();
-        let index = (self.0.len().saturating_sub(1) as f64 * share) as usize;
-        f64::from(self.0.get(index).copied().unwrap_or(0)) / 1e3
+        self.micros.sort_unstable();
+        let index = (self.micros.len().saturating_sub(1) as f64 * share) as usize;
+        f64::from(self.micros.get(index).copied().unwrap_or(0)) / 1e3
     }
 
     /// Returns the number of calls.
     pub fn count(&self) -> usize {
-        self.0.len()
+        self.micros.len()
     }
 
     /// Formats count, p50, p99 and maximum.
     pub fn summary(&mut self) -> String {
-        let (count, p50, p99, max) = (self.count(), self.at(0.5), self.at(0.99), self.at(1.0));
+        let count = self.count();
+        let p50 = self.at(0.5);
+        let p99 = self.at(0.99);
+        let max = self.at(1.0);
         format!("{count} calls, p50 {p50:.1} ms, p99 {p99:.1} ms, max {max:.1} ms")
     }
 }

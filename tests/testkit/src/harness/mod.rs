@@ -1,10 +1,20 @@
 //! Starts real processes and talks to them.
 //!
-//! * [`process`]: any child process, on which the rest builds; [`ports`]: free ports for it;
-//! * [`running`]: one `axon-server` with the arguments of a test; [`cluster`]: a cluster of them; [`etcd`];
+//! Each layer builds on the one before it:
+//!
+//! 1. [`process`]: any child process;
+//! 2. [`running`]: a process of `axon-server`;
+//! 3. [`node`]: a server that keeps its [`ports`] and its directory across restarts;
+//! 4. [`cluster`]: three nodes that have formed a cluster.
+//!
+//! Around them are:
+//!
 //! * [`http`], [`v1`]: the client of the API;
 //! * [`load`], [`stream`], [`ledger`]: writers, and the check that no acknowledged write is lost;
-//! * [`network`], [`relay`], [`lossy`], [`mount`], [`clocks`]: what surrounds a node, so that it can fail.
+//! * [`network`], [`relay`], [`lossy`], [`mount`], [`clocks`]: networks, disks and clocks that fail
+//!   on request;
+//! * [`proc`]: the resources that a process uses;
+//! * [`etcd`]: a real etcd to compare with.
 
 pub mod clocks;
 pub mod cluster;
@@ -46,7 +56,7 @@ macro_rules! ensure {
     };
 }
 
-/// Waits for `SIGINT` or `SIGTERM`.
+/// Waits for `SIGINT` or `SIGTERM`, and returns an error that names the signal.
 pub async fn interrupted() -> Check {
     let failed = |error: std::io::Error| format!("no signal handler: {error}");
     let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
@@ -56,10 +66,11 @@ pub async fn interrupted() -> Check {
     }
 }
 
-/// Runs a command to its end, which must be a success.
+/// Runs a command until it exits. Returns its standard error as an error if it fails.
 pub fn command(program: &str, args: &[&str]) -> Check {
     let output = std::process::Command::new(program).args(args).output();
     let output = output.map_err(|error| format!("cannot run {program}: {error}"))?;
+
     let stderr = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "{program} {args:?}: {}", stderr.trim());
     Ok(())
@@ -72,7 +83,8 @@ pub fn profile_directory() -> PathBuf {
     directories.find(|path| !path.ends_with("deps")).expect("a file has a parent").to_owned()
 }
 
-/// Returns the path of a binary: `given`, or the one called `name` that was built with the running program.
+/// Returns the path of a binary: `given`, or the one called `name` that was built with the running
+/// program.
 pub fn binary(given: Option<&Path>, name: &str) -> Check<PathBuf> {
     let path = given.map_or_else(|| profile_directory().join(name), Path::to_owned);
     path.canonicalize().map_err(|error| format!("{}: {error}; build {name} first", path.display()))

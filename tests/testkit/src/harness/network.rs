@@ -1,7 +1,7 @@
 //! A network namespace for each node, connected by a bridge.
 //!
-//! Packet filter rules in the namespaces cut or disturb links between nodes; clients always reach every node.
-//! It needs root, `ip` and `iptables`.
+//! Packet filter rules in the namespaces cut or disturb the links between nodes. Clients always
+//! reach every node. All of this needs root, `ip` and `iptables`.
 
 use super::{Check, command};
 use std::ffi::OsString;
@@ -12,7 +12,7 @@ const LOSS: &str = "0.05";
 
 /// The namespaces of a cluster. Dropping it removes them.
 pub struct Network {
-    /// Part of all names and addresses.
+    /// Part of all names and addresses, so that several networks can exist at once.
     number: u8,
     nodes: usize,
 }
@@ -25,27 +25,39 @@ pub struct Link {
 }
 
 impl Network {
-    /// Creates the namespaces.
+    /// Creates the bridge, and a namespace for each of `nodes` nodes.
     pub fn open(nodes: usize, number: u8) -> Check<Self> {
         command("iptables", &["--version"])?;
+
+        // The value exists before its parts, so that dropping it cleans up after an error.
         let network = Self { number, nodes };
         let bridge = network.bridge();
         ip(&["link", "add", &bridge, "type", "bridge"])?;
         ip(&["addr", "add", &format!("10.77.{number}.254/24"), "dev", &bridge])?;
         ip(&["link", "set", &bridge, "up"])?;
+
         for node in 0..nodes {
-            let (space, outer) = (network.namespace(node), network.cable(node, "o"));
-            let (inner, address) = (network.cable(node, "i"), network.address(node));
-            ip(&["netns", "add", &space])?;
-            ip(&["link", "add", &outer, "type", "veth", "peer", "name", &inner])?;
-            ip(&["link", "set", &inner, "netns", &space])?;
-            ip(&["link", "set", &outer, "master", &bridge, "up"])?;
-            ip(&["-n", &space, "addr", "add", &format!("{address}/24"), "dev", &inner])?;
-            ip(&["-n", &space, "link", "set", &inner, "up"])?;
-            ip(&["-n", &space, "link", "set", "lo", "up"])?;
+            network.attach(node)?;
         }
         network.heal()?;
         Ok(network)
+    }
+
+    /// Creates the namespace of a node, and connects it to the bridge with a veth pair.
+    fn attach(&self, node: usize) -> Check {
+        let namespace = self.namespace(node);
+        let outer = self.veth(node, "o");
+        let inner = self.veth(node, "i");
+        let address = format!("{}/24", self.address(node));
+
+        ip(&["netns", "add", &namespace])?;
+        ip(&["link", "add", &outer, "type", "veth", "peer", "name", &inner])?;
+        ip(&["link", "set", &inner, "netns", &namespace])?;
+        ip(&["link", "set", &outer, "master", &self.bridge(), "up"])?;
+
+        ip(&["-n", &namespace, "addr", "add", &address, "dev", &inner])?;
+        ip(&["-n", &namespace, "link", "set", &inner, "up"])?;
+        ip(&["-n", &namespace, "link", "set", "lo", "up"])
     }
 
     /// Returns the address of a node.
@@ -63,12 +75,9 @@ impl Network {
         (0..self.nodes).try_for_each(|node| self.filter(node, &["-F", "INPUT"]))
     }
 
-    /// Cuts links.
+    /// Drops all packets on `links`.
     pub fn cut(&self, links: &[Link]) -> Check {
-        links.iter().try_for_each(|link| {
-            let from = self.address(link.from).to_string();
-            self.filter(link.to, &["-A", "INPUT", "-s", &from, "-j", "DROP"])
-        })
+        self.drop_packets(links, &[])
     }
 
     /// Drops the packets that others send to `port` of `node`. Its own connections still work.
@@ -79,43 +88,39 @@ impl Network {
 
     /// Drops the packets above 1,400 bytes on `links`, as a wrong MTU does.
     pub fn drop_large_packets(&self, links: &[Link]) -> Check {
-        for link in links {
-            let from = self.address(link.from).to_string();
-            let rule = [
-                "-A",
-                "INPUT",
-                "-s",
-                &from,
-                "-m",
-                "length",
-                "--length",
-                "1401:65535",
-                "-j",
-                "DROP",
-            ];
-            self.filter(link.to, &rule)?;
-        }
-        Ok(())
+        self.drop_packets(links, &["-m", "length", "--length", "1401:65535"])
     }
 
     /// Loses one packet of twenty on every link.
     pub fn lose(&self) -> Check {
-        for link in self.links(|_, _| true) {
+        let at_random = ["-m", "statistic", "--mode", "random", "--probability", LOSS];
+        self.drop_packets(&self.links(|_, _| true), &at_random)
+    }
+
+    /// Returns the links from one node to another for which `chosen` returns true.
+    pub fn links(&self, chosen: impl Fn(usize, usize) -> bool) -> Vec<Link> {
+        let mut links = Vec::new();
+        for from in 0..self.nodes {
+            for to in 0..self.nodes {
+                if from != to && chosen(from, to) {
+                    links.push(Link { from, to });
+                }
+            }
+        }
+        links
+    }
+
+    /// Drops those packets on `links` that satisfy `matches`, which are arguments of `iptables`.
+    fn drop_packets(&self, links: &[Link], matches: &[&str]) -> Check {
+        for link in links {
             let from = self.address(link.from).to_string();
-            let random = ["-m", "statistic", "--mode", "random", "--probability", LOSS];
-            let rule = [&["-A", "INPUT", "-s", &from][..], &random, &["-j", "DROP"]].concat();
+            let rule = [&["-A", "INPUT", "-s", &from][..], matches, &["-j", "DROP"]].concat();
             self.filter(link.to, &rule)?;
         }
         Ok(())
     }
 
-    /// Returns the links from one node to another for which `chosen` returns true.
-    pub fn links(&self, chosen: impl Fn(usize, usize) -> bool) -> Vec<Link> {
-        let pairs = (0..self.nodes).flat_map(|from| (0..self.nodes).map(move |to| (from, to)));
-        let pairs = pairs.filter(|(from, to)| from != to && chosen(*from, *to));
-        pairs.map(|(from, to)| Link { from, to }).collect()
-    }
-
+    /// Runs `iptables` in the namespace of a node.
     fn filter(&self, node: usize, rule: &[&str]) -> Check {
         ip(&[&["netns", "exec", &self.namespace(node), "iptables", "-w"][..], rule].concat())
     }
@@ -128,7 +133,8 @@ impl Network {
         format!("axon{}-{node}", self.number)
     }
 
-    fn cable(&self, node: usize, end: &str) -> String {
+    /// Returns the name of one end of a node's veth pair: "i" in its namespace, "o" at the bridge.
+    fn veth(&self, node: usize, end: &str) -> String {
         format!("axon{end}{}-{node}", self.number)
     }
 }
@@ -137,7 +143,7 @@ impl Drop for Network {
     fn drop(&mut self) {
         for node in 0..self.nodes {
             let _ = ip(&["netns", "del", &self.namespace(node)]);
-            let _ = ip(&["link", "del", &self.cable(node, "o")]);
+            let _ = ip(&["link", "del", &self.veth(node, "o")]);
         }
         let _ = ip(&["link", "del", &self.bridge()]);
     }

@@ -4,26 +4,40 @@ use super::Check;
 use rand::RngExt;
 use std::net::TcpListener;
 
-/// Distance between the API ports of two nodes; a node's peer port is the next after its API port.
+/// The distance between the API ports of two nodes. A node's peer port follows its API port.
 pub const STEP: u16 = 10;
 
-/// Finds a range of free ports for `nodes` nodes and returns its first. The range lies below the ports that
-/// the system assigns to outgoing connections, so that none of those can take a port later.
+/// The number of random ranges that are tried.
+const ATTEMPTS_MAX: usize = 200;
+
+/// Finds a range of free ports for `nodes` nodes, and returns its first port.
+///
+/// The range lies below the ports that the system assigns to outgoing connections, so that none of
+/// those can take a port later.
 pub fn find(nodes: usize) -> Check<u16> {
-    let last = nodes as u16 * STEP;
-    for _ in 0..200 {
-        let base = rand::rng().random_range(1_100..3_200 - nodes as u16) * STEP;
-        // Listens on ports in between until this process exits, because nodes release theirs when they
-        // restart: no other run can take a range that overlaps.
-        let reserve = |node: u16| TcpListener::bind(("127.0.0.1", base + node * STEP + STEP - 1));
-        let Ok(reserved) = (0..=nodes as u16).map(reserve).collect::<Result<Vec<_>, _>>() else {
-            continue;
-        };
-        let used = (0..last).step_by(STEP.into()).flat_map(|at| [base + at, base + at + 1]);
-        if used.into_iter().all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok()) {
-            std::mem::forget(reserved);
+    let nodes = nodes as u16;
+    for _ in 0..ATTEMPTS_MAX {
+        let base = rand::rng().random_range(1_100..3_200 - nodes) * STEP;
+        let Some(reservation) = reserve(base, nodes) else { continue };
+
+        let mut api_ports = (0..nodes).map(|node| base + node * STEP);
+        if api_ports.all(|port| listen(port).is_some() && listen(port + 1).is_some()) {
+            // The reservation lasts until this process exits.
+            std::mem::forget(reservation);
             return Ok(base);
         }
     }
     Err("no range of free ports between 11000 and 32000".into())
+}
+
+/// Listens on the last port of each step of a range, which no node uses.
+///
+/// Nodes release their own ports when they restart. These listeners keep other tests from choosing
+/// an overlapping range meanwhile.
+fn reserve(base: u16, nodes: u16) -> Option<Vec<TcpListener>> {
+    (0..=nodes).map(|node| listen(base + node * STEP + STEP - 1)).collect()
+}
+
+fn listen(port: u16) -> Option<TcpListener> {
+    TcpListener::bind(("127.0.0.1", port)).ok()
 }

@@ -21,8 +21,8 @@ pub fn cpu(pid: u32) -> Check<Duration> {
         .ok_or_else(|| format!("{path}: not in the format of proc(5)"))
 }
 
-/// Reads `utime` and `stime`, fields 14 and 15. Fields are counted from the last parenthesis, because the
-/// second field, the program's name in parentheses, may contain anything.
+/// Adds `utime` and `stime`, fields 14 and 15. Fields are counted from the last parenthesis,
+/// because the second field, the program's name in parentheses, may contain anything.
 fn cpu_of(stat: &str, ticks_per_second: u64) -> Option<Duration> {
     let (_, rest) = stat.rsplit_once(')')?;
     let mut fields = rest.split_whitespace().skip(11);
@@ -36,7 +36,8 @@ pub fn memory_mib(pid: u32) -> Check<f64> {
     status_mib(pid, "VmRSS:")
 }
 
-/// Returns the peak resident memory of a process in MiB, since [`reset_peak_memory`] or its start.
+/// Returns the peak resident memory of a process in MiB, since its start or since
+/// [`reset_peak_memory`].
 pub fn peak_memory_mib(pid: u32) -> Check<f64> {
     status_mib(pid, "VmHWM:")
 }
@@ -81,8 +82,8 @@ pub fn state_mib(directory: &Path) -> f64 {
     disk_mib(&directory.join("state.redb")) + disk_mib(&directory.join("values"))
 }
 
-/// Returns the size of a file, or of all files in a directory, in MiB. A file that disappears meanwhile counts
-/// as empty.
+/// Returns the size of a file, or of all files in a directory, in MiB. A file that disappears
+/// meanwhile counts as empty.
 pub fn disk_mib(path: &Path) -> f64 {
     match fs::read_dir(path) {
         Ok(entries) => entries.flatten().map(|entry| disk_mib(&entry.path())).sum(),
@@ -94,6 +95,7 @@ pub fn disk_mib(path: &Path) -> f64 {
 /// connections need more than a shell's usual limit.
 pub fn raise_open_files() {
     use rustix::process::{Resource, getrlimit, setrlimit};
+
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
     // On failure the connections beyond the limit count as errors.
@@ -110,6 +112,7 @@ pub fn load_average() -> f64 {
 pub fn check_disk(directory: &Path) -> Check {
     let stat = rustix::fs::statfs(directory);
     let stat = stat.map_err(|error| format!("{}: {error}", directory.display()))?;
+
     // The type's width differs between architectures.
     #[allow(clippy::unnecessary_cast, reason = "u64 on some architectures, not on all")]
     let in_memory = stat.f_type as u64 == TMPFS;

@@ -1,4 +1,4 @@
-//! A TCP relay that makes a port look distant: it delays what passes, and can limit its bandwidth.
+//! A TCP relay that makes a port look distant: it delays the traffic, and can limit its bandwidth.
 //! With several targets it is a load balancer.
 //!
 //! It runs on threads of its own, because tokio's timers add up to two milliseconds.
@@ -11,28 +11,49 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::thread::{sleep, spawn};
 use std::time::{Duration, Instant};
 
-/// By how much a delay varies, in both directions.
+/// The share by which a delay varies, up or down.
 const JITTER: f64 = 0.1;
 const CHUNK_BYTES: usize = 16 << 10;
 /// Chunks in transit in one direction of a connection.
 const CHUNKS_MAX: usize = 1_024;
 
-/// Forwards the connections to one address to another. Dropping it stops listening.
+/// Accepts connections at one address and forwards them to another. It stops listening when
+/// dropped.
 pub struct Relay {
     address: SocketAddr,
     link: Arc<Mutex<Link>>,
 }
 
+/// The state that all connections of a relay share.
 struct Link {
     round_trip: Duration,
     bytes_per_second: Option<u32>,
-    /// Until when each direction is busy. All connections share it.
+    /// Until when each [`Direction`] is busy with the bytes that were sent before.
     busy_until: [Instant; 2],
-    /// They take turns to get the next connection.
+    /// New connections go to these addresses in turn.
     targets: Vec<SocketAddr>,
     connections: usize,
     bytes: usize,
     is_closed: bool,
+}
+
+#[derive(Clone, Copy)]
+enum Direction {
+    ToServer,
+    ToClient,
+}
+
+/// The timing of a chunk on the link.
+struct Transit {
+    /// When the bandwidth allows the next chunk to be sent.
+    sent: Instant,
+    arrives: Instant,
+}
+
+/// Bytes on their way.
+struct Chunk {
+    bytes: Vec<u8>,
+    arrives: Instant,
 }
 
 impl Relay {
@@ -50,6 +71,7 @@ impl Relay {
             bytes: 0,
             is_closed: false,
         }));
+
         let shared = link.clone();
         spawn(move || {
             for client in listener.incoming().flatten() {
@@ -77,17 +99,17 @@ impl Relay {
         self.link.lock().unwrap().targets = targets.to_vec();
     }
 
-    /// Returns how many connections it has accepted.
+    /// Returns how many connections were accepted.
     pub fn connections(&self) -> usize {
         self.link.lock().unwrap().connections
     }
 
-    /// Returns how many bytes it has forwarded, in both directions.
+    /// Returns how many bytes were forwarded, in both directions.
     pub fn bytes(&self) -> usize {
         self.link.lock().unwrap().bytes
     }
 
-    /// Sets the round trip, also of open connections.
+    /// Sets the round-trip time. It also applies to connections that are open.
     pub fn set_round_trip(&self, round_trip: Duration) {
         self.link.lock().unwrap().round_trip = round_trip;
     }
@@ -113,50 +135,69 @@ impl Link {
         target
     }
 
-    /// Returns when `bytes` that are sent now have left, and when they arrive.
-    fn send(&mut self, direction: usize, bytes: usize) -> (Instant, Instant) {
+    /// Accounts for `bytes` that are sent now, and returns their timing.
+    fn send(&mut self, direction: Direction, bytes: usize) -> Transit {
         self.bytes += bytes;
 
-        let sending = self.bytes_per_second.map(|rate| Duration::from_secs(bytes as u64) / rate);
-        let busy_until = &mut self.busy_until[direction];
-        *busy_until = (*busy_until).max(Instant::now()) + sending.unwrap_or_default();
-        let share = rand::rng().random_range(1.0 - JITTER..1.0 + JITTER) / 2.0;
-        (*busy_until, *busy_until + self.round_trip.mul_f64(share))
+        let sending = match self.bytes_per_second {
+            Some(rate) => Duration::from_secs(bytes as u64) / rate,
+            None => Duration::ZERO,
+        };
+        let busy_until = &mut self.busy_until[direction as usize];
+        let sent = (*busy_until).max(Instant::now()) + sending;
+        *busy_until = sent;
+
+        let one_way = rand::rng().random_range(1.0 - JITTER..1.0 + JITTER) / 2.0;
+        Transit { sent, arrives: sent + self.round_trip.mul_f64(one_way) }
     }
 }
 
+/// Connects `client` to the next target, and forwards both directions until they end.
 fn connect(client: &TcpStream, link: &Mutex<Link>) {
     let target = link.lock().unwrap().next_target();
 
-    // The handshake of TCP.
+    // TCP's handshake takes one round trip.
     let round_trip = link.lock().unwrap().round_trip;
     sleep(round_trip);
     let Ok(server) = TcpStream::connect(target) else { return };
+
+    // Each direction has two threads, so that the delay of one chunk does not hold up the next.
+    let directions =
+        [(Direction::ToServer, client, &server), (Direction::ToClient, &server, client)];
     std::thread::scope(|scope| {
-        for (direction, (mut from, mut to)) in
-            [(client, &server), (&server, client)].into_iter().enumerate()
-        {
-            let (sender, in_transit) = mpsc::sync_channel::<(Instant, Vec<u8>)>(CHUNKS_MAX);
+        for (direction, from, to) in directions {
+            let (sender, in_transit) = mpsc::sync_channel(CHUNKS_MAX);
             let _ = to.set_nodelay(true);
-            scope.spawn(move || {
-                let mut chunk = [0; CHUNK_BYTES];
-                while let Ok(bytes @ 1..) = from.read(&mut chunk) {
-                    let (sent, arrives) = link.lock().unwrap().send(direction, bytes);
-                    if sender.send((arrives, chunk[..bytes].to_vec())).is_err() {
-                        return;
-                    }
-                    sleep(sent.saturating_duration_since(Instant::now()));
-                }
-            });
-            scope.spawn(move || {
-                for (arrives, chunk) in in_transit {
-                    sleep(arrives.saturating_duration_since(Instant::now()));
-                    if to.write_all(&chunk).is_err() {
-                        break;
-                    }
-                }
-                let _ = to.shutdown(Shutdown::Both);
-            });
+            scope.spawn(move || read_chunks(from, direction, link, &sender));
+            scope.spawn(move || deliver_chunks(in_transit, to));
         }
     });
+}
+
+/// Reads chunks as fast as the bandwidth allows, and puts them in transit.
+fn read_chunks(
+    mut from: &TcpStream,
+    direction: Direction,
+    link: &Mutex<Link>,
+    in_transit: &mpsc::SyncSender<Chunk>,
+) {
+    let mut buffer = [0; CHUNK_BYTES];
+    while let Ok(length @ 1..) = from.read(&mut buffer) {
+        let Transit { sent, arrives } = link.lock().unwrap().send(direction, length);
+        if in_transit.send(Chunk { bytes: buffer[..length].to_vec(), arrives }).is_err() {
+            return;
+        }
+        sleep(sent.saturating_duration_since(Instant::now()));
+    }
+}
+
+/// Writes each chunk when it arrives, and closes the connection after the last one.
+fn deliver_chunks(in_transit: mpsc::Receiver<Chunk>, mut to: &TcpStream) {
+    for chunk in in_transit {
+        sleep(chunk.arrives.saturating_duration_since(Instant::now()));
+        if to.write_all(&chunk.bytes).is_err() {
+            break;
+        }
+    }
+    let _ = to.shutdown(Shutdown::Both);
 }

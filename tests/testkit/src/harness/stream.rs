@@ -10,8 +10,9 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// Writers, each with one put in flight and a pause after it.
+/// The number of writers. Each has one put in flight at a time.
 const WRITERS: usize = 8;
+/// The pause of a writer after each put.
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// Writers that spread their puts over all nodes.
@@ -27,9 +28,12 @@ impl Stream {
     pub fn start(http: &Http, nodes: &[SocketAddr], prefix: &'static str) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let (sender, latest) = watch::channel(None);
+
         let mut writers = JoinSet::new();
         for writer in 0..WRITERS {
-            let (http, nodes, stop) = (http.clone(), nodes.to_vec(), Arc::clone(&stop));
+            let http = http.clone();
+            let nodes = nodes.to_vec();
+            let stop = Arc::clone(&stop);
             let sender = sender.clone();
             writers.spawn(async move {
                 let mut ledger = Ledger::default();
@@ -37,6 +41,7 @@ impl Stream {
                     if stop.load(Ordering::Relaxed) {
                         break;
                     }
+
                     let key = format!("{prefix}/{writer}/{number:06}");
                     let begun = Instant::now();
                     if put(&http, nodes[number % nodes.len()], key, &mut ledger).await? {
@@ -50,7 +55,8 @@ impl Stream {
         Self { writers, stop, latest }
     }
 
-    /// Waits until a put is acknowledged that began after `moment`; returns the time since then.
+    /// Waits until a put that began after `moment` is acknowledged, and returns the time since
+    /// `moment`.
     pub async fn acknowledged_after(&self, moment: Instant) -> Check<Duration> {
         let mut latest = self.latest.clone();
         let later = latest.wait_for(|begun| begun.is_some_and(|begun| begun > moment));
@@ -71,8 +77,10 @@ impl Stream {
     }
 }
 
-/// Makes a put; reports whether it was acknowledged. Rejections are expected. One with the outcome
-/// `not_applied` is not entered in the ledger, which then detects the pair if it appears all the same.
+/// Sends a put, and returns whether it was acknowledged. A rejection is not an error.
+///
+/// A put with the outcome `not_applied` is not entered in the ledger, so the ledger's check fails
+/// if the key appears all the same.
 async fn put(http: &Http, node: SocketAddr, key: String, ledger: &mut Ledger) -> Check<bool> {
     let value = format!("value of {key}");
     match http.send(node, v1::put(&key, value.clone())).await {
@@ -80,7 +88,7 @@ async fn put(http: &Http, node: SocketAddr, key: String, ledger: &mut Ledger) ->
             ledger.acknowledge(key, value);
             return Ok(true);
         }
-        Ok(answer) if answer.json()?["outcome"] == "not_applied" => {}
+        Ok(answer) if answer.try_json()?["outcome"] == "not_applied" => {}
         Ok(_) | Err(_) => ledger.add_unknown(key, value),
     }
     Ok(false)

@@ -12,9 +12,11 @@ use std::time::{Duration, Instant};
 
 /// How long a write is repeated until it is acknowledged.
 const RETRY_MAX: Duration = Duration::from_mins(1);
+/// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(20);
-/// Puts of a transaction that fills the store, and transactions in flight.
+/// The puts in one transaction of [`Http::fill`].
 const FILL_PUTS: u32 = 128;
+/// The transactions that [`Http::fill`] has in flight.
 const FILL_CONCURRENCY: usize = 12;
 
 /// Returns the path of a key.
@@ -22,14 +24,17 @@ pub fn kv_path(key: &str) -> String {
     format!("/v1/kv/{}", encoded(key))
 }
 
+/// Returns the request that puts a key.
 pub fn put(key: &str, value: impl Into<Bytes>) -> Call {
     Call::new(Method::PUT, kv_path(key)).body(value)
 }
 
+/// Returns the request that deletes a key.
 pub fn delete(key: &str) -> Call {
     Call::new(Method::DELETE, kv_path(key))
 }
 
+/// Returns the request that commits the transaction `body`.
 pub fn txn(body: &Value) -> Call {
     let call = Call::new(Method::POST, "/v1/txn");
     call.header("content-type", "application/json").body(body.to_string())
@@ -48,13 +53,13 @@ pub fn etag(answer: &Answer) -> Check<u64> {
     number.ok_or_else(|| format!("the ETag {tag:?} is not a revision"))
 }
 
-/// Reports whether a write is acknowledged.
+/// Returns whether a write is acknowledged.
 pub fn is_done(answer: &Answer) -> bool {
     matches!(answer.status, 200 | 201)
 }
 
 impl Http {
-    /// Reads a key: its revision and value, if it exists.
+    /// Returns the revision and the value of a key, if it exists.
     pub async fn read(&self, node: SocketAddr, key: &str) -> Check<Option<(u64, Bytes)>> {
         let answer = self.send(node, Call::new(Method::GET, kv_path(key))).await?;
         if answer.status == 404 && answer.code() == "not_found" {
@@ -64,15 +69,15 @@ impl Http {
         Ok(Some((etag(&answer)?, answer.body)))
     }
 
-    /// Sends a write once; it must be acknowledged.
+    /// Sends a write once. Returns an error unless it is acknowledged.
     pub async fn write(&self, node: SocketAddr, write: &Call) -> Check<Answer> {
         let answer = self.send(node, write.clone()).await?;
         ensure!(is_done(&answer), "{} {}: {}", write.method, write.path, answer.brief());
         Ok(answer)
     }
 
-    /// Sends a write with an idempotency key until it is acknowledged: to the node at `first`, then to one
-    /// node after the other.
+    /// Sends a write with an idempotency key until it is acknowledged. The first attempt goes to
+    /// the node at index `first`, and each later one to the next node.
     pub async fn retry(
         &self,
         nodes: &[SocketAddr],
@@ -82,6 +87,7 @@ impl Http {
     ) -> Check<Answer> {
         let write = write.clone().header("idempotency-key", idempotency_key);
         let what = format!("{} {}", write.method, write.path);
+
         let begun = Instant::now();
         let mut reason = String::new();
         for at in first.. {
@@ -94,6 +100,7 @@ impl Http {
                 }
                 Err(error) => reason = error.reason,
             }
+
             if begun.elapsed() > RETRY_MAX {
                 break;
             }
@@ -102,7 +109,8 @@ impl Http {
         Err(format!("{what}: not acknowledged within {} s; {reason}", RETRY_MAX.as_secs()))
     }
 
-    /// Puts so many pairs, in transactions, through all nodes.
+    /// Puts `pairs` keys in transactions, spread over all nodes. `pair` returns the key and the
+    /// value for a number.
     pub async fn fill(
         &self,
         nodes: &[SocketAddr],
@@ -118,6 +126,7 @@ impl Http {
                     json!({"put": {"value": value, "key": key}})
                 });
                 let txn = txn(&json!({"success": puts.collect::<Vec<_>>()}));
+
                 let answer = self.write(nodes[batch as usize % nodes.len()], &txn).await?;
                 ensure!(answer.try_json()?["succeeded"] == true, "filling: {}", answer.brief());
                 Ok(())

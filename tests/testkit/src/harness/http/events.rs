@@ -157,8 +157,8 @@ impl<Id: FromStr + Debug> Events<Id> {
                 let text = std::str::from_utf8(&line[..end]).map_err(|_| "a line is not UTF-8")?;
                 return Ok(Some(text.to_owned()));
             }
-            searched = self.unread.len();
 
+            searched = self.unread.len();
             let wait_max = self.wait_max;
             let frame = timeout(wait_max, self.body.frame()).await;
             match frame.map_err(|_| format!("no event for {} s", wait_max.as_secs()))? {
