@@ -99,8 +99,8 @@ impl Cluster {
             // On a lagging replica, the name may still belong to a member that was replaced.
             catch_up(&replica).await;
 
-            let named = replica.members().into_iter().filter(|(_, member, _)| member.name == name);
-            let ids: Vec<NodeId> = named.map(|(id, ..)| id).collect();
+            let named = replica.members().into_iter().filter(|entry| entry.member.name == name);
+            let ids: Vec<NodeId> = named.map(|entry| entry.id).collect();
             match ids[..] {
                 [] => Err(Error::UnknownMember { member: name }),
                 [id] => Ok(id),

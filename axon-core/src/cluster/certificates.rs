@@ -107,7 +107,7 @@ impl Cluster {
         let checking = async move {
             replica.linearize(timeout).await?;
             let unknown = || Error::UnknownMember { member: id.to_string() };
-            let (member, _) = replica.member(id).ok_or_else(unknown)?;
+            let member = replica.member(id).ok_or_else(unknown)?.member;
             if keeps_signer {
                 return Ok(());
             }

@@ -46,7 +46,7 @@ impl Cluster {
     pub async fn ask_host(&self, id: NodeId, request: Bytes) -> Result<Bytes, Error> {
         let replica = self.inner.running()?.replica.clone();
         let unknown = || Error::UnknownMember { member: id.to_string() };
-        let (member, _) = replica.member(id).ok_or_else(unknown)?;
+        let member = replica.member(id).ok_or_else(unknown)?.member;
 
         let reply = if id == replica.id() {
             Ok(self.inner.host.reply(&request))

@@ -1,6 +1,7 @@
 //! The list of known nodes, from gossip, the membership and join requests. A member without any
 //! gossip is listed as not alive, unless it answers the pings of this replica.
 
+use crate::raft::engine::members::MemberEntry;
 use crate::raft::peers::join_requests::RecentJoinRequest;
 use crate::raft::replica::Replica;
 use crate::status::SeenNode;
@@ -15,7 +16,7 @@ const JOINING_WITHIN: Duration = Duration::from_secs(5);
 pub(super) fn seen_nodes(replica: &Replica, from_gossip: Vec<SeenNode>) -> Vec<SeenNode> {
     let identified = from_gossip.into_iter().filter_map(|node| Some((node.id?, node)));
     let mut nodes: BTreeMap<NodeId, SeenNode> = identified.collect();
-    for (id, member, _) in replica.members() {
+    for MemberEntry { id, member, .. } in replica.members() {
         nodes.entry(id).or_insert_with(|| from_member(Some(id), &member));
     }
 

@@ -100,7 +100,7 @@ impl TestCluster {
 
     /// Returns the ids of all members, as seen by replica `on`.
     fn members(&self, on: u64) -> Vec<u64> {
-        self.replica(on).members().into_iter().map(|(id, ..)| id.0).collect()
+        self.replica(on).member_ids().into_iter().map(|id| id.0).collect()
     }
 
     /// Returns the events of replica `on` of the given kinds.
@@ -203,8 +203,8 @@ fn a_member_that_moves_during_its_removal_does_not_undo_it() {
     simulated(async |mut cluster| {
         cluster.start_voters(4).await;
         let replica = cluster.replica(1);
-        let members = replica.members();
-        let (id, mut moved, _) = members.into_iter().find(|(id, ..)| id.0 == 3).unwrap();
+        let id = NodeId(3);
+        let mut moved = replica.member(id).unwrap().member;
         moved.address = "elsewhere:9000".into();
 
         replica.enter_joint_config(set(&[1, 2, 3])).await;
@@ -257,7 +257,7 @@ fn a_removed_member_can_only_learn_that_it_is_removed() {
         let removed = cluster.replica(4);
         let myself = removed.peers().myself().clone();
         let transport = cluster.replicas[&4].inner.transport.get().unwrap().clone();
-        let (member, _) = removed.member(NodeId(4)).unwrap();
+        let member = removed.member(NodeId(4)).unwrap().member;
         let hello = myself.hello(Lane::Snapshot);
         let (_, mut open) = rpc::dial(&*transport, "n2", &hello, None, DEADLINE).await.unwrap();
         simulation::on_node(1, cluster.replicas[&1].remove(NodeId(4))).await.unwrap();
@@ -288,7 +288,7 @@ fn a_removed_member_can_only_learn_that_it_is_removed() {
 
 /// Returns one request of each kind, from the node `id`. None of them changes the membership.
 fn all_requests(id: NodeId, replica: &Replica) -> Vec<Request> {
-    let member = replica.member(id).map(|(member, _)| member).unwrap_or_default();
+    let member = replica.member(id).map(|entry| entry.member).unwrap_or_default();
     let vote = Vote::new(0, id.0);
     let nobody = NodeId(99);
     let join = JoinRequest { nonce: 7, member: Member::default() };

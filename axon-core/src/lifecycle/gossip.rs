@@ -113,7 +113,7 @@ impl Host for ReplicaHost {
 
     fn addresses(&self) -> Vec<String> {
         let members = self.replica.members().into_iter();
-        let members = members.map(|(id, member, _)| self.replica.peers().address_of(id, &member));
+        let members = members.map(|entry| self.replica.peers().address_of(entry.id, &entry.member));
         self.join.iter().cloned().chain(members).collect()
     }
 

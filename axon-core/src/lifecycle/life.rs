@@ -374,7 +374,8 @@ impl Lifecycle {
         }
 
         // A replica that has lost its disk may have made a second cluster beside its old one.
-        let is_new = initializes || (!identity.created_cluster() && replica.members().len() == 1);
+        let is_new =
+            initializes || (!identity.created_cluster() && replica.member_ids().len() == 1);
         let can_be_claimed = directory.is_some() && config.listen.is_some();
         if is_new && can_be_claimed && identity.yields_to_claims(config) {
             wait_for_claims(replica).await?;

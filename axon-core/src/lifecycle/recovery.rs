@@ -28,6 +28,7 @@ use crate::error::{Error, StorageError};
 use crate::machine::commands::CLUSTER_VERSION;
 use crate::mvcc::Summary;
 use crate::mvcc::transfer::{SnapshotSink, SnapshotSource};
+pub use crate::raft::engine::members::MemberEntry;
 pub use crate::raft::engine::offline::OfflineStatus;
 use crate::raft::engine::offline::{self, NewCluster};
 use crate::runtime::{self, TaskRuntime};
@@ -257,15 +258,15 @@ impl Survey {
         self.best.map(|position| &self.replicas[position])
     }
 
-    /// Returns the members that the best replica knows last, each with whether it votes.
+    /// Returns the members that the best replica knows last.
     #[must_use]
-    pub fn members(&self) -> &[(NodeId, Member, bool)] {
+    pub fn members(&self) -> &[MemberEntry] {
         self.best_status().map_or(&[], |status| &status.members)
     }
 
     /// Returns the members without a usable directory in the survey.
-    pub fn missing(&self) -> impl Iterator<Item = &(NodeId, Member, bool)> {
-        self.members().iter().filter(|(id, ..)| !self.is_usable(*id))
+    pub fn missing(&self) -> impl Iterator<Item = &MemberEntry> {
+        self.members().iter().filter(|entry| !self.is_usable(entry.id))
     }
 
     /// Reports whether the usable replicas are a majority: then the cluster is not lost.
@@ -344,7 +345,7 @@ impl Survey {
 /// node id among the surveyed replicas.
 async fn build(
     directory: &DataDir,
-    members: &[(NodeId, Member, bool)],
+    members: &[MemberEntry],
     highest_id: NodeId,
 ) -> Result<FileSwap, Error> {
     let path = directory.path();
@@ -371,8 +372,8 @@ async fn build(
     let certain_revision = offline::replay(&*old_storage.log, storage.state.clone()).await?;
 
     // The survivor keeps its addresses.
-    let old_entry = members.iter().find(|(id, ..)| *id == old.node_id);
-    let old_member = old_entry.map_or_else(Member::default, |(_, member, _)| member.clone());
+    let old_entry = members.iter().find(|entry| entry.id == old.node_id);
+    let old_member = old_entry.map_or_else(Member::default, |entry| entry.member.clone());
     let member = Member { name: old.name.clone(), cluster_version: CLUSTER_VERSION, ..old_member };
 
     let cluster_id = ClusterId(runtime::random_u128());

@@ -71,7 +71,7 @@ fn next_request(
 ) -> Option<Request> {
     let announce = || Request::Announce(announcement.clone());
     let is_voter = match replica.member(replica.id()) {
-        Some((known, is_voter)) if known == announcement.member => is_voter,
+        Some(known) if known.member == announcement.member => known.is_voter,
         _ => return Some(announce()),
     };
     if replica.is_leader() && !replica.peers().quorum().lost {
@@ -135,9 +135,8 @@ struct Target {
 /// Returns where to look for the leader: at the known leader, the members, the replicas known by
 /// gossip, and `join_addresses`.
 fn targets(replica: &Replica, join_addresses: &[String]) -> Vec<Target> {
-    let leader = replica.leader().map(|(id, member)| (id, member.peer_address));
-    let members = replica.members().into_iter().map(|(id, member, _)| (id, member.peer_address));
-    let mut known: Vec<_> = leader.into_iter().chain(members).collect();
+    let members = replica.leader().into_iter().chain(replica.members());
+    let mut known: Vec<_> = members.map(|entry| (entry.id, entry.member.peer_address)).collect();
 
     // Those that answer come first: a dial to a machine that is gone lasts until its deadline.
     known.sort_by_key(|(id, _)| !replica.peers().is_alive(*id));

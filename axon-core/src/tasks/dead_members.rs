@@ -5,6 +5,7 @@
 //! every other member would look dead.
 
 use crate::config::Config;
+use crate::raft::engine::members::MemberEntry;
 use crate::raft::peers::message::{Reply, Request};
 use crate::raft::replica::Replica;
 use crate::types::NodeId;
@@ -30,7 +31,7 @@ pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
             continue;
         }
 
-        for (id, member, is_voter) in replica.members() {
+        for MemberEntry { id, member, is_voter } in replica.members() {
             if view.is_online(id) || id == replica.id() {
                 continue;
             }

@@ -226,7 +226,7 @@ fn among_voters(replica: &Replica, policy: WritePolicy) -> WritePolicy {
     let mut disks = BTreeMap::from([(replica.id(), policy.own)]);
     let mut would_shrink = false;
 
-    for (id, ..) in replica.members() {
+    for id in replica.member_ids() {
         let Some(report) = replica.peers().report(id).filter(PeerReport::is_alive) else {
             continue;
         };

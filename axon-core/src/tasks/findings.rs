@@ -5,6 +5,7 @@
 
 use crate::config::{Config, Origin, Promotion};
 use crate::error::quota_name;
+use crate::raft::engine::members::MemberEntry;
 use crate::raft::health::followers::BEHIND_AFTER;
 use crate::raft::peers::PeerReport;
 use crate::raft::replica::Replica;
@@ -362,7 +363,7 @@ impl Facts<'_> {
     fn findings(&self) -> Vec<Finding> {
         let myself = self.replica.peers().myself();
         let mut peers = self.replica.members();
-        peers.retain(|(id, ..)| *id != myself.id);
+        peers.retain(|peer| peer.id != myself.id);
 
         let mut findings = Vec::new();
         for (kind, check) in RULES {
@@ -375,7 +376,7 @@ impl Facts<'_> {
                     findings.extend(check(self).map(|text| about(&myself.name, text)));
                 }
                 Check::EachPeer(check) => {
-                    for (id, member, _) in &peers {
+                    for MemberEntry { id, member, .. } in &peers {
                         findings.extend(check(self, *id).map(|text| about(&member.name, text)));
                     }
                 }
@@ -386,8 +387,8 @@ impl Facts<'_> {
 
     /// Returns the latest reports of the members that answer, this replica included.
     fn reports(&self) -> impl Iterator<Item = PeerReport> {
-        let members = self.replica.members().into_iter();
-        members.filter_map(|(id, ..)| self.replica.report(id)).filter(PeerReport::is_alive)
+        let ids = self.replica.member_ids().into_iter();
+        ids.filter_map(|id| self.replica.report(id)).filter(PeerReport::is_alive)
     }
 }
 
@@ -449,7 +450,7 @@ fn membership_differs(facts: &Facts<'_>) -> Option<String> {
     let members = facts.replica.members();
     let mut differences = Vec::new();
 
-    let votes = members.iter().any(|(id, _, voter)| *voter && *id == facts.replica.id());
+    let votes = members.iter().any(|entry| entry.is_voter && entry.id == facts.replica.id());
     if votes && facts.config.promotion == Promotion::Never {
         differences.push("is set to be a read replica, but votes".to_owned());
     }
@@ -457,14 +458,14 @@ fn membership_differs(facts: &Facts<'_>) -> Option<String> {
     if let Origin::Members(listed) = &facts.config.origin
         && !members.is_empty()
     {
-        for (_, member, voter) in &members {
+        for MemberEntry { member, is_voter, .. } in &members {
             let address = &member.peer_address;
-            if *voter && !listed.contains(address) {
+            if *is_voter && !listed.contains(address) {
                 differences.push(format!("does not list the voter {} at {address}", member.name));
             }
         }
         for address in listed {
-            if members.iter().all(|(_, member, _)| member.peer_address != *address) {
+            if members.iter().all(|entry| entry.member.peer_address != *address) {
                 differences.push(format!("lists {address}, which is not a member"));
             }
         }
@@ -555,7 +556,7 @@ fn certificate_expiring(facts: &Facts<'_>) -> Option<String> {
 
 fn distant_voter(facts: &Facts<'_>, id: NodeId) -> Option<String> {
     let replica = facts.replica;
-    let (_, is_voter) = replica.member(id)?;
+    let is_voter = replica.member(id)?.is_voter;
     if !replica.is_leader() || !is_voter || !replica.peers().is_alive(id) {
         return None;
     }

@@ -160,7 +160,7 @@ async fn compare(replica: Arc<Replica>, interval: u64) {
             continue;
         }
         // A joint configuration has two majorities, but it is soon over.
-        if replica.configs().len() > 1 || replica.members().len() < 2 {
+        if replica.configs().len() > 1 || replica.member_ids().len() < 2 {
             continue;
         }
 
@@ -208,8 +208,9 @@ enum Round {
 async fn compare_noted(replica: &Replica, note: Note, is_retry: bool) -> Round {
     let index = note.index;
     let members = replica.members();
-    let reports = members.iter().map(|(id, member, votes)| async {
-        HashReport { id: *id, votes: *votes, noted: noted_by(replica, *id, member, index).await }
+    let reports = members.iter().map(|entry| async move {
+        let noted = noted_by(replica, entry.id, &entry.member, index).await;
+        HashReport { id: entry.id, votes: entry.is_voter, noted }
     });
     let comparison = Comparison { index, reports: join_all(reports).await };
     replica.counters().state_comparisons.fetch_add(1, Ordering::Relaxed);
@@ -283,8 +284,8 @@ fn rolled_back(replica: &Replica, witness: NodeId) -> HaltOrder {
 
 /// Returns how to rejoin through all members but the `excluded` ones.
 fn rejoin_through_others(replica: &Replica, excluded: &[NodeId]) -> Resolution {
-    let others = replica.members().into_iter().filter(|(id, ..)| !excluded.contains(id));
-    let addresses = others.map(|(id, member, _)| replica.peers().address_of(id, &member));
+    let others = replica.members().into_iter().filter(|entry| !excluded.contains(&entry.id));
+    let addresses = others.map(|entry| replica.peers().address_of(entry.id, &entry.member));
     let addresses = addresses.filter(|address| !address.is_empty()).collect();
     Resolution::Rejoin { addresses, cleared: false }
 }
@@ -327,8 +328,8 @@ fn check_comparison(
     };
 
     let members = replica.members();
-    let describe = |id: NodeId| match members.iter().find(|(known, ..)| *known == id) {
-        Some((_, member, _)) => format!("{} (id {id})", member.name),
+    let describe = |id: NodeId| match members.iter().find(|entry| entry.id == id) {
+        Some(entry) => format!("{} (id {id})", entry.member.name),
         None => format!("id {id}"),
     };
 
@@ -419,7 +420,7 @@ async fn handle_damage(replica: &Replica, error: &StorageError) {
         .events()
         .record(EventKind::StateDiffers, format!("this replica's state is corrupt: {error}"));
 
-    if replica.members().len() > 1 {
+    if replica.member_ids().len() > 1 {
         replica.step_down("state hash differs from the majority").await;
 
         // If a majority agrees meanwhile, `must_halt` returns and this replica is quarantined.

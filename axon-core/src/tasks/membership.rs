@@ -44,6 +44,7 @@ use super::leadership::wants_to_lead;
 use crate::config::Promotion;
 use crate::error::{Error, ErrorOutcome};
 use crate::machine::commands::{AllocateNode, LoggedCommand, Outcome, SettleNode};
+use crate::raft::engine::members::MemberEntry;
 use crate::raft::engine::types::ChangeMembers;
 use crate::raft::peers::message::{Announcement, JoinRequest, Reply, Request};
 use crate::raft::replica::change::change_membership;
@@ -227,7 +228,7 @@ impl Coordinator {
             return Some(ChangeMembers::ReplaceAllVoters(new_voters.clone()));
         }
 
-        let (known, _) = replica.member(replica.id())?;
+        let known = replica.member(replica.id())?.member;
         if known == self.member {
             return None;
         }
@@ -277,11 +278,11 @@ impl Coordinator {
 
         // A member with the same nonce is the joining node itself, which repeats its request.
         let members = replica.members();
-        let namesakes = members.iter().filter(|(id, known, _)| {
-            known.name == *name && !replica.reader().joined_with(*id, join.nonce)
+        let namesakes = members.iter().filter(|known| {
+            known.member.name == *name && !replica.reader().joined_with(known.id, join.nonce)
         });
 
-        let ids: Vec<NodeId> = namesakes.clone().map(|(id, ..)| *id).collect();
+        let ids: Vec<NodeId> = namesakes.clone().map(|known| known.id).collect();
         if let Some(id) = probe(replica, &ids, 1).await.first() {
             return Err(rejected(format!(
                 "{name} (id {id}) is a member and is running at {}: choose another name, or stop \
@@ -292,7 +293,7 @@ impl Coordinator {
 
         self.reserved.retain(|_, reservation| reservation.since.elapsed() < NAME_RESERVED);
         if may_replace == MayReplace::AtSameAddress {
-            for (id, known, _) in namesakes {
+            for MemberEntry { id, member: known, .. } in namesakes {
                 if known.peer_address != *peer_address {
                     return Err(rejected(format!(
                         "{name} (id {id}) is a member at {} and may come back: choose another \
@@ -317,8 +318,8 @@ impl Coordinator {
 /// gets its new address, and a removed one is told so.
 async fn handle_announcement(replica: &Replica, announcement: Announcement) -> Decided {
     let Announcement { id, nonce, member } = announcement;
-    if let Some((known, _)) = replica.member(id) {
-        return update_member(replica, id, known, member).await;
+    if let Some(known) = replica.member(id) {
+        return update_member(replica, id, known.member, member).await;
     }
     if replica.reader().joined_with(id, nonce) {
         return add_learner(replica, id, member).await;
@@ -350,9 +351,9 @@ async fn update_member(replica: &Replica, id: NodeId, known: Member, announced: 
 /// Adds a joining node as a learner, in place of dead learners with the same name.
 async fn add_learner(replica: &Replica, id: NodeId, member: Member) -> Decided {
     let mut namesakes = Vec::new();
-    for (other, known, is_voter) in replica.members() {
-        if !is_voter && known.name == member.name {
-            namesakes.push(other);
+    for other in replica.members() {
+        if !other.is_voter && other.member.name == member.name {
+            namesakes.push(other.id);
         }
     }
 
@@ -374,7 +375,7 @@ async fn add_learner(replica: &Replica, id: NodeId, member: Member) -> Decided {
 
 /// Promotes a learner that has caught up to voter, and removes dead members with the same name.
 async fn promote(replica: &Replica, id: NodeId) -> Decided {
-    let Some((member, is_voter)) = replica.member(id) else {
+    let Some(MemberEntry { member, is_voter, .. }) = replica.member(id) else {
         return Err(rejected(format!("no member has the id {id}")));
     };
     if is_voter {
@@ -385,8 +386,8 @@ async fn promote(replica: &Replica, id: NodeId) -> Decided {
     let members = replica.members();
     let namesakes: Vec<NodeId> = members
         .iter()
-        .filter(|(other, known, _)| *other != id && known.name == member.name)
-        .map(|(other, ..)| *other)
+        .filter(|other| other.id != id && other.member.name == member.name)
+        .map(|other| other.id)
         .collect();
     if let Some(other) = probe(replica, &namesakes, 1).await.first() {
         return Err(rejected(format!(
@@ -402,7 +403,7 @@ async fn promote(replica: &Replica, id: NodeId) -> Decided {
 
     let mut voters = BTreeSet::from([id.0]);
     let mut replaced_learners = BTreeSet::new();
-    for (other, _, is_voter) in members {
+    for MemberEntry { id: other, is_voter, .. } in members {
         let is_replaced = namesakes.contains(&other);
         if is_voter && !is_replaced {
             voters.insert(other.0);
@@ -445,7 +446,7 @@ fn check_promotable(replica: &Replica, id: NodeId, member: &Member) -> Result<()
 /// Raises the cluster version. The request is queued with the membership changes, so that nobody
 /// joins meanwhile.
 async fn finish_upgrade(replica: &Replica) -> Decided {
-    let ids: Vec<NodeId> = replica.members().into_iter().map(|(id, ..)| id).collect();
+    let ids = replica.member_ids();
     let alive = probe(replica, &ids, ids.len()).await;
 
     let status = replica.upgrade_status();
@@ -472,15 +473,14 @@ async fn delete_nonce(replica: &Replica, id: NodeId) -> Result<(), Reply> {
 
 /// Removes a member. If it is the leader, leadership moves first.
 async fn remove(replica: &Replica, id: NodeId) -> Decided {
-    let Some((member, is_voter)) = replica.member(id) else {
+    let Some(MemberEntry { member, is_voter, .. }) = replica.member(id) else {
         // A node with a certificate has its id before it is a member.
         delete_nonce(replica, id).await?;
         return Ok(Reply::Done);
     };
 
     let change = if is_voter {
-        let voters = replica.members().into_iter().filter(|(.., is_voter)| *is_voter);
-        let mut rest: BTreeSet<u64> = voters.map(|(voter, ..)| voter.0).collect();
+        let mut rest: BTreeSet<u64> = replica.voters().into_iter().map(|voter| voter.0).collect();
         rest.remove(&id.0);
         check_quorum_without(replica, id, &member.name, &rest).await?;
 

@@ -82,9 +82,9 @@ impl Search {
         let myself = peers.myself();
 
         let members = self.replica.members();
-        let is_member = members
-            .iter()
-            .any(|(id, member, _)| peers.is_alive(*id) && peers.address_of(*id, member) == address);
+        let is_member = members.iter().any(|entry| {
+            peers.is_alive(entry.id) && peers.address_of(entry.id, &entry.member) == address
+        });
         if is_member || address == myself.peer_address {
             return Some(false);
         }

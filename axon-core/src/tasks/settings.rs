@@ -43,7 +43,7 @@ pub(crate) async fn run(replica: Arc<Replica>) {
 /// Reports whether each member can write an archive.
 fn all_can_archive(replica: &Replica) -> bool {
     let can_write = |id| replica.report(id).is_some_and(|report| report.pong.archive.is_some());
-    replica.has_archive() && replica.members().into_iter().all(|(id, ..)| can_write(id))
+    replica.has_archive() && replica.member_ids().into_iter().all(can_write)
 }
 
 /// Warns of each setting that this replica was given, and that has another value in the cluster.

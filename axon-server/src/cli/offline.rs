@@ -5,7 +5,7 @@ use crate::cli::archive::{decrypted, progress_bar};
 use crate::cli::args::{Recover, Restore, RestoreSource};
 use crate::etcd_snapshot::{self, Snapshot, SnapshotError};
 use axon_core::archive::{ArchiveError, Users};
-use axon_core::recovery::{self, OfflineStatus, Recovered, Replica, Survey};
+use axon_core::recovery::{self, MemberEntry, OfflineStatus, Recovered, Replica, Survey};
 use axon_core::status::ArchivePoint;
 use axon_core::storage::StorageError;
 use axon_core::{Error, backup};
@@ -190,7 +190,9 @@ fn print(text: &str) -> Result<(), Error> {
 fn survey_json(survey: &Survey) -> Value {
     let missing = survey
         .missing()
-        .map(|(id, member, votes)| json!({ "id": id.0, "name": member.name, "votes": votes }));
+        .map(|MemberEntry { id, member, is_voter, .. }| {
+ json!({ "id": id.0, "name": member.name, "votes": is_voter })
+});
     json!({
         "cluster_id": survey.cluster_id().to_string(),
         "majority": survey.has_majority(),
@@ -283,12 +285,12 @@ fn describe_replica(replica: &Replica, best: Option<&Replica>) -> String {
 /// Describes the best survivor, the missing members and the possible data loss.
 fn describe_best(survey: &Survey, best: &Replica) -> String {
     let name = best.identity.as_ref().map_or("unknown", |(.., name)| name.as_str());
-    let members = survey.members().iter().map(|(id, member, votes)| {
-        let votes = if *votes { "" } else { ", learner" };
+    let members = survey.members().iter().map(|MemberEntry { id, member, is_voter, .. }| {
+        let votes = if *is_voter { "" } else { ", learner" };
         format!("{} (id {id}{votes})", member.name)
     });
-
-    let missing = survey.missing().map(|(id, member, _)| format!("{} (id {id})", member.name));
+    let missing =
+        survey.missing().map(|MemberEntry { id, member, .. }| format!("{} (id {id})", member.name));
     let missing: Vec<_> = missing.collect();
     let missing = if missing.is_empty() {
         String::new()

@@ -111,8 +111,7 @@ impl Archiver {
 
     /// Returns the reachable peers that can write the archive `id`.
     fn peers_with(&self, id: u128) -> impl Iterator<Item = NodeId> {
-        let members = self.replica.members().into_iter().map(|(member, ..)| member);
-        members.filter(move |member| {
+        self.replica.member_ids().into_iter().filter(move |member| {
             let report = self.replica.peers().report(*member);
             report.is_some_and(|report| report.is_alive() && report.pong.archive == Some(id))
         })
@@ -121,7 +120,7 @@ impl Archiver {
     /// Reports whether this replica is the first choice for `role`, among those that can write the
     /// archive `id`. Of equally suited replicas, that is the one with the highest node id.
     fn is_chosen(&self, id: u128, role: Role) -> bool {
-        let leader = self.replica.leader().map(|(leader, _)| leader);
+        let leader = self.replica.leader().map(|leader| leader.id);
         let rank = |member| {
             let is_preferred = match role {
                 Role::LogWriter => Some(member) == leader,

@@ -5,12 +5,15 @@ use crate::types::{Member, NodeId};
 use std::collections::BTreeSet;
 
 /// A member as the membership lists it.
-#[derive(Debug, Clone)]
-pub(crate) struct MemberEntry {
-    pub(crate) id: NodeId,
-    pub(crate) member: Member,
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MemberEntry {
+    /// The member's id.
+    pub id: NodeId,
+    /// What the member has announced about itself, such as its name and its addresses.
+    pub member: Member,
     /// Whether it is a voter, in either half of a joint configuration. Otherwise it is a learner.
-    pub(crate) is_voter: bool,
+    pub is_voter: bool,
 }
 
 impl MemberEntry {

@@ -50,8 +50,8 @@ pub struct OfflineStatus {
     pub checkpoint_index: LogIndex,
     /// The store's revision as of the checkpoint.
     pub revision: Revision,
-    /// The members as of its last membership entry, each with whether it is a voter.
-    pub members: Vec<(NodeId, Member, bool)>,
+    /// The members as of its last membership entry.
+    pub members: Vec<MemberEntry>,
     /// The sets of voters: two while a change of membership is in progress.
     pub configs: Vec<BTreeSet<NodeId>>,
 }
@@ -80,7 +80,6 @@ pub(crate) fn status(storage: &Storage) -> Result<OfflineStatus, StorageError> {
     let committed = saved_commit(log)?.min(Some(last)).max(applied);
 
     let membership = membership.membership();
-    let members = MemberEntry::list(membership).into_iter();
     let node_ids = |config: &BTreeSet<u64>| config.iter().copied().map(NodeId).collect();
     Ok(OfflineStatus {
         term: last.leader_id.term,
@@ -88,7 +87,7 @@ pub(crate) fn status(storage: &Storage) -> Result<OfflineStatus, StorageError> {
         committed_index: LogIndex(committed.map_or(0, |id| id.index)),
         checkpoint_index: summary.position.index,
         revision: summary.metadata.revision,
-        members: members.map(|entry| (entry.id, entry.member, entry.is_voter)).collect(),
+        members: MemberEntry::list(membership),
         configs: membership.get_joint_config().iter().map(node_ids).collect(),
     })
 }

@@ -23,7 +23,7 @@ const TRANSFER_DEADLINE: Duration = Duration::from_secs(3);
 const LIVENESS_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Changes the membership, and waits until the change is committed and
-/// [`Replica::member_entries`] shows it.
+/// [`Replica::members`] shows it.
 ///
 /// A removed voter leaves the membership altogether, whichever change completes the joint
 /// configuration. As a learner it would be only half removed.
@@ -100,7 +100,7 @@ impl Replica {
             .await
             .map_err(|_| Error::Timeout { waited, outcome: ErrorOutcome::Unknown })??;
 
-        let name = self.member_entry(successor).map(|entry| entry.member.name).unwrap_or_default();
+        let name = self.member(successor).map(|entry| entry.member.name).unwrap_or_default();
         let text = format!("this replica transferred leadership to {name} (id {successor}): {why}");
         self.events.record(EventKind::LeadershipHandedOver, text);
         Ok(successor)

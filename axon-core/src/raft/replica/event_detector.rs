@@ -120,7 +120,7 @@ async fn detect(replica: Arc<Replica>, mut event_detector: EventDetector) {
 /// other only when an operator gives the new address of one of them.
 fn log_silent_members(replica: &Replica) {
     let peers = &replica.peers;
-    let silent = replica.member_entries().into_iter().filter(|entry| !peers.is_alive(entry.id));
+    let silent = replica.members().into_iter().filter(|entry| !peers.is_alive(entry.id));
     let addresses = silent.map(|entry| {
         format!("{} at {}", entry.member.name, peers.address_of(entry.id, &entry.member))
     });

@@ -10,12 +10,12 @@ use crate::raft::engine::members::MemberEntry;
 use crate::raft::peers::PeerReport;
 use crate::runtime::{self, lock};
 use crate::status::{ClusterView, DiskState, Finding, MemberReport, MemberView};
-use crate::types::{Member, NodeId};
+use crate::types::NodeId;
 
 impl Replica {
     /// Returns the leader, unless it is silent or has no quorum. Raft itself remembers the last one
     /// until an election succeeds.
-    pub(crate) fn active_leader(&self) -> Option<(NodeId, Member)> {
+    pub(crate) fn active_leader(&self) -> Option<MemberEntry> {
         if self.peers.quorum().lost || self.peers.is_leader_silent() {
             return None;
         }
@@ -33,7 +33,7 @@ impl Replica {
         self.check_split_brain()?;
 
         // A new replica gets the membership with its first snapshot, and knows no leader before.
-        let registered = self.member_entry(self.id());
+        let registered = self.member(self.id());
         if registered.is_none() && self.incoming_snapshots.is_active() {
             return not_ready("receiving a snapshot from the leader");
         }
@@ -67,9 +67,9 @@ impl Replica {
     /// connection.
     pub(crate) fn check_leader_reachable(&self) -> Result<(), Error> {
         match self.leader() {
-            Some((id, leader)) if self.peers.is_unreachable(id) => {
+            Some(leader) if self.peers.is_unreachable(leader.id) => {
                 let reason =
-                    format!("cannot reach the leader {}: use another replica", leader.name);
+                    format!("cannot reach the leader {}: use another replica", leader.member.name);
                 Err(Error::NotReady { reason })
             }
             _ => Ok(()),
@@ -111,7 +111,7 @@ impl Replica {
 
         // A leader counts once it has committed an entry of its own term.
         let term = self.leader_client.term();
-        let leader = self.leader_commit().and(self.active_leader()).map(|(id, _)| id);
+        let leader = self.leader_commit().and(self.active_leader()).map(|leader| leader.id);
 
         MemberReport {
             version: env!("CARGO_PKG_VERSION").into(),
@@ -129,7 +129,7 @@ impl Replica {
 
     /// Returns the members with their latest reports.
     pub(crate) fn view(&self) -> ClusterView {
-        let entries = self.member_entries();
+        let entries = self.members();
         let pong_of = |id| self.report(id).filter(PeerReport::is_alive).map(|report| report.pong);
         let pongs: Vec<_> = entries.iter().filter_map(|entry| pong_of(entry.id)).collect();
 

@@ -249,7 +249,7 @@ impl Replica {
             return Some(Reply::Unavailable(error.to_string()));
         }
 
-        let is_unused = self.reader.joined_with(id, nonce) && self.member_entry(id).is_none();
+        let is_unused = self.reader.joined_with(id, nonce) && self.member(id).is_none();
         if is_unused { None } else { Some(Reply::Removed) }
     }
 
@@ -357,8 +357,10 @@ impl Replica {
     /// Returns the reply of a replica that is not the leader.
     pub(crate) fn not_leader(&self) -> Reply {
         // A leader without an address has no network yet, so it cannot be dialled.
-        let leader = self.leader().filter(|(_, member)| !member.peer_address.is_empty());
-        Reply::NotLeader(leader.map(|(id, member)| (id, self.peers.address_of(id, &member))))
+        let leader = self.leader().filter(|leader| !leader.member.peer_address.is_empty());
+        Reply::NotLeader(
+            leader.map(|MemberEntry { id, member, .. }| (id, self.peers.address_of(id, &member))),
+        )
     }
 
     /// Returns the reply to a join request. The leader assigns an id. Any other member returns the
@@ -380,7 +382,7 @@ impl Replica {
     fn other_addresses(&self) -> Vec<String> {
         let mut alive = Vec::new();
         let mut silent = Vec::new();
-        for MemberEntry { id, member, .. } in self.member_entries() {
+        for MemberEntry { id, member, .. } in self.members() {
             let address = self.peers.address_of(id, &member);
             if id == self.id() || address.is_empty() {
                 continue;

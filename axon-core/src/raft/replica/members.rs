@@ -7,31 +7,20 @@ use super::Replica;
 use crate::raft::engine::members::MemberEntry;
 use crate::raft::engine::position::decode_position;
 use crate::raft::engine::types::Membership;
-use crate::types::{Member, NodeId};
+use crate::types::NodeId;
 use openraft::rt::WatchReceiver;
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 impl Replica {
     /// Returns all members, in the order of their ids.
-    pub(crate) fn member_entries(&self) -> Vec<MemberEntry> {
+    pub(crate) fn members(&self) -> Vec<MemberEntry> {
         self.with_membership(MemberEntry::list)
     }
 
     /// Returns the member `id`, if there is one.
-    pub(crate) fn member_entry(&self, id: NodeId) -> Option<MemberEntry> {
-        self.member_entries().into_iter().find(|entry| entry.id == id)
-    }
-
-    /// Like [`member_entries`](Self::member_entries), as `(id, member, is_voter)`.
-    pub(crate) fn members(&self) -> Vec<(NodeId, Member, bool)> {
-        let entries = self.member_entries().into_iter();
-        entries.map(|entry| (entry.id, entry.member, entry.is_voter)).collect()
-    }
-
-    /// Like [`member_entry`](Self::member_entry), as `(member, is_voter)`.
-    pub(crate) fn member(&self, id: NodeId) -> Option<(Member, bool)> {
-        self.member_entry(id).map(|entry| (entry.member, entry.is_voter))
+    pub(crate) fn member(&self, id: NodeId) -> Option<MemberEntry> {
+        self.members().into_iter().find(|entry| entry.id == id)
     }
 
     /// Returns the ids of the voters and the learners, in ascending order.
@@ -59,13 +48,16 @@ impl Replica {
         read(metrics.membership_config.membership())
     }
 
-    /// Returns the leader, if known, with its entry in the membership.
-    pub(crate) fn leader(&self) -> Option<(NodeId, Member)> {
+    /// Returns the leader, if it is known and a member.
+    pub(crate) fn leader(&self) -> Option<MemberEntry> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let id = self.leader_client.leadership(&metrics)?.id;
-        let member = metrics.membership_config.membership().get_node(&id.0)?;
-        Some((id, member.clone()))
+
+        let membership = metrics.membership_config.membership();
+        let member = membership.get_node(&id.0)?.clone();
+        let is_voter = membership.get_joint_config().iter().any(|voters| voters.contains(&id.0));
+        Some(MemberEntry { id, member, is_voter })
     }
 
     /// Reports whether this replica has applied the entry that made it a member. Until then its

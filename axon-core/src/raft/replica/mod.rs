@@ -361,7 +361,7 @@ impl Replica {
     pub(crate) async fn submit_change(&self, request: Request) -> Reply {
         // Wait for a learner outside of the queue, so that other changes do not wait with it.
         if let Request::Promote(id) = request
-            && let Some(learner) = self.member_entry(id).filter(|entry| !entry.is_voter)
+            && let Some(learner) = self.member(id).filter(|entry| !entry.is_voter)
             && self.is_leader()
             && !self.has_caught_up(id).await
         {

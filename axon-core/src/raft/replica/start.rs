@@ -181,7 +181,7 @@ fn spawn_tasks(replica: &Arc<Replica>, lease_calls: mpsc::Receiver<LeaseCall>) {
     replica.spawn(inbound::accept(replica.clone()));
 
     let monitored = replica.clone();
-    let membership = move || (monitored.member_entries(), monitored.configs());
+    let membership = move || (monitored.members(), monitored.configs());
     replica.spawn(replica.peers.clone().monitor(replica.ticks(), membership));
 
     replica.spawn(purge::run(replica.clone()));

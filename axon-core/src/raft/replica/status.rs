@@ -9,7 +9,7 @@ use crate::raft::peers::PeerReport;
 use crate::raft::peers::message::Pong;
 use crate::runtime;
 use crate::status::{Integrity, Leader, MemberStatus, Membership, PeerStatus, Quorum, Status};
-use crate::types::{LogIndex, Member, NodeId};
+use crate::types::{LogIndex, NodeId};
 use openraft::rt::WatchReceiver;
 use openraft::{Instant, RaftMetrics};
 use std::sync::Arc;
@@ -54,10 +54,10 @@ impl Replica {
             name: self.peers.myself().name.clone(),
             raft_state: self.raft_state(),
             membership,
-            leader: self.active_leader().map(|(id, Member { name, address, .. })| Leader {
+            leader: self.active_leader().map(|MemberEntry { id, member, .. }| Leader {
                 id,
-                name,
-                address,
+                name: member.name,
+                address: member.address,
             }),
             term: metrics.current_term,
             revision: view.revision(),
@@ -104,10 +104,10 @@ impl Replica {
 
     /// Returns the members as this replica sees them.
     pub(crate) fn member_statuses(&self) -> Vec<MemberStatus> {
-        let leader = self.leader().map(|(id, _)| id);
+        let leader = self.leader().map(|leader| leader.id);
 
         let mut statuses = Vec::new();
-        for MemberEntry { id, member, is_voter } in self.member_entries() {
+        for MemberEntry { id, member, is_voter } in self.members() {
             let report = self.report(id);
             statuses.push(MemberStatus {
                 id,

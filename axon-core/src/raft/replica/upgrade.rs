@@ -43,7 +43,7 @@ impl Replica {
     /// Returns the newest version that any member supports, and what prevents an upgrade to it.
     pub(crate) fn upgrade_status(&self) -> UpgradeStatus {
         let members: Vec<Support> =
-            self.member_entries().into_iter().map(|entry| self.support_of(entry)).collect();
+            self.members().into_iter().map(|entry| self.support_of(entry)).collect();
         let current = self.reader.cluster_version();
         let target = members.iter().map(Support::version).fold(current, u16::max);
 
