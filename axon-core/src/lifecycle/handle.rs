@@ -1,7 +1,7 @@
 //! The shared state behind every [`Cluster`](crate::Cluster) and [`Store`](crate::Store) of a
 //! replica. When the last of them is dropped, the replica stops.
 
-use super::life::{Lifecycle, Phase, RunningReplica, StopMode};
+use super::life::{Lifecycle, Phase, RunningReplica};
 use super::plugins::Plugins;
 use super::resources::{self, Resources};
 use crate::config::{Config, Origin, RuntimeChoice};
@@ -9,7 +9,7 @@ use crate::error::{ConfigError, Error};
 use crate::limiter::Limiter;
 use crate::mvcc::watch::Hub;
 use crate::raft::peers::host::Host;
-use crate::raft::replica::Replica;
+use crate::raft::replica::{Replica, StopMode};
 use crate::runtime::{self, ScanPool, TaskRuntime, simulation};
 use crate::session::{InFlight, Session};
 use crate::status::calls::CallCounters;

@@ -17,7 +17,7 @@ use crate::mvcc::watch::Hub;
 use crate::raft::peers::Myself;
 use crate::raft::peers::claims;
 use crate::raft::peers::host::Host;
-use crate::raft::replica::Replica;
+use crate::raft::replica::{Replica, StopMode};
 use crate::raft::{self, Parts};
 use crate::runtime;
 use crate::settings::Settings;
@@ -63,15 +63,6 @@ pub(crate) struct RunningReplica {
     pub(crate) replica: Arc<Replica>,
     pub(crate) hub: Arc<Hub>,
     pub(crate) gossip: GossipHandle,
-}
-
-/// How a replica stops.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum StopMode {
-    /// It transfers leadership and writes a checkpoint first.
-    Orderly,
-    /// As after a crash.
-    Immediate,
 }
 
 /// The state of the task that runs a replica.
@@ -205,14 +196,14 @@ impl Lifecycle {
             let _ = self.phase.send_replace(Phase::Halted(cause.clone()));
         }
 
-        let orderly = stop_requested(&mut self.stop).await == StopMode::Orderly;
-        if orderly {
+        let mode = stop_requested(&mut self.stop).await;
+        if mode == StopMode::Orderly {
             running.replica.step_down("shutting down").await;
             running.replica.finish_commands().await;
             running.replica.archiving().finish().await;
         }
 
-        let result = running.replica.stop(orderly).await;
+        let result = running.replica.stop(mode).await;
         Phase::Stopped { cause: halted.unwrap_or(Error::ShutDown), result }
     }
 
@@ -422,7 +413,7 @@ async fn wait_for_claims(replica: &Arc<Replica>) -> Result<(), Error> {
     let claimed = tokio::time::timeout(claims::CLAIMED_WITHIN, replica.claimed_elsewhere());
     let Ok(cause) = claimed.await else { return Ok(()) };
 
-    let _ = replica.stop(false).await;
+    let _ = replica.stop(StopMode::Immediate).await;
     Err(cause)
 }
 

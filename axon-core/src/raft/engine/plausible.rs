@@ -84,6 +84,7 @@ mod tests {
     use super::*;
     use crate::raft::engine::entry::log_id;
     use crate::raft::peers::message::{Reply, Request, encode_heartbeat};
+    use crate::raft::replica::StopMode;
     use crate::raft::replica::change::tests::start_alone;
     use crate::runtime::codec;
     use crate::transport::Lane;
@@ -133,6 +134,6 @@ mod tests {
 
         assert!(replica.is_leader());
         assert_eq!(replica.known().term, term);
-        replica.stop(true).await.unwrap();
+        replica.stop(StopMode::Orderly).await.unwrap();
     }
 }

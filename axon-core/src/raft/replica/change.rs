@@ -183,6 +183,7 @@ pub(in crate::raft) mod tests {
     use super::*;
     use crate::config::Config;
     use crate::raft::peers::Myself;
+    use crate::raft::replica::StopMode;
     use crate::raft::{Parts, start};
     use crate::storage::StorageEngine;
     use crate::storage::builtin::MemoryEngine;
@@ -269,6 +270,6 @@ pub(in crate::raft) mod tests {
             change_membership(&replica, remove).await.unwrap();
             assert_eq!(replica.member_ids().len(), 1, "{id} was removed");
         }
-        replica.stop(true).await.unwrap();
+        replica.stop(StopMode::Orderly).await.unwrap();
     }
 }

@@ -504,12 +504,16 @@ impl Replica {
 
     /// Stops the replica. Afterwards nothing writes to its files.
     ///
-    /// With `checkpoint`, it makes a last checkpoint, which shortens the next start.
-    pub(crate) async fn stop(&self, checkpoint: bool) -> Result<(), Error> {
+    /// An orderly stop makes a last checkpoint, which shortens the next start. Transferring
+    /// leadership before that is left to the caller.
+    pub(crate) async fn stop(&self, mode: StopMode) -> Result<(), Error> {
         self.stop_core().await;
 
         // The deadlines keep a stalled disk from holding up the stop.
-        let checkpointed = if checkpoint { self.make_last_checkpoint().await } else { Ok(()) };
+        let checkpointed = match mode {
+            StopMode::Orderly => self.make_last_checkpoint().await,
+            StopMode::Immediate => Ok(()),
+        };
         let _ = tokio::time::timeout(LAST_CHECKPOINT_DEADLINE, self.checkpointer.close()).await;
 
         self.stop_tasks().await;
@@ -552,6 +556,15 @@ impl Replica {
         };
         let _ = tokio::time::timeout(TASKS_STOP_DEADLINE, ended).await;
     }
+}
+
+/// How a replica stops.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StopMode {
+    /// It transfers leadership and writes a checkpoint first.
+    Orderly,
+    /// As after a crash.
+    Immediate,
 }
 
 /// Logs the result of a write that has a trace id.

@@ -241,12 +241,13 @@ fn check_state_reaches_log(log: &Log, reader: &StateReader) -> Result<(), Storag
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
+    use crate::raft::replica::StopMode;
     use crate::raft::replica::change::tests::start_alone;
 
     async fn assert_halts(replica: &Replica) {
         let fault = tokio::time::timeout(Duration::from_mins(1), replica.faulted()).await.unwrap();
         assert!(fault.to_string().contains("panicked: broken invariant"), "{fault}");
-        replica.stop(true).await.unwrap();
+        replica.stop(StopMode::Orderly).await.unwrap();
     }
 
     #[tokio::test]
