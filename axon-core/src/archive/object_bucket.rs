@@ -89,7 +89,7 @@ impl ObjectBucket {
         let request = request(self.store.clone(), path.into());
         let credentials = self.credentials.clone();
 
-        let mut task = AbortOnDrop(self.runtime.spawn(async move {
+        let task = AbortOnDrop::new(self.runtime.spawn(async move {
             // Inside a request, missing credentials would look like a failure of the network. They
             // are cached, so this check is cheap.
             if let Some(credentials) = credentials {
@@ -102,7 +102,7 @@ impl ObjectBucket {
                 _ => ArchiveError::Unavailable(describe(&error)),
             })
         }));
-        (&mut task.0).await.map_err(|error| ArchiveError::Unavailable(error.to_string()))?
+        task.await.map_err(|error| ArchiveError::Unavailable(error.to_string()))?
     }
 }
 

@@ -198,10 +198,8 @@ impl Replay<'_> {
             // In a task of its own, a download continues while the caller works.
             let folder = folder.clone();
             let get = async move { Ok((folder.path(&name), folder.get(&name).await?)) };
-            let mut task = AbortOnDrop(runtime::spawn(get));
-            async move {
-                (&mut task.0).await.map_err(|error| ArchiveError::Unavailable(error.to_string()))?
-            }
+            let task = AbortOnDrop::new(runtime::spawn(get));
+            async move { task.await.map_err(|error| ArchiveError::Unavailable(error.to_string()))? }
         };
 
         let concurrent = if self.is_background { 1 } else { CONCURRENT_DOWNLOADS };

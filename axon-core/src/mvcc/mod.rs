@@ -329,7 +329,7 @@ impl State {
         inner.measure_free_space();
 
         let timer = inner.faults.spawn(Box::pin(checkpoint::run_timer(Arc::downgrade(&inner))));
-        Ok(Self { inner, _checkpoint_timer: AbortOnDrop(timer) })
+        Ok(Self { inner, _checkpoint_timer: AbortOnDrop::new(timer) })
     }
 
     /// Applies a batch of entries, the last of which is at `position`. Returns an outcome for each

@@ -180,8 +180,30 @@ pub(crate) fn write_lock<T>(lock: &RwLock<T>) -> RwLockWriteGuard<'_, T> {
     lock.write().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A task that is aborted when this is dropped.
-pub(crate) struct AbortOnDrop<T = ()>(pub(crate) JoinHandle<T>);
+/// A task that is aborted when this is dropped. Awaiting it awaits the task.
+pub(crate) struct AbortOnDrop<T = ()>(JoinHandle<T>);
+
+impl<T> AbortOnDrop<T> {
+    pub(crate) const fn new(task: JoinHandle<T>) -> Self {
+        Self(task)
+    }
+
+    pub(crate) fn abort(&self) {
+        self.0.abort();
+    }
+
+    pub(crate) fn is_finished(&self) -> bool {
+        self.0.is_finished()
+    }
+}
+
+impl<T> Future for AbortOnDrop<T> {
+    type Output = Result<T, JoinError>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        Pin::new(&mut self.0).poll(context)
+    }
+}
 
 impl<T> Drop for AbortOnDrop<T> {
     fn drop(&mut self) {
@@ -333,8 +355,7 @@ where
 pub(crate) async fn in_task<T: Send + 'static>(
     work: impl Future<Output = T> + Send + 'static,
 ) -> T {
-    let mut task = AbortOnDrop(spawn(work));
-    join(&mut task.0).await
+    join(AbortOnDrop::new(spawn(work))).await
 }
 
 /// Returns the output of a task that nobody else aborts. Its panic continues in the caller.

@@ -90,7 +90,7 @@ impl Store {
             expiry,
             is_foreign: false,
             revokes_on_drop: AtomicBool::new(true),
-            keeper: AbortOnDrop(keeper),
+            keeper: AbortOnDrop::new(keeper),
         })))
     }
 
@@ -128,7 +128,7 @@ impl Store {
             expiry,
             is_foreign: true,
             revokes_on_drop: AtomicBool::new(false),
-            keeper: AbortOnDrop(observer),
+            keeper: AbortOnDrop::new(observer),
         })))
     }
 }
@@ -178,7 +178,7 @@ impl Lease {
 
     /// Stops keeping the lease alive, so that all clones are lost.
     pub(super) fn abandon(&self) {
-        self.0.keeper.0.abort();
+        self.0.keeper.abort();
     }
 
     /// Reports whether there are other clones.

@@ -111,7 +111,7 @@ impl TcpTransport {
             accepted: sender,
             last_logged: std::sync::Mutex::default(),
         };
-        let listening = AbortOnDrop(runtime::spawn(accept_all(listener, Arc::new(acceptor))));
+        let listening = AbortOnDrop::new(runtime::spawn(accept_all(listener, Arc::new(acceptor))));
 
         Ok(Self {
             local,
@@ -173,10 +173,10 @@ impl Transport for TcpTransport {
     }
 
     async fn close(&self) {
-        if let Some(mut listening) = self.listening.lock().await.take() {
-            listening.0.abort();
+        if let Some(listening) = self.listening.lock().await.take() {
+            listening.abort();
             // When the task has ended, its socket is closed.
-            let _ = (&mut listening.0).await;
+            let _ = listening.await;
         }
 
         // Drop the channels that wait. The queue ends once the handshakes have ended, which were

@@ -34,14 +34,14 @@ impl<C: PartialEq> Unauthenticated<C> {
 
     /// Spawns `handshake`, which ends when the connection of `client` is authenticated or closed.
     pub fn admit(&mut self, client: C, handshake: impl Future<Output = ()> + Send + 'static) {
-        self.waiting.retain(|(_, AbortOnDrop(task))| !task.is_finished());
+        self.waiting.retain(|(_, task)| !task.is_finished());
 
         if self.waiting.len() >= self.limit
             && let Some(position) = self.oldest_of_heaviest_client()
         {
             self.waiting.remove(position);
         }
-        self.waiting.push_back((client, AbortOnDrop(runtime::spawn(handshake))));
+        self.waiting.push_back((client, AbortOnDrop::new(runtime::spawn(handshake))));
     }
 
     /// Returns the position of the oldest connection among those of the clients with the most.
@@ -82,7 +82,7 @@ mod tests {
             end.await.unwrap_err();
         }
         assert_eq!(
-            unauthenticated.waiting.iter().filter(|((), task)| !task.0.is_finished()).count(),
+            unauthenticated.waiting.iter().filter(|((), task)| !task.is_finished()).count(),
             2
         );
 

@@ -128,7 +128,7 @@ impl<T: Send + Sync + 'static, K: Key> Live<T, K> {
         let follower = Follower { typed, range, view: view.clone() };
         let watcher = follower.load().await?;
         let following = store.runtime().spawn(follower.run(watcher));
-        Ok(Self { view, following: Arc::new(AbortOnDrop(following)), store })
+        Ok(Self { view, following: Arc::new(AbortOnDrop::new(following)), store })
     }
 
     /// Returns the value of `key`.

@@ -212,7 +212,7 @@ impl Client {
         state.failures = state.failures.saturating_add(1);
         let (queue, requests) = mpsc::unbounded_channel();
         let task = runtime::spawn(self.shared.clone().run(requests));
-        Ok(Connection { queue, open: false, _task: AbortOnDrop(task) })
+        Ok(Connection { queue, open: false, _task: AbortOnDrop::new(task) })
     }
 
     /// Returns the error of a request that has timed out. Closes the connection if it seems dead.
