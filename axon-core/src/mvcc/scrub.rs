@@ -59,8 +59,13 @@ impl Scrub {
         &self.base.position
     }
 
-    /// Returns the number of rows read so far, and their bytes.
-    pub fn read(&self) -> (u64, u64) {
-        (self.running.found.rows.iter().sum(), self.running.found.bytes.iter().sum())
+    /// Returns the number of rows read so far.
+    pub fn rows_read(&self) -> u64 {
+        self.running.found.rows.iter().sum()
+    }
+
+    /// Returns the bytes of the rows read so far.
+    pub fn bytes_read(&self) -> u64 {
+        self.running.found.bytes.iter().sum()
     }
 }

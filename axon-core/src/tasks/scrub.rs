@@ -53,7 +53,7 @@ async fn scrub_once(replica: &Replica, bytes_per_second: u64) -> Result<Ended, S
         }
 
         // The step blocks on the disk, so the scrub moves to another thread and back.
-        let (_, bytes_before) = scrub.read();
+        let bytes_before = scrub.bytes_read();
         let stepping = runtime::paced(move || {
             let is_complete = scrub.step(STEP_BYTES)?;
             Ok((scrub, is_complete))
@@ -61,7 +61,8 @@ async fn scrub_once(replica: &Replica, bytes_per_second: u64) -> Result<Ended, S
         let (stepped, is_complete) = stepping.await?;
         scrub = stepped;
 
-        let (rows, bytes) = scrub.read();
+        let rows = scrub.rows_read();
+        let bytes = scrub.bytes_read();
         replica.counters().scrubbed_bytes.fetch_add(bytes - bytes_before, Ordering::Relaxed);
         if is_complete {
             let index = scrub.position().index;

@@ -108,7 +108,7 @@ fn scrub(replica: &Replica, bytes: u64) -> Result<usize, StorageError> {
         if scrub.step(bytes)? {
             let totals = replica.reader().view().totals();
             let all = (totals.rows.iter().sum(), totals.bytes.iter().sum());
-            assert_eq!(scrub.read(), all, "everything was read");
+            assert_eq!((scrub.rows_read(), scrub.bytes_read()), all, "everything was read");
             return Ok(steps);
         }
     }
