@@ -45,7 +45,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::try_join_all;
 use std::fmt;
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tokio::sync::SemaphorePermit;
@@ -472,7 +472,7 @@ impl Backend for Local {
         after: Option<LeaseId>,
         limit: usize,
     ) -> Result<Vec<LeaseId>> {
-        let (start, end) = leases::rows_after(after);
+        let Range { start, end } = leases::rows_after(after);
         let bounds = (Bound::Included(start), Bound::Excluded(end));
         let rows = self.lease_rows(reading, bounds, limit).await?;
         Ok(rows.iter().filter_map(|key| leases::lease_of(key)).collect())

@@ -28,7 +28,7 @@ use crate::storage::{Result, Space};
 use crate::types::{KeyRange, LeaseId, LogIndex};
 use bytes::{BufMut, Bytes, BytesMut};
 use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The first possible key of the rows of leases.
@@ -93,15 +93,15 @@ pub fn lease_of(row_key: &[u8]) -> Option<LeaseId> {
     Some(LeaseId(u64::from_be_bytes(id.try_into().ok()?)))
 }
 
-/// Returns the bounds of the rows of all leases after `after`.
+/// Returns the range of the rows of all leases after `after`.
 #[must_use]
-pub fn rows_after(after: Option<LeaseId>) -> (Bytes, Bytes) {
+pub fn rows_after(after: Option<LeaseId>) -> Range<Bytes> {
     let start = match after {
         // With a zero appended, this is the first key after the row of that lease.
         Some(lease) => prefixed(LEASE, lease, &[0]),
         None => Bytes::from_static(ROWS_FROM),
     };
-    (start, Bytes::from_static(&[LEASED_KEY]))
+    start..Bytes::from_static(&[LEASED_KEY])
 }
 
 /// Returns the bounds of the rows of the keys of `lease` after `after`.

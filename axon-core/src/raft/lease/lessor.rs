@@ -35,7 +35,7 @@ use crate::runtime;
 use crate::storage::{self, Space};
 use crate::types::LeaseId;
 use std::convert::Infallible;
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -386,7 +386,7 @@ fn read_leases(view: &View, access: &Access) -> storage::Result<LeaseDeadlines> 
     };
 
     let mut deadlines = LeaseDeadlines::with_capacity(view.moment.metadata.leases as usize);
-    let (start, end) = leases::rows_after(None);
+    let Range { start, end } = leases::rows_after(None);
     for row in view.rows(Space::Sessions, Bound::Included(&start), Bound::Excluded(&end))? {
         let (key, row) = row?;
         let Some(lease) = leases::lease_of(&key) else { continue };
