@@ -163,8 +163,10 @@ impl Remote {
             Ok(Some(LeaseStatus { id, ttl, remaining }))
         };
 
-        let renew = op == LeaseOp::KeepAlive;
-        let call = Call::new(Action::Lease(id, renew));
+        let call = Call::new(match op {
+            LeaseOp::KeepAlive => Action::KeepAlive(id),
+            LeaseOp::TimeToLive => Action::Lease(id),
+        });
         match self.call(&call, timeout, convert).await.result {
             Err(Error::LeaseNotFound { .. }) => Ok(None),
             status => status,

@@ -51,8 +51,10 @@ pub enum Action {
     Places(Bytes),
     /// Returns what the commit under the call's idempotency key has stored.
     Committed,
-    /// Returns the times of a lease, after keeping it alive if the flag is set.
-    Lease(LeaseId, bool),
+    /// Returns the times of a lease.
+    Lease(LeaseId),
+    /// Renews a lease, and returns its times.
+    KeepAlive(LeaseId),
     /// Changes keys or leases.
     Write(Write),
 }
@@ -274,8 +276,8 @@ impl TryFrom<ActionRequest> for Action {
             ActionRequest::Snapshot {} => Self::Snapshot,
             ActionRequest::Places(Strict(name)) => Self::Places(name),
             ActionRequest::Committed {} => Self::Committed,
-            ActionRequest::KeepAlive { id } => Self::Lease(id.parse()?, true),
-            ActionRequest::Lease { id } => Self::Lease(id.parse()?, false),
+            ActionRequest::KeepAlive { id } => Self::KeepAlive(id.parse()?),
+            ActionRequest::Lease { id } => Self::Lease(id.parse()?),
             ActionRequest::Put(Strict(PutOp { key, value, lease })) => {
                 let value = value.ok_or("`keep_value` needs a `txn`")?;
                 Self::Write(Write::Put { key, value, lease })
@@ -304,8 +306,8 @@ impl From<Action> for ActionRequest {
             Action::Snapshot => Self::Snapshot {},
             Action::Places(name) => Self::Places(Strict(name)),
             Action::Committed => Self::Committed {},
-            Action::Lease(id, true) => Self::KeepAlive { id: id.to_string() },
-            Action::Lease(id, false) => Self::Lease { id: id.to_string() },
+            Action::KeepAlive(id) => Self::KeepAlive { id: id.to_string() },
+            Action::Lease(id) => Self::Lease { id: id.to_string() },
             Action::Write(write) => match write {
                 Write::Put { key, value, lease } => {
                     Self::Put(Strict(PutOp { key, value: Some(value), lease }))

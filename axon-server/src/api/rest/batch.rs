@@ -24,7 +24,8 @@ use axon_core::access::Permission;
 use axon_core::limits::{IDEMPOTENCY_KEY_BYTES_MAX, PAGE_BYTES_MAX};
 use axon_core::serve::{RequestId, SessionId, Write, WriteRequest, WriteResult};
 use axon_core::{
-    Error, ErrorOutcome, KeyRange, KeyValue, LeaseId, LocalSnapshot, ReadConsistency, Revision,
+    Error, ErrorOutcome, KeyRange, KeyValue, LeaseId, LeaseStatus, LocalSnapshot, ReadConsistency,
+    Revision,
 };
 use axum::body::Body;
 use axum::http::StatusCode;
@@ -202,6 +203,13 @@ impl Line {
         Self { bytes, status: status.unwrap_or_default(), memory: None }
     }
 
+    /// Returns the line with the times of a lease.
+    fn of_lease(index: usize, status: &LeaseStatus) -> Self {
+        let ttl_ms = status.ttl.as_millis() as u64;
+        let remaining_ms = status.remaining.as_millis() as u64;
+        Self::new(index, Reply::Lease { ttl_ms, remaining_ms })
+    }
+
     fn of_get(index: usize, found: Option<&KeyValue>, revision: Revision) -> Self {
         Self::new(index, Reply::Get { kv: found.map(Envelope::new), revision: revision.0 })
     }
@@ -313,7 +321,8 @@ impl Batch {
                     WriteRequest { write, user, address, idempotency_key, id, turn, timeout };
                 return Box::pin(self.write(index, request, needed)).await;
             }
-            Action::Lease(id, renew) => Box::pin(self.lease(index, id, renew, timeout)).await?,
+            Action::Lease(id) => Box::pin(self.lease(index, id, timeout)).await?,
+            Action::KeepAlive(id) => Box::pin(self.keep_alive(index, id, timeout)).await?,
             Action::Get(key) => {
                 let snapshot = self.snapshot(consistency, at, timeout).await?;
                 self.get(index, snapshot, key).await?
@@ -445,25 +454,23 @@ impl Batch {
         Ok(self.call.cluster.scan(read).await?.charged(memory))
     }
 
-    /// Returns the times of a lease, after keeping it alive if `renew` is set.
-    async fn lease(
+    /// Returns the times of a lease.
+    async fn lease(&self, index: usize, id: LeaseId, timeout: Duration) -> Result<Line, Problem> {
+        let leases = self.call.store.with_timeout(timeout).leases();
+        Ok(Line::of_lease(index, &leases.get(id).await?))
+    }
+
+    /// Renews a lease, and returns its times.
+    async fn keep_alive(
         &self,
         index: usize,
         id: LeaseId,
-        renew: bool,
         timeout: Duration,
     ) -> Result<Line, Problem> {
-        let leases = self.call.store.with_timeout(timeout).leases();
-        let status = if renew {
-            self.call.authorize_lease(id).await?;
-            leases.keep_alive(id).await?
-        } else {
-            leases.get(id).await?
-        };
+        self.call.authorize_lease(id).await?;
 
-        let ttl_ms = status.ttl.as_millis() as u64;
-        let remaining_ms = status.remaining.as_millis() as u64;
-        Ok(Line::new(index, Reply::Lease { ttl_ms, remaining_ms }))
+        let leases = self.call.store.with_timeout(timeout).leases();
+        Ok(Line::of_lease(index, &leases.keep_alive(id).await?))
     }
 
     /// Applies a write that was authorized for the permissions `needed`.
@@ -518,7 +525,7 @@ impl Batch {
 /// Returns how a call is authorized and counted. A keepalive is a write.
 fn class_of(action: &Action) -> Class {
     match action {
-        Action::Write(_) | Action::Lease(_, true) => Class::Write,
+        Action::Write(_) | Action::KeepAlive(_) => Class::Write,
         _ => Class::Read,
     }
 }
@@ -529,6 +536,8 @@ fn needed(action: &Action) -> Vec<Permission> {
         Action::Get(key) => vec![Permission::Read(KeyRange::key(key))],
         Action::Places(name) => vec![Permission::read_queue(name)],
         Action::Write(write) => write.needed_permissions(),
-        Action::Snapshot | Action::Committed | Action::Lease(..) => Vec::new(),
+        Action::Snapshot | Action::Committed | Action::Lease(_) | Action::KeepAlive(_) => {
+            Vec::new()
+        }
     }
 }
