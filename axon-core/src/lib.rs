@@ -151,7 +151,7 @@ pub mod limits {
 /// * Bounds on the memory of a client's watches, and the id of a request in the logs.
 pub mod serve {
     pub use crate::runtime::trace::Trace;
-    pub use crate::store::{Write, WriteRequest, WriteResult};
+    pub use crate::store::{IdempotencyKey, StoredCommit, Write, WriteRequest, WriteResult};
     pub use crate::txn::{Commit, KeyTurn, Read};
     pub use crate::types::{RequestId, SessionId};
     pub use crate::watch::{ProgressRequester, Reservation, WatchBudget};

@@ -15,9 +15,9 @@ use crate::runtime::TaskRuntime;
 use crate::session::Session;
 use crate::store::undo::Start;
 use crate::store::{
-    Backend, Contention, Counted, Deadline, KeyValueStream, KeyVersion, LeaseOp, LeaseStatus,
-    Listing, Page, PlannedUndo, RangeRead, ReadConsistency, Reading, Undo, WatchStart, Watcher,
-    Write, WriteRequest, WriteResult,
+    Backend, Contention, Counted, Deadline, IdempotencyKey, KeyValueStream, KeyVersion, LeaseOp,
+    LeaseStatus, Listing, Page, PlannedUndo, RangeRead, ReadConsistency, Reading, StoredCommit,
+    Undo, WatchStart, Watcher, Write, WriteRequest, WriteResult,
 };
 use crate::types::{KeyValue, LeaseId, Revision, SessionId, key_bytes};
 use crate::watch::{Interest, WatchEvent};
@@ -471,17 +471,18 @@ impl Backend for Remote {
         reading: Reading,
         _: Option<&str>,
         key: &Bytes,
-    ) -> Result<Option<(Revision, Bytes)>> {
+    ) -> Result<Option<StoredCommit>> {
         let convert = |reply| {
             let Reply::Committed { revision, memo, encoding } = reply else {
                 return Err("not a commit".into());
             };
             let memo = memo.decode("memo", encoding)?;
-            Ok(revision.map(|revision| (Revision(revision), memo)))
+            Ok(revision.map(|revision| StoredCommit { revision: Revision(revision), memo }))
         };
 
         // The node looks the key up for the user of the client's credentials.
-        let call = Call { idempotency_key: Some((key.clone(), 0)), ..Call::new(Action::Committed) };
+        let idempotency_key = Some(IdempotencyKey { key: key.clone(), step: 0 });
+        let call = Call { idempotency_key, ..Call::new(Action::Committed) };
         self.call(&call, reading.timeout, convert).await.result
     }
 

@@ -35,8 +35,8 @@ use crate::status::calls::CallKind;
 use crate::storage::Space;
 use crate::store::{
     Backend, Contention, Counted, Deadline, KeyValueStream, KeyVersion, LeaseOp, LeaseStatus,
-    Listing, Page, PlannedUndo, RangeRead, ReadConsistency, Reading, Undo, WatchStart, Watcher,
-    WriteRequest, WriteResult, unexpected,
+    Listing, Page, PlannedUndo, RangeRead, ReadConsistency, Reading, StoredCommit, Undo,
+    WatchStart, Watcher, WriteRequest, WriteResult, unexpected,
 };
 use crate::types::{KeyRange, KeyValue, LeaseId, Revision, key_bytes};
 use crate::watch::Interest;
@@ -431,7 +431,7 @@ impl Backend for Local {
         reading: Reading,
         user: Option<&str>,
         key: &Bytes,
-    ) -> Result<Option<(Revision, Bytes)>> {
+    ) -> Result<Option<StoredCommit>> {
         let at = self.pinned.as_ref().map(View::revision);
         let deadline = Deadline::after(reading.timeout);
         let snapshot = self.snapshot(Reading { at, ..reading }).await?;

@@ -28,8 +28,9 @@ use crate::runtime::codec;
 use crate::sizes::{RETURNED_BYTES_MAX, Sizes};
 use crate::storage::Space;
 use crate::store::{
-    Deadline, Deleted, DeletedRange, IDEMPOTENCY_KEY_BYTES_MAX, OpResult, RESULT_BYTES_MAX,
-    TxnResult, Write, WriteRequest, WriteResult, Written, unexpected,
+    Deadline, Deleted, DeletedRange, IDEMPOTENCY_KEY_BYTES_MAX, IdempotencyKey, OpResult,
+    RESULT_BYTES_MAX, StoredCommit, TxnResult, Write, WriteRequest, WriteResult, Written,
+    unexpected,
 };
 use crate::txn::{KeyLease, KeyTurn, Op, Txn};
 use crate::types::{KeyValue, Limits, RequestId, Revision, SessionId};
@@ -96,7 +97,7 @@ impl Local {
         // The fingerprint lets the state machine tell a repeated write from another one that
         // reuses the key.
         let mut lookup = None;
-        if let Some((key, step)) = idempotency_key {
+        if let Some(IdempotencyKey { key, step }) = idempotency_key {
             let key = stored_key(user.as_deref(), &key, step);
             let fingerprint = xxh3_128(&codec::encode(&command));
             let authorization = authorization.clone();
@@ -335,11 +336,7 @@ impl LocalSnapshot {
     ///
     /// # Errors
     /// [`Error::IdempotencyMismatch`] if another kind of write has used the key.
-    pub fn committed(
-        &self,
-        user: Option<&str>,
-        key: &[u8],
-    ) -> Result<Option<(Revision, Bytes)>, Error> {
+    pub fn committed(&self, user: Option<&str>, key: &[u8]) -> Result<Option<StoredCommit>, Error> {
         let view = self.view()?;
         let key = stored_key(user, key, 0);
 
@@ -348,7 +345,7 @@ impl LocalSnapshot {
             return Ok(None);
         };
         match record.outcome {
-            Outcome::Committed(revision) => Ok(Some((revision, record.memo))),
+            Outcome::Committed(revision) => Ok(Some(StoredCommit { revision, memo: record.memo })),
             _ => Err(Error::IdempotencyMismatch),
         }
     }

@@ -4,7 +4,8 @@
 
 use super::{
     Contention, Counted, Cursor, KeyValueStream, KeyVersion, LeaseStatus, Listing, Page,
-    PlannedUndo, ReadConsistency, Undo, WatchStart, Watcher, WriteRequest, WriteResult,
+    PlannedUndo, ReadConsistency, StoredCommit, Undo, WatchStart, Watcher, WriteRequest,
+    WriteResult,
 };
 use crate::error::{Error, ErrorOutcome};
 use crate::runtime::{self, TaskRuntime};
@@ -102,7 +103,7 @@ pub(crate) trait Backend: Debug + Send + Sync {
         reading: Reading,
         user: Option<&str>,
         key: &Bytes,
-    ) -> Result<Option<(Revision, Bytes)>>;
+    ) -> Result<Option<StoredCommit>>;
 
     /// Applies `op` to each lease, and returns its status: `None` if it has ended.
     async fn lease_times(

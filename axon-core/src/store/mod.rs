@@ -61,7 +61,9 @@ pub(crate) use undo::PlannedUndo;
 pub use undo::{Restore, SkipReason, Skipped, UNDO_BYTES_MAX, Undo, UndoPlan};
 pub(crate) use watch::WatchStart;
 pub use watch::{Watch, Watcher};
-pub use write::{Deleted, DeletedRange, Write, WriteRequest, WriteResult, Written};
+pub use write::{
+    Deleted, DeletedRange, IdempotencyKey, StoredCommit, Write, WriteRequest, WriteResult, Written,
+};
 
 use crate::error::{Error, check_len};
 use crate::runtime::TaskRuntime;
@@ -482,7 +484,7 @@ impl Store {
             write,
             user: self.user.clone(),
             address: self.address,
-            idempotency_key: self.idempotency_key.clone().map(|key| (key, step)),
+            idempotency_key: self.idempotency_key.clone().map(|key| IdempotencyKey { key, step }),
             id: None,
             turn: None,
             timeout: self.timeout,

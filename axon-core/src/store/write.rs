@@ -74,6 +74,24 @@ pub enum Write {
     Turn(KeyTurn),
 }
 
+/// An [idempotency key](super::Store::with_idempotency_key), and one of the writes under it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct IdempotencyKey {
+    /// The key that the caller has chosen.
+    pub key: Bytes,
+    /// The number of this write among those under the key, from 0.
+    pub step: u32,
+}
+
+/// What remains of a [`Commit`] that was applied under an idempotency key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StoredCommit {
+    /// The revision of the commit.
+    pub revision: Revision,
+    /// The memo that was stored with it.
+    pub memo: Bytes,
+}
+
 /// A write, with its author and the identifiers that deduplicate it.
 #[derive(Debug, Clone)]
 pub struct WriteRequest {
@@ -83,9 +101,8 @@ pub struct WriteRequest {
     pub user: Option<Arc<str>>,
     /// See [`Store::for_address`](super::Store::for_address).
     pub address: Option<IpAddr>,
-    /// An [idempotency key](super::Store::with_idempotency_key), and the number of this step among
-    /// the writes under that key, from 0.
-    pub idempotency_key: Option<(Bytes, u32)>,
+    /// The idempotency key, if the write has one.
+    pub idempotency_key: Option<IdempotencyKey>,
     /// The write's number in a client's session. With `None`, the replica uses its own session.
     pub id: Option<RequestId>,
     /// The id of the writer's own [turn](KeyTurn), for which the write does not wait.

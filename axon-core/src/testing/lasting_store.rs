@@ -6,8 +6,8 @@ use crate::error::{Error, ErrorKind, ErrorOutcome};
 use crate::runtime::TaskRuntime;
 use crate::store::{
     Backend, Contention, Counted, Deadline, KeyValueStream, KeyVersion, LeaseOp, LeaseStatus,
-    Listing, Page, PlannedUndo, RangeRead, Reading, Undo, WatchStart, Watcher, WriteRequest,
-    WriteResult,
+    Listing, Page, PlannedUndo, RangeRead, Reading, StoredCommit, Undo, WatchStart, Watcher,
+    WriteRequest, WriteResult,
 };
 use crate::types::{KeyValue, LeaseId, Revision};
 use crate::watch::Interest;
@@ -177,7 +177,7 @@ impl Backend for LastingStore {
         reading: Reading,
         user: Option<&str>,
         key: &Bytes,
-    ) -> Result<Option<(Revision, Bytes)>> {
+    ) -> Result<Option<StoredCommit>> {
         self.read(reading, async |backend, reading| backend.committed(reading, user, key).await)
             .await
     }

@@ -7,7 +7,9 @@ use super::strict::{Convert, Strict, items};
 use super::text::{Encoding, Text, decode, encode};
 use super::txn::{KeyRequest, OpRequest, PutOp, PutOpRequest, RangeRequest, TxnAnswer, TxnRequest};
 use crate::error::Error;
-use crate::store::{Deleted, DeletedRange, ReadConsistency, Write, WriteResult, Written};
+use crate::store::{
+    Deleted, DeletedRange, IdempotencyKey, ReadConsistency, Write, WriteResult, Written,
+};
 use crate::txn::{Commit, KeyTurn, Op, Read};
 use crate::types::{LeaseId, RequestId, Revision, SessionId};
 use bytes::Bytes;
@@ -35,7 +37,7 @@ pub struct Call {
     /// cluster.
     pub id: Option<RequestId>,
     /// The idempotency key of a write, and which of its steps this is.
-    pub idempotency_key: Option<(Bytes, u32)>,
+    pub idempotency_key: Option<IdempotencyKey>,
     /// The id of the write's own turn.
     pub turn: Option<u64>,
 }
@@ -231,7 +233,7 @@ impl Convert for CallRequest {
             consistency: self.min_revision.map(ReadConsistency::AtLeast).unwrap_or_default(),
             at: self.revision,
             id: self.id.map(IdRequest::into_id).transpose()?,
-            idempotency_key: self.idempotency.map(|Strict(key)| (key, step)),
+            idempotency_key: self.idempotency.map(|Strict(key)| IdempotencyKey { key, step }),
             turn: self.turn,
         })
     }
@@ -244,7 +246,7 @@ impl Convert for CallRequest {
             ReadConsistency::AtLeast(revision) => Some(revision),
             ReadConsistency::Local => Some(Revision(0)),
         };
-        let (idempotency, step) = call.idempotency_key.clone().unzip();
+        let idempotency = call.idempotency_key.as_ref();
 
         Self {
             op: call.action.clone().into(),
@@ -252,8 +254,8 @@ impl Convert for CallRequest {
             min_revision,
             revision: call.at,
             id: call.id.map(IdRequest::of),
-            idempotency: idempotency.map(Strict),
-            step,
+            idempotency: idempotency.map(|idempotency| Strict(idempotency.key.clone())),
+            step: idempotency.map(|idempotency| idempotency.step),
             turn: call.turn,
         }
     }

@@ -19,7 +19,7 @@ pub(crate) use attempts::Contention;
 pub(super) use transaction::Selection;
 pub use transaction::{PendingPut, Transaction};
 
-use super::{Codec, Json, Snapshot, Store};
+use super::{Codec, Json, Snapshot, Store, StoredCommit};
 use crate::error::{Error, check_len};
 use crate::types::Revision;
 use attempts::{Attempts, CommitResult};
@@ -199,7 +199,7 @@ impl Store {
 
         let pinned = snapshot.store();
         let lookup = pinned.backend.committed(pinned.reading(None), self.user.as_deref(), key);
-        let Some((revision, memo)) = lookup.await? else { return Ok(None) };
+        let Some(StoredCommit { revision, memo }) = lookup.await? else { return Ok(None) };
 
         if !memo.starts_with(&name_hash) {
             return Err(Error::IdempotencyMismatch);

@@ -22,7 +22,7 @@ use crate::wire::text::Text;
 use crate::wire::{self, count_values};
 use axon_core::access::Permission;
 use axon_core::limits::{IDEMPOTENCY_KEY_BYTES_MAX, PAGE_BYTES_MAX};
-use axon_core::serve::{RequestId, SessionId, Write, WriteRequest, WriteResult};
+use axon_core::serve::{IdempotencyKey, RequestId, SessionId, Write, WriteRequest, WriteResult};
 use axon_core::{
     Error, ErrorOutcome, KeyRange, KeyValue, LeaseId, LeaseStatus, LocalSnapshot, ReadConsistency,
     Revision,
@@ -299,7 +299,7 @@ impl Batch {
             Some(timeout) => timeout.min(TIMEOUT_MAX),
             None => call.cluster.request_timeout(),
         };
-        if let Some((key, _)) = &idempotency_key
+        if let Some(IdempotencyKey { key, .. }) = &idempotency_key
             && !(1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&key.len())
         {
             return Err(Problem::bad_request("an idempotency key must have 1 to 128 bytes"));
@@ -337,7 +337,7 @@ impl Batch {
             }
             Action::Committed => {
                 let missing = || Problem::bad_request("`committed` needs `idempotency`");
-                let (key, _) = idempotency_key.ok_or_else(missing)?;
+                let key = idempotency_key.ok_or_else(missing)?.key;
                 let snapshot = self.snapshot(consistency, at, timeout).await?;
                 self.committed(index, snapshot, key).await?
             }
@@ -432,8 +432,8 @@ impl Batch {
         let read = move || snapshot.committed(user.as_deref(), &key);
         let found = self.call.cluster.lookup(read).await?;
 
-        let memo = Text::new(found.as_ref().map_or(&[], |(_, memo)| memo));
-        let revision = found.as_ref().map(|(revision, _)| revision.0);
+        let memo = Text::new(found.as_ref().map_or(&[], |commit| &commit.memo));
+        let revision = found.as_ref().map(|commit| commit.revision.0);
         Ok(Line::new(index, Reply::Committed { revision, encoding: memo.encoding(), memo }))
     }
 
