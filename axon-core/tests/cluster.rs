@@ -191,7 +191,7 @@ async fn a_joining_node_catches_up_by_snapshot_during_writes() {
     assert!(second.metrics().snapshot_receipts.micros.count() >= 1, "{:?}", second.metrics());
     assert!(first.metrics().snapshot_sends.micros.count() >= 1, "{:?}", first.metrics());
     let count_events = |replica: &Cluster, kind| {
-        let (events, _) = replica.events(0).unwrap();
+        let events = replica.events(0).unwrap().events;
         events.iter().filter(|event| event.kind == kind).count()
     };
     assert!(count_events(&second, EventKind::SnapshotInstalled) >= 1);

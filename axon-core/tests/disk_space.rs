@@ -81,7 +81,7 @@ impl Node {
 
     /// Returns the texts of all events of one kind.
     fn event_texts(&self, kind: EventKind) -> Vec<String> {
-        let (events, _) = self.cluster.events(0).unwrap();
+        let events = self.cluster.events(0).unwrap().events;
         events.into_iter().filter(|event| event.kind == kind).map(|event| event.text).collect()
     }
 

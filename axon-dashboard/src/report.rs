@@ -89,13 +89,13 @@ pub(crate) fn read(
     position: Option<EventPosition>,
 ) -> Result<(Replica, Vec<ReplicaEvent>), Error> {
     // A position from an earlier boot means nothing in the current list.
-    let (_, boot) = cluster.events(u64::MAX)?;
+    let boot = cluster.events(u64::MAX)?.boot;
     let after = match position {
         Some((known_boot, seq)) if known_boot == boot => seq,
         _ => 0,
     };
 
-    let (events, _) = cluster.events(after)?;
+    let events = cluster.events(after)?.events;
     let events = events.into_iter().map(|event| ReplicaEvent {
         seq: event.seq,
         time: event.time_millis,

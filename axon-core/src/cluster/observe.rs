@@ -4,7 +4,7 @@ use super::seen_nodes::seen_nodes;
 use super::{Cluster, RETRY_INTERVAL};
 use crate::error::Error;
 use crate::runtime;
-use crate::status::events::Event;
+use crate::status::events::RecentEvents;
 use crate::status::{
     ClusterView, FindingKind, Health, MemberStatus, Metrics, SeenNode, Status, health,
 };
@@ -89,14 +89,14 @@ impl Cluster {
     }
 
     /// Returns the events of this start of the replica after event number `after`, oldest first.
-    /// The latest 1,024 are retained. The second value identifies the start.
+    /// The latest 1,024 are retained.
     ///
     /// # Errors
     /// As [`status`](Self::status).
-    pub fn events(&self, after: u64) -> Result<(Vec<Event>, u64), Error> {
+    pub fn events(&self, after: u64) -> Result<RecentEvents, Error> {
         let running = self.inner.running()?;
         let events = running.replica.events();
-        Ok((events.after(after), events.boot()))
+        Ok(RecentEvents { events: events.after(after), boot: events.boot() })
     }
 
     /// Waits until the replica is a member, knows a leader and has caught up with it.

@@ -105,7 +105,7 @@ impl TestCluster {
 
     /// Returns the events of replica `on` of the given kinds.
     fn events(&self, on: u64, kinds: &[&str]) -> Vec<String> {
-        let (events, _) = self.replicas[&on].events(0).unwrap();
+        let events = self.replicas[&on].events(0).unwrap().events;
         let selected = events.into_iter().filter(|event| kinds.contains(&event.kind.as_str()));
         selected.map(|event| event.text).collect()
     }

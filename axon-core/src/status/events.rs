@@ -118,6 +118,16 @@ pub struct Event {
     pub text: String,
 }
 
+/// Events of one start of a replica, as [`Cluster::events`](crate::Cluster::events) returns them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RecentEvents {
+    /// The events, oldest first.
+    pub events: Vec<Event>,
+    /// Identifies the start by its time, in milliseconds since 1970.
+    pub boot: u64,
+}
+
 /// The latest events of one replica.
 #[derive(Debug)]
 pub struct Events {

@@ -9,7 +9,7 @@ mod metrics;
 pub use crate::runtime::histogram::Histogram;
 pub use crate::types::Member;
 pub use calls::Calls;
-pub use events::{Event, EventKind};
+pub use events::{Event, EventKind, RecentEvents};
 pub use health::{
     Change, ClusterView, DiskState, Finding, FindingKind, Health, HealthState, Majority,
     MajorityChange, MemberReport, MemberView, Severity, VoterCount,

@@ -370,7 +370,7 @@ fn view(world: &World, words: &Words<'_>) -> String {
             .map_or("no term".into(), |status| format!("term {}", status.term)),
         "events" => {
             let replica = world.replica(words.number(1));
-            let (events, _) = replica.cluster.events(0).unwrap();
+            let events = replica.cluster.events(0).unwrap().events;
             let wanted = |kind: &str| words.plain.len() == 2 || words.flag(kind);
             let events = events.iter().filter(|event| wanted(event.kind.as_str()));
             let lines = events.map(|event| format!("{}: {}", event.kind.as_str(), event.text));

@@ -5,6 +5,7 @@ use super::params::Params;
 use super::{Answer, Request, json};
 use crate::service::Call;
 use crate::wire;
+use axon_core::status::RecentEvents;
 use std::sync::Arc;
 
 problems! {
@@ -26,6 +27,6 @@ pub(crate) async fn events(call: Arc<Call>, request: Request) -> Answer {
     let after = params.number("after")?.unwrap_or(0);
     params.finish()?;
 
-    let (events, boot) = call.cluster.events(after)?;
+    let RecentEvents { events, boot, .. } = call.cluster.events(after)?;
     Ok(json(&wire::Events::new(boot, &events)))
 }
