@@ -219,10 +219,14 @@ impl Budget {
         self.0.capacity
     }
 
-    /// Returns the amount in use, and how many connections were evicted.
-    pub(crate) fn statistics(&self) -> (usize, u64) {
-        let ledger = self.0.ledger.lock();
-        (ledger.used, ledger.evictions)
+    /// Returns the amount in use.
+    pub(crate) fn used(&self) -> usize {
+        self.0.ledger.lock().used
+    }
+
+    /// Returns how many connections were closed to make room.
+    pub(crate) fn evictions(&self) -> u64 {
+        self.0.ledger.lock().evictions
     }
 
     /// Returns since when the connection that would be evicted next holds its part, or `None` if
@@ -393,10 +397,9 @@ pub(super) mod tests {
         let late = [take(&budget, "c", 40).await];
         assert_eq!((closed(&greedy), closed(&modest)), ([true, false], [false]));
         assert!(take(&budget, "a", 10).await.is_none(), "nobody holds more than it would");
-        assert_eq!((budget.statistics(), closed(&late)), ((100, 1), [false]));
-
+        assert_eq!(((budget.used(), budget.evictions()), closed(&late)), ((100, 1), [false]));
         drop((greedy, modest, late));
-        assert_eq!(budget.statistics().0, 0);
+        assert_eq!(budget.used(), 0);
         assert!(budget.0.ledger.lock().clients.is_empty());
     }
 
@@ -405,9 +408,9 @@ pub(super) mod tests {
         let budget = Budget::new(4_000);
         let greedy = [take(&budget, "a", 3_000).await];
         let part = permit(&budget, "b").attach(vec![0; 1_000].into()).slice(..1);
-        assert_eq!((budget.statistics().0, closed(&greedy)), (1_256, [true]));
+        assert_eq!((budget.used(), closed(&greedy)), (1_256, [true]));
         drop(part);
-        assert_eq!(budget.statistics().0, 0);
+        assert_eq!(budget.used(), 0);
     }
 
     #[tokio::test(start_paused = true)]

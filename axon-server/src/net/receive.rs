@@ -135,9 +135,9 @@ mod tests {
             receive(frames(&["ab", "", "cd", "e"]), 5, permit(&budget, "a")).await.unwrap();
         assert_eq!(received.bytes(), b"abcde");
         assert_eq!(received.keep(&received.bytes()[1..3]), "bc");
-        assert_eq!(budget.statistics().0, 5);
+        assert_eq!(budget.used(), 5);
         drop(received);
-        assert_eq!(budget.statistics().0, 0);
+        assert_eq!(budget.used(), 0);
     }
 
     #[tokio::test]
@@ -147,7 +147,7 @@ mod tests {
         let streamed = receive(frames(&["abc", "def"]), 5, permit(&budget, "a")).await;
         assert_eq!(announced.unwrap_err().code(), Code::TooLarge);
         assert_eq!(streamed.unwrap_err().code(), Code::TooLarge);
-        assert_eq!(budget.statistics().0, 0, "the budget is released");
+        assert_eq!(budget.used(), 0, "the budget is released");
     }
 
     #[tokio::test]

@@ -261,7 +261,7 @@ impl Page {
         type Figure = fn(&Budget) -> MeasuredValue;
         let Node { memory, connections, .. } = node;
 
-        let open = connections.admitted.statistics().0 + connections.strangers.statistics().0;
+        let open = connections.admitted.used() + connections.strangers.used();
         self.gauge("axon_http_connections", "Open client connections.", open as f64);
 
         let budgets = [
@@ -280,12 +280,12 @@ impl Page {
                 |budget| MeasuredValue::Gauge(budget.capacity() as f64),
             ),
             ("axon_budget_used", "Amount of a budget in use.", |budget| {
-                MeasuredValue::Gauge(budget.statistics().0 as f64)
+                MeasuredValue::Gauge(budget.used() as f64)
             }),
             (
                 "axon_budget_evictions_total",
                 "Connections evicted because a budget was exhausted.",
-                |budget| MeasuredValue::Counter(budget.statistics().1 as f64),
+                |budget| MeasuredValue::Counter(budget.evictions() as f64),
             ),
         ];
 
