@@ -40,4 +40,4 @@ pub mod ui;
 mod webhook;
 pub mod wire;
 
-pub use monitor::{Monitor, Source};
+pub use monitor::{Delivery, Monitor, Overview, Source};

@@ -57,6 +57,26 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How far the ticks in a snapshot reach back, in milliseconds.
 const SNAPSHOT_TICKS: u64 = 15 * 60_000;
 
+/// The cluster and its nodes, as a [`Monitor`] sees them at one time.
+#[derive(Debug)]
+pub struct Overview {
+    /// The cluster as a whole.
+    pub cluster: Cluster,
+    /// Its nodes.
+    pub nodes: Vec<Node>,
+}
+
+/// What became of an alert.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Delivery {
+    /// The webhook has accepted it.
+    Accepted,
+    /// The webhook has rejected it, or could not be reached.
+    Failed,
+    /// No webhook is configured.
+    NoWebhook,
+}
+
 /// How a [`Monitor`] reaches the cluster.
 pub trait Source: Send + Sync {
     /// Returns the name of the member that the monitor runs on; `None` in the launcher.
@@ -365,9 +385,9 @@ impl Monitor {
     }
 
     /// Returns the cluster and its nodes.
-    pub fn state(&self) -> (Cluster, Vec<Node>) {
+    pub fn state(&self) -> Overview {
         let Assessment { cluster, nodes, .. } = self.assess(&mut self.memory.lock());
-        (cluster, nodes)
+        Overview { cluster, nodes }
     }
 
     /// Returns the state on which actions are decided. See [`ClusterState::of`] for the arguments.
@@ -530,7 +550,7 @@ impl Monitor {
             let mut must_retry = false;
             for incident in due {
                 // Without a webhook, an alert counts as sent.
-                if self.send(&incident).await != Some(false) {
+                if self.send(&incident).await != Delivery::Failed {
                     self.incidents.lock().mark_alerted(&incident);
                     is_failing = false;
                     continue;
@@ -554,17 +574,17 @@ impl Monitor {
         }
     }
 
-    /// Returns whether the webhook has accepted the alert about `incident`; `None` if there is no
-    /// webhook.
-    async fn send(&self, incident: &Incident) -> Option<bool> {
-        let webhook = self.settings().webhook?;
-        let (cluster, _) = self.state();
-        Some(webhook.send(&cluster.id, incident).await)
+    /// Sends the alert about `incident` to the webhook.
+    async fn send(&self, incident: &Incident) -> Delivery {
+        let Some(webhook) = self.settings().webhook else { return Delivery::NoWebhook };
+
+        let cluster = self.state().cluster;
+        let is_accepted = webhook.send(&cluster.id, incident).await;
+        if is_accepted { Delivery::Accepted } else { Delivery::Failed }
     }
 
-    /// Sends a test alert, and returns whether the webhook has accepted it; `None` if there is no
-    /// webhook. Cancel safe.
-    pub async fn test_alert(&self) -> Option<bool> {
+    /// Sends a test alert. Cancel safe.
+    pub async fn test_alert(&self) -> Delivery {
         let causes = vec!["This is a test alert".to_owned()];
         self.send(&Incident { causes, ..Incident::new("test", now()) }).await
     }

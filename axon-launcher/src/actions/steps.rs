@@ -368,7 +368,7 @@ async fn until_shown(
 
     loop {
         actions.monitor.refresh().await;
-        let (_, nodes) = actions.monitor.state();
+        let nodes = actions.monitor.state().nodes;
         let Some(shown) = nodes.into_iter().find(|shown| shown.id == name) else {
             return Err(ControlError::UnknownNode(name.to_owned()));
         };

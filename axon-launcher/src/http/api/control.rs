@@ -8,6 +8,7 @@ use super::detached;
 use crate::actions::{Actions, IfBusy, NewMembership, Started};
 use crate::data_dir::manifest::{Decommission, Desired, NodeName};
 use crate::error::ControlError;
+use axon_dashboard::Overview;
 use axon_dashboard::plan::Action;
 use axon_dashboard::wire::Exit;
 use axon_server::dashboard::request::{Actor, Id, body};
@@ -68,7 +69,7 @@ struct NodeReport {
 /// Returns the launcher's nodes by name, as the dashboard shows them after asking all of them.
 async fn report(Actions { supervisor, monitor, .. }: &Actions) -> BTreeMap<String, NodeReport> {
     monitor.refresh().await;
-    let (cluster, nodes) = monitor.state();
+    let Overview { cluster, nodes } = monitor.state();
     let manifest = supervisor.manifest.get();
     let mut views = supervisor.nodes.views();
 

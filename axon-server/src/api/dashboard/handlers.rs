@@ -4,9 +4,9 @@ use super::request::{Actor, Id, body};
 use crate::api::rest::params::Params;
 use crate::wire::problem::{Code, Problem};
 use axon_core::config::validate_name;
-use axon_dashboard::Monitor;
 use axon_dashboard::plan::{Action, decide};
 use axon_dashboard::wire::{AlertSettings, Cluster, DryRun, Incident, MetricsPage, Node, millis};
+use axon_dashboard::{Delivery, Monitor};
 use axum::extract::RawQuery;
 use axum::extract::rejection::BytesRejection;
 use axum::{Extension, Json};
@@ -20,17 +20,15 @@ pub(super) type Shared = Extension<Arc<Monitor>>;
 type Answer<T> = Result<Json<T>, Problem>;
 
 pub(crate) async fn cluster(monitor: Shared) -> Json<Cluster> {
-    let (cluster, _) = monitor.state();
-    Json(cluster)
+    Json(monitor.state().cluster)
 }
 
 pub(crate) async fn nodes(monitor: Shared) -> Json<Vec<Node>> {
-    let (_, nodes) = monitor.state();
-    Json(nodes)
+    Json(monitor.state().nodes)
 }
 
 pub(crate) async fn node(monitor: Shared, Id(name): Id<String>) -> Answer<Node> {
-    let (_, nodes) = monitor.state();
+    let nodes = monitor.state().nodes;
     let node = nodes.into_iter().find(|node| node.id == name);
     node.map(Json).ok_or_else(|| unknown_node(&name))
 }
@@ -100,11 +98,11 @@ pub(crate) async fn set_settings(
 /// Sends a test message to the webhook, and responds when it was accepted.
 pub(crate) async fn test_alert(monitor: Shared) -> Answer<Value> {
     let error = match monitor.test_alert().await {
-        Some(true) => return Ok(Json(json!({ "delivered": true }))),
-        Some(false) => {
+        Delivery::Accepted => return Ok(Json(json!({ "delivered": true }))),
+        Delivery::Failed => {
             "the webhook did not accept the message: check its URL, headers and certificate"
         }
-        None => "no webhook is configured",
+        Delivery::NoWebhook => "no webhook is configured",
     };
     Err(Problem::new(Code::Conflict, error))
 }
