@@ -113,8 +113,14 @@ pub struct ClusterState {
     pub nodes: Vec<NodeState>,
 }
 
-/// What an action would do, and its error if it is rejected.
-pub type Decision = (DryRun, Result<(), Rejection>);
+/// What an action would do, and whether it may.
+#[derive(Debug)]
+pub struct Decision {
+    /// What the action would do.
+    pub dry_run: DryRun,
+    /// The error of the action, if it is rejected.
+    pub checked: Result<(), Rejection>,
+}
 
 impl Effect {
     fn has_quorum_before(&self) -> bool {
@@ -215,7 +221,8 @@ fn decision(
 ) -> Decision {
     let reason = checked.as_ref().err().map(ToString::to_string);
     let warnings = if reason.is_none() { warnings } else { Vec::new() };
-    (DryRun { allowed: reason.is_none(), reason, warnings, effect, steps }, checked)
+    let dry_run = DryRun { allowed: reason.is_none(), reason, warnings, effect, steps };
+    Decision { dry_run, checked }
 }
 
 /// Returns the effect of `change`, if there is one, without a transfer of leadership.

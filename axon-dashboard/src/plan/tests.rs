@@ -63,7 +63,7 @@ fn view(nodes: &[NodeState], letters: &str) -> ClusterView {
 }
 
 fn decided(letters: &str, action: Action, name: &str) -> DryRun {
-    decide(&cluster(letters), action, name).unwrap().0
+    decide(&cluster(letters), action, name).unwrap().dry_run
 }
 
 /// Voters, online and needed after the action.
@@ -146,7 +146,8 @@ fn each_action_is_allowed_or_rejected_by_its_arithmetic() {
 #[test]
 fn without_an_answer_the_effect_is_unknown() {
     for action in ACTIONS {
-        let (decision, checked) = decide(&cluster("xxx"), action, "node1").unwrap();
+        let Decision { dry_run: decision, checked } =
+            decide(&cluster("xxx"), action, "node1").unwrap();
         assert_eq!(decision.effect, None, "{action:?}");
         let unknown = matches!(checked, Err(Rejection::Unavailable(_)));
         let warned =
@@ -155,7 +156,7 @@ fn without_an_answer_the_effect_is_unknown() {
         let may = matches!(action, Action::Start | Action::Stop | Action::Kill | Action::Restart);
         assert_eq!(decision.allowed, may, "{action:?}");
     }
-    assert!(matches!(decide_rolling(&cluster("xxx")).1, Err(Rejection::Unavailable(_))));
+    assert!(matches!(decide_rolling(&cluster("xxx")).checked, Err(Rejection::Unavailable(_))));
 }
 
 #[test]
@@ -215,19 +216,19 @@ fn a_node_that_is_leaving_can_only_be_deleted_or_killed() {
     let mut cluster_state = cluster("Lvvv");
     cluster_state.nodes[3].leaving = true;
     for action in ACTIONS {
-        let allowed = decide(&cluster_state, action, "node4").unwrap().0.allowed;
+        let allowed = decide(&cluster_state, action, "node4").unwrap().dry_run.allowed;
         let may = matches!(action, Action::Kill | Action::Decommission);
         assert_eq!(allowed, may, "{action:?}");
     }
     cluster_state.formed = false;
-    let (decision, _) = decide(&cluster_state, Action::Decommission, "node2").unwrap();
+    let decision = decide(&cluster_state, Action::Decommission, "node2").unwrap().dry_run;
     assert!(decision.reason.unwrap().contains("does not exist yet"));
     assert!(decide(&cluster_state, Action::Start, "node9").is_none());
 }
 
 #[test]
 fn a_rolling_restart_ends_with_the_leader_and_needs_all_nodes() {
-    let rolling = |letters: &str| decide_rolling(&cluster(letters)).0;
+    let rolling = |letters: &str| decide_rolling(&cluster(letters)).dry_run;
     let decision = rolling("vLvll");
     assert_eq!(decision.reason, None);
     assert_eq!(
@@ -254,7 +255,7 @@ fn a_rolling_restart_ends_with_the_leader_and_needs_all_nodes() {
     // A node that was stopped on request stays stopped.
     let mut cluster_state = cluster("Lvvvx");
     cluster_state.nodes[4].wanted = false;
-    let (decision, _) = decide_rolling(&cluster_state);
+    let decision = decide_rolling(&cluster_state).dry_run;
     assert_eq!((decision.reason, decision.steps.len()), (None, 4));
 }
 
@@ -277,7 +278,7 @@ fn the_cluster_state_has_the_members_that_the_launcher_does_not_run() {
         ]
     );
 
-    let removal = |name| decide(&cluster, Action::Decommission, name).unwrap().0;
+    let removal = |name| decide(&cluster, Action::Decommission, name).unwrap().dry_run;
     assert_eq!(removal("node4").steps, ["remove node4 from the cluster"]);
     assert!(removal("node4").allowed && !removal("node3").allowed);
 }

@@ -21,7 +21,7 @@ use crate::supervisor::node::NodeHandle;
 use crate::supervisor::{Supervisor, slot_is_free};
 use axon_dashboard::Monitor;
 use axon_dashboard::events::EventLog;
-use axon_dashboard::plan::{Action, decide_rolling, rolling_order};
+use axon_dashboard::plan::{Action, Decision, decide_rolling, rolling_order};
 use axon_dashboard::wire::{DryRun, Event, Operation, Progress, Severity};
 use serde::Deserialize;
 use std::sync::Arc;
@@ -95,14 +95,12 @@ pub struct Actions {
 impl Actions {
     /// Returns what an action would do now.
     pub async fn dry_run(&self, action: Action, name: &NodeName) -> Result<DryRun, ControlError> {
-        let (dry_run, _) = decide_now(self, action, name).await?;
-        Ok(dry_run)
+        Ok(decide_now(self, action, name).await?.dry_run)
     }
 
     /// Returns what a rolling restart would do now.
     pub async fn dry_rolling_restart(&self) -> DryRun {
-        let (dry_run, _) = decide_rolling(&cluster_state(self).await);
-        dry_run
+        decide_rolling(&cluster_state(self).await).dry_run
     }
 
     /// Starts an action on a node.
@@ -126,7 +124,7 @@ impl Actions {
 
         // The node is looked up after the wait, because the earlier operation may have removed it.
         let node = nodes.find(name.as_str())?;
-        let (decision, checked) = decide_now(self, action, name).await?;
+        let Decision { dry_run, checked } = decide_now(self, action, name).await?;
 
         let what = match action {
             Action::Transfer => format!("transfer leadership to {name}"),
@@ -136,8 +134,8 @@ impl Actions {
         checked.map_err(|rejection| self.reject(&request, rejection.into()))?;
 
         let actions = self.clone();
-        self.start(request, decision.steps.clone(), |run| async move {
-            steps::execute(&actions, action, &node, &decision, &run).await
+        self.start(request, dry_run.steps.clone(), |run| async move {
+            steps::execute(&actions, action, &node, &dry_run, &run).await
         })
     }
 
@@ -148,7 +146,7 @@ impl Actions {
     pub async fn rolling_restart(&self, actor: &str) -> Result<Started, ControlError> {
         self.supervisor.nodes.check_open()?;
         let cluster = cluster_state(self).await;
-        let (decision, checked) = decide_rolling(&cluster);
+        let Decision { dry_run, checked } = decide_rolling(&cluster);
 
         let what = "restart all nodes, one at a time".to_owned();
         let request = Request::new("rolling_restart", what, None, actor);
@@ -158,7 +156,7 @@ impl Actions {
             rolling_order(&cluster).iter().map(|node| node.name.clone()).collect();
         let actions = self.clone();
         let actor = actor.to_owned();
-        self.start(request, decision.steps, |run| async move {
+        self.start(request, dry_run.steps, |run| async move {
             rolling_restart::run(&actions, &order, &actor, &run).await
         })
     }

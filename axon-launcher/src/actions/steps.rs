@@ -60,10 +60,10 @@ pub async fn execute(
     actions: &Actions,
     action: Action,
     node: &NodeHandle,
-    decision: &DryRun,
+    dry_run: &DryRun,
     run: &Run,
 ) -> Result<(), ControlError> {
-    if decision.moves_leadership() && action != Action::Transfer {
+    if dry_run.moves_leadership() && action != Action::Transfer {
         run.next(Cancel::AfterStep)?;
         if let Err(error) = run.wait(move_leadership(actions, node)).await? {
             if matches!(action, Action::Restart | Action::Replace) {
@@ -78,7 +78,7 @@ pub async fn execute(
     match action {
         Action::Start => start(actions, node, run).await,
         Action::Stop => stop(&actions.supervisor, node, run).await,
-        Action::Restart => restart(actions, node, decision, run).await,
+        Action::Restart => restart(actions, node, dry_run, run).await,
         Action::Replace => replace(actions, node, run).await,
         Action::Kill => kill(node, run).await,
         Action::Promote => promote(&actions.supervisor, node, run).await,
@@ -111,11 +111,11 @@ async fn stop(supervisor: &Supervisor, node: &NodeHandle, run: &Run) -> Result<(
 async fn restart(
     actions: &Actions,
     node: &NodeHandle,
-    decision: &DryRun,
+    dry_run: &DryRun,
     run: &Run,
 ) -> Result<(), ControlError> {
     run.next(Cancel::No)?;
-    let loss = if decision.loses_quorum() { QuorumLoss::Accepted } else { QuorumLoss::Forbidden };
+    let loss = if dry_run.loses_quorum() { QuorumLoss::Accepted } else { QuorumLoss::Forbidden };
     let request_lock = take_down(actions, node, Action::Restart, loss).await?;
 
     run.advance(Cancel::No);
@@ -249,15 +249,15 @@ pub async fn take_down(
     // Decide again under the lock. Since the first decision, another voter may have failed, or this
     // node may have been elected.
     let _taking_down = actions.supervisor.taking_down.lock().await;
-    let (decision, checked) = decide_now(actions, action, node.name()).await?;
+    let Decision { dry_run, checked } = decide_now(actions, action, node.name()).await?;
     checked?;
-    if decision.loses_quorum() && loss == QuorumLoss::Forbidden {
+    if dry_run.loses_quorum() && loss == QuorumLoss::Forbidden {
         return Err(ControlError::Unsafe {
-            reason: decision.warnings.join("; "),
-            effect: decision.effect,
+            reason: dry_run.warnings.join("; "),
+            effect: dry_run.effect,
         });
     }
-    if decision.moves_leadership() {
+    if dry_run.moves_leadership() {
         move_leadership(actions, node).await?;
     }
 

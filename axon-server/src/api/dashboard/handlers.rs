@@ -46,7 +46,7 @@ pub(crate) async fn plan(
     params.finish()?;
 
     let cluster = monitor.cluster_state(true, |_| false);
-    Ok(Json(decide(&cluster, action, &name).ok_or_else(|| unknown_node(&name))?.0))
+    Ok(Json(decide(&cluster, action, &name).ok_or_else(|| unknown_node(&name))?.dry_run))
 }
 
 /// Returns 404, or 400 for a name that no node can have.
