@@ -15,7 +15,7 @@ use crate::history::{History, Loaded};
 use crate::incidents::{Incidents, conditions};
 use crate::metrics::history::MetricsHistory;
 use crate::metrics::work::{Sample, Samples, work};
-use crate::plan::ClusterState;
+use crate::plan::{ClusterPhase, ClusterState};
 use crate::report::{self, Query, Replica, Report};
 use crate::ring::{EVENTS_MAX, Ring};
 use crate::wire::{
@@ -391,9 +391,9 @@ impl Monitor {
     }
 
     /// Returns the state on which actions are decided. See [`ClusterState::of`] for the arguments.
-    pub fn cluster_state(&self, formed: bool, blank: impl Fn(&str) -> bool) -> ClusterState {
+    pub fn cluster_state(&self, phase: ClusterPhase, blank: impl Fn(&str) -> bool) -> ClusterState {
         let Assessment { nodes, view, .. } = self.assess(&mut self.memory.lock());
-        ClusterState::of(&nodes, view, formed, blank)
+        ClusterState::of(&nodes, view, phase, blank)
     }
 
     /// Returns the cluster and its nodes by the latest samples, and notes in `memory` what changed.

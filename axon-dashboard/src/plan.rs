@@ -158,15 +158,23 @@ impl DryRun {
     }
 }
 
+/// Whether a cluster exists yet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ClusterPhase {
+    /// Its first nodes have not formed it yet.
+    Forming,
+    /// It exists.
+    Formed,
+}
+
 impl ClusterState {
     /// Extracts what matters for the quorum from `nodes`.
     ///
-    /// `formed` says whether the cluster exists. `blank` returns whether the launcher has no data
-    /// of the node with a given name.
+    /// `blank` returns whether the launcher has no data of the node with a given name.
     pub fn of(
         nodes: &[Node],
         view: Option<ClusterView>,
-        formed: bool,
+        phase: ClusterPhase,
         blank: impl Fn(&str) -> bool,
     ) -> Self {
         let leader = view.as_ref().and_then(|view| view.health().leader);
@@ -186,7 +194,11 @@ impl ClusterState {
             leaving: node.state == State::Decommissioning,
             blank: node.managed && node.pid.is_none() && blank(&node.id),
         };
-        Self { view, formed, nodes: nodes.iter().map(state).collect() }
+        Self {
+            view,
+            formed: phase == ClusterPhase::Formed,
+            nodes: nodes.iter().map(state).collect(),
+        }
     }
 
     pub fn node(&self, name: &str) -> Option<&NodeState> {

@@ -265,7 +265,7 @@ fn the_cluster_state_has_the_members_that_the_launcher_does_not_run() {
     test.manage("node2", State::Stopped);
 
     let Assessment { nodes, view, .. } = test.assess();
-    let cluster = ClusterState::of(&nodes, view, true, |_| true);
+    let cluster = ClusterState::of(&nodes, view, ClusterPhase::Formed, |_| true);
     let nodes =
         cluster.nodes.iter().map(|node| (node.membership, node.online, node.is_leader, node.blank));
     assert_eq!(

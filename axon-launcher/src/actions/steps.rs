@@ -20,7 +20,7 @@ use crate::supervisor::node::NodeHandle;
 use crate::supervisor::view::View;
 use axon_core::NodeId;
 use axon_core::status::{ClusterView, Membership};
-use axon_dashboard::plan::{Action, ClusterState, Decision, decide};
+use axon_dashboard::plan::{Action, ClusterPhase, ClusterState, Decision, decide};
 use axon_dashboard::wire::{DryRun, Node, State};
 use hyper::Method;
 use serde_json::json;
@@ -456,7 +456,9 @@ pub async fn cluster_state(Actions { supervisor, monitor, .. }: &Actions) -> Clu
 
     loop {
         monitor.refresh().await;
-        let cluster = monitor.cluster_state(supervisor.manifest.get().formed, is_blank);
+        let is_formed = supervisor.manifest.get().formed;
+        let phase = if is_formed { ClusterPhase::Formed } else { ClusterPhase::Forming };
+        let cluster = monitor.cluster_state(phase, is_blank);
 
         // The members notice one after the other that a node has started or stopped. Until they
         // agree, that looks like a partition.

@@ -4,7 +4,7 @@ use super::request::{Actor, Id, body};
 use crate::api::rest::params::Params;
 use crate::wire::problem::{Code, Problem};
 use axon_core::config::validate_name;
-use axon_dashboard::plan::{Action, decide};
+use axon_dashboard::plan::{Action, ClusterPhase, decide};
 use axon_dashboard::wire::{AlertSettings, Cluster, DryRun, Incident, MetricsPage, Node, millis};
 use axon_dashboard::{Delivery, Monitor};
 use axum::extract::RawQuery;
@@ -45,7 +45,7 @@ pub(crate) async fn plan(
     let action = action.ok_or_else(|| Problem::bad_request("the parameter `action` is missing"))?;
     params.finish()?;
 
-    let cluster = monitor.cluster_state(true, |_| false);
+    let cluster = monitor.cluster_state(ClusterPhase::Formed, |_| false);
     Ok(Json(decide(&cluster, action, &name).ok_or_else(|| unknown_node(&name))?.dry_run))
 }
 
