@@ -69,7 +69,7 @@ impl Access {
             .map_err(|(ArgsError::Usage(line) | ArgsError::Text(line))| line)?;
 
         match token {
-            Some(token) => Ok(Self::Token(AccessToken::new(token))),
+            Some((token, text)) => Ok(Self::Token(AccessToken::new(token, text))),
             None if args.listen.ip().is_loopback() => Ok(Self::Loopback),
             None if args.insecure => {
                 tracing::warn!(listen = %args.listen, "--insecure: any client can delete nodes");

@@ -56,7 +56,7 @@ impl Guarded {
 }
 
 fn token() -> Access {
-    Access::Token(AccessToken::new((Token::new(TOKEN).unwrap(), TOKEN.to_owned())))
+    Access::Token(AccessToken::new(Token::new(TOKEN).unwrap(), TOKEN.to_owned()))
 }
 
 const HOST: (&str, &str) = ("host", "axon.example:8080");

@@ -38,14 +38,15 @@ pub struct AccessToken {
 
 impl AccessToken {
     /// Holds a token with its text.
-    pub fn new((token, text): (Token, String)) -> Self {
+    pub fn new(token: Token, text: String) -> Self {
         Self { token, text }
     }
 
     /// Creates a token that no node knows yet.
     pub fn random() -> Self {
         let text = random_digits();
-        Self::new((Token::new(&text).expect("random digits are a valid token"), text))
+        let token = Token::new(&text).expect("random digits are a valid token");
+        Self { token, text }
     }
 
     /// Returns the token as an `Authorization` header.
@@ -211,7 +212,7 @@ mod tests {
     #[test]
     fn a_token_is_never_shown() {
         let text = "correct-horse-battery";
-        let token = AccessToken::new((Token::new(text).unwrap(), text.to_owned()));
+        let token = AccessToken::new(Token::new(text).unwrap(), text.to_owned());
         let shown = format!("{token:?} {:?}", token.bearer());
         assert!(!shown.contains("horse"), "{shown}");
     }

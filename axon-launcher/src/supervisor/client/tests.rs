@@ -14,7 +14,7 @@ const SOON: Duration = Duration::from_secs(10);
 
 fn client() -> NodeClient {
     let text = "0123456789abcdef";
-    NodeClient::new(AccessToken::new((Token::new(text).unwrap(), text.to_owned())))
+    NodeClient::new(AccessToken::new(Token::new(text).unwrap(), text.to_owned()))
 }
 
 async fn serve(app: Router) -> u16 {
