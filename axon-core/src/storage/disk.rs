@@ -29,13 +29,22 @@ pub struct DiskSpace {
     pub total: u64,
 }
 
+/// What [`Disk::open`] does about a missing file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum IfMissing {
+    /// Creates it, empty.
+    Create,
+    /// Fails with [`io::ErrorKind::NotFound`].
+    Fail,
+}
+
 /// A file system.
 pub trait Disk: Send + Sync + 'static {
-    /// Opens a file for reading and writing. If it is missing and `create` is set, creates it.
+    /// Opens a file for reading and writing.
     ///
     /// # Errors
     /// Those of the operating system.
-    fn open(&self, path: &Path, create: bool) -> io::Result<Arc<dyn DiskFile>>;
+    fn open(&self, path: &Path, if_missing: IfMissing) -> io::Result<Arc<dyn DiskFile>>;
 
     /// Lists the names of the files in `directory`, sorted.
     ///
@@ -202,7 +211,8 @@ pub(crate) fn retry_on_shortage<T>(
 pub struct RealDisk;
 
 impl Disk for RealDisk {
-    fn open(&self, path: &Path, create: bool) -> io::Result<Arc<dyn DiskFile>> {
+    fn open(&self, path: &Path, if_missing: IfMissing) -> io::Result<Arc<dyn DiskFile>> {
+        let create = if_missing == IfMissing::Create;
         let file =
             OpenOptions::new().read(true).write(true).create(create).truncate(false).open(path)?;
         Ok(Arc::new(file))

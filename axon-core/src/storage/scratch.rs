@@ -5,7 +5,7 @@
 //! and its files are dropped. Pages of zeros beyond the end of the file below take no memory: most
 //! of a prepared segment consists of them.
 
-use super::disk::{Disk, DiskFile, DiskSpace};
+use super::disk::{Disk, DiskFile, DiskSpace, IfMissing};
 use crate::runtime::lock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -34,15 +34,16 @@ impl ScratchDisk {
     }
 
     /// Opens the file at `path`. From now on its changes are stored here.
-    fn file(&self, path: &Path, create: bool) -> io::Result<Arc<ScratchFile>> {
+    fn file(&self, path: &Path, if_missing: IfMissing) -> io::Result<Arc<ScratchFile>> {
         let mut names = lock(&self.names);
+        let create = if_missing == IfMissing::Create;
         let empty_file = || Arc::new(ScratchFile::default());
 
         let file = match names.get(path) {
             Some(Some(file)) => return Ok(file.clone()),
             Some(None) if create => empty_file(),
             Some(None) => return Err(io::ErrorKind::NotFound.into()),
-            None => match self.below.open(path, false) {
+            None => match self.below.open(path, IfMissing::Fail) {
                 Ok(below) => Arc::new(ScratchFile::over(below)?),
                 Err(error) if create && error.kind() == io::ErrorKind::NotFound => empty_file(),
                 Err(error) => return Err(error),
@@ -55,8 +56,8 @@ impl ScratchDisk {
 }
 
 impl Disk for ScratchDisk {
-    fn open(&self, path: &Path, create: bool) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(self.file(path, create)?)
+    fn open(&self, path: &Path, if_missing: IfMissing) -> io::Result<Arc<dyn DiskFile>> {
+        Ok(self.file(path, if_missing)?)
     }
 
     fn list(&self, directory: &Path) -> io::Result<Vec<String>> {
@@ -86,7 +87,7 @@ impl Disk for ScratchDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let file = self.file(from, false)?;
+        let file = self.file(from, IfMissing::Fail)?;
         let mut names = lock(&self.names);
         names.insert(from.to_owned(), None);
         names.insert(to.to_owned(), Some(file));
@@ -95,7 +96,7 @@ impl Disk for ScratchDisk {
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         // Fails if there is no such file.
-        self.file(path, false)?;
+        self.file(path, IfMissing::Fail)?;
         lock(&self.names).insert(path.to_owned(), None);
         Ok(())
     }
@@ -282,7 +283,7 @@ mod tests {
             let path = dir.path().join("file");
             std::fs::write(&path, &before).unwrap();
             let disk = ScratchDisk::new(Arc::new(RealDisk));
-            let file = disk.open(&path, false).unwrap();
+            let file = disk.open(&path, IfMissing::Fail).unwrap();
 
             let mut model = before.clone();
             for change in changes {
@@ -320,12 +321,12 @@ mod tests {
 
         disk.rename(&path("a"), &path("c")).unwrap();
         disk.remove(&path("b")).unwrap();
-        disk.open(&path("d"), true).unwrap();
+        disk.open(&path("d"), IfMissing::Create).unwrap();
 
         assert_eq!(disk.list(dir.path()).unwrap(), ["c", "d"]);
         assert!(!disk.exists(&path("a")).unwrap() && disk.exists(&path("c")).unwrap());
-        assert!(disk.open(&path("b"), false).is_err());
-        assert!(disk.open(&path("b"), true).unwrap().is_empty().unwrap());
+        assert!(disk.open(&path("b"), IfMissing::Fail).is_err());
+        assert!(disk.open(&path("b"), IfMissing::Create).unwrap().is_empty().unwrap());
         assert_eq!(RealDisk.list(dir.path()).unwrap(), ["a", "b"]);
     }
 }

@@ -9,7 +9,7 @@
 //! * Nothing is ever read from it: deleting it loses no data.
 
 use super::Result;
-use super::disk::{Disk, DiskSpace};
+use super::disk::{Disk, DiskSpace, IfMissing};
 use crate::error::StorageError;
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -81,7 +81,7 @@ impl Reserve {
 
     /// Returns the current size of the reserve.
     pub(crate) fn bytes(&self) -> Result<u64> {
-        match self.disk.open(&self.path, false).and_then(|file| file.len()) {
+        match self.disk.open(&self.path, IfMissing::Fail).and_then(|file| file.len()) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
             len => len.map_err(StorageError::wrap("cannot check", &self.path)),
         }
@@ -91,7 +91,8 @@ impl Reserve {
     pub(crate) fn allocate(&self, bytes: u64) -> Result<()> {
         self.release()?;
 
-        let allocated = self.disk.open(&self.path, true).and_then(|file| file.allocate(bytes));
+        let allocated =
+            self.disk.open(&self.path, IfMissing::Create).and_then(|file| file.allocate(bytes));
         if let Err(error) = allocated {
             // The length of the file would not prove that its blocks are allocated.
             let _ = self.disk.remove(&self.path);

@@ -18,7 +18,7 @@
 use super::file_contents::{Change, Contents, Unsynced};
 use super::occupancy::Occupancy;
 use super::rng::Rng;
-use crate::storage::disk::{Disk, DiskFile, DiskSpace};
+use crate::storage::disk::{Disk, DiskFile, DiskSpace, IfMissing};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
 use std::ops::Range;
@@ -374,7 +374,7 @@ fn parent(path: &Path) -> &Path {
 }
 
 impl Disk for FaultyDisk {
-    fn open(&self, path: &Path, create: bool) -> io::Result<Arc<dyn DiskFile>> {
+    fn open(&self, path: &Path, if_missing: IfMissing) -> io::Result<Arc<dyn DiskFile>> {
         let mut state = self.state();
         state.require_power()?;
         if state.out_of_descriptors {
@@ -383,7 +383,7 @@ impl Disk for FaultyDisk {
 
         let file = match state.file(path) {
             Ok(file) => file,
-            Err(_) if create => state.create(path)?,
+            Err(_) if if_missing == IfMissing::Create => state.create(path)?,
             Err(error) => return Err(error),
         };
         Ok(Arc::new(FaultyFile { disk: self.clone(), file }))

@@ -169,7 +169,7 @@ impl StorageBackend for Backend {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
-    use crate::storage::disk::Disk;
+    use crate::storage::disk::{Disk, IfMissing};
     use crate::testing::{Fault, FaultyDisk};
     use proptest::collection::vec;
     use proptest::prelude::*;
@@ -181,7 +181,8 @@ mod tests {
     fn open(pages: usize) -> (FaultyDisk, Backend) {
         let disk = FaultyDisk::new();
         disk.create_dir(Path::new("/data")).unwrap();
-        let backend = Backend::new(disk.open(Path::new(PATH), true).unwrap(), Closed::default());
+        let backend =
+            Backend::new(disk.open(Path::new(PATH), IfMissing::Create).unwrap(), Closed::default());
         backend.set_len((pages * PAGE) as u64).unwrap();
         (disk, backend)
     }

@@ -327,14 +327,14 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
     use crate::storage::StateStore;
-    use crate::storage::disk::Disk;
+    use crate::storage::disk::{Disk, IfMissing};
     use crate::storage::redb::FILE_NAME;
     use crate::storage::redb::tests::{DIRECTORY, created};
     use crate::testing::FaultyDisk;
 
     fn open(disk: &FaultyDisk) -> Result<Database> {
         let path = Path::new(DIRECTORY).join(FILE_NAME);
-        Database::open(disk.open(&path, false).unwrap(), path, 1 << 20, Closed::default())
+        Database::open(disk.open(&path, IfMissing::Fail).unwrap(), path, 1 << 20, Closed::default())
     }
 
     fn row(key: &'static str) -> impl Iterator<Item = RowChange> {

@@ -13,6 +13,7 @@ use super::values::{Appender, Manifest};
 use super::{Directory, FILE_NAME, NEW_FILE_NAME, Shared};
 use crate::error::StorageError;
 use crate::runtime;
+use crate::storage::disk::IfMissing;
 use crate::storage::{Replacement, Result, RowChange, Space, disk};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -34,7 +35,7 @@ impl Load {
         remove_leftover(directory)?;
 
         let path = directory.path.join(NEW_FILE_NAME);
-        let file = directory.disk.open(&path, true);
+        let file = directory.disk.open(&path, IfMissing::Create);
         let file = file.map_err(StorageError::wrap("cannot create", &path))?;
         let database = Database::create(file, path, cache_bytes, directory.closed.clone())?;
         Ok(Self { database, changes: Vec::new(), bytes: 0 })

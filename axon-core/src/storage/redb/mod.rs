@@ -18,7 +18,7 @@ mod values;
 
 pub use values::VALUES_NAME;
 
-use super::disk::Disk;
+use super::disk::{Disk, IfMissing};
 use super::{Reclaim, Replacement, Result, RowChange, Rows, Space, StateStore, StateView};
 use crate::error::StorageError;
 use crate::runtime::lock;
@@ -61,8 +61,10 @@ impl Directory {
     /// Opens the state, and removes the values that it does not list.
     fn open(&self) -> Result<RedbView> {
         let path = self.path.join(FILE_NAME);
-        let file =
-            self.disk.open(&path, false).map_err(StorageError::wrap("cannot open", &path))?;
+        let file = self
+            .disk
+            .open(&path, IfMissing::Fail)
+            .map_err(StorageError::wrap("cannot open", &path))?;
         let database = Database::open(file, path, self.cache_bytes, self.closed.clone())?;
         if database.was_repaired {
             let path = database.path.display();

@@ -4,6 +4,7 @@ use super::*;
 use crate::runtime::simulation;
 use crate::sizes::{SHRINK_MAX, Sizes};
 use crate::storage::all_rows;
+use crate::storage::disk::IfMissing;
 use crate::testing::FaultyDisk;
 use crate::testing::internals::Rng;
 use std::collections::BTreeMap;
@@ -206,7 +207,7 @@ fn opening_returns_the_space_of_an_append_that_a_crash_has_interrupted() {
     drop(store);
 
     let path = &value_files(&disk)[0];
-    disk.open(path, false).unwrap().set_len(100_000).unwrap();
+    disk.open(path, IfMissing::Fail).unwrap().set_len(100_000).unwrap();
     open(&disk).unwrap();
     assert_eq!(disk.contents(path).unwrap().len(), 4_096);
 }
@@ -267,7 +268,7 @@ fn a_missing_or_truncated_value_file_is_detected_before_any_file_is_deleted() {
     drop(store);
     let files = value_files(&disk);
 
-    disk.open(&files[0], false).unwrap().set_len(10).unwrap();
+    disk.open(&files[0], IfMissing::Fail).unwrap().set_len(10).unwrap();
     assert!(open(&disk).unwrap_err().to_string().contains("the file is truncated"));
     disk.remove(&files[0]).unwrap();
     assert!(open(&disk).unwrap_err().to_string().contains("the file is missing"));

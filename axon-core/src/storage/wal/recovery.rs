@@ -20,7 +20,7 @@ use super::pool::{PoolFiles, Spare};
 use super::record::{self, ALIGN, Damage, DamageAt, Decoded, DecodedGroup, MARK_BYTES, Record};
 use super::segment::{FIRST_GROUP_OFFSET, FileName, Segment};
 use crate::error::StorageError;
-use crate::storage::disk::Disk;
+use crate::storage::disk::{Disk, IfMissing};
 use crate::storage::{LogState, PurgeMark, Result};
 use crate::types::LogIndex;
 use bytes::Bytes;
@@ -69,7 +69,7 @@ pub(super) fn recover(
 }
 
 fn measure_spare(disk: &dyn Disk, path: PathBuf) -> Result<Spare> {
-    let bytes = disk.open(&path, false).and_then(|file| file.len());
+    let bytes = disk.open(&path, IfMissing::Fail).and_then(|file| file.len());
     let bytes = bytes.map_err(StorageError::wrap("cannot open", &path))?;
     Ok(Spare { path, bytes })
 }

@@ -13,7 +13,7 @@
 use super::record;
 use crate::error::StorageError;
 use crate::storage::Result;
-use crate::storage::disk::{Disk, DiskFile, write_zeros};
+use crate::storage::disk::{Disk, DiskFile, IfMissing, write_zeros};
 use bytes::Buf;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -127,7 +127,8 @@ impl Segment {
         id: u64,
     ) -> Result<(Self, Vec<u8>)> {
         let path = FileName::Live(id).path(directory);
-        let file = disk.open(&path, false).map_err(StorageError::wrap("cannot read", &path))?;
+        let file =
+            disk.open(&path, IfMissing::Fail).map_err(StorageError::wrap("cannot read", &path))?;
         let bytes = read_whole(&*file).map_err(StorageError::wrap("cannot read", &path))?;
 
         let capacity = check_head(&path, &bytes, log_id, id)?;
@@ -164,7 +165,7 @@ fn prepare_file(
     } else if disk.exists(unfinished)? {
         disk.remove(unfinished)?;
     }
-    let file = disk.open(unfinished, true)?;
+    let file = disk.open(unfinished, IfMissing::Create)?;
 
     if plan.recycled.is_none() {
         match plan.fill {

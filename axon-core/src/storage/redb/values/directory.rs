@@ -2,7 +2,7 @@
 
 use crate::error::StorageError;
 use crate::storage::Result;
-use crate::storage::disk::{self, Disk, DiskFile};
+use crate::storage::disk::{self, Disk, DiskFile, IfMissing};
 use crate::storage::redb::paced::{Closed, PacedFile};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -50,7 +50,7 @@ impl ValueDirectory {
     /// Opens a file that must have at least `bytes`.
     pub(super) fn open(&self, number: u64, bytes: u64) -> Result<Arc<OpenFile>> {
         let path = self.path_of(number);
-        let file = self.disk.open(&path, false).map_err(|error| match error.kind() {
+        let file = self.disk.open(&path, IfMissing::Fail).map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => StorageError::corrupt(&path, "the file is missing"),
             _ => StorageError::io("cannot open", &path, &error),
         })?;
@@ -68,7 +68,8 @@ impl ValueDirectory {
         let path = self.path_of(number);
 
         let file = disk::retry_on_shortage(self.closed.flag(), || {
-            let created = self.closed.check().and_then(|()| self.disk.open(&path, true));
+            let created =
+                self.closed.check().and_then(|()| self.disk.open(&path, IfMissing::Create));
             created.map_err(StorageError::wrap("cannot create", &path))
         })?;
         Ok((number, Arc::new(OpenFile { file, path })))

@@ -1,6 +1,6 @@
 //! A disk whose file syncs can be delayed.
 
-use axon_core::storage::disk::{Disk, DiskFile, DiskSpace, RealDisk};
+use axon_core::storage::disk::{Disk, DiskFile, DiskSpace, IfMissing, RealDisk};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -27,8 +27,8 @@ struct SlowFile {
 }
 
 impl Disk for SlowDisk {
-    fn open(&self, path: &Path, create: bool) -> io::Result<Arc<dyn DiskFile>> {
-        let file = RealDisk.open(path, create)?;
+    fn open(&self, path: &Path, if_missing: IfMissing) -> io::Result<Arc<dyn DiskFile>> {
+        let file = RealDisk.open(path, if_missing)?;
         Ok(Arc::new(SlowFile { file, disk: self.clone() }))
     }
 
@@ -102,7 +102,7 @@ mod tests {
     fn syncs_are_delayed() {
         let directory = tempfile::tempdir().unwrap();
         let disk = SlowDisk::default();
-        let file = disk.open(&directory.path().join("file"), true).unwrap();
+        let file = disk.open(&directory.path().join("file"), IfMissing::Create).unwrap();
         let delay = Duration::from_millis(200);
         disk.delay(delay);
         let begun = Instant::now();
