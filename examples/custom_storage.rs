@@ -13,8 +13,8 @@
 //!   everything after it is silently lost.
 
 use axon_core::storage::{
-    Completion, LogMetrics, LogRecord, LogState, LogStore, PurgeMark, Replacement, Result,
-    RowChange, Rows, Space, StateStore, StateView, Storage, StorageEngine, StorageError,
+    Completion, Direction, LogMetrics, LogRecord, LogState, LogStore, PurgeMark, Replacement,
+    Result, RowChange, Rows, Space, StateStore, StateView, Storage, StorageEngine, StorageError,
     is_inverted,
 };
 use axon_core::testing::{LogUnderTest, check_engine, check_log, check_state};
@@ -511,14 +511,14 @@ impl StateView for JournalView {
         space: Space,
         start: Bound<&[u8]>,
         end: Bound<&[u8]>,
-        reverse: bool,
+        direction: Direction,
     ) -> Result<Rows<'_>> {
         if is_inverted(start, end) {
             return Ok(Box::new(std::iter::empty()));
         }
         let rows = self.0.space(space).range::<[u8], _>((start, end));
         let rows = rows.map(|(key, value)| Ok((key.clone(), value.clone())));
-        Ok(if reverse { Box::new(rows.rev()) } else { Box::new(rows) })
+        Ok(if direction == Direction::Reverse { Box::new(rows.rev()) } else { Box::new(rows) })
     }
 }
 

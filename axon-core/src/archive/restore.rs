@@ -13,9 +13,9 @@ use crate::config::Config;
 use crate::error::Error;
 use crate::mvcc::{Summary, View};
 use crate::runtime;
-use crate::storage::StateStore;
 use crate::storage::builtin::DiskEngine;
 use crate::storage::identity::SCRATCH;
+use crate::storage::{Direction, StateStore};
 use crate::types::{ClusterId, KeyRange, KeyValue};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -151,7 +151,7 @@ impl ArchivedStore {
         &'a self,
         range: &KeyRange,
     ) -> Result<impl Iterator<Item = Result<KeyValue, Error>> + use<'a>, Error> {
-        let keys = self.view.walk(range, self.view.revision(), false)?;
+        let keys = self.view.walk(range, self.view.revision(), Direction::Forward)?;
         let key_values = keys.map(|found| {
             let (key, version) = found?;
             Ok(version.map(|version| self.view.key_value(key, &version)).transpose()?)

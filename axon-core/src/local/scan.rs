@@ -10,6 +10,7 @@ use crate::machine::rows::Version;
 use crate::mvcc::View;
 use crate::runtime::ScanPool;
 use crate::storage;
+use crate::storage::Direction;
 use crate::store::cursor::CursorPosition;
 use crate::store::{Child, Deadline};
 use crate::types::{KeyRange, KeyValue, Revision};
@@ -118,7 +119,8 @@ impl Scan {
     ) -> storage::Result<WalkEnd> {
         let keys_only = collector.keys_only();
 
-        for found in self.view.walk(&self.rest, self.at, self.reverse)? {
+        let direction = if self.reverse { Direction::Reverse } else { Direction::Forward };
+        for found in self.view.walk(&self.rest, self.at, direction)? {
             // A key without a version is absent at this revision, but its row still takes time.
             let (key, version) = found?;
             usage.rows += 1;

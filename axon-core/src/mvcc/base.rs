@@ -10,7 +10,7 @@ use super::verify::verify;
 use crate::access::Access;
 use crate::machine::rows::{Reader, put_varint};
 use crate::machine::{Metadata, StateMachine, access, corrupt, leases, nodes::Joiners, places};
-use crate::storage::{Result, RowChange, Space, StateStore, StateView, all_rows};
+use crate::storage::{Direction, Result, RowChange, Space, StateStore, StateView, all_rows};
 use crate::types::{LogIndex, Revision};
 use bytes::{BufMut, Bytes, BytesMut};
 use std::collections::BTreeMap;
@@ -154,7 +154,7 @@ impl Summary {
 
         let start = Bound::Included(&[leases::LEASED_KEY][..]);
         let end = Bound::Excluded(&[leases::LEASED_KEY + 1][..]);
-        for row in view.scan(space, start, end, false)? {
+        for row in view.scan(space, start, end, Direction::Forward)? {
             let (leased, _) = row?;
             let lease = leases::lease_of_key(&leased);
             let key = leases::leased_key(leased)?;
@@ -177,7 +177,7 @@ impl Summary {
         let start = Bound::Included(&[access::PREFIX][..]);
         let end = Bound::Excluded(leases::ROWS_FROM);
 
-        for row in view.scan(Space::Sessions, start, end, false)? {
+        for row in view.scan(Space::Sessions, start, end, Direction::Forward)? {
             let (key, sealed) = row?;
             access::load(&mut found, &key, &unseal(Space::Sessions, &key, sealed)?)?;
         }
@@ -246,7 +246,12 @@ pub(crate) fn load(view: Arc<dyn StateView>, cache_bytes: usize) -> Result<(Base
         Summary::read(&*view)?.unwrap_or_default();
 
     let scan = |keys: Range<&[u8]>| {
-        view.scan(Space::Sessions, Bound::Included(keys.start), Bound::Excluded(keys.end), false)
+        view.scan(
+            Space::Sessions,
+            Bound::Included(keys.start),
+            Bound::Excluded(keys.end),
+            Direction::Forward,
+        )
     };
     let scans = StateMachine::LOADED.into_iter().map(scan).collect::<Result<Vec<_>>>()?;
     let rows = scans.into_iter().flatten().map(|row| {

@@ -10,7 +10,7 @@
 use super::base::Base;
 use super::overlay::Overlay;
 use super::view::Moment;
-use crate::storage::{Result, Space, StateStore};
+use crate::storage::{Direction, Result, Space, StateStore};
 use bytes::Bytes;
 use std::ops::Bound;
 
@@ -99,6 +99,6 @@ fn starts_run(base: &Base, space: Space, previous: Option<Bytes>, key: &[u8]) ->
     let Some(previous) = previous else { return Ok(true) };
 
     let start = Bound::Excluded(&previous[..]);
-    let mut between = base.view.scan(space, start, Bound::Excluded(key), false)?;
+    let mut between = base.view.scan(space, start, Bound::Excluded(key), Direction::Forward)?;
     Ok(between.next().transpose()?.is_some())
 }

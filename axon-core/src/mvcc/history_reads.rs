@@ -16,7 +16,7 @@ mod walk;
 
 use super::view::View;
 use crate::machine::rows::{self, Value, Version};
-use crate::storage::{Result, Space};
+use crate::storage::{Direction, Result, Space};
 use crate::types::{KeyRange, KeyValue, Revision};
 use bytes::Bytes;
 use neighbours::{KeyEvent, NEVER, Neighbours};
@@ -172,13 +172,18 @@ impl View {
 
     /// Returns the keys of `range` at revision `at`, which must be neither compacted nor in the
     /// future. It includes absent keys, so that the caller can stop after any number of steps.
-    pub(crate) fn walk(&self, range: &KeyRange, at: Revision, reverse: bool) -> Result<Walk<'_>> {
-        self.halt_on_error(Walk::open(self, range, at, reverse))
+    pub(crate) fn walk(
+        &self,
+        range: &KeyRange,
+        at: Revision,
+        direction: Direction,
+    ) -> Result<Walk<'_>> {
+        self.halt_on_error(Walk::open(self, range, at, direction))
     }
 
     /// Like [`walk`](Self::walk), in ascending order.
     pub(super) fn walk_forward(&self, range: &KeyRange, at: Revision) -> Result<Walk<'_>> {
-        self.walk(range, at, false)
+        self.walk(range, at, Direction::Forward)
     }
 }
 

@@ -7,7 +7,7 @@ use super::base::Base;
 use super::overlay::{KeyRow, Overlay};
 use super::row_checksums::unseal;
 use crate::machine::ReadRows;
-use crate::storage::{Result, Row, Space};
+use crate::storage::{Direction, Result, Row, Space};
 use bytes::Bytes;
 use std::cmp::Ordering;
 use std::iter::Peekable;
@@ -45,21 +45,21 @@ impl<'a> Layers<'a> {
         space: Space,
         start: Bound<&[u8]>,
         end: Bound<&[u8]>,
-        reverse: bool,
+        direction: Direction,
     ) -> Result<Merge<'a>> {
         let mut layers: Vec<Layer<'a>> = Vec::with_capacity(3);
         for (overlay, sequence) in self.overlays() {
-            layers.push(Box::new(overlay.scan(space, (start, end), sequence, reverse).map(Ok)));
+            layers.push(Box::new(overlay.scan(space, (start, end), sequence, direction).map(Ok)));
         }
 
-        let base = self.base.view.scan(space, start, end, reverse)?;
+        let base = self.base.view.scan(space, start, end, direction)?;
         layers.push(Box::new(base.map(move |row| {
             let (key, sealed) = row?;
             let row = unseal(space, &key, sealed)?;
             Ok((key, Some(row)))
         })));
 
-        Ok(Merge { layers: layers.into_iter().map(Iterator::peekable).collect(), reverse })
+        Ok(Merge { layers: layers.into_iter().map(Iterator::peekable).collect(), direction })
     }
 
     /// Returns the overlays, newest first, each with the sequence number at which it is read.
@@ -81,7 +81,7 @@ impl ReadRows for Layers<'_> {
         start: Bound<&[u8]>,
         end: Bound<&[u8]>,
     ) -> Result<Box<dyn Iterator<Item = Result<Row>> + '_>> {
-        Ok(Box::new(Layers::scan(*self, space, start, end, false)?.present()))
+        Ok(Box::new(Layers::scan(*self, space, start, end, Direction::Forward)?.present()))
     }
 }
 
@@ -91,7 +91,7 @@ type Layer<'a> = Box<dyn Iterator<Item = Result<KeyRow>> + Send + 'a>;
 /// The merged rows of the layers, which are sorted newest first. Ends after the first error.
 pub(crate) struct Merge<'a> {
     layers: Vec<Peekable<Layer<'a>>>,
-    reverse: bool,
+    direction: Direction,
 }
 
 impl<'a> Merge<'a> {
@@ -107,7 +107,8 @@ impl<'a> Merge<'a> {
     /// Returns the layer to take the next item from: one that has failed, or else the one whose
     /// next key comes first. Of layers with the same key, that is the newest.
     fn next_layer(&mut self) -> Option<usize> {
-        let earlier = if self.reverse { Ordering::Greater } else { Ordering::Less };
+        let earlier =
+            if self.direction == Direction::Reverse { Ordering::Greater } else { Ordering::Less };
         let mut first: Option<(usize, &Bytes)> = None;
 
         for (position, layer) in self.layers.iter_mut().enumerate() {

@@ -19,7 +19,7 @@
 use crate::machine::Change;
 use crate::machine::meter::long_key_cost;
 use crate::runtime::{read_lock, write_lock};
-use crate::storage::{Space, is_inverted};
+use crate::storage::{Direction, Space, is_inverted};
 use bytes::Bytes;
 use indexmap::IndexMap;
 use indexmap::map::Entry;
@@ -189,13 +189,13 @@ impl Overlay {
         space: Space,
         (start, end): (Bound<&[u8]>, Bound<&[u8]>),
         sequence: u64,
-        reverse: bool,
+        direction: Direction,
     ) -> OverlayScan<'_> {
         let rows = &self.spaces[space.place()];
         rows.update_index();
 
         let rest = Some((start.map(Bytes::copy_from_slice), end.map(Bytes::copy_from_slice)));
-        OverlayScan { rows, rest, sequence, reverse, chunk: CHUNK_MIN, buffered: VecDeque::new() }
+        OverlayScan { rows, rest, sequence, direction, chunk: CHUNK_MIN, buffered: VecDeque::new() }
     }
 
     /// Returns the newest row of each key, in key order. Only for a frozen overlay, because the
@@ -239,7 +239,7 @@ pub(crate) struct OverlayScan<'a> {
     /// The keys that were not read yet; `None` at the end.
     rest: Option<(Bound<Bytes>, Bound<Bytes>)>,
     sequence: u64,
-    reverse: bool,
+    direction: Direction,
     /// How many keys to read next.
     chunk: usize,
     /// The rows that were read, but not returned yet.
@@ -260,7 +260,8 @@ impl OverlayScan<'_> {
         let mut last = None;
 
         for _ in 0..self.chunk {
-            let (key, position) = if self.reverse { keys.next_back()? } else { keys.next()? };
+            let (key, position) =
+                if self.direction == Direction::Reverse { keys.next_back()? } else { keys.next()? };
             if let Some(version) = table.version(&table.keys[*position], self.sequence) {
                 self.buffered.push_back((key.clone(), version.row.clone()));
             }
@@ -282,7 +283,11 @@ impl Iterator for OverlayScan<'_> {
 
             if let Some(last) = self.read_chunk(as_slice(&start), as_slice(&end)) {
                 let last = Bound::Excluded(last);
-                self.rest = Some(if self.reverse { (start, last) } else { (last, end) });
+                self.rest = Some(if self.direction == Direction::Reverse {
+                    (start, last)
+                } else {
+                    (last, end)
+                });
             }
         }
         self.buffered.pop_front()
@@ -350,9 +355,15 @@ mod tests {
         }
 
         let check = |start, end, sequence, expected: &str| {
-            assert_eq!(keys(overlay.scan(Space::Kv, (start, end), sequence, false)), expected);
+            assert_eq!(
+                keys(overlay.scan(Space::Kv, (start, end), sequence, Direction::Forward)),
+                expected
+            );
             let back: String = expected.chars().rev().collect();
-            assert_eq!(keys(overlay.scan(Space::Kv, (start, end), sequence, true)), back);
+            assert_eq!(
+                keys(overlay.scan(Space::Kv, (start, end), sequence, Direction::Reverse)),
+                back
+            );
         };
 
         check(Bound::Unbounded, Bound::Unbounded, 9, "abcd");
@@ -361,7 +372,12 @@ mod tests {
         check(Bound::Included(b"b"), Bound::Excluded(b"d"), 9, "bc");
         check(Bound::Included(b"c"), Bound::Included(b"b"), 9, "");
         assert_eq!(
-            keys(overlay.scan(Space::Meta, (Bound::Unbounded, Bound::Unbounded), 9, false)),
+            keys(overlay.scan(
+                Space::Meta,
+                (Bound::Unbounded, Bound::Unbounded),
+                9,
+                Direction::Forward
+            )),
             ""
         );
     }
@@ -378,7 +394,8 @@ mod tests {
             put(&overlay, key.clone(), 1, None);
         }
 
-        let rows = overlay.scan(Space::Kv, (Bound::Unbounded, Bound::Unbounded), 1, false);
+        let rows =
+            overlay.scan(Space::Kv, (Bound::Unbounded, Bound::Unbounded), 1, Direction::Forward);
         assert_eq!(rows.map(|(key, _)| key).collect::<Vec<_>>(), keys);
         for key in &keys {
             assert_eq!(overlay.get(Space::Kv, key, 1).unwrap(), None);
@@ -397,8 +414,9 @@ mod tests {
 
         for sequence in 1..=100 {
             let all = (Bound::Unbounded, Bound::Unbounded);
-            let rows: Vec<_> = overlay.scan(Space::Kv, all, sequence, false).collect();
-            let mut back: Vec<_> = overlay.scan(Space::Kv, all, sequence, true).collect();
+            let rows: Vec<_> = overlay.scan(Space::Kv, all, sequence, Direction::Forward).collect();
+            let mut back: Vec<_> =
+                overlay.scan(Space::Kv, all, sequence, Direction::Reverse).collect();
             back.reverse();
             assert_eq!(rows, back);
 

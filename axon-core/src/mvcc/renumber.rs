@@ -17,7 +17,7 @@ use crate::machine::rows::{self, ValueRef};
 use crate::machine::values;
 use crate::machine::wall_clock::WallClock;
 use crate::runtime;
-use crate::storage::{Result, Row, RowChange, Space, StateStore, StateView};
+use crate::storage::{Direction, Result, Row, RowChange, Space, StateStore, StateView};
 use crate::types::Revision;
 use bytes::{Bytes, BytesMut};
 use std::ops::Bound;
@@ -108,7 +108,7 @@ impl Rewriter<'_> {
         space: Space,
         failure: &mut Option<StorageError>,
     ) -> Result<()> {
-        let rows = view.scan(space, Bound::Unbounded, Bound::Unbounded, false)?;
+        let rows = view.scan(space, Bound::Unbounded, Bound::Unbounded, Direction::Forward)?;
         let changes = rows.map(|row| self.rewrite(space, row?)).filter_map(Result::transpose);
 
         let mut until_failure =

@@ -15,7 +15,7 @@ use super::overlay::{KeyRow, as_slice};
 use crate::machine::ReadRows;
 use crate::machine::meter::{ROW_COST, row_cost};
 use crate::sizes::Sizes;
-use crate::storage::{Result, Row, Space};
+use crate::storage::{Direction, Result, Row, Space};
 use bytes::Bytes;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -132,7 +132,7 @@ impl ReadRows for CommandRows<'_> {
             cache: self.cache,
             space,
             end: end.map(Bytes::copy_from_slice),
-            source: Source::Layers(self.layers.scan(space, start, end, false)?),
+            source: Source::Layers(self.layers.scan(space, start, end, Direction::Forward)?),
             span: None,
         };
         Ok(Box::new(std::iter::from_fn(move || scan.next_row().transpose())))
@@ -194,7 +194,8 @@ impl Scan<'_> {
             return Ok(if is_in_range { Some((key.clone(), Some(row.clone()))) } else { None });
         }
 
-        let mut merge = self.layers.scan(self.space, Bound::Excluded(last), end, false)?;
+        let mut merge =
+            self.layers.scan(self.space, Bound::Excluded(last), end, Direction::Forward)?;
         let found = merge.next().transpose()?;
         self.source = Source::Layers(merge);
         Ok(found)

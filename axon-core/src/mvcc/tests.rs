@@ -5,7 +5,7 @@ use super::*;
 use crate::machine::clock::Stamp;
 use crate::machine::commands::{Delete, LoggedCommand, packed};
 use crate::storage::memory::MemState;
-use crate::storage::{Replacement, RowChange, Rows, Space, StateView};
+use crate::storage::{Direction, Replacement, RowChange, Rows, Space, StateView};
 use std::ops::Bound;
 
 /// An empty store that panics when it commits, or reads a key.
@@ -35,7 +35,7 @@ impl StateView for Broken {
         Ok(None)
     }
 
-    fn scan(&self, _: Space, _: Bound<&[u8]>, _: Bound<&[u8]>, _: bool) -> Result<Rows<'_>> {
+    fn scan(&self, _: Space, _: Bound<&[u8]>, _: Bound<&[u8]>, _: Direction) -> Result<Rows<'_>> {
         Ok(Box::new(std::iter::empty()))
     }
 }

@@ -25,7 +25,9 @@ use crate::error::StorageError;
 use crate::machine::{rows, values};
 use crate::runtime;
 use crate::sizes::{ROW_BYTES_MAX, Sizes};
-use crate::storage::{Replacement, Result, Rows, Space, StateStore, StateView, all_rows};
+use crate::storage::{
+    Direction, Replacement, Result, Rows, Space, StateStore, StateView, all_rows,
+};
 use crate::types::{ClusterId, LogIndex, Revision};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::collections::BTreeSet;
@@ -503,7 +505,7 @@ impl StateView for MetaRows {
         Ok(self.0.iter().find(|(known, _)| known == key).map(|(_, row)| row.clone()))
     }
 
-    fn scan(&self, _: Space, _: Bound<&[u8]>, _: Bound<&[u8]>, _: bool) -> Result<Rows<'_>> {
+    fn scan(&self, _: Space, _: Bound<&[u8]>, _: Bound<&[u8]>, _: Direction) -> Result<Rows<'_>> {
         Ok(Box::new(std::iter::empty()))
     }
 }

@@ -19,7 +19,7 @@ use crate::machine::rows::{self, Header, KeyChange, Version};
 use crate::machine::settings::StoredSettings;
 use crate::machine::{Change, Metadata, corrupt, values};
 use crate::runtime::FaultLatch;
-use crate::storage::{Result, Row, Space};
+use crate::storage::{Direction, Result, Row, Space};
 use crate::types::{KeyRange, KeyValue, LogIndex, Revision};
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -285,7 +285,8 @@ impl View {
         start: Bound<&[u8]>,
         end: Bound<&[u8]>,
     ) -> Result<impl Iterator<Item = Result<Row>> + Send + use<'view>> {
-        let merged = self.halt_on_error(self.moment.layers().scan(space, start, end, false))?;
+        let merged =
+            self.halt_on_error(self.moment.layers().scan(space, start, end, Direction::Forward))?;
         Ok(merged.present().inspect(|row| {
             if let Err(error) = row {
                 self.faults.latch(error);

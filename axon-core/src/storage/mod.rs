@@ -316,6 +316,15 @@ pub struct Reclaim {
     pub is_urgent: bool,
 }
 
+/// The order in which a scan returns rows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Direction {
+    /// Ascending order of keys.
+    Forward,
+    /// Descending order of keys.
+    Reverse,
+}
+
 /// An immutable view of a state store after a commit.
 pub trait StateView: Send + Sync + 'static {
     /// Reads one key.
@@ -333,7 +342,7 @@ pub trait StateView: Send + Sync + 'static {
         space: Space,
         start: Bound<&[u8]>,
         end: Bound<&[u8]>,
-        reverse: bool,
+        direction: Direction,
     ) -> Result<Rows<'_>>;
 }
 
@@ -350,7 +359,7 @@ pub(crate) fn all_rows(
         let start = after_key.take();
         let start = start.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
 
-        let rows: Rows<'_> = match view.scan(space, start, Bound::Unbounded, false) {
+        let rows: Rows<'_> = match view.scan(space, start, Bound::Unbounded, Direction::Forward) {
             Ok(rows) => rows,
             Err(error) => Box::new(std::iter::once(Err(error))),
         };

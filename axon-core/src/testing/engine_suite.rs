@@ -5,7 +5,7 @@
 //! check what they do once they are open.
 
 use crate::storage::{
-    Completion, LogRecord, LogState, Result, RowChange, Space, Storage, StorageEngine,
+    Completion, Direction, LogRecord, LogState, Result, RowChange, Space, Storage, StorageEngine,
 };
 use crate::types::LogIndex;
 use bytes::Bytes;
@@ -151,7 +151,8 @@ fn wait(call: impl FnOnce(Completion)) {
 
 fn rows(storage: &Storage) -> Vec<(Bytes, Bytes)> {
     let view = storage.state.view().expect("a view opens");
-    let rows = view.scan(Space::Kv, Unbounded, Unbounded, false).expect("a scan begins");
+    let rows =
+        view.scan(Space::Kv, Unbounded, Unbounded, Direction::Forward).expect("a scan begins");
     rows.map(|row| row.expect("a row of a healthy state is read")).collect()
 }
 

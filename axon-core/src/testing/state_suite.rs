@@ -3,7 +3,7 @@
 //! Call it in a test with a function that creates an empty store. It panics at the first violation
 //! of the contract.
 
-use crate::storage::{RowChange, Space, StateStore, StateView};
+use crate::storage::{Direction, RowChange, Space, StateStore, StateView};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -74,16 +74,18 @@ fn scan(
     space: Space,
     start: Bound<&[u8]>,
     end: Bound<&[u8]>,
-    reverse: bool,
+    direction: Direction,
 ) -> Vec<(Bytes, Bytes)> {
-    let rows = view.scan(space, start, end, reverse).expect("a scan begins");
+    let rows = view.scan(space, start, end, direction).expect("a scan begins");
     rows.map(|row| row.expect("a row of a healthy store is read")).collect()
 }
 
 fn all_of(view: &dyn StateView) -> Model {
     let mut model = Model::new();
     for space in Space::ALL {
-        for (key, value) in scan(view, space, Bound::Unbounded, Bound::Unbounded, false) {
+        for (key, value) in
+            scan(view, space, Bound::Unbounded, Bound::Unbounded, Direction::Forward)
+        {
             assert_eq!(get(view, space, &key), Some(value.clone()), "get agrees with scan");
             assert!(model.insert((space, key), value).is_none(), "a scan returns a key once");
         }
@@ -193,23 +195,31 @@ fn ranges_keep_their_bounds(store: &impl StateStore) {
     commit(store, &changes);
     let view = view(store);
 
-    let keys = |start, end, reverse| {
-        let rows = scan(&*view, Space::Kv, start, end, reverse);
+    let keys = |start, end, direction| {
+        let rows = scan(&*view, Space::Kv, start, end, direction);
         let keys: Vec<_> = rows.iter().map(|(key, _)| String::from_utf8_lossy(key)).collect();
         keys.join(" ")
     };
     let b: &[u8] = b"b";
     let c: &[u8] = b"c";
 
-    assert_eq!(keys(Bound::Unbounded, Bound::Unbounded, false), "a b ba c d");
-    assert_eq!(keys(Bound::Unbounded, Bound::Unbounded, true), "d c ba b a");
-    assert_eq!(keys(Bound::Included(b), Bound::Included(c), false), "b ba c");
-    assert_eq!(keys(Bound::Excluded(b), Bound::Excluded(c), false), "ba");
-    assert_eq!(keys(Bound::Excluded(b), Bound::Unbounded, true), "d c ba");
-    assert_eq!(keys(Bound::Unbounded, Bound::Excluded(b), false), "a");
-    assert_eq!(keys(Bound::Included(c), Bound::Included(b), false), "", "end before start");
-    assert_eq!(keys(Bound::Excluded(b), Bound::Excluded(b), false), "", "nothing between");
-    assert_eq!(keys(Bound::Included(b), Bound::Included(b), false), "b");
+    assert_eq!(keys(Bound::Unbounded, Bound::Unbounded, Direction::Forward), "a b ba c d");
+    assert_eq!(keys(Bound::Unbounded, Bound::Unbounded, Direction::Reverse), "d c ba b a");
+    assert_eq!(keys(Bound::Included(b), Bound::Included(c), Direction::Forward), "b ba c");
+    assert_eq!(keys(Bound::Excluded(b), Bound::Excluded(c), Direction::Forward), "ba");
+    assert_eq!(keys(Bound::Excluded(b), Bound::Unbounded, Direction::Reverse), "d c ba");
+    assert_eq!(keys(Bound::Unbounded, Bound::Excluded(b), Direction::Forward), "a");
+    assert_eq!(
+        keys(Bound::Included(c), Bound::Included(b), Direction::Forward),
+        "",
+        "end before start"
+    );
+    assert_eq!(
+        keys(Bound::Excluded(b), Bound::Excluded(b), Direction::Forward),
+        "",
+        "nothing between"
+    );
+    assert_eq!(keys(Bound::Included(b), Bound::Included(b), Direction::Forward), "b");
 }
 
 fn values_are_added_removed_and_scanned_by_id(store: &impl StateStore) {
@@ -225,7 +235,7 @@ fn values_are_added_removed_and_scanned_by_id(store: &impl StateStore) {
     assert_eq!(get(&*view, space, &key(61)), added(61).value);
     assert_eq!(get(&*view, space, &key(60)), None);
 
-    let ids = |start: Bound<u64>, end: Bound<u64>, reverse| {
+    let ids = |start: Bound<u64>, end: Bound<u64>, direction| {
         let start = start.map(key);
         let end = end.map(key);
         let rows = scan(
@@ -233,15 +243,19 @@ fn values_are_added_removed_and_scanned_by_id(store: &impl StateStore) {
             space,
             start.as_ref().map(AsRef::as_ref),
             end.as_ref().map(AsRef::as_ref),
-            reverse,
+            direction,
         );
         rows.iter().map(|(key, _)| key[7]).collect::<Vec<_>>()
     };
 
-    assert_eq!(ids(Bound::Unbounded, Bound::Included(12), false), [11, 12]);
-    assert_eq!(ids(Bound::Excluded(58), Bound::Excluded(63), false), [59, 61, 62]);
-    assert_eq!(ids(Bound::Included(108), Bound::Unbounded, true), [111, 109, 108]);
-    assert_eq!(ids(Bound::Included(30), Bound::Included(20), false), [0; 0], "end before start");
+    assert_eq!(ids(Bound::Unbounded, Bound::Included(12), Direction::Forward), [11, 12]);
+    assert_eq!(ids(Bound::Excluded(58), Bound::Excluded(63), Direction::Forward), [59, 61, 62]);
+    assert_eq!(ids(Bound::Included(108), Bound::Unbounded, Direction::Reverse), [111, 109, 108]);
+    assert_eq!(
+        ids(Bound::Included(30), Bound::Included(20), Direction::Forward),
+        [0; 0],
+        "end before start"
+    );
 }
 
 fn a_view_never_changes(store: &impl StateStore) {
@@ -275,7 +289,8 @@ fn keys_and_values_may_be_any_bytes(store: &impl StateStore) {
         .collect();
     commit(store, &changes);
 
-    let rows = scan(&*view(store), Space::History, Bound::Unbounded, Bound::Unbounded, false);
+    let rows =
+        scan(&*view(store), Space::History, Bound::Unbounded, Bound::Unbounded, Direction::Forward);
     assert!(rows.iter().map(|(key, _)| key).eq(&keys), "keys are sorted as bytes");
     assert!(rows.iter().zip(&changes).all(|(row, change)| Some(&row.1) == change.value.as_ref()));
 }
@@ -286,8 +301,9 @@ fn many_commits_agree_with_a_map(store: &impl StateStore) {
 
     let view = view(store);
     for space in Space::ALL {
-        let mut forward = scan(&*view, space, Bound::Unbounded, Bound::Unbounded, false);
-        let backward = scan(&*view, space, Bound::Unbounded, Bound::Unbounded, true);
+        let mut forward =
+            scan(&*view, space, Bound::Unbounded, Bound::Unbounded, Direction::Forward);
+        let backward = scan(&*view, space, Bound::Unbounded, Bound::Unbounded, Direction::Reverse);
         forward.reverse();
         assert_eq!(forward, backward, "a reverse scan is a scan, reversed");
     }

@@ -12,7 +12,7 @@ use axon_core::internals::mvcc::transfer::{SnapshotSink, SnapshotSource};
 use axon_core::internals::mvcc::{Totals, View, scrub};
 use axon_core::internals::sizes::Sizes;
 use axon_core::internals::storage::memory::MemState;
-use axon_core::storage::{Space, StateStore};
+use axon_core::storage::{Direction, Space, StateStore};
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -148,7 +148,8 @@ fn any_op() -> impl Strategy<Value = Command> {
 
 fn meta(store: &MemState) -> Vec<(Bytes, Bytes)> {
     let view = store.view().unwrap();
-    let rows = view.scan(Space::Meta, Bound::Unbounded, Bound::Unbounded, false).unwrap();
+    let rows =
+        view.scan(Space::Meta, Bound::Unbounded, Bound::Unbounded, Direction::Forward).unwrap();
     rows.collect::<Result<_, _>>().unwrap()
 }
 

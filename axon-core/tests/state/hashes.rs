@@ -7,7 +7,7 @@ use axon_core::internals::machine::commands::{
 use axon_core::internals::mvcc::{Note, Scrub};
 use axon_core::internals::storage::memory::MemState;
 use axon_core::internals::tamper;
-use axon_core::storage::{RowChange, Space, StateStore, StorageError};
+use axon_core::storage::{Direction, RowChange, Space, StateStore, StorageError};
 use axon_core::{Config, LogIndex, NodeId};
 use axon_testkit::fill;
 use bytes::Bytes;
@@ -146,7 +146,8 @@ fn all_rows(store: &MemState) -> Vec<(Space, Bytes)> {
     let view = store.view().unwrap();
     let mut rows = Vec::new();
     for space in [Space::Kv, Space::History, Space::Changes, Space::Sessions] {
-        let found = view.scan(space, Bound::Unbounded, Bound::Unbounded, false).unwrap();
+        let found =
+            view.scan(space, Bound::Unbounded, Bound::Unbounded, Direction::Forward).unwrap();
         rows.extend(found.map(|row| (space, row.unwrap().0)));
     }
     rows

@@ -6,7 +6,7 @@ use axon_core::internals::machine::commands::{Command, Delete, LoggedCommand, Op
 use axon_core::internals::mvcc::{StateEntry, scrub};
 use axon_core::internals::storage::memory::MemState;
 use axon_core::internals::types::{RequestId, SessionId};
-use axon_core::storage::{RowChange, Space, StateStore, StorageError};
+use axon_core::storage::{Direction, RowChange, Space, StateStore, StorageError};
 use axon_core::{Config, KeyRange, KeyValue, LogIndex, Revision};
 use axon_testkit::fill;
 use bytes::Bytes;
@@ -159,7 +159,8 @@ fn a_missing_row_is_found_at_open() {
             replica.checkpoint().await;
             drop(replica);
             let view = store.view().unwrap();
-            let mut rows = view.scan(space, Bound::Unbounded, Bound::Unbounded, false).unwrap();
+            let mut rows =
+                view.scan(space, Bound::Unbounded, Bound::Unbounded, Direction::Forward).unwrap();
             let (key, _) = rows.next().unwrap().unwrap();
             drop(rows);
             store.commit(&mut [RowChange { space, key, value: None }].into_iter()).unwrap();

@@ -7,7 +7,9 @@ use axon_core::internals::mvcc::View;
 use axon_core::internals::runtime::simulation;
 use axon_core::internals::sizes::SHRINK_MAX;
 use axon_core::internals::storage::memory::MemState;
-use axon_core::storage::{Replacement, Result, RowChange, Rows, Space, StateStore, StateView};
+use axon_core::storage::{
+    Direction, Replacement, Result, RowChange, Rows, Space, StateStore, StateView,
+};
 use axon_core::{KeyRange, KeyValue, LogIndex, PageOptions, Revision};
 use bytes::Bytes;
 use proptest::collection::vec;
@@ -322,7 +324,7 @@ impl StateView for CountingView {
         space: Space,
         start: Bound<&[u8]>,
         end: Bound<&[u8]>,
-        reverse: bool,
+        direction: Direction,
     ) -> Result<Rows<'_>> {
         for bound in [start, end] {
             if let Bound::Included(key) | Bound::Excluded(key) = bound {
@@ -330,7 +332,7 @@ impl StateView for CountingView {
             }
         }
 
-        let rows = self.view.scan(space, start, end, reverse)?;
+        let rows = self.view.scan(space, start, end, direction)?;
         Ok(Box::new(rows.inspect(move |_| {
             let mut scanned = self.scanned.lock().unwrap();
             scanned.kv_rows += usize::from(space == Space::Kv);

@@ -10,7 +10,7 @@ use crate::machine::corrupt;
 use crate::machine::rows::{self, Version};
 use crate::mvcc::overlay::as_slice;
 use crate::mvcc::view::View;
-use crate::storage::{Result, Row, Rows, Space};
+use crate::storage::{Direction, Result, Row, Rows, Space};
 use crate::types::Revision;
 use bytes::{Bytes, BytesMut};
 use std::ops::Bound;
@@ -185,18 +185,18 @@ pub(super) struct HistoryRange {
 
 impl HistoryRange {
     /// Reads its rows, in ascending or descending order.
-    pub(super) fn scan<'a>(&self, view: &'a View, reverse: bool) -> Result<Rows<'a>> {
+    pub(super) fn scan<'a>(&self, view: &'a View, direction: Direction) -> Result<Rows<'a>> {
         let layers = view.moment.layers();
         let rows =
-            layers.scan(Space::History, as_slice(&self.start), as_slice(&self.end), reverse)?;
+            layers.scan(Space::History, as_slice(&self.start), as_slice(&self.end), direction)?;
         Ok(Box::new(rows.present()))
     }
 
     pub(super) fn first_row(&self, view: &View) -> Result<Option<Row>> {
-        self.scan(view, false)?.next().transpose()
+        self.scan(view, Direction::Forward)?.next().transpose()
     }
 
     pub(super) fn last_row(&self, view: &View) -> Result<Option<Row>> {
-        self.scan(view, true)?.next().transpose()
+        self.scan(view, Direction::Reverse)?.next().transpose()
     }
 }

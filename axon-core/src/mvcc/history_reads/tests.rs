@@ -10,6 +10,7 @@ use crate::machine::commands::{Command, Delete, LoggedCommand, Put};
 use crate::machine::rows::{KeyChange, Kind};
 use crate::mvcc::{Position, State, StateEntry};
 use crate::runtime::simulation;
+use crate::storage::Direction;
 use crate::storage::memory::MemState;
 use crate::types::LogIndex;
 use std::sync::Arc;
@@ -55,10 +56,10 @@ fn state(changes: &[(&'static str, Option<String>)]) -> State {
 fn answers(view: &View, compacted: Revision) -> Vec<String> {
     let mut answers = Vec::new();
     for at in (compacted.0..=view.revision().0).map(Revision) {
-        for reverse in [false, true] {
-            let keys = view.walk(&KeyRange::all(), at, reverse).unwrap().map(Result::unwrap);
+        for direction in [Direction::Forward, Direction::Reverse] {
+            let keys = view.walk(&KeyRange::all(), at, direction).unwrap().map(Result::unwrap);
             let present: Vec<_> = keys.filter(|(_, version)| version.is_some()).collect();
-            answers.push(format!("at {at}, {reverse}: {present:?}"));
+            answers.push(format!("at {at}, {direction:?}: {present:?}"));
         }
     }
 
@@ -134,8 +135,8 @@ fn the_next_change_and_the_existence_of_a_key_follow_from_its_history() {
                 assert_eq!(view.next_change(&key.into(), at).unwrap(), later.min(), "{key}, {at}");
             }
 
-            let mut existences = view.walk(&KeyRange::all(), at, false).unwrap();
-            for found in view.walk(&KeyRange::all(), at, false).unwrap() {
+            let mut existences = view.walk(&KeyRange::all(), at, Direction::Forward).unwrap();
+            for found in view.walk(&KeyRange::all(), at, Direction::Forward).unwrap() {
                 let (key, version) = found.unwrap();
                 assert_eq!(existences.next_existence().unwrap(), Some((key, version.is_some())));
             }

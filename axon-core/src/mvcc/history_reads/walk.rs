@@ -8,7 +8,7 @@ use crate::machine::rows::{self, Version};
 use crate::mvcc::merge::Merge;
 use crate::mvcc::overlay::{KeyRow, as_slice};
 use crate::mvcc::view::View;
-use crate::storage::{Result, Row, Rows, Space};
+use crate::storage::{Direction, Result, Row, Rows, Space};
 use crate::types::{KeyRange, Revision};
 use bytes::{Bytes, BytesMut};
 use std::cmp::Ordering;
@@ -51,13 +51,13 @@ impl<'a> Walk<'a> {
         view: &'a View,
         range: &KeyRange,
         at: Revision,
-        reverse: bool,
+        direction: Direction,
     ) -> Result<Self> {
         let layers = view.moment.layers();
-        let kv = layers.scan(Space::Kv, as_slice(&range.start), as_slice(&range.end), reverse)?;
+        let kv = layers.scan(Space::Kv, as_slice(&range.start), as_slice(&range.end), direction)?;
 
         let history = if at < view.revision() {
-            Some(HistoryScan::open(view, range, at, reverse)?)
+            Some(HistoryScan::open(view, range, at, direction)?)
         } else {
             None
         };
@@ -109,7 +109,7 @@ impl<'a> Walk<'a> {
                 escaped.clear();
                 rows::put_escaped(escaped, key);
                 let order = escaped.as_ref().cmp(in_history);
-                if history.reverse { order.reverse() } else { order }
+                if history.direction == Direction::Reverse { order.reverse() } else { order }
             }
         };
         let is_in_kv = order.is_le();
@@ -163,7 +163,7 @@ enum Collect {
 struct HistoryScan<'a> {
     view: &'a View,
     at: Revision,
-    reverse: bool,
+    direction: Direction,
     /// The range that `rows` scans.
     range: HistoryRange,
     rows: Rows<'a>,
@@ -172,7 +172,7 @@ struct HistoryScan<'a> {
 }
 
 impl<'a> HistoryScan<'a> {
-    fn open(view: &'a View, keys: &KeyRange, at: Revision, reverse: bool) -> Result<Self> {
+    fn open(view: &'a View, keys: &KeyRange, at: Revision, direction: Direction) -> Result<Self> {
         // A bound includes or excludes all revisions of its key.
         let bound = |key: &Bound<Bytes>, if_included, if_excluded| match key {
             Bound::Included(key) => Bound::Included(rows::encode_history_key(key, if_included)),
@@ -186,7 +186,7 @@ impl<'a> HistoryScan<'a> {
 
         // Each seek copies the bound that the scan moves towards. If that is long, the key of the
         // farthest row replaces it.
-        if reverse {
+        if direction == Direction::Reverse {
             if is_long(&range.start)
                 && let Some((first, _)) = range.first_row(view)?
             {
@@ -198,8 +198,8 @@ impl<'a> HistoryScan<'a> {
             range.end = Bound::Included(last);
         }
 
-        let rows = range.scan(view, reverse)?;
-        Ok(Self { view, at, reverse, range, rows, head: None })
+        let rows = range.scan(view, direction)?;
+        Ok(Self { view, at, direction, range, rows, head: None })
     }
 
     /// Returns the escaped key of the next row.
@@ -245,7 +245,8 @@ impl<'a> HistoryScan<'a> {
                 *neighbour = Some((encoded, row));
 
                 // Each row is nearer than the one before, up to the first one beyond the revision.
-                let is_beyond = if self.reverse { is_older } else { !is_older };
+                let is_beyond =
+                    if self.direction == Direction::Reverse { is_older } else { !is_older };
                 is_collecting = !is_beyond;
             }
             self.fill_head()?;
@@ -263,14 +264,14 @@ impl<'a> HistoryScan<'a> {
 
     /// Starts the scan again after the last row of an escaped key.
     fn seek_past(&mut self, escaped: &[u8]) -> Result<()> {
-        if self.reverse {
+        if self.direction == Direction::Reverse {
             self.range.end = Bound::Excluded(history_key(escaped, Revision(0)));
         } else {
             self.range.start = Bound::Excluded(history_key(escaped, NEVER));
         }
 
         self.head = None;
-        self.rows = self.range.scan(self.view, self.reverse)?;
+        self.rows = self.range.scan(self.view, self.direction)?;
         Ok(())
     }
 }

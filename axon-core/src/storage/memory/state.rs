@@ -6,7 +6,7 @@
 
 use crate::runtime::lock;
 use crate::storage::{
-    Replacement, Result, Row, RowChange, Rows, Space, StateStore, StateView, is_inverted,
+    Direction, Replacement, Result, Row, RowChange, Rows, Space, StateStore, StateView, is_inverted,
 };
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -150,14 +150,18 @@ impl StateView for MemView {
         space: Space,
         start: Bound<&[u8]>,
         end: Bound<&[u8]>,
-        reverse: bool,
+        direction: Direction,
     ) -> Result<Rows<'_>> {
         if is_inverted(start, end) {
             return Ok(Box::new(std::iter::empty()));
         }
 
         let rows = self.0[space.place()].scan(start, end);
-        Ok(if reverse { Box::new(rows.rev().map(Ok)) } else { Box::new(rows.map(Ok)) })
+        Ok(if direction == Direction::Reverse {
+            Box::new(rows.rev().map(Ok))
+        } else {
+            Box::new(rows.map(Ok))
+        })
     }
 }
 

@@ -6,7 +6,7 @@ use super::backend::Backend;
 use super::paced::Closed;
 use crate::error::StorageError;
 use crate::storage::disk::DiskFile;
-use crate::storage::{Result, RowChange, Rows, Space, StateView, is_inverted};
+use crate::storage::{Direction, Result, RowChange, Rows, Space, StateView, is_inverted};
 use bytes::Bytes;
 use redb::{ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
 use std::io;
@@ -295,7 +295,7 @@ impl StateView for Tables {
         space: Space,
         start: Bound<&[u8]>,
         end: Bound<&[u8]>,
-        reverse: bool,
+        direction: Direction,
     ) -> Result<Rows<'_>> {
         if is_inverted(start, end) {
             return Ok(Box::new(std::iter::empty()));
@@ -310,7 +310,8 @@ impl StateView for Tables {
         Ok(Box::new(std::iter::from_fn(move || {
             let rows = range.as_deref_mut()?;
             let row = guarded(path, || {
-                let next = if reverse { rows.next_back() } else { rows.next() };
+                let next =
+                    if direction == Direction::Reverse { rows.next_back() } else { rows.next() };
                 let Some((key, row)) = next.transpose()? else { return Ok(None) };
                 Ok(Some((Bytes::copy_from_slice(key.value()), Bytes::copy_from_slice(row.value()))))
             });

@@ -19,7 +19,9 @@ mod values;
 pub use values::VALUES_NAME;
 
 use super::disk::{Disk, IfMissing};
-use super::{Reclaim, Replacement, Result, RowChange, Rows, Space, StateStore, StateView};
+use super::{
+    Direction, Reclaim, Replacement, Result, RowChange, Rows, Space, StateStore, StateView,
+};
 use crate::error::StorageError;
 use crate::runtime::lock;
 use crate::sizes::Sizes;
@@ -286,11 +288,11 @@ impl StateView for RedbView {
         space: Space,
         start: Bound<&[u8]>,
         end: Bound<&[u8]>,
-        reverse: bool,
+        direction: Direction,
     ) -> Result<Rows<'_>> {
         match space {
-            Space::Values => self.values().scan(start, end, reverse),
-            _ => self.tables.scan(space, start, end, reverse),
+            Space::Values => self.values().scan(start, end, direction),
+            _ => self.tables.scan(space, start, end, direction),
         }
     }
 }

@@ -254,9 +254,9 @@ impl RedbState {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
-    use crate::storage::Reclaim;
     use crate::storage::disk::RealDisk;
     use crate::storage::redb::FILE_NAME;
+    use crate::storage::{Direction, Reclaim};
     use bytes::Buf;
     use proptest::prelude::*;
     use std::collections::BTreeMap;
@@ -308,7 +308,8 @@ mod tests {
     fn rows(store: &RedbState) -> Model {
         let view = store.view().unwrap();
         let rows = Space::ALL.into_iter().flat_map(|space| {
-            let rows = view.scan(space, Bound::Unbounded, Bound::Unbounded, false).unwrap();
+            let rows =
+                view.scan(space, Bound::Unbounded, Bound::Unbounded, Direction::Forward).unwrap();
             rows.map(move |row| row.map(|(key, value)| ((space, key), value)).unwrap())
                 .collect::<Vec<_>>()
         });

@@ -6,7 +6,7 @@
 use crate::error::StorageError;
 use crate::runtime::codec;
 use crate::storage::redb::database::Tables;
-use crate::storage::{Result, RowChange, Space, StateView};
+use crate::storage::{Direction, Result, RowChange, Space, StateView};
 use bytes::Bytes;
 use std::ops::Bound;
 
@@ -99,8 +99,8 @@ pub(super) fn find(tables: &Tables, id: u64) -> Result<Option<Block>> {
 
 /// Reads the last block whose key is at most `key`.
 fn last_up_to(tables: &Tables, key: &[u8]) -> Result<Option<Block>> {
-    let reverse = true;
-    let mut blocks = blocks(tables, Bound::Included(FIRST_KEY), Bound::Included(key), reverse)?;
+    let mut blocks =
+        blocks(tables, Bound::Included(FIRST_KEY), Bound::Included(key), Direction::Reverse)?;
     blocks.next().transpose()
 }
 
@@ -109,7 +109,7 @@ pub(super) fn scan<'a>(
     tables: &'a Tables,
     start: Bound<&[u8]>,
     end: Bound<&[u8]>,
-    reverse: bool,
+    direction: Direction,
 ) -> Result<impl Iterator<Item = Result<Block>> + Send + use<'a>> {
     // The value at the start may be in a block with a lower key.
     let first = match start {
@@ -118,7 +118,7 @@ pub(super) fn scan<'a>(
     };
 
     let first_key = key(first.map_or(0, |block| block.first_id));
-    blocks(tables, Bound::Included(&first_key), end, reverse)
+    blocks(tables, Bound::Included(&first_key), end, direction)
 }
 
 /// Reads the blocks whose keys are between two bounds.
@@ -126,11 +126,11 @@ pub(super) fn blocks<'a>(
     tables: &'a Tables,
     start: Bound<&[u8]>,
     end: Bound<&[u8]>,
-    reverse: bool,
+    direction: Direction,
 ) -> Result<impl Iterator<Item = Result<Block>> + Send + use<'a>> {
     let damaged = || StorageError::corrupt(&tables.database.path, "the index of values is damaged");
 
-    let rows = tables.scan(Space::Values, start, end, reverse)?;
+    let rows = tables.scan(Space::Values, start, end, direction)?;
     Ok(rows.map(move |row| {
         let (key, row) = row?;
         Block::decode(&key, &row).ok_or_else(damaged)

@@ -28,7 +28,7 @@ pub(super) use manifest::{Manifest, Tolerance};
 
 use super::database::Tables;
 use crate::error::StorageError;
-use crate::storage::{Result, RowChange, Rows};
+use crate::storage::{Direction, Result, RowChange, Rows};
 use bytes::Bytes;
 use index::{Block, Location};
 use manifest::ValueFile;
@@ -64,15 +64,19 @@ impl<'a> Values<'a> {
         self,
         start: Bound<&[u8]>,
         end: Bound<&[u8]>,
-        reverse: bool,
+        direction: Direction,
     ) -> Result<Rows<'a>> {
         let keys = (start.map(Bytes::copy_from_slice), end.map(Bytes::copy_from_slice));
-        let mut blocks = index::scan(self.tables, start, end, reverse)?;
+        let mut blocks = index::scan(self.tables, start, end, direction)?;
         let mut locations = Vec::<Location>::new().into_iter();
 
         Ok(Box::new(std::iter::from_fn(move || {
             loop {
-                let next = if reverse { locations.next_back() } else { locations.next() };
+                let next = if direction == Direction::Reverse {
+                    locations.next_back()
+                } else {
+                    locations.next()
+                };
                 let Some(location) = next else {
                     match blocks.next()? {
                         Ok(block) => locations = block.locations.into_iter(),
@@ -163,8 +167,12 @@ impl<'a> Values<'a> {
 
         let start = index::key(victim.first_id);
         let end = index::key(later.first().map_or(u64::MAX, |next| next.first_id));
-        let blocks =
-            index::blocks(self.tables, Bound::Included(&start), Bound::Excluded(&end), false)?;
+        let blocks = index::blocks(
+            self.tables,
+            Bound::Included(&start),
+            Bound::Excluded(&end),
+            Direction::Forward,
+        )?;
 
         // The appender sees only the earlier files, so it continues the predecessor.
         let destination = Manifest { files: earlier.to_vec(), next_id: victim.first_id };
