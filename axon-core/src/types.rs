@@ -214,7 +214,8 @@ pub struct KeyValue<V = Bytes, K = Bytes> {
 
 impl KeyValue {
     /// Returns the bytes of the key and the value.
-    pub(crate) fn size(&self) -> usize {
+    #[must_use]
+    pub fn size(&self) -> usize {
         self.key.len() + self.value.len()
     }
 

@@ -167,7 +167,7 @@ impl Check<'_> {
             let mut bytes = 0;
             while let Some(found) = scan.next().await? {
                 keys += 1;
-                bytes += (found.key.len() + found.value.len()) as u64;
+                bytes += found.size() as u64;
             }
 
             let usage = [("keys", keys, quota.keys_max), ("bytes", bytes, quota.bytes_max)];

@@ -470,7 +470,7 @@ impl TxnOutcome {
     pub(super) fn key_value_bytes(&self) -> usize {
         fn of(results: &[OpOutcome]) -> usize {
             let bytes = results.iter().map(|result| match result {
-                OpOutcome::Got(Some(found)) => found.key.len() + found.value.len(),
+                OpOutcome::Got(Some(found)) => found.size(),
                 OpOutcome::Txn { results, .. } => of(results),
                 _ => 0,
             });

@@ -343,9 +343,8 @@ impl FeedState {
             }
             Err(compacted) => Ok(Err(compacted)),
         };
-        let size = |page: &Result<Vec<KeyValue>, Error>| {
-            page.iter().flatten().map(|key_value| key_value.key.len() + key_value.value.len()).sum()
-        };
+        let size =
+            |page: &Result<Vec<KeyValue>, Error>| page.iter().flatten().map(KeyValue::size).sum();
         let page = self.read_state(reading, size).await??;
 
         // An empty page ends the initial state.

@@ -133,7 +133,7 @@ pub(super) fn plan(request: &TxnRequest) -> Result<(Txn, Plan), Status> {
 /// Counts the bytes of the key-values that were read.
 fn count_bytes(results: &[OpResult]) -> usize {
     let counts = results.iter().map(|result| match result {
-        OpResult::Get(Some(found)) => found.key.len() + found.value.len(),
+        OpResult::Get(Some(found)) => found.size(),
         OpResult::Txn { results, .. } => count_bytes(results),
         _ => 0,
     });

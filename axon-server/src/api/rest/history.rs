@@ -8,7 +8,7 @@ use crate::service::Call;
 use crate::wire::problem::Code;
 use crate::wire::{self, kv};
 use axon_core::limits::PAGE_BYTES_MAX;
-use axon_core::{Error, KeyRange, KeyVersion, LocalSnapshot, Revision};
+use axon_core::{Error, KeyRange, KeyValue, KeyVersion, LocalSnapshot, Revision};
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -138,7 +138,7 @@ fn read_versions(
         below = Some(last.revision);
 
         let values = read.iter().filter_map(|version| version.key_value.as_ref());
-        bytes += values.map(|key_value| key_value.key.len() + key_value.value.len()).sum::<usize>();
+        bytes += values.map(KeyValue::size).sum::<usize>();
         versions.extend(read);
     }
 
