@@ -35,7 +35,7 @@ use crate::runtime::{self, TaskRuntime};
 use crate::storage::builtin::{DiskEngine, FILES};
 use crate::storage::disk::RealDisk;
 use crate::storage::identity::quarantine::{Quarantine, Resolution};
-use crate::storage::identity::{self, DataDir, FileSwap, Identity, failed, sync_dir};
+use crate::storage::identity::{self, DataDir, FileSwap, Identity, sync_dir};
 use crate::storage::scratch::ScratchDisk;
 use crate::storage::{Storage, StorageEngine};
 use crate::types::{ClusterId, Member, NodeId, Revision};
@@ -142,7 +142,8 @@ pub fn survey(directories: &[PathBuf]) -> Result<Survey, Error> {
 fn distinct_paths(directories: &[PathBuf]) -> Result<Vec<PathBuf>, Error> {
     let mut paths = Vec::new();
     for directory in directories {
-        let path = fs::canonicalize(directory).map_err(failed("cannot open", directory))?;
+        let path =
+            fs::canonicalize(directory).map_err(StorageError::wrap("cannot open", directory))?;
         if !DataDir::holds_replica_or_recovery(&path) {
             return Err(Error::mismatch(
                 &path,
@@ -355,7 +356,7 @@ async fn build(
     // Whatever an interrupted attempt has built is discarded.
     let new_path = path.join(RECOVERING);
     if new_path.exists() {
-        fs::remove_dir_all(&new_path).map_err(failed("cannot remove", &new_path))?;
+        fs::remove_dir_all(&new_path).map_err(StorageError::wrap("cannot remove", &new_path))?;
     }
     let new_directory = DataDir::lock(&new_path)?;
     new_directory.begin_creation()?;
@@ -415,7 +416,7 @@ fn swap_step(directory: &DataDir, swap: &mut FileSwap) -> Result<bool, StorageEr
 
     if !swap.old_files_moved {
         if !old_files.exists() {
-            fs::create_dir(&old_files).map_err(failed("cannot create", &old_files))?;
+            fs::create_dir(&old_files).map_err(StorageError::wrap("cannot create", &old_files))?;
             sync_dir(path)?;
             return Ok(true);
         }
@@ -437,7 +438,7 @@ fn swap_step(directory: &DataDir, swap: &mut FileSwap) -> Result<bool, StorageEr
         }
     }
     if new_files.exists() {
-        fs::remove_dir_all(&new_files).map_err(failed("cannot remove", &new_files))?;
+        fs::remove_dir_all(&new_files).map_err(StorageError::wrap("cannot remove", &new_files))?;
         sync_dir(path)?;
         return Ok(true);
     }
@@ -453,7 +454,7 @@ fn move_file(name: &str, from: &Path, to: &Path) -> Result<bool, StorageError> {
         return Ok(false);
     }
 
-    fs::rename(&old, to.join(name)).map_err(failed("cannot move", &old))?;
+    fs::rename(&old, to.join(name)).map_err(StorageError::wrap("cannot move", &old))?;
     sync_dir(to)?;
     sync_dir(from)?;
     Ok(true)

@@ -162,7 +162,7 @@ impl DataDir {
         Self::check_build(path)?;
         let names = match list_names(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-            names => names.map_err(failed("cannot read", path))?,
+            names => names.map_err(StorageError::wrap("cannot read", path))?,
         };
 
         let contains = |wanted: &str| names.iter().any(|name| name == wanted);
@@ -202,7 +202,7 @@ impl DataDir {
         Self::check_build(path)?;
 
         let is_new = !path.exists();
-        fs::create_dir_all(path).map_err(failed("cannot create", path))?;
+        fs::create_dir_all(path).map_err(StorageError::wrap("cannot create", path))?;
         if is_new && let Some(parent) = path.parent().filter(|parent| parent.is_dir()) {
             sync_dir(parent)?;
         }
@@ -250,7 +250,8 @@ impl DataDir {
         for name in [JOINING_NAME, MAKING_NAME] {
             let obsolete = self.path.join(name);
             if obsolete.exists() {
-                fs::remove_file(&obsolete).map_err(failed("cannot remove", &obsolete))?;
+                fs::remove_file(&obsolete)
+                    .map_err(StorageError::wrap("cannot remove", &obsolete))?;
             }
         }
         Ok(())
@@ -281,7 +282,7 @@ impl DataDir {
     /// Records that log and state are being created. Durable when it returns.
     pub(crate) fn begin_creation(&self) -> Result<(), StorageError> {
         let making = self.path.join(MAKING_NAME);
-        File::create(&making).map_err(failed("cannot create", &making))?;
+        File::create(&making).map_err(StorageError::wrap("cannot create", &making))?;
         sync_dir(&self.path)
     }
 
@@ -313,15 +314,15 @@ impl DataDir {
 
         let path = self.path.join(name);
         let unfinished = self.path.join(format!("{name}.new"));
-        write_synced(&unfinished, &bytes).map_err(failed("cannot write", &path))?;
-        fs::rename(&unfinished, &path).map_err(failed("cannot write", &path))?;
+        write_synced(&unfinished, &bytes).map_err(StorageError::wrap("cannot write", &path))?;
+        fs::rename(&unfinished, &path).map_err(StorageError::wrap("cannot write", &path))?;
         sync_dir(&self.path)
     }
 
     /// Removes the file `name`. Durable when it returns.
     fn remove(&self, name: &str) -> Result<(), StorageError> {
         let path = self.path.join(name);
-        fs::remove_file(&path).map_err(failed("cannot remove", &path))?;
+        fs::remove_file(&path).map_err(StorageError::wrap("cannot remove", &path))?;
         sync_dir(&self.path)
     }
 }
@@ -336,7 +337,7 @@ fn acquire_lock(directory: &Path) -> Result<File, StorageError> {
         .read(true)
         .write(true)
         .open(&path)
-        .map_err(failed("cannot open", &path))?;
+        .map_err(StorageError::wrap("cannot open", &path))?;
 
     match file.try_lock() {
         Ok(()) => {}
@@ -431,17 +432,9 @@ pub(crate) fn recovery_unfinished(path: &Path) -> StorageError {
     StorageError::mismatch(path, reason)
 }
 
-/// Returns a closure that converts an I/O error, for `map_err`.
-pub(crate) fn failed<'a>(
-    what: &'static str,
-    path: &'a Path,
-) -> impl Fn(io::Error) -> StorageError + 'a {
-    move |error| StorageError::io(what, path, &error)
-}
-
 /// Syncs a directory, which makes its entries durable.
 pub(crate) fn sync_dir(path: &Path) -> Result<(), StorageError> {
-    system::sync_names(path).map_err(failed("cannot sync", path))
+    system::sync_names(path).map_err(StorageError::wrap("cannot sync", path))
 }
 
 impl Drop for DataDir {

@@ -10,7 +10,7 @@
 //!   one. It is removed once the new node is a member, whose log then knows the others.
 //! * The files of the last quarantine are retained for analysis; older ones are deleted.
 
-use super::{DataDir, LOCK_NAME, failed, sync_dir};
+use super::{DataDir, LOCK_NAME, sync_dir};
 use crate::error::StorageError;
 use crate::storage::space::RESERVE_NAME;
 use crate::types::{ClusterId, NodeId};
@@ -131,12 +131,12 @@ impl DataDir {
         let from = self.path();
         let to = from.join(old_files);
         if !to.exists() {
-            fs::create_dir(&to).map_err(failed("cannot create", &to))?;
+            fs::create_dir(&to).map_err(StorageError::wrap("cannot create", &to))?;
             sync_dir(from)?;
         }
 
-        for entry in fs::read_dir(from).map_err(failed("cannot read", from))? {
-            let name = entry.map_err(failed("cannot read", from))?.file_name();
+        for entry in fs::read_dir(from).map_err(StorageError::wrap("cannot read", from))? {
+            let name = entry.map_err(StorageError::wrap("cannot read", from))?.file_name();
             let path = from.join(&name);
             let name: &str = &name.to_string_lossy();
 
@@ -147,9 +147,10 @@ impl DataDir {
             }
 
             if name.starts_with(QUARANTINED_PREFIX) {
-                fs::remove_dir_all(&path).map_err(failed("cannot remove", &path))?;
+                fs::remove_dir_all(&path).map_err(StorageError::wrap("cannot remove", &path))?;
             } else {
-                fs::rename(&path, to.join(name)).map_err(failed("cannot move", &path))?;
+                fs::rename(&path, to.join(name))
+                    .map_err(StorageError::wrap("cannot move", &path))?;
             }
         }
 
