@@ -300,6 +300,12 @@ impl KeyRange {
     pub(crate) fn is_empty(&self) -> bool {
         !has_key_between(&self.start, &self.end)
     }
+
+    /// Returns the lowest key that is greater than `key`: the same key with a zero byte appended.
+    #[must_use]
+    pub fn key_after(key: &[u8]) -> Bytes {
+        [key, &[0]].concat().into()
+    }
 }
 
 fn has_key_between(start: &Bound<Bytes>, end: &Bound<Bytes>) -> bool {

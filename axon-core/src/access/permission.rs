@@ -122,13 +122,10 @@ pub(super) struct Interval {
 
 impl Interval {
     pub(super) fn of(range: &KeyRange) -> Self {
-        // No key lies between a key and the same key with a zero byte.
-        let after = |key: &[u8]| [key, &[0]].concat();
-
         let mut start = match &range.start {
             Bound::Unbounded => Vec::new(),
             Bound::Included(key) => key.to_vec(),
-            Bound::Excluded(key) => after(key),
+            Bound::Excluded(key) => KeyRange::key_after(key).into(),
         };
         if start.is_empty() {
             // Keys are not empty, so the first one is a zero byte.
@@ -137,7 +134,7 @@ impl Interval {
 
         let end = match &range.end {
             Bound::Unbounded => None,
-            Bound::Included(key) => Some(after(key)),
+            Bound::Included(key) => Some(KeyRange::key_after(key).into()),
             Bound::Excluded(key) => Some(key.to_vec()),
         };
         Self { start, end }

@@ -59,11 +59,11 @@ impl KeyCounter {
     pub(crate) fn new(view: View, range: &KeyRange, at: Revision) -> Self {
         let start = match &range.start {
             Bound::Included(key) => key.clone(),
-            Bound::Excluded(key) => key_after(key),
+            Bound::Excluded(key) => KeyRange::key_after(key),
             Bound::Unbounded => Bytes::new(),
         };
         let end = match &range.end {
-            Bound::Included(key) => Some(key_after(key)),
+            Bound::Included(key) => Some(KeyRange::key_after(key)),
             Bound::Excluded(key) => Some(key.clone()),
             Bound::Unbounded => None,
         };
@@ -231,7 +231,7 @@ impl KeyCounter {
             bytes += key.len();
 
             if rows >= Sizes::current().count_block_rows || bytes >= STEP_BYTES {
-                block_end = Some(key_after(&key));
+                block_end = Some(KeyRange::key_after(&key));
                 break;
             }
         }
@@ -248,9 +248,4 @@ impl KeyCounter {
         }
         Ok(None)
     }
-}
-
-/// Returns the first key after `key`.
-fn key_after(key: &[u8]) -> Bytes {
-    [key, &[0]].concat().into()
 }

@@ -45,7 +45,7 @@ pub fn range(
 pub(crate) fn bounds(keys: &KeyRange) -> (Bytes, Bytes) {
     let start = match &keys.start {
         Bound::Included(start) if !start.is_empty() => start.clone(),
-        Bound::Excluded(start) => successor(start),
+        Bound::Excluded(start) => KeyRange::key_after(start),
         _ => FIRST,
     };
 
@@ -60,17 +60,12 @@ pub(crate) fn bounds(keys: &KeyRange) -> (Bytes, Bytes) {
 /// Returns the first key that is beyond `end`, if there is one.
 pub(super) fn exclusive(end: &Bound<Bytes>) -> Option<Bytes> {
     match end {
-        Bound::Included(end) => Some(successor(end)),
+        Bound::Included(end) => Some(KeyRange::key_after(end)),
         // An empty `end` would mean no limit.
         Bound::Excluded(end) if end.is_empty() => Some(FIRST),
         Bound::Excluded(end) => Some(end.clone()),
         Bound::Unbounded => None,
     }
-}
-
-/// Returns the lowest key that is greater than `key`.
-fn successor(key: &[u8]) -> Bytes {
-    [key, &[0]].concat().into()
 }
 
 #[cfg(test)]

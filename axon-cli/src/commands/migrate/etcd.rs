@@ -238,7 +238,7 @@ impl Scan<'_> {
             request.limit = limit.clamp(1, PAGE_KEYS_MAX);
 
             match page.kvs.last() {
-                Some(last) if page.more => request.key = [&last.key[..], &[0]].concat().into(),
+                Some(last) if page.more => request.key = KeyRange::key_after(&last.key),
                 _ => self.rest = None,
             }
             self.page = page.kvs.into_iter().map(KeyValue::from).collect();

@@ -9,7 +9,7 @@ use super::mirror::{LEASE_CALLS, Side, Ttls, changes_of, compacted, diverged};
 use crate::failure::{Exit, Failure, Result};
 use crate::values::counted;
 use axon_core::migration::{Change, UNKNOWN_TTL_MILLIS};
-use axon_core::{Bytes, KeyValue, LeaseId, Revision};
+use axon_core::{KeyRange, KeyValue, LeaseId, Revision};
 use axon_server::etcd::{
     Compare, CompareResult, CompareTarget, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp,
     TxnRequest,
@@ -166,7 +166,7 @@ impl Etcd {
         }
 
         let key = changes[0].key().clone();
-        let range_end = Bytes::from([&changes[changes.len() - 1].key()[..], &[0]].concat());
+        let range_end = KeyRange::key_after(changes[changes.len() - 1].key());
         let range =
             RangeRequest { key: key.clone(), range_end: range_end.clone(), ..Default::default() };
         if self.count_range(range).await? != changes.len() as u64 {

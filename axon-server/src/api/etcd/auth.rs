@@ -222,18 +222,17 @@ fn key_permissions(permissions: &[Permission]) -> Vec<KeyPermission> {
 
 /// Returns `keys` as etcd writes a range: the inverse of [`range`].
 fn key_and_range_end(keys: &KeyRange) -> (Bytes, Bytes) {
-    let successor = |key: &[u8]| Bytes::from([key, &[0]].concat());
     let unbounded = || Bytes::from_static(&[0]);
 
     let key = match &keys.start {
         Bound::Included(start) => start.clone(),
-        Bound::Excluded(start) => successor(start),
+        Bound::Excluded(start) => KeyRange::key_after(start),
         Bound::Unbounded => unbounded(),
     };
     let range_end = match &keys.end {
         // A single key has no end.
         Bound::Included(end) if *end == key => Bytes::new(),
-        Bound::Included(end) => successor(end),
+        Bound::Included(end) => KeyRange::key_after(end),
         Bound::Excluded(end) => end.clone(),
         Bound::Unbounded => unbounded(),
     };
