@@ -16,7 +16,7 @@ use crate::session::Session;
 use crate::store::undo::Start;
 use crate::store::{
     Backend, Contention, Counted, Deadline, IdempotencyKey, KeyValueStream, KeyVersion, LeaseOp,
-    LeaseStatus, Listing, Page, PlannedUndo, RangeRead, ReadConsistency, Reading, StoredCommit,
+    LeaseStatus, Listing, Page, PlannedUndo, RangeRead, ReadConsistency, ReadOptions, StoredCommit,
     Undo, WatchStart, Watcher, Write, WriteRequest, WriteResult,
 };
 use crate::types::{KeyValue, LeaseId, Revision, SessionId, key_bytes};
@@ -74,16 +74,16 @@ impl Remote {
         self.nodes.link.observe(revision)
     }
 
-    /// Returns the lowest revision that `reading` may see, or `None` if it is linearizable or reads
+    /// Returns the lowest revision that a read may see, or `None` if it is linearizable or reads
     /// one revision.
-    fn min_revision(&self, reading: Reading) -> Option<Revision> {
-        if reading.at.is_some() {
+    fn min_revision(&self, options: ReadOptions) -> Option<Revision> {
+        if options.at.is_some() {
             return None;
         }
 
         // A read never sees less than this client has read or written, even after a failover.
         let seen = self.nodes.link.highest_seen();
-        match reading.consistency {
+        match options.consistency {
             ReadConsistency::Linearizable => None,
             ReadConsistency::AtLeast(revision) => Some(revision.max(seen)),
             ReadConsistency::Local => Some(seen),
@@ -109,20 +109,20 @@ impl Remote {
         self.nodes.retry(effect, timeout, attempt).await
     }
 
-    /// Returns the call for `action`, as fresh as `reading` requires.
-    fn read_call(&self, reading: Reading, action: Action) -> Call {
-        let consistency = self.min_revision(reading).map(ReadConsistency::AtLeast);
-        Call { consistency: consistency.unwrap_or_default(), at: reading.at, ..Call::new(action) }
+    /// Returns the call for `action`, as fresh as `options` require.
+    fn read_call(&self, options: ReadOptions, action: Action) -> Call {
+        let consistency = self.min_revision(options).map(ReadConsistency::AtLeast);
+        Call { consistency: consistency.unwrap_or_default(), at: options.at, ..Call::new(action) }
     }
 
-    /// Returns the revision that `reading` sees.
-    async fn revision(&self, reading: Reading) -> Result<Revision> {
+    /// Returns the revision that `options` select.
+    async fn revision(&self, options: ReadOptions) -> Result<Revision> {
         let convert = |reply| match reply {
             Reply::Snapshot { revision } => Ok(self.observe(Revision(revision))),
             _ => Err("not a revision".into()),
         };
-        let call = self.read_call(reading, Action::Snapshot);
-        self.call(&call, reading.timeout, convert).await.result
+        let call = self.read_call(options, Action::Snapshot);
+        self.call(&call, options.timeout, convert).await.result
     }
 
     /// Sends a request that may be repeated, and returns what `convert` makes of the response.
@@ -141,10 +141,10 @@ impl Remote {
         self.nodes.retry(Effect::None, timeout, attempt).await.result
     }
 
-    /// Returns the target for `path`, as fresh as `reading` requires.
-    fn read_target(&self, path: impl Display, reading: Reading) -> Target {
-        let target = Target::new(path).with_some("revision", reading.at);
-        target.with_some("min_revision", self.min_revision(reading))
+    /// Returns the target for `path`, as fresh as `options` require.
+    fn read_target(&self, path: impl Display, options: ReadOptions) -> Target {
+        let target = Target::new(path).with_some("revision", options.at);
+        target.with_some("min_revision", self.min_revision(options))
     }
 
     /// Applies `op` to one lease, and returns its status: `None` if it has ended.
@@ -279,30 +279,35 @@ impl Backend for Remote {
         Err(Error::RequestExpired)
     }
 
-    async fn compact(&self, reading: Reading, revision: Revision) -> Result<()> {
+    async fn compact(&self, options: ReadOptions, revision: Revision) -> Result<()> {
         let request = Target::new("/v1/compact").with("revision", revision).request("POST")?;
-        self.nodes.fetch(&request, reading.timeout).await.map(drop)
+        self.nodes.fetch(&request, options.timeout).await.map(drop)
     }
 
-    async fn pin(self: Arc<Self>, reading: Reading) -> Result<(Revision, Arc<dyn Backend>)> {
+    async fn pin(self: Arc<Self>, options: ReadOptions) -> Result<(Revision, Arc<dyn Backend>)> {
         // Nodes hold nothing for a client. Each later read names the revision instead.
-        Ok((self.revision(reading).await?, self))
+        Ok((self.revision(options).await?, self))
     }
 
-    async fn get(&self, reading: Reading, key: &[u8]) -> Result<Option<KeyValue>> {
+    async fn get(&self, options: ReadOptions, key: &[u8]) -> Result<Option<KeyValue>> {
         let convert = |reply| {
             let Reply::Get { kv, revision } = reply else { return Err("not a key-value".into()) };
             self.observe(Revision(revision));
             kv.map(Envelope::into_key_value).transpose()
         };
-        let call = self.read_call(reading, Action::Get(key_bytes(key)));
-        self.call(&call, reading.timeout, convert).await.result
+        let call = self.read_call(options, Action::Get(key_bytes(key)));
+        self.call(&call, options.timeout, convert).await.result
     }
 
-    async fn list(&self, reading: Reading, read: &RangeRead, delimiter: Bytes) -> Result<Listing> {
+    async fn list(
+        &self,
+        options: ReadOptions,
+        read: &RangeRead,
+        delimiter: Bytes,
+    ) -> Result<Listing> {
         let delimiter = if delimiter.is_empty() { None } else { Some(encoded(&delimiter)) };
         let target = self
-            .read_target("/v1/kv", reading)
+            .read_target("/v1/kv", options)
             .with_range(&read.range)
             .with("limit", read.limit)
             .with("limit_bytes", read.bytes_max)
@@ -320,47 +325,51 @@ impl Backend for Remote {
                 revision: self.observe(page.revision),
             })
         };
-        self.fetch(target.request("GET")?, reading.timeout, convert).await
+        self.fetch(target.request("GET")?, options.timeout, convert).await
     }
 
-    async fn places(&self, reading: Reading, name: Bytes) -> Result<Page> {
+    async fn places(&self, options: ReadOptions, name: Bytes) -> Result<Page> {
         let convert = |reply| {
             let Reply::Places { items, revision } = reply else { return Err("not a queue".into()) };
             let items = convert_all(items, Envelope::into_key_value)?;
             Ok(Page { items, next: None, revision: self.observe(Revision(revision)) })
         };
-        let call = self.read_call(reading, Action::Places(name));
-        self.call(&call, reading.timeout, convert).await.result
+        let call = self.read_call(options, Action::Places(name));
+        self.call(&call, options.timeout, convert).await.result
     }
 
-    async fn count(&self, mut reading: Reading, read: &RangeRead) -> Result<Counted> {
+    async fn count(&self, mut options: ReadOptions, read: &RangeRead) -> Result<Counted> {
         let mut range = read.range.clone();
 
         // Only a node can check a cursor. Let it do so for a page of one key, and then count the
         // rest of the range at that page's revision.
         if let Some(cursor) = &read.cursor {
             let first = RangeRead { limit: 1, ..read.clone() };
-            let revision = self.list(reading, &first, Bytes::new()).await?.revision;
+            let revision = self.list(options, &first, Bytes::new()).await?.revision;
             let Some(rest) = cursor.position.rest(&range, read.reverse) else {
                 return Ok(Counted { count: 0, revision });
             };
             range = rest;
-            reading.at = Some(revision);
+            options.at = Some(revision);
         }
 
         let target =
-            self.read_target("/v1/kv", reading).with_range(&range).with("count_only", true);
+            self.read_target("/v1/kv", options).with_range(&range).with("count_only", true);
         let convert = |page: kv::Page| {
             let count = page.count.ok_or("no count")?;
             Ok(Counted { count, revision: self.observe(page.revision) })
         };
-        self.fetch(target.request("GET")?, reading.timeout, convert).await
+        self.fetch(target.request("GET")?, options.timeout, convert).await
     }
 
-    async fn stream(self: Arc<Self>, reading: Reading, read: RangeRead) -> Result<KeyValueStream> {
+    async fn stream(
+        self: Arc<Self>,
+        options: ReadOptions,
+        read: RangeRead,
+    ) -> Result<KeyValueStream> {
         // The first page is read now, because it decides the revision. Cursors carry that on.
         let read = RangeRead { limit: STREAM_PAGE_ITEMS, bytes_max: STREAM_PAGE_BYTES, ..read };
-        let Listing { items, next, revision, .. } = self.list(reading, &read, Bytes::new()).await?;
+        let Listing { items, next, revision, .. } = self.list(options, &read, Bytes::new()).await?;
 
         let runtime = self.runtime.clone();
         let later_pages = stream::try_unfold(next, move |cursor| {
@@ -370,7 +379,7 @@ impl Backend for Remote {
                 if read.cursor.is_none() {
                     return Ok(None);
                 }
-                let page = remote.list(reading, &read, Bytes::new()).await?;
+                let page = remote.list(options, &read, Bytes::new()).await?;
                 Ok(Some((page.items, page.next)))
             }
         });
@@ -381,18 +390,18 @@ impl Backend for Remote {
 
     async fn watch(
         self: Arc<Self>,
-        reading: Reading,
+        options: ReadOptions,
         interest: Interest,
         start: WatchStart,
     ) -> Result<Watcher> {
         let next = match start {
-            WatchStart::NextChange => Some(self.revision(reading).await?.next()),
+            WatchStart::NextChange => Some(self.revision(options).await?.next()),
             WatchStart::From(from) => Some(from),
             WatchStart::InitialState => None,
         };
 
         let mut subscription =
-            Subscription::new(self.nodes.clone(), interest, next, reading.timeout);
+            Subscription::new(self.nodes.clone(), interest, next, options.timeout);
         match subscription.open().await {
             // The caller has not asked for this revision. It gets a `Resync` as the first event.
             Err(Error::Compacted { .. }) if start == WatchStart::NextChange => {}
@@ -413,13 +422,13 @@ impl Backend for Remote {
 
     async fn history(
         &self,
-        reading: Reading,
+        options: ReadOptions,
         key: Bytes,
         below: Revision,
         limit: usize,
     ) -> Result<Vec<KeyVersion>> {
         let target = Target::new(format_args!("/v1/history/{}", encoded(&key)));
-        let target = target.with_some("min_revision", reading.at);
+        let target = target.with_some("min_revision", options.at);
 
         let mut versions = Vec::new();
         let mut below = Some(below);
@@ -431,26 +440,26 @@ impl Backend for Remote {
                 Ok((versions, page.next))
             };
 
-            let (page, next) = self.fetch(target.request("GET")?, reading.timeout, convert).await?;
+            let (page, next) = self.fetch(target.request("GET")?, options.timeout, convert).await?;
             versions.extend(page);
             below = next;
         }
         Ok(versions)
     }
 
-    async fn revision_at(&self, reading: Reading, time: SystemTime) -> Result<Revision> {
-        let target = self.read_target("/v1/revision", reading).with("time", time_parameter(time));
+    async fn revision_at(&self, options: ReadOptions, time: SystemTime) -> Result<Revision> {
+        let target = self.read_target("/v1/revision", options).with("time", time_parameter(time));
         let convert = |found: kv::RevisionTime| Ok(found.revision);
-        self.fetch(target.request("GET")?, reading.timeout, convert).await
+        self.fetch(target.request("GET")?, options.timeout, convert).await
     }
 
-    async fn time(&self, reading: Reading) -> Result<Option<SystemTime>> {
-        let target = self.read_target("/v1/revision", reading);
+    async fn time(&self, options: ReadOptions) -> Result<Option<SystemTime>> {
+        let target = self.read_target("/v1/revision", options);
         let convert = |found: kv::RevisionTime| Ok(found.time.map(kv::time));
-        self.fetch(target.request("GET")?, reading.timeout, convert).await
+        self.fetch(target.request("GET")?, options.timeout, convert).await
     }
 
-    async fn plan_undo(&self, reading: Reading, undo: Undo) -> Result<PlannedUndo> {
+    async fn plan_undo(&self, options: ReadOptions, undo: Undo) -> Result<PlannedUndo> {
         let target = match undo.start {
             Start::Revision(revision) => Target::new("/v1/undo").with("revision", revision),
             Start::Time(time) => Target::new("/v1/undo").with("since", time_parameter(time)),
@@ -463,12 +472,12 @@ impl Backend for Remote {
             .with_some("user", undo.user.as_ref().map(|user| encoded(user.as_bytes())))
             .with("partial", undo.is_partial)
             .with("limit", u32::MAX);
-        self.fetch(target.request("GET")?, reading.timeout, wire::undo::Undo::into_planned).await
+        self.fetch(target.request("GET")?, options.timeout, wire::undo::Undo::into_planned).await
     }
 
     async fn committed(
         &self,
-        reading: Reading,
+        options: ReadOptions,
         _: Option<&str>,
         key: &Bytes,
     ) -> Result<Option<StoredCommit>> {
@@ -483,7 +492,7 @@ impl Backend for Remote {
         // The node looks the key up for the user of the client's credentials.
         let idempotency_key = Some(IdempotencyKey { key: key.clone(), step: 0 });
         let call = Call { idempotency_key, ..Call::new(Action::Committed) };
-        self.call(&call, reading.timeout, convert).await.result
+        self.call(&call, options.timeout, convert).await.result
     }
 
     async fn lease_times(
@@ -499,7 +508,7 @@ impl Backend for Remote {
 
     async fn lease_ids(
         &self,
-        reading: Reading,
+        options: ReadOptions,
         after: Option<LeaseId>,
         limit: usize,
     ) -> Result<Vec<LeaseId>> {
@@ -515,7 +524,7 @@ impl Backend for Remote {
             };
 
             let (page, has_more) =
-                self.fetch(target.request("GET")?, reading.timeout, convert).await?;
+                self.fetch(target.request("GET")?, options.timeout, convert).await?;
             ids.extend(page);
             if !has_more {
                 break;
@@ -526,7 +535,7 @@ impl Backend for Remote {
 
     async fn lease_keys(
         &self,
-        reading: Reading,
+        options: ReadOptions,
         id: LeaseId,
         after: Option<&[u8]>,
         limit: usize,
@@ -540,7 +549,7 @@ impl Backend for Remote {
                 Ok((keys, lease.more))
             };
 
-            let fetched = self.fetch(target.request("GET")?, reading.timeout, convert).await;
+            let fetched = self.fetch(target.request("GET")?, options.timeout, convert).await;
             let (page, has_more) = match fetched {
                 // As on a replica, an unknown lease has no keys.
                 Err(Error::LeaseNotFound { .. }) => break,

@@ -7,7 +7,7 @@ use crate::error::Error;
 use crate::local::LocalSnapshot;
 use crate::machine::commands::{OpenClientSession, check_bound_len};
 use crate::sizes::RETURNED_BYTES_MAX;
-use crate::store::{Deadline, ReadConsistency, Reading, WriteRequest, WriteResult};
+use crate::store::{Deadline, ReadConsistency, ReadOptions, WriteRequest, WriteResult};
 use crate::txn::{Op, Txn};
 use crate::types::{KeyValue, Limits, Revision, SessionId, key_bytes};
 use std::net::IpAddr;
@@ -27,8 +27,8 @@ impl Cluster {
     /// # Errors
     /// As [`Store::snapshot`](crate::Store::snapshot).
     pub async fn snapshot(&self, consistency: ReadConsistency) -> Result<LocalSnapshot, Error> {
-        let reading = Reading { consistency, at: None, timeout: self.request_timeout() };
-        self.inner.runtime.run(self.local.snapshot(reading)).await
+        let options = ReadOptions { consistency, at: None, timeout: self.request_timeout() };
+        self.inner.runtime.run(self.local.snapshot(options)).await
     }
 
     /// Returns a snapshot of this replica at `revision`.
@@ -38,12 +38,12 @@ impl Cluster {
     /// # Errors
     /// As [`Store::snapshot_at`](crate::Store::snapshot_at).
     pub async fn snapshot_at(&self, revision: Revision) -> Result<LocalSnapshot, Error> {
-        let reading = Reading {
+        let options = ReadOptions {
             consistency: ReadConsistency::default(),
             at: Some(revision),
             timeout: self.request_timeout(),
         };
-        self.inner.runtime.run(self.local.snapshot(reading)).await
+        self.inner.runtime.run(self.local.snapshot(options)).await
     }
 
     /// Reads `key` from `snapshot` without blocking this thread. Unlike

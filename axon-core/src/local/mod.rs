@@ -35,7 +35,7 @@ use crate::status::calls::CallKind;
 use crate::storage::Space;
 use crate::store::{
     Backend, Contention, Counted, Deadline, KeyValueStream, KeyVersion, LeaseOp, LeaseStatus,
-    Listing, Page, PlannedUndo, RangeRead, ReadConsistency, Reading, StoredCommit, Undo,
+    Listing, Page, PlannedUndo, RangeRead, ReadConsistency, ReadOptions, StoredCommit, Undo,
     WatchStart, Watcher, WriteRequest, WriteResult, unexpected,
 };
 use crate::types::{KeyRange, KeyValue, LeaseId, Revision, key_bytes};
@@ -115,21 +115,21 @@ impl Local {
         Ok(Some(permit))
     }
 
-    /// Returns the state that `reading` sees.
-    pub(crate) async fn snapshot(&self, reading: Reading) -> Result<LocalSnapshot> {
-        if let (Some(view), Some(at)) = (&self.pinned, reading.at)
+    /// Returns the state that `options` select.
+    pub(crate) async fn snapshot(&self, options: ReadOptions) -> Result<LocalSnapshot> {
+        if let (Some(view), Some(at)) = (&self.pinned, options.at)
             && at <= view.revision()
         {
             return LocalSnapshot::of(view.clone(), at);
         }
 
-        let (replica, left) = self.replica_for(reading).await?;
-        if let Some(at) = reading.at {
+        let (replica, left) = self.replica_for(options).await?;
+        if let Some(at) = options.at {
             let view = Box::pin(view_with(&replica, at, left)).await?;
             return LocalSnapshot::of(view, at);
         }
 
-        match reading.consistency {
+        match options.consistency {
             ReadConsistency::Linearizable => {
                 replica.linearize(left).await?;
             }
@@ -153,9 +153,9 @@ impl Local {
         deadline: Deadline,
         read: impl FnOnce() -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let reading = tokio::time::timeout(deadline.left(), self.handle.lookups.run(read));
+        let options = tokio::time::timeout(deadline.left(), self.handle.lookups.run(read));
         // Boxed, because most reads do not get here.
-        Box::pin(reading).await.unwrap_or_else(|_| Err(deadline.error()))
+        Box::pin(options).await.unwrap_or_else(|_| Err(deadline.error()))
     }
 
     /// Reads `key` on this thread if it is in memory, and otherwise on one that may block.
@@ -174,13 +174,13 @@ impl Local {
         self.lookup(deadline, move || snapshot.get(key)).await
     }
 
-    /// Runs a long read of the state that `reading` sees.
+    /// Runs a long read of the state that `options` select.
     async fn read<T: Send + 'static>(
         &self,
-        reading: Reading,
+        options: ReadOptions,
         read: impl FnOnce(&LocalSnapshot) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let snapshot = self.snapshot(reading).await?;
+        let snapshot = self.snapshot(options).await?;
         self.scan(move || read(&snapshot.pinned()?)).await
     }
 
@@ -196,20 +196,20 @@ impl Local {
     }
 
     /// Like [`replica`](Self::replica). A local read does not wait for it to join.
-    async fn replica_for(&self, reading: Reading) -> Result<(Arc<Replica>, Duration)> {
-        let is_local = reading.at.is_none() && reading.consistency == ReadConsistency::Local;
-        let join_timeout = if is_local { Duration::ZERO } else { reading.timeout };
-        self.replica(join_timeout, reading.timeout).await
+    async fn replica_for(&self, options: ReadOptions) -> Result<(Arc<Replica>, Duration)> {
+        let is_local = options.at.is_none() && options.consistency == ReadConsistency::Local;
+        let join_timeout = if is_local { Duration::ZERO } else { options.timeout };
+        self.replica(join_timeout, options.timeout).await
     }
 
     /// Reads the keys of up to `limit` rows of leases.
     async fn lease_rows(
         &self,
-        reading: Reading,
+        options: ReadOptions,
         (start, end): (Bound<Bytes>, Bound<Bytes>),
         limit: usize,
     ) -> Result<Vec<Bytes>> {
-        self.read(reading, move |snapshot| {
+        self.read(options, move |snapshot| {
             let start = start.as_ref().map(AsRef::as_ref);
             let end = end.as_ref().map(AsRef::as_ref);
 
@@ -321,8 +321,8 @@ impl Backend for Local {
         Some(Arc::new(Self::new(self.handle.clone())))
     }
 
-    async fn compact(&self, reading: Reading, revision: Revision) -> Result<()> {
-        let view = self.snapshot(reading).await?.view()?;
+    async fn compact(&self, options: ReadOptions, revision: Revision) -> Result<()> {
+        let view = self.snapshot(options).await?.view()?;
         let newest = view.revision();
         let oldest = view.compacted_revision();
         if revision > newest {
@@ -333,14 +333,14 @@ impl Backend for Local {
         }
 
         let compact = Compact { upto: revision, is_requested: true };
-        match self.propose(compact.into(), reading.timeout).await? {
+        match self.propose(compact.into(), options.timeout).await? {
             Outcome::Compacted(_) => Ok(()),
             other => Err(unexpected(&other)),
         }
     }
 
-    async fn pin(self: Arc<Self>, reading: Reading) -> Result<(Revision, Arc<dyn Backend>)> {
-        let snapshot = self.snapshot(reading).await?;
+    async fn pin(self: Arc<Self>, options: ReadOptions) -> Result<(Revision, Arc<dyn Backend>)> {
+        let snapshot = self.snapshot(options).await?;
         let pinned = Self {
             handle: self.handle.clone(),
             pinned: Some(snapshot.view()?),
@@ -349,46 +349,55 @@ impl Backend for Local {
         Ok((snapshot.revision(), Arc::new(pinned)))
     }
 
-    async fn get(&self, reading: Reading, key: &[u8]) -> Result<Option<KeyValue>> {
-        let deadline = Deadline::after(reading.timeout);
+    async fn get(&self, options: ReadOptions, key: &[u8]) -> Result<Option<KeyValue>> {
+        let deadline = Deadline::after(options.timeout);
         let get = || async move {
-            let snapshot = self.snapshot(reading).await?;
+            let snapshot = self.snapshot(options).await?;
             self.read_key(&snapshot, key, deadline).await
         };
         self.counted(CallKind::Read, get).await
     }
 
-    async fn list(&self, reading: Reading, read: &RangeRead, delimiter: Bytes) -> Result<Listing> {
-        self.counted(CallKind::Read, || self.read_listing(reading, read, delimiter)).await
+    async fn list(
+        &self,
+        options: ReadOptions,
+        read: &RangeRead,
+        delimiter: Bytes,
+    ) -> Result<Listing> {
+        self.counted(CallKind::Read, || self.read_listing(options, read, delimiter)).await
     }
 
-    async fn places(&self, reading: Reading, name: Bytes) -> Result<Page> {
-        let snapshot = self.snapshot(reading).await?;
+    async fn places(&self, options: ReadOptions, name: Bytes) -> Result<Page> {
+        let snapshot = self.snapshot(options).await?;
         self.handle.steps.run(move || snapshot.places(&name)).await
     }
 
-    async fn count(&self, reading: Reading, read: &RangeRead) -> Result<Counted> {
-        self.counted(CallKind::Read, || self.read_count(reading, read)).await
+    async fn count(&self, options: ReadOptions, read: &RangeRead) -> Result<Counted> {
+        self.counted(CallKind::Read, || self.read_count(options, read)).await
     }
 
-    async fn stream(self: Arc<Self>, reading: Reading, read: RangeRead) -> Result<KeyValueStream> {
-        self.read_stream(reading, &read).await
+    async fn stream(
+        self: Arc<Self>,
+        options: ReadOptions,
+        read: RangeRead,
+    ) -> Result<KeyValueStream> {
+        self.read_stream(options, &read).await
     }
 
     async fn watch(
         self: Arc<Self>,
-        reading: Reading,
+        options: ReadOptions,
         interest: Interest,
         start: WatchStart,
     ) -> Result<Watcher> {
-        let (replica, timeout) = self.replica(reading.timeout, reading.timeout).await?;
+        let (replica, timeout) = self.replica(options.timeout, options.timeout).await?;
         let next = match start {
             WatchStart::From(from) => {
                 self.watch_start(&replica, interest.range.clone(), from, timeout).await?
             }
             // The initial state needs no revision, but must be as fresh as a read, too.
             WatchStart::NextChange | WatchStart::InitialState => {
-                self.snapshot(Reading { timeout, ..reading }).await?.revision().next()
+                self.snapshot(ReadOptions { timeout, ..options }).await?.revision().next()
             }
         };
 
@@ -405,36 +414,36 @@ impl Backend for Local {
 
     async fn history(
         &self,
-        reading: Reading,
+        options: ReadOptions,
         key: Bytes,
         below: Revision,
         limit: usize,
     ) -> Result<Vec<KeyVersion>> {
-        self.read(reading, move |snapshot| snapshot.history(key, Some(below), limit)).await
+        self.read(options, move |snapshot| snapshot.history(key, Some(below), limit)).await
     }
 
-    async fn revision_at(&self, reading: Reading, time: SystemTime) -> Result<Revision> {
-        self.read(reading, move |snapshot| snapshot.revision_at(time)).await
+    async fn revision_at(&self, options: ReadOptions, time: SystemTime) -> Result<Revision> {
+        self.read(options, move |snapshot| snapshot.revision_at(time)).await
     }
 
-    async fn time(&self, reading: Reading) -> Result<Option<SystemTime>> {
-        self.read(reading, |snapshot| snapshot.time_of(snapshot.revision())).await
+    async fn time(&self, options: ReadOptions) -> Result<Option<SystemTime>> {
+        self.read(options, |snapshot| snapshot.time_of(snapshot.revision())).await
     }
 
-    async fn plan_undo(&self, reading: Reading, undo: Undo) -> Result<PlannedUndo> {
-        let deadline = Deadline::after(reading.timeout);
-        self.read(reading, move |snapshot| undo::plan(snapshot, &undo, deadline)).await
+    async fn plan_undo(&self, options: ReadOptions, undo: Undo) -> Result<PlannedUndo> {
+        let deadline = Deadline::after(options.timeout);
+        self.read(options, move |snapshot| undo::plan(snapshot, &undo, deadline)).await
     }
 
     async fn committed(
         &self,
-        reading: Reading,
+        options: ReadOptions,
         user: Option<&str>,
         key: &Bytes,
     ) -> Result<Option<StoredCommit>> {
         let at = self.pinned.as_ref().map(View::revision);
-        let deadline = Deadline::after(reading.timeout);
-        let snapshot = self.snapshot(Reading { at, ..reading }).await?;
+        let deadline = Deadline::after(options.timeout);
+        let snapshot = self.snapshot(ReadOptions { at, ..options }).await?;
 
         let user = user.map(str::to_owned);
         let key = key.clone();
@@ -468,24 +477,24 @@ impl Backend for Local {
 
     async fn lease_ids(
         &self,
-        reading: Reading,
+        options: ReadOptions,
         after: Option<LeaseId>,
         limit: usize,
     ) -> Result<Vec<LeaseId>> {
         let Range { start, end } = leases::rows_after(after);
         let bounds = (Bound::Included(start), Bound::Excluded(end));
-        let rows = self.lease_rows(reading, bounds, limit).await?;
+        let rows = self.lease_rows(options, bounds, limit).await?;
         Ok(rows.iter().filter_map(|key| leases::lease_of(key)).collect())
     }
 
     async fn lease_keys(
         &self,
-        reading: Reading,
+        options: ReadOptions,
         id: LeaseId,
         after: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Bytes>> {
-        let rows = self.lease_rows(reading, leases::key_rows_after(id, after), limit).await?;
+        let rows = self.lease_rows(options, leases::key_rows_after(id, after), limit).await?;
         rows.into_iter().map(|key| Ok(leases::leased_key(key)?)).collect()
     }
 }

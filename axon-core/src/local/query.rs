@@ -5,7 +5,7 @@ use super::{Local, LocalSnapshot};
 use crate::error::Error;
 use crate::runtime::{self, ScanPool};
 use crate::store::cursor::{CursorPosition, bad_cursor, fingerprint};
-use crate::store::{Counted, Cursor, Deadline, KeyValueStream, Listing, RangeRead, Reading};
+use crate::store::{Counted, Cursor, Deadline, KeyValueStream, Listing, RangeRead, ReadOptions};
 use crate::types::{ClusterId, KeyRange, KeyValue};
 use bytes::Bytes;
 use futures_util::stream;
@@ -15,11 +15,11 @@ impl Local {
     /// Reads one page, which is grouped by `delimiter` unless that is empty.
     pub(super) async fn read_listing(
         &self,
-        reading: Reading,
+        options: ReadOptions,
         read: &RangeRead,
         delimiter: Bytes,
     ) -> Result<Listing, Error> {
-        let query = self.start_query(reading, read, &delimiter).await?;
+        let query = self.start_query(options, read, &delimiter).await?;
         if delimiter.is_empty() {
             query.read_page(read).await
         } else {
@@ -30,10 +30,10 @@ impl Local {
     /// Counts the keys of a range, in steps between which the deadline is checked.
     pub(super) async fn read_count(
         &self,
-        reading: Reading,
+        options: ReadOptions,
         read: &RangeRead,
     ) -> Result<Counted, Error> {
-        let query = self.start_query(reading, read, &[]).await?;
+        let query = self.start_query(options, read, &[]).await?;
         let revision = query.snapshot.revision();
         let Some(rest) = &query.rest else { return Ok(Counted { count: 0, revision }) };
 
@@ -56,10 +56,10 @@ impl Local {
     /// chunks are in memory.
     pub(super) async fn read_stream(
         &self,
-        reading: Reading,
+        options: ReadOptions,
         read: &RangeRead,
     ) -> Result<KeyValueStream, Error> {
-        let query = self.start_query(reading, read, &[]).await?;
+        let query = self.start_query(options, read, &[]).await?;
         let keys_only = read.keys_only;
         let threads = query.threads.clone();
         let first = query.scan()?.map(|scan| prefetch_chunk(threads.clone(), scan, keys_only));
@@ -82,29 +82,29 @@ impl Local {
     /// Takes the snapshot, and determines the part of the range that is left to read.
     async fn start_query(
         &self,
-        reading: Reading,
+        options: ReadOptions,
         read: &RangeRead,
         delimiter: &[u8],
     ) -> Result<StartedQuery, Error> {
         let RangeRead { range, reverse, keys_only, cursor, .. } = read;
-        let deadline = Deadline::after(reading.timeout);
-        let (replica, timeout) = self.replica_for(reading).await?;
+        let deadline = Deadline::after(options.timeout);
+        let (replica, timeout) = self.replica_for(options).await?;
 
         // A cursor must belong to this query. It decides both the revision and where to continue.
         let cluster = replica.peers().myself().cluster_id;
         let fingerprint = fingerprint(range, *reverse, *keys_only, delimiter);
         let (at, rest) = match cursor {
-            None => (reading.at, Some(range.clone())),
+            None => (options.at, Some(range.clone())),
             Some(cursor) => {
                 cursor.check(cluster, fingerprint, range)?;
-                if reading.at.is_some_and(|at| at != cursor.revision) {
+                if options.at.is_some_and(|at| at != cursor.revision) {
                     return Err(bad_cursor("issued for another revision"));
                 }
                 (Some(cursor.revision), cursor.position.rest(range, *reverse))
             }
         };
 
-        let snapshot = self.snapshot(Reading { at, timeout, ..reading }).await?;
+        let snapshot = self.snapshot(ReadOptions { at, timeout, ..options }).await?;
         Ok(StartedQuery {
             snapshot,
             rest,

@@ -47,33 +47,42 @@ pub(crate) trait Backend: Debug + Send + Sync {
     async fn write(&self, request: WriteRequest) -> Result<WriteResult>;
 
     /// Compacts the history before `revision`.
-    async fn compact(&self, reading: Reading, revision: Revision) -> Result<()>;
+    async fn compact(&self, options: ReadOptions, revision: Revision) -> Result<()>;
 
-    /// Takes a snapshot. Returns the revision that `reading` sees, and the backend to use for
+    /// Takes a snapshot. Returns the revision that `options` select, and the backend to use for
     /// further reads of that revision.
-    async fn pin(self: Arc<Self>, reading: Reading) -> Result<(Revision, Arc<dyn Backend>)>;
+    async fn pin(self: Arc<Self>, options: ReadOptions) -> Result<(Revision, Arc<dyn Backend>)>;
 
     /// Reads one key.
-    async fn get(&self, reading: Reading, key: &[u8]) -> Result<Option<KeyValue>>;
+    async fn get(&self, options: ReadOptions, key: &[u8]) -> Result<Option<KeyValue>>;
 
     /// Reads a page. With an empty `delimiter` the page has no children. With any other, the range
     /// must be a prefix.
-    async fn list(&self, reading: Reading, read: &RangeRead, delimiter: Bytes) -> Result<Listing>;
+    async fn list(
+        &self,
+        options: ReadOptions,
+        read: &RangeRead,
+        delimiter: Bytes,
+    ) -> Result<Listing>;
 
     /// Reads the places in the queue of the lock or the election `name`, oldest first and without
     /// their values.
-    async fn places(&self, reading: Reading, name: Bytes) -> Result<Page>;
+    async fn places(&self, options: ReadOptions, name: Bytes) -> Result<Page>;
 
     /// Counts the keys of a range. Ignores the limits in `read`.
-    async fn count(&self, reading: Reading, read: &RangeRead) -> Result<Counted>;
+    async fn count(&self, options: ReadOptions, read: &RangeRead) -> Result<Counted>;
 
     /// Streams the key-values of a range. Ignores the limits in `read`.
-    async fn stream(self: Arc<Self>, reading: Reading, read: RangeRead) -> Result<KeyValueStream>;
+    async fn stream(
+        self: Arc<Self>,
+        options: ReadOptions,
+        read: RangeRead,
+    ) -> Result<KeyValueStream>;
 
     /// Starts a watch.
     async fn watch(
         self: Arc<Self>,
-        reading: Reading,
+        options: ReadOptions,
         interest: Interest,
         start: WatchStart,
     ) -> Result<Watcher>;
@@ -81,26 +90,26 @@ pub(crate) trait Backend: Debug + Send + Sync {
     /// Reads up to `limit` versions of `key` before the revision `below`, newest first.
     async fn history(
         &self,
-        reading: Reading,
+        options: ReadOptions,
         key: Bytes,
         below: Revision,
         limit: usize,
     ) -> Result<Vec<KeyVersion>>;
 
     /// Returns the revision that the store had at `time`.
-    async fn revision_at(&self, reading: Reading, time: SystemTime) -> Result<Revision>;
+    async fn revision_at(&self, options: ReadOptions, time: SystemTime) -> Result<Revision>;
 
-    /// Returns when the revision that `reading` sees was made.
-    async fn time(&self, reading: Reading) -> Result<Option<SystemTime>>;
+    /// Returns when the revision that `options` select was made.
+    async fn time(&self, options: ReadOptions) -> Result<Option<SystemTime>>;
 
     /// Determines which keys an undo would restore, and which it would skip.
-    async fn plan_undo(&self, reading: Reading, undo: Undo) -> Result<PlannedUndo>;
+    async fn plan_undo(&self, options: ReadOptions, undo: Undo) -> Result<PlannedUndo>;
 
     /// Returns the revision and the memo of the commit that has used `user`'s idempotency `key`, if
     /// there is one.
     async fn committed(
         &self,
-        reading: Reading,
+        options: ReadOptions,
         user: Option<&str>,
         key: &Bytes,
     ) -> Result<Option<StoredCommit>>;
@@ -116,7 +125,7 @@ pub(crate) trait Backend: Debug + Send + Sync {
     /// Reads the ids of up to `limit` leases that follow `after`, in order.
     async fn lease_ids(
         &self,
-        reading: Reading,
+        options: ReadOptions,
         after: Option<LeaseId>,
         limit: usize,
     ) -> Result<Vec<LeaseId>>;
@@ -124,7 +133,7 @@ pub(crate) trait Backend: Debug + Send + Sync {
     /// Reads up to `limit` keys of the lease `id` that follow `after`, in order.
     async fn lease_keys(
         &self,
-        reading: Reading,
+        options: ReadOptions,
         id: LeaseId,
         after: Option<&[u8]>,
         limit: usize,
@@ -142,7 +151,7 @@ pub(crate) enum LeaseOp {
 
 /// Which state a read sees, and how long it may take.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Reading {
+pub(crate) struct ReadOptions {
     pub(crate) consistency: ReadConsistency,
     /// The revision to read. With it, the consistency does not matter.
     pub(crate) at: Option<Revision>,

@@ -28,6 +28,6 @@ impl Store {
     /// # Ok(()) }
     /// ```
     pub async fn compact(&self, revision: Revision) -> Result<(), Error> {
-        self.runtime().run(self.backend.compact(self.reading(None), revision)).await
+        self.runtime().run(self.backend.compact(self.read_options(None), revision)).await
     }
 }

@@ -134,7 +134,7 @@ impl Leases {
     ) -> Result<Vec<LeaseStatus>, Error> {
         let store = &self.store;
         let limit = limit.min(LEASE_LIMIT_MAX);
-        let listing = store.backend.lease_ids(store.reading(None), after, limit);
+        let listing = store.backend.lease_ids(store.read_options(None), after, limit);
         let ids = store.runtime().run(listing).await?;
 
         // Only the leader knows the remaining times. Leases that have ended meanwhile are omitted.
@@ -157,7 +157,10 @@ impl Leases {
     ) -> Result<Vec<Bytes>, Error> {
         let store = &self.store;
         let limit = limit.min(LEASE_LIMIT_MAX);
-        store.runtime().run(store.backend.lease_keys(store.reading(None), id, after, limit)).await
+        store
+            .runtime()
+            .run(store.backend.lease_keys(store.read_options(None), id, after, limit))
+            .await
     }
 
     async fn ask(&self, ids: &[LeaseId], op: LeaseOp) -> Result<Vec<Option<LeaseStatus>>, Error> {

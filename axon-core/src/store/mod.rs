@@ -36,7 +36,7 @@ pub(crate) mod undo;
 mod watch;
 mod write;
 
-pub(crate) use backend::{Backend, Deadline, LeaseOp, RangeRead, Reading};
+pub(crate) use backend::{Backend, Deadline, LeaseOp, RangeRead, ReadOptions};
 pub use conditional::{Expect, Swap};
 pub use cursor::Cursor;
 pub use election::{Election, Leadership};
@@ -270,7 +270,7 @@ impl Store {
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<KeyValue>, Error> {
         let key = key.as_ref();
         self.check_key(key)?;
-        self.runtime().run(self.backend.get(self.reading(None), key)).await
+        self.runtime().run(self.backend.get(self.read_options(None), key)).await
     }
 
     /// Removes `key`, if it exists. Returns once a majority has that on disk.
@@ -441,7 +441,7 @@ impl Store {
     /// # Ok(()) }
     /// ```
     pub async fn revision_at(&self, time: SystemTime) -> Result<Revision, Error> {
-        self.runtime().run(self.backend.revision_at(self.reading(None), time)).await
+        self.runtime().run(self.backend.revision_at(self.read_options(None), time)).await
     }
 
     /// Returns the runtime in which every public call is polled.
@@ -464,8 +464,8 @@ impl Store {
     }
 
     /// Returns this handle's settings for a read, either of the revision `at` or of the newest one.
-    fn reading(&self, at: Option<Revision>) -> Reading {
-        Reading { consistency: self.consistency, at, timeout: self.timeout }
+    fn read_options(&self, at: Option<Revision>) -> ReadOptions {
+        ReadOptions { consistency: self.consistency, at, timeout: self.timeout }
     }
 
     /// Applies a write that has a single step.

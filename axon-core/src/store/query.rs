@@ -266,7 +266,7 @@ impl<S> Query<S> {
     pub async fn count(self) -> Result<Counted, Error> {
         if self.limits == ReadLimits::default() {
             let Self { store, at, read, .. } = self;
-            return store.runtime().run(store.backend.count(store.reading(at), &read)).await;
+            return store.runtime().run(store.backend.count(store.read_options(at), &read)).await;
         }
 
         // The backend's count knows no limits, but a stream does.
@@ -341,7 +341,7 @@ impl<S> Query<S> {
     /// ```
     pub async fn stream(self) -> Result<KeyValueStream, Error> {
         let Self { store, at, read, limits, .. } = self;
-        let opening = store.backend.clone().stream(store.reading(at), read);
+        let opening = store.backend.clone().stream(store.read_options(at), read);
         let stream = store.runtime().run(opening).await?;
         Ok(stream.limited(limits))
     }
@@ -359,7 +359,7 @@ impl<S> Query<S> {
             return Err(Error::TooMany { what: "items in a page".into(), limit: LIMIT_MAX as u64 });
         }
 
-        store.runtime().run(store.backend.list(store.reading(at), &read, delimiter)).await
+        store.runtime().run(store.backend.list(store.read_options(at), &read, delimiter)).await
     }
 }
 

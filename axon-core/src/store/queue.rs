@@ -36,7 +36,7 @@ const DENIED_INTERVAL: Duration = Duration::from_millis(500);
 ///
 /// The token of a place is its `create_revision`.
 pub(super) async fn places(store: &Store, name: &Bytes) -> Result<Page, Error> {
-    store.runtime().run(store.backend.places(store.reading(None), name.clone())).await
+    store.runtime().run(store.backend.places(store.read_options(None), name.clone())).await
 }
 
 /// Like [`places`], with their values. They must fit into the bytes of one page.

@@ -1,6 +1,6 @@
 //! Snapshots: consistent reads of the current or an earlier revision.
 
-use super::{Query, Reading, Store};
+use super::{Query, ReadOptions, Store};
 use crate::error::Error;
 use crate::types::{KeyRange, KeyValue, Revision, key_bytes};
 use std::sync::Arc;
@@ -33,7 +33,7 @@ pub struct KeyVersion {
 
 impl Snapshot {
     pub(super) async fn take(store: &Store, at: Option<Revision>) -> Result<Self, Error> {
-        let pinning = store.backend.clone().pin(store.reading(at));
+        let pinning = store.backend.clone().pin(store.read_options(at));
         let (revision, backend) = store.runtime().run(pinning).await?;
         Ok(Self { store: Store { backend, ..store.clone() }, revision })
     }
@@ -57,7 +57,7 @@ impl Snapshot {
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<KeyValue>, Error> {
         let key = key.as_ref();
         self.store.check_key(key)?;
-        self.store.runtime().run(self.store.backend.get(self.reading(), key)).await
+        self.store.runtime().run(self.store.backend.get(self.read_options(), key)).await
     }
 
     /// Creates a query that reads the keys of the snapshot that start with `prefix`.
@@ -102,7 +102,7 @@ impl Snapshot {
         self.store.check_key(&key)?;
 
         let below = history_end(self.revision, below);
-        let history = self.store.backend.history(self.reading(), key, below, limit);
+        let history = self.store.backend.history(self.read_options(), key, below, limit);
         self.store.runtime().run(history).await
     }
 
@@ -114,11 +114,11 @@ impl Snapshot {
     /// # Errors
     /// As [`Store::get`].
     pub async fn time(&self) -> Result<Option<SystemTime>, Error> {
-        self.store.runtime().run(self.store.backend.time(self.reading())).await
+        self.store.runtime().run(self.store.backend.time(self.read_options())).await
     }
 
-    fn reading(&self) -> Reading {
-        self.store.reading(Some(self.revision))
+    fn read_options(&self) -> ReadOptions {
+        self.store.read_options(Some(self.revision))
     }
 }
 

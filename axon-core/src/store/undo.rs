@@ -191,7 +191,7 @@ impl Store {
     /// ```
     pub async fn undo(&self, changes: impl Into<Undo>) -> Result<UndoPlan, Error> {
         let store = self.for_inner_calls();
-        let planning = store.backend.plan_undo(store.reading(None), changes.into());
+        let planning = store.backend.plan_undo(store.read_options(None), changes.into());
         let PlannedUndo { revision, restore, skipped } = self.runtime().run(planning).await?;
         Ok(UndoPlan { store, revision, restore, skipped })
     }
@@ -341,7 +341,7 @@ async fn decide(
     let Restore { key, to, .. } = restore;
     let snapshot = tx.snapshot();
     let store = snapshot.store();
-    let old = store.runtime().run(store.backend.get(store.reading(Some(*to)), key)).await?;
+    let old = store.runtime().run(store.backend.get(store.read_options(Some(*to)), key)).await?;
     let current = tx.get(key).await?;
 
     // An absent key may have been deleted at any revision. Only the history tells when, and who

@@ -264,7 +264,7 @@ impl Watch {
             }
         };
 
-        let starting = store.backend.clone().watch(store.reading(None), interest, start);
+        let starting = store.backend.clone().watch(store.read_options(None), interest, start);
         store.runtime().run(starting).await
     }
 }

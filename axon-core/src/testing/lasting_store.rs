@@ -6,7 +6,7 @@ use crate::error::{Error, ErrorKind, ErrorOutcome};
 use crate::runtime::TaskRuntime;
 use crate::store::{
     Backend, Contention, Counted, Deadline, KeyValueStream, KeyVersion, LeaseOp, LeaseStatus,
-    Listing, Page, PlannedUndo, RangeRead, Reading, StoredCommit, Undo, WatchStart, Watcher,
+    Listing, Page, PlannedUndo, RangeRead, ReadOptions, StoredCommit, Undo, WatchStart, Watcher,
     WriteRequest, WriteResult,
 };
 use crate::types::{KeyValue, LeaseId, Revision};
@@ -54,14 +54,14 @@ impl LastingStore {
     /// Calls `read` with the backend of the snapshot, or else with that of the running replica.
     async fn read<T, F: Future<Output = Result<T>>>(
         &self,
-        reading: Reading,
-        read: impl FnOnce(Arc<dyn Backend>, Reading) -> F,
+        options: ReadOptions,
+        read: impl FnOnce(Arc<dyn Backend>, ReadOptions) -> F,
     ) -> Result<T> {
         let (backend, timeout) = match &self.pinned {
-            Some(pinned) => (pinned.clone(), reading.timeout),
-            None => self.running(reading.timeout).await?,
+            Some(pinned) => (pinned.clone(), options.timeout),
+            None => self.running(options.timeout).await?,
         };
-        read(backend, Reading { timeout, ..reading }).await.map_err(unavailable)
+        read(backend, ReadOptions { timeout, ..options }).await.map_err(unavailable)
     }
 }
 
@@ -103,34 +103,43 @@ impl Backend for LastingStore {
         })
     }
 
-    async fn compact(&self, reading: Reading, revision: Revision) -> Result<()> {
-        self.read(reading, async |backend, reading| backend.compact(reading, revision).await).await
+    async fn compact(&self, options: ReadOptions, revision: Revision) -> Result<()> {
+        self.read(options, async |backend, options| backend.compact(options, revision).await).await
     }
 
-    async fn pin(self: Arc<Self>, reading: Reading) -> Result<(Revision, Arc<dyn Backend>)> {
-        let (revision, pinned) = self.read(reading, Backend::pin).await?;
+    async fn pin(self: Arc<Self>, options: ReadOptions) -> Result<(Revision, Arc<dyn Backend>)> {
+        let (revision, pinned) = self.read(options, Backend::pin).await?;
         Ok((revision, Arc::new(Self { pinned: Some(pinned), ..(*self).clone() })))
     }
 
-    async fn get(&self, reading: Reading, key: &[u8]) -> Result<Option<KeyValue>> {
-        self.read(reading, async |backend, reading| backend.get(reading, key).await).await
+    async fn get(&self, options: ReadOptions, key: &[u8]) -> Result<Option<KeyValue>> {
+        self.read(options, async |backend, options| backend.get(options, key).await).await
     }
 
-    async fn list(&self, reading: Reading, read: &RangeRead, delimiter: Bytes) -> Result<Listing> {
-        self.read(reading, async |backend, reading| backend.list(reading, read, delimiter).await)
+    async fn list(
+        &self,
+        options: ReadOptions,
+        read: &RangeRead,
+        delimiter: Bytes,
+    ) -> Result<Listing> {
+        self.read(options, async |backend, options| backend.list(options, read, delimiter).await)
             .await
     }
 
-    async fn places(&self, reading: Reading, name: Bytes) -> Result<Page> {
-        self.read(reading, async |backend, reading| backend.places(reading, name).await).await
+    async fn places(&self, options: ReadOptions, name: Bytes) -> Result<Page> {
+        self.read(options, async |backend, options| backend.places(options, name).await).await
     }
 
-    async fn count(&self, reading: Reading, read: &RangeRead) -> Result<Counted> {
-        self.read(reading, async |backend, reading| backend.count(reading, read).await).await
+    async fn count(&self, options: ReadOptions, read: &RangeRead) -> Result<Counted> {
+        self.read(options, async |backend, options| backend.count(options, read).await).await
     }
 
-    async fn stream(self: Arc<Self>, reading: Reading, read: RangeRead) -> Result<KeyValueStream> {
-        let stream = self.read(reading, |backend, reading| backend.stream(reading, read)).await?;
+    async fn stream(
+        self: Arc<Self>,
+        options: ReadOptions,
+        read: RangeRead,
+    ) -> Result<KeyValueStream> {
+        let stream = self.read(options, |backend, options| backend.stream(options, read)).await?;
         let revision = stream.revision();
         let chunks = stream.map_ok(|key_value| vec![key_value]).map_err(unavailable);
         Ok(KeyValueStream::new(revision, chunks, self.runtime().clone()))
@@ -138,47 +147,47 @@ impl Backend for LastingStore {
 
     async fn watch(
         self: Arc<Self>,
-        reading: Reading,
+        options: ReadOptions,
         interest: Interest,
         start: WatchStart,
     ) -> Result<Watcher> {
-        let watch = |backend: Arc<dyn Backend>, reading| backend.watch(reading, interest, start);
-        let watcher = self.read(reading, watch).await?;
+        let watch = |backend: Arc<dyn Backend>, options| backend.watch(options, interest, start);
+        let watcher = self.read(options, watch).await?;
         Ok(Watcher { events: watcher.events.map_err(unavailable).boxed(), ..watcher })
     }
 
     async fn history(
         &self,
-        reading: Reading,
+        options: ReadOptions,
         key: Bytes,
         below: Revision,
         limit: usize,
     ) -> Result<Vec<KeyVersion>> {
-        self.read(reading, async |backend, reading| {
-            backend.history(reading, key, below, limit).await
+        self.read(options, async |backend, options| {
+            backend.history(options, key, below, limit).await
         })
         .await
     }
 
-    async fn revision_at(&self, reading: Reading, time: SystemTime) -> Result<Revision> {
-        self.read(reading, async |backend, reading| backend.revision_at(reading, time).await).await
+    async fn revision_at(&self, options: ReadOptions, time: SystemTime) -> Result<Revision> {
+        self.read(options, async |backend, options| backend.revision_at(options, time).await).await
     }
 
-    async fn time(&self, reading: Reading) -> Result<Option<SystemTime>> {
-        self.read(reading, async |backend, reading| backend.time(reading).await).await
+    async fn time(&self, options: ReadOptions) -> Result<Option<SystemTime>> {
+        self.read(options, async |backend, options| backend.time(options).await).await
     }
 
-    async fn plan_undo(&self, reading: Reading, undo: Undo) -> Result<PlannedUndo> {
-        self.read(reading, async |backend, reading| backend.plan_undo(reading, undo).await).await
+    async fn plan_undo(&self, options: ReadOptions, undo: Undo) -> Result<PlannedUndo> {
+        self.read(options, async |backend, options| backend.plan_undo(options, undo).await).await
     }
 
     async fn committed(
         &self,
-        reading: Reading,
+        options: ReadOptions,
         user: Option<&str>,
         key: &Bytes,
     ) -> Result<Option<StoredCommit>> {
-        self.read(reading, async |backend, reading| backend.committed(reading, user, key).await)
+        self.read(options, async |backend, options| backend.committed(options, user, key).await)
             .await
     }
 
@@ -194,23 +203,23 @@ impl Backend for LastingStore {
 
     async fn lease_ids(
         &self,
-        reading: Reading,
+        options: ReadOptions,
         after: Option<LeaseId>,
         limit: usize,
     ) -> Result<Vec<LeaseId>> {
-        self.read(reading, async |backend, reading| backend.lease_ids(reading, after, limit).await)
+        self.read(options, async |backend, options| backend.lease_ids(options, after, limit).await)
             .await
     }
 
     async fn lease_keys(
         &self,
-        reading: Reading,
+        options: ReadOptions,
         id: LeaseId,
         after: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Bytes>> {
-        self.read(reading, async |backend, reading| {
-            backend.lease_keys(reading, id, after, limit).await
+        self.read(options, async |backend, options| {
+            backend.lease_keys(options, id, after, limit).await
         })
         .await
     }

@@ -198,7 +198,7 @@ impl Store {
         let Some(key) = &self.idempotency_key else { return Ok(None) };
 
         let pinned = snapshot.store();
-        let lookup = pinned.backend.committed(pinned.reading(None), self.user.as_deref(), key);
+        let lookup = pinned.backend.committed(pinned.read_options(None), self.user.as_deref(), key);
         let Some(StoredCommit { revision, memo }) = lookup.await? else { return Ok(None) };
 
         if !memo.starts_with(&name_hash) {
