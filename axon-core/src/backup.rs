@@ -371,7 +371,7 @@ impl PendingRestore {
         let engine = DiskEngine::new(CACHE_BYTES);
 
         config::validate_name(&options.name)?;
-        DataDir::check_build(path)?;
+        DataDir::check_format(path)?;
         if DataDir::holds_replica(path) {
             let reason = "the directory already contains a replica; nothing was changed: choose an \
                           empty directory";

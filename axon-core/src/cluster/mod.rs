@@ -89,7 +89,7 @@ impl Cluster {
     /// # Errors
     /// [`Error::Storage`] if an earlier build wrote it. The directory is never changed.
     pub fn check_data_dir(path: &Path) -> Result<(), Error> {
-        Ok(DataDir::check_build(path)?)
+        Ok(DataDir::check_format(path)?)
     }
 
     /// Returns the settings that the replica was started with.

@@ -135,7 +135,7 @@ impl DataDir {
     }
 
     /// Rejects a directory of an older format. Changes nothing.
-    pub(crate) fn check_build(path: &Path) -> Result<(), StorageError> {
+    pub(crate) fn check_format(path: &Path) -> Result<(), StorageError> {
         for (name, earlier_magic) in FORMAT_FILES {
             // Other errors are reported when the file is needed.
             let Ok(bytes) = fs::read(path.join(name)) else { continue };
@@ -159,7 +159,7 @@ impl DataDir {
         path: &Path,
         engine: &dyn StorageEngine,
     ) -> Result<(), StorageError> {
-        Self::check_build(path)?;
+        Self::check_format(path)?;
         let names = match list_names(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             names => names.map_err(StorageError::wrap("cannot read", path))?,
@@ -199,7 +199,7 @@ impl DataDir {
     /// Creates `path` if necessary, restricts it to its owner, and locks it against other
     /// processes.
     pub(crate) fn lock(path: &Path) -> Result<Self, StorageError> {
-        Self::check_build(path)?;
+        Self::check_format(path)?;
 
         let is_new = !path.exists();
         fs::create_dir_all(path).map_err(StorageError::wrap("cannot create", path))?;
