@@ -177,7 +177,7 @@ impl Contents {
             cluster_id: metadata.cluster_id,
             revision: metadata.revision,
             time: UNIX_EPOCH + Duration::from_millis(metadata.wall_clock.millis()),
-            keys: totals.rows[Space::Kv.place()],
+            keys: totals.rows[Space::Kv.index()],
             users: Summary::access(view)?.users.into_keys().collect(),
         })
     }

@@ -261,7 +261,7 @@ pub(crate) fn load(view: Arc<dyn StateView>, cache_bytes: usize) -> Result<(Base
     });
 
     let machine = StateMachine::load(metadata, joiners, rows)?;
-    if totals.rows[Space::Sessions.place()] != machine.session_rows() {
+    if totals.rows[Space::Sessions.index()] != machine.session_rows() {
         return Err(corrupt("sessions", "rows are missing"));
     }
     Ok((Base { view, cache: RowCache::new(cache_bytes), position, totals }, machine))

@@ -82,7 +82,7 @@ impl KeyCounter {
     pub fn step(&mut self) -> std::result::Result<Option<u64>, Error> {
         let is_all_keys = self.start.as_ref() <= FIRST_KEY && self.end.is_none();
         if is_all_keys && self.at == self.view.revision() {
-            return Ok(Some(self.view.totals().rows[Space::Kv.place()]));
+            return Ok(Some(self.view.totals().rows[Space::Kv.index()]));
         }
 
         match self.consult_cache() {

@@ -144,7 +144,7 @@ impl Overlay {
             self.value_bytes.store(self.value_bytes() + length(&new), Ordering::Relaxed);
         }
 
-        let Table { keys, superseded } = &mut *write_lock(&self.spaces[space.place()].table);
+        let Table { keys, superseded } = &mut *write_lock(&self.spaces[space.index()].table);
         match keys.entry(key) {
             Entry::Occupied(mut known) => {
                 assert!(sequence > known.get().sequence, "a version is not the newest");
@@ -177,7 +177,7 @@ impl Overlay {
     /// Reads a row at `sequence`; `None` if only an older layer may have it.
     #[allow(clippy::option_option, reason = "the inner one is a row or its deletion")]
     pub(crate) fn get(&self, space: Space, key: &[u8], sequence: u64) -> Option<Option<Bytes>> {
-        let table = read_lock(&self.spaces[space.place()].table);
+        let table = read_lock(&self.spaces[space.index()].table);
         let newest = table.keys.get(key)?;
         let version = table.version(newest, sequence)?;
         Some(version.row.clone())
@@ -191,7 +191,7 @@ impl Overlay {
         sequence: u64,
         direction: Direction,
     ) -> OverlayScan<'_> {
-        let rows = &self.spaces[space.place()];
+        let rows = &self.spaces[space.index()];
         rows.update_index();
 
         let rest = Some((start.map(Bytes::copy_from_slice), end.map(Bytes::copy_from_slice)));
@@ -201,7 +201,7 @@ impl Overlay {
     /// Returns the newest row of each key, in key order. Only for a frozen overlay, because the
     /// iterator would block the writer.
     pub(crate) fn newest(&self, space: Space) -> impl Iterator<Item = KeyRow> + '_ {
-        let table = read_lock(&self.spaces[space.place()].table);
+        let table = read_lock(&self.spaces[space.index()].table);
 
         // The stable sort is fast on runs that are in order already, as those of `changes` are.
         let mut keys: Vec<_> = table.keys.keys().zip(0..).collect();
@@ -213,7 +213,7 @@ impl Overlay {
 
     /// Like [`newest`](Self::newest), but in the order in which the keys were first written.
     pub(crate) fn newest_unsorted(&self, space: Space) -> impl Iterator<Item = KeyRow> + '_ {
-        let table = read_lock(&self.spaces[space.place()].table);
+        let table = read_lock(&self.spaces[space.index()].table);
         (0..table.keys.len()).map(move |position| table.newest_at(position))
     }
 

@@ -79,8 +79,8 @@ pub struct Totals {
 const TOTALS_FORMAT: u8 = 1;
 
 /// The positions of the spaces before `meta`, and of the one after it.
-const TABLES: Range<usize> = 0..Space::Meta.place();
-const VALUES: usize = Space::Values.place();
+const TABLES: Range<usize> = 0..Space::Meta.index();
+const VALUES: usize = Space::Values.index();
 
 impl Totals {
     /// Returns the bytes of all rows and their keys.
@@ -97,9 +97,9 @@ impl Totals {
 
     /// Returns the share of one space in [`table_bytes`](Self::table_bytes).
     pub(crate) fn table_bytes_of(&self, space: Space) -> u64 {
-        let place = space.place();
-        let bytes = if TABLES.contains(&place) { self.bytes[place] } else { 0 };
-        (bytes + self.rows[place] * ROW_OVERHEAD_BYTES) * 3 / 2
+        let index = space.index();
+        let bytes = if TABLES.contains(&index) { self.bytes[index] } else { 0 };
+        (bytes + self.rows[index] * ROW_OVERHEAD_BYTES) * 3 / 2
     }
 
     /// Estimates the size of all rows in an engine.
@@ -167,17 +167,17 @@ impl Totals {
     }
 
     fn count(&mut self, space: Space, hash: u128, bytes: u64) {
-        let place = space.place();
+        let index = space.index();
         self.hash = self.hash.wrapping_add(hash);
-        self.rows[place] += 1;
-        self.bytes[place] += bytes;
+        self.rows[index] += 1;
+        self.bytes[index] += bytes;
     }
 
     fn discount(&mut self, space: Space, hash: u128, bytes: u64) {
-        let place = space.place();
+        let index = space.index();
         self.hash = self.hash.wrapping_sub(hash);
-        self.rows[place] = self.rows[place].saturating_sub(1);
-        self.bytes[place] = self.bytes[place].saturating_sub(bytes);
+        self.rows[index] = self.rows[index].saturating_sub(1);
+        self.bytes[index] = self.bytes[index].saturating_sub(bytes);
     }
 }
 

@@ -88,7 +88,7 @@ pub(super) struct ScanCache {
 impl ScanCache {
     /// Records that `key` has `row` from now on.
     pub(super) fn update(&mut self, space: Space, key: &Bytes, row: Option<&Bytes>) {
-        let spans = &mut self.by_space.get_mut()[space.place()];
+        let spans = &mut self.by_space.get_mut()[space.index()];
         if spans.around(key).is_some() {
             spans.set(key, row);
             self.clear_if_full();
@@ -96,7 +96,7 @@ impl ScanCache {
     }
 
     fn add(&self, space: Space, span: Span) {
-        self.by_space.borrow_mut()[space.place()].add(span);
+        self.by_space.borrow_mut()[space.index()].add(span);
         self.clear_if_full();
     }
 
@@ -182,7 +182,7 @@ impl Scan<'_> {
     /// Returns the next row of the span that has `after`. At the end of that, continues in the
     /// layers.
     fn next_cached(&mut self, after: &Bytes) -> Result<Option<KeyRow>> {
-        let spans = &self.cache.by_space.borrow()[self.space.place()];
+        let spans = &self.cache.by_space.borrow()[self.space.index()];
         let end = as_slice(&self.end);
 
         // If another scan has cleared the cache meanwhile, nothing is left of the span.
@@ -215,7 +215,7 @@ impl Scan<'_> {
 
     /// Begins or extends the span. If `key` is in a cached span, the scan continues in the cache.
     fn record_deleted(&mut self, key: Bytes) {
-        if self.cache.by_space.borrow()[self.space.place()].around(&key).is_some() {
+        if self.cache.by_space.borrow()[self.space.index()].around(&key).is_some() {
             self.source = Source::Cache(key.clone());
         }
 

@@ -123,7 +123,7 @@ impl View {
     /// `changes`.
     pub fn history_bytes(&self) -> u64 {
         let Moment { totals, metadata, .. } = &*self.moment;
-        let bytes = |space: Space| totals.bytes[space.place()];
+        let bytes = |space: Space| totals.bytes[space.index()];
         bytes(Space::History) + bytes(Space::Changes) + metadata.released_value_bytes
     }
 

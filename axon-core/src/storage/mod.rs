@@ -225,7 +225,7 @@ impl Space {
         [Self::Kv, Self::History, Self::Changes, Self::Sessions, Self::Meta, Self::Values];
 
     /// Returns its position in [`ALL`](Self::ALL).
-    pub(crate) const fn place(self) -> usize {
+    pub(crate) const fn index(self) -> usize {
         self as usize - 1
     }
 }

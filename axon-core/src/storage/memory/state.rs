@@ -123,7 +123,7 @@ impl StateStore for MemState {
     fn commit(&self, changes: &mut dyn Iterator<Item = RowChange>) -> Result<()> {
         let mut spaces = (*self.current()).clone();
         for RowChange { space, key, value } in changes {
-            spaces[space.place()].set(&key, value.as_ref());
+            spaces[space.index()].set(&key, value.as_ref());
         }
         self.publish(spaces);
         Ok(())
@@ -142,7 +142,7 @@ struct MemView(Arc<Spaces>);
 
 impl StateView for MemView {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>> {
-        Ok(self.0[space.place()].get(key))
+        Ok(self.0[space.index()].get(key))
     }
 
     fn scan(
@@ -156,7 +156,7 @@ impl StateView for MemView {
             return Ok(Box::new(std::iter::empty()));
         }
 
-        let rows = self.0[space.place()].scan(start, end);
+        let rows = self.0[space.index()].scan(start, end);
         Ok(if direction == Direction::Reverse {
             Box::new(rows.rev().map(Ok))
         } else {
@@ -174,7 +174,7 @@ impl Replacement for MemReplacement {
     fn put(&mut self, space: Space, key: &[u8], value: &[u8]) -> Result<()> {
         let key = Bytes::copy_from_slice(key);
         let value = Bytes::copy_from_slice(value);
-        self.spaces[space.place()].set(&key, Some(&value));
+        self.spaces[space.index()].set(&key, Some(&value));
         Ok(())
     }
 

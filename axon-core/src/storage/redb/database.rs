@@ -262,7 +262,7 @@ fn apply(
 
 /// The tables after a commit. The table of [`Space::Values`] has only the index of the values.
 pub(crate) struct Tables {
-    /// Indexed by [`Space::place`]. Dropped before the database that they read.
+    /// Indexed by [`Space::index`]. Dropped before the database that they read.
     by_space: Guarded<Vec<ReadOnlyTable<&'static [u8], &'static [u8]>>>,
     pub(super) database: Arc<Database>,
 }
@@ -285,7 +285,7 @@ impl Tables {
 impl StateView for Tables {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>> {
         guarded(&self.database.path, || {
-            let found = self.by_space[space.place()].get(key)?;
+            let found = self.by_space[space.index()].get(key)?;
             Ok(found.map(|row| Bytes::copy_from_slice(row.value())))
         })
     }
@@ -302,7 +302,7 @@ impl StateView for Tables {
         }
 
         let path = &self.database.path;
-        let table = &self.by_space[space.place()];
+        let table = &self.by_space[space.index()];
         let range = guarded(path, || Ok(table.range::<&[u8]>((start, end))?))?;
 
         // `None` after the last row or the first error.
