@@ -65,7 +65,7 @@ pub(crate) fn start(
     }
 
     let inbox = discovery.inbox();
-    replica.join_requests().set_gossip_listener(Box::new(move |from, message| {
+    replica.gossip().set_listener(Box::new(move |from, message| {
         // Checked here as well, so that the queue is bounded in bytes.
         if message.len() <= MESSAGE_BYTES_MAX {
             let _ = inbox.try_send(Gossip { from, message });
@@ -125,7 +125,7 @@ impl Host for ReplicaHost {
 
         let alive = nodes.iter().filter(|info| info.alive);
         let alive = alive.map(|info| (info.id, info.peer_address.clone()));
-        self.replica.join_requests().set_alive_members(alive.collect());
+        self.replica.gossip().set_alive_members(alive.collect());
     }
 }
 

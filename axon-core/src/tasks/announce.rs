@@ -140,7 +140,7 @@ fn targets(replica: &Replica, join_addresses: &[String]) -> Vec<Target> {
 
     // Those that answer come first: a dial to a machine that is gone lasts until its deadline.
     known.sort_by_key(|(id, _)| !replica.peers().is_alive(*id));
-    known.extend(replica.join_requests().alive_members());
+    known.extend(replica.gossip().alive_members());
 
     let known = known.into_iter().map(|(id, address)| Target { id: Some(id), address });
     let unknown =

@@ -1,13 +1,9 @@
-//! Messages that arrive at a replica but do not concern Raft: join requests and gossip.
-//!
-//! Recent join requests are stored, so that operators can see them. Gossip is forwarded to its
-//! listener, or dropped if there is none.
+//! The recent join requests that a replica has received, stored so that operators can see them.
 
 use crate::runtime::{self, lock};
-use crate::types::{Member, NodeId};
-use bytes::Bytes;
+use crate::types::Member;
 use std::collections::VecDeque;
-use std::sync::{Mutex, OnceLock};
+use std::sync::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -15,9 +11,6 @@ use tokio::time::Instant;
 const REQUESTS_MAX: usize = 16;
 /// How long a join request is shown: somewhat longer than a joining node's pause between rounds.
 const RECENT_WITHIN: Duration = Duration::from_secs(15);
-
-/// Called with the address of the sender and the message; must not block.
-type GossipListener = Box<dyn Fn(String, Bytes) + Send + Sync>;
 
 /// A node that sent a join request, and when.
 #[derive(Debug, Clone)]
@@ -29,36 +22,10 @@ pub(crate) struct RecentJoinRequest {
 /// See the module documentation.
 #[derive(Default)]
 pub(crate) struct JoinRequests {
-    gossip_listener: OnceLock<GossipListener>,
-    alive_members: Mutex<Vec<(NodeId, String)>>,
     recent: Mutex<VecDeque<RecentJoinRequest>>,
 }
 
 impl JoinRequests {
-    /// Forwards gossip to `listener` from now on. Only the first call has an effect.
-    #[cfg_attr(not(feature = "discovery"), allow(dead_code, reason = "only gossip calls it"))]
-    pub(crate) fn set_gossip_listener(&self, listener: GossipListener) {
-        let _ = self.gossip_listener.set(listener);
-    }
-
-    pub(crate) fn forward_gossip(&self, from: String, message: Bytes) {
-        if let Some(listener) = self.gossip_listener.get() {
-            listener(from, message);
-        }
-    }
-
-    /// Records the members that are alive according to gossip, with their addresses.
-    #[cfg_attr(not(feature = "discovery"), allow(dead_code, reason = "only gossip calls it"))]
-    pub(crate) fn set_alive_members(&self, members: Vec<(NodeId, String)>) {
-        *lock(&self.alive_members) = members;
-    }
-
-    /// Returns the members that are alive according to gossip, with their addresses. A node asks
-    /// these while its log names no member yet.
-    pub(crate) fn alive_members(&self) -> Vec<(NodeId, String)> {
-        lock(&self.alive_members).clone()
-    }
-
     /// Returns the recent join requests, one per node.
     pub(crate) fn recent(&self) -> Vec<RecentJoinRequest> {
         let recent = lock(&self.recent);

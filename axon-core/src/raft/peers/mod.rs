@@ -9,6 +9,7 @@ pub(crate) mod claims;
 pub(super) mod contact;
 #[cfg(test)]
 mod format_tests;
+pub(crate) mod gossip_link;
 pub(crate) mod host;
 pub(crate) mod join_requests;
 pub(crate) mod message;

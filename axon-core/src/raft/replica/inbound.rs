@@ -343,7 +343,7 @@ impl Replica {
                 Reply::Done
             }
             Request::Gossip { from, message } => {
-                self.join_requests.forward_gossip(from, message);
+                self.gossip.forward(from, message);
                 Reply::Done
             }
             Request::Announce(_)

@@ -32,6 +32,7 @@ use super::leader::{LeaderClient, SLOW_AFTER, halted};
 use super::lease::client::LeaseClient;
 use super::peers::Peers;
 use super::peers::claims::{self, Claims};
+use super::peers::gossip_link::GossipLink;
 use super::peers::host::Host;
 use super::peers::join_requests::JoinRequests;
 use super::peers::message::{Reply, Request};
@@ -103,6 +104,7 @@ pub(crate) struct Replica {
     incoming_snapshots: IncomingSnapshots,
     refused_snapshot: Mutex<Option<receive_snapshot::RefusedSnapshot>>,
     join_requests: JoinRequests,
+    gossip: GossipLink,
     /// Claims of other clusters that this replica is their member.
     claims: Claims,
     host: Host,
@@ -151,6 +153,10 @@ impl Replica {
 
     pub(crate) fn join_requests(&self) -> &JoinRequests {
         &self.join_requests
+    }
+
+    pub(crate) fn gossip(&self) -> &GossipLink {
+        &self.gossip
     }
 
     pub(crate) fn events(&self) -> &Events {

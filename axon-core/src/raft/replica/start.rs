@@ -17,6 +17,7 @@ use crate::raft::leader::{LeaderClient, halted};
 use crate::raft::lease::client::{LeaseCall, LeaseClient};
 use crate::raft::lease::lessor;
 use crate::raft::peers::claims::Claims;
+use crate::raft::peers::gossip_link::GossipLink;
 use crate::raft::peers::host::Host;
 use crate::raft::peers::join_requests::JoinRequests;
 use crate::raft::peers::network::NetworkFactory;
@@ -150,6 +151,7 @@ async fn assemble(
         incoming_snapshots: IncomingSnapshots::new(),
         events,
         join_requests: JoinRequests::default(),
+        gossip: GossipLink::default(),
         claims: Claims::default(),
         host,
         state_health: StateHealth::default(),
