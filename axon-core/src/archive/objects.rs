@@ -70,7 +70,7 @@ impl Point {
     }
 
     pub(super) fn of_view(view: &View) -> Self {
-        Self::new(view.position().index, &view.moment.metadata, view.totals().hash)
+        Self::new(view.position().index, view.metadata(), view.totals().hash)
     }
 
     pub(super) fn of_checkpoint(summary: &Summary) -> Self {

@@ -162,7 +162,7 @@ impl Cluster {
     /// # Errors
     /// As [`status`](Self::status).
     pub fn ancestor(&self) -> Result<Option<ClusterId>, Error> {
-        Ok(self.inner.running()?.replica.reader().view().moment.metadata.ancestor)
+        Ok(self.inner.running()?.replica.reader().view().metadata().ancestor)
     }
 
     /// Returns the health of the cluster: whether it takes writes, how many failures it tolerates,

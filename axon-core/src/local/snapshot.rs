@@ -116,7 +116,7 @@ impl LocalSnapshot {
     /// # Errors
     /// [`Error::Compacted`] if the snapshot was kept for too long.
     pub fn migration(&self) -> Result<Option<MigrationState>, Error> {
-        Ok(self.view()?.moment.metadata.migration)
+        Ok(self.view()?.metadata().migration)
     }
 
     /// Reads the places in the queue of the lock or the election `name`, oldest first and without

@@ -155,7 +155,7 @@ impl Local {
         let view = replica.reader().view();
         let find = move || {
             let row = |row: &Bytes| view.row(Space::Sessions, row);
-            idempotency::earlier_outcome(&key, fingerprint, view.moment.metadata.clock, row)
+            idempotency::earlier_outcome(&key, fingerprint, view.metadata().clock, row)
         };
         Ok(self.scan(find).await?)
     }
@@ -341,7 +341,7 @@ impl LocalSnapshot {
         let key = stored_key(user, key, 0);
 
         let row = |row: &Bytes| view.row(Space::Sessions, row);
-        let Some(record) = idempotency::used(&key, view.moment.metadata.clock, row)? else {
+        let Some(record) = idempotency::used(&key, view.metadata().clock, row)? else {
             return Ok(None);
         };
         match record.outcome {

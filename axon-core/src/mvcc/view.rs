@@ -109,6 +109,11 @@ impl View {
         self.moment.metadata.swept_revision
     }
 
+    /// Returns the metadata of the state machine.
+    pub(crate) fn metadata(&self) -> &Metadata {
+        &self.moment.metadata
+    }
+
     /// Returns the position in the log.
     pub fn position(&self) -> &Position {
         &self.moment.position

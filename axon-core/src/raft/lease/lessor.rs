@@ -131,7 +131,7 @@ impl<'a> Lessor<'a> {
         }
 
         let view = reader.follow_leases();
-        let is_paused = view.moment.metadata.is_migrating();
+        let is_paused = view.metadata().is_migrating();
 
         // Read the users after the view, so that only a removed owner of a lease can be missing.
         let access = reader.access();
@@ -385,7 +385,7 @@ fn read_leases(view: &View, access: &Access) -> storage::Result<LeaseDeadlines> 
         had_user && !is_user && !access.users.is_empty()
     };
 
-    let mut deadlines = LeaseDeadlines::with_capacity(view.moment.metadata.leases as usize);
+    let mut deadlines = LeaseDeadlines::with_capacity(view.metadata().leases as usize);
     let Range { start, end } = leases::rows_after(None);
     for row in view.rows(Space::Sessions, Bound::Included(&start), Bound::Excluded(&end))? {
         let (key, row) = row?;
