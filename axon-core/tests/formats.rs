@@ -73,7 +73,7 @@ async fn a_directory_of_format_5_keeps_its_history_and_continues_it() {
             assert_eq!(snapshot.get(key(revision)).await.unwrap().unwrap().value, value(revision));
         }
         let member = &cluster.members().unwrap()[0].member;
-        assert_eq!(member.cluster_version, axon_core::CLUSTER_VERSION);
+        assert_eq!(member.cluster_version, axon_core::serve::CLUSTER_VERSION);
         cluster.shutdown().await.unwrap();
     }
 }

@@ -7,10 +7,11 @@ use axon_core::internals::mvcc::View;
 use axon_core::internals::runtime::simulation;
 use axon_core::internals::sizes::SHRINK_MAX;
 use axon_core::internals::storage::memory::MemState;
+use axon_core::serve::PageOptions;
 use axon_core::storage::{
     Direction, Replacement, Result, RowChange, Rows, Space, StateStore, StateView,
 };
-use axon_core::{KeyRange, KeyValue, LogIndex, PageOptions, Revision};
+use axon_core::{KeyRange, KeyValue, LogIndex, Revision};
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;

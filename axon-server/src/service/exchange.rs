@@ -10,8 +10,9 @@ use crate::auth::guard::{Hosts, add_security_headers};
 use crate::net::{Connection, Encrypted, RequestBody, map_data};
 use crate::wire::problem::{Code, Problem};
 use crate::wire::usage::Load;
+use axon_core::ClusterId;
+use axon_core::serve::Trace;
 use axon_core::wire::CLUSTER_ID;
-use axon_core::{ClusterId, Trace};
 use axum::body::{Body, HttpBody};
 use axum::http::header::{CONNECTION, CONTENT_TYPE, ORIGIN};
 use axum::http::{

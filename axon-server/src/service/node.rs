@@ -9,9 +9,8 @@ use crate::auth::passwords::Passwords;
 use crate::net::stream_permits::StreamPermits;
 use crate::net::{Budget, Connections, Throttle};
 use axon_core::access::Authorization;
-use axon_core::{
-    Cluster, ClusterId, Error, LocalSnapshot, NodeId, ReadConsistency, Revision, Store,
-};
+use axon_core::serve::LocalSnapshot;
+use axon_core::{Cluster, ClusterId, Error, NodeId, ReadConsistency, Revision, Store};
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};

@@ -1,6 +1,6 @@
 //! The ids of requests: the client's own, or generated ones.
 
-use axon_core::Trace;
+use axon_core::serve::Trace;
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use bytes::Bytes;
 use std::fmt::Write;

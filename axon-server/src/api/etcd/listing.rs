@@ -10,7 +10,8 @@
 
 use super::convert;
 use super::messages::{KeyValue, RangeRequest, SortOrder, SortTarget};
-use axon_core::{Error, KeyCounter, KeyRange, LocalSnapshot, PageOptions};
+use axon_core::serve::{KeyCounter, LocalSnapshot, PageOptions};
+use axon_core::{Error, KeyRange};
 use bytes::Bytes;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

@@ -7,7 +7,8 @@ use super::messages::{RangeRequest, RangeResponse, ResponseHeader, SortOrder, So
 use super::reply::{Field, Lister, Reply};
 use super::status::Status;
 use crate::service::Call;
-use axon_core::{KeyValue, LocalSnapshot, Revision};
+use axon_core::serve::LocalSnapshot;
+use axon_core::{KeyValue, Revision};
 use prost::Message;
 use std::sync::Arc;
 

@@ -22,9 +22,9 @@ use super::status::{Code, Status, mismatched};
 use crate::net::{Permit, receive};
 use crate::service::Call;
 use axon_core::limits::PAGE_BYTES_MAX;
+use axon_core::serve::LocalSnapshot;
 use axon_core::{
-    Error, KeyLease, KeyRange, KeyValue, LocalSnapshot, Op, OpResult, Relation, Revision, Target,
-    Txn,
+    Error, KeyLease, KeyRange, KeyValue, Op, OpResult, Relation, Revision, Target, Txn,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

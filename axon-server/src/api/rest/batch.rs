@@ -22,10 +22,11 @@ use crate::wire::text::Text;
 use crate::wire::{self, count_values};
 use axon_core::access::Permission;
 use axon_core::limits::{IDEMPOTENCY_KEY_BYTES_MAX, PAGE_BYTES_MAX};
-use axon_core::serve::{IdempotencyKey, RequestId, SessionId, Write, WriteRequest, WriteResult};
+use axon_core::serve::{
+    IdempotencyKey, LocalSnapshot, RequestId, SessionId, Write, WriteRequest, WriteResult,
+};
 use axon_core::{
-    Error, ErrorOutcome, KeyRange, KeyValue, LeaseId, LeaseStatus, LocalSnapshot, ReadConsistency,
-    Revision,
+    Error, ErrorOutcome, KeyRange, KeyValue, LeaseId, LeaseStatus, ReadConsistency, Revision,
 };
 use axum::body::Body;
 use axum::http::StatusCode;

@@ -10,7 +10,8 @@
 
 use super::Answer;
 use crate::service::Call;
-use axon_core::{Error, KeyRange, KeyValue, LocalSnapshot, PageOptions};
+use axon_core::serve::{LocalSnapshot, PageOptions};
+use axon_core::{Error, KeyRange, KeyValue};
 use axum::body::Body;
 use axum::http::{HeaderMap, Response};
 use bytes::Bytes;

@@ -144,7 +144,7 @@ pub(crate) async fn usage(call: Arc<Call>, request: Request) -> Answer {
 pub(crate) async fn version(_: Arc<Call>, _: Request) -> Answer {
     Ok(json(&Version {
         version: wire::VERSION,
-        cluster_version: axon_core::CLUSTER_VERSION,
+        cluster_version: axon_core::serve::CLUSTER_VERSION,
         debug_build: cfg!(debug_assertions),
         etcdserver: wire::ETCD_VERSION,
         etcdcluster: wire::ETCD_VERSION,

@@ -8,7 +8,8 @@ use crate::service::Call;
 use crate::wire::problem::Code;
 use crate::wire::{self, kv};
 use axon_core::limits::PAGE_BYTES_MAX;
-use axon_core::{Error, KeyRange, KeyValue, KeyVersion, LocalSnapshot, Revision};
+use axon_core::serve::LocalSnapshot;
+use axon_core::{Error, KeyRange, KeyValue, KeyVersion, Revision};
 use bytes::Bytes;
 use std::sync::Arc;
 
