@@ -198,14 +198,10 @@ settings! {
         /// For one that responds, the leader retains more, up to the size of the state. The log is
         /// deleted in segments of 32MiB.
         "log-retention-bytes": size() => config.log_retention_bytes;
-        /// Size of the in-memory cache of recent log entries.
-        "log-cache-bytes": size() => config.log_cache_bytes;
         /// Memory budget for recent changes and for caches of the state.
         /// The default is a sixteenth of the machine's or the container's memory, between 32MiB and
         /// 256MiB.
         "memory-bytes": optional_size() => config.memory_bytes;
-        /// Age of the oldest change in memory that triggers a checkpoint.
-        "checkpoint-interval": duration() => config.checkpoint_interval;
         /// Disk space reserved in advance and released when the disk is full; at most 10% of the
         /// disk.
         "disk-reserve-bytes": size() => config.disk_reserve_bytes;

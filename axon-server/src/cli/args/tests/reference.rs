@@ -67,6 +67,8 @@ fn every_setting_of_the_library_has_a_flag() {
     /// Fields that the program derives: from `--join` and `--members`, `--advertise`,
     /// `--secret-file`, and its runtime. A server is never in memory.
     const DERIVED: [&str; 5] = ["in_memory", "origin", "api_address", "secret", "runtime"];
+    /// Fields that tests and benchmarks set, and that no operator needs.
+    const UNTUNED: [&str; 2] = ["log_cache_bytes", "checkpoint_interval"];
 
     // The flag has the name of the field, because the library's errors name the field.
     let has_flag = |field: &str| SETTINGS.iter().any(|setting| key(setting.flag) == field);
@@ -80,8 +82,10 @@ fn every_setting_of_the_library_has_a_flag() {
             outer = field;
             continue;
         }
+
+        let is_exempt = DERIVED.contains(&field) || UNTUNED.contains(&field);
         assert!(
-            has_flag(field) || has_flag(&format!("{outer}_{field}")) || DERIVED.contains(&field),
+            has_flag(field) || has_flag(&format!("{outer}_{field}")) || is_exempt,
             "`Config::{field}` has no flag: add one to axon-server/src/cli/args/table.rs"
         );
     }
