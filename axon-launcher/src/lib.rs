@@ -36,10 +36,8 @@ mod supervisor;
 
 pub use args::Args;
 pub use error::StartError;
-// For tests that drive a launcher and its nodes from outside.
-pub use supervisor::client::{Answer, Client, NodeClient};
+// For tests, which end the nodes that a killed launcher leaves behind.
 pub use supervisor::process::Process;
-pub use supervisor::secret::AccessToken;
 
 use actions::{Actions, recover};
 use args::{TOKEN_VARIABLE, find_server};
