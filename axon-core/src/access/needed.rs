@@ -51,7 +51,9 @@ impl Write {
     pub fn needed_permissions(&self) -> Vec<Permission> {
         match self {
             Self::Put { key, .. } | Self::Delete { key } => vec![write(key)],
+            // One step of a range delete, which removes the first keys of `range`.
             Self::DeleteStep(range) => vec![Permission::Write(range.clone())],
+            // A turn is a brief lock on its ranges: it makes other writers of these keys wait.
             Self::Turn(turn) => turn.ranges.iter().cloned().map(Permission::Write).collect(),
             Self::Txn(txn) => txn.needed_permissions(),
             Self::Commit(commit) => {

@@ -85,7 +85,10 @@ impl Subscription {
         loop {
             let event = self.receive().await?;
             let is_wanted = match event {
-                WatchEvent::Progress(_) => self.wants_progress(),
+                WatchEvent::Progress(_) => {
+                    let is_requested = self.progress.take();
+                    is_requested || self.is_progress_due()
+                }
                 WatchEvent::Batch { .. } | WatchEvent::Resync { .. } => true,
             };
             self.advance_past(&event);
@@ -102,17 +105,21 @@ impl Subscription {
         self.next.is_none()
     }
 
-    /// Decides whether to deliver a progress event that has just arrived. Takes the caller's
-    /// request for one.
-    fn wants_progress(&self) -> bool {
-        // The node's next event may take `PROGRESS_MAX`. Deliver this one if that would be late.
-        let interval = self.interest.progress_interval;
-        let is_due =
-            interval <= PROGRESS_MAX || self.delivered_at.elapsed() + PROGRESS_MAX > interval;
+    /// Reports whether to deliver a progress event that the caller has not requested.
+    fn is_progress_due(&self) -> bool {
+        // The event marks the end of the initial state.
+        if self.is_in_initial_state() {
+            return true;
+        }
 
-        let is_requested = self.progress.take();
-        let ends_initial_state = self.is_in_initial_state();
-        is_requested || is_due || ends_initial_state
+        // The node was not asked for more progress than the caller wants, so none is surplus.
+        let interval = self.interest.progress_interval;
+        if interval <= PROGRESS_MAX {
+            return true;
+        }
+
+        // The node's next event may take `PROGRESS_MAX`. Deliver this one if that would be late.
+        self.delivered_at.elapsed() + PROGRESS_MAX > interval
     }
 
     /// Moves the revision at which the watch would resume past `event`.
@@ -127,16 +134,14 @@ impl Subscription {
     }
 
     /// Returns the next event from a node. Reconnects after errors, for as long as the timeout.
+    ///
+    /// A failure to reconnect is final, because [`Nodes::open`] has already retried.
     async fn receive(&mut self) -> Result<WatchEvent, Error> {
         let mut first_failure = None;
         loop {
             let Some((node, body)) = &mut self.connection else {
-                match (self.open().await, self.next) {
-                    // The history has moved on while the watch was not connected.
-                    (Err(Error::Compacted { oldest, .. }), Some(from)) => {
-                        return Ok(WatchEvent::Resync { from, to: oldest.max(from) });
-                    }
-                    (opened, _) => opened?,
+                if let Some(resync) = self.reconnect().await? {
+                    return Ok(resync);
                 }
                 continue;
             };
@@ -150,18 +155,34 @@ impl Subscription {
             }
             self.connection = None;
 
-            // With a password, the next request signs in again.
-            let is_transient =
-                error.is_retryable() || matches!(error, Error::Unauthenticated { .. });
-            // A partial initial state cannot be resumed: a new one may have another revision.
-            let has_partial_state = self.is_in_initial_state() && self.has_delivered;
             let failing_since = *first_failure.get_or_insert_with(runtime::now);
-            if !is_transient || has_partial_state || failing_since.elapsed() >= self.timeout {
+            if !self.can_resume_after(&error) || failing_since.elapsed() >= self.timeout {
                 return Err(error);
             }
 
             tokio::time::sleep(RETRY_INTERVAL + runtime::jitter(RETRY_INTERVAL)).await;
         }
+    }
+
+    /// Connects again. If the next revision has been compacted meanwhile, stays disconnected and
+    /// returns the `Resync` event that tells the caller so.
+    async fn reconnect(&mut self) -> Result<Option<WatchEvent>, Error> {
+        match (self.open().await, self.next) {
+            (Ok(()), _) => Ok(None),
+            (Err(Error::Compacted { oldest, .. }), Some(from)) => {
+                Ok(Some(WatchEvent::Resync { from, to: oldest.max(from) }))
+            }
+            (Err(error), _) => Err(error),
+        }
+    }
+
+    /// Reports whether a new connection can continue the watch after `error`.
+    fn can_resume_after(&self, error: &Error) -> bool {
+        // With a password, the next request signs in again.
+        let is_transient = error.is_retryable() || matches!(error, Error::Unauthenticated { .. });
+        // A partial initial state cannot be resumed: a new one may have another revision.
+        let has_partial_state = self.is_in_initial_state() && self.has_delivered;
+        is_transient && !has_partial_state
     }
 }
 

@@ -10,7 +10,20 @@ use crate::local::LocalSnapshot;
 use crate::store::{LEASE_LIMIT_MAX, ReadConsistency};
 use crate::types::{KeyRange, LeaseId};
 use bytes::Bytes;
+use std::convert::Infallible;
 use std::sync::Arc;
+
+/// Returns the permissions that it takes to use another user's lease with `keys`.
+fn needed_for_foreign_lease(keys: Vec<Bytes>) -> Vec<Permission> {
+    let keys = keys.into_iter().map(Ok::<Bytes, Infallible>);
+
+    let mut needed = Vec::new();
+    let Ok(()) = Permission::require_for_foreign_lease(keys, |permission| {
+        needed.push(permission);
+        Ok(())
+    });
+    needed
+}
 
 impl Cluster {
     /// Checks that `user` may keep `lease` alive. A keepalive does not pass through the log, where
@@ -28,38 +41,43 @@ impl Cluster {
         &self,
         user: &Arc<str>,
         lease: LeaseId,
-        mut require: impl FnMut(&[Permission]) -> Result<(), E>,
+        require: impl FnMut(&[Permission]) -> Result<(), E>,
     ) -> Result<(), E> {
-        let is_owner_in = |snapshot: LocalSnapshot| {
-            let user = user.clone();
-            self.lookup(move || snapshot.owns_lease(&user, lease))
-        };
-
         // The local read spares the owner a round trip to the leader.
         if let Ok(snapshot) = self.snapshot(ReadConsistency::Local).await
-            && is_owner_in(snapshot).await == Ok(true)
+            && self.is_lease_owner(snapshot, user, lease).await == Ok(true)
         {
             return Ok(());
         }
 
         // Boxed, because most keepalives do not get here.
-        Box::pin(async {
-            let snapshot = self.snapshot(ReadConsistency::Linearizable).await?;
-            if is_owner_in(snapshot).await? {
-                return Ok(());
-            }
+        Box::pin(self.authorize_lease_linearizably(user, lease, require)).await
+    }
 
-            let check = move |keys: Vec<Bytes>| -> Result<(), E> {
-                let mut needed = Vec::new();
-                Permission::require_for_foreign_lease(keys.into_iter().map(Ok), |permission| {
-                    needed.push(permission);
-                    Ok::<(), E>(())
-                })?;
-                require(&needed)
-            };
-            self.visit_leased_keys(lease, check).await
-        })
-        .await
+    /// The slow path of [`authorize_lease`](Self::authorize_lease), which catches up first.
+    async fn authorize_lease_linearizably<E: From<Error>>(
+        &self,
+        user: &Arc<str>,
+        lease: LeaseId,
+        mut require: impl FnMut(&[Permission]) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let snapshot = self.snapshot(ReadConsistency::Linearizable).await?;
+        if self.is_lease_owner(snapshot, user, lease).await? {
+            return Ok(());
+        }
+
+        let check = move |keys: Vec<Bytes>| require(&needed_for_foreign_lease(keys));
+        self.visit_leased_keys(lease, check).await
+    }
+
+    async fn is_lease_owner(
+        &self,
+        snapshot: LocalSnapshot,
+        user: &Arc<str>,
+        lease: LeaseId,
+    ) -> Result<bool, Error> {
+        let user = user.clone();
+        self.lookup(move || snapshot.owns_lease(&user, lease)).await
     }
 
     /// Checks that a user may revoke `lease`, which deletes its keys. Even its owner must be

@@ -22,7 +22,7 @@
 //!            2 | the same four numbers | reference
 //! reference  value id | length | digest (u64, big endian)
 //! header     1 | milliseconds since 1970 | length of the user's name, 0 if unknown | name
-//! change     tag (u8) | superseded revision or 0 | length of the key | key
+//! change     tag (u8) | previous revision or 0 | length of the key | key
 //!            if the tag has the flag 8: the reference that the change released
 //!            if the tag has the flag 4: length | the version that the change superseded
 //! ```
@@ -31,6 +31,10 @@
 //! * Encoded keys sort like the keys that they encode. In a composite key, a part is escaped (`00`
 //!   becomes `00 FF`) and terminated by `00 00`, so that no part is a prefix of another.
 //! * A new layout gets a new version byte, because backups have the old ones.
+//!
+//! A decoder is named after what it reads, as in `rows::version(row)`; so are `history`,
+//! `history_key`, `header`, `changes` and `number`. An `encode_*` function returns new bytes, and a
+//! `put_*` function appends to a buffer.
 
 use super::corrupt;
 use crate::storage::Result;

@@ -19,7 +19,7 @@ use crate::storage::{Direction, Result, Row, Space};
 use bytes::Bytes;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::ops::{Bound, RangeBounds};
+use std::ops::{Bound, RangeInclusive};
 
 /// Returns about how much memory an entry of the cache takes.
 fn memory(key: &[u8], value: &[u8]) -> u64 {
@@ -60,13 +60,20 @@ impl Spans {
             self.set(&key, Some(&row));
         }
 
-        let first = self.around(&span.first).map_or(&span.first, |(first, _)| first).clone();
-        let last = self.around(&span.last).map_or(&span.last, |(_, last)| last).clone();
-        let overlapped = self.last_by_first.extract_if(first.clone()..=last.clone(), |_, _| true);
-        self.bytes -= ROW_COST * overlapped.count() as u64;
+        // Extend the span over those that overlap its ends, and replace all that it then covers.
+        let first = self.around(&span.first).map_or(&span.first, |(start, _)| start).clone();
+        let last = self.around(&span.last).map_or(&span.last, |(_, end)| end).clone();
+        self.remove_spans(first.clone()..=last.clone());
 
         self.bytes += ROW_COST;
         self.last_by_first.insert(first, last);
+    }
+
+    /// Removes the spans that begin in `keys`, but not their rows.
+    fn remove_spans(&mut self, keys: RangeInclusive<Bytes>) {
+        for _removed in self.last_by_first.extract_if(keys, |_, _| true) {
+            self.bytes -= ROW_COST;
+        }
     }
 }
 
@@ -179,23 +186,41 @@ impl Scan<'_> {
         }
     }
 
-    /// Returns the next row of the span that has `after`. At the end of that, continues in the
-    /// layers.
+    /// Returns the next row of the span that has `after`, and moves `source` past that row. At the
+    /// end of the span, continues in the layers.
+    ///
+    /// `None` ends the scan. A key without a row is a deleted one, which only the layers have.
     fn next_cached(&mut self, after: &Bytes) -> Result<Option<KeyRow>> {
-        let spans = &self.cache.by_space.borrow()[self.space.index()];
+        let cache = self.cache;
+        let spans = &cache.by_space.borrow()[self.space.index()];
+
+        let span_end = match spans.around(after) {
+            Some((_, last)) => last,
+            // Another scan has cleared the cache meanwhile, so nothing is left of the span.
+            None => after,
+        };
+        let rest = (Bound::Excluded(after), Bound::Included(span_end));
+        let Some((key, row)) = spans.rows.range::<Bytes, _>(rest).next() else {
+            // The cache has all live rows of the span, so the rest of it can be skipped.
+            return self.resume_in_layers(span_end);
+        };
+        self.source = Source::Cache(key.clone());
+
+        // The span may reach beyond the end of this scan.
+        let is_in_range = match &self.end {
+            Bound::Included(end) => key <= end,
+            Bound::Excluded(end) => key < end,
+            Bound::Unbounded => true,
+        };
+        Ok(if is_in_range { Some((key.clone(), Some(row.clone()))) } else { None })
+    }
+
+    /// Switches `source` to the layers, and returns their first row after the key `after`.
+    fn resume_in_layers(&mut self, after: &[u8]) -> Result<Option<KeyRow>> {
         let end = as_slice(&self.end);
-
-        // If another scan has cleared the cache meanwhile, nothing is left of the span.
-        let last = spans.around(after).map_or(after, |(_, last)| last);
-        let rest = (Bound::Excluded(after), Bound::Included(last));
-        if let Some((key, row)) = spans.rows.range::<Bytes, _>(rest).next() {
-            let is_in_range = RangeBounds::<[u8]>::contains(&(Bound::Unbounded, end), &key[..]);
-            self.source = Source::Cache(key.clone());
-            return Ok(if is_in_range { Some((key.clone(), Some(row.clone()))) } else { None });
-        }
-
         let mut merge =
-            self.layers.scan(self.space, Bound::Excluded(last), end, Direction::Forward)?;
+            self.layers.scan(self.space, Bound::Excluded(after), end, Direction::Forward)?;
+
         let found = merge.next().transpose()?;
         self.source = Source::Layers(merge);
         Ok(found)

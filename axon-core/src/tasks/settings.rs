@@ -10,6 +10,8 @@ use std::sync::Arc;
 /// members have an archive. Runs until the replica stops.
 pub(crate) async fn run(replica: Arc<Replica>) {
     let mut ticks = replica.ticks();
+
+    // A replica that lags behind the leader may have outdated settings, so wait for it.
     let stored = loop {
         match replica.reader().settings() {
             Some(stored) if replica.is_current() => break stored,
@@ -19,24 +21,39 @@ pub(crate) async fn run(replica: Arc<Replica>) {
     log_overridden(replica.initial_settings(), &stored.current);
 
     // If the archive was expected and no longer is, an operator has decided so, and that stands.
-    let mut was_expected = false;
+    let mut was_ever_expected = false;
     loop {
-        was_expected |= replica.expects_archive();
-        let may_set = !was_expected && replica.is_leader();
-        if may_set && all_can_archive(&replica) {
-            let changes = vec![Change::ArchiveExpected(true)];
-            if let Err(error) = replica.write_step(ChangeSettings { changes }).await {
-                tracing::debug!("expecting the archive postponed: {error}");
-            }
+        if replica.expects_archive() {
+            was_ever_expected = true;
+        }
+        if !was_ever_expected {
+            expect_archive_if_possible(&replica).await;
         }
 
-        while replica.is_leader() && replica.reader().quotas().next_uncounted().is_some() {
-            if let Err(error) = replica.write_step(CountUsage).await {
-                tracing::debug!("counting for a quota postponed: {error}");
-                break;
-            }
-        }
+        count_new_quotas(&replica).await;
         ticks.next().await;
+    }
+}
+
+/// Sets `archive_expected` through the log, if this replica leads and all members can archive.
+async fn expect_archive_if_possible(replica: &Replica) {
+    if !replica.is_leader() || !all_can_archive(replica) {
+        return;
+    }
+
+    let changes = vec![Change::ArchiveExpected(true)];
+    if let Err(error) = replica.write_step(ChangeSettings { changes }).await {
+        tracing::debug!("expecting the archive postponed: {error}");
+    }
+}
+
+/// Counts the usage of new quotas, one log entry at a time, for as long as this replica leads.
+async fn count_new_quotas(replica: &Replica) {
+    while replica.is_leader() && replica.reader().quotas().next_uncounted().is_some() {
+        if let Err(error) = replica.write_step(CountUsage).await {
+            tracing::debug!("counting for a quota postponed: {error}");
+            return;
+        }
     }
 }
 
@@ -58,10 +75,11 @@ fn log_overridden(own: &Settings, cluster: &Settings) {
     };
 
     let defaults = describe(&Settings::default());
-    for (given, actual) in describe(own).into_iter().zip(describe(cluster)) {
-        if given != actual && !defaults.contains(&given) {
-            let (name, given) = given;
-            let (_, actual) = actual;
+    let compared = describe(own).into_iter().zip(describe(cluster)).zip(defaults);
+    for (((name, given), (_, actual)), (_, default)) in compared {
+        // A setting that has its default value counts as not given.
+        let was_given = given != default;
+        if was_given && given != actual {
             tracing::warn!(
                 "{name} is {actual} in the cluster, so {given} is ignored: change it with \
                  `axon config set`"

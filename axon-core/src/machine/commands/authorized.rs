@@ -25,8 +25,8 @@ impl ReplicatedCommand for Authorized {
         self.command.space_use()
     }
 
-    fn cluster_version(&self) -> u16 {
-        self.command.cluster_version()
+    fn required_cluster_version(&self) -> u16 {
+        self.command.required_cluster_version()
     }
 
     fn parts(&self) -> usize {

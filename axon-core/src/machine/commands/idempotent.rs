@@ -28,8 +28,8 @@ impl ReplicatedCommand for Idempotent {
         }
     }
 
-    fn cluster_version(&self) -> u16 {
-        self.command.cluster_version()
+    fn required_cluster_version(&self) -> u16 {
+        self.command.required_cluster_version()
     }
 
     fn parts(&self) -> usize {

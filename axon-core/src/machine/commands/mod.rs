@@ -8,7 +8,7 @@
 //!   is in every log, and an outcome's number is in stored rows and in messages between replicas.
 //! * A replica halts at a command that it does not know. So a new command raises
 //!   [`CLUSTER_VERSION`], and is proposed only once the cluster was [upgraded](Upgrade) to the
-//!   version that the command needs ([`Command::cluster_version`]).
+//!   version that the command needs ([`Command::required_cluster_version`]).
 
 #[macro_use]
 mod table;
@@ -195,7 +195,7 @@ pub(crate) trait ReplicatedCommand: Sized {
     const TAKES_IDEMPOTENCY_KEY: bool = false;
 
     /// Returns the first cluster version that has the command with these arguments.
-    fn cluster_version(&self) -> u16 {
+    fn required_cluster_version(&self) -> u16 {
         1
     }
 
@@ -263,8 +263,8 @@ pub(crate) fn check(encoded: &[u8], cluster_version: u16) -> Result<(), String> 
 
     let LoggedCommand { command, .. } =
         codec::decode(encoded).map_err(|error| format!("not a command: {error}"))?;
-    if command.cluster_version() > cluster_version {
-        return Err(reason(Error::UpgradeNeeded { version: command.cluster_version() }));
+    if command.required_cluster_version() > cluster_version {
+        return Err(reason(Error::UpgradeNeeded { version: command.required_cluster_version() }));
     }
     command.check(&limits).map_err(reason)
 }
@@ -460,7 +460,7 @@ mod tests {
         let encoded = commands.map(|command| {
             let command = LoggedCommand { allowance: 9, request: Some(request), command };
             let encoded = codec::encode(&command);
-            assert!(command.command.cluster_version() <= CLUSTER_VERSION);
+            assert!(command.command.required_cluster_version() <= CLUSTER_VERSION);
             assert_eq!(codec::decode::<LoggedCommand>(&encoded), Ok(command));
             hex(&encoded)
         });

@@ -23,8 +23,8 @@ macro_rules! commands {
         impl Command {
             /// Returns the cluster version that every member must support before this is proposed.
             #[must_use]
-            pub fn cluster_version(&self) -> u16 {
-                match self { $(Self::$name(command) => ReplicatedCommand::cluster_version(command),)* }
+            pub fn required_cluster_version(&self) -> u16 {
+                match self { $(Self::$name(command) => ReplicatedCommand::required_cluster_version(command),)* }
             }
 
             /// Reports whether a client may send it under an idempotency key.

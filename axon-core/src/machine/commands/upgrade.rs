@@ -20,11 +20,13 @@ impl ReplicatedCommand for Upgrade {
         SpaceUse::Essential
     }
 
-    /// No version is skipped.
-    fn cluster_version(&self) -> u16 {
+    /// Requires the preceding version, so that no version is skipped.
+    fn required_cluster_version(&self) -> u16 {
         self.version.saturating_sub(1)
     }
 
+    /// Always refuses. Only commands from clients and other replicas are checked; the leader
+    /// proposes its own `Upgrade` directly, in `Replica::upgrade_to`.
     fn check(&self, _: &Limits) -> Checked {
         Err(refused("only a leader raises the cluster version"))
     }

@@ -254,7 +254,7 @@ impl Replica {
         timeout: Duration,
     ) -> Result<Outcome, Error> {
         // Nearly all commands are of version 1, and need not read the state.
-        let version = command.command.cluster_version();
+        let version = command.command.required_cluster_version();
         if version > 1 && version > self.reader.cluster_version() {
             return Err(Error::UpgradeNeeded { version });
         }
