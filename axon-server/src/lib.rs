@@ -98,6 +98,8 @@ pub fn serve(
     serve_boxed(cluster, listener, options, Box::pin(shutdown))
 }
 
+/// Boxes the server's future. Unlike [`serve`], this is not generic, and it is never inlined, so
+/// that its code is generated in this crate and not in the caller's.
 #[inline(never)]
 fn serve_boxed(
     cluster: Cluster,
@@ -139,6 +141,14 @@ async fn serve_until(
     tasks.len()
 }
 
+/// Why a connection with a client certificate stops taking requests.
+enum DrainCause {
+    /// The certificate is no longer valid.
+    Distrusted,
+    /// The server shuts down.
+    Shutdown,
+}
+
 async fn serve_connection(service: Arc<Service>, stream: TcpStream, connection: Connection) {
     let options = &service.node.options;
     let draining = service.node.draining.subscribe();
@@ -157,26 +167,35 @@ async fn serve_connection(service: Arc<Service>, stream: TcpStream, connection: 
 
     // This connection gets a signal of its own, which is also set when the server shuts down.
     let address = connection.address();
-    let (close, closing) = watch::channel(false);
-    let distrusted = async {
-        tokio::select! {
-            () = tls.distrusts(&chain) => {}
-            () = net::drained(draining) => {
-                close.send_replace(true);
-                // A shutdown has its own grace period.
+    let (start_drain, connection_draining) = watch::channel(false);
+
+    // Completes when the connection must be cut off, even if requests are still running.
+    let cutoff = async {
+        let cause = tokio::select! {
+            () = tls.distrusts(&chain) => DrainCause::Distrusted,
+            () = net::drained(draining) => DrainCause::Shutdown,
+        };
+
+        match cause {
+            DrainCause::Distrusted => {
+                tracing::info!(%address, "closing a connection: its client certificate is no longer valid");
+                start_drain.send_replace(true);
+                tokio::time::sleep(DISTRUST_GRACE).await;
+            }
+            DrainCause::Shutdown => {
+                start_drain.send_replace(true);
+                // No cutoff here: `serve_until` enforces the grace period of a shutdown.
                 pending::<()>().await;
             }
         }
-
-        tracing::info!(%address, "closing a connection: its client certificate is no longer valid");
-        close.send_replace(true);
-        tokio::time::sleep(DISTRUST_GRACE).await;
     };
 
-    select(Box::pin(distrusted), Box::pin(serve_requests(&service, socket, connection, closing)))
-        .await;
+    let cutoff = Box::pin(cutoff);
+    let requests = Box::pin(serve_requests(&service, socket, connection, connection_draining));
+    select(cutoff, requests).await;
 }
 
+/// Detects the HTTP version of a connection, and serves its requests until it ends.
 async fn serve_requests(
     service: &Service,
     mut socket: net::Socket,
@@ -192,9 +211,13 @@ async fn serve_requests(
             Box::pin(net::http2::serve(socket, &connection, begin, options.timeouts, draining))
                 .await;
         }
+        // HTTP/1.1.
         Some(_) => {
-            let refuse = |refusal: Box<_>| Either::Left(ready(*refusal));
-            let handle = |request| begin(request).map_or_else(refuse, Either::Right);
+            // `drive` needs a future for each request, even if `begin` refuses it at once.
+            let handle = |request| match begin(request) {
+                Ok(response) => Either::Right(response),
+                Err(refusal) => Either::Left(ready(*refusal)),
+            };
             Box::pin(net::drive(socket, handle, options.timeouts, draining)).await;
         }
     }

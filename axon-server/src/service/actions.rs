@@ -80,14 +80,14 @@ impl Call {
         password: String,
     ) -> Result<wire::access::NewToken, Problem> {
         // Catch up, so that a user who was just created on another node can sign in here.
-        self.latest_snapshot().await?;
+        self.read_barrier().await?;
 
         let mut hash = self.verify_password(&user, &password).await?;
         if passwords::is_imported(&hash) {
             hash = Box::pin(self.rehash(&user, password, hash)).await?;
         }
 
-        self.acts_on(&user);
+        self.set_audit_object(&user);
 
         // If there are too many connections, the client learns that from its next request.
         let _ = self.connection.admit(&Client::User((*user).into()));
@@ -128,7 +128,7 @@ impl Call {
             Ok(()) => Ok(hash),
             // All clients sign in at once after a migration, and another one was faster.
             Err(Error::Refused { .. }) => {
-                self.latest_snapshot().await?;
+                self.read_barrier().await?;
                 self.verify_password(user, &password).await
             }
             Err(error) => Err(error.into()),

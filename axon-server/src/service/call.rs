@@ -139,7 +139,7 @@ impl Call {
         };
 
         let call = Self::new(self.node.clone(), self.route, caller, arrival);
-        call.acts_on(std::mem::take(&mut self.state().object));
+        call.set_audit_object(std::mem::take(&mut self.state().object));
         call
     }
 
@@ -156,7 +156,7 @@ impl Call {
 /// The audit log.
 impl Call {
     /// Names what the request acts on. By default, that is the parameters in its path.
-    pub(crate) fn acts_on(&self, object: impl Into<String>) {
+    pub(crate) fn set_audit_object(&self, object: impl Into<String>) {
         self.state().object = object.into();
     }
 

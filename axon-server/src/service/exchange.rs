@@ -132,7 +132,7 @@ impl Service {
         let call = Call::new(node.clone(), route, caller, arrival);
 
         if route.audit.is_some() {
-            call.acts_on(route.parameters(path).collect::<Vec<_>>().join("/"));
+            call.set_audit_object(route.parameters(path).collect::<Vec<_>>().join("/"));
         }
         call
     }
@@ -430,7 +430,7 @@ async fn identify_again(call: &Call, request: &Request<RequestBody>) -> Result<A
     }
 
     // Invalid credentials are reported even if the replica could not catch up.
-    let caught_up = call.latest_snapshot().await;
+    let caught_up = call.read_barrier().await;
     let caller = call.authenticator.identify(request).map_err(|problem| call.refuse(problem))?;
     caught_up.map_err(|error| call.refuse(error.into()))?;
 

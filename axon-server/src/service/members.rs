@@ -39,6 +39,8 @@ impl Node {
 
         validate_name(name)
             .map_err(|_| Problem::bad_request("`node` must be the name of a member"))?;
+
+        // Members are sorted by id. If several have this name, ask the one with the highest id.
         let member = self.cluster.members()?.into_iter().rfind(|status| status.member.name == name);
         let member = member.ok_or_else(|| Error::UnknownMember { member: name.into() })?;
 

@@ -216,6 +216,12 @@ impl Node {
         self.cluster.snapshot(ReadConsistency::Linearizable).await
     }
 
+    /// Waits until the replica has applied every acknowledged write, so that local reads see them.
+    pub(crate) async fn read_barrier(&self) -> Result<(), Error> {
+        self.latest_snapshot().await?;
+        Ok(())
+    }
+
     /// Records that a response reports `revision`. The replica may not have applied that revision
     /// yet: a follower answers a write as soon as the leader does.
     pub(crate) fn record_reported(&self, revision: Revision) {

@@ -41,7 +41,7 @@ impl Call {
             return Ok(());
         }
 
-        let caught_up = Box::pin(self.latest_snapshot()).await;
+        let caught_up = Box::pin(self.read_barrier()).await;
         self.recheck()?;
 
         match caught_up {
@@ -76,7 +76,7 @@ impl Call {
         }
 
         // The permission may be new. Without a leader, what the replica knows decides.
-        let _ = Box::pin(self.latest_snapshot()).await;
+        let _ = Box::pin(self.read_barrier()).await;
         self.check_permissions(needed).map_err(|problem| self.refuse(problem))
     }
 

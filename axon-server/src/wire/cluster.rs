@@ -25,7 +25,8 @@ impl TransferRequest {
         if body.trim_ascii().is_empty() {
             return Ok(Self::default());
         }
-        parse_object(body, r#"{"to":ID} or empty"#)
+        let expected = r#"{"to":ID} or empty"#;
+        parse_object(body, expected)
     }
 }
 

@@ -38,7 +38,8 @@ pub(crate) struct GrantRequest {
 
 impl GrantRequest {
     pub(crate) fn parse(body: &[u8]) -> Result<(Option<LeaseId>, Duration), String> {
-        let Self { ttl, id } = parse_object(body, r#"{"ttl":SECONDS}"#)?;
+        let expected = r#"{"ttl":SECONDS}"#;
+        let Self { ttl, id } = parse_object(body, expected)?;
         let id = id.map(|id| id.parse()).transpose()?;
         Ok((id, checked_ttl(ttl)?))
     }
@@ -91,7 +92,8 @@ impl Times {
 
 impl LockRequest {
     pub(crate) fn parse(body: &[u8]) -> Result<Times, String> {
-        let Self { ttl, wait } = parse_object(body, r#"{"ttl":SECONDS,"wait":SECONDS}"#)?;
+        let expected = r#"{"ttl":SECONDS,"wait":SECONDS}"#;
+        let Self { ttl, wait } = parse_object(body, expected)?;
         Times::new(ttl, wait)
     }
 }
@@ -132,7 +134,8 @@ pub(crate) struct ProclaimRequest {
 
 impl ProclaimRequest {
     pub(crate) fn parse(body: &[u8]) -> Result<Bytes, String> {
-        let Self { value, encoding } = parse_object(body, r#"{"value":"..."}"#)?;
+        let expected = r#"{"value":"..."}"#;
+        let Self { value, encoding } = parse_object(body, expected)?;
         decode("value", value.into(), encoding)
     }
 }

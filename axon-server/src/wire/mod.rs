@@ -1,7 +1,7 @@
 //! The JSON types of the HTTP API.
 //!
 //! The names and the order of the fields are part of the API; `tests/fixtures` has the documented
-//! form of each type, and the OpenAPI description is generated from the types and their doc
+//! form of each type, and `/openapi.json` is generated from the types and their doc
 //! comments. Types borrow their data, so that a response is encoded once, into the buffer that is
 //! sent.
 //!
@@ -57,7 +57,7 @@ pub fn append(buffer: &mut Vec<u8>, value: &impl Serialize) {
     serde_json::to_writer(buffer, value).expect("the types of this module are valid JSON");
 }
 
-/// Parses a body, which must be the JSON object that `expected` describes.
+/// Parses a body, which must be a JSON object. `expected` shows its shape in the error message.
 pub(crate) fn parse_object<'a, T: Deserialize<'a>>(
     body: &'a [u8],
     expected: &str,

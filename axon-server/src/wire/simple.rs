@@ -20,7 +20,8 @@ impl<'a> PutRequest<'a> {
     /// # Errors
     /// A description of the error.
     pub fn parse(body: &'a [u8]) -> Result<Self, String> {
-        parse_object(body, r#"{"value":"..."}"#)
+        let expected = r#"{"value":"..."}"#;
+        parse_object(body, expected)
     }
 }
 

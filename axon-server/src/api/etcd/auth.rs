@@ -241,7 +241,7 @@ fn key_and_range_end(keys: &KeyRange) -> (Bytes, Bytes) {
 
 /// Reads the users and roles, linearizably.
 async fn latest_access(call: &Call) -> Result<Arc<Access>, Status> {
-    call.latest_snapshot().await?;
+    call.read_barrier().await?;
     call.recheck()?;
     Ok(call.cluster.access()?)
 }
@@ -257,7 +257,7 @@ async fn amend(call: &Call, amendment: Amendment, object: &str) -> Done {
 
 /// Applies `edit` in the name of the caller. `object` is the user or the role, for the audit log.
 async fn edit(call: &Call, edit: Edit, object: &str) -> Done {
-    call.acts_on(object);
+    call.set_audit_object(object);
     call.edit_access(edit).await.map_err(|problem| match problem.code() {
         problem::Code::NotFound | problem::Code::BadRequest => refusal(problem.message()),
         _ => problem.into(),

@@ -15,7 +15,7 @@ pub(crate) async fn list(
     request: MemberListRequest,
 ) -> Result<MembersResponse, Status> {
     if request.linearizable {
-        call.latest_snapshot().await?;
+        call.read_barrier().await?;
     }
     members(&call).await
 }
@@ -25,7 +25,7 @@ pub(crate) async fn remove(
     call: Arc<Call>,
     request: MemberRequest,
 ) -> Result<MembersResponse, Status> {
-    call.acts_on(request.id.to_string());
+    call.set_audit_object(request.id.to_string());
 
     // Listed before the removal, which stops this replica if it is the one that is removed.
     let mut remaining = members(&call).await?;
@@ -40,7 +40,7 @@ pub(crate) async fn promote(
     call: Arc<Call>,
     request: MemberRequest,
 ) -> Result<MembersResponse, Status> {
-    call.acts_on(request.id.to_string());
+    call.set_audit_object(request.id.to_string());
 
     let id = NodeId(request.id);
     if call.cluster.status()?.voters.contains(&id) {

@@ -62,7 +62,7 @@ pub(crate) async fn compact(
     call: Arc<Call>,
     request: CompactionRequest,
 ) -> Result<HeaderResponse, Status> {
-    call.acts_on(request.revision.to_string());
+    call.set_audit_object(request.revision.to_string());
 
     let revision = convert::requested(request.revision).ok_or(Status::COMPACTED)?;
     call.store.compact(revision).await?;

@@ -140,7 +140,7 @@ pub(crate) async fn move_leader(
     call: Arc<Call>,
     request: MoveLeaderRequest,
 ) -> Result<HeaderResponse, Status> {
-    call.acts_on(request.target_id.to_string());
+    call.set_audit_object(request.target_id.to_string());
     match call.cluster.transfer_leadership(Some(NodeId(request.target_id))).await {
         Err(Error::UnknownMember { .. }) => Err(Status::BAD_TRANSFEREE),
         Err(error) => Err(error.into()),

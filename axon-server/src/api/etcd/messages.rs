@@ -3,6 +3,12 @@
 //! They implement `prost::Message`, and with serde the JSON of etcd's gateway. The variants of a
 //! `oneof` are optional fields: on the wire they look the same. An enum is an `i32`, so that a
 //! number without a name is kept.
+//!
+//! A field is declared as `tag name: type`, with two additions:
+//!
+//! * `kind ["type"]` gives the field another name in JSON.
+//! * `enum "EventType"` is an `i32`. The string is the path of the type or module that converts it
+//!   to and from JSON, as in `#[serde(with = "...")]`.
 
 #![allow(missing_docs, reason = "they mean what they mean in etcd")]
 

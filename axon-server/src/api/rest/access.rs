@@ -175,7 +175,7 @@ pub(crate) async fn create_token(call: Arc<Call>, request: Request) -> Answer {
         return Err(Problem::bad_request(reason));
     }
 
-    call.acts_on(format!("{user}/{}", request.name));
+    call.set_audit_object(format!("{user}/{}", request.name));
     let author = call.caller.author();
     let token = call.create_token(author, user, Some(request.name), days * DAY_SECONDS).await?;
     Ok(json(&token))
@@ -275,6 +275,6 @@ async fn apply(call: &Call, edit: Edit) -> Answer {
 
 /// Returns the users, roles and tokens with every change that was acknowledged before.
 async fn latest_access(call: &Call) -> Result<Arc<Access>, Problem> {
-    call.latest_snapshot().await?;
+    call.read_barrier().await?;
     Ok(call.cluster.access()?)
 }

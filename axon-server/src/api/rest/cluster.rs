@@ -129,7 +129,7 @@ pub(crate) async fn transfer(call: Arc<Call>, request: Request) -> Answer {
     let request = wire::TransferRequest::parse(received.bytes()).map_err(Problem::bad_request)?;
 
     let leader = call.cluster.transfer_leadership(request.to).await?;
-    call.acts_on(leader.to_string());
+    call.set_audit_object(leader.to_string());
     Ok(json(&wire::Success { leader: Some(leader), ..wire::Success::PLAIN }))
 }
 
@@ -151,7 +151,7 @@ pub(crate) async fn upgrade_status(call: Arc<Call>, _: Request) -> Answer {
 )]
 pub(crate) async fn finish_upgrade(call: Arc<Call>, request: Request) -> Answer {
     let version = call.cluster.finish_upgrade().await?;
-    call.acts_on(version.to_string());
+    call.set_audit_object(version.to_string());
     upgrade_status(call, request).await
 }
 

@@ -112,7 +112,7 @@ pub(crate) async fn compact(call: Arc<Call>, request: Request) -> Answer {
     let revision = params.revision("revision")?.ok_or_else(|| invalid("revision", "is missing"))?;
     params.finish()?;
 
-    call.acts_on(revision.to_string());
+    call.set_audit_object(revision.to_string());
     call.store.compact(revision).await?;
     Ok(json(&wire::Success::PLAIN))
 }

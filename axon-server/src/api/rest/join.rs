@@ -45,7 +45,7 @@ pub(crate) async fn invite(call: Arc<Call>, request: Request) -> Answer {
 
     let invitation = Invitation::new(&secret, api, peer, host.as_deref(), VALID_FOR);
     let (id, expires) = invitation.id_and_expiry();
-    call.acts_on(id.to_string());
+    call.set_audit_object(id.to_string());
     call.edit_access(Edit::Invite(id, OpenInvitation { host, expires })).await?;
 
     let token = invitation.to_string();
@@ -61,7 +61,7 @@ pub(crate) async fn invite(call: Arc<Call>, request: Request) -> Answer {
     responses((status = 200, description = "The invitations.", body = Invitations), JoinProblems),
 )]
 pub(crate) async fn list(call: Arc<Call>, _: Request) -> Answer {
-    call.latest_snapshot().await?;
+    call.read_barrier().await?;
     let now = unix_seconds();
 
     let mut invitations = Vec::new();
@@ -129,7 +129,7 @@ pub(crate) async fn join(call: Arc<Call>, request: Request) -> Answer {
     }
 
     let certificate = call.cluster.issue_certificate(&secret, &public_key.0, &request.host).await?;
-    call.acts_on(format!("{id} by id {} at {host}", certificate.node_id()));
+    call.set_audit_object(format!("{id} by id {} at {host}", certificate.node_id()));
     Ok(json(&request.sign(&secret, &certificate)))
 }
 

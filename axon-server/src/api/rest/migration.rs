@@ -95,7 +95,8 @@ where
         if wire::count_values(body) > VALUES_MAX {
             return Err(format!("a step has at most {VALUES_MAX} JSON values"));
         }
-        wire::parse_object::<Document>(body, "a step")?.try_into()
+        let expected = "a step";
+        wire::parse_object::<Document>(body, expected)?.try_into()
     };
 
     let step = receive_json(call, request, body_limit(call), parse).await?;

@@ -28,7 +28,7 @@ problems! {
 )]
 pub(crate) async fn settings(call: Arc<Call>, _: Request) -> Answer {
     // Catches up if that is possible.
-    let _ = call.latest_snapshot().await;
+    let _ = call.read_barrier().await;
     Ok(json(&Settings::from(call.cluster.settings()?)))
 }
 
@@ -39,9 +39,10 @@ pub(crate) async fn settings(call: Arc<Call>, _: Request) -> Answer {
     responses((status = 200, description = "All settings, after the change.", body = Settings), ChangeProblems),
 )]
 pub(crate) async fn change(call: Arc<Call>, request: Request) -> Answer {
-    let parse = |body: &[u8]| wire::parse_object(body, r#"{"history_age_seconds":3600}"#);
+    let expected = r#"{"history_age_seconds":3600}"#;
+    let parse = |body: &[u8]| wire::parse_object(body, expected);
     let change: SettingsChange = receive_json(&call, request, BODY_BYTES_MAX, parse).await?;
-    call.acts_on(describe(&change));
+    call.set_audit_object(describe(&change));
 
     call.change_settings(change.changes()).await?;
     Ok(json(&Settings::from(call.cluster.settings()?)))
@@ -56,7 +57,7 @@ pub(crate) async fn change(call: Arc<Call>, request: Request) -> Answer {
 )]
 pub(crate) async fn quotas(call: Arc<Call>, _: Request) -> Answer {
     // Catches up if that is possible.
-    let _ = call.latest_snapshot().await;
+    let _ = call.read_barrier().await;
     let access = call.cluster.access()?;
 
     let is_visible = |status: &&QuotaStatus| {
@@ -82,9 +83,10 @@ pub(crate) async fn quotas(call: Arc<Call>, _: Request) -> Answer {
 )]
 pub(crate) async fn put_quota(call: Arc<Call>, request: Request) -> Answer {
     let prefix = prefix(&request)?;
-    let parse = |body: &[u8]| wire::parse_object(body, r#"{"bytes_max":1000,"keys_max":10}"#);
+    let expected = r#"{"bytes_max":1000,"keys_max":10}"#;
+    let parse = |body: &[u8]| wire::parse_object(body, expected);
     let limits: QuotaRequest = receive_json(&call, request, BODY_BYTES_MAX, parse).await?;
-    call.acts_on(format!("prefix={} {}", prefix.escape_ascii(), describe(&limits)));
+    call.set_audit_object(format!("prefix={} {}", prefix.escape_ascii(), describe(&limits)));
 
     let quota = Quota { bytes: limits.bytes_max, keys: limits.keys_max };
     call.change_settings(vec![Change::SetQuota { prefix, quota }]).await?;
@@ -99,10 +101,10 @@ pub(crate) async fn put_quota(call: Arc<Call>, request: Request) -> Answer {
 )]
 pub(crate) async fn delete_quota(call: Arc<Call>, request: Request) -> Answer {
     let prefix = prefix(&request)?;
-    call.acts_on(format!("prefix={}", prefix.escape_ascii()));
+    call.set_audit_object(format!("prefix={}", prefix.escape_ascii()));
 
-    // Otherwise a mistyped prefix would leave its quota in place, unnoticed.
-    call.latest_snapshot().await?;
+    // An unknown prefix is an error, or a mistyped one would leave its quota in place, unnoticed.
+    call.read_barrier().await?;
     if !call.cluster.quotas()?.iter().any(|status| status.prefix == prefix) {
         return Err(Problem::new(Code::NotFound, "this prefix has no quota"));
     }
