@@ -33,7 +33,7 @@ pub struct Launcher {
     /// The TLS configuration of its listener.
     pub tls: Arc<Tls>,
     /// The file with the cluster's secret.
-    secret: WatchedFile,
+    secret_file: WatchedFile,
     /// The names in its certificate.
     public_hosts: Vec<String>,
 }
@@ -55,9 +55,9 @@ impl Launcher {
         let manifest = first_start::load_or_create(&data, base_port, nodes)?;
 
         // The file is watched before it is read, so that no change is missed.
-        let watched = WatchedFile::new(data.secret());
-        let Shared { secret, own } = secret::share(&data, &manifest, access.token())?;
-        let client = NodeClient::new(own.clone());
+        let secret_file = WatchedFile::new(data.secret());
+        let Shared { secret, launcher_token } = secret::share(&data, &manifest, access.token())?;
+        let client = NodeClient::new(launcher_token.clone());
         client.trust(&secret);
         let tls =
             Tls::new(&certificates(secret, &public_hosts), None, TlsVersion::V1_3)?.without_http2();
@@ -66,25 +66,28 @@ impl Launcher {
         let events = Monitor::open_events(Some(&directory));
         let has_token = access.token().is_some();
         let supervisor = Supervisor::new(data, manifest, events.clone(), server, client, has_token);
-        let guard = Arc::new(Guard::new(access, &own, supervisor.clone()));
+        let guard = Arc::new(Guard::new(access, &launcher_token, supervisor.clone()));
 
         let operations = Operations::default();
         let source = Processes { supervisor: supervisor.clone(), operations: operations.clone() };
         let monitor = Arc::new(Monitor::new(source, events, Some(directory)));
         let actions = Actions { operations, supervisor, monitor };
-        Ok(Self { guard, actions, tls: Arc::new(tls), secret: watched, public_hosts })
+        Ok(Self { guard, actions, tls: Arc::new(tls), secret_file, public_hosts })
     }
 
     /// Creates the cluster if it does not exist, and starts the nodes that should run.
+    ///
+    /// Also spawns the background tasks: the poll for users, the monitor, `reload_secret` and
+    /// `reconcile`.
     pub async fn start(&self) -> Result<(), StartError> {
         let supervisor = &self.actions.supervisor;
-        tokio::spawn(self.guard.users.clone().track());
+        tokio::spawn(self.guard.users.clone().poll_for_users());
         rolling_restart::end_interrupted(supervisor).await?;
 
         let monitor = self.actions.monitor.clone();
         tokio::spawn(async move { monitor.run().await });
         tokio::spawn(reload_secret(
-            self.secret.clone(),
+            self.secret_file.clone(),
             supervisor.client.clone(),
             self.tls.clone(),
             self.public_hosts.clone(),

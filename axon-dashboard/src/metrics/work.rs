@@ -59,6 +59,7 @@ pub(crate) fn work(t: u64, last: &Samples, samples: &Samples) -> Work {
 impl Work {
     /// Adds the requests that a node has served between two samples that are `seconds` apart.
     fn add_requests(&mut self, before: &Replica, after: &Replica, seconds: f64) {
+        // `since` detects a restart between the samples, and then counts from zero.
         let reads = after.counters.reads.since(&before.counters.reads);
         let writes = after.counters.writes.since(&before.counters.writes);
         let errors = after.counters.errors.since(&before.counters.errors);

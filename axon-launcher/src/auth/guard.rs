@@ -106,9 +106,9 @@ pub struct Guard {
 }
 
 impl Guard {
-    /// Creates the rules for `access`. Its token, and the launcher's `own`, allow everything.
-    pub fn new(access: &Access, own: &AccessToken, supervisor: Supervisor) -> Self {
-        let tokens = access.token().into_iter().chain([own]);
+    /// Creates the rules for `access`. Its token, and `launcher_token`, allow everything.
+    pub fn new(access: &Access, launcher_token: &AccessToken, supervisor: Supervisor) -> Self {
+        let tokens = access.token().into_iter().chain([launcher_token]);
         let tokens = tokens.map(|accepted| accepted.token.clone()).collect();
         let allows_anonymous = access.token().is_none();
         let hosts = match access {

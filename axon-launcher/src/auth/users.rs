@@ -161,7 +161,7 @@ impl Users {
 
     /// Keeps track of whether the cluster has users, for times when no node is available. This
     /// needs polling, because users may be created directly at any node.
-    pub async fn track(self: Arc<Self>) {
+    pub async fn poll_for_users(self: Arc<Self>) {
         loop {
             self.look_up(&Client::Owner, None).await;
             tokio::time::sleep(VALID_FOR).await;

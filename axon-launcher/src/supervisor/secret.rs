@@ -42,7 +42,8 @@ impl AccessToken {
         Self { token, text }
     }
 
-    /// Creates a token that no node knows yet.
+    /// Creates a token that no node knows.
+    #[cfg(test)]
     pub fn random() -> Self {
         let text = random_digits();
         let token = Token::new(&text).expect("random digits are a valid token");
@@ -82,8 +83,8 @@ impl fmt::Debug for AccessToken {
 #[derive(Debug)]
 pub struct Shared {
     pub secret: Secret,
-    /// The launcher's own token.
-    pub own: AccessToken,
+    /// The token with which the launcher authenticates to its nodes.
+    pub launcher_token: AccessToken,
 }
 
 /// Writes the files that the nodes share: the cluster's secret, the launcher's own token and the
@@ -97,7 +98,7 @@ pub fn share(
 
     // Running nodes are no obstacle to a new token of the launcher, because they reload it.
     provide(&data.launcher_token(), &[])?;
-    let own = read_token(&data.launcher_token())?;
+    let launcher_token = read_token(&data.launcher_token())?;
 
     let path = data.token();
     let saved = match token {
@@ -108,7 +109,7 @@ pub fn share(
     saved.map_err(|error| format!("{}: {error}", path.display()))?;
 
     let secret = access::secret(&data.secret())?;
-    Ok(Shared { secret, own })
+    Ok(Shared { secret, launcher_token })
 }
 
 /// Returns the nodes of `manifest` that an earlier launcher left running.

@@ -121,7 +121,7 @@ fn without_unobserved_puts(history: &Compiled, mut ops: Vec<OpIndex>) -> Vec<OpI
     }
 
     let may_matter = |op: &Op| {
-        if op.must_happen() || !op.when.is_empty() {
+        if op.is_answered() || !op.when.is_empty() {
             return true;
         }
         op.then.iter().any(|step| match step.effect {

@@ -76,7 +76,7 @@ impl<'a> Run<'a> {
         let evidence = Evidence::gather(&compiled);
         let stats = Stats {
             operations: history.operations.len(),
-            unknown: compiled.ops.iter().filter(|op| !op.must_happen()).count(),
+            unknown: compiled.ops.iter().filter(|op| !op.is_answered()).count(),
             events: history.watches.iter().map(|watch| watch.events.len()).sum(),
             ..Stats::default()
         };
@@ -138,7 +138,7 @@ impl<'a> Run<'a> {
         let log = RevisionLog::replay(&self.compiled, order);
         watches::check(self.history, &self.compiled, Some(&log))?;
 
-        let unanswered = order.iter().filter(|placed| !self.compiled.op(placed.op).must_happen());
+        let unanswered = order.iter().filter(|placed| !self.compiled.op(placed.op).is_answered());
         Ok(CheckResult::Valid(Stats { happened: unanswered.count(), ..self.stats }))
     }
 

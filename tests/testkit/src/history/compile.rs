@@ -71,7 +71,7 @@ pub(super) fn compile(history: &History) -> Result<Compiled, Finding> {
         ops.push(op);
     }
 
-    ops.retain(|op| op.must_happen() || op.may_write());
+    ops.retain(|op| op.is_answered() || op.may_write());
     ops.sort_by_key(|op| op.begin);
 
     let initial = history
@@ -113,8 +113,10 @@ fn normalize(id: OpId, operation: &Operation, interner: &Interner) -> Result<Op,
 
     let Outcome::Ok(answer) = &operation.outcome else { return Ok(op) };
 
-    // An answered operation must end before `NEVER`, or it would count as optional.
+    // Nothing in `Operation` ties the end to the outcome or to the begin. So a missing end is as
+    // late as possible, and one before the begin counts as the begin.
     let end = operation.end.unwrap_or(NEVER).max(operation.begin);
+    // An answered operation must end before `NEVER`, or it would count as optional.
     op.end = end.min(NEVER - 1);
 
     if add_answer(&mut op, &operation.action, answer, interner).is_err() {
@@ -220,7 +222,7 @@ fn check_same_request(first: &Op, retry: &Op, history: &History) -> Result<(), F
         return Err(violation(ViolationKind::Answer, "one id was used for two different requests"));
     }
 
-    let both_answered = first.must_happen() && retry.must_happen();
+    let both_answered = first.is_answered() && retry.is_answered();
     if both_answered && !answers_agree(first, retry) {
         let reason = "a request that was sent several times got different answers";
         return Err(violation(ViolationKind::Once, reason));
@@ -237,8 +239,9 @@ fn answers_agree(first: &Op, retry: &Op) -> bool {
 /// Merges `retry` into `first`. The request took effect after its earliest attempt began, and
 /// before its earliest answer arrived.
 fn merge(first: &mut Op, retry: Op) {
-    let lacks_results = !first.must_happen() || first.results.is_empty();
-    if lacks_results && retry.must_happen() {
+    // Even an answer may lack results: a transaction need not report them.
+    let lacks_results = !first.is_answered() || first.results.is_empty();
+    if lacks_results && retry.is_answered() {
         first.results = retry.results;
     }
 

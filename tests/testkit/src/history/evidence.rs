@@ -466,7 +466,7 @@ fn distinguishable_values(history: &Compiled) -> Vec<bool> {
 
 /// Returns for each operation the highest revision in any answer that arrived before it began.
 fn real_time_bounds(history: &Compiled) -> Vec<Option<LowerBound>> {
-    let answered = history.indexed_ops().filter(|(_, op)| op.must_happen());
+    let answered = history.indexed_ops().filter(|(_, op)| op.is_answered());
     let mut ends: Vec<(u64, OpIndex)> = answered.map(|(index, op)| (op.end, index)).collect();
     ends.sort_unstable();
     let mut ends = ends.into_iter().peekable();

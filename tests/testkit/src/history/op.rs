@@ -99,7 +99,7 @@ pub(super) enum Observed {
 
 impl Op {
     /// Reports whether the operation was answered, so that every order must contain it.
-    pub fn must_happen(&self) -> bool {
+    pub fn is_answered(&self) -> bool {
         self.end != NEVER
     }
 
@@ -165,7 +165,7 @@ impl Op {
 
     /// Returns the steps that were certainly executed, if the answer tells.
     fn executed_steps(&self) -> Option<&[Step]> {
-        if self.must_happen() { self.branch() } else { None }
+        if self.is_answered() { self.branch() } else { None }
     }
 
     /// Returns the steps that certainly changed their key.

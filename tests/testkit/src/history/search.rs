@@ -117,7 +117,7 @@ impl<'a> Search<'a> {
         ops: impl IntoIterator<Item = OpIndex>,
         evidence: Option<&'a Evidence>,
     ) -> Self {
-        let (required, optional) = ops.into_iter().partition(|op| history.op(*op).must_happen());
+        let (required, optional) = ops.into_iter().partition(|op| history.op(*op).is_answered());
         Self {
             history,
             evidence,
@@ -375,7 +375,7 @@ impl<'a> Search<'a> {
 
         // An operation without an answer that changes nothing may as well not have happened.
         if self.edits.is_empty() {
-            return op.must_happen();
+            return op.is_answered();
         }
         self.evidence.is_none_or(|evidence| evidence.allows_write(store, index, op, &self.edits))
     }
@@ -396,7 +396,7 @@ impl<'a> Search<'a> {
             prefix.store_hash.toggle(Fingerprint::of_cell(key, after));
         }
 
-        let candidates = if op.must_happen() { &mut prefix.required } else { &mut prefix.optional };
+        let candidates = if op.is_answered() { &mut prefix.required } else { &mut prefix.optional };
         candidates.unplaced.retain(|other| *other != placed.op);
         self.append(prefix, placed);
     }
