@@ -55,6 +55,13 @@ pub(crate) async fn is_only_voter(raft: &Raft, id: NodeId) -> Result<bool, Error
     without_log(asking).await.map_err(|fatal| halted(&fatal))
 }
 
+/// Makes the Raft core start an election at once. Fails if the core has stopped.
+async fn start_election(raft: &Raft) -> Result<(), Error> {
+    // The pre-vote is this module's job, not openraft's.
+    let with_pre_vote = false;
+    without_log(raft.trigger().elect(with_pre_vote)).await.map_err(|fatal| halted(&fatal))
+}
+
 /// Runs the timers until the Raft core stops. They restart whenever the vote, the role or the
 /// membership changes.
 ///
@@ -64,7 +71,7 @@ pub(crate) async fn run(
     heartbeat_interval: Duration,
     starts_alone: bool,
 ) {
-    if starts_alone && without_log(leader_client.raft.trigger().elect(false)).await.is_err() {
+    if starts_alone && start_election(&leader_client.raft).await.is_err() {
         return;
     }
 
@@ -109,36 +116,39 @@ async fn run_timer(leader_client: &LeaderClient, role: &Role, heartbeat_interval
 /// Sends a heartbeat every `interval`, and records when a quorum last acknowledged this leader.
 async fn send_heartbeats(leader_client: &LeaderClient, interval: Duration) {
     let raft = &leader_client.raft;
-    let contact = leader_client.peers.contact();
 
     // A quorum has just voted for this leader, or has acknowledged the last membership.
-    contact.record(runtime::now());
+    leader_client.peers.contact().record(runtime::now());
 
     while without_log(raft.trigger().heartbeat()).await.is_ok() {
         tokio::time::sleep(interval).await;
 
         let metrics = raft.metrics().borrow_watched().clone();
         update_followers(leader_client, &metrics);
+        record_quorum_contact(leader_client, &metrics);
+    }
+}
 
-        let configs = metrics.membership_config.membership().get_joint_config();
-        let can_commit = is_majority(configs, |id| !leader_client.followers.is_stalled(id));
-        let Some(sent) = metrics.last_quorum_acked else { continue };
+/// Records when this leader sent the last heartbeat that a quorum has acknowledged, provided that
+/// it can still commit entries.
+fn record_quorum_contact(leader_client: &LeaderClient, metrics: &RaftMetrics<TypeConfig>) {
+    let peers = &leader_client.peers;
+    let configs = metrics.membership_config.membership().get_joint_config();
+    let can_commit = is_majority(configs, |id| !leader_client.followers.is_stalled(id));
+    let Some(sent) = metrics.last_quorum_acked else { return };
 
-        // Once pings report the quorum as lost, this leader rejects writes even if its entries are
-        // acknowledged. So it must not keep its followers from electing another one.
-        if leader_client.peers.quorum().lost {
-            continue;
-        }
+    // Once pings report the quorum as lost, this leader rejects writes even if its entries are
+    // acknowledged. So it must not keep its followers from electing another one.
+    if peers.quorum().lost {
+        return;
+    }
 
-        if can_commit {
-            let now = runtime::now();
-            contact.record(now.checked_sub(sent.elapsed()).unwrap_or(now));
-        } else if sent.elapsed() < leader_client.peers.timing().leader_stickiness()
-            && !leader_client.peers.is_acknowledged()
-        {
-            // Heartbeats arrive but entries do not, so this leader is not merely cut off.
-            contact.record_stall();
-        }
+    if can_commit {
+        let now = runtime::now();
+        peers.contact().record(now.checked_sub(sent.elapsed()).unwrap_or(now));
+    } else if sent.elapsed() < peers.timing().leader_stickiness() && !peers.is_acknowledged() {
+        // Heartbeats arrive but entries do not, so this leader is not merely cut off.
+        peers.contact().record_stall();
     }
 }
 
@@ -181,6 +191,8 @@ async fn campaign(leader_client: &LeaderClient, membership: &StoredMembership, v
         wait_for_election_timeout(peers).await;
 
         let asking_since = runtime::now();
+
+        // A replica whose disk is stalled could not even store its own vote.
         if leader_client.admission.is_stalled() {
             continue;
         }
@@ -197,7 +209,7 @@ async fn campaign(leader_client: &LeaderClient, membership: &StoredMembership, v
         }
 
         peers.contact().record_election(vote.leader_id.term);
-        if without_log(leader_client.raft.trigger().elect(false)).await.is_err() {
+        if start_election(&leader_client.raft).await.is_err() {
             return;
         }
     }
@@ -217,6 +229,7 @@ async fn wait_for_election_timeout(peers: &Peers) {
         let stickiness = timing.leader_stickiness();
         let timeout = range.start + range.end.saturating_sub(range.start).mul_f64(random_share);
 
+        // Each election since the last contact has failed, and lengthens the wait.
         let last_contact = contact.last();
         let back_off = contact.elections_since(last_contact).clamp(1, BACK_OFF_MAX) as u32;
 
@@ -233,6 +246,7 @@ async fn wait_for_election_timeout(peers: &Peers) {
             Duration::ZERO
         };
 
+        // The stickiness is the first part of the timeout, and has passed by `started`.
         let due = started + handicap + back_off * timeout.saturating_sub(stickiness);
         if runtime::now() >= due {
             return;
@@ -268,7 +282,9 @@ async fn wins_pre_vote(
     let mut answers: FuturesUnordered<_> = others.map(ask).collect();
     while !is_majority(membership.get_joint_config(), |id| granted.contains(&id)) {
         let Some(answer) = answers.next().await else { return false };
-        granted.extend(answer);
+        if let Some(voter) = answer {
+            granted.insert(voter);
+        }
     }
     true
 }

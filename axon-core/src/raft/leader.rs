@@ -115,7 +115,7 @@ impl LeaderClient {
     }
 
     /// Waits until a replica other than `leader` is known to lead.
-    pub(crate) async fn replaced(&self, leader: &Leader) {
+    pub(crate) async fn wait_until_replaced(&self, leader: &Leader) {
         loop {
             tokio::time::sleep(LEADER_INTERVAL).await;
             if self.leader().is_some_and(|current| current != *leader) {
@@ -210,7 +210,8 @@ impl LeaderClient {
             return vec![Proposed::Stopped; total];
         };
 
-        // openraft responds once for each entry, and a failure applies to all of its commands.
+        // openraft responds once for each entry, and a failure applies to all of its commands. The
+        // outer error means that the Raft core has stopped; the inner one is that of the entry.
         let mut responses = responses.fuse();
         let mut results = Vec::with_capacity(total);
         for count in counts {
@@ -269,28 +270,29 @@ impl LeaderClient {
         }
     }
 
-    /// Writes a step of this leader's housekeeping, as soon as there is room for it, and waits
-    /// until it is applied. The step must be safe to apply twice.
+    /// Writes a step of this leader's [housekeeping](super::health::admission), as soon as there is
+    /// room for it, and waits until it is applied. The step must be safe to apply twice.
     pub(crate) async fn write_step(&self, step: Command) -> Result<(), Error> {
         let begun = runtime::now();
-        let writing = async {
-            while !self.admission.allows_step() {
-                self.admission.next_tick().await;
-            }
-            self.admission.charge_step();
-            self.reader.throttle_writes().await;
-
-            if !self.peers.is_acknowledged() {
-                return Ok(None);
-            }
-            self.write_in_term(self.term(), &LoggedCommand::repeatable(step)).await
-        };
-
-        match tokio::time::timeout(STEP_DEADLINE, writing).await {
+        match tokio::time::timeout(STEP_DEADLINE, self.admit_and_write_step(step)).await {
             Ok(Ok(Some(_))) => Ok(()),
             Ok(Err(error)) => Err(error),
             Ok(Ok(None)) | Err(_) => Err(self.unavailable(begun, ErrorOutcome::Unknown)),
         }
+    }
+
+    /// Returns the outcome of `step`, or `None` if this replica does not lead a quorum.
+    async fn admit_and_write_step(&self, step: Command) -> Result<Option<Outcome>, Error> {
+        while !self.admission.allows_step() {
+            self.admission.next_tick().await;
+        }
+        self.admission.charge_step();
+        self.reader.throttle_writes().await;
+
+        if !self.peers.is_acknowledged() {
+            return Ok(None);
+        }
+        self.write_in_term(self.term(), &LoggedCommand::repeatable(step)).await
     }
 
     /// Serves a batch that the replica named `from` forwarded, and returns the encoded results.
@@ -342,6 +344,7 @@ impl LeaderClient {
     }
 
     async fn write_forwarded(&self, commands: Vec<Bytes>) -> Vec<Proposed> {
+        // `write_local` would take an empty batch for a deferred one, and wait for the next tick.
         if commands.is_empty() {
             return Vec::new();
         }

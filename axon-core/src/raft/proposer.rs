@@ -184,6 +184,8 @@ async fn dispatch(
             parked.extend(next.drain(..));
             continue;
         };
+
+        // The batches that get no slot stay in `next`.
         for batch in split_into_batches(std::mem::take(&mut next)) {
             match slots.clone().try_acquire_owned() {
                 Ok(slot) => sender.clone().spawn(leader.clone(), batch, slot, overlap.clone()),
@@ -320,6 +322,7 @@ impl BatchSender {
         leader: &Leader,
         batch: &mut [PendingCommand],
     ) -> Result<Vec<Proposed>, AttemptError> {
+        // The batch is in flight until its last deadline, and at least for `ABANDONED_AFTER`.
         let deadlines = batch.iter().map(|pending| pending.deadline);
         let batch_deadline = deadlines.fold(runtime::now() + ABANDONED_AFTER, Instant::max);
 
@@ -342,7 +345,7 @@ impl BatchSender {
                     return Err(AttemptError::OutcomeUnknown);
                 }
                 // A leader that is cut off never answers.
-                () = self.leader_client.replaced(leader), if *leader != Leader::Here => {
+                () = self.leader_client.wait_until_replaced(leader), if *leader != Leader::Here => {
                     return Err(AttemptError::OutcomeUnknown);
                 }
                 () = tokio::time::sleep_until(wake_at) => self.fail_overdue(batch),

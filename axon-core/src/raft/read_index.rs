@@ -101,9 +101,12 @@ async fn run_rounds(
     let overlap = Overlap::new();
     let mut waiting = Vec::new();
 
+    // Wait for a read, unless some have arrived during the previous round.
     while !waiting.is_empty() || queue.recv_many(&mut waiting, usize::MAX).await > 0 {
         collect_ready(&mut queue, &mut waiting).await;
         let batch = std::mem::take(&mut waiting);
+
+        // Each result comes with a `Receipt`. The channel is closed once all of them are dropped.
         let receipts = watch::Sender::new(());
         let serving = serve(leader_client.clone(), applied.clone(), batch, receipts.clone());
         let serving = overlap.run(leader_client.peers.timing(), serving);
@@ -141,7 +144,7 @@ async fn collect_ready(
 /// Gets one read index for all `reads`, and completes them.
 async fn serve(
     leader_client: Arc<LeaderClient>,
-    mut applied: watch::Receiver<LogIndex>,
+    applied: watch::Receiver<LogIndex>,
     mut reads: Vec<PendingRead>,
     receipts: watch::Sender<()>,
 ) {
@@ -157,15 +160,29 @@ async fn serve(
     }
 
     // The other reads wait for apply in a task, so that they do not hold up the next round.
-    runtime::spawn(async move {
-        let applying = pin!(async { applied.wait_for(|applied| *applied >= index).await.is_ok() });
-        let is_applied = with_checks(applying, || expire(&leader_client, &mut reads)).await;
-        if is_applied == Some(true) {
-            for read in reads {
-                read.finish(Ok((index, receipts.subscribe())));
-            }
+    runtime::spawn(finish_when_applied(leader_client, applied, index, reads, receipts));
+}
+
+/// Completes `reads` once this replica has applied `index`, unless they expire first.
+async fn finish_when_applied(
+    leader_client: Arc<LeaderClient>,
+    mut applied: watch::Receiver<LogIndex>,
+    index: LogIndex,
+    mut reads: Vec<PendingRead>,
+    receipts: watch::Sender<()>,
+) {
+    let applying = pin!(async { applied.wait_for(|applied| *applied >= index).await.is_ok() });
+    let Some(is_applied) = with_checks(applying, || expire(&leader_client, &mut reads)).await
+    else {
+        return;
+    };
+
+    // The wait fails only if the replica has stopped. Dropping the reads tells their callers so.
+    if is_applied {
+        for read in reads {
+            read.finish(Ok((index, receipts.subscribe())));
         }
-    });
+    }
 }
 
 /// Runs rounds until one returns an index. Returns `None` once all `reads` have failed.
@@ -198,13 +215,13 @@ async fn retry_rounds(
 async fn run_round(leader_client: &LeaderClient) -> Result<LogIndex, RoundError> {
     let leader = leader_client.leader().ok_or(RoundError::Retry)?;
     let deadline = leader_client.peers.timing().deadline(ROUND_DEADLINE);
-    let given_up = timeout(deadline, leader_client.replaced(&leader));
+    let slow_or_replaced = timeout(deadline, leader_client.wait_until_replaced(&leader));
 
     tokio::select! {
         biased;
         index = ask_leader(leader_client, &leader) => index,
         () = leader_client.peers.quorum_lost() => Err(RoundError::Retry),
-        _ = given_up => Err(RoundError::Retry),
+        _ = slow_or_replaced => Err(RoundError::Retry),
     }
 }
 

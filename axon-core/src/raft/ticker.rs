@@ -58,8 +58,12 @@ pub(crate) fn ticker(
             let members = role.current().membership_config.nodes().map(|(id, _)| *id);
             let is_alone = members.eq([role.current().id]);
 
+            // While a write to the log is running, the ticks go on, to notice a stalled disk.
+            let is_at_rest = is_alone && log.metrics().pending_micros == 0;
+
+            // Waits until the next periodic tick. A rest postpones `due`.
             let periodic = async {
-                if is_alone && log.metrics().pending_micros == 0 {
+                if is_at_rest {
                     let _ = timeout(TICK_AT_REST, log_changes.changed()).await;
                     due = due.max(runtime::now());
                 }

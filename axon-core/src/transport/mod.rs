@@ -50,7 +50,9 @@ const STEP_DEADLINE: Duration = Duration::from_mins(1);
 
 /// Waits for one step of an exchange on a channel, with a deadline: a frozen peer neither reads
 /// nor closes its end.
-pub(crate) async fn within<T>(step: impl Future<Output = T>) -> Result<T, TransportError> {
+pub(crate) async fn with_step_deadline<T>(
+    step: impl Future<Output = T>,
+) -> Result<T, TransportError> {
     let timeout = TransportError::Timeout { waited: STEP_DEADLINE };
     tokio::time::timeout(STEP_DEADLINE, step).await.map_err(|_| timeout)
 }

@@ -73,8 +73,8 @@ impl Resolver {
 
         let start_lookup = || (self.look_up)(name.to_owned());
         let lookup = self.with_name(name, |known| known.join_lookup(start_lookup));
-        let result = lookup.await.ok();
-        self.with_name(name, |known| known.finish_lookup(name, result))
+        let result_in_time = lookup.await.ok();
+        self.with_name(name, |known| known.finish_lookup(name, result_in_time))
     }
 
     /// Records that the peer `name` has answered at `address`.

@@ -101,6 +101,8 @@ impl Secret {
     pub fn certified(private_key: &[u8], certificate: Certificate) -> Result<Self, ConfigError> {
         let algorithm = &ECDSA_P256_SHA256_ASN1_SIGNING;
         let key = EcdsaKeyPair::from_pkcs8(algorithm, private_key, &SystemRandom::new());
+
+        // The certificate has the key in DER, which ends with the bare key that ring returns.
         let is_for_key =
             key.is_ok_and(|key| certificate.public_key().ends_with(key.public_key().as_ref()));
         if !is_for_key || signer(&certificate).is_none() {
@@ -211,6 +213,7 @@ fn check(line: &[u8]) -> Result<(), String> {
         ));
     }
 
+    // Two patterns: few distinct steps, as in `abcdef`, and a part that repeats, as in `x7qx7q`.
     let steps: BTreeSet<u8> = line.windows(2).map(|pair| pair[1].wrapping_sub(pair[0])).collect();
     let is_periodic = (1..=got / 2).any(|period| line[period..] == line[..got - period]);
     if is_periodic || steps.len() < STEPS_MIN {

@@ -152,6 +152,7 @@ impl Transport for TcpTransport {
     async fn connect(&self, address: &str, _lane: Lane) -> Result<Channel, TransportError> {
         match self.dial(address).await.map_err(tls::error) {
             Ok(socket) => Ok(channel(socket, self.keys.subscribe())),
+            // No frame was sent yet, so the peer counts as unreachable.
             Err(TransportError::Closed { message }) => {
                 Err(TransportError::unreachable(address, message))
             }
@@ -394,6 +395,7 @@ struct FrameWriter {
 impl Sink<Bytes> for FrameWriter {
     type Error = TransportError;
 
+    /// Writes the rest of the latest frame, which makes room for the next one.
     fn poll_ready(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> SinkPoll {
         let Self { half, frame, .. } = &mut *self;
         while frame.has_remaining() {

@@ -53,6 +53,7 @@ impl Keys {
         let provider = crypto_provider();
         let authorities = secret.authorities();
 
+        // Without a certificate, the first authority is this replica's own public key.
         let presented = match secret.certificate() {
             Some(certificate) => certificate.to_bytes().to_vec(),
             None => [&ED25519_PREFIX[..], &authorities[0]].concat(),
@@ -181,6 +182,7 @@ impl Trust {
 
 /// Returns the error for a failed handshake, read or write.
 pub(super) fn error(error: io::Error) -> TransportError {
+    // Either this side has rejected the peer's key, or the peer's alert says the reverse.
     match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(
             Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure)

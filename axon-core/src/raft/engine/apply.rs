@@ -107,6 +107,7 @@ impl Applier {
             responders.push((responder, outcome_count));
         }
 
+        // Each entry sets `applied`, so only an empty batch returns here.
         let Some(applied) = &self.applied else { return Ok(()) };
         let position = encode_position(applied, &self.membership);
         let mut outcomes = self.state.apply(&entries, position)?.into_iter();

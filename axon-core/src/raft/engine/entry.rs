@@ -53,7 +53,7 @@ pub(crate) fn encode_into(entry: &Entry, out: &mut Vec<u8>) {
     };
     out.push(VERSION);
     out.push(kind);
-    out.extend_from_slice(&entry.log_id.leader_id.to_le_bytes());
+    out.extend_from_slice(&entry.log_id.leader_id.term.to_le_bytes());
 
     match &entry.payload {
         EntryPayload::Blank => {}

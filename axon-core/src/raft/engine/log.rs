@@ -106,6 +106,8 @@ impl Log {
             truncations: 0,
             runs: VecDeque::new(),
         };
+
+        // The sizes of the stored entries are unknown, so all of them count as one run.
         tail.count_bytes(tail.durable, store.metrics().disk_bytes);
         durable.send_replace(LogIndex(tail.durable));
 
@@ -193,7 +195,9 @@ impl Log {
     }
 
     fn read_one(&self, index: u64) -> io::Result<Option<Entry>> {
-        Ok(self.read(index..index + 1, 0)?.pop())
+        // `read` returns the first entry whatever its size.
+        let bytes_max = 0;
+        Ok(self.read(index..index + 1, bytes_max)?.pop())
     }
 
     /// Reads the first entries of `range` that the log has. They take at most `bytes_max`, unless
@@ -207,6 +211,7 @@ impl Log {
             return Ok(Vec::new());
         }
 
+        // The result comes from the cache or from the store, never from both.
         let first_cached = tail.cache.front().map_or(end, CachedEntry::index);
         if start >= first_cached {
             return Ok(tail.cached(start..end, bytes_max));
@@ -299,7 +304,8 @@ impl LogTail {
             self.cache.pop_back();
         }
 
-        // A truncation beyond the end removes nothing and makes nothing durable.
+        // A truncation beyond the end removes nothing and makes nothing durable. A log without
+        // entries ends at the last purged one.
         self.last = self.last.min(last).max(self.purged);
         self.durable = self.durable.min(self.last_index());
         self.truncations += 1;

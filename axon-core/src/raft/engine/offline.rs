@@ -28,7 +28,7 @@ use crate::machine::commands::{Command, LoggedCommand, Outcome, packed};
 use crate::mvcc::{State, StateEntry, StateReader, Summary, View};
 use crate::runtime;
 use crate::sizes::Sizes;
-use crate::storage::{LogRecord, LogStore, PurgeMark, StateStore, Storage};
+use crate::storage::{LogRecord, LogStore, PurgeMark, Space, StateStore, Storage};
 use crate::types::{ClusterId, LogIndex, Member, NodeId, Revision};
 use openraft::{EntryPayload, Membership};
 use std::collections::{BTreeMap, BTreeSet};
@@ -151,6 +151,7 @@ pub(crate) async fn replay(
 /// Applies entries to a state that belongs to no running replica.
 pub(crate) struct Replayer {
     applier: Applier,
+    /// Keeps the channel open from which checkpoints learn how far the log is durable.
     _durable: watch::Sender<LogIndex>,
 }
 
@@ -195,6 +196,8 @@ impl Replayer {
             }
 
             self.applier.state.wait_for_capacity().await;
+
+            // The replayer moves to the blocking thread, and comes back with the result.
             self = runtime::blocking(move || self.applier.apply_now(batch).map(|()| self)).await?;
         }
         Ok(self)
@@ -219,7 +222,10 @@ impl Replayer {
         let index = state.position().index.next();
         let stamp = Stamp { cluster_millis: 0, wall_millis: runtime::wall_clock_millis() };
         let command = Some(packed::single(&LoggedCommand::repeatable(command)));
-        let position = encode_position(&entry::log_id(1, index.0), &StoredMembership::default());
+
+        // No cluster has this entry, so its term is arbitrary and it has no members.
+        let term = 1;
+        let position = encode_position(&entry::log_id(term, index.0), &StoredMembership::default());
 
         let mut outcomes = state.apply(&[StateEntry { index, stamp, command }], position)?;
         Ok(outcomes.swap_remove(0))
@@ -262,6 +268,8 @@ pub(crate) fn start_new_cluster(
             metadata.last_node_id.max(ids_used).max(highest_member.unwrap_or_default());
         let node_id = highest_used.next();
         metadata.last_node_id = node_id;
+
+        // The ancestor stays the first cluster, however often its state is restored.
         metadata.ancestor = metadata.ancestor.or(metadata.cluster_id);
         metadata.cluster_id = Some(cluster_id);
 
@@ -271,7 +279,7 @@ pub(crate) fn start_new_cluster(
         let members = StoredMembership::new(Some(applied), members);
         summary.position = encode_position(&applied, &members);
 
-        let [keys, ..] = summary.totals.rows;
+        let keys = summary.totals.rows[Space::Kv.index()];
         Ok((NewCluster { node_id, revision: metadata.revision, keys }, applied))
     })?;
 

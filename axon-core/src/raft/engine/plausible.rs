@@ -17,13 +17,13 @@ const TERM_LEAP_MAX: u64 = 1 << 32;
 /// More entries than a replica can miss: a million a second for nine years.
 const INDEX_LEAP_MAX: u64 = 1 << 48;
 
-/// The term and log index that messages are checked against.
-pub(crate) struct Known {
+/// Checks messages against this replica's own term and last log index.
+pub(crate) struct Plausibility {
     pub(crate) term: u64,
     pub(crate) last_index: u64,
 }
 
-impl Known {
+impl Plausibility {
     /// Checks the vote of `sender`, and the log ids that come with it.
     ///
     /// # Errors
@@ -94,7 +94,7 @@ mod tests {
 
     #[test]
     fn rejects_what_no_cluster_reaches() {
-        let known = Known { term: 7, last_index: 100 };
+        let known = Plausibility { term: 7, last_index: 100 };
         let check = |sender: u64, term: u64, (entry_term, index): (u64, u64)| {
             let vote = Vote::new(term, 2);
             known.check(Some(NodeId(sender)), &vote, &[log_id(entry_term, index)]).is_ok()
@@ -112,7 +112,7 @@ mod tests {
     #[tokio::test]
     async fn one_message_with_the_highest_term_changes_nothing() {
         let replica = start_alone().await;
-        let term = replica.known().term;
+        let term = replica.plausibility().term;
         let peer = Hello::new(Some(ClusterId(1)), Some(NodeId(2)), "two", Lane::Control);
         let vote = Vote::new(u64::MAX, 2);
         let append = AppendEntriesRequest {
@@ -133,7 +133,7 @@ mod tests {
         }
 
         assert!(replica.is_leader());
-        assert_eq!(replica.known().term, term);
+        assert_eq!(replica.plausibility().term, term);
         replica.stop(StopMode::Orderly).await.unwrap();
     }
 }

@@ -13,6 +13,9 @@
 //!   others do not commit the held entries, it lets them pass: a wrong assumption about the others
 //!   costs a second, not the cluster.
 //! * Heartbeats, votes, blank entries and changes of membership are never held back.
+//!
+//! *Housekeeping* is what the leader writes of its own accord, such as compaction and the expiry of
+//! leases. Each of its commands is a *step*.
 
 use crate::machine::commands::{LoggedCommand, SpaceUse, packed};
 use crate::raft::engine::types::{Entry, TypeConfig};
@@ -169,20 +172,23 @@ impl WriteAdmission {
     pub(crate) fn admit(&self, command: &Bytes) -> Verdict {
         let WritePolicy { majority, rejects_writes, .. } = self.policy();
         let allowance = packed::allowance(command);
-        let try_charge = || allowance <= majority.room && self.try_charge(allowance);
+        let charge_if_it_fits = || allowance <= majority.room && self.try_charge(allowance);
 
         // Nearly all commands pass here, without being decoded.
-        if !majority.is_low() && try_charge() {
+        if !majority.is_low() && charge_if_it_fits() {
             return Verdict::Admitted;
         }
 
         let Ok(decoded) = codec::decode::<LoggedCommand>(command) else { return Verdict::Rejected };
         match decoded.command.space_use() {
             SpaceUse::Essential => Verdict::Admitted,
+            // Its checkpoint would not fit even if no other one were pending.
             _ if allowance > majority.capacity => Verdict::Rejected,
             SpaceUse::Takes if rejects_writes => Verdict::Rejected,
+            // The last space is for commands that store nothing.
             SpaceUse::FreesAndTakes if majority.level == SpaceLevel::Critical => Verdict::Rejected,
-            SpaceUse::Frees | SpaceUse::FreesAndTakes if try_charge() => Verdict::Admitted,
+            SpaceUse::Frees | SpaceUse::FreesAndTakes if charge_if_it_fits() => Verdict::Admitted,
+            // The budget of this tick is used up, or space is short for now.
             _ => Verdict::Deferred,
         }
     }

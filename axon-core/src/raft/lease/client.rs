@@ -162,7 +162,7 @@ async fn ask_leader(
             Ok(Reply::Leases(answers)) => Some(answers),
             _ => None,
         },
-        () = leader_client.replaced(&leader) => None,
+        () = leader_client.wait_until_replaced(&leader) => None,
     }
 }
 

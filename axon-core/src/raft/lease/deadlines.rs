@@ -2,7 +2,10 @@
 //!
 //! A lease takes about 100 bytes. Keeping one alive changes only its deadline, not its entry in the
 //! priority queue. When that entry comes up, the lease either expires or is queued again at its new
-//! deadline. All times are milliseconds of the [`LeaseClock`].
+//! deadline. All times are milliseconds of the [`LeaseClock`], which starts at 0 with each lessor.
+//!
+//! A *checkpoint* here is not that of the state. It writes the remaining times of leases to the
+//! log, so that the next leader does not give them their full time again.
 
 use crate::machine::leases::LeaseRow;
 use crate::raft::peers::message::LeaseTimes;
@@ -88,6 +91,7 @@ struct LeaseDeadline {
 impl LeaseDeadline {
     /// Returns the remaining time, if a checkpoint should write it to the log.
     fn time_to_log(&self, now: u64) -> Option<u64> {
+        // In the log, a remaining time of 0 means that the lease has ended.
         let remaining = self.ends.saturating_sub(now).max(1);
         let excess = self.logged.saturating_sub(remaining);
         let is_due = if is_young(now) { self.inherited } else { excess >= CHECKPOINT_MILLIS };
@@ -123,8 +127,9 @@ impl LeaseDeadlines {
         let is_unchanged = |known: &LeaseDeadline| {
             // Only a migration changes the time to live.
             let has_same_ttl = known.ttl == row.ttl_millis;
-            let begins_to_end = row.is_ending() && !known.expired;
-            has_same_ttl && !begins_to_end
+            // The row of a lease that has ended stays until all of its keys are removed.
+            let has_just_ended = row.is_ending() && !known.expired;
+            has_same_ttl && !has_just_ended
         };
         if self.leases.get(&lease).is_some_and(is_unchanged) {
             return;
@@ -237,6 +242,7 @@ impl LeaseDeadlines {
 
             if known.ends <= now {
                 known.expired = true;
+                // It needs no entry in the queue any more; this makes all of them obsolete.
                 known.queued = u64::MAX;
                 self.expired.entry(known.owner).or_default().push_back(lease);
             } else {

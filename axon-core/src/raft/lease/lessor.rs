@@ -103,7 +103,7 @@ struct Lessor<'a> {
     deadlines: LeaseDeadlines,
     /// The users as of the last step.
     access: Arc<Access>,
-    /// Whether a migration was in progress when this lessor started.
+    /// Whether a migration was in progress when this lessor started. If so, no lease ends.
     is_paused: bool,
     /// When the next checkpoint is due.
     checkpoint_at: u64,
@@ -247,6 +247,8 @@ impl<'a> Lessor<'a> {
         let now = self.clock.now();
         if now >= self.checkpoint_at {
             self.deadlines.begin_checkpoint(now);
+
+            // `now` is the age of this lessor, so the interval doubles until it reaches its bound.
             self.checkpoint_at = now + now.min(CHECKPOINT_INTERVAL_MILLIS);
         }
 
@@ -281,6 +283,8 @@ impl<'a> Lessor<'a> {
         } else {
             until(self.checkpoint_at).min(until(next_due) + EXPIRY_DELAY)
         };
+
+        // Wake up even without work: the clock falls behind unless it is read.
         Some(idle.min(LeaseClock::READ_INTERVAL))
     }
 
@@ -291,8 +295,9 @@ impl<'a> Lessor<'a> {
         let deadline = self.leader_client.peers.timing().deadline(CONFIRM_DEADLINE);
         match tokio::time::timeout(deadline, self.leader_client.confirm()).await {
             Ok(Ok(Some(confirmation))) if confirmation.term == self.term => {}
+            // This replica leads in another term, or has halted.
             Ok(Ok(Some(_)) | Err(_)) => return Err(TermEnded),
-            // Dropping the calls tells their senders to ask again.
+            // No confirmation in time. Dropping the calls tells their senders to ask again.
             Ok(Ok(None)) | Err(_) => return Ok(()),
         }
         self.adopt_changes()?;
@@ -318,6 +323,7 @@ impl<'a> Lessor<'a> {
     async fn restore_checkpointed(&mut self, leases: &[LeaseId]) -> Result<(), TermEnded> {
         let mut full = Vec::new();
         for lease in leases.iter().filter(|lease| self.deadlines.is_checkpointed(**lease)) {
+            // Only the time to live is needed, which is the same at any time.
             if let Some(times) = self.deadlines.times(*lease, 0) {
                 full.push((*lease, times.ttl_millis));
             }
@@ -347,6 +353,7 @@ impl<'a> Lessor<'a> {
         let leader_client = self.leader_client;
         let mut writing = std::pin::pin!(leader_client.write_in_term(self.term, &command));
 
+        // The timeout does not end the write. It only interrupts the wait to check the term.
         loop {
             match tokio::time::timeout(RETRY_INTERVAL, &mut writing).await {
                 Ok(Ok(Some(_))) => return Ok(()),
@@ -357,7 +364,8 @@ impl<'a> Lessor<'a> {
         }
     }
 
-    /// Adopts leases that were granted or have ended.
+    /// Adopts leases that were granted or have ended. Fails if a new lessor must read all leases:
+    /// a migration has begun or ended, or a change was lost.
     fn adopt_changes(&mut self) -> Result<(), TermEnded> {
         if self.is_paused != self.reader.is_migrating() {
             return Err(TermEnded);
@@ -370,6 +378,8 @@ impl<'a> Lessor<'a> {
             let row = row.as_ref().map(LeaseRow::decode).transpose().map_err(|_| TermEnded)?;
             self.deadlines.update(lease, row, now);
         }
+
+        // Time that a test has skipped passes last, so that it counts for the new leases, too.
         self.clock.skip(skipped);
         Ok(())
     }
@@ -381,11 +391,14 @@ fn read_leases(view: &View, access: &Access) -> storage::Result<LeaseDeadlines> 
     // Removing the last user switches permissions off, and its services go on.
     let is_removed = |owner: &[u8]| {
         let is_user = str::from_utf8(owner).is_ok_and(|name| access.users.contains_key(name));
+        // The owner is empty if no user created the lease, and `SHARED` if a migration did.
         let had_user = !owner.is_empty() && owner != leases::SHARED;
         had_user && !is_user && !access.users.is_empty()
     };
 
     let mut deadlines = LeaseDeadlines::with_capacity(view.metadata().leases as usize);
+
+    // The rows of leases share their table with those of sessions.
     let Range { start, end } = leases::rows_after(None);
     for row in view.rows(Space::Sessions, Bound::Included(&start), Bound::Excluded(&end))? {
         let (key, row) = row?;

@@ -30,6 +30,8 @@ impl Peers {
     /// Tells the replica of another cluster at `address` that it should be our member `name`.
     pub(crate) async fn send_claim(&self, address: &str, name: String) {
         let Quorum { alive, needed, voters, .. } = self.quorum();
+
+        // Before its first pings have ended, a replica reports the quorum of a single voter.
         let quorum = voters > 1 && alive >= needed;
         let request = Request::Claim(Claim { cluster_id: self.myself.cluster_id, name, quorum });
 
@@ -65,9 +67,8 @@ pub(crate) async fn claimed_elsewhere(
             return Error::Halted { cause };
         }
 
-        if claims.changed().await.is_err() {
-            std::future::pending::<()>().await;
-        }
+        // The sender is borrowed for this call, so this cannot fail.
+        let _ = claims.changed().await;
     }
 }
 
@@ -77,6 +78,7 @@ fn must_yield(myself: &Myself, member_count: usize, claim: &Claim) -> bool {
         return false;
     }
     match member_count {
+        // This replica has not created its cluster yet, so it has served no request.
         0 => true,
         1 => claim.quorum,
         _ => false,

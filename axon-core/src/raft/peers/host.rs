@@ -29,7 +29,10 @@ impl Host {
         let Some(respond) = lock(&self.0).respond.clone() else {
             return Reply::Unavailable("its process serves no requests of other members".into());
         };
-        respond(request).map_or_else(Reply::Unavailable, Reply::Host)
+        match respond(request) {
+            Ok(response) => Reply::Host(response),
+            Err(reason) => Reply::Unavailable(reason),
+        }
     }
 
     pub(crate) fn set_certificate_expiry(&self, since_epoch: Option<Duration>) {

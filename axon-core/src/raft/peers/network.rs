@@ -11,7 +11,7 @@ use crate::raft::engine::plausible::check_term;
 use crate::raft::engine::snapshot::{self, SnapshotCounters};
 use crate::raft::engine::types::{TypeConfig, Vote};
 use crate::runtime;
-use crate::transport::{Channel, Lane, rpc, within};
+use crate::transport::{Channel, Lane, rpc, with_step_deadline};
 use crate::types::{Member, NodeId};
 use futures_util::{FutureExt, SinkExt, Stream, StreamExt, stream};
 use openraft::alias::SnapshotOf;
@@ -234,7 +234,9 @@ where
     async fn next(&mut self) -> Option<Result<AppendResult<TypeConfig>>> {
         let answer = self.send_until_answer().await.transpose()?;
 
-        if matches!(answer, Ok(Ok(_))) {
+        // The outer error is one of the channel; the inner one is a rejection by the follower.
+        let is_accepted = matches!(answer, Ok(Ok(_)));
+        if is_accepted {
             self.connection.window = PIPELINE_APPENDS_MAX.min(self.connection.window + 1);
         } else {
             // The follower also closes the channel after an error, so the next stream dials again.
@@ -256,18 +258,13 @@ where
             }
 
             let may_send = !self.ended && self.has_room();
-            let Self { channel, input, unacknowledged, .. } = self;
-            let answer = async {
-                match (channel, unacknowledged.front()) {
-                    (Some(channel), Some(bytes)) => next_answer(channel, *bytes).await,
-                    _ => std::future::pending().await,
-                }
-            };
+            let oldest_bytes = self.unacknowledged.front().copied();
+            let answer = next_answer_if_any(self.channel.as_mut(), oldest_bytes);
 
             tokio::select! {
                 biased;
                 frame = answer => return self.acknowledge(frame).map(Some),
-                request = input.next(), if may_send => match request {
+                request = self.input.next(), if may_send => match request {
                     Some(request) => self.send(&request).await?,
                     None => self.ended = true,
                 },
@@ -315,12 +312,20 @@ where
         }
         self.unacknowledged.push_back(frame.len());
 
-        let sent = within(channel.sink.send(frame)).await.flatten();
+        let sent = with_step_deadline(channel.sink.send(frame)).await.flatten();
         if let Err(error @ TransportError::FrameTooLarge { .. }) = &sent {
             // Unlike other errors, this one is permanent, and openraft retries silently.
             tracing::error!(follower = %self.connection.id, %error, "cannot replicate the log");
         }
         sent.map_err(rpc_error)
+    }
+}
+
+/// Waits for the answer to the oldest unacknowledged append. Never returns if there is none.
+async fn next_answer_if_any(channel: Option<&mut Channel>, oldest_bytes: Option<usize>) -> Answer {
+    match (channel, oldest_bytes) {
+        (Some(channel), Some(bytes)) => next_answer(channel, bytes).await,
+        _ => std::future::pending().await,
     }
 }
 

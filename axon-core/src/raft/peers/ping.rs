@@ -51,6 +51,8 @@ impl Peers {
                 let since = no_quorum_since.get_or_insert_with(runtime::now);
                 quorum.lost = since.elapsed() >= self.quorum_grace(&members);
             }
+
+            // Store the quorum, and wake its watchers only if it has changed.
             self.quorum.send_if_modified(|known| std::mem::replace(known, quorum) != quorum);
         }
     }

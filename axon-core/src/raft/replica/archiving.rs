@@ -83,6 +83,7 @@ impl Replica {
 
     /// Opens a snapshot with every write that was acknowledged before the call.
     pub(crate) async fn snapshot(&self, timeout: Duration) -> Result<SnapshotSource, Error> {
+        // This is the read barrier. It also gives a new cluster its id and settings.
         self.bootstrap(timeout).await?;
 
         // A large checkpoint may take long, but one that waits for space may wait forever.

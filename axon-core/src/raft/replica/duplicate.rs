@@ -103,6 +103,7 @@ impl Replica {
             return Ok(false);
         }
 
+        // A read barrier: it fails on a leader that is cut off, whose membership may be outdated.
         self.linearize(ANSWER_DEADLINE).await?;
         let text = format!(
             "{} (id {id}) runs twice, at {old} and at {new}, from copies of one data directory: the one \

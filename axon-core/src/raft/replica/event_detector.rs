@@ -83,6 +83,7 @@ struct EventDetector {
 
 /// Detects and records the events from this call on, until the replica stops.
 pub(crate) fn run(replica: Arc<Replica>) -> impl Future<Output = ()> {
+    // Not an `async fn`, which would take its first observation only when it is first polled.
     let event_detector = EventDetector::new(observe(&replica));
     detect(replica, event_detector)
 }
@@ -98,8 +99,8 @@ async fn detect(replica: Arc<Replica>, mut event_detector: EventDetector) {
 
         let now = observe(&replica);
 
-        // This task is what measures the lag at each tick.
-        replica.lag();
+        // The lag must be measured at each tick, and this task has that duty.
+        replica.measure_lag();
 
         if now.leader.is_some() && now.leader_id() != event_detector.last.leader_id() {
             replica.counters().leader_changes.fetch_add(1, Ordering::Relaxed);
@@ -184,16 +185,17 @@ impl EventDetector {
     /// Returns the events between the last observation and `now`.
     fn compare(&mut self, mut now: Observation) -> NewEvents {
         let mut events = Vec::new();
-        self.elections(&now, &mut events);
-        self.quorum(&now, &mut events);
+        self.detect_elections(&now, &mut events);
+        self.detect_quorum_change(&now, &mut events);
 
+        // Skip a joint configuration: the membership after it is compared with the one before.
         if now.membership.is_none() {
             now.membership.clone_from(&self.last.membership);
         }
-        self.memberships(&now, &mut events);
-        self.reachability(&now, &mut events);
-        self.clocks(&now, &mut events);
-        self.purges(&mut now, &mut events);
+        self.detect_membership_changes(&now, &mut events);
+        self.detect_reachability_changes(&now, &mut events);
+        self.detect_clock_skew(&now, &mut events);
+        self.detect_purge(&mut now, &mut events);
 
         self.last = now;
         events
@@ -204,10 +206,13 @@ impl EventDetector {
         let memberships = [&now.membership, &self.last.membership, &now.latest_membership];
         let mut members =
             memberships.into_iter().flatten().filter_map(|membership| membership.members.get(&id));
-        members.next().map_or_else(|| format!("id {id}"), |member| name_and_id(id, member))
+        match members.next() {
+            Some(member) => name_and_id(id, member),
+            None => format!("id {id}"),
+        }
     }
 
-    fn elections(&self, now: &Observation, events: &mut NewEvents) {
+    fn detect_elections(&self, now: &Observation, events: &mut NewEvents) {
         if let Some(term) = now.campaigned
             && Some(term) > self.last.campaigned
         {
@@ -230,7 +235,7 @@ impl EventDetector {
         }
     }
 
-    fn quorum(&self, now: &Observation, events: &mut NewEvents) {
+    fn detect_quorum_change(&self, now: &Observation, events: &mut NewEvents) {
         let Quorum { alive, needed, voters, lost } = now.quorum;
         if lost == self.last.quorum.lost {
             return;
@@ -241,7 +246,7 @@ impl EventDetector {
         events.push((kind, text));
     }
 
-    fn memberships(&self, now: &Observation, events: &mut NewEvents) {
+    fn detect_membership_changes(&self, now: &Observation, events: &mut NewEvents) {
         let is_leader = now.leader_id() == Some(now.myself);
         let (Some(before), Some(after)) = (&self.last.membership, &now.membership) else { return };
 
@@ -251,7 +256,7 @@ impl EventDetector {
         }
     }
 
-    fn reachability(&mut self, now: &Observation, events: &mut NewEvents) {
+    fn detect_reachability_changes(&mut self, now: &Observation, events: &mut NewEvents) {
         let none = MemberSet::default();
         let members = &now.membership.as_ref().unwrap_or(&none).members;
         self.awaited.retain(|id, _| members.contains_key(id));
@@ -285,7 +290,7 @@ impl EventDetector {
         now.at - since < FIRST_REPLY_WITHIN && !self.unreachable.contains(&id)
     }
 
-    fn clocks(&mut self, now: &Observation, events: &mut NewEvents) {
+    fn detect_clock_skew(&mut self, now: &Observation, events: &mut NewEvents) {
         for (&id, offset) in &now.clock_offsets {
             let millis = offset.unsigned_abs();
             if millis >= CLOCK_SKEW_MILLIS && self.skewed.insert(id) {
@@ -301,7 +306,7 @@ impl EventDetector {
         }
     }
 
-    fn purges(&mut self, now: &mut Observation, events: &mut NewEvents) {
+    fn detect_purge(&mut self, now: &mut Observation, events: &mut NewEvents) {
         if now.purged <= self.last.purged {
             return;
         }

@@ -39,6 +39,7 @@ impl Replica {
         }
         if self.active_leader().is_none() {
             return match self.unavailable(runtime::now(), ErrorOutcome::NotApplied) {
+                // Raft still remembers a leader, but it is not active, and nothing was waited for.
                 Error::Timeout { outcome, .. } => Err(Error::NoLeader { outcome }),
                 error => Err(error),
             };
@@ -57,7 +58,7 @@ impl Replica {
             return not_ready("the membership does not have this replica's current address yet");
         }
 
-        match self.lag() {
+        match self.measure_lag() {
             Some(reason) => not_ready(&reason),
             None => Ok(()),
         }

@@ -20,7 +20,7 @@ use crate::raft::peers::message::{self, Control, Reply, Request};
 use crate::runtime::{self, codec};
 use crate::transport::rpc::{self, Handler, Hello, Refusal};
 use crate::transport::unauthenticated::Unauthenticated;
-use crate::transport::{Channel, FrameStream, Lane, within};
+use crate::transport::{Channel, FrameStream, Lane, with_step_deadline};
 use crate::types::NodeId;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -47,6 +47,7 @@ const ADDRESSES_MAX: usize = 16;
 pub(crate) async fn accept(replica: Arc<Replica>) {
     let mut unauthenticated = Unauthenticated::new(UNAUTHENTICATED_MAX);
     while let Ok(channel) = replica.transport.accept().await {
+        // A channel has no address, so all of them count as one client, `()`.
         unauthenticated.admit((), accept_peer(replica.clone(), channel));
     }
 }
@@ -135,7 +136,7 @@ async fn append_entries(
     while let Some(result) = without_log(results.next()).await {
         let Ok(result) = result else { break };
         tracing::trace!(target: "axon_steps", "append acknowledged");
-        within(sink.send(message::encode_appended(&result))).await??;
+        with_step_deadline(sink.send(message::encode_appended(&result))).await??;
 
         if result.is_err() {
             // The leader continues on a new channel, from the last entry that both logs have.
@@ -245,6 +246,7 @@ impl Replica {
     /// member that has lost its log must not get its id again, and the certificate is valid for no
     /// other id.
     async fn refuse_certified_join(&self, id: NodeId, nonce: u128) -> Option<Reply> {
+        // A read barrier, so that this replica knows of every id that was assigned or used.
         if let Err(error) = self.linearize(self.deadline(READ_INDEX_DEADLINE)).await {
             return Some(Reply::Unavailable(error.to_string()));
         }
@@ -260,7 +262,7 @@ impl Replica {
         append: &AppendEntriesRequest<TypeConfig>,
     ) -> Result<(), String> {
         self.check_not_removed(leader)?;
-        self.known().check_append(leader, append)
+        self.plausibility().check_append(leader, append)
     }
 
     /// Checks that `peer` may send the vote in `request`, if there is one.
@@ -272,7 +274,7 @@ impl Replica {
             Request::TransferLeader(request) => (request.vote, request.last_log_id),
             _ => return Ok(()),
         };
-        self.known().check(peer.node_id, &vote.into(), &last_log_id.map(Into::into))
+        self.plausibility().check(peer.node_id, &vote.into(), &last_log_id.map(Into::into))
     }
 
     /// Restarts the election timer, unless the sender of `append` was deposed.

@@ -22,7 +22,7 @@ pub(crate) use start::{Parts, start};
 use super::engine::apply::Raft;
 use super::engine::clock::ClusterClock;
 use super::engine::log::Log;
-use super::engine::plausible::Known;
+use super::engine::plausible::Plausibility;
 use super::engine::snapshot::SnapshotCounters;
 use super::engine::snapshot::incoming::IncomingSnapshots;
 use super::engine::types::TypeConfig;
@@ -52,7 +52,7 @@ use crate::sizes::Sizes;
 use crate::status::events::Events;
 use crate::status::{Counters, DiskStatus, Finding, Metrics, RaftState};
 use crate::storage::disk::DiskSpace;
-use crate::storage::{LogMetrics, LogStore, StateStore};
+use crate::storage::{LogMetrics, LogStore, Space, StateStore};
 use crate::transport::Transport;
 use crate::types::{LogIndex, Member, NodeId};
 use openraft::errors::{InitializeError, RaftError};
@@ -119,7 +119,8 @@ pub(crate) struct Replica {
     own_entry: Member,
     /// A random number that differs with each start, by which peers detect restarts.
     boot: u64,
-    /// Describes the other clusters at listed addresses, if there are any.
+    /// Describes the other clusters that answer at the addresses of the configured members, if
+    /// there are any (`tasks/other_clusters.rs`).
     other_clusters: Mutex<Option<String>>,
     initial_settings: Settings,
     proposer: Proposer,
@@ -217,6 +218,7 @@ impl Replica {
     pub(crate) async fn initialize(&self, member: Member) -> Result<(), Error> {
         let members = BTreeMap::from([(self.id().0, member)]);
         match self.raft.initialize(members).await {
+            // `NotAllowed` means that the replica is initialized already.
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
             Err(RaftError::APIError(error)) => Err(Error::Halted { cause: error.to_string() }),
             Err(RaftError::Fatal(fatal)) => Err(halted(&fatal)),
@@ -274,8 +276,8 @@ impl Replica {
         result
     }
 
-    /// Writes a step of housekeeping, if this replica is the leader. The step must be safe to apply
-    /// twice.
+    /// Writes a step of [housekeeping](super::health::admission), if this replica is the leader.
+    /// The step must be safe to apply twice.
     pub(crate) async fn write_step(&self, step: impl Into<Command>) -> Result<(), Error> {
         self.leader_client.write_step(step.into()).await
     }
@@ -373,7 +375,7 @@ impl Replica {
         {
             return Reply::Unavailable(format!("{} is catching up", learner.member.name));
         }
-        self.queue(request, None).await
+        self.queue_change(request, None).await
     }
 
     /// Transfers leadership to the voter with the shortest lag, if this replica is the leader and
@@ -383,7 +385,7 @@ impl Replica {
             id != self.id() && self.peers.report(id).is_none_or(|report| report.is_alive())
         };
         if self.is_leader() && self.voters().into_iter().any(can_lead) {
-            let transfer = self.queue(Request::Transfer(None), Some(why.into()));
+            let transfer = self.queue_change(Request::Transfer(None), Some(why.into()));
             let _ = tokio::time::timeout(self.deadline(STEP_DOWN_DEADLINE), transfer).await;
         }
     }
@@ -393,7 +395,7 @@ impl Replica {
         let _ = tokio::time::timeout(self.deadline(COMMANDS_DEADLINE), self.proposer.idle()).await;
     }
 
-    async fn queue(&self, request: Request, why: Option<String>) -> Reply {
+    async fn queue_change(&self, request: Request, why: Option<String>) -> Reply {
         let (reply, received) = oneshot::channel();
         if self.changes.try_send(MembershipChange { request, why, reply }).is_err() {
             return Reply::Unavailable("too many membership changes are queued".into());
@@ -413,10 +415,10 @@ impl Replica {
         self.leader_client.is_leader()
     }
 
-    /// Returns the term and log index that messages are checked against.
-    pub(super) fn known(&self) -> Known {
+    /// Returns the check of messages against the current term and log.
+    pub(super) fn plausibility(&self) -> Plausibility {
         let term = self.raft.metrics().borrow_watched().current_term;
-        Known { term, last_index: self.log.last_index() }
+        Plausibility { term, last_index: self.log.last_index() }
     }
 
     pub(crate) fn raft_state(&self) -> RaftState {
@@ -492,7 +494,7 @@ impl Replica {
         let view = self.reader.view();
         metrics.state_row_bytes = view.totals().all_bytes();
         metrics.cluster_version = self.reader.cluster_version();
-        metrics.keys = view.totals().rows[0];
+        metrics.keys = view.totals().rows[Space::Kv.index()];
         metrics.history_bytes = view.history_bytes();
         metrics.compacted_revision = view.compacted_revision();
         metrics.swept_revision = view.swept_revision();

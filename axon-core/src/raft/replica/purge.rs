@@ -39,6 +39,7 @@ pub(super) async fn run(replica: Arc<Replica>) {
         let is_scarce = replica.admission().policy().own.level >= SpaceLevel::Scarce;
         ticks.after(if is_scarce { TICK } else { PURGE_INTERVAL }).await;
 
+        // The archive makes progress as long as the first entry that it needs keeps changing.
         let needed = replica.archiving.state().needed;
         if needed != last_needed {
             last_needed = needed;
@@ -48,9 +49,9 @@ pub(super) async fn run(replica: Arc<Replica>) {
             archive_advanced.elapsed() < ARCHIVE_INTERVALS * replica.config.archive_interval;
 
         let upto = if is_scarce && is_archiving {
-            spare_archive(&replica, unneeded(&replica))
+            spare_archive(&replica, purgeable_on_scarce_disk(&replica))
         } else if is_scarce {
-            unneeded(&replica)
+            purgeable_on_scarce_disk(&replica)
         } else {
             let beyond_retention = replica.log.purgeable(replica.config.log_retention_bytes);
             spare_archive(&replica, spare_followers(&replica, beyond_retention))
@@ -79,6 +80,8 @@ async fn purge(replica: &Replica, upto: u64) -> Result<(), Fatal<TypeConfig>> {
 
     if upto > replica.log.purged_index().unwrap_or(0) {
         without_log(trigger.purge_log(upto)).await?;
+
+        // The snapshot that was just triggered may not exist yet, so only this much is certain.
         replica.peers.purge_index.fetch_max(upto.min(snapshot_index), Ordering::Relaxed);
     }
     Ok(())
@@ -89,7 +92,7 @@ async fn purge(replica: &Replica, upto: u64) -> Result<(), Fatal<TypeConfig>> {
 ///
 /// A follower spares the members, too: it may be the next leader, and on a full disk they have no
 /// space for a snapshot.
-fn unneeded(replica: &Replica) -> u64 {
+fn purgeable_on_scarce_disk(replica: &Replica) -> u64 {
     let applied = |id| replica.report(id).map_or(0, |report| report.pong.applied_index);
     let members = replica.member_ids().into_iter().map(applied);
     let archived = replica.archiving.state().needed.map(|needed| needed.0.saturating_sub(1));

@@ -7,7 +7,7 @@ use crate::raft::engine::snapshot::{SnapshotData, SnapshotHeader, SnapshotReply,
 use crate::raft::engine::types::{LogId, TypeConfig, Vote};
 use crate::raft::replica::Replica;
 use crate::runtime::{self, codec, lock};
-use crate::transport::{Channel, within};
+use crate::transport::{Channel, with_step_deadline};
 use crate::types::{LogIndex, NodeId};
 use bytes::Bytes;
 use futures_util::{SinkExt, StreamExt};
@@ -33,10 +33,10 @@ pub(crate) async fn receive(
             SnapshotReply::Failed(error.to_string())
         }
     };
-    within(channel.sink.send(codec::encode(&reply))).await??;
+    with_step_deadline(channel.sink.send(codec::encode(&reply))).await??;
 
     // Closing a connection with unread chunks resets it, which could discard the reply.
-    within(async { while let Some(Ok(_)) = channel.stream.next().await {} }).await
+    with_step_deadline(async { while let Some(Ok(_)) = channel.stream.next().await {} }).await
 }
 
 async fn receive_and_install(
@@ -49,7 +49,7 @@ async fn receive_and_install(
     let header: SnapshotHeader = codec::decode(&frame).map_err(failed)?;
     let vote = Vote::from(header.vote);
     let meta = meta(&header.position).map_err(failed)?;
-    replica.known().check(leader, &vote, &meta.last_log_id).map_err(failed)?;
+    replica.plausibility().check(leader, &vote, &meta.last_log_id).map_err(failed)?;
 
     let last = meta.last_log_id;
     let install = async |snapshot| {
@@ -65,7 +65,7 @@ async fn receive_and_install(
     check_consistent(replica, last)?;
     check_disk_space(replica, header.bytes, 0)?;
 
-    let permit = within(replica.incoming_snapshots.begin(vote)).await?;
+    let permit = with_step_deadline(replica.incoming_snapshots.begin(vote)).await?;
     let permit = permit.ok_or_else(|| failed("a newer leader is already sending a snapshot"))?;
     let (snapshot, bytes) = load(replica, leader, channel, &header, permit).await?;
 
@@ -110,8 +110,8 @@ async fn load(
         bytes += chunk.len() as u64;
         replica.incoming_snapshots.received_bytes.fetch_add(chunk.len() as u64, Ordering::Relaxed);
 
-        let take = move || sink.try_map(|mut sink| sink.take_chunk(&chunk).map(|()| sink));
-        sink = runtime::paced(take).await.map_err(failed)?;
+        let store_chunk = move || sink.try_map(|mut data| data.take_chunk(&chunk).map(|()| data));
+        sink = runtime::paced(store_chunk).await.map_err(failed)?;
     }
 
     let verify = move || sink.try_map(SnapshotSink::verify);
@@ -127,6 +127,8 @@ async fn load(
 fn check_disk_space(replica: &Replica, bytes: u64, received: u64) -> Result<(), TransportError> {
     let policy = replica.leader_client.admission.policy();
     let free = policy.space.map_or(u64::MAX, |space| space.free);
+
+    // Once chunks are written, they lower the free space themselves. Then only the minimum counts.
     let needed = if received == 0 { bytes } else { 0 };
     let has_space = free.saturating_sub(needed) > FREE_BYTES_MIN;
 
@@ -164,6 +166,8 @@ fn committed(replica: &Replica) -> Option<LogId> {
 /// Fails if a snapshot that ends at `last` contradicts the committed log: openraft would panic.
 fn check_consistent(replica: &Replica, last: Option<LogId>) -> Result<(), TransportError> {
     let committed = committed(replica);
+
+    // Log ids compare by their terms first. A later term at a committed index is a contradiction.
     let is_newer = last > committed;
     let is_longer = last.map(|id| id.index) > committed.map(|id| id.index);
     if is_newer && !is_longer {
@@ -178,7 +182,7 @@ async fn next_frame(
     leader: Option<NodeId>,
     channel: &mut Channel,
 ) -> Result<Bytes, TransportError> {
-    let frame = within(channel.stream.next()).await?;
+    let frame = with_step_deadline(channel.stream.next()).await?;
     replica.check_not_removed(leader).map_err(failed)?;
     frame.ok_or_else(|| failed("the leader closed the channel"))?
 }

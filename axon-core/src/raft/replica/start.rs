@@ -179,6 +179,7 @@ async fn assemble(
     Ok((replica, queued_changes))
 }
 
+/// Spawns the tasks that serve peers, ping them, purge the log, expire leases and detect events.
 fn spawn_tasks(replica: &Arc<Replica>, lease_calls: mpsc::Receiver<LeaseCall>) {
     replica.spawn(inbound::accept(replica.clone()));
 
@@ -202,6 +203,7 @@ fn openraft_config(config: &Config) -> openraft::Config {
         cluster_name: "axon".into(),
         enable_tick: false,
         enable_elect: false,
+        // openraft requires these three to ascend.
         heartbeat_interval: longest,
         election_timeout_min: longest + 1,
         election_timeout_max: longest + 2,
@@ -212,6 +214,7 @@ fn openraft_config(config: &Config) -> openraft::Config {
         replication_lag_threshold: 1_000_000,
         // Snapshots are checkpoints. `purge.rs` reports the last one to openraft before it purges.
         snapshot_policy: SnapshotPolicy::Never,
+        // openraft never purges of its own accord.
         max_in_snapshot_log_to_keep: u64::MAX,
         purge_batch_size: 4096,
         // The Raft core must continue while apply waits for a checkpoint that waits for space.

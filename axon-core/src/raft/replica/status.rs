@@ -146,7 +146,9 @@ impl Replica {
             boot: self.boot,
             cluster_version: CLUSTER_VERSION,
             applied_index,
+            // Right after a snapshot is installed, the state is ahead of the log.
             last_index: self.log.last_index().max(applied_index),
+            // Applied entries are committed. Later ones may still be truncated.
             durable_index: self.log.durable_index().min(applied_index),
             snapshot_bytes: self.incoming_snapshots.received_bytes.load(Ordering::Relaxed),
             promotion: self.config.promotion,
@@ -162,7 +164,8 @@ impl Replica {
         }
     }
 
-    /// Returns the hash that this replica stored at entry `index`, once that entry is applied.
+    /// Returns the hash of the state that this replica noted when it applied the `NoteHash` command
+    /// at `index`. Waits a moment for that entry.
     pub(crate) async fn state_hash_at(&self, index: LogIndex) -> Noted {
         let mut applied = self.reader.applied();
         let caught_up = applied.wait_for(|applied| *applied >= index);
@@ -185,9 +188,9 @@ impl Replica {
         }
     }
 
-    /// Returns why this replica could not serve a linearizable read immediately, or `None` if it
-    /// could. This measures the lag, and must be called at each tick.
-    pub(crate) fn lag(&self) -> Option<String> {
+    /// Measures the lag, and must be called at each tick. Returns why this replica could not serve
+    /// a linearizable read immediately, or `None` if it could.
+    pub(crate) fn measure_lag(&self) -> Option<String> {
         let committed = self.leader_commit();
         let applied = *self.reader.applied().borrow();
         self.leader_client.lag.reason_behind(committed, applied, self.peers.contact().leads_alone())

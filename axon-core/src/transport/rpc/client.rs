@@ -222,6 +222,7 @@ impl Client {
         let is_unsent = number >= state.written_below;
         if is_unsent {
             // The error of the previous dial says more than that this one is still in progress.
+            // `failures` counts the current connection, so above 1 the previous one has failed.
             if let Some(Backoff { error: error @ TransportError::Unreachable { .. }, .. }) =
                 &state.backoff
                 && state.failures > 1
@@ -272,6 +273,8 @@ impl ClientShared {
 
             // This aborts the running task, so nothing below may await.
             state.connection = None;
+
+            // Back off only if this connection never got a response.
             if state.failures > 0 {
                 let until = runtime::now() + backoff(state.failures);
                 state.backoff = Some(Backoff { until, error: unsent_error.clone() });
@@ -371,7 +374,9 @@ impl ClientShared {
 
 /// Returns the time to wait after `failures` connections in a row, which must be at least one.
 fn backoff(failures: u32) -> Duration {
-    let doubled = BACKOFF_MIN * (1 << (failures - 1).min(8));
+    // The bound only keeps the shift from overflowing.
+    let doublings = (failures - 1).min(8);
+    let doubled = BACKOFF_MIN * (1 << doublings);
     let half = doubled.min(BACKOFF_MAX) / 2;
     half + runtime::jitter(half)
 }

@@ -71,6 +71,7 @@ impl IncomingSnapshots {
     ///
     /// Cancel safe.
     pub(crate) async fn begin(&self, vote: Vote) -> Option<ReceivePermit> {
+        // Become the newest transfer, in one step with the check, and take the next number.
         let mut number = 0;
         let is_newest = self.newest.send_if_modified(|newest| {
             if newest.is_some_and(|newest| newest.vote > vote) {

@@ -23,7 +23,7 @@ use crate::runtime::{self, lock};
 use crate::status::Transfers;
 use crate::status::events::{EventKind, Events};
 use crate::storage::StateStore;
-use crate::transport::{Channel, within};
+use crate::transport::{Channel, FrameSink, with_step_deadline};
 use crate::types::{LogIndex, NodeId};
 use bytes::Bytes;
 use futures_util::{SinkExt, StreamExt};
@@ -141,7 +141,7 @@ pub(crate) async fn send(
     vote: Vote,
     snapshot: SnapshotOf<TypeConfig, SnapshotData>,
 ) -> Result<(SnapshotResponse<TypeConfig>, u64), TransportError> {
-    let SnapshotData::Source(mut source) = snapshot.snapshot else {
+    let SnapshotData::Source(source) = snapshot.snapshot else {
         return Err(failed("a received snapshot cannot be forwarded"));
     };
     let header = SnapshotHeader {
@@ -152,25 +152,7 @@ pub(crate) async fn send(
     let Channel { mut sink, mut stream, .. } = channel;
 
     let mut bytes = 0;
-    let sending = async {
-        within(sink.send(codec::encode(&header))).await??;
-
-        loop {
-            // The source moves to a blocking thread for each chunk, and comes back with it.
-            let (returned, chunk) = runtime::paced(move || {
-                let chunk = source.next_chunk();
-                (source, chunk)
-            })
-            .await;
-            source = returned;
-
-            let Some(chunk) = chunk.map_err(failed)? else { break };
-            bytes += chunk.len() as u64;
-            within(sink.send(chunk)).await??;
-        }
-
-        within(sink.send(Bytes::new())).await?
-    };
+    let sending = send_frames(&mut sink, &header, source, &mut bytes);
 
     // The follower may reply before it has all chunks.
     let reply = tokio::select! {
@@ -178,7 +160,7 @@ pub(crate) async fn send(
         reply = stream.next() => reply,
         sent = sending => {
             sent?;
-            within(stream.next()).await?
+            with_step_deadline(stream.next()).await?
         }
     };
 
@@ -187,6 +169,33 @@ pub(crate) async fn send(
         SnapshotReply::Installed(vote) => Ok((SnapshotResponse::new(vote.into()), bytes)),
         SnapshotReply::Failed(reason) => Err(failed(reason)),
     }
+}
+
+/// Sends the header, the chunks, and the empty frame that ends them. Adds each chunk to `bytes`, so
+/// that the count survives if this future is dropped.
+async fn send_frames(
+    sink: &mut FrameSink,
+    header: &SnapshotHeader,
+    mut source: Box<SnapshotSource>,
+    bytes: &mut u64,
+) -> Result<(), TransportError> {
+    with_step_deadline(sink.send(codec::encode(header))).await??;
+
+    loop {
+        // The source moves to a blocking thread for each chunk, and comes back with it.
+        let (returned, chunk) = runtime::paced(move || {
+            let chunk = source.next_chunk();
+            (source, chunk)
+        })
+        .await;
+        source = returned;
+
+        let Some(chunk) = chunk.map_err(failed)? else { break };
+        *bytes += chunk.len() as u64;
+        with_step_deadline(sink.send(chunk)).await??;
+    }
+
+    with_step_deadline(sink.send(Bytes::new())).await?
 }
 
 /// Returns the error that ends a transfer.
