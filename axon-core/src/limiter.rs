@@ -42,6 +42,8 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// Returns the first allowance of a command that has `bytes`, and `parts` operations and compares.
 pub(crate) fn first_allowance(bytes: usize, parts: usize) -> u64 {
     let Sizes { part_allowance, cost_max, .. } = Sizes::current();
+
+    // The command itself counts as one more part.
     let allowance = BYTE_ALLOWANCE * bytes as u64 + part_allowance * (parts.max(1) as u64 + 1);
     allowance.min(cost_max)
 }
@@ -125,6 +127,8 @@ impl Limiter {
     /// Returns the share of `tenant` for one write, unless too many of its writes are pending.
     pub(crate) fn share(&self, tenant: Tenant) -> Result<Share<'_>, Error> {
         let mut tenants = lock(&self.tenants);
+
+        // The map holds one reference to a tenant's turns, and each of its writes holds another.
         if tenants.len() > IDLE_TENANTS_MAX && !tenants.contains_key(&tenant) {
             tenants.retain(|_, turns| Arc::strong_count(turns) > 1);
         }
@@ -156,7 +160,7 @@ impl Share<'_> {
         let lane = Lane::of(allowance);
         let permits = allowance as u32;
 
-        // Nearly all writes need not wait, and so need no timer.
+        // Nearly all writes need not wait, and so need no timer. A costly one may have to pause.
         if lane != Lane::Costly
             && let Ok(_turn) = self.turns[lane as usize].try_lock()
             && let Ok(permit) = self.limiter.semaphore(lane).try_acquire_many_owned(permits)
@@ -212,8 +216,9 @@ impl Drop for Pause {
         let now = runtime::now();
         let pause = (now - self.began).mul_f64(self.share);
 
+        // Pauses add up: this one begins when the current one ends.
         let resume_at = &mut *lock(&self.resume_at);
-        let extended = resume_at.map_or(now, |resume_at| resume_at.max(now)) + pause;
-        *resume_at = Some(extended.min(now + PAUSE_MAX));
+        let begins = resume_at.unwrap_or(now).max(now);
+        *resume_at = Some((begins + pause).min(now + PAUSE_MAX));
     }
 }

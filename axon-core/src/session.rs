@@ -113,7 +113,8 @@ impl Session {
         self.permits.admit(timeout).await
     }
 
-    /// Takes the next `count` numbers for a request. Calls `open` if there is no session.
+    /// Takes the next `count` numbers for a request: one, or for a client's transaction one for
+    /// each operation. Calls `open` if there is no session.
     pub(crate) async fn ticket<F: Future<Output = Result<SessionId, Error>>>(
         &self,
         count: u64,
@@ -128,7 +129,7 @@ impl Session {
 
             match self.take(count) {
                 TicketResult::Taken(ticket) => return Ok(ticket),
-                TicketResult::NoSession => Box::pin(self.open(open())).await?,
+                TicketResult::NoSession => Box::pin(self.open_once(open())).await?,
                 // A slow request must not fail those after it: they wait for it.
                 TicketResult::WindowFull => {
                     let overloaded = Error::Overloaded { retry_after: OVERLOAD_RETRY };
@@ -140,7 +141,7 @@ impl Session {
     }
 
     /// Opens a session, unless another caller has done so meanwhile.
-    async fn open(
+    async fn open_once(
         &self,
         open: impl Future<Output = Result<SessionId, Error>>,
     ) -> Result<(), Error> {
@@ -152,6 +153,7 @@ impl Session {
         Ok(())
     }
 
+    /// Takes `count` numbers, unless the last of them is a whole window after the oldest in flight.
     fn take(&self, count: u64) -> TicketResult {
         let mut numbers = lock(&self.shared.numbers);
         let Some(session) = numbers.session else { return TicketResult::NoSession };

@@ -184,6 +184,7 @@ impl Discovery {
         queue: mpsc::Receiver<Gossip>,
         host: Arc<dyn Host>,
     ) {
+        // chitchat takes ownership of its socket, but the queue must outlive each session.
         let queue = Arc::new(tokio::sync::Mutex::new(queue));
         loop {
             let transport = wire::GossipTransport {
@@ -278,6 +279,7 @@ struct GossipSession<'a> {
     me: &'a LocalNode,
     generation: u64,
     host: &'a dyn Host,
+    /// Maps chitchat's pseudo addresses to real ones; shared with the transport.
     book: &'a Mutex<wire::AddressBook>,
     handle: &'a ChitchatHandle,
     heartbeats: BTreeMap<ChitchatId, LastHeartbeat>,

@@ -49,6 +49,7 @@ impl Histogram {
 }
 
 fn bucket_of(value: u64) -> usize {
+    // The logarithm to base 2, rounded up.
     let bucket = u64::BITS - value.saturating_sub(1).leading_zeros();
     (bucket as usize).min(Histogram::BUCKETS - 1)
 }

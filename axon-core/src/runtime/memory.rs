@@ -40,6 +40,8 @@ fn machine_bytes(root: &Path) -> Option<usize> {
 
 fn cgroup_limit(root: &Path) -> Option<usize> {
     let groups = read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
+
+    // The line for cgroup v2 is `0::/` and the path of the group.
     let own_group = groups.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default();
 
     // With cgroup v2, the limit of each enclosing group applies.

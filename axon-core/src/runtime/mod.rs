@@ -389,7 +389,7 @@ where
 /// Blocks this thread, which must be a worker's or [`blocking`]'s, for `time`. Under simulation it
 /// returns `false` immediately: all tasks share one thread, so nothing could happen meanwhile.
 #[must_use]
-pub fn rest(time: Duration) -> bool {
+pub fn try_sleep(time: Duration) -> bool {
     let can_sleep = !simulation::active();
     if can_sleep {
         std::thread::sleep(time);

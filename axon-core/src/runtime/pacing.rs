@@ -5,7 +5,7 @@
 //! behind everything that the disk was given before. So background work proceeds in small steps,
 //! and only as fast as it must, like the spread checkpoints of Postgres.
 
-use super::{lock, now, rest};
+use super::{lock, now, try_sleep};
 use std::cell::RefCell;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -111,7 +111,7 @@ pub fn throttle() -> bool {
         }
 
         let paused = match pacer.get().pause(worked) {
-            Some(pause) => rest(pause),
+            Some(pause) => try_sleep(pause),
             None => false,
         };
         *since = now();

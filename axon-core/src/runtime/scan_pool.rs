@@ -36,7 +36,13 @@ impl ScanPool {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> T {
         let (done, result) = oneshot::channel();
-        let job: Job = Box::new(move || drop(done.send(catch_unwind(AssertUnwindSafe(work)))));
+        let job: Job = Box::new(move || {
+            // A panic goes to the caller, and the thread continues with the next job.
+            let outcome = catch_unwind(AssertUnwindSafe(work));
+            let _ = done.send(outcome);
+        });
+
+        // This future owns the slot, so dropping it cancels a job that still waits.
         let slot = Arc::new(Mutex::new(Some(job)));
         self.push(Arc::downgrade(&slot));
 

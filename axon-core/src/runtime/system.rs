@@ -41,6 +41,7 @@ mod unix {
 
     /// Returns the bytes of the blocks of a file.
     pub(crate) fn allocated(file: &File) -> io::Result<u64> {
+        // stat(2) counts in units of 512 bytes, whatever the block size of the file system.
         Ok(file.metadata()?.blocks() * 512)
     }
 
@@ -51,7 +52,7 @@ mod unix {
     }
 
     /// Syncs `directory`, which makes its entries durable.
-    pub(crate) fn sync_names(directory: &Path) -> io::Result<()> {
+    pub(crate) fn sync_directory(directory: &Path) -> io::Result<()> {
         File::open(directory)?.sync_all()
     }
 
@@ -116,7 +117,7 @@ mod windows {
         Ok((u64::MAX / 2, u64::MAX / 2))
     }
 
-    pub(crate) fn sync_names(_: &Path) -> io::Result<()> {
+    pub(crate) fn sync_directory(_: &Path) -> io::Result<()> {
         Ok(())
     }
 

@@ -191,7 +191,7 @@ pub(crate) fn retry_on_shortage<T>(
             Err(error) if error.is_shortage() => error,
             result => return result,
         };
-        if cancelled.load(Ordering::Relaxed) || !runtime::rest(SHORTAGE_PAUSE) {
+        if cancelled.load(Ordering::Relaxed) || !runtime::try_sleep(SHORTAGE_PAUSE) {
             return Err(error);
         }
 
@@ -258,9 +258,9 @@ impl Disk for RealDisk {
     /// that.
     fn sync_dir(&self, directory: &Path) -> io::Result<()> {
         loop {
-            let synced = system::sync_names(directory);
+            let synced = system::sync_directory(directory);
             let lacks_descriptor = synced.as_ref().is_err_and(crate::error::lacks_descriptor);
-            if !lacks_descriptor || !runtime::rest(SHORTAGE_PAUSE) {
+            if !lacks_descriptor || !runtime::try_sleep(SHORTAGE_PAUSE) {
                 return synced;
             }
         }

@@ -50,6 +50,8 @@ const BAD_CLUSTER: u8 = 3;
 /// Returns the pseudo address of `address`.
 pub(super) fn pseudo_address(address: &str) -> SocketAddr {
     let hash = xxh3_128(address.as_bytes());
+
+    // The prefix `fd00::/8`, then 120 bits of the hash. Nothing is sent there, so any port will do.
     let unique_local = 0xfd << 120 | hash >> 8;
     SocketAddr::from((Ipv6Addr::from_bits(unique_local), 1))
 }

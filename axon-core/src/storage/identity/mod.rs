@@ -434,7 +434,7 @@ pub(crate) fn recovery_unfinished(path: &Path) -> StorageError {
 
 /// Syncs a directory, which makes its entries durable.
 pub(crate) fn sync_dir(path: &Path) -> Result<(), StorageError> {
-    system::sync_names(path).map_err(StorageError::wrap("cannot sync", path))
+    system::sync_directory(path).map_err(StorageError::wrap("cannot sync", path))
 }
 
 impl Drop for DataDir {

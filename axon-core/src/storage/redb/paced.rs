@@ -74,7 +74,7 @@ impl PacedFile {
 
         let mut written = self.file.write_at(data, offset);
         for _ in 0..FULL_RETRIES {
-            if !written.as_ref().is_err_and(is_shortage) || !runtime::rest(FULL_PAUSE) {
+            if !written.as_ref().is_err_and(is_shortage) || !runtime::try_sleep(FULL_PAUSE) {
                 break;
             }
             written = self.file.write_at(data, offset);
