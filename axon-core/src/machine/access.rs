@@ -113,7 +113,7 @@ pub fn load(access: &mut Access, key: &[u8], row: &Bytes) -> Result<()> {
 }
 
 /// Counts the rows.
-pub fn rows(access: &Access) -> u64 {
+pub fn row_count(access: &Access) -> u64 {
     let counts = [
         access.users.len(),
         access.roles.len(),

@@ -23,7 +23,8 @@ fn assert_revisions(before: &Metadata, after: &Metadata, batch: &Batch, outcome:
     let is_loading = before.is_migrating() && after.swept_revision > before.revision;
     let start = if is_loading { after.swept_revision } else { before.revision };
 
-    // Mostly none or one, but leases that expire together get a revision each.
+    // Mostly none or one, but leases that expire together get a revision each. If the revision
+    // went back, the difference wraps around and fails the assertion.
     let revisions = after.revision.0.wrapping_sub(start.0);
     let rows = batch.changes.iter().filter(|change| {
         let is_new_row = change.space == Space::Changes && change.new.is_some();

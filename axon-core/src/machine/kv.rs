@@ -141,6 +141,7 @@ impl KeyEdit {
             values::release(metadata, reference);
         }
 
+        // A superseded version that is not inlined moves to `history`.
         if inlined.is_none()
             && let Some(Current { row, version }) = &self.before
         {
@@ -148,6 +149,7 @@ impl KeyEdit {
             batch.change(Space::History, history_key, None, Some(row.clone()));
         }
 
+        // Encode the new version, whose value may be stored separately, or write a tombstone.
         let new = if let Some(mut version) = self.after(revision) {
             if let Value::Inline(bytes) = version.value {
                 version.value = values::store(metadata, batch, bytes);
@@ -178,6 +180,7 @@ where
     let revision = metadata.revision.next();
     metadata.revision = revision;
 
+    // There is one item for each of the first `INLINED_KEYS_MAX` edits; later ones inline nothing.
     let mut inlined = write_changes_row(metadata, batch, edits.as_ref()).into_iter();
     for edit in edits {
         edit.write(metadata, batch, inlined.next().flatten());

@@ -32,7 +32,7 @@ use std::ops::{Bound, Range};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The first possible key of the rows of leases.
-pub const ROWS_FROM: &[u8] = &[LEASE];
+const ROWS_FROM: &[u8] = &[LEASE];
 
 /// The first byte of the key of a lease's row.
 pub(super) const LEASE: u8 = 0xfc;
@@ -149,7 +149,9 @@ pub(super) fn authorize(context: &Context<'_>, lease: LeaseId) -> abort::Result<
         return Ok(());
     }
 
+    // A user who may write all keys may use any lease.
     let Some(user) = context.restricted_author()? else { return Ok(()) };
+
     let is_unclaimed = row.owner == SHARED && !has_keys(context.rows, lease)?;
     if is_unclaimed { Ok(()) } else { authorize_keys(context, user, lease) }
 }

@@ -20,6 +20,8 @@
 //! The tables that all users share (sessions, leases and idempotency keys) are charged to the user
 //! who adds to them. These sums are only in memory, and are rebuilt from the rows.
 //!
+//! A *space* is one table of the state. Despite its name, the space `sessions` has all rows that
+//! are not keys, their history or their values: the first byte of a row's key tells its kind.
 //! Every row except a value begins with the version byte of its layout ([`rows`]).
 
 mod abort;
@@ -214,6 +216,7 @@ impl Context<'_> {
         }
         let Some(author) = self.batch.author.as_deref() else { return Ok(None) };
 
+        // The check below compares a range with each permission of the user.
         let name = str::from_utf8(author).expect("the name of a user is text");
         let granted = self.access.permissions(name).count() as u64;
         self.rows.charge(RANGE_PERMISSION_COST * granted)?;
@@ -276,6 +279,8 @@ impl StateMachine {
                 [access::PREFIX, ..] => {
                     access::load(Arc::make_mut(&mut machine.access), &key, &row)?;
                 }
+                // Leases and the queues of idempotency keys stay on disk. Only their totals for
+                // each user are in memory.
                 [leases::LEASE..=u8::MAX, ..] => {
                     let added = Change { space: Space::Sessions, key, old: None, new: Some(row) };
                     machine.update_user_totals(&added)?;
@@ -324,6 +329,7 @@ impl StateMachine {
         stamp: Stamp,
         command: Option<LoggedCommand>,
     ) -> Result<Outcome> {
+        // A restore to an earlier revision ignores the rest of the log.
         let has_stopped = batch.last_revision.is_some_and(|last| last <= self.metadata.revision);
         if has_stopped {
             return Ok(Outcome::Done);
@@ -438,7 +444,7 @@ impl StateMachine {
             self.sessions.count() as u64,
             self.quotas.count() as u64,
             u64::from(self.settings.is_some()),
-            access::rows(&self.access),
+            access::row_count(&self.access),
             self.metadata.leases,
             self.metadata.leased_keys,
             self.metadata.places,

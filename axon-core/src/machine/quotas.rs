@@ -124,6 +124,7 @@ impl Quotas {
         while !store.is_step_full()
             && let Some(prefix) = self.next_uncounted().cloned()
         {
+            // Taking `uncounted` marks the count as complete, unless the step ends early below.
             let account = self.account_mut(&prefix);
             let start = account.uncounted.take().map_or(Bound::Unbounded, Bound::Included);
             let rest = KeyRange { start, ..KeyRange::prefix(&prefix) };
@@ -174,6 +175,7 @@ impl Quotas {
             let Delta { bytes, keys } = Delta::of(change)?;
 
             for (prefix, account) in self.covering(&change.key) {
+                // A key that is not counted yet is left to the step that will count it.
                 let is_counted = account.uncounted.as_ref().is_none_or(|first| change.key < first);
                 if is_counted {
                     let sum = deltas.entry(prefix.clone()).or_default();

@@ -73,7 +73,8 @@ struct StoredOutcome {
 /// Sessions with the time of their last request, the longest idle first.
 type ByIdleness = BTreeSet<(ClusterTime, SessionId)>;
 
-/// Estimates the memory of an outcome: 1, or the number of a transaction's operations.
+/// Estimates the memory of an outcome, in units of a small one. A transaction weighs the number of
+/// its operations, and an exceeded quota more if its prefix is long.
 fn weight(outcome: &Outcome) -> u64 {
     fn count(results: &[OpOutcome]) -> u64 {
         let inner = |result: &OpOutcome| match result {
@@ -165,26 +166,7 @@ impl Sessions {
         }
         self.dirty.insert(id);
 
-        self.update(id, |session| {
-            session.raise_floor(request.lowest_unacknowledged.min(request.sequence));
-            if request.sequence < session.floor {
-                return Some(Outcome::Expired);
-            }
-
-            let Ok(known) = session.find(request.sequence) else { return None };
-
-            // An attempt that exceeded its allowance changed nothing, so it may be tried with more.
-            let outcome = &session.outcomes[known].outcome;
-            if let Outcome::OverBudget(tried) = outcome
-                && allowance > tried.allowance
-            {
-                session.weight -= weight(outcome);
-                session.outcomes.remove(known);
-                return None;
-            }
-
-            Some(session.outcomes[known].outcome.clone())
-        })?
+        self.update(id, |session| session.admit(request, allowance)).flatten()
     }
 
     /// Stores the outcome of a request that was admitted.
@@ -202,6 +184,7 @@ impl Sessions {
             let window = id.window();
             session.raise_floor(sequence.saturating_sub(window - 1));
 
+            // For a client, the window also bounds the weight of the outcomes.
             while id.is_of_client() && session.weight > window {
                 // This cannot overflow: the oldest outcome is not the last one.
                 session.raise_floor(session.outcomes[0].sequence + 1);
@@ -293,6 +276,29 @@ impl Sessions {
 }
 
 impl SessionState {
+    /// The part of [`Sessions::admit`] that concerns the window of outcomes.
+    fn admit(&mut self, request: RequestId, allowance: u64) -> Option<Outcome> {
+        // A request cannot acknowledge its own outcome.
+        self.raise_floor(request.lowest_unacknowledged.min(request.sequence));
+        if request.sequence < self.floor {
+            return Some(Outcome::Expired);
+        }
+
+        let Ok(known) = self.find(request.sequence) else { return None };
+
+        // An attempt that exceeded its allowance changed nothing, so it may be tried with more.
+        let outcome = &self.outcomes[known].outcome;
+        if let Outcome::OverBudget(tried) = outcome
+            && allowance > tried.allowance
+        {
+            self.weight -= weight(outcome);
+            self.outcomes.remove(known);
+            return None;
+        }
+
+        Some(self.outcomes[known].outcome.clone())
+    }
+
     /// Moves the window up to `floor`, and drops the outcomes below it.
     fn raise_floor(&mut self, floor: u64) {
         self.floor = self.floor.max(floor);
@@ -305,6 +311,7 @@ impl SessionState {
 
     /// Returns the position of the outcome of `sequence`, or `Err` with the one to insert it at.
     fn find(&self, sequence: u64) -> std::result::Result<usize, usize> {
+        // A new request nearly always comes after the last outcome, which needs no search.
         match self.outcomes.back() {
             Some(last) if last.sequence >= sequence => {
                 self.outcomes.binary_search_by_key(&sequence, |stored| stored.sequence)

@@ -99,6 +99,7 @@ impl WallClock {
         corrections.retain(|earlier| earlier.millis < correction.millis);
         corrections.push(correction);
 
+        // Merge the oldest two: the earlier time then caps the revisions of both.
         if corrections.len() > CORRECTIONS_MAX {
             let second = corrections.remove(1);
             corrections[0].revision = second.revision;

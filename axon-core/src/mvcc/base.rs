@@ -111,6 +111,7 @@ impl Summary {
                 joiners: Joiners::decode(&joiners)?,
                 totals: Totals::decode(&totals)?,
             })),
+            // Only an engine without any rows may lack them.
             (None, None, None, None) if all_rows(view, None).next().transpose()?.is_none() => {
                 Ok(None)
             }
@@ -127,6 +128,8 @@ impl Summary {
 
     /// Turns the state in `store` into the first state of a new cluster: gives it new revisions
     /// (see [`renumber`](super::renumber)), and lets `change` edit the `meta` rows.
+    ///
+    /// The old cluster is known to have committed the state up to the revision `certain`.
     pub(crate) fn start_new_cluster<T>(
         store: &dyn StateStore,
         certain: Revision,
@@ -175,7 +178,7 @@ impl Summary {
     pub(crate) fn access(view: &dyn StateView) -> Result<Access> {
         let mut found = Access::default();
         let start = Bound::Included(&[access::PREFIX][..]);
-        let end = Bound::Excluded(leases::ROWS_FROM);
+        let end = Bound::Excluded(&[access::PREFIX + 1][..]);
 
         for row in view.scan(Space::Sessions, start, end, Direction::Forward)? {
             let (key, sealed) = row?;
@@ -245,6 +248,7 @@ pub(crate) fn load(view: Arc<dyn StateView>, cache_bytes: usize) -> Result<(Base
     let Summary { position, metadata, joiners, totals } =
         Summary::read(&*view)?.unwrap_or_default();
 
+    // Read the rows of `sessions` from which the state machine rebuilds its state in memory.
     let scan = |keys: Range<&[u8]>| {
         view.scan(
             Space::Sessions,
@@ -261,6 +265,8 @@ pub(crate) fn load(view: Arc<dyn StateView>, cache_bytes: usize) -> Result<(Base
     });
 
     let machine = StateMachine::load(metadata, joiners, rows)?;
+
+    // Checksums cannot detect a row that is missing, but the totals have counted it.
     if totals.rows[Space::Sessions.index()] != machine.session_rows() {
         return Err(corrupt("sessions", "rows are missing"));
     }

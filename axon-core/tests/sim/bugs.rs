@@ -93,8 +93,8 @@ pub const BUGS: [Bug; 24] = [
         edits: &[
             Edit {
                 file: "machine/session.rs",
-                code: "Some(session.outcomes[known]",
-                with: "if $BUG { session.outcomes.remove(known); return None; } $CODE",
+                code: "Some(self.outcomes[known]",
+                with: "if $BUG { self.outcomes.remove(known); return None; } $CODE",
             },
             Edit {
                 file: "machine/commands/idempotency.rs",

@@ -81,7 +81,8 @@ impl ReplicatedCommand for Commit {
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
         let Self { revision, reads, writes, memo } = self;
 
-        // A restore brings older versions back, which would pass for unchanged ones.
+        // A restore brings older versions back, which would pass for unchanged ones. It counts as a
+        // requested compaction, so a snapshot from before that conflicts, at its first read.
         if revision < context.metadata.requested_compaction && !reads.is_empty() {
             return Ok(Outcome::Conflict(0).into());
         }

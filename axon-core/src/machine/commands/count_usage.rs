@@ -16,6 +16,7 @@ impl ReplicatedCommand for CountUsage {
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
+        // The step ends by itself when it is full.
         context.rows.lift_limit();
         context.quotas.count_step(context.metadata, context.rows)?;
         Ok(Outcome::Done.into())

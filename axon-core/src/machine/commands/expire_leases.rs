@@ -35,6 +35,7 @@ impl ReplicatedCommand for ExpireLeases {
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
+        // The command ends by itself when its step is full.
         context.rows.lift_limit();
 
         let mut deleted = 0;
@@ -55,6 +56,7 @@ impl ReplicatedCommand for ExpireLeases {
                 break;
             }
 
+            // The batch outlives this command, so the author is cleared before an error returns.
             context.batch.author = authors.attached_by(context, &revocation.step.removals)?;
             let ended = revocation.commit(context);
             context.batch.author = None;

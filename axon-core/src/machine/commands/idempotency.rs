@@ -95,6 +95,7 @@ pub(super) fn apply_once(
     match old.as_ref().map(KeyRecord::decode).transpose()? {
         Some(known) if known.is_expired(now) => {}
         Some(known) if known.fingerprint == fingerprint => return Ok(known.outcome.into()),
+        // Another command may take over the key of a transaction whose compares failed.
         Some(known) if known.is_conflict() => {}
         Some(_) => return Ok(Outcome::KeyReused.into()),
         None => {}

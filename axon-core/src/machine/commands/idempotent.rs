@@ -15,12 +15,13 @@ pub struct Idempotent {
     pub key: Bytes,
     /// A hash of `command`, which detects another command under the same key.
     pub fingerprint: u128,
-    /// A put, a delete, a transaction or a step of a range delete.
+    /// A write of keys, or the grant or revocation of a lease.
     #[serde(deserialize_with = "crate::runtime::codec::nested")]
     pub command: Box<Command>,
 }
 
 impl ReplicatedCommand for Idempotent {
+    /// Storing the idempotency key takes space, even if the command only frees some.
     fn space_use(&self) -> SpaceUse {
         match self.command.space_use() {
             SpaceUse::Takes => SpaceUse::Takes,

@@ -73,6 +73,7 @@ impl ReplicatedCommand for Migrate {
                 }
             }
             (Step::Leases { granted, ended }, Some(Following(_))) => {
+                // A command cannot read its own changes, so a lease in both sets is only granted.
                 for lease in ended.into_iter().filter(|lease| !granted.contains_key(lease)) {
                     leases::remove_if_unused(context, lease)?;
                 }
@@ -95,6 +96,7 @@ impl ReplicatedCommand for Migrate {
 }
 
 fn check_changes(upto: Revision, changes: &[Change], limits: &Limits) -> Checked {
+    // The revisions must not decrease, and none may exceed `upto` or `REVISION_MAX`.
     let is_in_order = changes.iter().map(Change::revision).chain([upto, REVISION_MAX]).is_sorted();
     if !is_in_order {
         return Err(refused("the revisions are out of order"));

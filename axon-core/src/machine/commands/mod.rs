@@ -200,6 +200,8 @@ pub(crate) trait ReplicatedCommand: Sized {
     }
 
     /// Counts the operations and compares that it has. Each one raises its first allowance.
+    ///
+    /// An estimate is enough: a command that exceeds its allowance is retried with a higher one.
     fn parts(&self) -> usize {
         1
     }
@@ -211,6 +213,9 @@ pub(crate) trait ReplicatedCommand: Sized {
 
     /// Checks a command of a client or of another replica, before it enters the log. `limits` are
     /// never lower than those of an earlier attempt.
+    ///
+    /// What a leader proposes by itself is not checked. So a command that only a leader may propose
+    /// always fails here.
     ///
     /// # Errors
     /// Why it is rejected.

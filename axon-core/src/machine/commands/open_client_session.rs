@@ -14,6 +14,7 @@ pub struct OpenClientSession {
 }
 
 impl ReplicatedCommand for OpenClientSession {
+    /// A client may need a session in order to delete.
     fn space_use(&self) -> SpaceUse {
         SpaceUse::Frees
     }

@@ -46,6 +46,7 @@ stored!(SweepOutcome { upto, more });
 
 impl ReplicatedCommand for Sweep {
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
+        // A revision is always swept completely, and the step ends by itself when it is full.
         let store = context.rows;
         store.lift_limit();
 

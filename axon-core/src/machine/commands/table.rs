@@ -55,7 +55,8 @@ macro_rules! commands {
     };
 }
 
-/// Declares `Outcome`. An outcome's number is its tag in stored rows.
+/// Declares `Outcome` from lines of the form `tag => Variant` or `tag => Variant(Fields)`. The tag
+/// is the outcome's first byte in stored rows.
 macro_rules! outcomes {
     ($($(#[$doc:meta])* $tag:literal => $name:ident $(($fields:ty))?),* $(,)?) => {
         /// The outcome of an applied command.
@@ -87,7 +88,10 @@ macro_rules! outcomes {
     };
 }
 
-/// Expands to a name, once for each optional part of a table's line.
+/// Expands to `$name`, and ignores `$part`.
+///
+/// A `$(...)?` group must mention the metavariable that decides whether it is present. This lets
+/// `outcomes!` bind `fields` only for the variants that have any.
 macro_rules! only {
     ($name:ident, $part:ty) => {
         $name

@@ -87,6 +87,7 @@ impl ReplicatedCommand for Txn {
     }
 
     fn parts(&self) -> usize {
+        // Not a recursion: the inherent method takes precedence.
         Self::parts(self)
     }
 
@@ -96,10 +97,13 @@ impl ReplicatedCommand for Txn {
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
+        // This is the inherent `Txn::check`. Unlike the method above, it rejects a key that is
+        // changed twice, which `Execution` relies on.
         if let Err(error) = Self::check(&self) {
             return Ok(Outcome::Refused(describe(&error)).into());
         }
 
+        // Run the operations. They only read, and collect their edits.
         let mut execution =
             Execution::new(context.metadata, context.rows, context.index, context.batch);
         let BranchOutcome { succeeded, results } = execution.run(self)?;
