@@ -167,6 +167,7 @@ impl Core {
             self.turns.extend(self.batch.turn.take());
         }
 
+        // A note describes the state after a whole entry.
         if notes_hash {
             self.note_hash(entry.index)?;
         }
@@ -244,6 +245,7 @@ impl Core {
                 None => moment.totals.remove_value(reference),
             }
 
+            // The overlay uses `old` only for rows of `kv`.
             let key = rows::number_key(reference.id);
             moment.insert(Change { space: Space::Values, key, old: None, new: bytes });
         }

@@ -65,21 +65,22 @@ impl Checkpointer {
     /// Waits until this node's log is durable up to there. Cancel safe: the checkpoint continues by
     /// itself.
     pub async fn checkpoint_now(&self) -> Result<Position> {
-        let inner = &self.inner;
-        let target = inner.core().moment.position.clone();
+        let target = self.inner.core().moment.position.clone();
+        self.inner.wait_until(|core| self.advance_to(&target, core)).await
+    }
 
-        let checkpoint = |core: &mut Core| {
-            if let Err(fault) = inner.faults.check() {
-                return Some(Err(fault));
-            }
-            if core.moment.base.position.covers(&target) {
-                return Some(Ok(core.moment.base.position.clone()));
-            }
+    /// Returns the position of the base if it covers `target`, or the fault that prevents that.
+    /// Otherwise starts a checkpoint, unless one is running, and returns `None`.
+    fn advance_to(&self, target: &Position, core: &mut Core) -> Option<Result<Position>> {
+        if let Err(fault) = self.inner.faults.check() {
+            return Some(Err(fault));
+        }
+        if core.moment.base.position.covers(target) {
+            return Some(Ok(core.moment.base.position.clone()));
+        }
 
-            begin(inner, core);
-            None
-        };
-        inner.wait_until(checkpoint).await
+        begin(&self.inner, core);
+        None
     }
 
     /// Returns the position of the last checkpoint.
@@ -215,7 +216,10 @@ fn begin(inner: &Arc<SharedState>, core: &mut Core) {
 
     core.checkpoint = Some(CheckpointPhase::Waiting);
     core.dirty_since = None;
+
+    // The cached spans share memory with the frozen overlay, which they must not keep alive.
     core.scan_cache = ScanCache::default();
+
     inner.pacer.set(Pace::Normal);
     inner.publish(core);
 
@@ -279,11 +283,12 @@ impl CheckpointJob {
 
         while !footprint.fits(&*inner.store) {
             let is_wanted = self.is_wanted(&inner.core());
-            let was_postponed = inner.postponed.swap(is_wanted, Ordering::Relaxed);
             if !is_wanted {
+                inner.postponed.store(false, Ordering::Relaxed);
                 return false;
             }
 
+            let was_postponed = inner.postponed.swap(true, Ordering::Relaxed);
             if !was_postponed {
                 tracing::warn!("checkpoint postponed: not enough disk space");
                 inner.checkpoint_changed.send_replace(());
@@ -403,6 +408,8 @@ struct Written {
 pub(super) async fn run_timer(inner: Weak<SharedState>) {
     loop {
         let Some(inner) = inner.upgrade() else { return };
+
+        // Subscribe first, so that a batch after the check below is not missed.
         let mut applied = inner.applied.subscribe();
 
         // A long command holds the lock for seconds, and heartbeats must go on meanwhile.
@@ -426,6 +433,7 @@ struct TimerAction {
     should_trim: bool,
 }
 
+/// Starts a checkpoint if one is due, and decides what the timer does next.
 fn on_timer(inner: &Arc<SharedState>) -> TimerAction {
     let mut core = inner.core();
     let interval = inner.config.checkpoint_interval;

@@ -80,6 +80,7 @@ impl KeyCounter {
     /// # Errors
     /// If the state cannot be read from the disk.
     pub fn step(&mut self) -> std::result::Result<Option<u64>, Error> {
+        // The totals have the current number of all keys.
         let is_all_keys = self.start.as_ref() <= FIRST_KEY && self.end.is_none();
         if is_all_keys && self.at == self.view.revision() {
             return Ok(Some(self.view.totals().rows[Space::Kv.index()]));
@@ -144,6 +145,7 @@ impl KeyCounter {
     fn consult_cache(&mut self) -> Missing {
         let cache = &mut lock(&self.view.moment.counts).both[self.cache];
 
+        // Add up the adjacent blocks whose sums are known at this revision.
         for (start, block) in cache.starting_from(&self.next) {
             let is_next = *start == self.next && self.covers(block);
             if !is_next {
@@ -155,12 +157,14 @@ impl KeyCounter {
             self.next = block.end.clone();
         }
 
+        // Find the next block that is still useful. It decides what to read.
         loop {
             let following = cache.starting_from(&self.next).next();
             let Some((start, block)) = following.filter(|(_, block)| self.covers(block)) else {
                 return Missing::Rows { next_block: None };
             };
 
+            // Its sum is known, so only the gap before it must be read.
             if block.keys_at(self.at).is_some() {
                 return Missing::Rows { next_block: Some(start.clone()) };
             }
@@ -185,6 +189,8 @@ impl KeyCounter {
         for found in self.view.changes(after.next())? {
             let (revision, changes) = found?;
             changed_keys += changes.len() as u64;
+
+            // From here on, reading the rows again is less work than following the changes.
             if changed_keys > self.changes_left {
                 break;
             }

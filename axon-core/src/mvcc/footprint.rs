@@ -34,6 +34,7 @@ impl Footprint {
         let row_bytes = (overlay.bytes() as u64).saturating_sub(value_bytes);
         let copied_bytes = (overlay.rows() as u64 * RUN_BYTES).min(2 * base.totals.table_bytes());
 
+        // Rows count twice, because their pages may be half empty.
         Self { bytes: value_bytes + 2 * row_bytes + copied_bytes }
     }
 

@@ -59,6 +59,7 @@ pub(super) struct HeldViews(Vec<Weak<RwLock<View>>>);
 impl HeldViews {
     /// Tracks a view that is no longer handed out, if a reader holds it.
     pub(super) fn track(&mut self, held: &HeldView) {
+        // One reference is the caller's. Any other belongs to a reader.
         if Arc::strong_count(&held.0) > 1 {
             self.0.push(Arc::downgrade(&held.0));
         }
@@ -77,8 +78,12 @@ impl HeldViews {
 
         for held in self.0.iter().rev().filter_map(Weak::upgrade).map(HeldView) {
             let moment = held.moment();
-            let new = moment.overlays().filter(|overlay| counted.insert(Arc::as_ptr(overlay)));
-            bytes += new.map(|overlay| overlay.bytes()).sum::<usize>();
+            for overlay in moment.overlays() {
+                let is_new = counted.insert(Arc::as_ptr(overlay));
+                if is_new {
+                    bytes += overlay.bytes();
+                }
+            }
 
             if bytes >= bytes_max {
                 over_limit.push(held);

@@ -50,7 +50,8 @@ impl View {
         Some(self.halt_on_error(found))
     }
 
-    /// Reads the current key-value if its version and its value are in memory.
+    /// Reads the current key-value if its version and its value are in memory. `None` means that
+    /// they are not, and `Some(Ok(None))` that the key is known to be absent.
     fn cached(&self, key: &[u8]) -> Option<Result<Option<KeyValue>>> {
         let layers = self.moment.layers();
         let version = match layers.cached(Space::Kv, key)?.and_then(decode_version) {
@@ -86,11 +87,14 @@ impl View {
     /// Returns the first revision after `after` that has changed `key`. `after` must not be below
     /// the swept revision.
     pub(crate) fn next_change(&self, key: &Bytes, after: Revision) -> Result<Option<Revision>> {
-        let find = || match self.current_version(key)? {
+        self.halt_on_error(self.find_next_change(key, after))
+    }
+
+    fn find_next_change(&self, key: &Bytes, after: Revision) -> Result<Option<Revision>> {
+        match self.current_version(key)? {
             Some(current) if current.mod_revision <= after => Ok(None),
             current => Neighbours::of(self, key, after)?.next_change(self, key, current, after),
-        };
-        self.halt_on_error(find())
+        }
     }
 
     /// Reads the first key-values of `range`.
@@ -143,31 +147,13 @@ impl View {
         below: Option<Revision>,
     ) -> Result<impl Iterator<Item = Result<(Revision, Option<Version>)>> + Send + use<'_>> {
         let key = Bytes::copy_from_slice(key);
-        let compacted = self.compacted_revision();
         let below = below.unwrap_or(NEVER);
 
         // Start no lower than the compacted revision, to find the version that was current there.
-        let mut next = Some(Revision(below.0.saturating_sub(1)).max(compacted));
+        let start = Revision(below.0.saturating_sub(1)).max(self.compacted_revision());
 
-        Ok(std::iter::from_fn(move || {
-            let at = next.take()?;
-            let KeyEvent { revision, version } =
-                match self.halt_on_error(self.last_change(&key, at)) {
-                    Ok(event) => event?,
-                    Err(error) => return Some(Err(error)),
-                };
-
-            let is_oldest = revision <= compacted;
-            if !is_oldest {
-                next = Some(Revision(revision.0 - 1));
-            }
-
-            let is_compacted_tombstone = is_oldest && version.is_none();
-            if revision >= below || is_compacted_tombstone {
-                return None;
-            }
-            Some(Ok((revision, version)))
-        }))
+        let mut events = KeyEvents { view: self, key, below, next: Some(start) };
+        Ok(std::iter::from_fn(move || events.next_event().transpose()))
     }
 
     /// Returns the keys of `range` at revision `at`, which must be neither compacted nor in the
@@ -184,6 +170,38 @@ impl View {
     /// Like [`walk`](Self::walk), in ascending order.
     pub(super) fn walk_forward(&self, range: &KeyRange, at: Revision) -> Result<Walk<'_>> {
         self.walk(range, at, Direction::Forward)
+    }
+}
+
+/// Goes back through the changes of one key: see [`View::history`].
+struct KeyEvents<'a> {
+    view: &'a View,
+    key: Bytes,
+    /// Only changes before this revision are returned.
+    below: Revision,
+    /// The revision at which the key is read next; `None` at the end, and after an error.
+    next: Option<Revision>,
+}
+
+impl KeyEvents<'_> {
+    /// Returns the next older revision that changed the key, with the version that it stored.
+    fn next_event(&mut self) -> Result<Option<(Revision, Option<Version>)>> {
+        let Some(at) = self.next.take() else { return Ok(None) };
+        let event = self.view.halt_on_error(self.view.last_change(&self.key, at))?;
+        let Some(KeyEvent { revision, version }) = event else { return Ok(None) };
+
+        let is_oldest = revision <= self.view.compacted_revision();
+        if !is_oldest {
+            self.next = Some(Revision(revision.0 - 1));
+        }
+
+        // The first read is at the compacted revision or later, so it may find too new a change.
+        let is_too_new = revision >= self.below;
+        let is_compacted_tombstone = is_oldest && version.is_none();
+        if is_too_new || is_compacted_tombstone {
+            return Ok(None);
+        }
+        Ok(Some((revision, version)))
     }
 }
 

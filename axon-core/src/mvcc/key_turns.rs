@@ -86,6 +86,7 @@ impl KeyTurns {
     /// It does not wait if the caller's `own` turn is running, because two holders might wait for
     /// each other.
     pub(crate) async fn wait_for_others(&self, ranges: &[KeyRange], own: Option<u64>) {
+        // A turn is identified by its id and its end, because a later one may have the same id.
         let mut running = Vec::new();
         for queued in lock(&self.queue).turns.iter().filter(|queued| queued.is_running) {
             if Some(queued.turn.id) == own {
@@ -114,6 +115,7 @@ impl KeyTurns {
                 queue.turns.iter().map(|queued| queued.expires).min()
             };
 
+            // Nothing notifies of an expiry, and that of any turn may let a waiting one begin.
             let next_expiry = next_expiry.expect("a turn blocks");
             let _ = tokio::time::timeout_at(next_expiry, ended).await;
         }

@@ -14,6 +14,15 @@
 //! The owner of the [`State`] must pass entries in order, each once, and report how far the log is
 //! durable. The state needs a runtime around it ([`runtime::spawn`]).
 //!
+//! Terms:
+//!
+//! * A *moment* is the overlays, the base and the counters after one batch. A [`View`] reads one.
+//! * A row is *sealed* while it has its checksum appended, as it has in the engine.
+//! * The *totals* are the number of rows, their bytes, and the hash of the state.
+//! * A [`Note`] is that hash as of one log entry, which replicas compare.
+//! * [`Throttle`] slows writes down for a checkpoint. [`runtime::throttle`] does the opposite: it
+//!   pauses a checkpoint, or other background work, for the sake of requests.
+//!
 //! To follow a write, read [`apply`], [`overlay`] and [`checkpoint`]. To follow a read, read
 //! [`reader`], [`view`] and [`merge`].
 
@@ -377,6 +386,9 @@ impl State {
         let inner = &self.inner;
         let has_capacity = |core: &mut Core| {
             let is_full = core.moment.active.bytes() >= inner.config.memory().overlay_bytes_max;
+
+            // `make_room` starts a checkpoint if disk space is short. A full overlay has started
+            // one already, unless the previous one still runs.
             let needs_room = is_full || checkpoint::make_room(inner, core);
 
             // Only a running checkpoint can make room, and after a fault none will.

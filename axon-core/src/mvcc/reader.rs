@@ -127,7 +127,7 @@ impl StateReader {
     }
 
     /// Reports whether `id` belongs to a joining node that holds `nonce`.
-    pub fn joined_with(&self, id: NodeId, nonce: u128) -> bool {
+    pub fn is_joining_with(&self, id: NodeId, nonce: u128) -> bool {
         self.inner.core().machine.joiners.holds(id, nonce)
     }
 

@@ -111,12 +111,18 @@ impl Rewriter<'_> {
         let rows = view.scan(space, Bound::Unbounded, Bound::Unbounded, Direction::Forward)?;
         let changes = rows.map(|row| self.rewrite(space, row?)).filter_map(Result::transpose);
 
-        let mut until_failure =
-            changes.map_while(|change| change.map_err(|error| *failure = Some(error)).ok());
+        let mut until_failure = changes.map_while(|change| match change {
+            Ok(change) => Some(change),
+            Err(error) => {
+                *failure = Some(error);
+                None
+            }
+        });
         store.commit(&mut until_failure)
     }
 
-    /// Returns the change of a row; `None` if it stays as it is.
+    /// Returns the change of a row; `None` if it stays as it is. A row of `kv` is renumbered, and a
+    /// row of `history` or `changes` is deleted.
     fn rewrite(&mut self, space: Space, (key, sealed): Row) -> Result<Option<RowChange>> {
         let row = unseal(space, &key, sealed)?;
 

@@ -92,6 +92,7 @@ impl RowCache {
             return;
         }
 
+        // A row that is too large must still displace the entry of an earlier generation.
         if sealed.as_ref().is_some_and(|sealed| sealed.len() > ROW_BYTES_MAX) {
             shared.rows.remove(&BorrowedKey(space, key));
         } else {

@@ -18,6 +18,7 @@ use xxhash_rust::xxh3::{Xxh3Default, xxh3_128};
 const CHECKSUM_BYTES: usize = 4;
 
 fn checksum(space: Space, key: &[u8], row: &[u8]) -> u32 {
+    // The space, and then the length of the key, which marks where the row begins.
     let mut head = [space as u8; 5];
     head[1..].copy_from_slice(&(key.len() as u32).to_le_bytes());
     let crc = crc32c::crc32c_append(crc32c::crc32c(&head), key);

@@ -72,6 +72,8 @@ impl Throttle {
         // The batch has used a share of the room, so it must take the same share of the time.
         let share = added as f64 / room.max(added).max(1) as f64;
 
+        // That time begins when the previous batch was applied, or its delay has ended. So the time
+        // that has passed since counts towards it.
         let resume_at = checkpoint.resume_at.max(previous_batch) + remaining.mul_f64(share);
         checkpoint.resume_at = resume_at.min(now + DELAY_MAX);
     }

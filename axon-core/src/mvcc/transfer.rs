@@ -194,7 +194,8 @@ impl SnapshotSource {
         out.extend_from_slice(membership);
     }
 
-    /// Returns the content of the next chunk of rows; `None` when all are sent.
+    /// Returns the content of the next chunk of rows; `None` when all are sent. The content is
+    /// empty if all rows that were read for it are left out.
     fn next_rows(&mut self) -> Result<Option<BytesMut>> {
         let chunk_bytes = Sizes::current().chunk_bytes;
         if self.unsent.len() < chunk_bytes && !self.is_read {
@@ -216,7 +217,8 @@ impl SnapshotSource {
             let row = unseal(space, &key, sealed.clone())?;
 
             if space == Space::Meta {
-                // These rows follow the history, so the totals already lack what was left out.
+                // Send the row of `summary`, which differs from the stored one if the history is
+                // left out. `meta` sorts after the history, so the totals are final by now.
                 let current = self.summary.rows().into_iter().find(|row| row.key == key);
                 sealed = current.and_then(|row| row.value).unwrap_or(sealed);
             }
@@ -395,7 +397,9 @@ impl SnapshotSink {
 
     /// Decodes the header, and checks its format and its cluster.
     fn take_header(&self, mut rest: Bytes) -> Result<Header> {
-        if rest.len() < 6 || rest.split_to(4).as_ref() != MAGIC {
+        if rest.len() < MAGIC.len() + size_of::<u16>()
+            || rest.split_to(MAGIC.len()).as_ref() != MAGIC
+        {
             return Err(broken("not a snapshot"));
         }
 
@@ -497,7 +501,8 @@ impl SnapshotSink {
     }
 }
 
-/// The `meta` rows of a snapshot that is not installed yet.
+/// The `meta` rows of a snapshot that is not installed yet, as a view that [`Summary::read`] can
+/// decode. Its scans find nothing.
 struct MetaRows(Vec<(Bytes, Bytes)>);
 
 impl StateView for MetaRows {

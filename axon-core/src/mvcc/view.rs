@@ -161,6 +161,8 @@ impl View {
             }
 
             let changes = self.halt_on_error(decode_changes(revision, rows.next()));
+
+            // After an error, jump beyond the last revision, which ends the iterator.
             next = if changes.is_ok() { revision.next() } else { Revision(u64::MAX) };
             Some(changes.map(|changes| (revision, changes)))
         }))
@@ -206,7 +208,8 @@ impl View {
             is_one_unchanged_key = *range == KeyRange::key(key);
         }
 
-        // The summary of deletes has false positives, so it is asked only if necessary.
+        // The summary of deletes has false positives, so it is asked only if necessary. A single
+        // key that still has a version from before `from` was not deleted.
         Ok(!is_one_unchanged_key && self.moment.metadata.deletions.any_since(range, from))
     }
 

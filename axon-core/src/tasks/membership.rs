@@ -279,7 +279,7 @@ impl Coordinator {
         // A member with the same nonce is the joining node itself, which repeats its request.
         let members = replica.members();
         let namesakes = members.iter().filter(|known| {
-            known.member.name == *name && !replica.reader().joined_with(known.id, join.nonce)
+            known.member.name == *name && !replica.reader().is_joining_with(known.id, join.nonce)
         });
 
         let ids: Vec<NodeId> = namesakes.clone().map(|known| known.id).collect();
@@ -321,14 +321,14 @@ async fn handle_announcement(replica: &Replica, announcement: Announcement) -> D
     if let Some(known) = replica.member(id) {
         return update_member(replica, id, known.member, member).await;
     }
-    if replica.reader().joined_with(id, nonce) {
+    if replica.reader().is_joining_with(id, nonce) {
         return add_learner(replica, id, member).await;
     }
 
     // The membership here may be older than a quorum's: make sure before reporting a removal.
     let index = replica.linearize(CHANGE_DEADLINE).await.map_err(unavailable)?;
     replica.wait_until_applied(index).await;
-    if replica.member(id).is_some() || replica.reader().joined_with(id, nonce) {
+    if replica.member(id).is_some() || replica.reader().is_joining_with(id, nonce) {
         return Err(unavailable("the membership has changed: retry"));
     }
     Err(Reply::Removed)

@@ -4,7 +4,7 @@ use super::hub::{Hub, NextAction, halted};
 use super::index::WatcherId;
 use super::read::{self, ScanResult};
 use crate::error::{Error, StorageError};
-use crate::mvcc::HeldView;
+use crate::mvcc::{HeldView, View};
 use crate::runtime;
 use crate::types::{KeyRange, KeyValue, Revision};
 use crate::watch::{
@@ -95,6 +95,7 @@ impl Feed {
             progress: progress.clone(),
         };
 
+        // The stream ends only after an error.
         let events = stream::try_unfold(state, |mut state| async move {
             let event = state.next().await?;
             Ok::<_, Error>(Some((event, state)))
@@ -162,6 +163,7 @@ impl FeedState {
 
             match self.next_action().await {
                 NextAction::Event(event) if self.budget.is_some() && event.size() > SMALL_BYTES => {
+                    // There is nothing to read, but the event must wait for its reservation.
                     let bytes = event.size();
                     let read = move || ready(event.clone());
                     break Box::pin(self.within_budget(bytes, read, WatchEvent::size)).await;
@@ -216,6 +218,7 @@ impl FeedState {
             let waker = context.waker();
             let action = self.hub.next_action(self.id, &self.range, self.with_previous, waker);
 
+            // An idle feed stays pending until the hub, a request or the timer wakes it.
             let has_nothing = matches!(action, NextAction::Wait(_));
             if has_nothing && !self.progress.poll(context) {
                 ready!(self.poll_overdue(context));
@@ -253,6 +256,7 @@ impl FeedState {
         read: impl FnOnce() -> Result<T, StorageError> + Clone + Send + 'static,
         size: fn(&T) -> usize,
     ) -> Result<T, Error> {
+        // `within_budget` may repeat the read, so each attempt gets its own copy.
         let reads = self.hub.reads.clone();
         let read = move || {
             let reads = reads.clone();
@@ -303,18 +307,7 @@ impl FeedState {
         let range = self.range.clone();
         let with_previous = self.with_previous;
 
-        let reading = move || {
-            let view = reader.view();
-            if let Some(first) = view.resume_watch(&range, from)? {
-                return read::step(&view, &range, first, upto, with_previous);
-            }
-
-            let to = view.compacted_revision();
-            Ok(ScanResult {
-                events: VecDeque::from([WatchEvent::Resync { from, to }]),
-                through: to,
-            })
-        };
+        let reading = move || read_or_resync(&reader.view(), &range, from, upto, with_previous);
         let size = |found: &ScanResult| found.events.iter().map(WatchEvent::size).sum();
         let ScanResult { events, through } = self.read_state(reading, size).await?;
 
@@ -337,12 +330,7 @@ impl FeedState {
         let revision = initial.at;
         let held = initial.view.clone();
         let range = initial.rest.clone();
-        let reading = move || match held.readable_at(revision) {
-            Ok(view) => {
-                view.page_at(&range, revision, INITIAL_ITEMS_MAX, INITIAL_BYTES_MAX).map(Ok)
-            }
-            Err(compacted) => Ok(Err(compacted)),
-        };
+        let reading = move || read_page(&held, &range, revision);
         let size =
             |page: &Result<Vec<KeyValue>, Error>| page.iter().flatten().map(KeyValue::size).sum();
         let page = self.read_state(reading, size).await??;
@@ -356,6 +344,41 @@ impl FeedState {
         let changes = page.into_iter().map(put).collect();
         Ok(WatchEvent::Batch { revision, changes, user: None, time: None })
     }
+}
+
+/// Reads the first changes of `range` from `from` up to `upto`. Returns a `Resync` instead if a
+/// compaction may have removed one of them.
+fn read_or_resync(
+    view: &View,
+    range: &KeyRange,
+    from: Revision,
+    upto: Revision,
+    with_previous: bool,
+) -> Result<ScanResult, StorageError> {
+    if let Some(first) = view.resume_watch(range, from)? {
+        return read::step(view, range, first, upto, with_previous);
+    }
+
+    let to = view.compacted_revision();
+    Ok(ScanResult { events: VecDeque::from([WatchEvent::Resync { from, to }]), through: to })
+}
+
+/// Reads the first key-values of `range` at revision `at`, for one event of the initial state.
+///
+/// The outer error is a fault of the state. The inner one ends only this feed: its view was
+/// renewed, and `at` is compacted in the new one.
+fn read_page(
+    held: &HeldView,
+    range: &KeyRange,
+    at: Revision,
+) -> Result<Result<Vec<KeyValue>, Error>, StorageError> {
+    let view = match held.readable_at(at) {
+        Ok(view) => view,
+        Err(compacted) => return Ok(Err(compacted)),
+    };
+
+    let page = view.page_at(range, at, INITIAL_ITEMS_MAX, INITIAL_BYTES_MAX)?;
+    Ok(Ok(page))
 }
 
 impl Drop for FeedState {

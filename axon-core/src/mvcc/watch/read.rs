@@ -87,10 +87,12 @@ pub(super) fn step(
             continue;
         }
 
+        // Versions that a client has compacted are not delivered, even if they are not swept yet.
+        let with_previous = with_previous && revision > view.requested_compaction();
+
         // A cheap command can delete gigabytes. Its event may take only as much memory as the most
         // costly command does.
         let bytes_max = Sizes::current().cost_max as usize;
-        let with_previous = with_previous && revision > view.requested_compaction();
         if let Some(decoded) = decode(view, revision, &changes, with_previous, bytes_max)? {
             event_bytes += decoded.bytes;
             events.extend(decoded.event(range, with_previous));
@@ -99,6 +101,7 @@ pub(super) fn step(
         }
     }
 
+    // `from` may be beyond `last` if swept revisions were skipped. Those count as read.
     Ok(ScanResult { events, through: last.max(Revision(from.0 - 1)) })
 }
 
@@ -115,6 +118,7 @@ fn candidates<'a>(
     from: Revision,
     last: Revision,
 ) -> Result<Revisions<'a>> {
+    // Lookups pay only up to `keys_max` keys, and need the history from `before` on.
     let before = Revision(from.0 - 1);
     let revisions = last.0.saturating_sub(before.0);
     let keys_max = (revisions / LOOKUP_REVISIONS).min(LOOKUP_KEYS_MAX);

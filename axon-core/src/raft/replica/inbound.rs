@@ -251,7 +251,7 @@ impl Replica {
             return Some(Reply::Unavailable(error.to_string()));
         }
 
-        let is_unused = self.reader.joined_with(id, nonce) && self.member(id).is_none();
+        let is_unused = self.reader.is_joining_with(id, nonce) && self.member(id).is_none();
         if is_unused { None } else { Some(Reply::Removed) }
     }
 

@@ -146,19 +146,24 @@ impl Hub {
                 self.occupied.notified().await;
             }
 
-            // Catch up with the state.
-            loop {
-                let hub = self.clone();
-                match runtime::blocking(move || hub.follow()).await {
-                    Ok(true) => {}
-                    Ok(false) => break,
-                    Err(error) => return self.close(&halted(&error)),
-                }
+            if let Err(error) = self.catch_up().await {
+                return self.close(&halted(&error));
             }
 
             // This returns at once if a batch was applied since the last `follow` took its view.
             if applied.changed().await.is_err() {
                 return;
+            }
+        }
+    }
+
+    /// Matches chunks of revisions until none is left.
+    async fn catch_up(self: &Arc<Self>) -> Result<(), StorageError> {
+        loop {
+            let hub = self.clone();
+            let may_have_more = runtime::blocking(move || hub.follow()).await?;
+            if !may_have_more {
+                return Ok(());
             }
         }
     }
@@ -271,6 +276,8 @@ impl Hub {
             if let Some(cause) = stale {
                 return NextAction::Closed(cause.clone());
             }
+
+            // No revision up to the hub's position has marked this feed, so it can skip them all.
             slot.advance(*position);
             slot.park(waker);
             return NextAction::Wait(Revision(slot.next.0 - 1));
@@ -398,6 +405,8 @@ impl Hub {
                 wakers.extend(slot.mark(revision, revision));
             }
         }
+
+        // Late feeds have the chunk marked as unread already, and only wait for it.
         for id in late.drain(..) {
             if let Some(slot) = slots.get_mut(&id) {
                 wakers.extend(slot.waker.take());
