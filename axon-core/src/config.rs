@@ -363,6 +363,7 @@ impl Config {
     /// Rejects values with which a replica would do little else than housekeeping, or refuse every
     /// write.
     fn validate_ranges(&self) -> Result<(), ConfigError> {
+        // An optional setting that is not set is checked as the highest value, which passes.
         let millis = Duration::from_millis;
         let seconds = Duration::from_secs;
         for (setting, duration, allowed) in [

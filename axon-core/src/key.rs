@@ -249,11 +249,13 @@ impl<const N: usize> Key for [u8; N] {
     }
 }
 
+/// Implements keys for each of the integer types.
 macro_rules! integers {
     ($($integer:ty)*) => {$(
         impl AsKey<Self> for $integer {
             fn write_key(&self, writer: &mut KeyWriter) {
                 let width = Self::MAX.ilog10() as usize + 1;
+                // The default is 0. A literal would cause a warning for the unsigned types.
                 let is_negative = *self < Self::default();
                 writer.write_integer(is_negative, self.abs_diff(0).into(), width);
             }

@@ -141,7 +141,8 @@ impl Change {
     /// Estimates what it [costs](COST_MAX) to apply, on the high side.
     #[must_use]
     pub fn cost(&self) -> u64 {
-        // About six rows have the key, and two have the version that it supersedes.
+        // About six rows have the key, and two have the version that it supersedes. In each
+        // of the six, the meter adds three times the bytes of the key beyond the first 256.
         let key_bytes = self.key().len();
         let rows = 2_048 + 8 * key_bytes + 18 * key_bytes.saturating_sub(256);
         (rows + self.value_bytes()) as u64
@@ -200,7 +201,8 @@ impl Batcher {
         if let Some(last) = self.changes.last().map(Change::revision) {
             let begins_revision = last < change.revision();
             if begins_revision && self.cost + change.cost() > STEP_COST {
-                full = Some(std::mem::replace(self, Self::new(last)).finish(last));
+                let previous = std::mem::replace(self, Self::new(last));
+                full = Some(previous.finish(last));
             }
         }
 

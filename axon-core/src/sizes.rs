@@ -146,7 +146,11 @@ const _: () = {
     // The commands in flight never fill the window of the replica's session.
     let Sizes { lane_allowance, part_allowance, small_allowance_max, cost_max, .. } =
         Sizes::DEFAULT;
+
+    // The lowest allowance covers one operation and the command itself.
     let small_commands = lane_allowance / (2 * part_allowance);
+
+    // Every other command has more than the highest small allowance.
     let other_commands = (lane_allowance + cost_max) / small_allowance_max;
     assert!(small_commands + other_commands < SessionId::WINDOW);
 

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::ops::{Bound, RangeBounds};
 
+/// Declares a newtype of `u64` that is displayed and serialized as the bare number.
 macro_rules! number {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
@@ -85,6 +86,7 @@ impl SessionId {
         Self((bits >> 2) | (1 << 62))
     }
 
+    /// Reports whether [`of_client`](Self::of_client) has made this id: its top bits are `01`.
     pub(crate) const fn is_of_client(self) -> bool {
         self.0 >> 62 == 1
     }

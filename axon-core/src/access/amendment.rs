@@ -80,7 +80,7 @@ impl Access {
                 items.push(Item::Disabled);
                 Ok(items)
             }
-            Amendment::RemoveUser(name) if self.is_enforced() && self.users.keys().eq([&name]) => {
+            Amendment::RemoveUser(name) if self.is_enforced() && self.is_only_user(&name) => {
                 Err(reason::NO_ADMINISTRATOR.into())
             }
             Amendment::RemoveUser(name) => self.apply(Edit::RemoveUser(name), at),
@@ -136,6 +136,10 @@ impl Access {
         let kept = before.iter().filter(|permission| !old.contains(permission));
         let permissions = kept.cloned().chain(new).collect();
         self.amend_role(role, permissions, at)
+    }
+
+    fn is_only_user(&self, name: &str) -> bool {
+        self.users.len() == 1 && self.users.contains_key(name)
     }
 
     fn roles_of(&self, user: &str) -> Result<BTreeSet<String>, String> {

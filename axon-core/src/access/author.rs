@@ -4,7 +4,7 @@
 //! lose its rights before the command is in the log. So every replica checks the author again, at
 //! the command's place in the log.
 
-use super::{Access, Edit, NewToken, Permission, TokenDigest, reason};
+use super::{Access, Edit, NewToken, Permission, Token, TokenDigest, reason};
 use serde::{Deserialize, Serialize};
 
 /// The most needed permissions that an [`Authorization`] always lists one by one.
@@ -128,6 +128,8 @@ impl Access {
             Author::Trusted | Author::Delegate { .. } => true,
             Author::Password { name, hash } => {
                 let password = self.users.get(name).and_then(|user| user.password.as_ref());
+
+                // Signing in adds a session, which is a token without a name.
                 let is_sign_in = match edit {
                     Edit::AddToken(NewToken { user, name: None, .. })
                     | Edit::Rehash { user, .. } => user == name,
@@ -162,7 +164,7 @@ impl Access {
         // Only a session may create a token for its own user. Otherwise the thief of a named token
         // or a certificate would keep access after its end.
         let presented = token.and_then(|digest| self.tokens.get(digest));
-        let has_session = presented.is_some_and(|token| token.name.is_none());
+        let has_session = presented.is_some_and(Token::is_session);
         let adds_own_token = is_own && matches!(edit, Edit::AddToken(_));
         if adds_own_token && !has_session {
             return Err(reason::SELF_RENEWAL);

@@ -6,6 +6,8 @@
 //!
 //! * Without a user there is nothing to check. While permissions are
 //!   [enforced](Access::is_enforced), at least one user is an administrator with a password.
+//! * A *session* is a token without a name, which a user gets by signing in. It is unrelated to the
+//!   sessions that number writes.
 //! * Passwords and tokens are stored as hashes, which the caller computes.
 //! * An [`Edit`] is checked against its [`Author`] when it is applied, and a write against its
 //!   [`Authorization`].
@@ -188,13 +190,15 @@ pub enum Edit {
     },
 }
 
-/// Identifies a part of [`Access`] that is stored by itself.
+/// Identifies a part of [`Access`] that is stored in a row of its own. An edit returns the items
+/// that it may have changed, so that only their rows are written.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Item {
     User(String),
     Role(String),
     Token(TokenDigest),
     Invitation(InvitationId),
+    /// The flag [`Access::disabled`].
     Disabled,
 }
 
@@ -259,6 +263,7 @@ impl Access {
     }
 
     /// Checks what must hold after any change: the limits, and that somebody can manage the users.
+    /// `had_users` only chooses the text of the error.
     fn check_changed(&self, had_users: bool) -> Result<(), String> {
         check_counts(self.users.len(), self.roles.len())?;
 
@@ -285,7 +290,7 @@ impl Access {
     ) -> Result<Vec<Item>, String> {
         let mut items = Vec::new();
         if let PasswordChange::Replace(_) = &password {
-            items = self.remove_tokens(|token| token.user == name && token.name.is_none());
+            items = self.remove_tokens(|token| token.user == name && token.is_session());
         }
         if let Some(unknown) = roles.iter().flatten().find(|role| !self.roles.contains_key(*role)) {
             return Err(format!("there is no role {unknown}"));

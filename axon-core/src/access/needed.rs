@@ -94,6 +94,7 @@ fn needed_by_ops<'a>(ops: impl IntoIterator<Item = &'a Op>) -> Vec<Permission> {
             Op::Put { key, .. } | Op::PutLeased { key, .. } | Op::Delete { key } => {
                 needed.push(write(key));
             }
+            // An add returns the sum, which reveals the value.
             Op::Add { key, .. } => needed.extend([write(key), read(key)]),
             Op::DeleteRange { range } => needed.push(Permission::Write(range.clone())),
             Op::Txn(inner) => needed.extend(inner.needed_permissions()),

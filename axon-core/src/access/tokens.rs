@@ -61,8 +61,9 @@ impl Access {
 
         let NewToken { digest, user, name, created, seconds } = new;
         if name.is_some() {
+            // The predecessor of the same name does not count, so a rotation needs no spare token.
             let has_other_name =
-                |token: &&Token| token.user == user && token.name.is_some() && token.name != name;
+                |token: &&Token| token.user == user && !token.is_session() && token.name != name;
             if self.tokens.values().filter(has_other_name).count() >= TOKENS_OF_USER_MAX {
                 return Err(format!("a user can have at most {TOKENS_OF_USER_MAX} tokens"));
             }
@@ -85,6 +86,7 @@ impl Access {
     /// Makes room for `new` among the user's sessions, or among the user's tokens of that name. Of
     /// those tokens only the latest stays, and only for a while.
     fn retire_predecessors(&mut self, new: &NewToken, at: Applied) -> Vec<Item> {
+        // Sorted by expiry, so that those which expire first are removed.
         let mut predecessors = Vec::new();
         for (digest, token) in &self.tokens {
             if token.user == new.user && token.name == new.name {
@@ -135,7 +137,7 @@ impl Access {
     /// signing in.
     fn evict_session(&mut self) -> Option<Item> {
         let mut by_user: BTreeMap<&str, Vec<_>> = BTreeMap::new();
-        for (digest, session) in self.tokens.iter().filter(|(_, token)| token.name.is_none()) {
+        for (digest, session) in self.tokens.iter().filter(|(_, token)| token.is_session()) {
             by_user.entry(&session.user).or_default().push((session.deadline_millis, *digest));
         }
 
@@ -153,6 +155,11 @@ impl Access {
 }
 
 impl Token {
+    /// Reports whether it is a session, rather than a named token.
+    pub(super) fn is_session(&self) -> bool {
+        self.name.is_none()
+    }
+
     /// Leaves the token valid for at most [`ROTATION_SECONDS`]. `now` is the wall clock of the node
     /// that replaces it.
     fn supersede(&mut self, now: u64, at: Applied) {
