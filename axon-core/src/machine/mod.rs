@@ -20,8 +20,8 @@
 //! The tables that all users share (sessions, leases and idempotency keys) are charged to the user
 //! who adds to them. These sums are only in memory, and are rebuilt from the rows.
 //!
-//! A *space* is one table of the state. Despite its name, the space `sessions` has all rows that
-//! are not keys, their history or their values: the first byte of a row's key tells its kind.
+//! A *space* is one table of the state. Despite its name, the space `sessions` also has the leases,
+//! users, quotas, settings and idempotency keys: the first byte of a row's key tells its kind.
 //! Every row except a value begins with the version byte of its layout ([`rows`]).
 
 mod abort;
