@@ -113,11 +113,11 @@ async fn round(
     progress: &mut Progress,
 ) -> Result<(), Error> {
     let now = ClusterTime::at(replica.cluster_clock().now_millis());
-    let due = replica.reader().metadata().older_than(age, now).unwrap_or_default();
+    let last_expired = replica.reader().metadata().older_than(age, now).unwrap_or_default();
 
     while replica.is_leader() {
         let extent = HistoryExtent::of(&replica.reader().view());
-        let steps = extent.next(due, budget, progress);
+        let steps = extent.next(last_expired, budget, progress);
         if steps.is_empty() {
             break;
         }
@@ -162,8 +162,9 @@ impl HistoryExtent {
     }
 
     /// Returns the next commands; none when the history is within its limits. The revisions up to
-    /// `due` are too old, and `budget` is the size limit.
-    fn next(self, due: Revision, budget: u64, progress: &mut Progress) -> Vec<Command> {
+    /// `last_expired` are too old, and `budget` is the size limit.
+    fn next(self, last_expired: Revision, budget: u64, progress: &mut Progress) -> Vec<Command> {
+        // The size falls only when rows are swept, so the sweep ends before more is compacted.
         if self.compacted > self.swept {
             return self.sweeps(budget, progress);
         }
@@ -172,10 +173,11 @@ impl HistoryExtent {
         let threshold = if progress.is_draining { target } else { budget };
         progress.is_draining = self.bytes > threshold;
 
-        let mut upto = due;
+        let mut upto = last_expired;
         if progress.is_draining {
             let excess = self.bytes - target;
-            upto = upto.max(self.oldest(excess, progress.width * REVISIONS_PER_COMPACT));
+            let revisions_max = progress.width * REVISIONS_PER_COMPACT;
+            upto = upto.max(self.revision_that_frees(excess, revisions_max));
         }
 
         if upto <= self.compacted {
@@ -202,12 +204,12 @@ impl HistoryExtent {
         vec![Command::Sweep(Sweep { limit }); progress.width.min(backlog) as usize]
     }
 
-    /// Returns the last of the oldest revisions that hold about `bytes`, or of the first
-    /// `revisions_max` of them.
-    fn oldest(self, bytes: u64, revisions_max: u64) -> Revision {
-        let revisions = u128::from(self.revision.0 - self.swept.0);
-        let average_share = (u128::from(bytes) * revisions).div_ceil(u128::from(self.bytes.max(1)));
-        Revision(self.swept.0 + (average_share as u64).min(revisions_max))
+    /// Estimates up to which revision to compact in order to free `bytes`, as if all revisions had
+    /// the same size. Goes at most `revisions_max` beyond the swept revision.
+    fn revision_that_frees(self, bytes: u64, revisions_max: u64) -> Revision {
+        let stored = u128::from(self.revision.0 - self.swept.0);
+        let needed = (u128::from(bytes) * stored).div_ceil(u128::from(self.bytes.max(1)));
+        Revision(self.swept.0 + (needed as u64).min(revisions_max))
     }
 }
 

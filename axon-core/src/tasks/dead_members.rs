@@ -36,6 +36,7 @@ pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
                 continue;
             }
 
+            // The first check that misses a member counts as zero, each later one as an interval.
             let time = unreachable.entry(id).and_modify(|time| *time += INTERVAL).or_default();
             let is_spare = !is_voter || replica.voter_count() > config.voters_min;
             let is_due = *time >= limit && is_spare;

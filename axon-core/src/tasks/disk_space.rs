@@ -81,6 +81,7 @@ impl Watermarks {
         Self { scarce, tight, low, ok: low + free_min / 10, reserve }
     }
 
+    /// Returns the level of `disk`. `before` is its level at the previous check.
     fn level(self, disk: Measurement, before: SpaceLevel) -> SpaceLevel {
         let free = disk.space.free + disk.reserved;
         let low = if before >= SpaceLevel::Low { self.ok } else { self.low };
@@ -130,10 +131,12 @@ impl OwnDisk {
         let level = marks.level(disk, before);
 
         let wanted = marks.reserve_at(disk, level);
-        let resized = match wanted {
-            _ if wanted == disk.reserved => Ok(()),
-            0 => self.reserve.release(),
-            _ => self.reserve.allocate(wanted),
+        let resized = if wanted == disk.reserved {
+            Ok(())
+        } else if wanted == 0 {
+            self.reserve.release()
+        } else {
+            self.reserve.allocate(wanted)
         };
 
         // Another process may have taken the space in between. The next check tries again.
@@ -141,7 +144,11 @@ impl OwnDisk {
             tracing::warn!("{error}");
         }
 
+        // The free space now that the reserve has its new size.
         let free = (disk.space.free + disk.reserved).saturating_sub(wanted);
+
+        // `capacity` is what one checkpoint could write. `room` is what remains for new commands
+        // after the checkpoints of everything that is applied.
         let usable = if disk.is_postponed { 0 } else { free };
         let capacity = usable.saturating_sub(COMMIT_BYTES);
         let room = usable.saturating_sub(self.checkpointer.needed_bytes());
@@ -185,11 +192,16 @@ pub(crate) async fn watch(replica: Arc<Replica>, reserve: Option<Reserve>, confi
         policy = among_voters(&replica, policy);
 
         policy.rejects_writes = low.has_lasted(policy.majority.is_low(), GRACE);
-        policy.history_yields |=
-            tight.has_lasted(policy.majority.level >= SpaceLevel::Tight, ABSENCE_GRACE);
+
+        // `among_voters` assumes that silent voters have space. That holds only for a while.
+        let is_majority_tight = policy.majority.level >= SpaceLevel::Tight;
+        if tight.has_lasted(is_majority_tight, ABSENCE_GRACE) {
+            policy.history_yields = true;
+        }
         replica.admission().set_policy(policy);
 
-        // Apply checks the room as well, but does not run when another process fills the disk.
+        // A checkpoint lets the log be purged, and returns the space of removed rows. Apply checks
+        // the room as well, but does not run when another process fills the disk.
         let Headroom { level, capacity, room } = policy.own;
         if level >= SpaceLevel::Tight || room < capacity / 2 {
             let checkpointer = checkpointer.clone();
@@ -224,7 +236,7 @@ fn record_change(events: &Events, space: DiskSpace, own: Headroom) {
 fn among_voters(replica: &Replica, policy: WritePolicy) -> WritePolicy {
     let own_bytes = replica.reader().view().totals().all_bytes();
     let mut disks = BTreeMap::from([(replica.id(), policy.own)]);
-    let mut would_shrink = false;
+    let mut lacks_deletes = false;
 
     for id in replica.member_ids() {
         let Some(report) = replica.peers().report(id).filter(PeerReport::is_alive) else {
@@ -232,14 +244,19 @@ fn among_voters(replica: &Replica, policy: WritePolicy) -> WritePolicy {
         };
         disks.insert(id, report.pong.disk);
 
-        // Otherwise a replica that data has filled would never receive the deletes.
+        // A peer that is ahead and has a smaller state has applied deletes that this one lacks.
         let is_smaller = report.pong.state_bytes < own_bytes - own_bytes / 32;
         let is_ahead = report.pong.applied_index > replica.reader().applied().borrow().0;
-        would_shrink |= is_smaller && is_ahead;
+        if is_smaller && is_ahead {
+            lacks_deletes = true;
+        }
     }
 
+    // A replica that data has filled must keep replicating, or it would never receive the deletes.
+    let can_free_space = lacks_deletes && policy.own.room > 0;
+    let is_full = policy.own.is_low() && !can_free_space;
+
     let configs = replica.configs();
-    let is_full = policy.own.is_low() && !(would_shrink && policy.own.room > 0);
     let other_has_space = |id: NodeId| id != replica.id() && replica.peers().has_space(id);
     let is_dispensable = !replica.is_leader() && is_majority(&configs, other_has_space);
     let may_have_space = |id| disks.get(&id).is_none_or(|disk| disk.level < SpaceLevel::Tight);
@@ -257,6 +274,7 @@ fn among_voters(replica: &Replica, policy: WritePolicy) -> WritePolicy {
 /// majority.
 fn of_majority(configs: &[BTreeSet<u64>], disks: &BTreeMap<NodeId, Headroom>) -> Option<Headroom> {
     Some(Headroom {
+        // A higher level means less space, unlike the other two figures.
         level: majority_reaches(configs, disks, |disk| Reverse(disk.level))?.0,
         capacity: majority_reaches(configs, disks, |disk| disk.capacity)?,
         room: majority_reaches(configs, disks, |disk| disk.room)?,

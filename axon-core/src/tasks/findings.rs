@@ -285,7 +285,7 @@ pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
     let mut stall = Duration::ZERO;
     let mut stalled_at = runtime::now();
     let mut own = Ongoing::default();
-    let mut all = Ongoing::default();
+    let mut cluster = Ongoing::default();
     let mut logged = Vec::new();
 
     let mut ticks = replica.ticks();
@@ -297,14 +297,16 @@ pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
             stalled_at = runtime::now();
         }
 
+        // This replica's own findings go into its report.
         let facts = Facts { replica: &replica, config: &config, stall };
         own.update(facts.findings());
         replica.set_findings(own.lasting());
 
-        all.update(replica.view().health().findings);
-        replica.set_alerts(all.alerts());
+        // Alerts and the log cover the findings of all reports, and those derived from them.
+        cluster.update(replica.view().health().findings);
+        replica.set_alerts(cluster.alerts());
 
-        let lasting = all.lasting();
+        let lasting = cluster.lasting();
         log_changes(&logged, &lasting);
         logged = lasting;
     }
@@ -321,6 +323,7 @@ struct TimedFinding {
 }
 
 impl Ongoing {
+    /// Replaces the findings by the `current` ones. Those that continue keep their start time.
     fn update(&mut self, current: Vec<Finding>) {
         let before = std::mem::take(&mut self.0);
         for finding in current {
@@ -501,12 +504,15 @@ fn disk_nearly_full(facts: &Facts<'_>) -> Option<String> {
     let state_bytes = facts.replica.reader().view().totals().all_bytes();
     let wanted = (state_bytes + AMPLE_BYTES).min(disk.total / 10);
 
+    // A disk that is low has the finding `disk_full` instead.
     let is_nearly_full = !disk.low && disk.free < wanted;
     is_nearly_full.then(|| format!("has {} of {} MiB free", disk.free >> 20, disk.total >> 20))
 }
 
 fn slow_disk(facts: &Facts<'_>) -> Option<String> {
     let p99 = Duration::from_micros(facts.replica.log_metrics().sync_p99_micros);
+
+    // A stalled disk has the finding `disk_stalled` instead.
     let is_slow = p99 > facts.config.sync_p99_max && !facts.replica.admission().is_stalled();
     is_slow.then(|| format!("takes up to {} ms to sync its log", p99.as_millis()))
 }
@@ -531,6 +537,8 @@ fn migrating(facts: &Facts<'_>) -> Option<String> {
 }
 
 fn clock_skew(facts: &Facts<'_>) -> Option<String> {
+    // Each offset says how far a member's clock is ahead of this one. With the median, a single
+    // wrong clock among three or more is a finding only on its own member.
     let mut offsets: Vec<i64> = facts.reports().map(|report| report.clock_offset_millis).collect();
     offsets.sort_unstable();
 

@@ -150,6 +150,7 @@ fn evaluate(reports: &[HashReport]) -> ComparisonResult {
 /// While this replica is the leader, compares the members' states every `interval` revisions; never
 /// if that is 0. Runs until the replica stops.
 async fn compare(replica: Arc<Replica>, interval: u64) {
+    // The entry of the last note that needs no comparison any more.
     let mut compared = LogIndex(0);
     let mut retry_at = None;
     let mut ticks = replica.ticks();
@@ -179,6 +180,7 @@ async fn compare(replica: Arc<Replica>, interval: u64) {
             continue;
         }
 
+        // Start a comparison. Once its entry is applied, a later iteration collects the hashes.
         let noted_revision = last_note.map_or(Revision::INITIAL, |note| note.revision);
         let written = replica.reader().view().revision().0.saturating_sub(noted_revision.0);
         let is_due = interval > 0 && written >= interval;
@@ -304,13 +306,16 @@ async fn lost_comparison(replica: &Replica) -> HaltOrder {
         {
             return halt_order;
         }
+
+        // A closed channel brings no more comparisons, which is no reason to halt.
         if compared.changed().await.is_err() {
             std::future::pending::<()>().await;
         }
     }
 }
 
-/// Records the result of `comparison`, and returns whether it requires this replica to halt.
+/// Returns the order to halt, if `comparison` requires that of this replica. Records its result as
+/// an event, unless its index is at most `recorded_up_to`.
 fn check_comparison(
     replica: &Replica,
     comparison: &Comparison,
@@ -433,6 +438,7 @@ async fn handle_damage(replica: &Replica, error: &StorageError) {
         }
     }
 
+    // No majority has ordered a quarantine, so the replica halts with its fault.
     replica.reader().fault_latch().latch(error);
 }
 

@@ -106,6 +106,7 @@ impl Fitness {
         }
 
         if is_slow && runtime::now() >= self.slow_retry_at {
+            // Only a voter whose syncs are more than twice as fast is worth a transfer.
             let (target, theirs) = voters.fastest(p99 / 2)?;
             self.slow_retry_at = runtime::now() + SLOW_RETRY_INTERVAL;
 
@@ -132,7 +133,7 @@ impl Fitness {
         let pending = Duration::from_micros(log.pending_micros);
         let stall = if pending > STALLED_AFTER.max(config.sync_p99_max) {
             Some(format!("a log write has been pending for {} ms", pending.as_millis()))
-        } else if self.apply.is_stalled(replica) {
+        } else if self.apply.tick_and_check_stall(replica) {
             Some("no entry can be applied to the state".into())
         } else {
             None
@@ -153,7 +154,8 @@ impl Fitness {
         DiskCondition { is_stalled, is_slow, p99 }
     }
 
-    /// Returns why this leader fails some or all of its clients.
+    /// Returns why this leader fails some or all of its clients. Updates the timers of all reasons
+    /// first, so that each keeps counting while another one is returned.
     fn cannot_serve(&mut self, voters: &Voters<'_>, is_stalled: bool) -> Option<&'static str> {
         let replica = voters.replica;
         let policy = replica.admission().policy();
@@ -202,7 +204,8 @@ struct ApplyProgress {
 }
 
 impl ApplyProgress {
-    fn is_stalled(&mut self, replica: &Replica) -> bool {
+    /// Counts one tick, and reports whether apply is stalled.
+    fn tick_and_check_stall(&mut self, replica: &Replica) -> bool {
         let applied = *replica.reader().applied().borrow();
         let is_waiting = applied == self.applied && applied < replica.committed_index();
         self.applied = applied;
@@ -249,6 +252,7 @@ impl<'a> Voters<'a> {
         is_majority(&self.replica.configs(), |other| self.view.are_connected(id, other))
     }
 
+    /// Returns the 99th percentile of the syncs of `id`; the longest duration if it is unknown.
     fn sync_p99(&self, id: NodeId) -> Duration {
         let report = self.replica.peers().report(id);
         report.map_or(Duration::MAX, |report| Duration::from_micros(report.pong.sync_p99_micros))
@@ -271,6 +275,8 @@ impl<'a> Voters<'a> {
         self.candidates().filter(move |id| self.connections(*id) >= own)
     }
 
+    /// Returns the candidate with the most connections. Among equals, one that wants to lead is
+    /// preferred, and then the one with the longest log.
     fn best_connected(&self) -> Option<NodeId> {
         let replica = self.replica;
         self.candidates().max_by_key(|id| {

@@ -170,7 +170,8 @@ impl Coordinator {
         decided.unwrap_or_else(|refusal| refusal)
     }
 
-    /// Repairs the membership if this replica is the leader.
+    /// Completes the changes that were left unfinished, if this replica is the leader. In each
+    /// term, it first catches up with its predecessors, even if nothing seems to need a repair.
     async fn repair(&mut self, replica: &Replica) -> Result<(), Error> {
         let term = replica.metrics().current_term;
         if !replica.is_leader() {
@@ -201,7 +202,8 @@ impl Coordinator {
     }
 
     async fn apply_repairs(&self, replica: &Replica) -> Result<(), Error> {
-        // From here on, this replica has applied everything that its predecessors have done.
+        // This waits until the replica has applied everything that its predecessors have done. In a
+        // new cluster, it also records the id and the settings.
         replica.bootstrap(replica.deadline(REPAIR_DEADLINE)).await?;
 
         while let Some(change) = self.next_repair(replica) {
@@ -242,7 +244,8 @@ impl Coordinator {
         join: JoinRequest,
         may_replace: MayReplace,
     ) -> Decided {
-        // A second voter would decide which of the clusters survives.
+        // A single voter that has found another cluster admits nobody: a second voter would decide
+        // which of the clusters survives.
         replica.check_split_brain().map_err(unavailable)?;
 
         let version = replica.reader().cluster_version();
@@ -283,7 +286,7 @@ impl Coordinator {
         });
 
         let ids: Vec<NodeId> = namesakes.clone().map(|known| known.id).collect();
-        if let Some(id) = probe(replica, &ids, 1).await.first() {
+        if let Some(id) = probe(replica, &ids, Until::AnyAnswers).await.first() {
             return Err(rejected(format!(
                 "{name} (id {id}) is a member and is running at {}: choose another name, or stop \
                  that node first",
@@ -357,7 +360,7 @@ async fn add_learner(replica: &Replica, id: NodeId, member: Member) -> Decided {
         }
     }
 
-    let alive = probe(replica, &namesakes, namesakes.len()).await;
+    let alive = probe(replica, &namesakes, Until::AllAnswer).await;
     let mut replaced = BTreeSet::new();
     for dead in namesakes.into_iter().filter(|other| !alive.contains(other)) {
         delete_nonce(replica, dead).await?;
@@ -389,7 +392,7 @@ async fn promote(replica: &Replica, id: NodeId) -> Decided {
         .filter(|other| other.id != id && other.member.name == member.name)
         .map(|other| other.id)
         .collect();
-    if let Some(other) = probe(replica, &namesakes, 1).await.first() {
+    if let Some(other) = probe(replica, &namesakes, Until::AnyAnswers).await.first() {
         return Err(rejected(format!(
             "{} (id {other}) has the same name and is running: remove one of the two first",
             member.name
@@ -446,8 +449,9 @@ fn check_promotable(replica: &Replica, id: NodeId, member: &Member) -> Result<()
 /// Raises the cluster version. The request is queued with the membership changes, so that nobody
 /// joins meanwhile.
 async fn finish_upgrade(replica: &Replica) -> Decided {
+    // The probe comes first, so that the status is computed from fresh reports.
     let ids = replica.member_ids();
-    let alive = probe(replica, &ids, ids.len()).await;
+    let alive = probe(replica, &ids, Until::AllAnswer).await;
 
     let status = replica.upgrade_status();
     if !status.obstacles.is_empty() {
@@ -511,8 +515,9 @@ async fn check_quorum_without(
     rest: &BTreeSet<u64>,
 ) -> Result<(), Reply> {
     let rest: Vec<NodeId> = rest.iter().copied().map(NodeId).collect();
-    let answered = probe(replica, &rest, rest.len()).await;
+    let answered = probe(replica, &rest, Until::AllAnswer).await;
 
+    // The view may be older than the probe, so voters that were silent just now count as stopped.
     let mut view = replica.view();
     for silent in rest.iter().filter(|id| !answered.contains(id)) {
         view = view.after(Change::Stop(*silent));
@@ -533,17 +538,30 @@ async fn check_quorum_without(
     Err(Reply::WouldLoseQuorum { reason, alive, needed, voters })
 }
 
-/// Returns those of `ids` that answer now. Returns early once `enough` of them have.
+/// When a [`probe`] has heard enough.
+#[derive(Clone, Copy)]
+enum Until {
+    AnyAnswers,
+    AllAnswer,
+}
+
+/// Returns those of `ids` that answer now. Returns early once `until` is met.
 ///
 /// Each one is pinged, since an answer from a second ago is too old for a decision. Members that
 /// have never answered are pinged again for [`ANSWERED_WITHIN`]: they have just joined or moved, or
 /// this replica has just started.
-async fn probe(replica: &Replica, ids: &[NodeId], enough: usize) -> Vec<NodeId> {
+async fn probe(replica: &Replica, ids: &[NodeId], until: Until) -> Vec<NodeId> {
+    let enough = match until {
+        Until::AnyAnswers => 1,
+        Until::AllAnswer => ids.len(),
+    };
+
     let began = runtime::now();
     let peers = replica.peers();
     let has_answered = |id: &NodeId| *id == replica.id() || peers.has_answered_since(*id, began);
 
     loop {
+        // One round of concurrent pings. The answers are counted again after each ping ends.
         let silent = ids.iter().copied().filter(|id| !has_answered(id));
         let mut pings: FuturesUnordered<_> = silent.map(|id| peers.ping_member(id)).collect();
         loop {
@@ -580,9 +598,9 @@ async fn transfer(replica: &Replica, to: Option<NodeId>, why: &str) -> Result<No
         .filter(|id| to.is_none_or(|to| to == *id))
         .partition(|id| wants_to_lead(replica, *id) && view.is_working(*id));
 
-    let mut candidates = probe(replica, &preferred, 1).await;
+    let mut candidates = probe(replica, &preferred, Until::AnyAnswers).await;
     if candidates.is_empty() {
-        candidates = probe(replica, &fallback, 1).await;
+        candidates = probe(replica, &fallback, Until::AnyAnswers).await;
     }
 
     let Some(target) = candidates.into_iter().max_by_key(|id| replica.matched_index(*id)) else {
