@@ -251,9 +251,9 @@ impl Builder {
 
         let engine = startup::storage_engine(&config, plugins.storage);
         let runtime = task_runtime(config.runtime)?;
-        let resources = Resources::released_soon(&config);
+        let resources = Resources::for_short_operation(&config);
         let creating = runtime.spawn(async move {
-            resources.released().await;
+            resources.wait_until_free().await;
             let created = runtime::blocking(move || startup::init(&config, &*engine)).await;
             drop(resources);
             created

@@ -3,7 +3,8 @@
 //!
 //! A replica with an empty directory sends a join request to every other listed replica, and joins
 //! the cluster of any that has one. If none has, the replica whose address sorts first (the
-//! *creator*) creates the cluster, after all others have answered twice that they have none.
+//! *creator*) creates the cluster, after all others have answered twice that they have none. Such
+//! an answer is a *denial*.
 //!
 //! * No cluster is created while a listed replica belongs to one. Each answer carries the nonce of
 //!   the replica's directory, which lasts until the replica joins or loses its disk. So two equal
@@ -91,6 +92,9 @@ impl JoiningNode {
     fn reply_to(&self, dialer: &str) -> Reply {
         // Without a list of its own, this replica cannot tell who the creator is.
         let may_be_creator = self.creator.as_deref().is_none_or(|creator| creator == dialer);
+
+        // Only a denial that the creator may get is counted, because only that one can lead to a
+        // new cluster. The check for a decision and the count are one atomic step.
         let count_denial = |denials| match denials {
             DECIDED => None,
             _ => Some(denials + u64::from(may_be_creator)),
@@ -139,6 +143,7 @@ pub(crate) async fn serve(
         });
     }
 
+    // The transport accepts no more channels. That must not end the join, which runs beside this.
     std::future::pending().await
 }
 
@@ -203,6 +208,7 @@ impl BootstrapPoll {
 
     /// Ends a round. `reason` says why no replica accepted this one.
     pub(crate) fn end_round(&mut self, reason: String) -> RoundResult {
+        // The second of two equal rounds confirms that no listed replica had a cluster in between.
         let is_confirmed = self.denials == self.last_round;
         let found_cluster = std::mem::take(&mut self.found_cluster);
         self.last_round = std::mem::take(&mut self.denials);

@@ -190,7 +190,7 @@ impl Handle {
 
     /// Asks the replica's task to stop. Only the first request counts.
     pub(crate) fn request_stop(&self, mode: StopMode) {
-        resources::release_soon(self.resources);
+        resources::mark_stopping(self.resources);
         self.stop.send_if_modified(|stop| {
             let is_first = stop.is_none();
             stop.get_or_insert(mode);

@@ -230,6 +230,8 @@ impl Joiner<'_> {
             let untried_leader = leader.take().filter(|leader| !tried.contains(leader));
             let Some(address) = untried_leader.or_else(|| targets.next(&tried)) else { break };
 
+            // An id is not accepted if this node has told the creator meanwhile that it has no
+            // cluster: the creator may be making a new one. So the count is read before asking.
             let denials = joining_node.denials();
             let hello = joining_node.hello();
             let asking =
@@ -246,6 +248,7 @@ impl Joiner<'_> {
                     }
                     reason = format!("retrying the join request to {address}");
                 }
+                // This answer says the least, so it replaces only the initial reason.
                 Ok(Reply::NoCluster { .. }) => {
                     if tried.is_empty() {
                         reason = format!("{address} has no cluster yet");

@@ -129,7 +129,7 @@ impl Lifecycle {
         plugins: Plugins,
         started: oneshot::Sender<Result<Arc<dyn Transport>, Error>>,
     ) {
-        let released = tokio::time::timeout(RELEASE_DEADLINE, self.resources.released());
+        let released = tokio::time::timeout(RELEASE_DEADLINE, self.resources.wait_until_free());
         tokio::select! {
             _ = released => {}
             _ = stop_requested(&mut self.stop) => return,
@@ -196,6 +196,7 @@ impl Lifecycle {
             let _ = self.phase.send_replace(Phase::Halted(cause.clone()));
         }
 
+        // This returns at once unless the replica has halted: a request to stop stays in effect.
         let mode = stop_requested(&mut self.stop).await;
         if mode == StopMode::Orderly {
             running.replica.step_down("shutting down").await;
@@ -364,9 +365,10 @@ impl Lifecycle {
             other_clusters::start(replica, listed, directory.cloned(), is_alone).await;
         }
 
-        // A replica that has lost its disk may have made a second cluster beside its old one.
-        let is_new =
-            initializes || (!identity.created_cluster() && replica.member_ids().len() == 1);
+        // A replica that has lost its disk may have made a second cluster beside its old one, empty
+        // or from the archive. The members of the old one then claim it (`raft/peers/claims.rs`).
+        let may_be_restored = || !identity.created_cluster() && replica.member_ids().len() == 1;
+        let is_new = initializes || may_be_restored();
         let can_be_claimed = directory.is_some() && config.listen.is_some();
         if is_new && can_be_claimed && identity.yields_to_claims(config) {
             wait_for_claims(replica).await?;

@@ -97,7 +97,10 @@ impl Plugins {
         let name = config.name.clone();
         let options = RestoreOptions { data_dir, name, cluster_id: None, drop_tokens: false };
 
-        match archive.restore(selection, None, &options, drop).await {
+        // At the latest moment there are no later users to choose from.
+        let users = None;
+        let ignore_progress = drop;
+        match archive.restore(selection, users, &options, ignore_progress).await {
             Ok(_) => Ok(()),
             Err(error) => {
                 Err(Error::Halted { cause: format!("cannot restore the archive: {error}") })

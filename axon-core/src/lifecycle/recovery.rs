@@ -188,6 +188,8 @@ fn most_up_to_date(replicas: &[Replica]) -> Option<usize> {
     let mut best_log_end = None;
     for (position, replica) in replicas.iter().enumerate() {
         let (Ok(_), Ok(status)) = (&replica.identity, &replica.status) else { continue };
+
+        // `None` is less than any `Some`, so the first usable replica is always taken.
         let log_end = Some((status.term, status.last_index));
         if log_end > best_log_end {
             best = Some(position);
@@ -323,6 +325,8 @@ impl Survey {
             );
         }
 
+        // Build the new replica, on a runtime of its own so that the caller needs none. The old
+        // replica is unchanged until the swap is recorded.
         let highest_id =
             self.replicas.iter().filter_map(Replica::node_id).max().unwrap_or_default();
         let runtime = TaskRuntime::start(1).map_err(|error| {

@@ -27,9 +27,10 @@ pub(crate) struct Resources {
 
 impl Resources {
     /// Registers the data directory for a short operation, which a start has to wait for.
-    pub(crate) fn released_soon(config: &Config) -> Self {
-        let resources = Self::new(config, false);
-        release_soon(resources.id);
+    pub(crate) fn for_short_operation(config: &Config) -> Self {
+        let listens = false;
+        let resources = Self::new(config, listens);
+        mark_stopping(resources.id);
         resources
     }
 
@@ -59,7 +60,7 @@ impl Resources {
     }
 
     /// Waits while an earlier replica that is stopping still holds one of these resources.
-    pub(crate) async fn released(&self) {
+    pub(crate) async fn wait_until_free(&self) {
         // Other simulations run in this process, and must not wake this one.
         if simulation::active() {
             return;
@@ -80,8 +81,8 @@ impl Drop for Resources {
     }
 }
 
-/// Announces that the replica with these resources stops.
-pub(crate) fn release_soon(id: u64) {
+/// Announces that the owner of these resources stops, so that later starts wait for them.
+pub(crate) fn mark_stopping(id: u64) {
     IN_USE.send_modify(|all| {
         if let Some(entry) = all.iter_mut().find(|entry| entry.id == id) {
             entry.is_stopping = true;

@@ -49,7 +49,7 @@ impl Identity {
     }
 
     /// Reports whether this replica may have begun its cluster without an operator. Then it yields
-    /// to an older cluster that still counts it as a member.
+    /// to the *claim* of an older cluster that still counts it as a member, and halts.
     pub(crate) fn yields_to_claims(&self, config: &Config) -> bool {
         let is_first = self.origin == identity::IdentityOrigin::Init;
         self.created_cluster() || (is_first && config.existing_archive == ExistingArchive::Restore)
@@ -204,7 +204,9 @@ pub(crate) fn open_or_create(
     let directory = config.data_dir.as_deref().map(DataDir::lock).transpose()?;
     let mut stored = None;
     if let Some(directory) = &directory {
-        if directory.prepare_rejoin()? {
+        // After a quarantine, this moves the old files away.
+        let must_rejoin = directory.prepare_rejoin()?;
+        if must_rejoin {
             return Ok(None);
         }
         stored = directory.identity()?;
@@ -226,6 +228,7 @@ pub(crate) fn open_or_create(
                 "the directory no longer contains a replica",
             ));
         }
+        // With any other origin, an empty replica joins.
         _ => return Ok(None),
     };
     open(directory, identity, engine).map(Some)
