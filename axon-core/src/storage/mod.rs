@@ -351,6 +351,7 @@ pub(crate) fn all_rows(
     view: &dyn StateView,
     after: Option<(Space, Bytes)>,
 ) -> impl Iterator<Item = Result<(Space, Row)>> {
+    // Without a first space, all spaces pass the filter: `None` is less than any `Some`.
     let (first_space, mut after_key) = after.unzip();
     let spaces = Space::ALL.into_iter().filter(move |space| Some(*space) >= first_space);
 

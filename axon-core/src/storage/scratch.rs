@@ -193,7 +193,8 @@ impl DiskFile for ScratchFile {
             changed.pages.insert(number, Box::new(page));
         }
 
-        changed.pages.split_off(&len.div_ceil(PAGE_BYTES));
+        let pages_beyond_end = changed.pages.split_off(&len.div_ceil(PAGE_BYTES));
+        drop(pages_beyond_end);
         changed.below_len = changed.below_len.min(len);
         changed.len = len;
         Ok(())

@@ -36,6 +36,7 @@ struct WriteBuffer {
 
 impl WriteBuffer {
     fn push(&mut self, offset: u64, data: &[u8]) {
+        // The first write allocates the whole buffer, so that later ones never move it.
         let start = self.bytes.len();
         self.bytes.reserve_exact(BUFFER_BYTES - start);
         self.bytes.extend_from_slice(data);
@@ -50,6 +51,8 @@ impl WriteBuffer {
 
     /// Reports whether a buffered write covers any of the `len` bytes at `offset`.
     fn overlaps(&self, offset: u64, len: usize) -> bool {
+        // Buffered writes are disjoint, so of those that start before the end, the last one reaches
+        // furthest.
         let last = self.writes.range(..offset + len as u64).next_back();
         last.is_some_and(|(start, range)| start + range.len() as u64 > offset)
     }
@@ -83,6 +86,7 @@ impl Backend {
         let mut from = 0;
         let mut run = Vec::new();
         loop {
+            // Unlike a `while let`, this unlocks the buffer before the write.
             let Some(start) = lock(&self.buffer).next_run(from, &mut run) else { break };
             writer.write(start, &run)?;
             from = start + run.len() as u64;

@@ -196,6 +196,7 @@ impl Database {
         repair: Repair,
         write: impl FnOnce(&Transaction) -> Result<T>,
     ) -> Result<T> {
+        // The outer result has the errors and panics of redb, and the inner one is that of `write`.
         guarded(&self.path, || {
             let mut redb = self.redb.begin_write()?;
             redb.set_quick_repair(repair == Repair::Quick);
@@ -235,6 +236,7 @@ fn apply(
             last_key.as_ref().is_none_or(|last_key| change.key > last_key)
         };
 
+        // Changes up to the last row need a search each.
         while let Some(RowChange { key, value, .. }) =
             changes.next_if(|change| change.space == space && !is_after(change, &last_key))
         {

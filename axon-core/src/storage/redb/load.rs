@@ -47,6 +47,7 @@ impl Load {
         self.changes.push(change);
 
         if self.bytes >= LOAD_BYTES {
+            // A crash discards the unfinished file, so only its last commit pays for quick repair.
             self.commit(Repair::Full)?;
         }
         Ok(())

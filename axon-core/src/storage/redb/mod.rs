@@ -146,10 +146,10 @@ impl RedbState {
 
         let manifest = database.commit(Repair::Quick, |transaction| {
             let rows = std::iter::from_fn(|| changes.next_if(|next| next.space != Space::Values));
-            transaction.apply(rows.inspect(|change| shrinker.follow(change)))?;
+            transaction.apply(rows.inspect(|change| shrinker.mirror(change)))?;
 
             let Edit { manifest, index } = edit_values(&mut changes)?;
-            transaction.apply(index.into_iter().inspect(|change| shrinker.follow(change)))?;
+            transaction.apply(index.into_iter().inspect(|change| shrinker.mirror(change)))?;
             Ok(manifest)
         })?;
 
@@ -159,6 +159,8 @@ impl RedbState {
 
     /// Moves values out of the files with the most garbage, and deletes the files that are then
     /// empty. Returns `true` if there may be more to move.
+    ///
+    /// Each iteration commits one step out of one file, the *victim*.
     fn collect_values(&self, tolerance: Tolerance) -> Result<bool> {
         let shrinker = &mut *lock(&self.shrinker);
         let directory = &self.shared.directory.values;
@@ -167,7 +169,7 @@ impl RedbState {
         let mut moved_bytes = 0;
         let mut has_deleted = false;
         // The position of a file that must be emptied before this call returns.
-        let mut urgent = None;
+        let mut must_finish = None;
 
         loop {
             let view = self.shared.current();
@@ -175,10 +177,9 @@ impl RedbState {
 
             // Older views keep a deleted file open. Once they are dropped, another victim may fit,
             // so a deletion is a reason to be called again.
-            let Some(position) = urgent.or_else(|| view.manifest.victim(room, tolerance)) else {
-                return Ok(has_deleted);
-            };
-            if urgent.is_none() && moved_bytes >= MOVE_STEPS_MAX * step_bytes {
+            let chosen = must_finish.or_else(|| view.manifest.victim(room, tolerance));
+            let Some(position) = chosen else { return Ok(has_deleted) };
+            if must_finish.is_none() && moved_bytes >= MOVE_STEPS_MAX * step_bytes {
                 return Ok(true);
             }
 
@@ -190,6 +191,7 @@ impl RedbState {
                 edit => edit?,
             };
 
+            // The edit still lists the victim if values remain in it.
             let victim = &view.manifest.files[position];
             let remainder = edit.manifest.position(victim.number);
             let remaining_bytes = remainder.map_or(0, |at| edit.manifest.files[at].live_bytes);
@@ -203,8 +205,8 @@ impl RedbState {
 
             // A half-emptied file takes more space than before. If space is scarce, finish the file
             // now, before writes take the room that its rest needs.
-            let is_space_scarce = urgent.is_some() || room / 2 < victim.live_bytes;
-            urgent = if is_space_scarce { remainder } else { None };
+            let is_space_scarce = must_finish.is_some() || room / 2 < victim.live_bytes;
+            must_finish = if is_space_scarce { remainder } else { None };
         }
     }
 }
@@ -241,6 +243,8 @@ impl StateStore for RedbState {
     }
 
     fn replace(&self) -> Result<Box<dyn Replacement>> {
+        // A copy for shrinking uses the same file name. The lock is held until the new file exists,
+        // which keeps the next copy from starting.
         let mut shrinker = lock(&self.shrinker);
         shrinker.abort();
         Ok(Box::new(RedbReplacement::begin(self.shared.clone())?))

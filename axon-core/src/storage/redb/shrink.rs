@@ -48,7 +48,7 @@ pub(super) struct Shrinker {
 impl Shrinker {
     /// Applies a change that is being committed to the unfinished copy, if the copy has passed its
     /// row.
-    pub(super) fn follow(&mut self, change: &RowChange) {
+    pub(super) fn mirror(&mut self, change: &RowChange) {
         let Some(copy) = &mut self.copying else { return };
 
         let row = (&change.space, &change.key);
@@ -66,6 +66,7 @@ impl Shrinker {
     /// Returns the expected size of a copy. The size of the last copy corrects an estimate that is
     /// too low, which would cause endless copies.
     fn expected_bytes(&self, live_bytes: u64) -> u64 {
+        // The last copy, scaled down if the rows have shrunk since, and never scaled up.
         let share = (live_bytes as f64 / self.last_live_bytes.max(1) as f64).min(1.0);
         live_bytes.max((self.last_bytes as f64 * share) as u64)
     }
@@ -107,14 +108,14 @@ impl FreePages {
     pub(super) fn update(&mut self, view: &Arc<RedbView>, allocated_bytes: u64, live_bytes: u64) {
         self.estimate(allocated_bytes, live_bytes);
 
-        // The view of the last commit is about to be closed. While an older one is open, the
-        // commits since may have used up all pages that were free before it.
-        let last = self.views.pop();
+        // The view of the previous commit is about to be closed, so it keeps its figure. While an
+        // older one is open, the commits since may have used up all pages that were free before it.
+        let previous = self.views.pop();
         self.views.retain(TrackedView::is_open);
         for older in &mut self.views {
             older.reusable_bytes = 0;
         }
-        self.views.extend(last);
+        self.views.extend(previous);
         self.views.push(TrackedView { view: Arc::downgrade(view), reusable_bytes: self.bytes });
     }
 
@@ -144,7 +145,7 @@ struct FileCopy {
     load: Load,
     /// The last row that was copied.
     upto: Option<(Space, Bytes)>,
-    /// The error of following a commit. It must not fail that commit, so the next step reports it.
+    /// The error of mirroring a commit. It must not fail that commit, so the next step reports it.
     failed: Option<StorageError>,
 }
 
@@ -181,7 +182,7 @@ impl FileCopy {
 impl RedbState {
     /// Makes the next step of a copy, and returns `true` if the copy is unfinished. Starts a copy
     /// only if the file has at least `file_min` bytes, and there is enough free space.
-    pub(super) fn shrink(&self, live_bytes: u64, file_min: u64, step: u64) -> Result<bool> {
+    pub(super) fn shrink(&self, live_bytes: u64, file_min: u64, step_bytes: u64) -> Result<bool> {
         let mut shrinker = lock(&self.shrinker);
         if shrinker.copying.is_none() {
             if !self.should_copy(shrinker.expected_bytes(live_bytes), file_min) {
@@ -191,7 +192,7 @@ impl RedbState {
         }
 
         let before = self.allocated_bytes();
-        match self.copy(&mut shrinker.copying, step) {
+        match self.copy(&mut shrinker.copying, step_bytes) {
             Ok(Progress::Unfinished) => return Ok(true),
             Ok(Progress::Finished) => {
                 shrinker.last_bytes = self.allocated_bytes();
@@ -210,7 +211,7 @@ impl RedbState {
 
     /// Continues the copy in `slot`, or starts one. A finished copy replaces the state, and an
     /// error aborts the copy.
-    fn copy(&self, slot: &mut Option<FileCopy>, step: u64) -> Result<Progress> {
+    fn copy(&self, slot: &mut Option<FileCopy>, step_bytes: u64) -> Result<Progress> {
         let mut copying = if let Some(copying) = slot.take() {
             copying
         } else {
@@ -218,7 +219,7 @@ impl RedbState {
             FileCopy { load, upto: None, failed: None }
         };
 
-        let progress = copying.step(&self.shared.current().tables, step)?;
+        let progress = copying.step(&self.shared.current().tables, step_bytes)?;
         match progress {
             Progress::Finished => copying.load.install(&self.shared)?,
             Progress::Unfinished => *slot = Some(copying),
@@ -243,6 +244,7 @@ impl RedbState {
         let file_bytes = self.shared.current().tables.database.file.len().unwrap_or_default();
         let is_half_free = file_bytes >= file_min && self.allocated_bytes() / 2 > needed;
 
+        // `needed` is an estimate, and rows may take twice as much.
         let copy_bytes = 2 * needed + needed.min(MARGIN_BYTES_MAX) + COMMIT_BYTES;
         let has_space = || self.free_bytes().is_none_or(|free| free > copy_bytes);
         let is_receiving = || self.has_new_file().unwrap_or(true);

@@ -1,5 +1,7 @@
 //! The write-ahead log: a [`LogStore`] in segment files, with group commit. All calls that wait are
-//! written as one group, with one write and one sync.
+//! written as one group, with one write and one sync. A group begins with a *mark*, a record that
+//! says how far the log was durable before it. A mark may also stand alone, after the last group.
+//! (The *purge mark* is something else: the position up to which entries are purged.)
 //!
 //! * `record`: the encoding of records and groups;
 //! * `segment`: a file of the log, which gets its whole length before it is used;

@@ -115,7 +115,9 @@ impl SegmentPool {
                 SegmentJob::PrepareAfter { id, .. } if files.taken > id => Ok(()),
                 SegmentJob::PrepareAfter { id, capacity, fill } => {
                     let capacity = self.config.capacity_after(capacity);
-                    self.prepare(&mut files, id + 1, capacity, 0, fill)
+                    // No record waits for this segment yet.
+                    let needed = 0;
+                    self.prepare(&mut files, id + 1, capacity, needed, fill)
                 }
                 SegmentJob::Retire(segments) => self.retire(&mut files, &segments),
             };
@@ -155,6 +157,8 @@ impl SegmentPool {
         let next = files.next.take();
         files.taken = id;
         self.bytes.store(files.bytes(), Ordering::Relaxed);
+
+        // There is no segment only if the preparation was cancelled.
         next.ok_or_else(|| super::closed(&self.directory))
     }
 

@@ -130,6 +130,12 @@ impl LogEnd {
         FilePosition { segment: self.segment.id, offset: self.offset }
     }
 
+    /// Reports whether an intact mark at `offset` of `bytes` names this end as durable. If its
+    /// group cannot be decoded, that group was the next one, and is torn.
+    fn is_named_by_mark(&self, bytes: &[u8], offset: usize, seed: u32) -> bool {
+        durable_in_mark(bytes, offset, seed) == Some(self.position())
+    }
+
     /// Fails if `bytes`, from offset `from` on, prove that the log was durable beyond this end.
     fn check_is_end(&self, bytes: &[u8], from: usize, seed: u32) -> Result<()> {
         let durable = highest_durable_mark(bytes, from, seed);
@@ -196,13 +202,14 @@ impl Replay {
     }
 
     /// Reports whether the log continues in `segment`. If not, the log has ended, and the segment
-    /// must not prove that more was durable.
+    /// must not prove that more was durable. Updates `ended` and `torn` in that case.
     fn continues_in(&mut self, segment: &Segment, bytes: &[u8]) -> Result<bool> {
         let Some(end) = &self.end else { return Ok(true) };
         let start = FIRST_GROUP_OFFSET as usize;
         let first_group = decode_group(segment, bytes, start)?;
 
         if !self.ended {
+            // The log continues only with a group that names the current end as its predecessor.
             if let Some(group) = first_group
                 && group.mark.durable == end.position()
                 && !group.records.is_empty()
@@ -211,7 +218,7 @@ impl Replay {
             }
 
             self.ended = true;
-            if durable_in_mark(bytes, start, segment.seed) == Some(end.position()) {
+            if end.is_named_by_mark(bytes, start, segment.seed) {
                 self.torn =
                     Some(TornGroup { file: segment.path.clone(), offset: FIRST_GROUP_OFFSET });
             }
@@ -232,7 +239,7 @@ impl Replay {
         loop {
             let offset = end.offset;
             let Some(group) = decode_group(segment, bytes, offset as usize)? else {
-                if durable_in_mark(bytes, offset as usize, segment.seed) == Some(end.position()) {
+                if end.is_named_by_mark(bytes, offset as usize, segment.seed) {
                     self.torn = Some(TornGroup { file: segment.path.clone(), offset });
                 }
                 return Ok(end);

@@ -216,6 +216,7 @@ impl Writer {
 
     /// Adds the records of `change` to the group.
     fn stage(&mut self, change: LogWrite) -> Result<()> {
+        // A committed position is only remembered, and written ahead of the next other change.
         if !matches!(change, LogWrite::Committed(_)) {
             self.stage_committed()?;
         }
@@ -289,6 +290,8 @@ impl Writer {
         if self.group.len() + bytes > GROUP_BYTES_MAX {
             self.flush()?;
         }
+
+        // A group cannot span segments, so it is written before the next segment starts.
         if !self.fits(bytes) {
             self.flush()?;
             if !self.fits(bytes) {

@@ -57,6 +57,7 @@ impl Appender {
         };
         self.manifest.next_id = id + 1;
 
+        // The tail is put back at the end, unless its file is full by then.
         let mut tail = match self.tail.take() {
             Some(tail) => tail,
             None => self.open_tail(id)?,
@@ -116,6 +117,8 @@ impl Appender {
         let is_first_file = self.continued.is_none() && self.created.is_empty();
         if has_room && is_first_file {
             self.continued = self.manifest.files.last().cloned();
+
+            // A torn write may damage its whole page, so none is shared with committed values.
             let last = self.last_file();
             last.bytes = last.next_page();
         } else {

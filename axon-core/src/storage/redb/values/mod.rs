@@ -134,11 +134,13 @@ impl<'a> Values<'a> {
 
         while let Some(&first) = rest.first() {
             let Some(mut block) = index::find(self.tables, first)? else {
+                // The id is below all blocks, so it is not in the index.
                 rest = &rest[1..];
                 continue;
             };
 
-            // All ids of one block are removed together, so that its row is written once.
+            // All ids of one block are removed together, so that its row is written once. `first`
+            // is consumed even if it lies beyond the block, or the loop would not advance.
             let last = block.locations.last().map_or(first, |location| location.id.max(first));
             let (in_block, after) = rest.split_at(rest.partition_point(|id| *id <= last));
             rest = after;
