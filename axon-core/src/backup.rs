@@ -414,13 +414,15 @@ impl PendingRestore {
             access.tokens.clear();
             Summary::replace_access(state, &access)?;
         }
-        let now = runtime::wall_clock_millis() / 1_000;
-        let tokens = access.tokens.into_values().filter(|token| now < token.expires).collect();
+        let now_seconds = runtime::wall_clock_millis() / 1_000;
+        let tokens =
+            access.tokens.into_values().filter(|token| now_seconds < token.expires).collect();
 
         let first = FirstReplica {
             cluster_id,
             member: Member { name, cluster_version: CLUSTER_VERSION, ..Member::default() },
             log_id: self.log_id,
+            // Only the state knows the node ids of the old cluster.
             highest_id: NodeId(0),
             certain_revision: contents.revision,
         };

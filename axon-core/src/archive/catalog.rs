@@ -24,6 +24,8 @@ impl Catalog {
     pub(super) fn end_of(&self, base: &Base) -> Point {
         let gap = self.head.gaps.iter().find(|gap| gap.to.index > base.point.index);
         let end = gap.map_or(self.head.point, |gap| gap.from);
+
+        // A base inside a gap, or beyond the last known state, leads only to itself.
         if end.index < base.point.index { base.point } else { end }
     }
 
@@ -52,6 +54,7 @@ impl Catalog {
     /// Returns the base from which the newest state is restored; `None` if a gap or damage calls
     /// for a new one.
     pub(super) fn current_base(&self) -> Option<&Base> {
+        // It must be at the newest index, which several bases may share, and not before a gap.
         let newest = self.bases.last()?.point.index;
         let start = self.head.gaps.last().map_or(newest, |gap| gap.to.index.max(newest));
         self.bases.iter().rfind(|base| base.point.index >= start && base.failure().is_none())
@@ -61,6 +64,7 @@ impl Catalog {
     pub(super) fn is_base_due(&self, interval: Duration) -> bool {
         let is_old = |base: &Base| self.head.point.since(&base.point) >= interval;
         let Some(base) = self.current_base() else {
+            // No base is usable. After repeated failures, try again only once in each interval.
             let failures = self.bases.iter().rev().take_while(|base| base.failure().is_some());
             return failures.count() < FAILURES_MAX || self.bases.last().is_some_and(is_old);
         };
@@ -81,18 +85,22 @@ impl Catalog {
     ) -> Option<(Base, Point)> {
         let mut next_base: Option<Point> = None;
         for base in self.bases.iter().rev() {
-            let end = match (self.end_of(base), next_base) {
-                (end, Some(next)) if next.index < end.index => next,
-                (end, _) => end,
+            let end_of_log = self.end_of(base);
+            let end = match next_base {
+                Some(next) if next.index < end_of_log.index => next,
+                _ => end_of_log,
             };
 
             let is_due = match &base.verification {
                 None => true,
+                // An older base that has passed: its log may have grown since.
                 Some(Verification { reached: Some(reached), error: None, .. })
                     if next_base.is_some() =>
                 {
                     reached.index < end.index
                 }
+                // The newest base, or one that has failed. The time may be from another replica's
+                // clock, and so in the future.
                 Some(last) => {
                     Duration::from_millis(now_millis.abs_diff(last.wall_millis)) >= interval
                 }

@@ -100,6 +100,9 @@ impl<R: BufRead> Decryptor<R> {
 
         let name = self.blocks.next_name();
         let bytes = u32::from_le_bytes(self.read_array()?) as usize;
+
+        // The length is not authenticated yet, so it is bounded before it sizes a buffer. A sealed
+        // block is slightly larger than its content.
         if bytes > 2 * BLOCK_BYTES_MAX {
             return Err(io::Error::other(ArchiveError::damaged(&name, "invalid length")));
         }

@@ -31,8 +31,8 @@ fn timed_out(deadline: Duration) -> ArchiveError {
 }
 
 /// Separates damage, which the caller can work around, from other errors. Damage is the inner
-/// error, so `tolerate(result)?` passes on only the others.
-pub(super) fn tolerate<T>(result: Result<T>) -> Result<Result<T>> {
+/// error, so `separate_damage(result)?` passes on only the others.
+pub(super) fn separate_damage<T>(result: Result<T>) -> Result<Result<T>> {
     match result {
         Err(error) if !error.is_damage() => Err(error),
         result => Ok(result),
@@ -186,7 +186,7 @@ impl Folder {
 
     /// Finds the end of the log.
     pub(super) async fn find_head(&self) -> Result<Readable<Head>> {
-        let mut head = match tolerate(self.get::<Head>(HEAD).await)? {
+        let mut head = match separate_damage(self.get::<Head>(HEAD).await)? {
             Ok(found) => Readable { found, damage: None },
             Err(damage) => Readable { found: Head::default(), damage: Some(damage) },
         };
@@ -197,7 +197,7 @@ impl Folder {
             if first <= head.found.index {
                 break;
             }
-            match tolerate(self.get::<Segment>(&Segment::name(first)).await)? {
+            match separate_damage(self.get::<Segment>(&Segment::name(first)).await)? {
                 Ok(segment) => {
                     head.found = segment.head;
                     break;
@@ -216,11 +216,13 @@ impl Folder {
 
         let mut bases = Vec::new();
         let mut damage = None;
+
+        // The listing is sorted, so the versions of a base are adjacent, and the newest is last.
         for versions in listed.chunk_by(|one, next| one.stem() == next.stem()) {
             for Listed { name, .. } in versions.iter().rev() {
                 let base = match known.get(name) {
                     Some(base) => Ok(Base::clone(base)),
-                    None => tolerate(self.get(name).await)?,
+                    None => separate_damage(self.get(name).await)?,
                 };
                 match base {
                     Ok(base) => {

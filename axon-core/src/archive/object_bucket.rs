@@ -116,6 +116,7 @@ impl Bucket for ObjectBucket {
         let too_large = ArchiveError::damaged(path, "the object is too large");
         let received_bytes = self.received_bytes.clone();
 
+        // The outer error is the store's, which `send` converts. The inner one is damage.
         let get = |store: Store, path| async move {
             let found = match store.get(&path).await {
                 Err(Error::NotFound { .. }) => return Ok(Ok(None)),
@@ -204,6 +205,8 @@ fn no_credentials(error: &Error) -> ArchiveError {
 /// Returns an absolute path without `..`. Its last parts need not exist.
 fn resolve(path: &str) -> std::io::Result<std::path::PathBuf> {
     let path = std::path::absolute(path)?;
+
+    // Only the part up to the last `..` is canonicalized, because that requires it to exist.
     let Some(head) = path.ancestors().find(|ancestor| ancestor.ends_with("..")) else {
         return Ok(path);
     };
@@ -272,6 +275,7 @@ fn profile() -> BTreeMap<String, String> {
     let headings = [format!("[{name}]"), format!("[profile {name}]")];
     let is_heading = |line: &str| headings.iter().any(|heading| heading == line);
 
+    // The credentials file comes second, so its settings override those of the config file.
     let mut settings = BTreeMap::new();
     for (variable, file) in
         [("AWS_CONFIG_FILE", ".aws/config"), ("AWS_SHARED_CREDENTIALS_FILE", ".aws/credentials")]

@@ -249,6 +249,8 @@ impl Replay<'_> {
     }
 
     /// Replays the log after the loaded base up to `at`, and not beyond the entry `last`.
+    ///
+    /// Updates `reached` on the way, so that after an error it says what can still be restored.
     pub(super) async fn run(
         &self,
         at: RestorePoint,
@@ -274,6 +276,7 @@ impl Replay<'_> {
         'log: while !is_done(&point) {
             let (path, segment) = segments.try_next().await?.ok_or_else(|| self.missing(&point))?;
             for block in segment.blocks {
+                // Select the entries to apply. A time is reached by leaving out later commands.
                 let mut records = self.records_after(&point, &block, &path)?;
                 records.retain(|record| record.index <= last);
                 let stamp_after_goal = match at {
@@ -288,6 +291,7 @@ impl Replay<'_> {
                 point = Point::of_view(&replayer.view());
                 (self.progress)(Progress::Log(fraction(start, at.position_of(&point), goal)));
 
+                // The cut is right only if the clock of the first omitted command can be trusted.
                 if stamp_after_goal.is_some_and(|next| is_clock_wrong(last_stamp, next)) {
                     return Err(ArchiveError::WrongClock(point.revision));
                 }
@@ -348,8 +352,9 @@ fn cut_after(records: &mut Vec<LogRecord>, millis: u64) -> Option<Stamp> {
     stamp
 }
 
-/// Judges the wall clock in the stamps of two consecutive entries. Cluster time stops only between
-/// leaders, whose first entries have no stamp.
+/// Reports whether the wall clock of `next` is in the future, or has jumped since the `previous`
+/// entry: whether it has gained on cluster time. Cluster time stops between leaders, but that is no
+/// false alarm, because a leader's first entry has no stamp.
 fn is_clock_wrong(previous: Option<Stamp>, next: Stamp) -> bool {
     let offset = |stamp: Stamp| stamp.wall_millis.saturating_sub(stamp.cluster_millis);
     let has_jumped =

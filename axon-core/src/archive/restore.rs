@@ -3,7 +3,7 @@
 use super::Archive;
 use super::catalog::Catalog;
 use super::error::{ArchiveError, Result, windows};
-use super::folder::{Folder, tolerate};
+use super::folder::{Folder, separate_damage};
 use super::objects::{Base, ORIGIN};
 use super::replay::{Progress, Reached, Replay, RestorePoint, Scratch};
 use super::users::{self, Users};
@@ -58,6 +58,7 @@ impl Archive {
         let Replayed { access: then, .. } =
             source.replay(selection.at, &restore.storage.state).await?;
 
+        // The restored users are replaced by the newest ones, if those differ and are wanted.
         let may_use_latest = selection.at != RestorePoint::Latest && users != Some(Users::Then);
         let latest = if may_use_latest {
             source.later_access(&then, users, scratch_path).await?
@@ -196,7 +197,7 @@ impl<'a> Source<'a> {
             several => {
                 let mut clusters = Vec::new();
                 for folder in several {
-                    let text = match tolerate(Self::open(folder.clone(), progress).await)? {
+                    let text = match separate_damage(Self::open(folder.clone(), progress).await)? {
                         Ok(source) => windows(&source.catalog.windows()),
                         Err(damage) => damage.to_string(),
                     };
@@ -212,7 +213,7 @@ impl<'a> Source<'a> {
 
         // A restore does not need the origin, but with the wrong key every object would look
         // damaged.
-        let origin = tolerate(folder.get::<u128>(ORIGIN).await)?;
+        let origin = separate_damage(folder.get::<u128>(ORIGIN).await)?;
         if let Err(error @ (WrongKey | KeyRequired | NotEncrypted)) = origin {
             return Err(error);
         }
@@ -237,6 +238,7 @@ impl<'a> Source<'a> {
         let is_latest = at == RestorePoint::Latest;
         let goal = at.goal(head.point.index);
 
+        // Damage may hide the real end of the log, so the known end must not pass for it.
         let needs_the_end = is_latest || goal > at.position_of(&head.point);
         if needs_the_end
             && let Some(damage) = &self.head_damage
@@ -264,7 +266,7 @@ impl<'a> Source<'a> {
             if let Some(damage) = last_damage {
                 progress(Progress::SkippedBase(damage));
             }
-            match tolerate(replay.load(base).await)? {
+            match separate_damage(replay.load(base).await)? {
                 Ok(()) => return self.replay_log(&replay, base, at).await,
                 Err(damage) => last_damage = Some(damage),
             }
@@ -279,13 +281,14 @@ impl<'a> Source<'a> {
         base: &Base,
         at: RestorePoint,
     ) -> Result<Replayed> {
+        // While a backlog is uploaded, the log reaches beyond the last known state.
         let last = match at {
             RestorePoint::Latest => self.catalog.head.index,
             _ => self.catalog.end_of(base).index,
         };
 
         let mut reached = Reached::new(base);
-        let replayer = match tolerate(replay.run(at, last, &mut reached).await)? {
+        let replayer = match separate_damage(replay.run(at, last, &mut reached).await)? {
             Ok(replayer) => replayer,
             Err(error @ ArchiveError::WrongClock(_)) => return Err(error),
             Err(damage) => {
@@ -318,8 +321,10 @@ impl<'a> Source<'a> {
         }
 
         let scratch = scratch_on_disk(path).await?;
-        let latest = tolerate(self.replay(RestorePoint::Latest, &scratch.state).await)?;
+        let latest = separate_damage(self.replay(RestorePoint::Latest, &scratch.state).await)?;
         let latest = latest.map(|replayed| replayed.access);
+
+        // The caller does not ask with `Users::Then`, so a choice is one for the newest users.
         if choice.is_some() {
             return latest.map(Some);
         }

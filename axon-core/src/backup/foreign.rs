@@ -56,6 +56,8 @@ pub async fn restore_foreign(
     finished?;
 
     let mut restored = restore.finish()?;
+
+    // The contents describe the other store, not the state that the migration has made up.
     restored.contents.revision = revision;
     restored.contents.cluster_id = None;
     Ok(restored)
@@ -77,7 +79,8 @@ impl Loader {
         let settings = Settings::default();
         self.execute(Bootstrap { cluster_id, last_node_id: NodeId(0), settings }.into()).await?;
 
-        // A restore keeps no history, so all revisions are below the base.
+        // The base is the first revision whose history is complete. A restore keeps no history, so
+        // all revisions are below it.
         let migration = Migration { source: 0, base: REVISION_MAX };
         self.migrate(Step::Begin { migration, revision: Revision::INITIAL }).await?;
 

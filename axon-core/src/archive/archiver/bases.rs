@@ -22,6 +22,8 @@ pub(super) async fn run(archiver: Arc<Archiver>) {
 
     loop {
         ticks.next().await;
+
+        // Wait until the log's task has found or begun the archive.
         if archiver.known().catalog.head.is_empty() {
             continue;
         }
@@ -34,7 +36,8 @@ pub(super) async fn run(archiver: Arc<Archiver>) {
 
         listed_at = Some(runtime::now());
         let result = list_and_upload(&archiver).await;
-        if archiver.record(Job::Bases, result).is_none() {
+        let has_failed = archiver.record(Job::Bases, result).is_none();
+        if has_failed {
             sleep(archiver.slow_interval() / 2).await;
         }
     }

@@ -1,4 +1,7 @@
-//! Uploads the log.
+//! Uploads the log, in rounds.
+//!
+//! The segments form a *chain*, each beginning after the one before. The *head* is an object that
+//! says how far the chain reaches. The *backlog* is what remains to upload after a full segment.
 //!
 //! * Only applied entries are uploaded, so all writers upload the same ones.
 //! * A segment is named after its first entry, and written only if it is absent. So there is one
@@ -11,7 +14,7 @@
 
 use super::{Archiver, Job, Role};
 use crate::archive::error::{ArchiveError, Result};
-use crate::archive::folder::tolerate;
+use crate::archive::folder::separate_damage;
 use crate::archive::objects::{
     BLOCK_BYTES, Block, Fingerprint, HEAD, Head, OBJECT_BYTES, Point, Segment,
 };
@@ -66,6 +69,7 @@ pub(super) async fn run(archiver: Arc<Archiver>) {
         let writable = if round == Some(Round::Unable) { None } else { writer.id };
         replica.archiving().state().writable = writable;
 
+        // A backlog is uploaded without a pause, even in the last round.
         if round == Some(Round::More) {
             continue;
         }
@@ -166,7 +170,11 @@ impl<'a> Writer<'a> {
     async fn round(&mut self) -> Result<Round> {
         let replica = &self.archiver.replica;
         let Reading { archive_id, is_head_current } = self.read_head().await?;
-        if !replica.has_joined() || !self.compare().await? {
+        if !replica.has_joined() {
+            return Ok(Round::Unable);
+        }
+        let has_reached_head = self.check_and_publish_head().await?;
+        if !has_reached_head {
             return Ok(Round::Unable);
         }
 
@@ -184,7 +192,8 @@ impl<'a> Writer<'a> {
         let is_head_old = self.written.elapsed() >= self.archiver.slow_interval();
         let is_due = has_new_entries || !is_head_current || is_head_old;
         let starts_upload = is_due && self.should_write(archive_id);
-        if !starts_upload && self.target.is_none() {
+        let continues_backlog = self.target.is_some();
+        if !starts_upload && !continues_backlog {
             return Ok(Round::Done);
         }
 
@@ -210,7 +219,9 @@ impl<'a> Writer<'a> {
     /// Reads the head from the bucket, and adopts it if it is newer than the known one.
     async fn read_head(&mut self) -> Result<Reading> {
         let folder = &self.archiver.folder;
-        let stored = tolerate(folder.get::<Head>(HEAD).await)?.unwrap_or_default();
+
+        // A missing or damaged head reads as an empty one. The segments then tell where the end is.
+        let stored = separate_damage(folder.get::<Head>(HEAD).await)?.unwrap_or_default();
         if stored.index < self.head.index {
             self.check_for_rollback().await?;
         }
@@ -257,12 +268,17 @@ impl<'a> Writer<'a> {
     /// Tries to apply everything that was committed before the call, and reports whether it has.
     async fn catch_up(&self) -> bool {
         let replica = &self.archiver.replica;
-        !self.is_last_round && replica.bootstrap(replica.deadline(QUORUM_DEADLINE)).await.is_ok()
+        if self.is_last_round {
+            return false;
+        }
+
+        // This waits as a linearizable read does. In a new cluster, it also records the settings.
+        replica.bootstrap(replica.deadline(QUORUM_DEADLINE)).await.is_ok()
     }
 
     /// Compares the head with this replica's log, and publishes it if they agree. Returns `false`
     /// if the replica is too far behind to tell.
-    async fn compare(&self) -> Result<bool> {
+    async fn check_and_publish_head(&self) -> Result<bool> {
         let replica = &self.archiver.replica;
         let head = &self.head;
         if self.archiver.known().catalog.head == *head {
@@ -345,11 +361,13 @@ impl<'a> Writer<'a> {
         }
 
         self.target = has_backlog.then_some(target);
+
+        // Without a new segment only the time differs, and the known head may have a later one.
         self.head = std::cmp::max_by_key(head, self.head.clone(), Head::order);
         folder.put(HEAD, self.head.clone()).await?;
         self.written = runtime::now();
 
-        self.compare().await?;
+        self.check_and_publish_head().await?;
         Ok(if has_backlog { Round::More } else { Round::Done })
     }
 
@@ -365,6 +383,7 @@ impl<'a> Writer<'a> {
             }
         }
 
+        // The state is known only at the target. A segment that ends earlier keeps the old point.
         if segment.head.index == target.point.index {
             segment.head.point = target.point;
             segment.head.users = target.users;

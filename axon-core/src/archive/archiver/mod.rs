@@ -148,7 +148,8 @@ impl Archiver {
         Ok(())
     }
 
-    /// Records the result of a job for the status. Only the first of a series of errors is logged.
+    /// Records the result of a job for the status, and returns its value; `None` after an error.
+    /// Only the first of a series of errors is logged.
     fn record<T>(&self, job: Job, result: Result<T>) -> Option<T> {
         let mut known = self.known();
         let failure = &mut known.failures[job as usize];

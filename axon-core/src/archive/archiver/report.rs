@@ -93,6 +93,7 @@ impl Backlog {
     fn age(&mut self, applied: LogIndex, archived: LogIndex) -> Duration {
         let is_full = self.samples.len() == SAMPLES_MAX;
         match self.samples.back_mut() {
+            // The last sample keeps its time, so the age is never too low.
             Some((last, _)) if *last == applied || is_full => *last = applied,
             _ => self.samples.push_back((applied, runtime::now())),
         }

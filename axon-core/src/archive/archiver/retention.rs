@@ -27,6 +27,7 @@ pub(super) async fn run(archiver: &Archiver, deleted_before: &mut LogIndex) -> R
         archiver.list_bases().await?;
     }
 
+    // The segment with the entry after the kept base stays, since a replay begins there.
     let segments = folder.segments().await?;
     let expired = Segment::count_before(&segments, kept.next());
     for first in &segments[..expired] {
@@ -42,6 +43,7 @@ fn due(archiver: &Archiver, deleted_before: LogIndex) -> Option<LogIndex> {
     let catalog = &archiver.known().catalog;
     let kept = catalog.oldest_needed(archiver.config.archive_retention)?.point.index;
 
+    // The bases are sorted, and include the kept one.
     let has_older_base = catalog.bases[0].point.index < kept;
     if kept > deleted_before || has_older_base { Some(kept) } else { None }
 }

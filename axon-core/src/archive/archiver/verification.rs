@@ -6,7 +6,7 @@
 
 use super::{Archiver, Job, retention};
 use crate::archive::error::{ArchiveError, Result};
-use crate::archive::folder::tolerate;
+use crate::archive::folder::separate_damage;
 use crate::archive::objects::{Base, Point, Verification};
 use crate::archive::replay::{Reached, Replay, RestorePoint, Scratch, TempDir};
 use crate::config::Config;
@@ -114,12 +114,13 @@ struct Outcome {
 
 /// Loads `base`, and replays the log from there to `end`.
 async fn verify(replay: &Replay<'_>, base: &Base, end: &Point) -> Result<Outcome> {
-    if let Err(damage) = tolerate(replay.load(base).await)? {
+    if let Err(damage) = separate_damage(replay.load(base).await)? {
         return Ok(Outcome { reached: None, damage: Some(damage) });
     }
 
     let mut reached = Reached::new(base);
-    let damage = match tolerate(replay.run(RestorePoint::Latest, end.index, &mut reached).await)? {
+    let result = replay.run(RestorePoint::Latest, end.index, &mut reached).await;
+    let damage = match separate_damage(result)? {
         Ok(replayer) => {
             let hash = replayer.finish().await?.view().totals().hash;
             if hash == end.hash { None } else { Some(ArchiveError::HashMismatch(end.revision)) }
@@ -129,7 +130,8 @@ async fn verify(replay: &Replay<'_>, base: &Base, end: &Point) -> Result<Outcome
     Ok(Outcome { reached: Some(reached.point), damage })
 }
 
-/// Returns an error if the disk cannot spare `bytes`, or as soon as the replica needs the space.
+/// Returns an error at once unless twice `bytes` are free, and otherwise as soon as the replica
+/// needs the space. Until then it stays pending, so that it can race a verification.
 async fn out_of_space(archiver: &Archiver, path: PathBuf, bytes: u64) -> ArchiveError {
     let replica = &archiver.replica;
     let mut ticks = replica.ticks();
