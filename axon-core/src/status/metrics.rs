@@ -7,6 +7,7 @@ use crate::types::Revision;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+/// Declares [`Counters`]. Each line is `field: "name of the metric", "description";`.
 macro_rules! counters {
     ($($field:ident: $name:literal, $help:literal;)*) => {
         /// What the parts of a replica count. To count something else, add a line below and
@@ -122,7 +123,8 @@ pub enum MeasuredValue {
 
 const MICROS_PER_SECOND: f64 = 1e6;
 
-/// Adds measurements without labels: their kind, name, value and description.
+/// Adds measurements without labels to a [`List`]. Each line is `kind "name", value, "help";`,
+/// where `kind` is the method to call: `gauge`, `counter` or `histogram`.
 macro_rules! measure {
     ($list:ident: $($kind:ident $name:literal, $value:expr, $help:literal;)*) => {
         $($list.$kind($name, $help, $value);)*
@@ -180,6 +182,7 @@ trait Number {
     fn number(self) -> f64;
 }
 
+/// Implements [`Number`]. Each line is `type => |value| its conversion to f64;`.
 macro_rules! numbers {
     ($($kind:ty => |$value:ident| $number:expr;)*) => {
         $(impl Number for $kind {

@@ -157,6 +157,7 @@ impl ClusterView {
         view
     }
 
+    /// Edits the view as if `id` had stopped: it has no report, and nobody reaches or follows it.
     fn stop(&mut self, id: NodeId) {
         for member in &mut self.members {
             if member.id == id {
@@ -164,11 +165,14 @@ impl ClusterView {
             }
             if let Some(report) = &mut member.report {
                 report.reachable.retain(|other| *other != id);
-                report.leader.take_if(|leader| *leader == id);
+                if report.leader == Some(id) {
+                    report.leader = None;
+                }
             }
         }
     }
 
+    /// Edits the view as if `id` had started, caught up, and connected to all online members.
     fn start(&mut self, id: NodeId) {
         if self.is_online(id) {
             return;
@@ -233,7 +237,8 @@ impl ClusterView {
 
     /// Returns the leader that a quorum acknowledges.
     pub(crate) fn leader(&self) -> Option<NodeId> {
-        // A leader of an older term does not know yet that it was deposed.
+        // The report with the highest term counts: a leader of an older term does not know yet that
+        // it was deposed.
         let claims = self.reports().filter_map(|(_, report)| Some((report.term, report.leader?)));
         let (_, leader) = claims.max()?;
 
