@@ -121,7 +121,7 @@ async fn dispatch(
             next = Some(call);
         }
 
-        let request = acquire_request(&requests, &spare_requests).await;
+        let request_permit = acquire_request(&requests, &spare_requests).await;
         let slot = slots.clone().acquire_owned().await.expect("it stays open");
 
         // The runtime runs a woken task right after the one that woke it. Yield, so that the other
@@ -141,7 +141,7 @@ async fn dispatch(
                     let _ = caller.reply.send(Err(error.clone()));
                 }
             }
-            drop(request);
+            drop(request_permit);
         });
     }
 }
@@ -212,9 +212,10 @@ async fn send(
         tokio::select! {
             biased;
             sent = &mut sending => break sent?,
-            is_silent = &mut probe, if needs_probe => {
+            probe_timed_out = &mut probe, if needs_probe => {
                 needs_probe = false;
-                if is_silent {
+                if probe_timed_out {
+                    // The upload no longer counts as progress, so the callers may fail over.
                     for caller in callers.iter().flatten() {
                         caller.activity.clear();
                     }

@@ -182,6 +182,8 @@ impl Nodes {
     pub(super) fn avoid(&self, failed: &Arc<Node>) {
         let mut state = lock(&self.state);
         state.leader.take_if(|leader| Arc::ptr_eq(leader, failed));
+
+        // The leader or the members may have changed, so ask for them soon.
         if let Some(due) = state.refresh_at {
             state.refresh_at = Some(due.min(runtime::now() + REFRESH_AFTER_FAILURE));
         }
@@ -218,14 +220,8 @@ impl Nodes {
         let activity = Activity::default();
         let start = |node: Arc<Node>, now: Instant| {
             let timeout = schedule.attempt_timeout(now);
-            let attempt =
-                attempt(CallAttempt { node: node.clone(), timeout, activity: activity.clone() });
-            async move {
-                match attempt.await {
-                    Ok(value) => CallEvent::Success(value),
-                    Err(error) => CallEvent::Failure { node, error },
-                }
-            }
+            let call = CallAttempt { node: node.clone(), timeout, activity: activity.clone() };
+            await_attempt(node, attempt(call))
         };
 
         // One timer starts all later attempts: after the pause that follows a failure, or after
@@ -245,15 +241,17 @@ impl Nodes {
                 () = &mut timer => CallEvent::Timer,
             };
 
-            let wait = match event {
+            let timer_delay = match event {
                 CallEvent::Success(value) => {
                     return failures.finish(Ok(value), effect, running.len());
                 }
                 CallEvent::Failure { node, error } => {
+                    // The failed attempt's transfer must not postpone the next attempt.
                     activity.clear();
                     match self.after_failure(&node, error, effect, &mut failures) {
                         Some(pause) if schedule.may_start_at(runtime::now() + pause) => pause,
                         // It is too late for another attempt, but a running one may still succeed.
+                        // Wait for it until the deadline.
                         Some(_) if !running.is_empty() => schedule.limit,
                         _ => break,
                     }
@@ -270,6 +268,8 @@ impl Nodes {
                         self.avoid(&latest_node);
                     }
 
+                    // Start the next attempt. If it is too late for that, wait for the running ones
+                    // until the deadline.
                     if schedule.may_start_at(now) {
                         latest_node = self.choose(effect);
                         running.push(start(latest_node.clone(), now));
@@ -280,7 +280,7 @@ impl Nodes {
                     hedge_delay
                 }
             };
-            timer.as_mut().reset(schedule.deadline.min(runtime::now() + wait));
+            timer.as_mut().reset(schedule.deadline.min(runtime::now() + timer_delay));
         }
 
         let error = failures.error.take().unwrap_or(schedule.timeout_error());
@@ -329,7 +329,8 @@ impl Nodes {
 
         // Try each node once without a pause. Only then back off, or give up.
         let round = self.attempts_in_round();
-        if !failures.count.is_multiple_of(round) {
+        let has_completed_round = failures.count.is_multiple_of(round);
+        if !has_completed_round {
             return Some(Duration::ZERO);
         }
         if is_lasting {
@@ -468,8 +469,23 @@ impl State {
 /// What wakes a call that has attempts running or pending.
 enum CallEvent<T> {
     Success(T),
-    Failure { node: Arc<Node>, error: Error },
+    Failure {
+        node: Arc<Node>,
+        error: Error,
+    },
+    /// A pause has ended, a hedge may be due, or the deadline has come.
     Timer,
+}
+
+/// Waits for an `attempt` that was sent to `node`.
+async fn await_attempt<T>(
+    node: Arc<Node>,
+    attempt: impl Future<Output = Result<T, Error>>,
+) -> CallEvent<T> {
+    match attempt.await {
+        Ok(value) => CallEvent::Success(value),
+        Err(error) => CallEvent::Failure { node, error },
+    }
 }
 
 /// The time limits of a call.

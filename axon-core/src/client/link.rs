@@ -42,7 +42,7 @@ pub(super) struct Link {
     ancestor_id: Mutex<Option<String>>,
     follows_restores: bool,
     /// Notified when the client has switched to a restored cluster.
-    pub(super) followed: Notify,
+    pub(super) restore_followed: Notify,
     /// The highest revision that this client has read or written.
     highest_seen: AtomicU64,
 }
@@ -68,7 +68,7 @@ impl Link {
             cluster_id: Mutex::new(cluster_id),
             ancestor_id: Mutex::new(cluster_id.map(|id| id.to_string())),
             follows_restores,
-            followed: Notify::new(),
+            restore_followed: Notify::new(),
             highest_seen: AtomicU64::new(0),
         })
     }
@@ -124,7 +124,7 @@ impl Link {
 
         if is_related && is_later {
             self.pin(to, &found)?;
-            self.followed.notify_waiters();
+            self.restore_followed.notify_waiters();
             tracing::warn!(
                 "following {} to the restored cluster {}",
                 to.endpoint,

@@ -91,6 +91,7 @@ impl Client {
     /// # Errors
     /// [`Error::Config`] if that is not `HOST:PORT`.
     pub fn member(&self, address: &str) -> Result<Self, Error> {
+        // A new node spawns the task that sends its batches, which needs the client's runtime.
         let nodes = self.remote.runtime.poll(|| self.remote.nodes.only(address))?;
         Ok(Self { nodes, ..self.clone() })
     }

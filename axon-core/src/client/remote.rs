@@ -97,7 +97,9 @@ impl Remote {
         timeout: Duration,
         convert: impl Fn(Reply<'static>) -> Converted<T>,
     ) -> Retried<T> {
+        // Only writes have an id, by which the cluster applies them once.
         let effect = if call.id.is_some() { Effect::Once } else { Effect::None };
+
         let convert = &convert;
         let attempt = |CallAttempt { node, timeout, activity }| {
             let call = Call { timeout: Some(timeout), ..call.clone() };
@@ -221,7 +223,7 @@ impl Backend for Remote {
     }
 
     async fn restored(&self) {
-        self.nodes.link.followed.notified().await;
+        self.nodes.link.restore_followed.notified().await;
     }
 
     fn key_bytes_max(&self) -> usize {
@@ -230,6 +232,8 @@ impl Backend for Remote {
 
     async fn write(&self, request: WriteRequest) -> Result<WriteResult> {
         let WriteRequest { write, idempotency_key, turn, timeout, .. } = request;
+
+        // A transaction takes a number for each operation: see `SessionId::CLIENT_WINDOW`.
         let sequence_numbers = match &write {
             Write::Txn(txn) => txn.operations().max(1) as u64,
             _ => 1,
@@ -394,14 +398,14 @@ impl Backend for Remote {
         interest: Interest,
         start: WatchStart,
     ) -> Result<Watcher> {
-        let next = match start {
+        let first_revision = match start {
             WatchStart::NextChange => Some(self.revision(options).await?.next()),
             WatchStart::From(from) => Some(from),
             WatchStart::InitialState => None,
         };
 
         let mut subscription =
-            Subscription::new(self.nodes.clone(), interest, next, options.timeout);
+            Subscription::new(self.nodes.clone(), interest, first_revision, options.timeout);
         match subscription.open().await {
             // The caller has not asked for this revision. It gets a `Resync` as the first event.
             Err(Error::Compacted { .. }) if start == WatchStart::NextChange => {}
@@ -427,6 +431,8 @@ impl Backend for Remote {
         below: Revision,
         limit: usize,
     ) -> Result<Vec<KeyVersion>> {
+        // `below` already excludes the versions after the snapshot's revision, so any node that has
+        // reached that revision can answer.
         let target = Target::new(format_args!("/v1/history/{}", encoded(&key)));
         let target = target.with_some("min_revision", options.at);
 
@@ -561,6 +567,7 @@ impl Backend for Remote {
             }
         }
 
+        // The requests name no limit, so the last page may have too many keys.
         keys.truncate(limit);
         Ok(keys)
     }
