@@ -8,8 +8,8 @@
 //! * A local read does not wait.
 //!
 //! The caller's thread reads only what is in memory. Anything that may block on the disk runs on
-//! one of three thread pools, so that short reads never wait behind long ones: lookups of a few
-//! rows, the bounded steps of queries (`scan.rs`), and long scans.
+//! one of three thread pools, so that short reads never wait behind long ones: `lookups` reads a
+//! few rows, `steps` runs the bounded steps of queries (`scan.rs`), and `scans` runs long reads.
 
 mod query;
 mod scan;
@@ -88,7 +88,7 @@ impl Local {
     /// Makes a call, and records it in the metrics unless it comes from a server's client.
     ///
     /// Takes a function, because a future as an argument would double the size of this one.
-    async fn counted<T, F>(&self, kind: CallKind, call: impl FnOnce() -> F) -> Result<T>
+    async fn with_metrics<T, F>(&self, kind: CallKind, call: impl FnOnce() -> F) -> Result<T>
     where
         F: Future<Output = Result<T>>,
     {
@@ -153,9 +153,9 @@ impl Local {
         deadline: Deadline,
         read: impl FnOnce() -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let options = tokio::time::timeout(deadline.left(), self.handle.lookups.run(read));
+        let reading = tokio::time::timeout(deadline.left(), self.handle.lookups.run(read));
         // Boxed, because most reads do not get here.
-        Box::pin(options).await.unwrap_or_else(|_| Err(deadline.error()))
+        Box::pin(reading).await.unwrap_or_else(|_| Err(deadline.error()))
     }
 
     /// Reads `key` on this thread if it is in memory, and otherwise on one that may block.
@@ -175,7 +175,7 @@ impl Local {
     }
 
     /// Runs a long read of the state that `options` select.
-    async fn read<T: Send + 'static>(
+    async fn scan_snapshot<T: Send + 'static>(
         &self,
         options: ReadOptions,
         read: impl FnOnce(&LocalSnapshot) -> Result<T> + Send + 'static,
@@ -186,7 +186,7 @@ impl Local {
 
     /// Returns the replica, and what is left of `timeout`. If the replica is still joining, waits
     /// for it up to `join_timeout`.
-    async fn replica(
+    async fn wait_for_replica(
         &self,
         join_timeout: Duration,
         timeout: Duration,
@@ -195,21 +195,21 @@ impl Local {
         Ok((replica, timeout.saturating_sub(waited)))
     }
 
-    /// Like [`replica`](Self::replica). A local read does not wait for it to join.
+    /// Like [`wait_for_replica`](Self::wait_for_replica), but a local read does not wait.
     async fn replica_for(&self, options: ReadOptions) -> Result<(Arc<Replica>, Duration)> {
         let is_local = options.at.is_none() && options.consistency == ReadConsistency::Local;
         let join_timeout = if is_local { Duration::ZERO } else { options.timeout };
-        self.replica(join_timeout, options.timeout).await
+        self.wait_for_replica(join_timeout, options.timeout).await
     }
 
-    /// Reads the keys of up to `limit` rows of leases.
+    /// Reads the keys of up to `limit` rows of leases, which share a table with the sessions.
     async fn lease_rows(
         &self,
         options: ReadOptions,
         (start, end): (Bound<Bytes>, Bound<Bytes>),
         limit: usize,
     ) -> Result<Vec<Bytes>> {
-        self.read(options, move |snapshot| {
+        self.scan_snapshot(options, move |snapshot| {
             let start = start.as_ref().map(AsRef::as_ref);
             let end = end.as_ref().map(AsRef::as_ref);
 
@@ -240,6 +240,8 @@ impl Local {
             return Err(Error::FutureRevision { requested: from, newest });
         }
 
+        // Up to the swept revision, compaction has deleted old versions. Before the revision of a
+        // requested compaction, no watch may start even if they are still there.
         let has_all_changes = from > view.swept_revision().max(view.requested_compaction());
         if has_all_changes {
             return Ok(from);
@@ -310,7 +312,7 @@ impl Backend for Local {
             let _permit = self.admit_own(&mut request.timeout).await?;
             self.apply(request, self.authorization()).await
         };
-        self.counted(CallKind::Write, write).await
+        self.with_metrics(CallKind::Write, write).await
     }
 
     fn trusted(&self) -> Option<Arc<dyn Backend>> {
@@ -328,6 +330,8 @@ impl Backend for Local {
         if revision > newest {
             return Err(Error::FutureRevision { requested: revision, newest });
         }
+
+        // Only an earlier request makes this one fail, not a compaction by age or size.
         if revision <= view.requested_compaction() {
             return Err(Error::Compacted { requested: revision, oldest });
         }
@@ -355,7 +359,7 @@ impl Backend for Local {
             let snapshot = self.snapshot(options).await?;
             self.read_key(&snapshot, key, deadline).await
         };
-        self.counted(CallKind::Read, get).await
+        self.with_metrics(CallKind::Read, get).await
     }
 
     async fn list(
@@ -364,7 +368,7 @@ impl Backend for Local {
         read: &RangeRead,
         delimiter: Bytes,
     ) -> Result<Listing> {
-        self.counted(CallKind::Read, || self.read_listing(options, read, delimiter)).await
+        self.with_metrics(CallKind::Read, || self.read_listing(options, read, delimiter)).await
     }
 
     async fn places(&self, options: ReadOptions, name: Bytes) -> Result<Page> {
@@ -373,7 +377,7 @@ impl Backend for Local {
     }
 
     async fn count(&self, options: ReadOptions, read: &RangeRead) -> Result<Counted> {
-        self.counted(CallKind::Read, || self.read_count(options, read)).await
+        self.with_metrics(CallKind::Read, || self.read_count(options, read)).await
     }
 
     async fn stream(
@@ -390,7 +394,7 @@ impl Backend for Local {
         interest: Interest,
         start: WatchStart,
     ) -> Result<Watcher> {
-        let (replica, timeout) = self.replica(options.timeout, options.timeout).await?;
+        let (replica, timeout) = self.wait_for_replica(options.timeout, options.timeout).await?;
         let next = match start {
             WatchStart::From(from) => {
                 self.watch_start(&replica, interest.range.clone(), from, timeout).await?
@@ -419,20 +423,20 @@ impl Backend for Local {
         below: Revision,
         limit: usize,
     ) -> Result<Vec<KeyVersion>> {
-        self.read(options, move |snapshot| snapshot.history(key, Some(below), limit)).await
+        self.scan_snapshot(options, move |snapshot| snapshot.history(key, Some(below), limit)).await
     }
 
     async fn revision_at(&self, options: ReadOptions, time: SystemTime) -> Result<Revision> {
-        self.read(options, move |snapshot| snapshot.revision_at(time)).await
+        self.scan_snapshot(options, move |snapshot| snapshot.revision_at(time)).await
     }
 
     async fn time(&self, options: ReadOptions) -> Result<Option<SystemTime>> {
-        self.read(options, |snapshot| snapshot.time_of(snapshot.revision())).await
+        self.scan_snapshot(options, |snapshot| snapshot.time_of(snapshot.revision())).await
     }
 
     async fn plan_undo(&self, options: ReadOptions, undo: Undo) -> Result<PlannedUndo> {
         let deadline = Deadline::after(options.timeout);
-        self.read(options, move |snapshot| undo::plan(snapshot, &undo, deadline)).await
+        self.scan_snapshot(options, move |snapshot| undo::plan(snapshot, &undo, deadline)).await
     }
 
     async fn committed(
@@ -441,6 +445,8 @@ impl Backend for Local {
         user: Option<&str>,
         key: &Bytes,
     ) -> Result<Option<StoredCommit>> {
+        // Read the pinned view if there is one, so that the answer agrees with the other reads of
+        // the transaction's snapshot.
         let at = self.pinned.as_ref().map(View::revision);
         let deadline = Deadline::after(options.timeout);
         let snapshot = self.snapshot(ReadOptions { at, ..options }).await?;
@@ -456,7 +462,7 @@ impl Backend for Local {
         ids: &[LeaseId],
         op: LeaseOp,
     ) -> Result<Vec<Option<LeaseStatus>>> {
-        let (replica, left) = self.replica(timeout, timeout).await?;
+        let (replica, left) = self.wait_for_replica(timeout, timeout).await?;
 
         let renew = op == LeaseOp::KeepAlive;
         let calls = ids.chunks(CALL_QUERIES_MAX).map(|ids| {

@@ -64,14 +64,10 @@ impl Local {
         let threads = query.threads.clone();
         let first = query.scan()?.map(|scan| prefetch_chunk(threads.clone(), scan, keys_only));
 
+        // Before a chunk is yielded, the read of the next one is started.
         let chunks = stream::try_unfold((first, threads), move |(prefetch, threads)| async move {
             let Some(prefetch) = prefetch else { return Ok(None) };
-            let Chunk { key_values, rest } = match prefetch.await {
-                Ok(chunk) => chunk?,
-                Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-                // The runtime, or the node of a simulation, shuts down.
-                Err(_) => return Err(Error::ShutDown),
-            };
+            let Chunk { key_values, rest } = await_chunk(prefetch).await?;
 
             let next = rest.map(|rest| prefetch_chunk(threads.clone(), rest, keys_only));
             Ok(Some((key_values, (next, threads))))
@@ -210,4 +206,14 @@ fn prefetch_chunk(
         Ok(Chunk { key_values: collector.items, rest })
     };
     runtime::spawn(async move { threads.run(read).await })
+}
+
+/// Waits for the task of [`prefetch_chunk`], and passes on its panic.
+async fn await_chunk(prefetch: JoinHandle<Result<Chunk, Error>>) -> Result<Chunk, Error> {
+    match prefetch.await {
+        Ok(chunk) => chunk,
+        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        // The runtime, or the node of a simulation, shuts down.
+        Err(_) => Err(Error::ShutDown),
+    }
 }

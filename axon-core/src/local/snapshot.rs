@@ -104,6 +104,7 @@ impl LocalSnapshot {
             return Ok(owner == name.as_bytes());
         }
 
+        // A migration has created the lease, so any user owns it while it has no keys.
         let (start, end) = leases::key_rows_after(lease, None);
         let start = start.as_ref().map(AsRef::as_ref);
         let end = end.as_ref().map(AsRef::as_ref);
@@ -199,6 +200,8 @@ impl LocalSnapshot {
         let mut sizes = ValueSizes::default();
         let mut has_more = true;
 
+        // Refill the buffer when it is empty. One step may find nothing, if its keys are all absent
+        // at this revision.
         Ok(std::iter::from_fn(move || {
             while sizes.found.is_empty() && has_more {
                 let step = scan.step(&mut sizes);
@@ -293,6 +296,7 @@ impl LocalSnapshot {
         let oldest = view.compacted_revision();
         match found {
             Some(revision) if revision >= oldest => Ok(revision.min(self.at)),
+            // If the history is too short to find the revision, name the last one that is gone.
             _ => {
                 let requested = found.unwrap_or(Revision(oldest.0 - 1));
                 Err(Error::Compacted { requested, oldest })

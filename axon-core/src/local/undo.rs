@@ -93,8 +93,8 @@ pub(super) fn plan(
         deadline.check()?;
 
         let group = groups.find(run.number);
-        let to = Revision(run.first.0 - 1);
-        let old = view.get_at(&key, to)?;
+        let before_run = Revision(run.first.0 - 1);
+        let old = view.get_at(&key, before_run)?;
         let current = snapshot.get(&key)?;
         let reason = skip_reason(&view, &key, run.last, old.as_ref(), current.as_ref())?;
 
@@ -117,7 +117,14 @@ pub(super) fn plan(
         let old_lease = old.as_ref().and_then(|old| old.lease);
         let keeps_lease = old_lease == current.and_then(|current| current.lease);
         let attaches = if keeps_lease { None } else { old_lease };
-        restore.push(Restore { key, to, deletes: old.is_none(), attaches, bytes, group });
+        restore.push(Restore {
+            key,
+            to: before_run,
+            deletes: old.is_none(),
+            attaches,
+            bytes,
+            group,
+        });
     }
 
     skip_incomplete_groups(&mut restore, &mut skipped, &blocked_groups);
@@ -141,13 +148,12 @@ fn skip_incomplete_groups(
     }
 
     restore.retain(|Restore { key, group, .. }| {
-        let reason = if blocked.contains(group) {
-            SkipReason::Linked
-        } else if sizes[group].fits() {
+        let is_blocked = blocked.contains(group);
+        if !is_blocked && sizes[group].fits() {
             return true;
-        } else {
-            SkipReason::TooLarge
-        };
+        }
+
+        let reason = if is_blocked { SkipReason::Linked } else { SkipReason::TooLarge };
         skipped.push(Skipped { key: key.clone(), reason });
         false
     });
@@ -181,8 +187,8 @@ fn select(
     LocalSnapshot::of(view.clone(), before_first.min(newest))?;
 
     let mut selected = SelectedChanges::default();
-    let revisions = until.0.saturating_sub(first.0 - 1) as usize;
-    for changed in view.changes(first)?.take(revisions) {
+    let revision_count = until.0.saturating_sub(first.0 - 1) as usize;
+    for changed in view.changes(first)?.take(revision_count) {
         deadline.check()?;
 
         let (revision, mut changes) = changed?;
@@ -194,7 +200,7 @@ fn select(
             continue;
         }
 
-        // Link all runs of this revision to its first one.
+        // Link all runs of this revision to its first one, unless it may be undone in part.
         let mut first_run = None;
         for change in changes {
             let run = selected.add(&view, &change, revision)?;

@@ -95,7 +95,7 @@ impl Local {
         let mut command = command_for(write);
 
         // The fingerprint lets the state machine tell a repeated write from another one that
-        // reuses the key.
+        // reuses the key. `lookup` is needed only if the disk is full.
         let mut lookup = None;
         if let Some(IdempotencyKey { key, step }) = idempotency_key {
             let key = stored_key(user.as_deref(), &key, step);
@@ -193,6 +193,7 @@ impl Local {
             return Ok(());
         }
 
+        // Any other outcome must be a rejection.
         match result_of(outcome)? {
             WriteResult::Rejected(error) => Err(error),
             other => Err(unexpected(&other)),
@@ -209,10 +210,12 @@ impl Local {
         timeout: Duration,
     ) -> Result<Outcome, Error> {
         let timeout = self.check_limits(&command, timeout).await?;
-        let (replica, timeout) = self.replica(timeout, timeout).await?;
+        let (replica, timeout) = self.wait_for_replica(timeout, timeout).await?;
         replica.check_split_brain()?;
 
         let deadline = Deadline::after(timeout);
+        // The allowance is the most that applying the command may cost. That much of the tenant's
+        // share of the limiter is held while the command is in flight.
         let share = self.handle.limiter.share(tenant)?;
         let allowance = limiter::first_allowance(codec::encoded_len(&command), command.parts());
         let mut command = LoggedCommand { allowance, request: id, command };
@@ -226,7 +229,7 @@ impl Local {
                 None => self.propose_in_session(&replica, &mut command, permit, timeout).await?,
             };
 
-            let exceeded = match outcome {
+            let exceeded_allowance = match outcome {
                 Outcome::OverBudget(OverBudget { allowance }) => allowance,
                 Outcome::Unauthenticated => {
                     return Err(Error::Unauthenticated {
@@ -241,7 +244,10 @@ impl Local {
                 _ => return Ok(outcome),
             };
 
-            let Some(higher) = limiter::next_allowance(exceeded) else { return Ok(outcome) };
+            // After the highest allowance, `OverBudget` is the final outcome.
+            let Some(higher) = limiter::next_allowance(exceeded_allowance) else {
+                return Ok(outcome);
+            };
             command.allowance = higher;
         }
     }
@@ -313,6 +319,7 @@ impl Local {
         let ops = if succeeded { txn.then } else { txn.or_else };
 
         let Some(latest) = latest_read(&results) else {
+            // The outcome has all values, so the function that reads one is never called.
             let results = op_results(&ops, results, &mut |_, _| Ok(None))?;
             return Ok(TxnResult { succeeded, revision, results });
         };
@@ -324,6 +331,8 @@ impl Local {
             let view = replica.reader().view();
             self.scan(move || op_results(&ops, results, &mut bounded_reads(view))).await
         };
+
+        // The transaction is applied, so any error must say that only its result is lost.
         let results = reading.await.map_err(|error| error.after_write(revision))?;
         Ok(TxnResult { succeeded, revision, results })
     }
@@ -338,6 +347,7 @@ impl LocalSnapshot {
     /// [`Error::IdempotencyMismatch`] if another kind of write has used the key.
     pub fn committed(&self, user: Option<&str>, key: &[u8]) -> Result<Option<StoredCommit>, Error> {
         let view = self.view()?;
+        // A commit is a write with a single step.
         let key = stored_key(user, key, 0);
 
         let row = |row: &Bytes| view.row(Space::Sessions, row);
@@ -448,7 +458,8 @@ fn stored_key(user: Option<&str>, key: &[u8], step: u32) -> Bytes {
     [&lengths, user.as_bytes(), key, &step.to_be_bytes()].concat().into()
 }
 
-/// Returns the highest revision at which a value must still be read.
+/// Returns the highest revision at which a value must still be read. The outcome of such a get is
+/// `GotAt`, which has that revision in place of the value.
 fn latest_read(results: &[OpOutcome]) -> Option<Revision> {
     let revisions = results.iter().filter_map(|result| match result {
         OpOutcome::GotAt(revision) => Some(*revision),
