@@ -203,18 +203,22 @@ impl Observer {
             let watch = match leader {
                 Some(leader) => store.watch(key_bytes(leader.key)),
                 None if self.has_seen_data => {
+                    // The block delays creating the timer until it is in the store's runtime.
                     store.runtime().run(async { sleep(POLL_INTERVAL).await }).await;
                     continue;
                 }
                 None => store.prefix([name, &b"/"[..]].concat()).watch(),
             };
 
+            // Wait for a change after the revision that was read. If that revision is compacted by
+            // now, read the queue again.
             let changes = match watch.from(revision.next()).start().await {
                 Ok(watcher) => next_changes(watcher).await?,
                 Err(Error::Compacted { .. }) => continue,
                 Err(error) => return Err(error),
             };
-            if is_leaderless && !changes.iter().all(WatchChange::stores_place) {
+            let has_only_candidates = changes.iter().all(WatchChange::stores_place);
+            if is_leaderless && !has_only_candidates {
                 self.has_seen_data = true;
             }
         }

@@ -238,6 +238,7 @@ impl Drop for LeaseInner {
 async fn observe(store: Store, id: LeaseId, expiry: watch::Sender<Instant>) {
     let leases = store.leases();
     loop {
+        // Look the lease up when it would expire, but pause even if that time has passed.
         let due = (runtime::now() + RETRY_INTERVAL).max(*expiry.borrow());
         sleep_until(due).await;
 

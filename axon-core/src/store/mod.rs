@@ -13,6 +13,18 @@
 //!
 //! All of this is written once, on top of the few calls of a [`Backend`]. The backend is either a
 //! replica in this process (`local`) or a connection to a cluster (`client`).
+//!
+//! The caller may have no runtime, or a paused clock. So whatever reads the time, starts a timer or
+//! calls the backend does so within the backend's runtime: a future in `runtime().run(..)`, and a
+//! function in `runtime().poll(..)`.
+//!
+//! Three terms recur:
+//!
+//! * A *place* is the key of a holder or a waiter in the queue of a lock or an election.
+//! * A [*turn*](crate::txn::KeyTurn) is a short time in which other writes of some keys wait, so
+//!   that a transaction that keeps conflicting can commit.
+//! * A *memo* is what a commit stores under its idempotency key, so that a repeated call gets the
+//!   same result.
 
 mod backend;
 mod compact;

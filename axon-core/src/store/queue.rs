@@ -8,6 +8,8 @@
 //!   leads. That revision is the place's fencing token: it is higher for each new holder, and a
 //!   transaction that compares it fails once the lock is lost.
 //! * A place ends with its lease, or when its key is deleted or detached from that lease.
+//! * A *foreign* lease is one that somebody else keeps alive, such as a client of this process.
+//!   Its handle may be lost while the lease still exists.
 //! * A waiter watches only the place before its own, so a release wakes one waiter.
 //! * A queue is read from an index (`machine/places.rs`), so data below its name costs nothing.
 //! * Values are read only for those who ask for them, so large ones do not slow the queue down.
@@ -172,6 +174,7 @@ impl QueueRequest {
             removes_on_drop: !reentrant,
         };
 
+        // The token is the revision that created the key: an earlier one if the key existed.
         let stored = place.store_key(value).await?;
         place.token = match stored.results.first() {
             Some(OpResult::Get(Some(earlier))) => earlier.create_revision,
@@ -243,17 +246,7 @@ impl Place {
                 read => read?,
             };
 
-            let mine = match places.iter().position(|place| self.matches(place)) {
-                Some(mine) if !self.lease.is_lost() => mine,
-                // The foreign lease still exists, but its handle could not confirm that in time.
-                Some(_) if self.lease.is_foreign() => {
-                    return Err(Error::Timeout {
-                        waited: self.store.timeout,
-                        outcome: ErrorOutcome::NotApplied,
-                    });
-                }
-                _ => return Err(Error::LeaseNotFound { lease: self.lease.id() }),
-            };
+            let mine = self.position_in(&places)?;
             let Some(before) = mine.checked_sub(1) else { return Ok(()) };
 
             if time_left().is_zero() {
@@ -277,6 +270,19 @@ impl Place {
                     }
                 }
             }
+        }
+    }
+
+    /// Returns the position of this place among `places`. Fails if it or its lease is lost.
+    fn position_in(&self, places: &[KeyValue]) -> Result<usize, Error> {
+        match places.iter().position(|place| self.matches(place)) {
+            Some(position) if !self.lease.is_lost() => Ok(position),
+            // The foreign lease still exists, but its handle could not confirm that in time.
+            Some(_) if self.lease.is_foreign() => Err(Error::Timeout {
+                waited: self.store.timeout,
+                outcome: ErrorOutcome::NotApplied,
+            }),
+            _ => Err(Error::LeaseNotFound { lease: self.lease.id() }),
         }
     }
 
@@ -467,7 +473,9 @@ async fn watch_for_end(store: &Store, key: &Bytes, from: Revision) -> Result<Wat
     while let Some(event) = events.next().await {
         match event? {
             WatchEvent::Batch { changes, .. } => {
-                if !changes.iter().all(WatchChange::stores_place) {
+                // A put that keeps the lease only changes the value of the place.
+                let is_still_a_place = changes.iter().all(WatchChange::stores_place);
+                if !is_still_a_place {
                     return Ok(WatchEnd::PlaceEnded);
                 }
             }

@@ -216,6 +216,7 @@ impl UndoPlan {
 
         for step in steps(restore) {
             let body = async |tx: &Transaction| restore_all(tx, &step, planned).await;
+            // Without an idempotency key, the name and the encoder of the result are not used.
             let committed = done.store.run_transaction(b"", body, |_| Ok(Vec::new())).await;
             let Transacted { result: reasons, revision } = match committed {
                 Ok(Committed::Now(transacted)) => transacted,
@@ -341,6 +342,8 @@ async fn decide(
     let Restore { key, to, .. } = restore;
     let snapshot = tx.snapshot();
     let store = snapshot.store();
+
+    // The old version never changes, so only the current one is read through the transaction.
     let old = store.runtime().run(store.backend.get(store.read_options(Some(*to)), key)).await?;
     let current = tx.get(key).await?;
 

@@ -51,6 +51,7 @@ impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> Follower<T, K, C> {
 
     /// Applies all changes to the view until the replica stops.
     pub(super) async fn run(self, watcher: Watcher) {
+        // The result of the latest `load`. Its error is handled like one of the watch.
         let mut loaded = Ok(watcher);
         let mut pause = RETRY_INTERVAL_MIN;
 

@@ -123,6 +123,7 @@ impl<I: Ord, T, K: Clone> Index<I, T, K> {
     }
 
     fn read<R>(&self, read: impl FnOnce(&Arc<Groups<I, T, K>>) -> R) -> R {
+        // An update holds this lock until the view and all its indexes have the new revision.
         let _view = self.live.view.read();
         read(&read_lock(&self.state.content).groups)
     }

@@ -171,6 +171,8 @@ impl<T: Send + Sync + 'static, K: Key> Live<T, K> {
         subscribers.push(Arc::downgrade(&changed));
 
         Box::pin(stream::try_unfold((self.clone(), changed), |(live, changed)| async move {
+            // The keys may be gone again when they are taken, because an update forgets a key that
+            // was created and removed since the last batch.
             let mut keys = BTreeMap::new();
             while keys.is_empty() {
                 live.wait_until(|_| !lock(&changed).is_empty()).await?;
@@ -237,6 +239,7 @@ impl<T, K> Live<T, K> {
     pub async fn barrier(&self, revision: Revision) -> Result<(), Error> {
         let waited = self.store.timeout;
         let reached = self.wait_until(|progress| progress.revision >= revision);
+        // The block delays creating the timer until it is in the store's runtime.
         let waiting = async { tokio::time::timeout(waited, reached).await };
 
         if let Ok(reached) = self.store.runtime().run(waiting).await {
@@ -289,6 +292,7 @@ impl<T, K: Key> LiveState<T, K> {
         let mut content = write_lock(&self.content);
         self.record_changed_keys(&content, update);
         if update.is_complete {
+            // A swap, so that the old content is freed only after the lock is released.
             std::mem::swap(&mut *content, &mut replacement);
         } else {
             content.apply(&update.changes);
@@ -318,8 +322,9 @@ impl<T, K: Key> LiveState<T, K> {
 
             // A complete update removes all keys, and then stores those that it has.
             if update.is_complete {
+                let is_removed = true;
                 for key in before.values.keys() {
-                    record(key, true);
+                    record(key, is_removed);
                 }
             }
             for change in &update.changes {

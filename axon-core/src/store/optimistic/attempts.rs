@@ -170,18 +170,23 @@ impl<'a> Attempts<'a> {
         let reads = commit.reads.clone();
         let store = self.store_until_deadline()?;
         let turn = self.turn.as_ref().map(|turn| turn.id);
-        let request = WriteRequest { turn, ..store.request(Write::Commit(commit), 0) };
+        let step = 0;
+        let request = WriteRequest { turn, ..store.request(Write::Commit(commit), step) };
         let sent = store.send(request).await;
 
-        // Estimate how long an attempt takes, without the time spent waiting for others' turns.
+        // Estimate how long an attempt takes, without the time spent waiting for others' turns:
+        // count no more of the commit's time than a commit takes without such a wait.
         let commit_time_max = closure_time.max(COMMIT_TIME);
         let attempt_time = self.begun.elapsed().min(closure_time + commit_time_max);
 
         match sent {
             Ok(WriteResult::Committed(revision)) => return Ok(CommitResult::Applied(revision)),
-            Ok(WriteResult::Conflict(at)) if (at as usize) < reads.len() => {
-                let stale = &reads[at as usize];
-                if self.queued.is_none() && is_written(stale, &written) {
+            Ok(WriteResult::Conflict(index)) if (index as usize) < reads.len() => {
+                let stale = &reads[index as usize];
+
+                // Queueing comes first, but works only once, and only for a key that is written.
+                let can_queue = self.queued.is_none() && is_written(stale, &written);
+                if can_queue {
                     self.wait_in_queue(stale, attempt_time).await?;
                 } else {
                     let rewritten = rewritten_ranges(&reads, &written);
@@ -251,15 +256,24 @@ impl<'a> Attempts<'a> {
     }
 
     /// Announces a turn on `ranges`, and waits for it to begin. Returns whether that has succeeded.
-    ///
-    /// A turn has few ranges. The last of `ranges` has the highest priority, and the ranges of the
-    /// previous turn have the lowest.
     async fn take_turn(&mut self, ranges: Vec<KeyRange>, attempt_time: Duration) -> bool {
         let Ok(store) = self.store_until_deadline() else { return false };
         if !self.may_take_turns {
             return false;
         }
 
+        let turn = self.next_turn(ranges, attempt_time);
+        let taken = store.for_inner_calls().write(Write::Turn(turn)).await;
+        let is_denied = taken.as_ref().is_err_and(|error| error.kind() == ErrorKind::Denied);
+        self.may_take_turns = !is_denied;
+        taken.is_ok()
+    }
+
+    /// Adds `ranges` to this transaction's turn, sets its length, and returns it.
+    ///
+    /// A turn has few ranges. The last of `ranges` has the highest priority, and the ranges of the
+    /// previous turn have the lowest.
+    fn next_turn(&mut self, ranges: Vec<KeyRange>, attempt_time: Duration) -> KeyTurn {
         let turn = self.turn.get_or_insert_with(|| KeyTurn {
             id: runtime::random_u128() as u64,
             ranges: Vec::new(),
@@ -276,11 +290,7 @@ impl<'a> Attempts<'a> {
 
         let length = (TURN_ATTEMPTS * attempt_time).clamp(TURN_MIN, KeyTurn::TIME_MAX);
         turn.millis = length.as_millis() as u64;
-
-        let taken = store.for_inner_calls().write(Write::Turn(turn.clone())).await;
-        let is_denied = taken.as_ref().is_err_and(|error| error.kind() == ErrorKind::Denied);
-        self.may_take_turns = !is_denied;
-        taken.is_ok()
+        turn.clone()
     }
 
     /// Returns a linearizable handle whose timeout is the time that is left.
@@ -311,7 +321,7 @@ impl Drop for Attempts<'_> {
     fn drop(&mut self) {
         let Some(KeyTurn { id, .. }) = self.turn else { return };
 
-        // End the turn in the background. If that fails, the turn expires by itself.
+        // Announcing the turn without ranges ends it. If that fails, it expires by itself.
         let store = self.store.for_inner_calls();
         let end = Write::Turn(KeyTurn { id, ranges: Vec::new(), millis: 0 });
         drop(self.store.runtime().spawn(async move { drop(store.write(end).await) }));

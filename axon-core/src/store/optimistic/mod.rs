@@ -131,6 +131,7 @@ impl Store {
             Ok(encoded)
         };
 
+        // A closure has no name to compare, so the idempotency key alone identifies it.
         match self.run_transaction(b"", body, encode).await? {
             Committed::Now(transacted) => Ok(transacted),
             Committed::Earlier(Transacted { result, revision }) => match Json::decode(&result) {

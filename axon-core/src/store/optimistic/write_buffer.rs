@@ -39,18 +39,13 @@ impl WriteBuffer {
 
     /// Adds `amount` to `key`. After a put or a delete the sum is known, so this becomes a put.
     pub(super) fn add(&mut self, key: Bytes, amount: i64) -> Result<(), Error> {
-        let put_sum = |value, lease| {
-            let value = sum(value, amount)?.to_string().into();
-            Ok::<_, Error>(BufferedWrite::Put { value, lease })
-        };
-
         let write = match self.get(&key) {
             None => BufferedWrite::Add(amount),
             Some(BufferedWrite::Add(earlier)) => {
                 BufferedWrite::Add(earlier.checked_add(amount).ok_or(Error::Overflow)?)
             }
-            Some(BufferedWrite::Put { value, lease }) => put_sum(Some(value), *lease)?,
-            Some(BufferedWrite::Delete) => put_sum(None, KeyLease::None)?,
+            Some(BufferedWrite::Put { value, lease }) => put_sum(Some(value), amount, *lease)?,
+            Some(BufferedWrite::Delete) => put_sum(None, amount, KeyLease::None)?,
         };
         self.keys.insert(key, write);
         Ok(())
@@ -138,6 +133,12 @@ impl WriteBuffer {
         let is_deleted = self.deleted.iter().any(|range| range.contains(key));
         if is_deleted { Some(&DELETE) } else { None }
     }
+}
+
+/// Returns the put of the number in `value` plus `amount`. An absent value counts as 0.
+fn put_sum(value: Option<&Bytes>, amount: i64, lease: KeyLease) -> Result<BufferedWrite, Error> {
+    let value = sum(value, amount)?.to_string().into();
+    Ok(BufferedWrite::Put { value, lease })
 }
 
 impl BufferedWrite {

@@ -293,7 +293,8 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
         // `body` is cloned for each attempt, so it can hold only a shared reference to `change`.
         let change = Mutex::new(change);
         let body = async |tx: &Transaction| {
-            let found = tx.get(&key).await?.as_ref().map(Self::value_of).transpose()?;
+            let stored = tx.get(&key).await?;
+            let found = stored.as_ref().map(Self::value_of).transpose()?;
             let Some(mut value) = found.or_else(if_absent) else { return Ok::<_, E>(None) };
 
             lock(&change)(&mut value)?;
@@ -302,6 +303,8 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
         };
         let encode_memo = |value: &Option<T>| Self::encode_memo(&key, value.as_ref());
 
+        // The key names the transaction, so an idempotency key that is reused for the update of
+        // another key is rejected.
         let earlier = match self.store.run_transaction(&key, body, encode_memo).await? {
             Committed::Now(transacted) => return Ok(transacted.result),
             Committed::Earlier(earlier) => earlier,
@@ -331,6 +334,7 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
         match earlier.result.split_first() {
             None => Ok(None),
             Some((&INLINE, value)) => C::decode(value).map(Some).map_err(|why| invalid(key, why)),
+            // The tag is `IN_HISTORY`.
             Some(_) => self.written_by(earlier.revision, key).await,
         }
     }

@@ -22,7 +22,9 @@ impl NullCheck {
     }
 }
 
-/// Implements methods that accept whatever they are given.
+/// Implements methods that accept whatever they are given. Each line is the signature of one,
+/// without `self` and `Result`. One that returns `Self` begins a compound value, whose parts
+/// `check_each!` checks.
 macro_rules! accept {
     ($($method:ident($($argument:ty),*) -> $output:ty;)*) => {$(
         fn $method(self, $(_: $argument),*) -> Result<$output> {
@@ -109,7 +111,8 @@ impl ser::Serializer for NullCheck {
     }
 }
 
-/// Checks each value of a sequence, a map or a struct.
+/// Checks each value of a sequence, a map or a struct. Each line names one of serde's traits, and
+/// its methods that take a value. A type in parentheses is that of the field name before the value.
 macro_rules! check_each {
     ($($compound:ident: $($method:ident($($name:ty)?)),+;)*) => {$(
         impl ser::$compound for NullCheck {
