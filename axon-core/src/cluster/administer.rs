@@ -121,8 +121,12 @@ impl Cluster {
     /// As [`remove`](Self::remove), for example if it is the only voter; the replica then keeps
     /// running. And as [`shutdown`](Self::shutdown).
     pub async fn leave(&self) -> Result<(), Error> {
-        let removing = async { self.remove(self.inner.replica()?.id()).await };
-        match removing.await {
+        // A replica that was removed earlier fails with `Removed`, and only has to shut down.
+        let removal = match self.inner.replica() {
+            Ok(replica) => self.remove(replica.id()).await,
+            Err(error) => Err(error),
+        };
+        match removal {
             Ok(()) | Err(Error::Removed { .. }) => self.shutdown().await,
             Err(error) => Err(error),
         }
@@ -284,7 +288,8 @@ async fn ask_until_decided(
 ) -> Result<Reply, Error> {
     let begun = runtime::now();
     loop {
-        let reply = announce::ask_leader(replica, request, &[]).await;
+        let join_addresses = &[];
+        let reply = announce::ask_leader(replica, request, join_addresses).await;
         let timed_out = begun.elapsed() >= timeout;
 
         match reply {
@@ -319,6 +324,8 @@ async fn catch_up(replica: &Replica) -> bool {
     let deadline = replica.deadline(CATCH_UP_DEADLINE);
     let applying = async {
         let Ok(index) = replica.linearize(deadline).await else { return false };
+
+        // The state has the index now, but the metrics of the Raft core may not show it yet.
         replica.wait_until_applied(index).await;
         true
     };

@@ -251,6 +251,9 @@ impl Builder {
 
         let engine = startup::storage_engine(&config, plugins.storage);
         let runtime = task_runtime(config.runtime)?;
+
+        // Wait for a replica that is still stopping in this directory. A replica that starts there
+        // waits in turn, until `resources` is dropped.
         let resources = Resources::for_short_operation(&config);
         let creating = runtime.spawn(async move {
             resources.wait_until_free().await;

@@ -3,11 +3,13 @@
 use super::{Cluster, RETRY_INTERVAL};
 use crate::error::Error;
 use crate::machine::commands::{AllocateNode, LoggedCommand, Outcome};
+use crate::raft::replica::Replica;
 use crate::runtime;
 use crate::transport::Lane;
 use crate::transport::certificate::{Certificate, Subject};
 use crate::transport::secret::{Secret, signer};
-use crate::types::Member;
+use crate::types::{Member, NodeId};
+use std::time::Duration;
 
 impl Cluster {
     /// Replaces the secret of this replica, without interrupting it.
@@ -56,22 +58,8 @@ impl Cluster {
         let allocating = async move {
             let cluster_id = replica.peers().myself().cluster_id;
             let nonce = runtime::random_u128();
-            let command =
-                LoggedCommand::repeatable(AllocateNode { nonce, member: Member::default() });
-
-            let begun = runtime::now();
-            loop {
-                match replica.propose(&command, timeout).await? {
-                    Outcome::NodeAllocated(node_id) => {
-                        return Ok(Subject { cluster_id, node_id, nonce, public_key, host });
-                    }
-                    // A new cluster serves writes a moment before it allocates ids.
-                    Outcome::Refused(_) if begun.elapsed() < timeout => {
-                        tokio::time::sleep(RETRY_INTERVAL).await;
-                    }
-                    other => return Err(conflict(&format!("no id was allocated: {other:?}"))),
-                }
-            }
+            let allocated = allocate_node_id(&replica, nonce, timeout).await;
+            allocated.map(|node_id| Subject { cluster_id, node_id, nonce, public_key, host })
         };
         let subject = self.inner.run(allocating).await?;
         sign(secret, subject)
@@ -94,6 +82,8 @@ impl Cluster {
         let timeout = self.request_timeout();
         let id = old.node_id();
 
+        // The authorities are the public keys of the lines of the secret. Any of them may have
+        // signed the old certificate, and the first one signs the new one.
         let authorities = secret.authorities();
         let signer = signer(old).filter(|signer| authorities.contains(signer));
         if signer.is_none() || !old.is_for(replica.peers().myself().cluster_id, id) {
@@ -123,6 +113,28 @@ impl Cluster {
 
         self.inner.run(checking).await?;
         sign(secret, old.subject.clone())
+    }
+}
+
+/// Allocates the id for the node that will join with `nonce`. The same nonce gets the same id, so
+/// the command can be repeated.
+async fn allocate_node_id(
+    replica: &Replica,
+    nonce: u128,
+    timeout: Duration,
+) -> Result<NodeId, Error> {
+    let command = LoggedCommand::repeatable(AllocateNode { nonce, member: Member::default() });
+
+    let begun = runtime::now();
+    loop {
+        match replica.propose(&command, timeout).await? {
+            Outcome::NodeAllocated(node_id) => return Ok(node_id),
+            // A new cluster serves writes a moment before it allocates ids.
+            Outcome::Refused(_) if begun.elapsed() < timeout => {
+                tokio::time::sleep(RETRY_INTERVAL).await;
+            }
+            other => return Err(conflict(&format!("no id was allocated: {other:?}"))),
+        }
     }
 }
 

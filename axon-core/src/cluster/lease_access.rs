@@ -29,9 +29,9 @@ impl Cluster {
     /// Checks that `user` may keep `lease` alive. A keepalive does not pass through the log, where
     /// the same rule is checked for the writes that use a lease.
     ///
-    /// The [owner](crate::serve::LocalSnapshot::owns_lease) needs no permission. Any other user must be
-    /// allowed to write each key of the lease, or all keys if it has none. `require` is called with
-    /// these permissions, each time after the replica has caught up.
+    /// The [owner](crate::serve::LocalSnapshot::owns_lease) needs no permission. Any other user
+    /// must be allowed to write each key of the lease, or all keys if it has none. `require` is
+    /// called with these permissions, each time after the replica has caught up.
     ///
     /// Cancel safe.
     ///

@@ -3,6 +3,11 @@
 //! [`Cluster`] is a handle on a replica, which lives in a task of its own (`lifecycle/life.rs`). A
 //! joining replica is returned before it is a member. [`Builder`] configures a replica and its
 //! plug-ins, `observe` reports its status, and `administer` changes the cluster.
+//!
+//! Callers need no runtime, so each call enters that of the replica, in one of two ways:
+//!
+//! * `inner.runtime.run(future)` polls it in the caller's task, and drops it with the call.
+//! * `inner.run(future)` spawns it, so it runs to its end even if the call is dropped.
 
 mod access;
 mod administer;
@@ -172,6 +177,7 @@ impl Cluster {
     /// in the background. Nothing acknowledged is lost if the process ends before it has.
     pub async fn shutdown_within(&self, limit: Duration) -> Result<(), Error> {
         let timed_out = Error::Timeout { waited: limit, outcome: ErrorOutcome::Unknown };
+        // The block delays creating the timer until it is in the replica's runtime.
         let stopping = async { tokio::time::timeout(limit, self.shutdown()).await };
         self.inner.runtime.run(stopping).await.unwrap_or(Err(timed_out))
     }
@@ -210,6 +216,7 @@ impl Cluster {
     #[doc(hidden)]
     pub async fn kill(&self) {
         self.inner.request_stop(StopMode::Immediate);
+        // Only the first request to stop counts, so this merely waits.
         let _ = self.shutdown().await;
     }
 }

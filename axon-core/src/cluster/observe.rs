@@ -113,6 +113,7 @@ impl Cluster {
         let deadline = runtime::now() + timeout;
         loop {
             let reason = match self.readiness() {
+                // Readiness tolerates some lag, so also catch up as a linearizable read does.
                 Ok(()) => {
                     let replica = self.inner.replica()?;
                     let left = deadline.saturating_duration_since(runtime::now());

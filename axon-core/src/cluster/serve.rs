@@ -132,7 +132,8 @@ impl Cluster {
         author: Author,
         address: Option<IpAddr>,
     ) -> Result<(), Error> {
-        let authorization = Authorization::new(author, Vec::new());
+        let needed_permissions = Vec::new();
+        let authorization = Authorization::new(author, needed_permissions);
         let command = OpenClientSession { id }.into();
 
         let opening =

@@ -30,6 +30,7 @@ impl Cluster {
     /// # Errors
     /// [`Error::NotReady`] while the replica is joining.
     pub fn quotas(&self) -> Result<Vec<QuotaStatus>, Error> {
+        // Fail as `settings` does, because a replica that is still joining would list no quotas.
         self.settings()?;
         Ok(self.inner.replica()?.reader().quotas().statuses().collect())
     }
