@@ -3,7 +3,7 @@
 
 use super::kv::{self, Envelope};
 use super::problem::ProblemDocument;
-use super::strict::{Convert, Strict, items};
+use super::strict::{Convert, Strict, bounded_list};
 use super::text::{Encoding, Text, decode, encode};
 use super::txn::{KeyRequest, OpRequest, PutOp, PutOpRequest, RangeRequest, TxnAnswer, TxnRequest};
 use crate::error::Error;
@@ -244,6 +244,7 @@ impl Convert for CallRequest {
             _ if call.at.is_some() => None,
             ReadConsistency::Linearizable => None,
             ReadConsistency::AtLeast(revision) => Some(revision),
+            // Every node has this revision, so it answers with what it has applied.
             ReadConsistency::Local => Some(Revision(0)),
         };
         let idempotency = call.idempotency_key.as_ref();
@@ -342,7 +343,7 @@ struct CommitRequest {
     /// What it has read.
     reads: Vec<ReadRequest>,
     /// Puts, adds, and deletes of keys and ranges. No key is stored twice, or stored and deleted.
-    #[serde(deserialize_with = "items")]
+    #[serde(deserialize_with = "bounded_list")]
     writes: Vec<OpRequest>,
     /// Stored with the idempotency key: at most 8 KiB.
     #[serde(default)]

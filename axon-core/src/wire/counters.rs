@@ -87,6 +87,7 @@ impl Latencies {
                     break;
                 }
 
+                // With a rank of 0 the bucket may be empty, so avoid a division by zero.
                 let count_inside = (count - count_below).max(1);
                 let fraction = (rank - count_below as f64) / count_inside as f64;
                 let micros = lower_bound as f64 + fraction * (upper_bound - lower_bound) as f64;

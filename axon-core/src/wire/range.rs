@@ -41,7 +41,7 @@ pub fn range(
 }
 
 /// The inverse of [`range`]: returns a `start` and an `end` that select `keys`. They are never both
-/// empty.
+/// empty, because a transaction rejects a range without bounds.
 pub(crate) fn bounds(keys: &KeyRange) -> (Bytes, Bytes) {
     let start = match &keys.start {
         Bound::Included(start) if !start.is_empty() => start.clone(),
@@ -49,7 +49,7 @@ pub(crate) fn bounds(keys: &KeyRange) -> (Bytes, Bytes) {
         _ => FIRST,
     };
 
-    match exclusive(&keys.end) {
+    match exclusive_end(&keys.end) {
         // `range` would reject these bounds. Express the empty range as the keys before the
         // lowest one.
         Some(end) if end <= start => (Bytes::new(), FIRST),
@@ -58,7 +58,7 @@ pub(crate) fn bounds(keys: &KeyRange) -> (Bytes, Bytes) {
 }
 
 /// Returns the first key that is beyond `end`, if there is one.
-pub(super) fn exclusive(end: &Bound<Bytes>) -> Option<Bytes> {
+pub(super) fn exclusive_end(end: &Bound<Bytes>) -> Option<Bytes> {
     match end {
         Bound::Included(end) => Some(KeyRange::key_after(end)),
         // An empty `end` would mean no limit.

@@ -50,7 +50,7 @@ impl<'de, T: Convert + Deserialize<'de>> Deserialize<'de> for Strict<T> {
 }
 
 /// Deserializes the first items of a list: enough to detect that it is too long.
-pub(super) fn items<'de, T, D>(deserializer: D) -> Result<Vec<T>, D::Error>
+pub(super) fn bounded_list<'de, T, D>(deserializer: D) -> Result<Vec<T>, D::Error>
 where
     T: Deserialize<'de>,
     D: Deserializer<'de>,

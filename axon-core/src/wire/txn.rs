@@ -6,8 +6,8 @@
 //! brackets does not need a hundred times its size in memory.
 
 use super::kv::{Envelope, key_lease};
-use super::range::{self, bounds, exclusive};
-use super::strict::{Convert, Strict, items};
+use super::range::{self, bounds, exclusive_end};
+use super::strict::{Convert, Strict, bounded_list};
 use super::text::{EncodedBounds, Encoding, decode, encode, encode_bounds};
 use crate::store::{OpResult, TxnResult};
 use crate::txn::{Compare, KeyLease, Op, Relation, Target, Txn};
@@ -74,15 +74,15 @@ fn is_in_compare(path: &Path) -> bool {
 #[allow(missing_debug_implementations, reason = "public only for its schema")]
 pub struct TxnRequest {
     /// The compares, all of which must hold. An empty list holds.
-    #[serde(default, deserialize_with = "items")]
+    #[serde(default, deserialize_with = "bounded_list")]
     #[schema(value_type = Vec<CompareRequest>)]
     compare: Vec<Strict<CompareRequest>>,
     /// The operations to apply if the compares hold, in this order.
-    #[serde(default, deserialize_with = "items")]
+    #[serde(default, deserialize_with = "bounded_list")]
     #[schema(value_type = Vec<OpRequest>)]
     success: Vec<OpRequest>,
     /// The operations to apply otherwise, in this order.
-    #[serde(default, deserialize_with = "items")]
+    #[serde(default, deserialize_with = "bounded_list")]
     #[schema(value_type = Vec<OpRequest>)]
     failure: Vec<OpRequest>,
 }
@@ -199,7 +199,8 @@ impl Convert for CompareRequest {
 
     fn of(compare: &Compare) -> Self {
         let end = match &compare.target {
-            Target::Each { end, .. } => Some(exclusive(end).unwrap_or_default()),
+            // An empty `end` stands for no limit.
+            Target::Each { end, .. } => Some(exclusive_end(end).unwrap_or_default()),
             _ => None,
         };
         let encoded = encode_bounds(&compare.key, end.as_deref().unwrap_or_default());
