@@ -336,6 +336,7 @@ impl LogStore for JournalLog {
     }
 
     fn save_committed(&self, committed: Bytes) {
+        // Nobody waits for this call, so its result is dropped.
         self.call(vec![Call::Committed(committed)], Box::new(drop));
     }
 
@@ -379,7 +380,7 @@ impl LogStore for JournalLog {
         let (sender, closed) = mpsc::channel::<()>();
         self.call(vec![Call::Close], Box::new(move |_| drop(sender)));
 
-        // All earlier calls complete before this one.
+        // This returns when the completion drops the sender. All earlier calls complete first.
         let _ = closed.recv();
     }
 }
@@ -569,27 +570,33 @@ impl Replacement for JournalReplacement {
 // --- The conformance suites.
 
 fn check(scratch: &Path) {
+    /// Any id works, if the journals are created and opened with the same one.
+    const LOG_ID: u128 = 7;
+
     let created = Mutex::new(0);
-    let directory = || {
+    let new_directory = || {
         let mut created = lock(&created);
         *created += 1;
         let path = scratch.join(created.to_string());
         fs::create_dir(&path).expect("the directory is new");
-        JournalEngine.create(&path, 7).expect("the engine creates log and state");
+        JournalEngine.create(&path, LOG_ID).expect("the engine creates log and state");
         path
     };
 
-    check_engine(&JournalEngine, true);
+    let durable = true;
+    check_engine(&JournalEngine, durable);
     check_log(|| {
-        let path = directory().join(LOG);
+        let path = new_directory().join(LOG);
         let open = move || -> Arc<dyn LogStore> {
-            Arc::new(JournalLog::open(&path, 7).expect("the log opens"))
+            Arc::new(JournalLog::open(&path, LOG_ID).expect("the log opens"))
         };
-        LogUnderTest { open: Box::new(open), durable: true, fail_next_sync: None }
+        LogUnderTest { open: Box::new(open), durable, fail_next_sync: None }
     });
 
-    let open = |path: &Path| JournalState::open(path, 7).expect("the state opens");
-    check_state(|| open(&directory()), |store| open(&store.directory));
+    let open = |path: &Path| JournalState::open(path, LOG_ID).expect("the state opens");
+    let create_empty = || open(&new_directory());
+    let reopen = |store: JournalState| open(&store.directory);
+    check_state(create_empty, reopen);
 }
 
 #[tokio::main]

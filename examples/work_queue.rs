@@ -151,7 +151,8 @@ async fn survive() -> Outcome {
     let cluster = TestCluster::start().await?;
     Queue::new(cluster.store(0)).fill(JOBS).await?;
 
-    let chaos = cluster.chaos(1);
+    let seed = 1;
+    let chaos = cluster.chaos(seed);
     let workers = (0..WORKERS).map(|worker| {
         let queue = Queue::new(cluster.store(worker % 3));
         tokio::spawn(async move {
@@ -185,7 +186,9 @@ async fn measure() -> Outcome {
             let queue = queue.clone();
             tokio::spawn(async move { queue.work(worker, Duration::ZERO).await })
         });
-        try_join_all(tasks).await?.into_iter().collect::<Result<(), _>>()?;
+        for result in try_join_all(tasks).await? {
+            result?;
+        }
 
         let rate = JOBS as f64 / begun.elapsed().as_secs_f64();
         println!("{workers:2} workers: {rate:.0} jobs a second");
