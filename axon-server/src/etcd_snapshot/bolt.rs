@@ -54,6 +54,7 @@ impl Database {
     /// Opens the database in the first `bytes` of `file`. It must be a copy that bbolt has made,
     /// whose first meta page is the current one.
     pub(super) fn open(file: File, bytes: u64) -> Result<Self> {
+        // The meta page, up to and including its root page.
         let mut meta = [0; HEADER_BYTES + 24];
         file.read_exact_at(&mut meta, 0)?;
 

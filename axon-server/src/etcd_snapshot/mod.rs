@@ -89,13 +89,14 @@ impl Snapshot {
         for entry in database.bucket("meta")? {
             let Entry { key: name, value } = entry?;
             if name == "scheduledCompactRev" || name == "finishedCompactRev" {
-                compacted_revision = compacted_revision.max(Revision(number(&value)?));
+                compacted_revision = compacted_revision.max(Revision(leading_number(&value)?));
             }
         }
 
+        // A compaction may have removed the newest changes, if they were deletes.
         let mut revision = compacted_revision;
         for entry in database.bucket("key")? {
-            revision = revision.max(Revision(number(&entry?.key)?));
+            revision = revision.max(Revision(leading_number(&entry?.key)?));
         }
         Ok(Self { database, bytes, compacted_revision, revision })
     }
@@ -141,13 +142,14 @@ impl Snapshot {
 
     /// Returns the number that etcd raises with each change of its users and roles.
     pub fn auth_revision(&self) -> Result<u64, SnapshotError> {
-        self.auth_setting("authRevision")?.map_or(Ok(0), |value| number(&value))
+        self.auth_setting("authRevision")?.map_or(Ok(0), |value| leading_number(&value))
     }
 
     /// Returns the users and the roles: none if authentication is disabled.
     pub fn accounts(&self) -> Result<Accounts, SnapshotError> {
         let mut accounts = Accounts::default();
-        if self.auth_setting("authEnabled")?.is_none_or(|flag| flag != [1][..]) {
+        let is_enabled = self.auth_setting("authEnabled")?.is_some_and(|flag| flag == [1][..]);
+        if !is_enabled {
             return Ok(accounts);
         }
 
@@ -198,6 +200,7 @@ fn verify(file: &File) -> Result<u64, SnapshotError> {
     let mut digest = Sha256::new();
     let mut buffer = vec![0; 1 << 20];
     for offset in (0..bytes).step_by(buffer.len()) {
+        // Only the last part can be shorter than the buffer.
         buffer.truncate((bytes - offset) as usize);
         file.read_exact_at(&mut buffer, offset)?;
         digest.update(&buffer);
@@ -223,7 +226,7 @@ fn decode_change(position: &[u8], record: &[u8]) -> Result<Option<Change>, Snaps
         return Ok(None);
     }
 
-    let revision = Revision(number(position)?);
+    let revision = Revision(leading_number(position)?);
     if position.get(POSITION_BYTES) == Some(&b't') {
         return Ok(Some(Change::Delete { key: stored.key, revision }));
     }
@@ -231,7 +234,7 @@ fn decode_change(position: &[u8], record: &[u8]) -> Result<Option<Change>, Snaps
 }
 
 /// Reads the number that `bytes` begin with.
-fn number(bytes: &[u8]) -> Result<u64, SnapshotError> {
+fn leading_number(bytes: &[u8]) -> Result<u64, SnapshotError> {
     let number = bytes.first_chunk().ok_or(SnapshotError::Damaged("a number is truncated"))?;
     Ok(u64::from_be_bytes(*number))
 }

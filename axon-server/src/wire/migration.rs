@@ -221,7 +221,7 @@ impl TryFrom<Change> for migration::Change {
             create_revision: put.create_revision,
             mod_revision: change.revision,
             version: put.version,
-            lease: put.lease.as_deref().map(lease).transpose()?,
+            lease: put.lease.as_deref().map(parse_lease_id).transpose()?,
         }))
     }
 }
@@ -261,8 +261,8 @@ impl TryFrom<Leases> for Step {
     type Error = String;
 
     fn try_from(leases: Leases) -> Result<Self, String> {
-        let granted = leases.granted.iter().map(|(id, ttl)| Ok((lease(id)?, *ttl)));
-        let ended = leases.ended.iter().map(|id| lease(id));
+        let granted = leases.granted.iter().map(|(id, ttl)| Ok((parse_lease_id(id)?, *ttl)));
+        let ended = leases.ended.iter().map(|id| parse_lease_id(id));
 
         Ok(Self::Leases {
             granted: granted.collect::<Result<_, String>>()?,
@@ -305,6 +305,6 @@ pub fn check_password_hash(hash: &str) -> Result<(), String> {
     }
 }
 
-fn lease(id: &str) -> Result<LeaseId, String> {
+fn parse_lease_id(id: &str) -> Result<LeaseId, String> {
     id.parse().map_err(|_| "the id of a lease must be hexadecimal".into())
 }

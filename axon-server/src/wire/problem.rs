@@ -19,6 +19,7 @@ use std::borrow::Cow;
 /// The media type of every error.
 pub const MEDIA_TYPE: &str = "application/problem+json";
 
+/// Declares [`Code`]. Each line is `Variant = HTTP_STATUS, "code in JSON", "title";`.
 macro_rules! codes {
     ($($(#[$doc:meta])* $name:ident = $status:ident, $code:literal, $title:literal;)*) => {
         /// What went wrong, for programs.
