@@ -35,7 +35,9 @@ pub fn router(
     options.require_credentials();
 
     let node = Node::new(cluster.clone(), options, api::router());
-    let service = Arc::new(Service::new(node.clone(), false));
+    // The address of the host's listener is unknown here.
+    let is_loopback = false;
+    let service = Arc::new(Service::new(node.clone(), is_loopback));
 
     tokio::spawn(async move {
         tokio::select! {

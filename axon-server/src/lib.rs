@@ -116,8 +116,9 @@ async fn serve_until(
     options: Options,
     shutdown: BoxFuture<'static, ()>,
 ) -> usize {
-    let local = listener.local_addr().is_ok_and(|address| address.ip().is_loopback());
-    let service = Arc::new(Service::new(Node::new(cluster, options, api::router()), local));
+    let is_loopback = listener.local_addr().is_ok_and(|address| address.ip().is_loopback());
+    let node = Node::new(cluster, options, api::router());
+    let service = Arc::new(Service::new(node, is_loopback));
     let Node { connections, options, .. } = &*service.node;
     if connections.max() < options.connections_max {
         tracing::warn!(
@@ -138,6 +139,8 @@ async fn serve_until(
     drop(listener);
     let finished = async { while tasks.join_next().await.is_some() {} };
     let _ = tokio::join!(service.node.drain(), timeout(options.shutdown_grace, finished));
+
+    // Dropping `tasks` aborts the connections that are left.
     tasks.len()
 }
 

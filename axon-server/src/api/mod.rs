@@ -1,5 +1,17 @@
 //! The table of routes, and the handlers of three APIs: Axon's own, etcd's and the dashboard's. The
 //! first two do not know each other.
+//!
+//! The handlers share these terms:
+//!
+//! * A *page* is a response, or a part of one, of bounded size. A handler
+//!   [reserves](Call::reserve_page) its memory before it reads it.
+//! * A *download* is a larger response, which is read while it is sent. It needs a
+//!   [permit](Call::start_download).
+//! * A *scan* is work that may block or take long, such as reading or encoding a page.
+//!   [`Cluster::scan`](axon_core::Cluster::scan) runs it on a pool of threads, and
+//!   [`Cluster::lookup`](axon_core::Cluster::lookup) does the same for a read of a few rows.
+//! * A *queue* has the holder of a lock, or the leader of an election, and those who wait. Each of
+//!   them has a *place*: a key below the name of the queue.
 
 #[cfg(feature = "dashboard")]
 pub mod dashboard;

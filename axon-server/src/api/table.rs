@@ -18,7 +18,8 @@ use axum::http::Method;
 use futures_util::FutureExt;
 use utoipa::{OpenApi, openapi};
 
-/// Returns the [`Rules`] at the end of a line.
+/// Returns the [`Rules`] at the end of a line. `None.or(Some(action))` is how the macro writes an
+/// optional action: without one, only `None` remains.
 macro_rules! rules {
     ($access:ident, $class:ident, Waits) => {
         Rules { waits: true, ..rules!($access, $class) }
@@ -62,6 +63,9 @@ fn described(description: openapi::OpenApi, rules: Rules, handler: Handler) -> R
 
 /// Declares methods of etcd's API. A line has the method in gRPC, its paths below `/v3/` and
 /// `/v3beta/` in the JSON gateway, and the kind of call, which is a function of [`etcd::rpc`].
+///
+/// Before the first line comes the name of the [`Api`](crate::service::Api) constant in
+/// [`mod@etcd`] that encodes the refusals of these methods.
 macro_rules! etcd {
     ($api:ident; $($method:literal $($path:literal)* => $kind:ident $module:ident :: $handler:ident: $($rule:tt),+;)*) => {
         vec![$({

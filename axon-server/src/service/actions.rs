@@ -21,14 +21,14 @@ impl Call {
     pub(crate) async fn change_settings(&self, changes: Vec<Change>) -> Result<(), Problem> {
         let authorization = self.caller.authorization(&self.cluster, self.caller.used());
         let result = self.cluster.change_settings_as(authorization, changes).await;
-        result.map_err(|error| self.refuse(error.into()))
+        result.map_err(|error| self.audit_refusal(error.into()))
     }
 
     /// Applies a step of a migration in the name of the caller.
     pub(crate) async fn migrate(&self, step: Step) -> Result<(), Problem> {
         let authorization = self.caller.authorization(&self.cluster, self.caller.used());
         let result = self.cluster.migrate(authorization, step).await;
-        result.map_err(|error| self.refuse(error.into()))
+        result.map_err(|error| self.audit_refusal(error.into()))
     }
 
     /// Changes users, roles or tokens in the name of the caller.
@@ -51,7 +51,7 @@ impl Call {
             reason::INVITATION_USED => Code::Conflict,
             _ => Code::BadRequest,
         };
-        Err(self.refuse(Problem::new(code, reason)))
+        Err(self.audit_refusal(Problem::new(code, reason)))
     }
 
     /// Creates a token of `user` that is valid for `seconds`, and returns its text. A token
@@ -89,7 +89,8 @@ impl Call {
 
         self.set_audit_object(&user);
 
-        // If there are too many connections, the client learns that from its next request.
+        // From now on the connection counts as one of the user, not of a stranger. If there are too
+        // many connections, the client learns that from its next request.
         let _ = self.connection.admit(&Client::User((*user).into()));
 
         let author = Author::Password { name: user.clone(), hash };
@@ -98,17 +99,22 @@ impl Call {
 
     /// Returns the stored hash of the password of `user`, if `password` matches it.
     async fn verify_password(&self, user: &str, password: &str) -> Result<String, Problem> {
+        // Verifying a password is expensive, so attempts queue for it.
         let turn = self.passwords.turn(self.address, user).await?;
 
         // After the wait, this may be the oldest connection of a stranger, which is evicted first.
+        // Make it the newest one.
         self.connection.renew();
 
+        // `None` for an unknown user, and `Some(None)` for one without a password.
         let known = self.cluster.access()?.users.get(user).map(|user| user.password.clone());
         // An unknown name is not logged: it may be a password.
         let name = known.is_some().then_some(user);
 
         let matched = turn.verify(password.into(), known.flatten()).await;
-        matched.ok_or_else(|| self.refuse_as(name, unauthorized("invalid user name or password")))
+        matched.ok_or_else(|| {
+            self.audit_refusal_as(name, unauthorized("invalid user name or password"))
+        })
     }
 
     /// Replaces the hash that was `imported` from etcd, and that `password` has matched, by one of
@@ -120,7 +126,10 @@ impl Call {
         imported: String,
     ) -> Result<String, Problem> {
         // etcd has no limits for passwords. One that is too long keeps its hash.
-        let Ok(hash) = self.passwords.hash(password.clone(), 0).await else { return Ok(imported) };
+        let characters_min = 0;
+        let Ok(hash) = self.passwords.hash(password.clone(), characters_min).await else {
+            return Ok(imported);
+        };
 
         let author = Author::Password { name: user.into(), hash: imported };
         let edit = Edit::Rehash { user: user.into(), password: hash.clone() };

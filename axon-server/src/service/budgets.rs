@@ -8,7 +8,8 @@
 //! * A response that is too large for that is a [download](Call::start_download): it is read from a
 //!   snapshot while it is sent.
 //! * A watch reads ahead only within its client's [share](Call::watch_budget).
-//! * Strangers have one small budget for everything, and stricter limits.
+//! * Strangers, callers without valid credentials, have one small budget for everything, and
+//!   stricter limits.
 
 use super::{Access, Call, Class, Route};
 use crate::net::receive::{self, Received, in_time};
@@ -76,12 +77,12 @@ impl Call {
 impl Call {
     /// Charges the connection and the request itself, whose head takes `head_bytes`.
     pub(super) fn admit(&self, head_bytes: usize) -> Result<(), Problem> {
-        let Route { access, class, waits, .. } = *self.route;
-
         // Health checks and monitoring must reach a node that is at its limits.
+        let Route { access, class, waits, .. } = *self.route;
         let is_short_read = class == Class::Read && !waits;
         let is_monitoring = is_short_read && matches!(access, Access::Public | Access::Monitor);
 
+        // A connection counts as a stranger's until a request on it has identified its client.
         if !self.caller.is_stranger()
             && let Err(problem) = self.connection.admit(&self.client)
             && !is_monitoring
@@ -90,6 +91,7 @@ impl Call {
             return Err(problem);
         }
 
+        // If the client's share is used up, monitoring falls back to the budget of strangers.
         let bytes = REQUEST_BYTES + head_bytes;
         let mut head = if waits { self.stream_permit() } else { self.body_permit() };
         let mut is_charged = head.try_resize(bytes);
@@ -134,7 +136,7 @@ impl Call {
         let read = in_time(limit, reading).await?;
 
         // The client decides how long its body takes, and may have lost a permission meanwhile.
-        self.recheck()?;
+        self.recheck_permissions()?;
         Ok(read)
     }
 }
@@ -236,8 +238,9 @@ impl WatchBudget for ClientShare {
         Box::pin(async move {
             permit.acquire(bytes).await;
 
-            // The reservation only shrinks. A revision that is larger than the share is sent all
-            // the same, because the watch could never get past it otherwise.
+            // A `Reservation` is a function that resizes the permit, and holds it until it is
+            // dropped. It only shrinks: a revision that is larger than the share is sent all the
+            // same, because the watch could never get past it otherwise.
             Box::new(move |bytes: usize| permit.force(bytes.min(permit.amount()))) as Reservation
         })
     }

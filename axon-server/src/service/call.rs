@@ -23,6 +23,8 @@ use std::time::Duration;
 const PREFIX_BYTES_MAX: usize = 64;
 
 /// A request on its way through the server. Lives until its response has ended.
+///
+/// It dereferences to the [`Node`], which has what all requests share, such as `cluster`.
 pub(crate) struct Call {
     pub(super) node: Arc<Node>,
     pub(crate) route: &'static Route,
@@ -162,12 +164,12 @@ impl Call {
 
     /// Returns `problem`, after recording it in the audit log if it is about credentials or
     /// permissions.
-    pub(crate) fn refuse(&self, problem: Problem) -> Problem {
-        self.refuse_as(self.user(), problem)
+    pub(crate) fn audit_refusal(&self, problem: Problem) -> Problem {
+        self.audit_refusal_as(self.user(), problem)
     }
 
-    /// Like [`refuse`](Self::refuse), for a caller who claims to be `user`.
-    pub(super) fn refuse_as(&self, user: Option<&str>, problem: Problem) -> Problem {
+    /// Like [`audit_refusal`](Self::audit_refusal), for a caller who claims to be `user`.
+    pub(super) fn audit_refusal_as(&self, user: Option<&str>, problem: Problem) -> Problem {
         if matches!(problem.code(), Code::Unauthorized | Code::Forbidden) {
             self.state().is_refused = true;
             self.audit.refused(Entry { user, ..self.audit_entry() }, problem.message());

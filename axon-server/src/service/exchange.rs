@@ -78,6 +78,8 @@ impl Service {
         let is_native_grpc = call.is_grpc && request.version() == Version::HTTP_2;
         let may_be_browser = !is_native_grpc || request.headers().contains_key(ORIGIN);
 
+        // The response repeats the request id that the client chose. Otherwise it gets a generated
+        // one, except in native gRPC.
         let trace = chosen_id(request.headers());
         let id = match trace {
             Some(_) => request.headers().get(REQUEST_ID).cloned(),
@@ -101,7 +103,7 @@ impl Service {
         let host_checked = if may_be_browser { self.hosts.check(&request) } else { Ok(()) };
         let admitted = match host_checked {
             Ok(()) => admit(call, &request),
-            Err(problem) => Err(call.refuse(problem)),
+            Err(problem) => Err(call.audit_refusal(problem)),
         };
         if let Err(problem) = admitted {
             let refusal = exchange.refusal(problem);
@@ -229,7 +231,7 @@ impl Exchange {
             if self.call.caller.is_stranger() {
                 self.call = Box::pin(identify_again(&self.call, &request)).await?;
             } else {
-                self.call.catch_up(route.class).await?;
+                self.call.catch_up_access(route.class).await?;
             }
             self.call.authorize(&route.access.needed()).await?;
         }
@@ -239,14 +241,16 @@ impl Exchange {
 
         // The replica may have applied a revocation together with the data that was read.
         if route.class == Class::Read && route.access != Access::Public {
-            call.recheck()?;
+            call.recheck_permissions()?;
         }
 
+        // If the handler has reserved memory, resize that to what the response really takes.
         let bytes = response.body().size_hint().lower() as usize;
         if let Some(reserved) = &mut call.state().reserved {
             reserved.force(bytes);
             return Ok(response);
         }
+
         // Only a read can still be refused. The result of a write must reach its client.
         if route.class == Class::Read && !call.try_reserve(bytes) {
             return Err(too_many_responses());
@@ -271,6 +275,8 @@ impl Exchange {
         self.add_headers(response.headers_mut());
         tracing::trace!(target: "axon_steps", "response ready");
 
+        // The bytes of a stream are counted as they pass, because its size is not known here. Those
+        // of a batch are counted with its calls.
         let call = self.call.clone();
         let is_stream = sent_bytes == 0 && !call.state().is_batch;
         let charge = move |data: bytes::Bytes| {
@@ -280,6 +286,8 @@ impl Exchange {
             Ok::<_, axum::Error>(call.charge(data))
         };
 
+        // A gRPC call has its status in the headers if it has failed at once, and else in the
+        // trailers. So it is observed until its body is dropped.
         let Some(mut grpc) = self.grpc.take() else {
             return response.map(|body| Body::new(map_data(body, charge)));
         };
@@ -323,7 +331,7 @@ impl Exchange {
             return;
         }
 
-        // Only the state machine refuses a write without `Call::refuse`.
+        // Only the state machine refuses a write without `Call::audit_refusal`.
         if matches!(status, 401 | 403) && call.route.class == Class::Write {
             let reason = "the write was not authorized at its place in the log";
             call.audit.refused(call.audit_entry(), reason);
@@ -394,8 +402,8 @@ impl Drop for Exchange {
 /// Counts `bytes` of a streamed response before they are sent. An error breaks the response off.
 fn record_streamed(call: &Call, bytes: usize) -> Result<(), axum::Error> {
     // A download ends with its permission. Streams that wait report the reason themselves: see
-    // `Call::guard`.
-    if !call.route.waits && call.recheck().is_err() {
+    // `Call::guard_stream`.
+    if !call.route.waits && call.recheck_permissions().is_err() {
         return Err(axum::Error::new("the client's permission was revoked"));
     }
     call.record_download(bytes).map_err(axum::Error::new)?;
@@ -426,13 +434,14 @@ async fn identify_again(call: &Call, request: &Request<RequestBody>) -> Result<A
     if let Err(problem) = call.authenticator.identify(request)
         && problem.message() == MISSING
     {
-        return Err(call.refuse(problem));
+        return Err(call.audit_refusal(problem));
     }
 
     // Invalid credentials are reported even if the replica could not catch up.
     let caught_up = call.read_barrier().await;
-    let caller = call.authenticator.identify(request).map_err(|problem| call.refuse(problem))?;
-    caught_up.map_err(|error| call.refuse(error.into()))?;
+    let caller =
+        call.authenticator.identify(request).map_err(|problem| call.audit_refusal(problem))?;
+    caught_up.map_err(|error| call.audit_refusal(error.into()))?;
 
     let identified = call.with_caller(caller);
     admit(&identified, request)?;

@@ -28,7 +28,7 @@ pub(crate) enum Question {
 
 impl Node {
     /// Returns the answer of the member `name`, or of this node if `name` is `None`.
-    pub(crate) async fn ask(
+    pub(crate) async fn ask_member(
         &self,
         name: Option<&str>,
         question: Question,

@@ -40,7 +40,7 @@ impl Source for Members {
     fn ask<'a>(&'a self, name: &'a str, query: Query) -> BoxFuture<'a, Option<Report>> {
         Box::pin(async move {
             let node = self.node.upgrade()?;
-            let report = node.ask(Some(name), Question::Report(query.into())).await.ok()?;
+            let report = node.ask_member(Some(name), Question::Report(query.into())).await.ok()?;
             serde_json::from_slice(&report).ok()
         })
     }

@@ -41,7 +41,7 @@ pub(crate) struct Node {
     pub(crate) cluster: Cluster,
     /// A store for reads of what this replica has applied. Everything else uses the store of a
     /// [`Call`](super::Call).
-    pub(crate) local: Store,
+    pub(crate) local_store: Store,
     pub(crate) options: Options,
     pub(crate) router: &'static Router,
     /// For backups, and for hashes of the whole store.
@@ -128,20 +128,23 @@ impl Node {
     ) -> Self {
         #[cfg(feature = "dashboard")]
         let monitor = super::monitor::open(&cluster, &options, node.clone());
+
+        // Answer the questions that the servers of other members send with `ask_member`.
         cluster.respond_to_hosts(move |request| super::members::respond(&node, request));
 
         let memory = Memory::new(options.client_memory_bytes);
         let downloads_max = (memory.responses.capacity() / DOWNLOAD_BYTES).max(2);
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let owner = options.token.clone();
-        let launcher = options.launcher_token.clone();
+        let owner_token = options.token.clone();
+        let launcher_token = options.launcher_token.clone();
+        let descriptors_each = 1;
 
         Self {
             // Not `Cluster::store`, whose calls count as the host's own.
-            local: cluster
+            local_store: cluster
                 .store_authorized_by(|| Authorization::TRUSTED)
                 .with_consistency(ReadConsistency::Local),
-            authenticator: Authenticator::new(cluster.clone(), owner, launcher),
+            authenticator: Authenticator::new(cluster.clone(), owner_token, launcher_token),
             cluster,
             #[cfg(feature = "dashboard")]
             monitor,
@@ -151,7 +154,7 @@ impl Node {
             passwords: Passwords::default(),
             metrics: Metrics::new(),
             usage: Usage::default(),
-            connections: Connections::new(options.connections_max, 1),
+            connections: Connections::new(options.connections_max, descriptors_each),
             draining: Sender::new(false),
             memory,
             audit: Audit::default(),

@@ -2,8 +2,8 @@
 //!
 //! Users and roles are replicated, so this replica may know an outdated version of them:
 //!
-//! * Before a write is authorized, a replica that is behind [catches up](Call::catch_up). If it
-//!   cannot, the write is refused.
+//! * Before a write is authorized, a replica that is behind [catches up](Call::catch_up_access).
+//!   If it cannot, the write is refused.
 //! * Before a request is refused, the replica catches up as well. So a new permission is valid on
 //!   every node at once.
 //! * A request remembers the permissions that it has used, and ends when it loses one of them.
@@ -34,15 +34,16 @@ impl Call {
     /// `class`.
     ///
     /// If that is impossible, a write fails. A read proceeds with what the replica knows.
-    pub(crate) async fn catch_up(&self, class: Class) -> Result<(), Problem> {
+    pub(crate) async fn catch_up_access(&self, class: Class) -> Result<(), Problem> {
         // The handler of a mixed request calls this again for each write.
         let class = if class == Class::Mixed { Class::Read } else { class };
         if !self.must_catch_up(class) {
             return Ok(());
         }
 
+        // Catching up may reveal that the caller's credentials were revoked.
         let caught_up = Box::pin(self.read_barrier()).await;
-        self.recheck()?;
+        self.recheck_permissions()?;
 
         match caught_up {
             Err(error) if class != Class::Read => Err(error.into()),
@@ -50,6 +51,8 @@ impl Call {
         }
     }
 
+    /// Reports whether a request of `class` must wait for the replica to catch up. Also records in
+    /// `was_current` when the replica is first seen to be current.
     fn must_catch_up(&self, class: Class) -> bool {
         let was_current = self.was_current.load(Ordering::Relaxed);
         match (class, &*self.caller) {
@@ -77,7 +80,7 @@ impl Call {
 
         // The permission may be new. Without a leader, what the replica knows decides.
         let _ = Box::pin(self.read_barrier()).await;
-        self.check_permissions(needed).map_err(|problem| self.refuse(problem))
+        self.check_permissions(needed).map_err(|problem| self.audit_refusal(problem))
     }
 
     /// Checks `needed` against the permissions that the replica knows now. The first key that a
@@ -106,6 +109,7 @@ impl Call {
     /// Checks that the caller may keep `lease` alive. Knowing its id, which is no secret, is not
     /// enough.
     pub(crate) async fn authorize_lease(self: &Arc<Self>, lease: LeaseId) -> Result<(), Problem> {
+        // Any caller but a user may do everything: a stranger does not get this far.
         let Some(user) = self.caller.name() else { return Ok(()) };
         self.cluster.authorize_lease(user, lease, self.permission_check()).await
     }
@@ -123,14 +127,14 @@ impl Call {
     fn permission_check(self: &Arc<Self>) -> impl Fn(&[Permission]) -> Result<(), Problem> + use<> {
         let call = self.clone();
         move |needed: &[Permission]| {
-            call.check_permissions(needed).map_err(|problem| call.refuse(problem))
+            call.check_permissions(needed).map_err(|problem| call.audit_refusal(problem))
         }
     }
 
     /// Checks that the caller's credentials are still valid, and that the caller still has the
     /// permissions that the request has used.
-    pub(crate) fn recheck(&self) -> Result<(), Problem> {
-        self.caller.recheck(&self.cluster).map_err(|problem| self.refuse(problem))
+    pub(crate) fn recheck_permissions(&self) -> Result<(), Problem> {
+        self.caller.recheck(&self.cluster).map_err(|problem| self.audit_refusal(problem))
     }
 
     /// Reports whether the caller is the launcher that manages this node.
@@ -143,7 +147,7 @@ impl Call {
     ///
     /// Fails if the server stops or the caller loses a permission. Then `queued` or its result is
     /// dropped, which must leave the queue.
-    pub(crate) async fn wait<T>(
+    pub(crate) async fn wait_in_queue<T>(
         &self,
         queued: impl IntoFuture<Output = Result<T, Error>>,
     ) -> Result<T, Problem> {
@@ -153,13 +157,13 @@ impl Call {
             problem = self.interrupted() => return Err(problem),
         };
 
-        self.recheck()?;
+        self.recheck_permissions()?;
         Ok(acquired)
     }
 
     /// Returns a stream of `items` that ends with an error when the server stops or the caller
     /// loses a permission.
-    pub(crate) fn guard<T, E: From<Problem>, S: Stream<Item = Result<T, E>>>(
+    pub(crate) fn guard_stream<T, E: From<Problem>, S: Stream<Item = Result<T, E>>>(
         self: Arc<Self>,
         items: S,
     ) -> impl Stream<Item = Result<T, E>> + Unpin + use<T, E, S> {
@@ -177,7 +181,7 @@ impl Call {
                     let item = ready!(items.poll_next_unpin(context));
 
                     // The replica may have applied a revocation together with this item.
-                    match (item, self.recheck()) {
+                    match (item, self.recheck_permissions()) {
                         (Some(Ok(_)), Err(problem)) => problem,
                         (item, _) => return Poll::Ready(item),
                     }
@@ -194,7 +198,7 @@ impl Call {
         tokio::select! {
             biased;
             () = drained(self.draining.subscribe()) => shutting_down().into(),
-            problem = self.caller.revoked(&self.cluster) => self.refuse(problem),
+            problem = self.caller.revoked(&self.cluster) => self.audit_refusal(problem),
             () = sleep(STRANGER_STREAM_TIME), if self.caller.is_stranger() => {
                 let error = "unauthenticated streams are limited to 30 s";
                 Problem::new(Code::RequestTimeout, error).retryable()

@@ -23,6 +23,7 @@ impl RequestIds {
     pub(super) fn generate(&self) -> HeaderValue {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
 
+        // Two numbers of up to 16 digits, and a dash.
         let mut text = String::with_capacity(33);
         write!(text, "{:016x}-{number:x}", self.prefix).expect("writing to a string succeeds");
 

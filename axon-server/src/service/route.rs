@@ -98,7 +98,7 @@ pub struct Route {
     pub class: Class,
     /// Whether a request lasts as long as the client wants, as a stream or a wait for a lock does.
     /// Such requests have a budget of their own, and are never logged as slow. Their handlers use
-    /// `Call::guard` or `Call::wait`.
+    /// `Call::guard_stream` or `Call::wait_in_queue`.
     pub waits: bool,
     /// The action in the audit log, if it is recorded there.
     pub audit: Option<&'static str>,
@@ -137,6 +137,7 @@ impl Route {
         Rules { access, class, waits, audit }: Rules,
         handler: Handler,
     ) -> Self {
+        // `{*name}` is written as `{name}`.
         let label = paths[0].replace('*', "");
         let name = format!("{method} {label}");
         Self {
@@ -156,6 +157,7 @@ impl Route {
 
     /// Returns the parameters in `path`, still percent-encoded. `path` must match this route.
     pub(crate) fn parameters<'a>(&'static self, path: &'a str) -> impl Iterator<Item = &'a str> {
+        // Walk the segments of the pattern and of the path in step.
         let mut rest = path;
         self.paths[0].split('/').filter_map(move |pattern| {
             if pattern.starts_with("{*") {

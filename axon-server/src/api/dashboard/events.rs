@@ -1,6 +1,6 @@
 //! `GET /api/v1/events`: what happened, newest first, as a page or as JSON lines.
 
-use super::handlers::Shared;
+use super::handlers::SharedMonitor;
 use crate::api::rest::params::Params;
 use crate::wire::problem::{Code, Problem};
 use axon_core::wire::NDJSON;
@@ -18,7 +18,7 @@ const LIMIT: usize = 100;
 const LIMIT_MAX: usize = 1_000;
 
 pub(crate) async fn list(
-    monitor: Shared,
+    monitor: SharedMonitor,
     RawQuery(query): RawQuery,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
@@ -27,6 +27,7 @@ pub(crate) async fn list(
     // An export has all events. The size of the log's files bounds them.
     let limit = limit.unwrap_or(if is_export { usize::MAX } else { LIMIT });
 
+    // The outer error is a panic of the task, the inner one that of reading the log.
     let found = tokio::task::spawn_blocking(move || monitor.events.find(&filter, limit)).await;
     let found = found.map_err(std::io::Error::from).flatten().map_err(|error| {
         Problem::new(Code::Internal, format!("cannot read the event log: {error}"))

@@ -16,18 +16,18 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 /// Extracts the monitor of a request.
-pub(super) type Shared = Extension<Arc<Monitor>>;
+pub(super) type SharedMonitor = Extension<Arc<Monitor>>;
 type Answer<T> = Result<Json<T>, Problem>;
 
-pub(crate) async fn cluster(monitor: Shared) -> Json<Cluster> {
+pub(crate) async fn cluster(monitor: SharedMonitor) -> Json<Cluster> {
     Json(monitor.state().cluster)
 }
 
-pub(crate) async fn nodes(monitor: Shared) -> Json<Vec<Node>> {
+pub(crate) async fn nodes(monitor: SharedMonitor) -> Json<Vec<Node>> {
     Json(monitor.state().nodes)
 }
 
-pub(crate) async fn node(monitor: Shared, Id(name): Id<String>) -> Answer<Node> {
+pub(crate) async fn node(monitor: SharedMonitor, Id(name): Id<String>) -> Answer<Node> {
     let nodes = monitor.state().nodes;
     let node = nodes.into_iter().find(|node| node.id == name);
     node.map(Json).ok_or_else(|| unknown_node(&name))
@@ -35,7 +35,7 @@ pub(crate) async fn node(monitor: Shared, Id(name): Id<String>) -> Answer<Node> 
 
 /// Returns what an action that needs no launcher would do.
 pub(crate) async fn plan(
-    monitor: Shared,
+    monitor: SharedMonitor,
     Id(name): Id<String>,
     RawQuery(query): RawQuery,
 ) -> Answer<DryRun> {
@@ -45,7 +45,9 @@ pub(crate) async fn plan(
     let action = action.ok_or_else(|| Problem::bad_request("the parameter `action` is missing"))?;
     params.finish()?;
 
-    let cluster = monitor.cluster_state(ClusterPhase::Formed, |_| false);
+    // Only a launcher knows whether a node has no data yet.
+    let has_no_data = |_name: &str| false;
+    let cluster = monitor.cluster_state(ClusterPhase::Formed, has_no_data);
     Ok(Json(decide(&cluster, action, &name).ok_or_else(|| unknown_node(&name))?.dry_run))
 }
 
@@ -58,7 +60,10 @@ fn unknown_node(name: &str) -> Problem {
     Problem::new(Code::NotFound, "there is no such node")
 }
 
-pub(crate) async fn metrics(monitor: Shared, RawQuery(query): RawQuery) -> Answer<MetricsPage> {
+pub(crate) async fn metrics(
+    monitor: SharedMonitor,
+    RawQuery(query): RawQuery,
+) -> Answer<MetricsPage> {
     let mut params = Params::parse(query.as_deref())?;
     let since =
         params.time("since")?.unwrap_or_else(|| SystemTime::now() - Duration::from_hours(1));
@@ -68,12 +73,12 @@ pub(crate) async fn metrics(monitor: Shared, RawQuery(query): RawQuery) -> Answe
     Ok(Json(monitor.metrics(millis(since), until)))
 }
 
-pub(crate) async fn incidents(monitor: Shared) -> Json<Vec<Incident>> {
+pub(crate) async fn incidents(monitor: SharedMonitor) -> Json<Vec<Incident>> {
     Json(monitor.incidents())
 }
 
 pub(crate) async fn acknowledge(
-    monitor: Shared,
+    monitor: SharedMonitor,
     Id(id): Id<u64>,
     Actor(actor): Actor,
 ) -> Answer<Incident> {
@@ -81,12 +86,12 @@ pub(crate) async fn acknowledge(
     monitor.acknowledge(id, &actor).map(Json).ok_or_else(unknown)
 }
 
-pub(crate) async fn settings(monitor: Shared) -> Json<AlertSettings> {
+pub(crate) async fn settings(monitor: SharedMonitor) -> Json<AlertSettings> {
     Json(monitor.settings())
 }
 
 pub(crate) async fn set_settings(
-    monitor: Shared,
+    monitor: SharedMonitor,
     Actor(actor): Actor,
     received: Result<Bytes, BytesRejection>,
 ) -> Answer<AlertSettings> {
@@ -96,7 +101,7 @@ pub(crate) async fn set_settings(
 }
 
 /// Sends a test message to the webhook, and responds when it was accepted.
-pub(crate) async fn test_alert(monitor: Shared) -> Answer<Value> {
+pub(crate) async fn test_alert(monitor: SharedMonitor) -> Answer<Value> {
     let error = match monitor.test_alert().await {
         Delivery::Accepted => return Ok(Json(json!({ "delivered": true }))),
         Delivery::Failed => {

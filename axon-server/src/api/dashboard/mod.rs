@@ -37,7 +37,7 @@ const QUERY_BYTES_MAX: usize = 1 << 20;
 type Answer = Result<Response, Problem>;
 
 /// Returns the monitor of this node, or 404 if its dashboard is disabled.
-fn enabled(call: &Call) -> Result<Arc<Monitor>, Problem> {
+fn monitor_of(call: &Call) -> Result<Arc<Monitor>, Problem> {
     let disabled = || Problem::new(Code::NotFound, "the dashboard is disabled on this node");
     call.monitor.clone().ok_or_else(disabled)
 }
@@ -53,7 +53,7 @@ pub(super) async fn call_monitor<T>(
 
     // The extensions of a host's router, such as its body limit, are not meant for the handler.
     head.extensions.clear();
-    head.extensions.insert(enabled(&call)?);
+    head.extensions.insert(monitor_of(&call)?);
     head.extensions.insert(Actor::of(call.user()));
     if let Some(id) = call.route.parameters(head.uri.path()).next() {
         head.extensions.insert(EncodedId(id.to_owned()));
@@ -66,13 +66,18 @@ pub(super) async fn call_monitor<T>(
         return Ok(handler.call(request, ()).await);
     }
 
-    // A stream ends without an error. The page reconnects, and learns the reason then.
     let response = handler.call(request, ()).await;
-    Ok(response.map(|body| {
-        let parts = body.into_data_stream().map_err(|_| Problem::panicked());
-        let parts = call.guard(parts).filter_map(|part| ready(part.ok()));
-        Body::from_stream(parts.map(Ok::<_, std::convert::Infallible>))
-    }))
+    Ok(response.map(|body| guard_body(call, body)))
+}
+
+/// Ends a streamed `body` when the server stops or the caller loses a permission.
+///
+/// The body ends without an error. The page reconnects, and learns the reason then.
+fn guard_body(call: Arc<Call>, body: Body) -> Body {
+    // The guard needs errors of the type `Problem`. Which one does not matter: all are discarded.
+    let parts = body.into_data_stream().map_err(|_| Problem::panicked());
+    let parts = call.guard_stream(parts).filter_map(|part| ready(part.ok()));
+    Body::from_stream(parts.map(Ok::<_, std::convert::Infallible>))
 }
 
 /// Responds to the launcher's monitor with the report of a member.
@@ -80,7 +85,7 @@ pub(super) async fn report(call: Arc<Call>, request: Request<RequestBody>) -> An
     // A query can rewrite the incidents and the settings of alerts.
     if !call.is_from_launcher() {
         let problem = Problem::new(Code::Forbidden, "only the launcher requests reports");
-        return Err(call.refuse(problem));
+        return Err(call.audit_refusal(problem));
     }
 
     let name = call.route.parameters(request.uri().path()).next().unwrap_or_default();
@@ -89,7 +94,7 @@ pub(super) async fn report(call: Arc<Call>, request: Request<RequestBody>) -> An
     let query = serde_json::from_slice(received.bytes())
         .map_err(|error| Problem::bad_request(error.to_string()))?;
 
-    Ok(call.ask(Some(&name), Question::Report(query)).await?.into_response())
+    Ok(call.ask_member(Some(&name), Question::Report(query)).await?.into_response())
 }
 
 /// Returns the path of the pages, which a host's router may have nested.
@@ -101,14 +106,14 @@ fn base(request: &Request<RequestBody>) -> String {
 /// Redirects to the first page.
 #[allow(clippy::unused_async, reason = "a handler")]
 pub(super) async fn redirect(call: Arc<Call>, request: Request<RequestBody>) -> Answer {
-    enabled(&call)?;
+    monitor_of(&call)?;
     Ok(Redirect::temporary(&format!("{}/", base(&request))).into_response())
 }
 
 /// Serves a page, or another file of the dashboard.
 #[allow(clippy::unused_async, reason = "a handler")]
 pub(super) async fn page(call: Arc<Call>, request: Request<RequestBody>) -> Answer {
-    enabled(&call)?;
+    monitor_of(&call)?;
     let name = call.route.parameters(request.uri().path()).next().unwrap_or_default();
     Ui::BuiltIn.serve(&base(&request), name, request.headers()).ok_or_else(no_such_file)
 }

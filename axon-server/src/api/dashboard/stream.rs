@@ -1,10 +1,13 @@
 //! `GET /api/v1/stream`: the cluster as it changes, as server-sent events.
 //!
+//! The monitor keeps its latest messages, numbered, in a ring buffer. The id of a message is its
+//! number and the *epoch* of the ring, which changes when the monitor restarts.
+//!
 //! The first message is a `snapshot`, unless the reader resumes with `Last-Event-ID`. A reader
 //! holds only the number of its last message. If it is so slow that the ring has dropped the next
 //! one, it gets another snapshot. The response ends after `bye`.
 
-use super::handlers::Shared;
+use super::handlers::SharedMonitor;
 use super::sse;
 use crate::wire::problem::Problem;
 use axon_dashboard::Monitor;
@@ -17,7 +20,7 @@ use futures_util::{StreamExt, stream};
 use std::sync::Arc;
 
 pub(crate) async fn follow(
-    Extension(monitor): Shared,
+    Extension(monitor): SharedMonitor,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let permit = monitor
@@ -31,6 +34,7 @@ pub(crate) async fn follow(
     let last_id = headers.get("last-event-id").and_then(|id| id.to_str().ok());
     let after = last_id.and_then(|id| parse_id(epoch, id));
 
+    // The permit is part of the state only so that it lasts as long as the stream.
     let batches = stream::unfold((monitor, after, permit), |(monitor, after, permit)| async move {
         let messages = next(&monitor, after).await?;
         let after = messages.last().map(|message| message.seq);
@@ -52,19 +56,27 @@ fn parse_id(epoch: u64, id: &str) -> Option<u64> {
 /// Waits for the messages after number `after`. A snapshot replaces those that were dropped.
 /// Returns `None` after the last message.
 async fn next(monitor: &Monitor, after: Option<u64>) -> Option<Vec<Arc<Message>>> {
+    let Some(after) = after else { return snapshot(monitor) };
+
     let ring = &monitor.ring;
     loop {
-        match after.and_then(|after| ring.following(after)) {
-            None => {
-                let snapshot = monitor.snapshot()?;
-                let data = serde_json::to_string(&snapshot).expect("API types serialize to JSON");
-                let message = Message { seq: snapshot.seq, event: "snapshot", data };
-                return Some(vec![Arc::new(message)]);
-            }
-            Some(messages) if !messages.is_empty() => return Some(messages),
-            // The reader may have received the last message in an earlier connection.
-            Some(_) if ring.is_closed() => return None,
-            Some(_) => ring.until_after(after?).await,
+        let Some(messages) = ring.following(after) else { return snapshot(monitor) };
+        if !messages.is_empty() {
+            return Some(messages);
         }
+
+        // The reader may have received the last message in an earlier connection.
+        if ring.is_closed() {
+            return None;
+        }
+        ring.until_after(after).await;
     }
+}
+
+/// Returns the whole state as one message; `None` before the monitor's first update.
+fn snapshot(monitor: &Monitor) -> Option<Vec<Arc<Message>>> {
+    let snapshot = monitor.snapshot()?;
+    let data = serde_json::to_string(&snapshot).expect("API types serialize to JSON");
+    let message = Message { seq: snapshot.seq, event: "snapshot", data };
+    Some(vec![Arc::new(message)])
 }

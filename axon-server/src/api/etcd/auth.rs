@@ -4,7 +4,7 @@
 //! must not switch permissions on, as it does in Axon's own API, because etcd's tools create `root`
 //! before its role. The role `root` is created with all permissions.
 
-use super::convert::{current_header, latest_header, permissions, range};
+use super::convert::{latest_header, local_header, permissions, range};
 use super::messages::{
     AuthStatusResponse, AuthenticateRequest, AuthenticateResponse, ChangePasswordRequest, Empty,
     GrantPermissionRequest, GrantRoleRequest, HeaderResponse, KeyPermission, PermissionType,
@@ -25,14 +25,18 @@ use std::sync::Arc;
 /// The name of etcd's administrator, and of its role.
 pub(crate) const ROOT: &str = "root";
 
+/// What the audit log names as the object of a change that concerns no single user or role.
+const NO_AUDIT_OBJECT: &str = "";
+
 /// The result of a call that changes something, and returns only a header.
 type Done = Result<HeaderResponse, Status>;
 
 /// Reports whether permissions are enforced.
 pub(crate) async fn status(call: Arc<Call>, _: Empty) -> Result<AuthStatusResponse, Status> {
     Ok(AuthStatusResponse {
-        header: current_header(&call).await,
+        header: local_header(&call).await,
         enabled: latest_access(&call).await?.is_enforced(),
+        // etcd raises this number with each change of its users and roles. Here it is constant.
         auth_revision: 1,
     })
 }
@@ -53,7 +57,7 @@ pub(crate) async fn authenticate(
         }
         Err(problem) => return Err(problem.into()),
     };
-    Ok(AuthenticateResponse { header: current_header(&call).await, token: session.token })
+    Ok(AuthenticateResponse { header: local_header(&call).await, token: session.token })
 }
 
 /// Enforces permissions. Any administrator will do; the errors name `root`, as those of etcd do.
@@ -67,12 +71,12 @@ pub(crate) async fn enable(call: Arc<Call>, _: Empty) -> Done {
         return Err(failed_precondition(error));
     }
 
-    amend(&call, Amendment::Enforce(true), "").await
+    amend(&call, Amendment::Enforce(true), NO_AUDIT_OBJECT).await
 }
 
 /// Stops enforcing permissions. The users and roles stay.
 pub(crate) async fn disable(call: Arc<Call>, _: Empty) -> Done {
-    amend(&call, Amendment::Enforce(false), "").await
+    amend(&call, Amendment::Enforce(false), NO_AUDIT_OBJECT).await
 }
 
 pub(crate) async fn add_user(call: Arc<Call>, request: UserAddRequest) -> Done {
@@ -97,12 +101,12 @@ pub(crate) async fn user(call: Arc<Call>, request: UserRequest) -> Result<RolesR
 
     let user = access.users.get(&request.name).ok_or_else(|| refusal(reason::NO_USER))?;
     let roles = user.roles.iter().cloned().collect();
-    Ok(RolesResponse { header: current_header(&call).await, roles })
+    Ok(RolesResponse { header: local_header(&call).await, roles })
 }
 
 pub(crate) async fn users(call: Arc<Call>, _: Empty) -> Result<UsersResponse, Status> {
     let users = latest_access(&call).await?.users.keys().cloned().collect();
-    Ok(UsersResponse { header: current_header(&call).await, users })
+    Ok(UsersResponse { header: local_header(&call).await, users })
 }
 
 /// Removes a user. As in etcd, `root` cannot be removed while permissions are enforced.
@@ -162,12 +166,12 @@ pub(crate) async fn role(call: Arc<Call>, request: RoleRequest) -> Result<RoleRe
 
     let permissions = access.roles.get(&request.role).ok_or_else(|| refusal(reason::NO_ROLE))?;
     let perm = key_permissions(permissions);
-    Ok(RoleResponse { header: current_header(&call).await, perm })
+    Ok(RoleResponse { header: local_header(&call).await, perm })
 }
 
 pub(crate) async fn roles(call: Arc<Call>, _: Empty) -> Result<RolesResponse, Status> {
     let roles = latest_access(&call).await?.roles.keys().cloned().collect();
-    Ok(RolesResponse { header: current_header(&call).await, roles })
+    Ok(RolesResponse { header: local_header(&call).await, roles })
 }
 
 pub(crate) async fn delete_role(call: Arc<Call>, RoleRequest { role }: RoleRequest) -> Done {
@@ -242,7 +246,7 @@ fn key_and_range_end(keys: &KeyRange) -> (Bytes, Bytes) {
 /// Reads the users and roles, linearizably.
 async fn latest_access(call: &Call) -> Result<Arc<Access>, Status> {
     call.read_barrier().await?;
-    call.recheck()?;
+    call.recheck_permissions()?;
     Ok(call.cluster.access()?)
 }
 
@@ -251,6 +255,7 @@ async fn hash_password(call: &Call, password: String) -> Result<String, Status> 
     call.passwords.hash(password, length_min).await.map_err(|reason| invalid_argument(&reason))
 }
 
+/// Like [`edit`], for an `amendment`: one of the small steps in which etcd changes users and roles.
 async fn amend(call: &Call, amendment: Amendment, object: &str) -> Done {
     edit(call, Edit::Amend(amendment), object).await
 }

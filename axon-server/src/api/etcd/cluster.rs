@@ -1,6 +1,6 @@
 //! The `Cluster` service. Nodes join by themselves, so members are not added here.
 
-use super::convert::current_header;
+use super::convert::local_header;
 use super::messages::{Member, MemberListRequest, MemberRequest, MembersResponse};
 use super::status::{Code, Status};
 use crate::service::Call;
@@ -64,7 +64,7 @@ async fn members(call: &Call) -> Result<MembersResponse, Status> {
 
     let members = call.cluster.members()?.into_iter();
     let members = members.map(|status| member(status, is_plaintext)).collect();
-    Ok(MembersResponse { header: current_header(call).await, members })
+    Ok(MembersResponse { header: local_header(call).await, members })
 }
 
 fn member(status: MemberStatus, is_plaintext: bool) -> Member {

@@ -13,7 +13,7 @@ pub(super) const fn revision(revision: Revision) -> i64 {
 }
 
 /// Converts the revision in a request. A number below 1 means that none is requested.
-pub(super) fn requested(revision: i64) -> Option<Revision> {
+pub(super) fn requested_revision(revision: i64) -> Option<Revision> {
     u64::try_from(revision).ok().filter(|revision| *revision > 0).map(Revision)
 }
 
@@ -38,12 +38,12 @@ pub(super) fn header(call: &Call, at: Revision) -> Option<ResponseHeader> {
 pub(super) async fn latest_header(call: &Call) -> Option<ResponseHeader> {
     match call.latest_snapshot().await {
         Ok(snapshot) => header(call, snapshot.revision()),
-        Err(_) => current_header(call).await,
+        Err(_) => local_header(call).await,
     }
 }
 
 /// Returns the header for a result from this replica, with the revision that it has applied.
-pub(super) async fn current_header(call: &Call) -> Option<ResponseHeader> {
+pub(super) async fn local_header(call: &Call) -> Option<ResponseHeader> {
     match call.local_snapshot().await {
         Ok(snapshot) => header(call, snapshot.revision()),
         Err(_) => header(call, call.origin().revision),
@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn a_revision_below_1_is_none() {
-        assert_eq!(requested(1), Some(Revision::INITIAL));
-        assert_eq!((requested(0), requested(-1)), (None, None));
+        assert_eq!(requested_revision(1), Some(Revision::INITIAL));
+        assert_eq!((requested_revision(0), requested_revision(-1)), (None, None));
     }
 }

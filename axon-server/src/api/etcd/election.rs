@@ -2,8 +2,8 @@
 //! libraries, so candidates of all three can compete.
 
 use super::access::Needs;
-use super::convert::{self, current_header, header, latest_header};
-use super::lock::session;
+use super::convert::{self, header, latest_header, local_header};
+use super::lock::lease_or_new;
 use super::messages::{
     CampaignRequest, CampaignResponse, HeaderResponse, LeaderKey, LeaderRequest, LeaderResponse,
     ProclaimRequest, ResignRequest,
@@ -12,6 +12,7 @@ use super::requests::Requests;
 use super::status::{Code, Status};
 use crate::service::Call;
 use axon_core::{Error, KeyValue, Revision};
+use futures_util::stream::BoxStream;
 use futures_util::{Stream, TryStreamExt, stream};
 use std::sync::Arc;
 
@@ -21,9 +22,9 @@ pub(crate) async fn campaign(
     request: CampaignRequest,
 ) -> Result<CampaignResponse, Status> {
     let CampaignRequest { name, lease, value } = request;
-    let lease = session(&call, lease).await?;
+    let lease = lease_or_new(&call, lease).await?;
     let election = call.store.election(name.clone()).reentrant(&lease);
-    let leadership = call.wait(election.campaign(value)).await?;
+    let leadership = call.wait_in_queue(election.campaign(value)).await?;
 
     let rev = convert::revision(leadership.token());
     let key = leadership.key().clone();
@@ -31,7 +32,7 @@ pub(crate) async fn campaign(
     let lease = leadership.detach();
 
     let leader = LeaderKey { key, name, rev, lease: lease.0.cast_signed() };
-    Ok(CampaignResponse { header: current_header(&call).await, leader: Some(leader) })
+    Ok(CampaignResponse { header: local_header(&call).await, leader: Some(leader) })
 }
 
 /// Changes the value of the leader.
@@ -61,7 +62,9 @@ pub(crate) async fn resign(
 fn candidate(leader: Option<LeaderKey>) -> Result<(LeaderKey, Revision), Status> {
     let missing = || Status::new(Code::Unknown, r#""leader" field must be provided"#);
     let leader = leader.ok_or_else(missing)?;
-    let token = convert::requested(leader.rev).unwrap_or_default();
+
+    // An invalid token becomes 0, which no candidate has.
+    let token = convert::requested_revision(leader.rev).unwrap_or_default();
     Ok((leader, token))
 }
 
@@ -77,31 +80,43 @@ pub(crate) async fn leader(
 }
 
 async fn respond(call: &Call, leader: KeyValue) -> LeaderResponse {
-    LeaderResponse { header: current_header(call).await, kv: Some(convert::key_value(leader)) }
+    LeaderResponse { header: local_header(call).await, kv: Some(convert::key_value(leader)) }
 }
 
 /// Returns the leader, then each new one, and each new value.
 pub(crate) fn observe(
     call: Arc<Call>,
-    mut requests: Requests,
+    requests: Requests,
 ) -> impl Stream<Item = Result<LeaderResponse, Status>> + Send + 'static {
-    let start = async move {
+    let responses = |observer: Observer| stream::try_unfold(observer, Observer::next_response);
+    stream::once(Observer::start(call, requests)).map_ok(responses).try_flatten()
+}
+
+/// A running call of [`observe`].
+struct Observer {
+    call: Arc<Call>,
+    /// Keeps the request charged to its client.
+    _requests: Requests,
+    leaders: BoxStream<'static, Result<Option<KeyValue>, Error>>,
+}
+
+impl Observer {
+    async fn start(call: Arc<Call>, mut requests: Requests) -> Result<Self, Status> {
         let request: LeaderRequest = requests.only().await?;
         call.authorize(&request.needed()).await?;
 
         let leaders = call.store.election(request.name).observe();
-        let responses =
-            stream::try_unfold((call, requests, leaders), async |(call, requests, mut leaders)| {
-                while let Some(leader) = leaders.try_next().await? {
-                    // etcd has no message for a time without a leader.
-                    if let Some(leader) = leader {
-                        let response = respond(&call, leader).await;
-                        return Ok(Some((response, (call, requests, leaders))));
-                    }
-                }
-                Ok::<_, Status>(None)
-            });
-        Ok::<_, Status>(responses)
-    };
-    stream::once(start).try_flatten()
+        Ok(Self { call, _requests: requests, leaders })
+    }
+
+    async fn next_response(mut self) -> Result<Option<(LeaderResponse, Self)>, Status> {
+        while let Some(leader) = self.leaders.try_next().await? {
+            // etcd has no message for a time without a leader.
+            if let Some(leader) = leader {
+                let response = respond(&self.call, leader).await;
+                return Ok(Some((response, self)));
+            }
+        }
+        Ok(None)
+    }
 }

@@ -29,18 +29,34 @@ pub(crate) fn watch(
     call: Arc<Call>,
     requests: Requests,
 ) -> impl Stream<Item = Result<HealthCheckResponse, Status>> + Send + 'static {
-    stream::try_unfold((call, requests, None), async |(call, mut requests, last)| {
-        if last.is_none() {
-            requests.only::<HealthCheckRequest>().await?;
+    let watch = HealthWatch { call, requests, reported: None };
+    stream::try_unfold(watch, HealthWatch::next_response)
+}
+
+/// A running call of [`watch`].
+struct HealthWatch {
+    call: Arc<Call>,
+    requests: Requests,
+    /// The last response. `None` at the start, when the request is still unread.
+    reported: Option<HealthCheckResponse>,
+}
+
+impl HealthWatch {
+    /// Waits until the health differs from what was last reported.
+    async fn next_response(mut self) -> Result<Option<(HealthCheckResponse, Self)>, Status> {
+        if self.reported.is_none() {
+            self.requests.only::<HealthCheckRequest>().await?;
         }
 
-        let mut current = health(&call);
-        while last.as_ref() == Some(&current) {
+        let mut current = health(&self.call);
+        while self.reported.as_ref() == Some(&current) {
             sleep(INTERVAL).await;
-            current = health(&call);
+            current = health(&self.call);
         }
-        Ok::<_, Status>(Some((current.clone(), (call, requests, Some(current)))))
-    })
+
+        self.reported = Some(current.clone());
+        Ok(Some((current, self)))
+    }
 }
 
 fn health(call: &Call) -> HealthCheckResponse {

@@ -64,7 +64,7 @@ pub(crate) async fn compact(
 ) -> Result<HeaderResponse, Status> {
     call.set_audit_object(request.revision.to_string());
 
-    let revision = convert::requested(request.revision).ok_or(Status::COMPACTED)?;
+    let revision = convert::requested_revision(request.revision).ok_or(Status::COMPACTED)?;
     call.store.compact(revision).await?;
     Ok(HeaderResponse { header: convert::latest_header(&call).await })
 }

@@ -1,6 +1,6 @@
 //! The `Lease` service.
 
-use super::convert::{self, current_header, header, latest_header};
+use super::convert::{self, header, latest_header, local_header};
 use super::messages::{
     Empty, HeaderResponse, LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveResponse,
     LeaseLeasesResponse, LeaseRequest, LeaseStatus, LeaseTimeToLiveRequest,
@@ -53,6 +53,7 @@ pub(crate) fn keep_alive(
     call: Arc<Call>,
     requests: Requests,
 ) -> impl Stream<Item = Result<LeaseKeepAliveResponse, Status>> + Send + 'static {
+    // Each item is the stream of the responses to one batch of requests.
     let batches = stream::try_unfold((call, requests), async |(call, mut requests)| {
         let Some(ids) = next_batch(&mut requests).await? else { return Ok(None) };
         let responses = keep_all_alive(&call, ids).await?;
@@ -81,7 +82,7 @@ async fn keep_all_alive(
     ids: Vec<LeaseId>,
 ) -> Result<impl Iterator<Item = LeaseKeepAliveResponse> + use<>, Status> {
     // The replica may have fallen behind since the stream was opened.
-    call.catch_up(Class::Write).await?;
+    call.catch_up_access(Class::Write).await?;
     for id in &ids {
         match call.authorize_lease(*id).await {
             // A lease that has ended must not end the stream.
@@ -91,7 +92,7 @@ async fn keep_all_alive(
     }
 
     // The header is read first: a client that sees its revision knows that the lease existed then.
-    let header = current_header(call).await;
+    let header = local_header(call).await;
     let statuses = call.store.leases().keep_all_alive(&ids).await?;
 
     Ok(ids.into_iter().zip(statuses).map(move |(id, status)| {
@@ -144,7 +145,8 @@ async fn all_keys(call: &Call, lease: LeaseId) -> Result<Vec<Bytes>, Status> {
 
     loop {
         // A request must hold no memory while it waits for more. So when the keys outgrow the
-        // reservation, they are dropped, and read again with twice as much.
+        // reservation, they are dropped, and read again with twice as much. The first round makes
+        // the initial reservation.
         if bytes >= reserved_bytes {
             reserved_bytes = PAGE_BYTES_MAX.max(2 * bytes);
             keys = Vec::new();
@@ -180,5 +182,5 @@ pub(crate) async fn leases(call: Arc<Call>, _: Empty) -> Result<LeaseLeasesRespo
         after = Some(last.id);
     }
 
-    Ok(LeaseLeasesResponse { header: current_header(&call).await, leases })
+    Ok(LeaseLeasesResponse { header: local_header(&call).await, leases })
 }

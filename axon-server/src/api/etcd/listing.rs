@@ -66,6 +66,8 @@ impl Source {
         let mut page = self.snapshot.page(rest, options)?;
         let mut last = page.last().map(|last| last.key.clone());
 
+        // In the middle of a transaction, the keys that it has changed so far come from the store
+        // after it, and all others from the store before it.
         if let Some(Changed { ranges, after }) = &self.changed {
             let after = after.page(rest, options)?;
 
@@ -189,8 +191,9 @@ impl Listing {
 
             match &mut self.sorter {
                 Some(sorter) if self.seen <= self.request.sorted_max() => {
-                    sorter.add(self.request.entry(key_value), self.left);
+                    sorter.add(self.request.sort_entry(key_value), self.left);
                 }
+                // Beyond `sorted_max`, keys are only counted.
                 Some(_) => {}
                 None => self.select(key_value, found),
             }
@@ -386,7 +389,8 @@ impl RangeRequest {
         if self.keys_only { KeyValue { value: Bytes::new(), ..key_value } } else { key_value }
     }
 
-    fn entry(&self, key_value: KeyValue) -> Entry {
+    /// Returns the position of `key_value` in the requested order.
+    fn sort_entry(&self, key_value: KeyValue) -> Entry {
         let sort_key = match self.sort_target {
             SortTarget::VERSION => SortKey::Number(key_value.version),
             SortTarget::CREATE => SortKey::Number(key_value.create_revision),

@@ -3,7 +3,7 @@
 //! As in etcd, a lease has one place in a queue: locking again with the same lease finds that
 //! place, where Axon's own guards each get one.
 
-use super::convert::{self, current_header, header};
+use super::convert::{self, header, local_header};
 use super::messages::{HeaderResponse, LockRequest, LockResponse, UnlockRequest};
 use super::status::Status;
 use crate::service::Call;
@@ -16,12 +16,13 @@ const TTL: Duration = Duration::from_mins(1);
 
 /// Waits for a lock, which is then held until it is released or its lease ends.
 pub(crate) async fn lock(call: Arc<Call>, request: LockRequest) -> Result<LockResponse, Status> {
-    let lease = session(&call, request.lease).await?;
-    let guard = call.wait(call.store.lock(request.name.clone()).reentrant(&lease)).await?;
+    let lease = lease_or_new(&call, request.lease).await?;
+    let guard = call.wait_in_queue(call.store.lock(request.name.clone()).reentrant(&lease)).await?;
 
     let key = guard.key().clone();
+    // From here on only the client's lease holds the lock.
     let _ = guard.detach();
-    Ok(LockResponse { header: current_header(&call).await, key })
+    Ok(LockResponse { header: local_header(&call).await, key })
 }
 
 /// Releases a lock, or leaves its queue.
@@ -33,8 +34,8 @@ pub(crate) async fn unlock(
     Ok(HeaderResponse { header: header(&call, deleted.revision) })
 }
 
-/// Returns the client's `lease`, or a new one if that is 0.
-pub(super) async fn session(call: &Arc<Call>, lease: i64) -> Result<Lease, Status> {
+/// Returns the client's `lease`, or a new one if that is 0. The server keeps neither alive.
+pub(super) async fn lease_or_new(call: &Arc<Call>, lease: i64) -> Result<Lease, Status> {
     let id = match convert::lease(lease) {
         Some(id) => {
             call.authorize_lease(id).await?;

@@ -1,6 +1,6 @@
 //! The `Maintenance` service.
 
-use super::convert::{self, current_header, header};
+use super::convert::{self, header, local_header};
 use super::messages::{
     AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, Empty, HashKvRequest,
     HashKvResponse, HashResponse, HeaderResponse, MoveLeaderRequest, SnapshotResponse,
@@ -78,7 +78,7 @@ pub(crate) async fn alarm(call: Arc<Call>, request: AlarmRequest) -> Result<Alar
 
 /// Does nothing: free space is returned in the background.
 pub(crate) async fn defragment(call: Arc<Call>, _: Empty) -> Result<HeaderResponse, Status> {
-    Ok(HeaderResponse { header: current_header(&call).await })
+    Ok(HeaderResponse { header: local_header(&call).await })
 }
 
 /// Returns the hash of the whole state.
@@ -95,7 +95,7 @@ pub(crate) async fn hash_kv(
     // It reads the whole store, as a backup does.
     let _permit = call.backups.acquire(call.client())?;
 
-    let snapshot = match convert::requested(request.revision) {
+    let snapshot = match convert::requested_revision(request.revision) {
         Some(revision) => call.cluster.snapshot_at(revision).await?,
         None => call.local_snapshot().await?,
     };
@@ -103,7 +103,7 @@ pub(crate) async fn hash_kv(
     let hash = call.cluster.scan(move || hash_of(&snapshot)).await?;
 
     Ok(HashKvResponse {
-        header: current_header(&call).await,
+        header: local_header(&call).await,
         hash,
         compact_revision: convert::revision(call.cluster.status()?.compacted_revision),
         hash_revision: convert::revision(revision),
@@ -144,7 +144,7 @@ pub(crate) async fn move_leader(
     match call.cluster.transfer_leadership(Some(NodeId(request.target_id))).await {
         Err(Error::UnknownMember { .. }) => Err(Status::BAD_TRANSFEREE),
         Err(error) => Err(error.into()),
-        Ok(_) => Ok(HeaderResponse { header: current_header(&call).await }),
+        Ok(_) => Ok(HeaderResponse { header: local_header(&call).await }),
     }
 }
 
@@ -154,12 +154,8 @@ pub(crate) fn snapshot(
     call: Arc<Call>,
     requests: Requests,
 ) -> impl Stream<Item = Result<SnapshotResponse, Status>> + Send + 'static {
-    let responses = |sender| {
-        stream::try_unfold(sender, async |mut sender: SnapshotSender| {
-            let response = sender.next().await?;
-            Ok::<_, Status>(response.map(|response| (response, sender)))
-        })
-    };
+    let responses =
+        |sender: SnapshotSender| stream::try_unfold(sender, SnapshotSender::next_response);
     stream::once(SnapshotSender::start(call, requests)).map_ok(responses).try_flatten()
 }
 
@@ -183,7 +179,7 @@ impl SnapshotSender {
         Ok(Self { call, backup, permit, digest: Sha256::new(), sent_bytes: 0, is_done: false })
     }
 
-    async fn next(&mut self) -> Result<Option<SnapshotResponse>, Status> {
+    async fn next_response(mut self) -> Result<Option<(SnapshotResponse, Self)>, Status> {
         if self.is_done {
             return Ok(None);
         }
@@ -202,7 +198,7 @@ impl SnapshotSender {
         // The size is not known before the end, so this only says whether more follows.
         let remaining_bytes = u64::from(!self.is_done);
         let version = ETCD_VERSION.to_owned();
-        Ok(Some(SnapshotResponse { header, remaining_bytes, blob, version }))
+        Ok(Some((SnapshotResponse { header, remaining_bytes, blob, version }, self)))
     }
 
     /// Returns the padding, followed by the digest of everything including the padding.

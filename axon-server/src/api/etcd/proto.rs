@@ -27,6 +27,10 @@ macro_rules! messages {
 /// The last rule takes the tag and the name of the next field. An `@type` rule chooses the
 /// attributes for its type, and `@add` appends the field. When no field is left, the first rule
 /// declares the struct.
+///
+/// The `@type` rules pass on the head of the struct (`$h`), the finished fields (`$d`), the tag and
+/// the names of this field (`$f`), and the remaining fields (`$r`). They add the Rust type, the
+/// `[attributes for prost]`, and the `[module for serde's with]`, which may be empty.
 macro_rules! message {
     ([$(#[$doc:meta])* $name:ident] [$($done:tt)*]) => {
         $(#[$doc])*

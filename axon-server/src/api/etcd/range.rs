@@ -48,6 +48,8 @@ pub(super) struct RangeSnapshot {
 
 /// Takes the snapshot that `request` reads.
 pub(super) async fn snapshot(call: &Call, request: &RangeRequest) -> Result<RangeSnapshot, Status> {
+    // A serializable read is local, but first waits briefly for the revisions that this server has
+    // already reported, so that a client sees its own writes.
     let mut snapshot = if request.serializable {
         call.reported_snapshot().await?
     } else {
@@ -55,7 +57,7 @@ pub(super) async fn snapshot(call: &Call, request: &RangeRequest) -> Result<Rang
     };
     let newest = snapshot.revision();
 
-    if let Some(revision) = convert::requested(request.revision) {
+    if let Some(revision) = convert::requested_revision(request.revision) {
         snapshot = Box::pin(call.cluster.snapshot_at(revision)).await?;
     }
     Ok(RangeSnapshot { snapshot, newest })

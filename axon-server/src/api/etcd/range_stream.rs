@@ -19,9 +19,7 @@ pub(crate) fn range(
     call: Arc<Call>,
     requests: Requests,
 ) -> impl Stream<Item = Result<RangeStreamResponse, Status>> + Send + 'static {
-    let parts = |download| {
-        stream::try_unfold(download, async |download: Download| download.next_part().await)
-    };
+    let parts = |download: Download| stream::try_unfold(download, Download::next_part);
     stream::once(Download::start(call, requests)).map_ok(parts).try_flatten()
 }
 

@@ -13,6 +13,7 @@ use super::listing::{Listing, memory};
 use super::messages::KeyValue;
 use super::proto::Record;
 use super::status::{Code, Status};
+use crate::net::Permit;
 use crate::service::Call;
 use crate::wire;
 use axon_core::Error;
@@ -106,7 +107,7 @@ impl Reply {
     }
 
     /// Adds the repeated `field`, which the message does not have yet.
-    pub(super) fn with(mut self, field: Field, items: Vec<Self>) -> Self {
+    pub(super) fn with_repeated(mut self, field: Field, items: Vec<Self>) -> Self {
         if items.is_empty() {
             return self;
         }
@@ -127,8 +128,8 @@ impl Reply {
         self
     }
 
-    /// Like [`with`](Self::with), for the key-values of `listing`, which take `bytes` in protocol
-    /// buffers.
+    /// Like [`with_repeated`](Self::with_repeated), for the key-values of `listing`, which take
+    /// `bytes` in protocol buffers.
     fn with_listing(mut self, field: Field, listing: Listing, bytes: usize) -> Self {
         let part = Part::KeyValues { field, listing: Box::new(listing), has_begun: false };
         self.bytes += bytes;
@@ -232,16 +233,32 @@ impl Respond for Reply {
         let mut memory = call.response_permit();
         memory.force(encoded_bytes);
 
-        let chunks = stream::try_unfold((self, first, call, memory), async |state| {
-            let (reply, chunk, call, memory) = state;
-            let (reply, chunk) = reply.fill(&call, chunk).await?;
-            if chunk.is_empty() {
-                return Ok::<_, Error>(None);
-            }
-            Ok(Some((Frame::data(Bytes::from(chunk)), (reply, Vec::new(), call, memory))))
-        });
+        let download = Download { reply: self, chunk: first, call, _memory: memory };
+        let chunks = stream::try_unfold(download, Download::next_frame);
         let frames = chunks.chain(stream::iter(format.last_frame(None).map(Ok)));
         format.response(Body::new(StreamBody::new(frames)))
+    }
+}
+
+/// A reply that is being sent in chunks.
+struct Download {
+    /// What is not in a chunk yet.
+    reply: Reply,
+    /// The start of the next chunk. Empty after the first one.
+    chunk: Vec<u8>,
+    call: Arc<Call>,
+    _memory: Permit,
+}
+
+impl Download {
+    async fn next_frame(self) -> Result<Option<(Frame<Bytes>, Self)>, Error> {
+        let (reply, chunk) = self.reply.fill(&self.call, self.chunk).await?;
+        if chunk.is_empty() {
+            return Ok(None);
+        }
+
+        let rest = Self { reply, chunk: Vec::new(), ..self };
+        Ok(Some((Frame::data(Bytes::from(chunk)), rest)))
     }
 }
 
@@ -279,7 +296,8 @@ impl<'a> Lister<'a> {
         let mut key_values = Vec::new();
         let mut held_bytes = self.held_bytes;
 
-        // A result that stays small is encoded at once.
+        // A result that stays small is encoded at once. So is an empty one, however much memory the
+        // response holds already.
         while key_values.is_empty() || held_bytes <= INLINE_BYTES_MAX {
             if progress.is_done {
                 self.held_bytes = held_bytes;
@@ -293,7 +311,7 @@ impl<'a> Lister<'a> {
         }
 
         // No budget covers the key-values or a sorter while the download waits for its permit, so
-        // both are dropped.
+        // both are dropped. A sorted listing must therefore be measured from its start.
         let mut measured_bytes = field_bytes(&key_values);
         drop(key_values);
         if listing.is_sorted() {
@@ -337,15 +355,17 @@ impl<'a> Lister<'a> {
     /// Runs a step of `listing`. The first step of a response does not queue behind long ranges.
     async fn step(&mut self, mut listing: Listing) -> Result<(Listing, Vec<KeyValue>), Error> {
         let step = move || listing.step().map(|found| (listing, found));
-        if std::mem::replace(&mut self.has_begun, true) {
-            self.call.continue_scan(step).await
-        } else {
-            self.call.cluster.scan(step).await
+        if self.has_begun {
+            return self.call.continue_scan(step).await;
         }
+
+        self.has_begun = true;
+        self.call.cluster.scan(step).await
     }
 }
 
-/// Returns the length of `key_values` as a field in protocol buffers.
+/// Returns the length of `key_values` as a field in protocol buffers: each has a tag of one byte,
+/// its length, and its content.
 fn field_bytes(key_values: &[KeyValue]) -> usize {
     let lengths = key_values.iter().map(Message::encoded_len);
     lengths.map(|bytes| 1 + length_delimiter_len(bytes) + bytes).sum()

@@ -174,7 +174,8 @@ impl Requests {
         Ok(message.into())
     }
 
-    /// Takes the next message of a body that has ended.
+    /// Takes the next message of a body that has ended. In gRPC, whatever is left in the buffer
+    /// then is a truncated message.
     fn take_json<Q: Record>(&mut self) -> Result<Q, Status> {
         if self.format == Format::Grpc {
             return Err(Status::new(Code::Internal, "grpc: unexpected EOF in message"));

@@ -61,6 +61,8 @@ pub(crate) async fn unary<Q: Needs, A: Respond, F: Future<Output = Result<A, Sta
     let answering = async {
         let request: Q = requests.only().await?;
         if let Err(problem) = call.authorize(&request.needed()).await {
+            // As in etcd, an invalid request is reported as such, and not as forbidden. If it is
+            // authorized, its handler validates it.
             request.validate()?;
             return Err(problem.into());
         }
@@ -76,7 +78,7 @@ pub(crate) async fn unary<Q: Needs, A: Respond, F: Future<Output = Result<A, Sta
 /// The status that ends a stream early.
 struct Ended(Status);
 
-/// Converts the reason for which [`Call::guard`] ends a stream.
+/// Converts the reason for which [`Call::guard_stream`] ends a stream.
 impl From<Problem> for Ended {
     fn from(problem: Problem) -> Self {
         match problem.code() {
@@ -108,23 +110,32 @@ where
     }
 
     let data = encode(open(call.clone(), requests), format);
-
-    // When the leader is lost, the replica may end the stream before `no_leader` below does. The
-    // client gets the same error either way.
-    let node = call.clone();
-    let data = data.map_err(move |status| {
-        let is_unavailable = status.code == Code::Unavailable;
-        let is_leaderless = requires_leader && is_unavailable && !has_leader(&node);
-        Ended(if is_leaderless { Status::NO_LEADER } else { status })
-    });
-
-    let node = call.clone();
-    let no_leader = async move {
-        if requires_leader { leaderless(|| has_leader(&node)).await } else { pending().await }
+    let data = {
+        let call = call.clone();
+        data.map_err(move |status| end_status(&call, status, requires_leader))
     };
 
-    let frames = frames(call.guard(data), no_leader, format);
+    let no_leader = leader_lost(call.clone(), requires_leader);
+    let frames = frames(call.guard_stream(data), no_leader, format);
     format.response(Body::new(StreamBody::new(frames.map(Ok::<_, Infallible>))))
+}
+
+/// Returns the status that ends a stream whose handler has failed with `status`.
+///
+/// When the leader is lost, the replica may end the stream before [`leader_lost`] does. A client
+/// that requires a leader gets the same error either way.
+fn end_status(call: &Call, status: Status, requires_leader: bool) -> Ended {
+    let is_unavailable = status.code == Code::Unavailable;
+    let is_leaderless = requires_leader && is_unavailable && !has_leader(call);
+    Ended(if is_leaderless { Status::NO_LEADER } else { status })
+}
+
+/// Completes when a stream must end for lack of a leader: never, unless it `requires_leader`.
+async fn leader_lost(call: Arc<Call>, requires_leader: bool) {
+    if !requires_leader {
+        return pending().await;
+    }
+    leaderless(|| has_leader(&call)).await;
 }
 
 /// Encodes `messages` into pieces of a good size for a frame.
@@ -137,6 +148,8 @@ fn encode<A: Record>(
         let data = next_data(messages.as_mut(), format).await?;
         Some((data, messages))
     });
+
+    // Split large pieces. An error passes through as it is.
     data.map_ok(|data| stream::iter(parts(data).map(Ok::<_, Status>))).try_flatten()
 }
 

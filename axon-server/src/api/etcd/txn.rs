@@ -89,6 +89,7 @@ async fn commit<'a>(call: &'a Call, request: &TxnRequest) -> Result<Committed<'a
     let Txn { when, then, or_else } = txn;
     let done = call.store.txn().when(when).then(then).or_else(or_else).commit().await?;
 
+    // A transaction makes one revision if it changes anything, and otherwise none.
     let changes = count_changes(&done.results);
     let after = done.revision;
     let before = if changes > 0 { Revision(after.0 - 1) } else { after };
@@ -183,7 +184,7 @@ impl TxnRequest {
 impl RangeRequest {
     /// Reports whether it reads the current value of one key, which core's transaction can do.
     fn is_get(&self) -> bool {
-        self.range_end.is_empty() && convert::requested(self.revision).is_none()
+        self.range_end.is_empty() && convert::requested_revision(self.revision).is_none()
     }
 }
 
@@ -234,7 +235,7 @@ impl Plan {
         if request.is_get() {
             ops.push(Op::get(request.key.clone()));
         } else {
-            self.revisions.extend(convert::requested(request.revision));
+            self.revisions.extend(convert::requested_revision(request.revision));
             self.reads_ranges = true;
             self.bound_bytes = self.bound_bytes.max(request.bound_bytes());
         }
@@ -253,6 +254,8 @@ impl Plan {
     }
 }
 
+/// Converts a put. Only `Op::PutLeased` can keep the current value, so `ignore_value` needs it even
+/// without a lease.
 fn convert_put(put: &PutRequest) -> Op {
     let lease = match convert::lease(put.lease) {
         _ if put.ignore_lease => KeyLease::KeepExisting,
@@ -281,15 +284,15 @@ fn convert_compare(compare: &Compare) -> Result<axon_core::Compare, Status> {
 
     let (target, relation) = match compare.target {
         CompareTarget::VERSION => {
-            let (version, relation) = number(compare.version, relation);
+            let (version, relation) = unsigned_number(compare.version, relation);
             (Target::Version(version), relation)
         }
         CompareTarget::CREATE => {
-            let (revision, relation) = revision(compare.create_revision, relation);
+            let (revision, relation) = unsigned_revision(compare.create_revision, relation);
             (Target::CreateRevision(revision), relation)
         }
         CompareTarget::MOD => {
-            let (revision, relation) = revision(compare.mod_revision, relation);
+            let (revision, relation) = unsigned_revision(compare.mod_revision, relation);
             (Target::ModRevision(revision), relation)
         }
         CompareTarget::VALUE => (Target::Value(compare.value.clone()), relation),
@@ -307,7 +310,7 @@ fn convert_compare(compare: &Compare) -> Result<axon_core::Compare, Status> {
 
 /// Converts a compare with a number that may be negative. Core's numbers are unsigned, so a compare
 /// with a negative one holds for every key or for none.
-fn number(value: i64, relation: Relation) -> (u64, Relation) {
+fn unsigned_number(value: i64, relation: Relation) -> (u64, Relation) {
     match (u64::try_from(value), relation) {
         (Ok(value), relation) => (value, relation),
         (Err(_), Relation::Greater | Relation::NotEqual) => ALWAYS,
@@ -316,8 +319,8 @@ fn number(value: i64, relation: Relation) -> (u64, Relation) {
 }
 
 /// Converts a compare with a revision that may be negative.
-fn revision(value: i64, relation: Relation) -> (Revision, Relation) {
-    let (value, relation) = number(value, relation);
+fn unsigned_revision(value: i64, relation: Relation) -> (Revision, Relation) {
+    let (value, relation) = unsigned_number(value, relation);
     (Revision(value), relation)
 }
 
@@ -361,7 +364,7 @@ impl Responder<'_> {
         }
 
         let response = TxnResponse { header, succeeded, responses: Vec::new() };
-        Ok(Reply::of(self.format, &response).with(Field::RESPONSES, responses))
+        Ok(Reply::of(self.format, &response).with_repeated(Field::RESPONSES, responses))
     }
 
     /// Returns the response to an operation, and its field in `ResponseOp`.
@@ -379,6 +382,7 @@ impl Responder<'_> {
         } else if let Some(inner) = &request.request_txn
             && let Some(OpResult::Txn { succeeded, results }) = results.next()
         {
+            // A nested transaction has an empty header.
             let header = Some(ResponseHeader::default());
             let branch = Box::pin(self.branch(inner, header, succeeded, results.into_iter()));
             Ok((Field::RESPONSE_TXN, branch.await?))
@@ -394,10 +398,10 @@ impl Responder<'_> {
     ) -> Result<Reply, Status> {
         let header = self.header();
         if request.is_get() {
-            return Ok(Reply::of(self.format, &request.respond(found(results)?, header)));
+            return Ok(Reply::of(self.format, &request.respond(take_found(results)?, header)));
         }
 
-        let source = match convert::requested(request.revision) {
+        let source = match convert::requested_revision(request.revision) {
             Some(revision) => self.snapshot(revision)?.into(),
             None => self.current()?,
         };
@@ -405,7 +409,7 @@ impl Responder<'_> {
     }
 
     fn put(&mut self, request: &PutRequest, results: &mut Results) -> Result<Reply, Status> {
-        let previous = if request.prev_kv { found(results)? } else { None };
+        let previous = if request.prev_kv { take_found(results)? } else { None };
         let Some(OpResult::Put { .. }) = results.next() else { return Err(mismatched()) };
         self.record(KeyRange::key(request.key.clone()));
 
@@ -421,7 +425,7 @@ impl Responder<'_> {
         let DeleteRangeRequest { key, range_end, prev_kv } = request.clone();
         let is_single_key = range_end.is_empty();
 
-        let previous = if prev_kv && is_single_key { found(results)? } else { None };
+        let previous = if prev_kv && is_single_key { take_found(results)? } else { None };
         let deleted = match results.next() {
             Some(OpResult::Delete { existed }) => i64::from(existed),
             Some(OpResult::DeleteRange { deleted }) => deleted.cast_signed(),
@@ -459,6 +463,7 @@ impl Responder<'_> {
             return self.full_header.clone();
         }
 
+        // The revision advances with the first operation that changes something.
         let at = if self.changed.is_empty() { self.before } else { self.after };
         Some(ResponseHeader { revision: convert::revision(at), ..ResponseHeader::default() })
     }
@@ -483,7 +488,7 @@ impl Responder<'_> {
 }
 
 /// Takes the result of a read of one key.
-fn found(results: &mut Results) -> Result<Option<KeyValue>, Status> {
+fn take_found(results: &mut Results) -> Result<Option<KeyValue>, Status> {
     match results.next() {
         Some(OpResult::Get(found)) => Ok(found),
         _ => Err(mismatched()),
@@ -500,7 +505,7 @@ mod tests {
         let relations = [Relation::Equal, Relation::NotEqual, Relation::Less, Relation::Greater];
         for relation in relations {
             for value in -2..5 {
-                let (core, converted) = revision(value, relation);
+                let (core, converted) = unsigned_revision(value, relation);
                 for known in [None, Some(Revision(2)), Some(Revision(3))] {
                     let etcd = known.map_or(0, convert::revision);
                     assert_eq!(

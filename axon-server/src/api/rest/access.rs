@@ -5,7 +5,7 @@
 
 use super::openapi::responses::{QUORUM, REPLICA, WRITE, problems};
 use super::params::Params;
-use super::{Answer, Request, json, parameter, receive_json, require_json};
+use super::{Answer, Request, json, path_parameter, receive_json, require_json};
 use crate::service::Call;
 use crate::wire::access::{
     LoginRequest, Me, NewToken, PermissionDocument, RoleRequest, Roles, TokenRequest, Tokens,
@@ -244,7 +244,7 @@ pub(crate) async fn me(call: Arc<Call>, _: Request) -> Answer {
 
 /// Returns the name of the user or the role in the path.
 fn path_name(call: &Call, request: &Request) -> Result<String, Problem> {
-    Ok(key::text(parameter(call, request))?.into_owned())
+    Ok(key::text(path_parameter(call, request))?.into_owned())
 }
 
 /// Receives a JSON object. `expected` shows its shape in the error.

@@ -119,6 +119,7 @@ pub(crate) async fn batch(call: Arc<Call>, request: Request) -> Answer {
     }
     drop(received);
 
+    // Each chunk has the results that are ready together.
     let calls = running.len();
     let mut ready = running.ready_chunks(CALLS_MAX);
     let first = ready.next().await.expect("there is a call");
@@ -129,8 +130,9 @@ pub(crate) async fn batch(call: Arc<Call>, request: Request) -> Answer {
         return Ok(typed(NDJSON, Body::from(only)));
     }
 
-    let frames = stream::iter([first]).chain(in_task(ready)).map(frames).flat_map(stream::iter);
-    Ok(typed(NDJSON, Body::from_stream(frames.map(Ok::<_, Infallible>))))
+    let results = stream::iter([first]).chain(in_task(ready));
+    let body = results.map(frames).flat_map(stream::iter);
+    Ok(typed(NDJSON, Body::from_stream(body.map(Ok::<_, Infallible>))))
 }
 
 /// Splits `body` into its lines: at least one, and at most [`CALLS_MAX`].
@@ -201,7 +203,7 @@ impl Line {
         let mut bytes = Vec::with_capacity(512);
         wire::append(&mut bytes, &batch::Answer { index, result });
         bytes.push(b'\n');
-        Self { bytes, status: status.unwrap_or_default(), memory: None }
+        Self { bytes, status: status.unwrap_or(StatusCode::OK), memory: None }
     }
 
     /// Returns the line with the times of a lease.
@@ -251,8 +253,10 @@ struct Batch {
 
 impl Batch {
     fn new(call: Arc<Call>, memory: Permit) -> Self {
-        let node = call.clone();
-        let latest = async move { node.latest_snapshot().await }.boxed().shared();
+        let latest = {
+            let call = call.clone();
+            async move { call.latest_snapshot().await }.boxed().shared()
+        };
         let unreserved_bytes = AtomicUsize::new(0);
         Self { call, begun: Instant::now(), latest, unreserved_bytes, _memory: memory }
     }
@@ -307,12 +311,13 @@ impl Batch {
         }
 
         if class == Class::Write {
-            call.catch_up(class).await?;
+            call.catch_up_access(class).await?;
         }
         call.authorize(needed).await?;
 
         let line = match action {
             Action::Write(write) => {
+                // The client names its session by a number, which the cluster does not know.
                 let id = id.map(|id| RequestId { session: session_id(call, id.session.0), ..id });
                 let (user, address) = match call.client() {
                     Client::User(name) => (Some(name.clone()), None),
@@ -345,7 +350,7 @@ impl Batch {
         };
 
         // The replica may have applied a revocation together with the data that was read.
-        call.recheck()?;
+        call.recheck_permissions()?;
         Ok(line)
     }
 
@@ -354,7 +359,7 @@ impl Batch {
         &self,
         consistency: ReadConsistency,
         at: Option<Revision>,
-        waited: Duration,
+        timeout: Duration,
     ) -> Result<LocalSnapshot, Error> {
         let cluster = &self.call.cluster;
         let taking = async {
@@ -365,8 +370,8 @@ impl Batch {
             }
         };
 
-        let late = Error::Timeout { waited, outcome: ErrorOutcome::NotApplied };
-        tokio::time::timeout(waited, taking).await.unwrap_or(Err(late))
+        let late = Error::Timeout { waited: timeout, outcome: ErrorOutcome::NotApplied };
+        tokio::time::timeout(timeout, taking).await.unwrap_or(Err(late))
     }
 
     /// Reads `key`. Small values need no reservation, up to [`UNRESERVED_BYTES_MAX`] for the whole
@@ -380,6 +385,7 @@ impl Batch {
         self.call.store.check_key(&key)?;
         let revision = snapshot.revision();
 
+        // First try without a reservation: from the cache, or else on a thread that may block.
         let small = if let Some(found) = snapshot.cached(&key) {
             self.encode_if_small(index, found?.as_ref(), revision)
         } else {
@@ -400,13 +406,15 @@ impl Batch {
             return Ok(line);
         }
 
+        // The value is large, or the batch has read too much. Read it again with a reservation.
         let memory = self.call.reserve_part(PAGE_BYTES_MAX).await?;
         let read =
             move || snapshot.get(&key).map(|found| Line::of_get(index, found.as_ref(), revision));
         Ok(Box::pin(self.call.cluster.scan(read)).await?.charged(memory))
     }
 
-    /// Encodes the result of a get, unless it needs a reservation.
+    /// Encodes the result of a get, unless it needs a reservation. Either way, its value counts
+    /// towards [`UNRESERVED_BYTES_MAX`].
     fn encode_if_small(
         &self,
         index: usize,
@@ -422,7 +430,8 @@ impl Batch {
         Some(Line::of_get(index, found, revision))
     }
 
-    /// Looks up the commit that has used the caller's idempotency `key`.
+    /// Looks up the commit that has used the caller's idempotency `key`, and returns its revision
+    /// and the memo that the client stored with it.
     async fn committed(
         &self,
         index: usize,
@@ -512,7 +521,7 @@ impl Batch {
         let authorization = call.caller.authorization(&call.cluster, needed);
 
         let written = call.cluster.write(request, authorization).await;
-        let result: WriteResult = written.map_err(|error| call.refuse(error.into()))?;
+        let result: WriteResult = written.map_err(|error| call.audit_refusal(error.into()))?;
         let reply = Reply::of(&result, |error| Problem::from(error.clone()).to_document());
 
         let line = Line::new(index, reply);

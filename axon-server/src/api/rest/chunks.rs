@@ -129,19 +129,32 @@ impl<E: Encoder> Chunks<E> {
         }
         call.start_download(first.len()).await?;
 
-        // The state is `None` after the trailers.
-        let rest = stream::try_unfold(Some((self, call.clone())), async |state| {
-            let Some((chunks, call)) = state else { return Ok::<_, Error>(None) };
-            if chunks.is_finished {
-                let trailers = chunks.encoder.trailers();
-                return Ok(trailers.map(|trailers| (Frame::trailers(trailers), None)));
-            }
-
-            let (chunk, chunks) = call.continue_scan(move || chunks.next()).await?;
-            Ok(Some((Frame::data(Bytes::from(chunk)), Some((chunks, call)))))
-        });
+        let download = Download { chunks: Some(self), call: call.clone() };
+        let rest = stream::try_unfold(download, Download::next_frame);
 
         let frames = stream::iter([Ok(Frame::data(Bytes::from(first)))]).chain(rest);
         Ok(Response::new(Body::new(StreamBody::new(frames))))
+    }
+}
+
+/// The part of a response that follows its first chunk.
+struct Download<E> {
+    /// `None` after the trailers.
+    chunks: Option<Chunks<E>>,
+    call: Arc<Call>,
+}
+
+impl<E: Encoder> Download<E> {
+    /// Returns the next chunk, or after the last one the trailers, if the format has any.
+    async fn next_frame(mut self) -> Result<Option<(Frame<Bytes>, Self)>, Error> {
+        let Some(chunks) = self.chunks.take() else { return Ok(None) };
+        if chunks.is_finished {
+            let Some(trailers) = chunks.encoder.trailers() else { return Ok(None) };
+            return Ok(Some((Frame::trailers(trailers), self)));
+        }
+
+        let (chunk, chunks) = self.call.continue_scan(move || chunks.next()).await?;
+        self.chunks = Some(chunks);
+        Ok(Some((Frame::data(Bytes::from(chunk)), self)))
     }
 }

@@ -3,7 +3,7 @@
 use super::openapi::responses::{QUORUM, REPLICA, problems};
 use super::params::{Params, parse_digits};
 use super::{Answer, Request};
-use super::{json, json_document, parameter};
+use super::{json, json_document, path_parameter};
 use crate::service::{Call, Question};
 use crate::wire;
 use crate::wire::problem::{Code, Problem};
@@ -35,10 +35,10 @@ pub(super) struct NodeParam {
 /// Responds with the answer of this node, or of the member that `request` names.
 pub(super) async fn ask(call: &Call, request: Request, question: Question) -> Answer {
     let mut params = Params::parse(request.uri().query())?;
-    let NodeParam { node } = NodeParam { node: params.text("node")? };
+    let query = NodeParam { node: params.text("node")? };
     params.finish()?;
 
-    Ok(json_document(call.ask(node.as_deref(), question).await?))
+    Ok(json_document(call.ask_member(query.node.as_deref(), question).await?))
 }
 
 /// Returns the status of this node and its view of the cluster.
@@ -69,6 +69,7 @@ pub(crate) async fn endpoints(call: Arc<Call>, _: Request) -> Answer {
 
     Ok(json(&Endpoints {
         cluster_id: status.cluster_id.to_string(),
+        // A cluster that was not restored or recovered from another one is its own ancestor.
         ancestor_id: call.cluster.ancestor()?.unwrap_or(status.cluster_id).to_string(),
         address: address(status.node_id).unwrap_or_default(),
         leader: status.leader.and_then(|leader| address(leader.id)),
@@ -95,7 +96,7 @@ pub(crate) async fn members(call: Arc<Call>, request: Request) -> Answer {
     responses((status = 200, description = "The member is a voter.", body = wire::Success), ChangeProblems),
 )]
 pub(crate) async fn promote(call: Arc<Call>, request: Request) -> Answer {
-    let member = parameter(&call, &request).to_owned();
+    let member = path_parameter(&call, &request).to_owned();
     let id = member_id(&call, &member).await?;
 
     call.cluster.promote(id).await?;
@@ -111,7 +112,7 @@ pub(crate) async fn promote(call: Arc<Call>, request: Request) -> Answer {
     responses((status = 200, description = "The member is removed.", body = wire::Success), ChangeProblems),
 )]
 pub(crate) async fn remove(call: Arc<Call>, request: Request) -> Answer {
-    let member = parameter(&call, &request).to_owned();
+    let member = path_parameter(&call, &request).to_owned();
     let id = member_id(&call, &member).await?;
 
     call.cluster.remove(id).await?;

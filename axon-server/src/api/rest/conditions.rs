@@ -111,6 +111,7 @@ fn parse_tag(text: &[u8]) -> Option<(Tag, &[u8])> {
     let opened = text.strip_prefix(b"W/").unwrap_or(text).strip_prefix(b"\"")?;
     let end = opened.iter().position(|byte| *byte == b'"')?;
 
+    // `etagc` in RFC 9110, 8.8.3: no spaces, quotes or control characters.
     let opaque = &opened[..end];
     if !opaque.iter().all(|byte| matches!(byte, 0x21 | 0x23..=0x7e | 0x80..)) {
         return None;

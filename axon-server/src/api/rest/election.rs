@@ -48,7 +48,7 @@ pub(crate) async fn get(call: Arc<Call>, request: Request) -> Answer {
 
     call.reserve_page().await?;
     let candidates = election.candidates().await?;
-    call.recheck()?;
+    call.recheck_permissions()?;
 
     let mut places = candidates.iter().map(lease::Place::of_election);
     let leader = places.next();
@@ -62,13 +62,14 @@ fn observe(call: Arc<Call>, election: &Election) -> Response<Body> {
             Ok(Some(Ok(leader))) => Ok(leader_event(leader.as_ref())),
             Ok(Some(Err(error))) => Err(Problem::from(error)),
             Ok(None) => return None,
-            Err(_) => Ok(KEEP_ALIVE_COMMENT.to_vec()),
+            Err(_elapsed) => Ok(KEEP_ALIVE_COMMENT.to_vec()),
         };
         Some((event, leaders))
     });
 
     // An error is the last event, so that the client connects to another node.
-    let events = call.guard(events).map(|event| event.unwrap_or_else(|error| error_event(&error)));
+    let events =
+        call.guard_stream(events).map(|event| event.unwrap_or_else(|error| error_event(&error)));
     typed(EVENT_STREAM, Body::from_stream(events.map(Ok::<_, Infallible>)))
 }
 
@@ -103,7 +104,7 @@ pub(crate) async fn campaign(call: Arc<Call>, request: Request) -> Answer {
 
     let (value, times) = receive(&call, request, lease::CampaignRequest::parse).await?;
     let election = call.store.election(name).ttl(times.ttl);
-    let leadership = call.wait(election.campaign_within(value, times.wait)).await?;
+    let leadership = call.wait_in_queue(election.campaign_within(value, times.wait)).await?;
 
     // From here on the client keeps the lease alive, so it starts with the full time to live.
     call.store.leases().keep_alive(leadership.lease().id()).await?;

@@ -38,7 +38,7 @@ impl Freshness {
     /// Parses `consistency`, `min_revision` and `revision`.
     pub(super) fn take(params: &mut Params<'_>) -> Result<Self, Problem> {
         let revision = params.revision("revision")?;
-        let freshness = Self { revision, ..Self::take_current(params)? };
+        let freshness = Self { revision, ..Self::take_without_revision(params)? };
 
         if revision.is_some() && freshness.min_revision.is_some() {
             return Err(invalid("min_revision", "cannot be combined with `revision`"));
@@ -47,7 +47,7 @@ impl Freshness {
     }
 
     /// Parses `consistency` and `min_revision`.
-    pub(super) fn take_current(params: &mut Params<'_>) -> Result<Self, Problem> {
+    pub(super) fn take_without_revision(params: &mut Params<'_>) -> Result<Self, Problem> {
         let choices = [("linearizable", Consistency::Linearizable), ("local", Consistency::Local)];
         let consistency = params.choice("consistency", &choices)?;
         let min_revision = params.revision("min_revision")?;

@@ -47,7 +47,7 @@ pub(crate) async fn history(call: Arc<Call>, request: Request) -> Answer {
     let mut params = Params::parse(request.uri().query())?;
     let limit = params.count("limit", LIMIT_MAX)?.unwrap_or(LIMIT_DEFAULT);
     let before = params.revision("before")?;
-    let freshness = Freshness::take_current(&mut params)?;
+    let freshness = Freshness::take_without_revision(&mut params)?;
     params.finish()?;
 
     call.authorize_read(KeyRange::key(&key)).await?;

@@ -2,7 +2,7 @@
 //! issue them.
 
 use super::openapi::responses::{QUORUM, problems};
-use super::{Answer, Request, json, parameter};
+use super::{Answer, Request, json, path_parameter};
 use crate::auth::caller::unix_seconds;
 use crate::auth::credentials::{SigningRequest, canonical_host};
 use crate::auth::invitation::{self, Invitation, VALID_FOR};
@@ -86,7 +86,7 @@ pub(crate) async fn list(call: Arc<Call>, _: Request) -> Answer {
     responses((status = 200, description = "The invitation is no longer valid.", body = Success), JoinProblems),
 )]
 pub(crate) async fn revoke(call: Arc<Call>, request: Request) -> Answer {
-    let id = parse_invitation_id(parameter(&call, &request))
+    let id = parse_invitation_id(path_parameter(&call, &request))
         .ok_or_else(|| Problem::bad_request("an invitation id must have 32 hexadecimal digits"))?;
 
     call.edit_access(Edit::CloseInvitation(id)).await?;
@@ -113,14 +113,14 @@ pub(crate) async fn join(call: Arc<Call>, request: Request) -> Answer {
     let expected = r#"{"code":"...","public_key":"...","host":"..."}"#;
     let JoinRequest { code, public_key, host } = receive(&call, request, expected).await?;
 
-    let refuse = |reason: &'static str| call.refuse(Problem::new(Code::Forbidden, reason));
+    let refuse = |reason: &'static str| call.audit_refusal(Problem::new(Code::Forbidden, reason));
     let secret = secret(&call)?;
     let host = canonical_host(&host);
     let id = invitation::verify(&secret, &code.0, &host, call.address).map_err(refuse)?;
     let request = SigningRequest::new(&public_key.0, &host).map_err(Problem::bad_request)?;
 
     // The invitation is used up before anything is issued, so that only one of two concurrent
-    // requests succeeds.
+    // requests succeeds. The caller has no permissions, so the node edits in its own name.
     match call.cluster.edit_access(Edit::CloseInvitation(id)).await {
         Err(Error::Refused { reason }) if reason == reason::INVITATION_USED => {
             return Err(refuse(reason::INVITATION_USED));

@@ -8,8 +8,8 @@ use super::chunks::{Chunks, Encoder, Order};
 use super::conditions;
 use super::openapi::responses::{BODY, QUORUM, REPLICA, WRITE, problems};
 use super::{
-    APPLIED_INDEX, Answer, Request, encode_key_value, json, json_value_limit, parameter, path_key,
-    require_json, with_revision,
+    APPLIED_INDEX, Answer, Request, encode_key_value, json, json_value_limit, path_key,
+    path_parameter, require_json, with_revision,
 };
 use crate::service::Call;
 use crate::wire;
@@ -48,7 +48,7 @@ problems! {
 pub(crate) async fn get_text(call: Arc<Call>, request: Request) -> Answer {
     // Only for its check of the length.
     path_key(&call, &request)?;
-    let key = &*key::text(parameter(&call, &request))?;
+    let key = &*key::text(path_parameter(&call, &request))?;
     call.authorize_read(KeyRange::key(key)).await?;
 
     let snapshot = call.latest_snapshot().await?;
@@ -92,13 +92,14 @@ fn as_text(key_value: &KeyValue) -> Option<wire::Pair<'_>> {
 )]
 pub(crate) async fn put_text(call: Arc<Call>, request: Request) -> Answer {
     // Not borrowed from the path: it would keep the connection's read buffer alive.
-    let key = Bytes::from(key::text(parameter(&call, &request))?.into_owned());
+    let key = Bytes::from(key::text(path_parameter(&call, &request))?.into_owned());
     require_json(request.headers())?;
     call.authorize_write(KeyRange::key(&key)).await?;
     let store = conditions::idempotent(&call.store, request.headers())?;
 
     let received = call.receive(request.into_body(), json_value_limit(&call)).await?;
     let parsed = wire::PutRequest::parse(received.bytes()).map_err(Problem::bad_request)?;
+    // `keep` copies a part of the body if sharing it would keep the read buffer alive.
     let value = match parsed.value {
         Cow::Borrowed(text) => received.keep(text.as_bytes()),
         Cow::Owned(text) => Bytes::from(text),
@@ -120,7 +121,7 @@ pub(crate) async fn put_text(call: Arc<Call>, request: Request) -> Answer {
     ),
 )]
 pub(crate) async fn delete_text(call: Arc<Call>, request: Request) -> Answer {
-    let key = Bytes::from(key::text(parameter(&call, &request))?.into_owned());
+    let key = Bytes::from(key::text(path_parameter(&call, &request))?.into_owned());
     call.authorize_write(KeyRange::key(&key)).await?;
     let store = conditions::idempotent(&call.store, request.headers())?;
 

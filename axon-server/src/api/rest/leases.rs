@@ -6,7 +6,7 @@
 use super::conditions;
 use super::openapi::responses::{BODY, IDEMPOTENT, QUORUM, WRITE, problems};
 use super::params::Params;
-use super::{Answer, Request, json, parameter, receive_json, with_revision};
+use super::{Answer, Request, json, path_parameter, receive_json, with_revision};
 use crate::service::Call;
 use crate::wire::problem::{Code, Problem};
 use crate::wire::{kv, lease};
@@ -73,7 +73,7 @@ pub(crate) async fn list(call: Arc<Call>, request: Request) -> Answer {
     let found = call.store.leases().list(after, limit).await?;
 
     // One key more than is shown tells whether a lease has further keys.
-    let local = call.local.leases();
+    let local = call.local_store.leases();
     let keys = found.iter().map(|status| local.keys(status.id, None, LISTED_KEYS_MAX + 1));
     let keys = try_join_all(keys).await?;
 
@@ -103,6 +103,8 @@ pub(crate) async fn lease(call: Arc<Call>, request: Request) -> Answer {
     call.reserve_page().await?;
     let leases = call.store.leases();
     let status = leases.get(id).await?;
+
+    // One key more than is shown tells whether the lease has further keys.
     let keys = leases.keys(id, after.as_deref(), KEYS_MAX + 1).await?;
 
     call.authorize_read_each(&keys).await?;
@@ -145,5 +147,5 @@ pub(crate) async fn revoke(call: Arc<Call>, request: Request) -> Answer {
 /// Returns the id of the lease in the path.
 fn lease_id(call: &Call, request: &Request) -> Result<LeaseId, Problem> {
     let error = "a lease id must have 1 to 16 hexadecimal digits and must not be 0";
-    parameter(call, request).parse().map_err(|_| Problem::bad_request(error))
+    path_parameter(call, request).parse().map_err(|_| Problem::bad_request(error))
 }

@@ -5,7 +5,7 @@
 use super::leases::BODY_BYTES_MAX;
 use super::openapi::responses::{BODY, QUORUM, WRITE, problems};
 use super::params::{Params, invalid};
-use super::{Answer, Request, json, parameter, receive_json};
+use super::{Answer, Request, json, path_parameter, receive_json};
 use crate::service::Call;
 use crate::wire::key;
 use crate::wire::lease;
@@ -58,7 +58,7 @@ pub(crate) async fn acquire(call: Arc<Call>, request: Request) -> Answer {
     call.authorize(&[Permission::write_queue(&name)]).await?;
 
     let times = receive_json(&call, request, BODY_BYTES_MAX, lease::LockRequest::parse).await?;
-    let guard = call.wait(call.store.lock_within(name, times.wait).ttl(times.ttl)).await?;
+    let guard = call.wait_in_queue(call.store.lock_within(name, times.wait).ttl(times.ttl)).await?;
 
     // From here on the client keeps the lease alive, so it starts with the full time to live.
     call.store.leases().keep_alive(guard.lease().id()).await?;
@@ -90,7 +90,7 @@ pub(crate) async fn release(call: Arc<Call>, request: Request) -> Answer {
 
 /// Returns the name of the lock or the election in the path.
 pub(super) fn queue_name(call: &Call, request: &Request) -> Result<Vec<u8>, Problem> {
-    Ok(key::bytes(parameter(call, request))?.into_owned())
+    Ok(key::bytes(path_parameter(call, request))?.into_owned())
 }
 
 /// Parses a query whose only parameter is `token`.

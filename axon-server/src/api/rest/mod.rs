@@ -69,7 +69,7 @@ pub(super) fn respond(answer: Answer) -> Response<Body> {
 }
 
 /// Returns the first parameter in the path of `request`, still percent-encoded.
-fn parameter<'a>(call: &Call, request: &'a Request) -> &'a str {
+fn path_parameter<'a>(call: &Call, request: &'a Request) -> &'a str {
     call.route.parameters(request.uri().path()).next().expect("the path of the route has one")
 }
 
@@ -99,7 +99,7 @@ fn with_revision(revision: Revision, mut response: Response<Body>) -> Response<B
 /// Returns the key in the path of `request`. A key that is too long is rejected here, before the
 /// request waits for anything.
 fn path_key<'a>(call: &Call, request: &'a Request) -> Result<Cow<'a, [u8]>, Problem> {
-    let key = key::bytes(parameter(call, request))?;
+    let key = key::bytes(path_parameter(call, request))?;
     call.store.check_key(&key)?;
     Ok(key)
 }

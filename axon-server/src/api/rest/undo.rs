@@ -151,6 +151,6 @@ async fn make_plan(call: &Call, selection: Selection) -> Result<UndoPlan, Proble
     let plan = call.store.undo(undo).await?;
 
     // The replica may have applied a revocation together with the changes that were read.
-    call.recheck()?;
+    call.recheck_permissions()?;
     Ok(plan)
 }

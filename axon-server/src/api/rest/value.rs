@@ -142,6 +142,7 @@ pub(crate) async fn put(call: Arc<Call>, request: Request) -> Answer {
 
     let limit = call.cluster.highest_limits().value_bytes_max;
     let received = call.receive(request.into_body(), limit).await?;
+    // `keep` copies the body if sharing it would keep the connection's read buffer alive.
     let value = received.keep(received.bytes());
 
     let written = match condition {

@@ -110,7 +110,7 @@ pub(crate) async fn watch(call: Arc<Call>, request: Request) -> Answer {
     let watcher = watch.start().await?.map_err(Problem::from);
     let revision = call.local_snapshot().await?.revision();
 
-    let mut feed = Feed::new(call.clone().guard(watcher), format);
+    let mut feed = Feed::new(call.clone().guard_stream(watcher), format);
     feed.is_initial_state = params.initial;
     feed.names_users = params.user;
     feed.shows_times = params.time;
@@ -294,6 +294,7 @@ where
                 continue;
             }
 
+            // Wait only while there is nothing to send.
             let event = if chunk.is_empty() {
                 tokio::select! {
                     biased;

@@ -101,8 +101,8 @@ pub(super) struct Grpc {
 
 impl Grpc {
     pub(super) fn new(registry: &Registry) -> Self {
-        let with_code = &["grpc_type", "grpc_service", "grpc_method", "grpc_code"];
-        let method = &with_code[..3];
+        let all_labels = &["grpc_type", "grpc_service", "grpc_method", "grpc_code"];
+        let without_code = &all_labels[..3];
 
         let counters = |name: &str, help: &str, labels: &[&str]| {
             register(registry, IntCounterVec::new(Opts::new(name, help), labels))
@@ -114,9 +114,9 @@ impl Grpc {
             HistogramOpts::new("grpc_server_handling_seconds", help).buckets(BOUNDS.into());
 
         Self {
-            started: counters("grpc_server_started_total", "gRPC calls started.", method),
-            handled: counters("grpc_server_handled_total", "gRPC calls completed.", with_code),
-            durations: register(registry, HistogramVec::new(latency, method)),
+            started: counters("grpc_server_started_total", "gRPC calls started.", without_code),
+            handled: counters("grpc_server_handled_total", "gRPC calls completed.", all_labels),
+            durations: register(registry, HistogramVec::new(latency, without_code)),
             received_bytes: counter(
                 "etcd_network_client_grpc_received_bytes_total",
                 "Bytes received from gRPC clients.",

@@ -82,6 +82,8 @@ impl Feeds {
                 return Step::Progress(reached.revision);
             }
 
+            // An event at the barrier's revision shows that its watch has reached it. So does a
+            // later one, but that must wait until the progress is reported.
             let received = self.receive().await;
             if let Some(barrier) = &mut self.barrier
                 && let Ok(WatchEvent::Batch { revision, .. } | WatchEvent::Progress(revision)) =
@@ -112,6 +114,8 @@ impl Feeds {
                 return Received { watch_id, event, rest };
             }
         }
+
+        // Without a feed there is nothing to wait for. The caller cancels this to add one.
         pending().await
     }
 }

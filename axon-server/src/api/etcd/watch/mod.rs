@@ -3,6 +3,9 @@
 //! The stream pulls from core's watchers, which have no queue. So a client that does not read costs
 //! one batch of events. A watch never skips a change: if the history is compacted before the client
 //! has read the change, the watch is cancelled.
+//!
+//! A client can request the progress of the whole stream. That sets a *barrier*: a revision that no
+//! watch passes until all have reached it (see [`feeds`]).
 
 mod feeds;
 
@@ -34,7 +37,7 @@ use tokio::time::{Instant, sleep_until};
 /// How often a watch with `progress_notify` reports its progress while nothing changes.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// The same for other watches, which do not report it.
-const NEVER: Duration = Duration::from_hours(24);
+const UNREPORTED_PROGRESS_INTERVAL: Duration = Duration::from_hours(24);
 /// How long a request for progress holds back the events of one watch while another catches up.
 const HOLD_MAX: Duration = Duration::from_millis(100);
 /// The largest response to a watch that accepts fragments.
@@ -113,7 +116,7 @@ struct Watch {
     /// When the stream last asked for its progress.
     asked_at: Option<Instant>,
     /// Ends the feed.
-    events: AbortHandle,
+    abort_handle: AbortHandle,
     _memory: Permit,
 }
 
@@ -142,12 +145,7 @@ impl Session {
                 return Err(error);
             }
 
-            let request = async {
-                match &mut self.requests {
-                    Some(requests) => requests.next().await,
-                    None => pending().await,
-                }
-            };
+            let request = next_request(self.requests.as_mut());
             let hold_until = self.hold_until;
             let is_holding = self.feeds.has_barrier();
 
@@ -157,6 +155,8 @@ impl Session {
                     None => self.requests = None,
                 },
                 step = self.feeds.next() => self.deliver_ready(step),
+                // The barrier has held events back for too long, so move it to the newest revision.
+                // The block creates the timer only if this branch is enabled.
                 () = async { sleep_until(hold_until).await }, if is_holding => {
                     self.request_progress().await?;
                 }
@@ -177,6 +177,7 @@ impl Session {
                     return;
                 }
                 Step::Event(id, Ok(WatchEvent::Progress(at))) => return self.on_progress(id, at),
+                // Core has skipped changes, which etcd's clients know only as a compaction.
                 Step::Event(id, Ok(WatchEvent::Resync { to, .. })) => {
                     return self.cancel(id, to, revision(to));
                 }
@@ -257,7 +258,7 @@ impl Session {
         };
 
         // A watch of a future revision starts now, and skips what comes before that revision.
-        let start = convert::requested(request.start_revision).unwrap_or(newest.next());
+        let start = convert::requested_revision(request.start_revision).unwrap_or(newest.next());
         let from = start.min(newest.next());
 
         let watcher = match start_watcher(&self.call, range, from, &request).await {
@@ -280,7 +281,7 @@ impl Session {
 
         let watch_id = self.confirm(request.watch_id, newest);
         let progress = watcher.progress_requester();
-        let (feed, events) = stream::abortable(watcher.map(move |event| (watch_id, event)));
+        let (feed, abort_handle) = stream::abortable(watcher.map(move |event| (watch_id, event)));
         self.feeds.add(feed.boxed());
 
         let watch = Watch {
@@ -294,7 +295,7 @@ impl Session {
             fragment: request.fragment,
             progress,
             asked_at: None,
-            events,
+            abort_handle,
             _memory: memory,
         };
         self.watches.insert(watch_id, watch);
@@ -331,7 +332,7 @@ impl Session {
     /// watch can start with; otherwise it is 0.
     fn cancel(&mut self, watch_id: i64, at: Revision, compact_revision: i64) {
         if let Some(watch) = self.watches.remove(&watch_id) {
-            watch.events.abort();
+            watch.abort_handle.abort();
         }
         self.feeds.remove(watch_id);
 
@@ -402,6 +403,14 @@ impl Session {
     }
 }
 
+/// Waits for the client's next request. Never completes if it has sent its last one. Cancel safe.
+async fn next_request(requests: Option<&mut Requests>) -> Result<Option<WatchRequest>, Status> {
+    match requests {
+        Some(requests) => requests.next().await,
+        None => pending().await,
+    }
+}
+
 /// Starts core's watcher for `request`, with the changes of the revision `from`.
 async fn start_watcher(
     call: &Call,
@@ -409,9 +418,10 @@ async fn start_watcher(
     from: Revision,
     request: &WatchCreateRequest,
 ) -> Result<Watcher, Error> {
-    let interval = if request.progress_notify { PROGRESS_INTERVAL } else { NEVER };
+    let interval =
+        if request.progress_notify { PROGRESS_INTERVAL } else { UNREPORTED_PROGRESS_INTERVAL };
 
-    let watch = call.local.range(range).watch().budget(call.watch_budget());
+    let watch = call.local_store.range(range).watch().budget(call.watch_budget());
     let mut watch = watch.from(from).progress_interval(interval);
     if request.prev_kv {
         watch = watch.with_previous();

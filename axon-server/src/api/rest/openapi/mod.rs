@@ -96,7 +96,8 @@ fn add_common_parts(api: &mut openapi::OpenApi) {
     components.add_security_scheme("token", bearer);
 
     // The empty requirement makes the token optional: some nodes need none.
-    let token = SecurityRequirement::new("token", [""; 0]);
+    let no_scopes = [""; 0];
+    let token = SecurityRequirement::new("token", no_scopes);
     api.security = Some(vec![token, SecurityRequirement::default()]);
 
     for item in api.paths.paths.values_mut() {
@@ -114,6 +115,8 @@ fn complete_responses(operation: &mut Operation, components: &mut Components) {
     for response in operation.responses.responses.values_mut() {
         match response {
             RefOr::T(response) => responses::add_common_headers(response),
+            // Only errors are references. The name of one lists its codes, which is all that is
+            // needed to describe it.
             RefOr::Ref(reference) => {
                 let name = reference.ref_location.rsplit('/').next().unwrap_or_default();
                 components.responses.insert(name.to_owned(), responses::describe(name).into());

@@ -55,6 +55,9 @@ pub(crate) const WRITE: &[Code] = &[
 pub(crate) const IDEMPOTENT: &[Code] = &[Code::IdempotencyMismatch];
 
 /// Declares types that stand for the error responses of an operation.
+///
+/// Each line is `Name = codes, ...;`, where `codes` is an array of [`Code`]s or a list of this
+/// module, such as [`QUORUM`]. A handler names the type in the `responses` of its `utoipa::path`.
 macro_rules! problems {
     ($($name:ident = $($codes:expr),*;)*) => {$(
         pub(crate) struct $name;
