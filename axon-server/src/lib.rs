@@ -176,7 +176,7 @@ async fn serve_connection(service: Arc<Service>, stream: TcpStream, connection: 
     let cutoff = async {
         let cause = tokio::select! {
             () = tls.distrusts(&chain) => DrainCause::Distrusted,
-            () = net::drained(draining) => DrainCause::Shutdown,
+            () = net::until_draining(draining) => DrainCause::Shutdown,
         };
 
         match cause {

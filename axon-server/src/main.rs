@@ -303,12 +303,7 @@ async fn serve(
         signal = signals.next() => {
             tracing::info!(signal, "stopping: finishing requests in flight");
             let _ = stop_server.send(());
-            tokio::select! {
-                result = stop_gracefully(settings, cluster, server) => result,
-                signal = signals.next() => Err(Failure::new(format!(
-                    "a second {signal}: stopped immediately; the next start recovers from the log"
-                ))),
-            }
+            stop_unless_interrupted(settings, cluster, server, &mut signals).await
         }
         reason = cluster.stopped() => {
             // Let the requests in flight finish: one of them may have removed this member.
@@ -323,7 +318,23 @@ async fn serve(
     }
 }
 
-/// Transfers leadership while `server` finishes its requests, and then stops the replica.
+/// Stops gracefully, or at once if a second signal arrives.
+async fn stop_unless_interrupted(
+    settings: &Settings,
+    cluster: &Cluster,
+    server: JoinHandle<usize>,
+    signals: &mut StopSignals,
+) -> Result<(), Failure> {
+    tokio::select! {
+        result = stop_gracefully(settings, cluster, server) => result,
+        signal = signals.next() => Err(Failure::new(format!(
+            "a second {signal}: stopped immediately; the next start recovers from the log"
+        ))),
+    }
+}
+
+/// Transfers leadership while `server` finishes its requests, and then stops the replica. `server`
+/// returns the number of connections that it had to cut off.
 async fn stop_gracefully(
     settings: &Settings,
     cluster: &Cluster,

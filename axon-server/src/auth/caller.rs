@@ -2,7 +2,10 @@
 //!
 //! [`Authenticator::identify`] turns the credentials of a request into a [`Caller`]. All decisions
 //! here are immediate, and rest on what this replica has applied; [`service`](crate::service) knows
-//! when to catch up first. Guarantees:
+//! when to catch up first.
+//!
+//! A user authenticates with a client certificate, with the token of a *session*, which a sign-in
+//! creates, or with a *named token*, which is meant for programs. Guarantees:
 //!
 //! * The node's own token (`--token-file`) allows everything. Without it, a client needs the
 //!   credentials of a user, unless the node has no token and the cluster has no users.
@@ -65,7 +68,8 @@ pub(crate) enum Caller {
     Stranger,
     /// Needs no credentials: may do everything until permissions are enforced.
     Anonymous,
-    /// Has the node's own token, and may do everything.
+    /// Has the node's own token or the launcher's, and may do everything. The digest is that of the
+    /// presented text, which stops being valid when the token is replaced.
     Owner(Token, TokenDigest),
     User(User),
 }
@@ -191,8 +195,9 @@ impl Authenticator {
 
     /// Records in the background that a token is used, unless that is known for this hour.
     fn record_use(&self, digest: TokenDigest, last_used: Option<u64>) {
+        // Each record is a write to the log, so the time is rounded down to the hour.
         let at = unix_seconds() / LAST_USE_PRECISION_SECONDS * LAST_USE_PRECISION_SECONDS;
-        if last_used >= Some(at) {
+        if last_used.is_some_and(|recorded| recorded >= at) {
             return;
         }
 
@@ -274,6 +279,7 @@ impl Caller {
             return Authorization::new(author, Vec::new());
         }
 
+        // The users are needed only to shorten a long list, so the full list is a valid fallback.
         match cluster.access() {
             Ok(access) => access.authorization(author, needed),
             Err(_) => Authorization::new(author, needed),
@@ -336,6 +342,8 @@ impl Caller {
                 return unauthorized(INVALID_TOKEN);
             }
 
+            // Pause first, so that a burst of changes causes one check. Then wait for a change, or
+            // until the token expires.
             let wait_max = Duration::from_secs(seconds_left).min(RECHECK_INTERVAL_MAX);
             sleep(RECHECK_INTERVAL).await;
             let _ = tokio::time::timeout(wait_max.saturating_sub(RECHECK_INTERVAL), changed).await;
@@ -387,6 +395,7 @@ impl User {
 
     /// Checks that the user still exists, and has the credentials and permissions that it has used.
     fn recheck(&self, access: &Arc<Access>) -> Result<(), Problem> {
+        // Each change of access makes a new `Arc`, so the same address means the same state.
         let mut checked = self.checked.lock();
         if checked.access.as_ptr() == Arc::as_ptr(access) {
             return Ok(());

@@ -7,7 +7,7 @@
 
 use super::read_private;
 use crate::auth::caller::unix_seconds;
-use crate::net::tls::{Authority, MEMBER, PublicKey, trusting};
+use crate::net::tls::{Authority, MEMBER_SERVER_NAME, PublicKey, trusting};
 use crate::wire::{self, Base64, HostPort, NodeCertificates};
 use axon_core::Cluster;
 use axon_core::config::{Certificate, Secret};
@@ -15,7 +15,7 @@ use bytes::Bytes;
 use futures_util::future::select_ok;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::Request;
-use hyper::client::conn::http1;
+use hyper::client::conn::http1::{self, SendRequest};
 use hyper::header::{CONTENT_TYPE, HOST};
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
@@ -104,7 +104,8 @@ impl Credentials {
     }
 
     /// Reports whether the certificates should have been replaced because of their age.
-    pub(crate) fn is_due(&self) -> bool {
+    pub(crate) fn is_renewal_due(&self) -> bool {
+        // The absolute difference: a clock that was set back must not postpone the renewal.
         unix_seconds().abs_diff(self.received) >= RENEW_AFTER_SECONDS
     }
 
@@ -132,7 +133,7 @@ impl Credentials {
         let requests: Vec<_> = requests.collect();
         let (new, _) = select_ok(requests).await?;
 
-        if new.peer == *peer && !self.is_due() {
+        if new.peer == *peer && !self.is_renewal_due() {
             return Ok(None);
         }
         Ok(Some(Self::new(self.private_key.clone(), new)))
@@ -170,29 +171,37 @@ async fn post(
     body: Bytes,
 ) -> Result<NodeCertificates, AnyError> {
     let stream = TcpStream::connect(address.to_string()).await?;
-    let stream = TlsConnector::from(client).connect(ServerName::try_from(MEMBER)?, stream).await?;
+    let stream = TlsConnector::from(client)
+        .connect(ServerName::try_from(MEMBER_SERVER_NAME)?, stream)
+        .await?;
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
 
     let request = Request::post(path)
         .header(HOST, address.to_string())
         .header(CONTENT_TYPE, "application/json")
         .body(Full::new(body))?;
-    let exchange = async {
-        let answer = sender.send_request(request).await?;
-        let is_success = answer.status().is_success();
-        let body = Limited::new(answer.into_body(), BYTES_MAX).collect().await?.to_bytes();
-        if is_success {
-            return Ok(serde_json::from_slice(&body)?);
-        }
-        let problem = serde_json::from_slice::<wire::ProblemDocument<'_>>(&body)?;
-        Err::<_, AnyError>(problem.error.into_owned().into())
-    };
 
     tokio::select! {
-        answer = exchange => answer,
+        answer = exchange(&mut sender, request) => answer,
         // The connection must be polled. If it ends without an error, the answer is complete.
         Err(error) = connection => Err(error.into()),
     }
+}
+
+/// Sends `request`, and decodes the certificates or the error in its answer.
+async fn exchange(
+    sender: &mut SendRequest<Full<Bytes>>,
+    request: Request<Full<Bytes>>,
+) -> Result<NodeCertificates, AnyError> {
+    let answer = sender.send_request(request).await?;
+    let is_success = answer.status().is_success();
+    let body = Limited::new(answer.into_body(), BYTES_MAX).collect().await?.to_bytes();
+    if is_success {
+        return Ok(serde_json::from_slice(&body)?);
+    }
+
+    let problem = serde_json::from_slice::<wire::ProblemDocument<'_>>(&body)?;
+    Err(problem.error.into_owned().into())
 }
 
 /// Returns a name or an address as a certificate has it.
@@ -213,7 +222,7 @@ impl SigningRequest {
         let host = canonical_host(host);
 
         // With that name, or a wildcard, a node would pass for one that has the secret.
-        if host == MEMBER || ServerName::try_from(host.as_str()).is_err() {
+        if host == MEMBER_SERVER_NAME || ServerName::try_from(host.as_str()).is_err() {
             return Err(format!("cannot issue a certificate for the host {host:?}"));
         }
         Ok(Self { key, host })
@@ -221,6 +230,7 @@ impl SigningRequest {
 
     /// Issues the HTTPS certificate, and returns it together with the one for peers.
     pub(crate) fn sign(self, secret: &Secret, peer: &Certificate) -> NodeCertificates {
+        // The first authority signs. During a rotation the node must trust the second one as well.
         let authorities = Authority::all_of(secret);
         NodeCertificates {
             peer: Base64(peer.to_bytes().into()),
@@ -242,7 +252,9 @@ mod tests {
         let is_signed = |host: &str| SigningRequest::new(&key, host).is_ok();
         assert!(["node2.example", "10.0.0.2", "[::1]"].into_iter().all(is_signed));
         assert!(
-            ![MEMBER, "Member.Axon.Internal.", "*.axon.internal", ""].into_iter().any(is_signed)
+            ![MEMBER_SERVER_NAME, "Member.Axon.Internal.", "*.axon.internal", ""]
+                .into_iter()
+                .any(is_signed)
         );
     }
 }

@@ -65,7 +65,8 @@ impl Token {
         Some(Self(watch::Sender::new([digest; 2])))
     }
 
-    /// Returns a token for which `other` is valid as well.
+    /// Returns a token that accepts the texts of both `self` and `other`, for a rotation. Each of
+    /// them must have only one text.
     pub(crate) fn or(&self, other: &Self) -> Self {
         Self(watch::Sender::new([self.current()[0], other.current()[0]]))
     }

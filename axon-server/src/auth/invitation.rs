@@ -112,7 +112,7 @@ impl Invitation {
         let expires = unix_seconds() + valid_for.min(VALID_FOR_MAX).as_secs();
         let code = Code::new(secret, &host, expires);
 
-        let authority = Authority::all_of(secret).swap_remove(0);
+        let authority = Authority::issuer_of(secret);
         let authority = authority.public_key().try_into().expect("it is a point of the curve");
         Self { code, authority, api, peer }
     }

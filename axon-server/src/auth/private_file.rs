@@ -40,9 +40,13 @@ pub fn read_private(file: &Path, min: usize, max: usize) -> Result<Vec<u8>, Stri
 
 /// Rejects a file that other users have access to.
 fn check_mode(file: &Path, metadata: &Metadata) -> Result<(), String> {
+    const GROUP_AND_OTHERS: u32 = 0o077;
+    const GROUP_READ: u32 = 0o040;
+
     let mode = metadata.mode() & 0o777;
     let is_owned_by_root = metadata.uid() == 0;
-    let forbidden = if is_owned_by_root { 0o037 } else { 0o077 };
+    let forbidden =
+        if is_owned_by_root { GROUP_AND_OTHERS & !GROUP_READ } else { GROUP_AND_OTHERS };
     if mode & forbidden == 0 {
         return Ok(());
     }

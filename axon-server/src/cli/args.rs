@@ -167,7 +167,8 @@ fn parse_run(flags: &ArgMatches, environment: Environment<'_>) -> Result<Setting
     reject_cluster_id(flags)?;
     let values = read_all(flags, environment)?;
 
-    // An empty variable is an invalid token, unless there is a token file.
+    // With a token file, an empty variable counts as unset. Without one it is kept, and then
+    // rejected as an invalid token: the node must not silently run without a token.
     let token = environment.get(OsStr::new(access::TOKEN_VARIABLE));
     let token = token.filter(|text| !text.is_empty() || values.token_file.is_none()).cloned();
     Settings::for_run(&values, token)

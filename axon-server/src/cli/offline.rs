@@ -188,11 +188,10 @@ fn print(text: &str) -> Result<(), Error> {
 }
 
 fn survey_json(survey: &Survey) -> Value {
-    let missing = survey
-        .missing()
-        .map(|MemberEntry { id, member, is_voter, .. }| {
- json!({ "id": id.0, "name": member.name, "votes": is_voter })
-});
+    let missing = survey.missing().map(|entry| {
+        let MemberEntry { id, member, is_voter, .. } = entry;
+        json!({ "id": id.0, "name": member.name, "votes": is_voter })
+    });
     json!({
         "cluster_id": survey.cluster_id().to_string(),
         "majority": survey.has_majority(),

@@ -35,7 +35,8 @@ pub async fn follow(settings: Settings, cluster: Cluster, hangups: Signal) -> In
     }
 }
 
-/// Keeps asking for current credentials, and sends each new version to `renewed`.
+/// Keeps asking for current credentials, and sends each new version to `renewed`. Does nothing on a
+/// node that was not invited, and so has no `credentials`.
 async fn renew_credentials(
     credentials: Option<Credentials>,
     cluster: &Cluster,
@@ -55,7 +56,7 @@ async fn renew_credentials(
             Ok(None) => {}
             Err(error) => {
                 let has_warned_recently = warned.is_some_and(|at| at.elapsed() < WARN_INTERVAL);
-                if credentials.is_due() && !has_warned_recently {
+                if credentials.is_renewal_due() && !has_warned_recently {
                     warned = Some(Instant::now());
                     tracing::warn!(
                         "certificate renewal failed (needs a member with --secret-file): {error}"
@@ -98,7 +99,7 @@ async fn watch_files(
             }
             Some(()) = hangups.recv() => {
                 tracing::info!("SIGHUP: reloading the secret, the tokens and the certificates");
-                reloader.settings.files.forget();
+                reloader.settings.files.mark_changed();
             }
         }
 

@@ -48,7 +48,7 @@ impl WatchedFile {
     }
 
     /// Makes the file count as changed at the next check.
-    pub fn forget(&mut self) {
+    pub fn mark_changed(&mut self) {
         self.seen = None;
     }
 

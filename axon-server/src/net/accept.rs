@@ -66,6 +66,7 @@ impl Connections {
         let reserved = RESERVED_DESCRIPTORS.min(limit / 2);
         let possible = usize::try_from((limit - reserved) / descriptors_each).unwrap_or(usize::MAX);
 
+        // Strangers get at most a quarter of the descriptors, and admitted clients the rest.
         let strangers = (possible / 4).clamp(1, STRANGERS_MAX);
         let admitted = possible.saturating_sub(strangers).clamp(1, wanted);
 
@@ -95,6 +96,7 @@ impl Connections {
         loop {
             let accepted = tokio::select! {
                 accepted = listener.accept() => accepted,
+                // A finished task stays in the set until it is joined.
                 Some(_) = tasks.join_next() => continue,
             };
             let (stream, peer) = match accepted {
@@ -122,7 +124,7 @@ impl Connections {
 
     /// Waits while a new connection would evict a stranger that is still in its grace period.
     async fn wait_for_grace_period(&self) {
-        while let Some(victim_since) = self.strangers.next_eviction()
+        while let Some(victim_since) = self.strangers.next_victim_since()
             && victim_since.elapsed() < STRANGER_GRACE
         {
             sleep(GRACE_INTERVAL).await;
@@ -153,6 +155,8 @@ impl Connection {
             is_admitted: AtomicBool::new(false),
             permit: Mutex::new(None),
         }));
+
+        // This takes its first permit, as a stranger.
         connection.renew();
         connection
     }

@@ -231,7 +231,7 @@ impl Budget {
 
     /// Returns since when the connection that would be evicted next holds its part, or `None` if
     /// the budget is not used up.
-    pub(super) fn next_eviction(&self) -> Option<Instant> {
+    pub(super) fn next_victim_since(&self) -> Option<Instant> {
         let ledger = self.0.ledger.lock();
         if ledger.used < self.0.capacity {
             return None;
@@ -274,7 +274,10 @@ impl Permit {
         if client_total > *share || self.is_closed() {
             return false;
         }
-        if !ledger.evict(capacity - growth, client_total) {
+
+        // Make room, but only at the cost of clients that hold more than this one then will.
+        let used_max = capacity - growth;
+        if !ledger.evict(used_max, client_total) {
             return false;
         }
 

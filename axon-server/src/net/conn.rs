@@ -11,7 +11,7 @@
 use super::body::guarded;
 use super::drain::RequestBody;
 use super::open::{Socket, Timeouts, encryption, linger};
-use super::{HEAD_BYTES_MAX, drained};
+use super::{HEAD_BYTES_MAX, until_draining};
 use crate::wire::problem::{Code, Problem};
 use bytes::Bytes;
 use hyper::body::{Body, Incoming};
@@ -281,6 +281,7 @@ pub async fn drive<F, B>(
     let io = ObservedSocket { stream, activity: activity.clone() };
 
     let service = service_fn(|mut request: Request<Incoming>| {
+        // The connection is busy until this guard is dropped with the body of the response.
         let end_of_request = EndOfRequest(activity.clone());
         activity.enter(Phase::Busy);
 
@@ -300,6 +301,7 @@ pub async fn drive<F, B>(
                 activity.accepted_request.store(true, Ordering::Relaxed);
             }
 
+            // Unread bytes of this request would be in the way of the next one.
             let is_reusable = rest.drain(expects_continue).await;
             if !is_reusable {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
@@ -315,8 +317,9 @@ pub async fn drive<F, B>(
         .writev(true)
         .serve_connection(TokioIo::new(io), service);
 
+    // Run hyper until it is done or a deadline has passed.
     let end = {
-        let mut stop = pin!(drained(draining));
+        let mut stop = pin!(until_draining(draining));
         let mut is_stopping = false;
         let mut tick = pin!(sleep(timeouts.tick()));
         loop {
@@ -339,6 +342,7 @@ pub async fn drive<F, B>(
         }
     };
 
+    // Take the socket back from hyper, to send a last error and to close it without a reset.
     let stream = connection.into_parts().io.into_inner().stream;
     let problem = match end {
         End::Abandoned => return,

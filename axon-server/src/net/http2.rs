@@ -24,7 +24,7 @@ mod stream;
 use super::drain::RequestBody;
 use super::open::{Socket, encryption};
 use super::unread::Bodies;
-use super::{Connection, HEAD_BYTES_MAX, Timeouts, drained};
+use super::{Connection, HEAD_BYTES_MAX, Timeouts, until_draining};
 use crate::net::tls::HTTP_2;
 use bytes::Bytes;
 use cork::Corked;
@@ -81,24 +81,26 @@ pub(crate) async fn version(
     timeouts: Timeouts,
     draining: watch::Receiver<bool>,
 ) -> Option<Version> {
-    let detecting = async {
-        match socket {
-            Either::Left(stream) => peek_version(stream).await,
-            // haproxy sends its health checks in HTTP/1.1 even after it has negotiated HTTP/2.
-            Either::Right(stream) if stream.get_ref().1.alpn_protocol() == Some(HTTP_2) => {
-                let start = stream.fill_buf().await.ok()?;
-                let is_preface = start.iter().zip(PREFACE).all(|(got, expected)| got == expected);
-                Some(if is_preface { Version::HTTP_2 } else { Version::HTTP_11 })
-            }
-            Either::Right(_) => Some(Version::HTTP_11),
-        }
-    };
-
     tokio::select! {
-        version = detecting => version,
+        version = detect_version(socket) => version,
         () = sleep(timeouts.head) => None,
-        () = drained(draining) => None,
+        () = until_draining(draining) => None,
     }
+}
+
+async fn detect_version(socket: &mut Socket) -> Option<Version> {
+    let encrypted = match socket {
+        Either::Left(plaintext) => return peek_version(plaintext).await,
+        Either::Right(encrypted) => encrypted,
+    };
+    if encrypted.get_ref().1.alpn_protocol() != Some(HTTP_2) {
+        return Some(Version::HTTP_11);
+    }
+
+    // haproxy sends its health checks in HTTP/1.1 even after it has negotiated HTTP/2.
+    let start = encrypted.fill_buf().await.ok()?;
+    let is_preface = start.iter().zip(PREFACE).all(|(got, expected)| got == expected);
+    Some(if is_preface { Version::HTTP_2 } else { Version::HTTP_11 })
 }
 
 /// Compares the first bytes of a plaintext connection with the preface, without consuming them.
@@ -176,14 +178,15 @@ pub(crate) async fn serve<F, B>(
         let connection = tokio::select! {
             biased;
             connection = timeout(timeouts.head, handshake) => connection,
-            () = drained(draining.clone()) => return,
+            () = until_draining(draining.clone()) => return,
         };
         let Ok(Ok(mut connection)) = connection else { return };
 
-        // Unlike branches of `select!`, these are not polled with each request.
+        // The events that end the connection. Unlike branches of `select!`, the futures of this set
+        // are polled only when they are woken, not with each request.
         let pings = connection.ping_pong().expect("it is taken once");
         let mut ends = FuturesUnordered::from_iter([
-            drained(draining).map(|()| End::Graceful).boxed(),
+            until_draining(draining).map(|()| End::Graceful).boxed(),
             signals.closing.notified().map(|()| End::Graceful).boxed(),
             signals.stalled.notified().map(|()| End::Immediate).boxed(),
             unresponsive(pings).map(|()| End::Immediate).boxed(),
@@ -199,6 +202,8 @@ pub(crate) async fn serve<F, B>(
                 },
                 accepted = connection.accept() => {
                     let Some(Ok((request, reply))) = accepted else { return };
+
+                    // Disconnect a client that sends requests, but does not read the responses.
                     if socket.count_backlog() > backlog_max(client) {
                         return;
                     }
@@ -220,10 +225,13 @@ pub(crate) async fn serve<F, B>(
                     let body = bodies.open(&head.headers, body).into();
                     exchange.start(handle(Request::from_parts(head, body)));
                 }
+                // This branch must be the last: it has no waker, and `accept` reads the socket.
                 () = socket.received(UNCHARGED_BYTES) => bodies.charge(),
             }
         }
     };
+
+    // While requests are unanswered, the socket delays a flush so that their responses share it.
     socket.drive(serving, || !unanswered.is_empty()).await;
 }
 
@@ -283,6 +291,7 @@ impl Exchange {
         mut self,
         handling: impl Future<Output = Response<B>> + Unpin,
     ) {
+        // Wait for the handler, and send the head. `started` has the body, if one follows.
         let mut has_succeeded = false;
         let started = unless_reset(handling, |context| self.reply.poll_reset(context))
             .await
@@ -302,6 +311,7 @@ impl Exchange {
             self.signals.stalled.notify_one();
         }
 
+        // After an error the client may still be sending its body.
         if !has_succeeded && let Some(permits) = self.lingering.as_ref().and_then(Weak::upgrade) {
             linger(self.reply, permits);
         }

@@ -47,7 +47,8 @@ use tokio::sync::watch;
 /// The largest request head: a key of 4 KiB is 12 KiB when every byte is percent-encoded.
 pub const HEAD_BYTES_MAX: usize = 64 << 10;
 
-/// Waits until the server begins to shut down, which it signals by setting `draining` to `true`.
-pub(crate) async fn drained(mut draining: watch::Receiver<bool>) {
+/// Waits until `draining` is `true`: running requests may finish, but no new ones are taken. The
+/// server signals its shutdown that way.
+pub(crate) async fn until_draining(mut draining: watch::Receiver<bool>) {
     drop(draining.wait_for(|draining| *draining).await);
 }

@@ -1,6 +1,6 @@
 //! Opens a connection, with or without TLS, and closes it.
 
-use super::drained;
+use super::until_draining;
 use crate::net::tls::{Tls, common_name};
 use crate::wire::problem::{Code, Problem};
 use ipnet::IpNet;
@@ -44,7 +44,7 @@ impl Default for Timeouts {
     }
 }
 
-/// A connection, encrypted or not.
+/// A connection: `Left` without TLS, `Right` with it.
 pub type Socket = Either<TcpStream, TlsStream<TcpStream>>;
 
 /// A request extension that marks the requests of TLS connections.
@@ -69,7 +69,7 @@ pub async fn open(
         opened = timeout(timeouts.head, negotiate(stream, tls, plaintext)) => {
             opened.ok().flatten()
         }
-        () = drained(draining) => None,
+        () = until_draining(draining) => None,
     }
 }
 

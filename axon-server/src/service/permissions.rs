@@ -14,7 +14,7 @@ use super::call::usage_prefix;
 use super::node::shutting_down;
 use super::{Call, Class};
 use crate::auth::caller::Caller;
-use crate::net::drained;
+use crate::net::until_draining;
 use crate::wire::problem::{Code, Problem};
 use axon_core::access::Permission;
 use axon_core::{Error, KeyRange, LeaseId};
@@ -197,7 +197,7 @@ impl Call {
     async fn interrupted(&self) -> Problem {
         tokio::select! {
             biased;
-            () = drained(self.draining.subscribe()) => shutting_down().into(),
+            () = until_draining(self.draining.subscribe()) => shutting_down().into(),
             problem = self.caller.revoked(&self.cluster) => self.audit_refusal(problem),
             () = sleep(STRANGER_STREAM_TIME), if self.caller.is_stranger() => {
                 let error = "unauthenticated streams are limited to 30 s";

@@ -18,7 +18,8 @@ pub(crate) const TOKEN_VARIABLE: &str = "AXON_TOKEN";
 /// # Errors
 /// One line without the content.
 pub fn secret(file: &Path) -> Result<Secret, String> {
-    let bytes = read_private(file, Secret::BYTES_MIN, 2 * Secret::BYTES_MAX + 2)?;
+    let two_lines_max = 2 * Secret::BYTES_MAX + "\r\n".len();
+    let bytes = read_private(file, Secret::BYTES_MIN, two_lines_max)?;
     Secret::new(bytes).map_err(|error| format!("{} {}", file.display(), error.reason))
 }
 
@@ -53,6 +54,7 @@ pub fn token(
         (None, Some(text)) => (name, text.into_string().unwrap_or_default()),
     };
 
+    // A single line serves as both texts of the token.
     let (first, second) = text.split_once('\n').unwrap_or((&text, &text));
     let first = first.strip_suffix('\r').unwrap_or(first);
 

@@ -77,10 +77,10 @@ impl Files {
     }
 
     /// Makes every file count as changed at its next check.
-    pub(crate) fn forget(&mut self) {
+    pub(crate) fn mark_changed(&mut self) {
         let Self { secret, token, launcher_token, certificate, key, client_ca } = self;
         let files = [secret, token, launcher_token, certificate, key, client_ca];
-        files.into_iter().flatten().for_each(WatchedFile::forget);
+        files.into_iter().flatten().for_each(WatchedFile::mark_changed);
     }
 }
 
@@ -176,6 +176,7 @@ fn replica_config(values: &Values, peer_listen: &HostPort) -> Result<Config, Arg
     config.listen = Some(peer_listen.to_string());
     config.advertise = peer_advertise(values, peer_listen).map(|address| address.to_string());
     config.history = history(values)?;
+    // This process only serves the store, so the replica needs no runtime of its own.
     config.runtime = RuntimeChoice::Callers;
     if values.read_replica {
         config.promotion = Promotion::Never;
@@ -225,6 +226,7 @@ impl Settings {
         let PeerIdentity { secret, credentials } = PeerIdentity::load(values)?;
 
         let mut settings = Self::new(values, peer_listen, files)?;
+        // A node with the secret or with credentials ignores the invitation, which works only once.
         if secret.is_none() {
             settings.invitation.clone_from(&values.join_token);
         }
@@ -242,6 +244,8 @@ impl Settings {
 
         settings.check().map_err(ArgsError::Usage)?;
         settings.load_certificates().map_err(ArgsError::Usage)?;
+
+        // TLS lets clients without a certificate in, so the API must ask them for credentials.
         if settings.files.client_ca.is_some() {
             settings.options.require_credentials();
         }

@@ -17,6 +17,14 @@ use super::syntax::{
 };
 use std::sync::LazyLock;
 
+/// Declares [`SETTINGS`]. Each group is a heading of the help, with entries of this form:
+///
+/// ```text
+/// /// The help.
+/// "flag": syntax => field.of.values, rule(), ...;
+/// ```
+///
+/// The rules are optional. Each is a method of [`Setting`], such as [`Setting::never_empty`].
 macro_rules! settings {
     ($($group:literal {$(
         $(#[doc = $help:literal])+

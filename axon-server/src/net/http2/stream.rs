@@ -74,6 +74,7 @@ pub(super) async fn send_body(
     stall: Duration,
 ) -> Result<(), SendError> {
     loop {
+        // The stream ends with the body, or with its trailers.
         let frame = unless_reset(body.frame(), |context| stream.poll_reset(context)).await?;
         let Some(frame) = frame.transpose().map_err(|_| SendError::Aborted)? else {
             return Ok(stream.send_data(Bytes::new(), true)?);
@@ -83,6 +84,7 @@ pub(super) async fn send_body(
             Err(trailers) => return Ok(stream.send_trailers(trailers.unwrap_or_default())?),
         };
 
+        // Queue one part at a time, whenever the client has room for more.
         let is_large = data.len() > PART_BYTES;
         while !data.is_empty() {
             let writable = writable(&mut stream);

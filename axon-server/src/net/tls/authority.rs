@@ -59,6 +59,11 @@ impl Authority {
         secret.keys(PURPOSE).into_iter().map(Self::new).collect()
     }
 
+    /// Returns the authority of the cluster that issues certificates.
+    pub(crate) fn issuer_of(secret: &Secret) -> Self {
+        Self::all_of(secret).swap_remove(0)
+    }
+
     fn new(seed: [u8; 32]) -> Self {
         let key = key_from_seed(seed);
 
@@ -127,6 +132,7 @@ impl Authority {
         // Hosts are validated where they are parsed.
         let mut params = CertificateParams::new(names).unwrap_or_default();
         params.distinguished_name = distinguished_name("Axon");
+        // The shift clears the top bit: a serial number must be positive (RFC 5280, 4.1.2.2).
         params.serial_number = Some((rand::random::<u128>() >> 1).to_be_bytes().to_vec().into());
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];

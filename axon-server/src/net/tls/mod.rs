@@ -13,8 +13,8 @@
 //!   asks for.
 //! * A client without a certificate is served like one without TLS. One that presents an invalid
 //!   certificate is rejected.
-//! * Clients that ask for [`MEMBER`] get a certificate of the cluster's authority, even if the
-//!   operator has configured another one.
+//! * Clients that ask for [`MEMBER_SERVER_NAME`] get a certificate of the cluster's authority, even
+//!   if the operator has configured another one.
 
 mod authority;
 mod client;
@@ -48,7 +48,7 @@ use tokio_rustls::server::TlsStream;
 
 /// The server name (SNI) by which an invited node asks for a member that has the cluster's secret,
 /// whatever that member's address.
-pub(crate) const MEMBER: &str = "member.axon.internal";
+pub(crate) const MEMBER_SERVER_NAME: &str = "member.axon.internal";
 
 /// The ALPN identifier of HTTP/2.
 pub(crate) const HTTP_2: &[u8] = b"h2";
@@ -221,7 +221,7 @@ impl Tls {
     }
 
     /// Waits until a client's certificate `chain` has expired, or its authority is withdrawn.
-    /// Cancel safe.
+    /// Never completes for an empty chain. Cancel safe.
     pub(crate) async fn distrusts(&self, chain: &[CertificateDer<'_>]) {
         let Some((certificate, intermediates)) = chain.split_first() else {
             return pending().await;
@@ -230,6 +230,7 @@ impl Tls {
 
         loop {
             let verifier = current.borrow_and_update().verifier.clone();
+            // Without a CA bundle the verifier offers no client authentication, and trusts nobody.
             let is_trusted = verifier.offer_client_auth()
                 && verifier.verify_client_cert(certificate, intermediates, UnixTime::now()).is_ok();
             if !is_trusted {
@@ -366,7 +367,7 @@ struct Resolver {
 
 impl Resolver {
     fn new(certificates: &Certificates) -> Result<Self, String> {
-        let authority_of = |secret: &Secret| Arc::new(Authority::all_of(secret).swap_remove(0));
+        let authority_of = |secret: &Secret| Arc::new(Authority::issuer_of(secret));
 
         let mut resolver = Self::default();
         match certificates {
@@ -396,13 +397,14 @@ impl ResolvesServerCert for Resolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let asked = hello.server_name();
         if let Some(given) = &self.given
-            && asked != Some(MEMBER)
+            && asked != Some(MEMBER_SERVER_NAME)
         {
             return Some(given.clone());
         }
 
-        // Whoever can redirect a name to this server must not get a certificate for it.
-        let built_in = asked.filter(|name| [MEMBER, "localhost"].contains(name));
+        // Whoever can redirect a name to this server must not get a certificate for it. So the
+        // name that the client asks for is added only if it is one of these two.
+        let built_in = asked.filter(|name| [MEMBER_SERVER_NAME, "localhost"].contains(name));
         let mut names = self.hosts.clone();
         names.extend(built_in.map(str::to_owned));
         names.extend(self.local_address.map(|address| address.to_string()));

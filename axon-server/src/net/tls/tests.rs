@@ -116,7 +116,7 @@ async fn an_operator_can_give_certificates_and_have_clients_show_theirs() {
     assert_eq!(connect(&tls, client(true), "node1.example").await, Ok(Some("alice".into())));
 
     let joining = || client_config(&secret);
-    assert_eq!(connect(&tls, joining(), MEMBER).await, Ok(None), "a node that joins");
+    assert_eq!(connect(&tls, joining(), MEMBER_SERVER_NAME).await, Ok(None), "a node that joins");
     connect(&tls, joining(), "node1.example").await.unwrap_err();
 
     fs::write(path("certificate"), "nonsense").unwrap();
