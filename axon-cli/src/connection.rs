@@ -148,6 +148,8 @@ impl Options {
     pub async fn connect(&self) -> Result<Axon> {
         let Target { name, context } = self.resolve()?;
         let client = self.request(&context)?.client().await?;
+
+        // With a known cluster id, the client itself rejects the nodes of another cluster.
         if context.cluster_id.is_none() && context.endpoints.len() > 1 {
             self.check_same_cluster(&context, client.cluster_id()).await?;
         }

@@ -68,7 +68,7 @@ impl Failure {
     }
 
     /// Reports whether the cause is a cluster that is unavailable now.
-    pub const fn may_pass(&self) -> bool {
+    pub const fn is_transient(&self) -> bool {
         matches!(self.exit, Exit::NotApplied | Exit::Unknown)
     }
 

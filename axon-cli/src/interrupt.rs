@@ -105,6 +105,7 @@ pub struct TakenOver {
     pub signals: Signals,
 }
 
+/// Lets the command handle signals itself, until the guard is dropped.
 pub fn take_over() -> Result<TakenOver> {
     let signals = Signals::new()?;
     IS_TAKEN_OVER.store(true, Ordering::SeqCst);
@@ -124,6 +125,7 @@ pub fn listen() -> Result<impl Future<Output = ()>> {
     let (interrupt, interrupted) = tokio::sync::oneshot::channel();
 
     tokio::spawn(async move {
+        // Wait for a signal that the command does not handle itself.
         signals.next().await;
         while IS_TAKEN_OVER.load(Ordering::SeqCst) {
             signals.next().await;

@@ -204,7 +204,7 @@ impl RestorePrefix {
         check_scope(self.destination(), self.all)?;
         interrupt::set_state("nothing was changed");
 
-        // A missing permission should not show only after the download.
+        // Read one key first, so that a missing permission fails before the download.
         axon.store.prefix(self.destination()).keys_only().limit(1).page().await?;
 
         let scratch =
@@ -326,6 +326,8 @@ impl RestorePrefix {
         for line in BufReader::new(steps).lines() {
             let Step { key, mod_revision } =
                 serde_json::from_str(&line?).map_err(io::Error::from)?;
+
+            // The plan has the keys of the destination. One that the archive lacks is deleted.
             let source = [&self.prefix, &key[self.destination().len()..]].concat();
             let stored = archive.range(&KeyRange::key(source))?.next().transpose()?;
 

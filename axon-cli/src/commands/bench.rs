@@ -69,9 +69,12 @@ impl Bench {
         name: &'static str,
         call: impl AsyncFn(u16) -> Result<(), Error>,
     ) -> Result<Measurement> {
-        let micros = RefCell::new(
-            Histogram::<u64>::new_with_max(3_600_000_000, 3).expect("the bounds are valid"),
-        );
+        const HOUR_MICROS: u64 = 3_600_000_000;
+        const SIGNIFICANT_DIGITS: u8 = 3;
+
+        // The tasks are futures on this thread, so they can share the latencies without a lock.
+        let histogram = Histogram::<u64>::new_with_max(HOUR_MICROS, SIGNIFICANT_DIGITS);
+        let micros = RefCell::new(histogram.expect("the bounds are valid"));
 
         let begun = Instant::now();
         let task = async |task| loop {

@@ -123,6 +123,7 @@ impl<'a> Writer<'a> {
         let compares = std::mem::take(&mut self.next.compares);
         let txn = self.axon.store.txn().when(compares).then(ops.into_values());
 
+        // A signal may end the command during the commit, so the state is set before it.
         self.set_state(Outcome::Unknown);
         let advice = format!("{keys} may have been {}", self.verb);
         let done = match interrupt::writing(advice, txn.commit()).await {
@@ -192,6 +193,7 @@ impl<'a> Writer<'a> {
         let lines: String =
             self.taken_prefix.iter().chain(&self.written_prefix).map(line).collect();
 
+        // If the steps have consecutive revisions, the selection has nothing but them.
         let has_consecutive_revisions = last.0 - first.0 < steps;
         if is_known && has_consecutive_revisions {
             return lines;

@@ -89,7 +89,8 @@ impl ClusterView {
         self.members.iter().filter_map(|view| view.status.as_ref().ok())
     }
 
-    /// Reports whether the cluster hears from `member`.
+    /// Reports whether the cluster hears from `member`. The node whose status this is has no entry
+    /// among its own peers, and counts as alive.
     pub fn is_alive(&self, member: &MemberStatus) -> bool {
         self.status.peers.iter().find(|peer| peer.id == member.id).is_none_or(|peer| peer.alive)
     }

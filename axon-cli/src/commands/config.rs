@@ -138,6 +138,7 @@ async fn set(
 
     let effect = if shortens_history { ", and delete the history beyond that" } else { "" };
     let action = format!("set {name} to {}{effect}", escaped(value));
+    // Other changes need no confirmation, but `allows` also prints a dry run and ends it.
     if (shortens_history || consent.dry_run) && !consent.allows(axon, action)? {
         return Ok(());
     }

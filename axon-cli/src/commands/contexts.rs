@@ -83,6 +83,7 @@ async fn sign_in(
     let client = request.password(user, password).client().await?;
     discover(&client, context).await?;
 
+    // The client keeps its own token private, so the context needs a session of its own.
     let answer = client.request("POST", "/v1/login", Some(&credentials)).await?;
     let session: NewToken = serde_json::from_slice(&answer).map_err(malformed)?;
     context.token = Some(session.token);

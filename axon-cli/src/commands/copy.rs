@@ -118,6 +118,7 @@ async fn remove_in_steps(axon: &Axon, mut range: KeyRange, count: u64) -> Result
 
 fn report_deleted(axon: &Axon, deleted: u64, revision: Revision) -> Result {
     let undo = if deleted > 0 {
+        // `undo` needs `--partial` for a revision with more keys than one transaction can change.
         let partial = if deleted > OPERATIONS_MAX as u64 { " --partial" } else { "" };
         format!("\nto undo: {} undo {revision}{partial}", axon.command)
     } else {
@@ -234,7 +235,7 @@ impl Transfer {
             return Err(absent(source).hint("--prefix takes all keys that begin with it"));
         };
 
-        // A single key needs no confirmation.
+        // A single key needs no confirmation. In a dry run, `allows` only prints the action.
         if self.consent.dry_run {
             self.consent.allows(axon, format_args!("store {source} as {destination}"))?;
             return Ok(());

@@ -295,10 +295,10 @@ fn check_complete(plan: &UndoPlan) -> Result {
         plan.skipped.iter().filter(|skipped| is_meant(&skipped.reason)).count() as u64
     };
     let changed = count(|reason| matches!(reason, SkipReason::Changed { .. }));
-    let linked = count(|reason| matches!(reason, SkipReason::Linked | SkipReason::TooLarge));
+    let inseparable = count(|reason| matches!(reason, SkipReason::Linked | SkipReason::TooLarge));
 
-    if linked > 0 {
-        let keys = counted(linked, "key");
+    if inseparable > 0 {
+        let keys = counted(inseparable, "key");
         return Err(Exit::Condition
             .because(format!("{keys} stayed as is, because a revision cannot be undone whole"))
             .hint("--partial restores what it can"));

@@ -121,7 +121,7 @@ impl List {
 
     /// Returns the parameters of the query, besides the prefix and the limit.
     async fn parameters(&self, axon: &Axon) -> Result<String> {
-        // An empty preview has the size of the value.
+        // With `preview=0` the server sends the size of each value, but none of its bytes.
         let content = if self.long { "preview=0" } else { "keys_only=true" };
 
         let mut parameters = vec![content.to_owned()];
@@ -251,6 +251,8 @@ impl Usage {
             }
             Ok(())
         };
+
+        // With `preview=0` the server sends the size of each value, but none of its bytes.
         for_each_page(axon, &prefix, "preview=0", count).await?;
         tally.close_current();
         drop(bar);

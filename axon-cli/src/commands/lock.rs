@@ -13,6 +13,7 @@ use axon_core::{Error, Lease, Revision};
 use clap::Args;
 use rustix::process::{Pid, Signal, getpgid, kill_process, kill_process_group};
 use std::collections::HashSet;
+use std::convert::Infallible;
 use std::ffi::OsString;
 use std::fs;
 use std::io::{self, IsTerminal};
@@ -116,15 +117,10 @@ impl Job {
         let mut taken_over = interrupt::take_over()?;
         let signals = &mut taken_over.signals;
 
-        let announce_wait = async {
-            tokio::time::sleep(Duration::from_secs(1)).await;
-            terminal::say("waiting for the lock");
-            std::future::pending().await
-        };
         let acquired = tokio::select! {
             acquired = acquire(&lease, self.wait.unwrap_or(FOREVER)) => acquired.map_err(not_run),
             _ = signals.next() => Err(Exit::Interrupted.because("interrupted")),
-            never = announce_wait => never,
+            never = announce_wait() => match never {},
         };
 
         let result = match &acquired {
@@ -146,6 +142,7 @@ impl Job {
 
     /// Runs the job to its end, forwards signals to it, and ends it if the lock is in danger.
     async fn supervise(&self, lease: &Lease, held: &impl Held, signals: &mut Signals) -> Result {
+        // All processes of the job inherit this variable, by which `signal_job` finds them.
         let marker = format!("AXON_LEASE_{}", lease.id());
         let kill_at = || uptime() + lease.remaining().saturating_sub(self.ttl / KILL_DIVISOR);
 
@@ -215,6 +212,13 @@ impl Job {
             .spawn()
             .map_err(Failure::of_file(Path::new(program)))
     }
+}
+
+/// Tells the user after a second that the lock is still awaited. Never completes.
+async fn announce_wait() -> Infallible {
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    terminal::say("waiting for the lock");
+    std::future::pending().await
 }
 
 /// Returns the result that gives this process the exit code of a job, as a shell would report it.

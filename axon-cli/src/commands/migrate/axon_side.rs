@@ -37,7 +37,8 @@ impl Axon {
         Ok(by_name(&document["roles"], "permissions"))
     }
 
-    /// Applies a step of the migration.
+    /// Applies a step of the migration. Steps are safe to repeat, so one whose outcome is unknown
+    /// is sent again.
     pub async fn migrate(&self, step: Step) -> Result {
         let (path, body) = migration::request(step);
         let mut unknown: Option<Error> = None;
@@ -63,27 +64,31 @@ impl Axon {
         phase: Phase,
         follower: impl Future<Output = Result>,
     ) -> Result<Phase> {
-        let next_phase = async || {
-            let current = self.migration().await.ok()?.phase;
-            (current != phase).then_some(current)
-        };
-        let changed = async {
-            loop {
-                if let Some(next) = next_phase().await {
-                    return next;
-                }
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
-        };
-
         tokio::select! {
-            next = changed => Ok(next),
+            next = self.wait_for_phase_after(phase) => Ok(next),
             Err(failure) = follower => {
-                // The follower may notice first that clients write to its target.
+                // After a switch, the follower may be the first to notice, and fail because clients
+                // write to its target. That is no failure if the phase has changed.
                 interrupt::set_state("");
-                next_phase().await.ok_or(failure)
+                self.phase_after(phase).await.ok_or(failure)
             }
         }
+    }
+
+    /// Waits until the migration has left `phase`, and returns the new one.
+    async fn wait_for_phase_after(&self, phase: Phase) -> Phase {
+        loop {
+            if let Some(next) = self.phase_after(phase).await {
+                return next;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Returns the current phase, unless it is still `phase` or Axon does not answer.
+    async fn phase_after(&self, phase: Phase) -> Option<Phase> {
+        let current = self.migration().await.ok()?.phase;
+        (current != phase).then_some(current)
     }
 }
 
@@ -97,7 +102,7 @@ fn by_name(list: &Value, field: &str) -> BTreeMap<String, Value> {
 
 impl Side for Axon {
     const NAME: &str = "Axon";
-    const FOLLOWER: &str = "axon migrate copy";
+    const FOLLOW_COMMAND: &str = "axon migrate copy";
 
     async fn revision(&self) -> Result<Revision> {
         Ok(self.migration().await?.revision)

@@ -1,9 +1,9 @@
 //! `migrate back`: keeps etcd equal to Axon after the switch, so that clients can return to it.
 
-use super::copy::expect_source;
+use super::copy::verify_source;
 use super::etcd::Etcd;
 use super::etcd_side::WRITER_LEASE;
-use super::mirror::{Mirror, Side, persist};
+use super::mirror::{Mirror, Side, retry_transient};
 use crate::connection::Axon;
 use crate::failure::{Exit, Result};
 use crate::interrupt;
@@ -14,7 +14,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How often it looks for leases that are new or due. The shortest lease lasts 2 s.
+/// How often the command looks for leases that are new or due. The shortest lease lasts 2 s.
 const LEASE_INTERVAL: Duration = Duration::from_millis(400);
 /// The time to live of the [`WRITER_LEASE`]: how long the successor of a killed command waits.
 const WRITER_TTL: Duration = Duration::from_secs(3);
@@ -28,14 +28,16 @@ pub async fn run(etcd: &Etcd, axon: &Axon) -> Result {
         let text = "Axon has not taken over from etcd";
         return Err(Exit::Condition.because(text).hint("run this after `axon migrate switch`"));
     }
-    expect_source(etcd, &status).await?;
+    verify_source(etcd, &status).await?;
 
     interrupt::set_state(
         "etcd no longer follows Axon; repeat the command before one of etcd's leases expires",
     );
+
+    // etcd's leases are renewed from the start: becoming the writer may take longer than a TTL.
     let follower = async {
         tokio::select! {
-            result = persist(async || keep_leases_alive(etcd).await) => result,
+            result = retry_transient(async || keep_leases_alive(etcd).await) => result,
             result = write(etcd, axon) => result,
         }
     };
@@ -46,16 +48,16 @@ pub async fn run(etcd: &Etcd, axon: &Axon) -> Result {
 
 /// Becomes the only writer of etcd, and applies Axon's revisions and compactions.
 async fn write(etcd: &Etcd, axon: &Axon) -> Result {
-    persist(async || become_writer(etcd).await).await?;
+    retry_transient(async || become_writer(etcd).await).await?;
 
-    // Nothing is compacted in an etcd that has diverged.
+    // Check for divergence first, so that nothing is compacted in an etcd that has diverged.
     let mut mirror = Mirror::new(axon, etcd);
-    persist(async || mirror.position().await.map(drop)).await?;
+    retry_transient(async || mirror.position().await.map(drop)).await?;
 
     tokio::select! {
-        result = persist(async || mirror.follow().await) => result,
-        result = persist(async || stay_writer(etcd).await) => result,
-        result = persist(async || compact(etcd, axon).await) => result,
+        result = retry_transient(async || mirror.follow().await) => result,
+        result = retry_transient(async || stay_writer(etcd).await) => result,
+        result = retry_transient(async || compact(etcd, axon).await) => result,
     }
 }
 
@@ -76,7 +78,7 @@ async fn stay_writer(etcd: &Etcd) -> Result {
     loop {
         sleep(LEASE_INTERVAL).await;
 
-        // It expires while etcd is unreachable from here.
+        // A TTL of zero means that the lease has expired, as it does while etcd is unreachable.
         if etcd.keep_alive(&[WRITER_LEASE]).await? == [Duration::ZERO] {
             become_writer(etcd).await?;
         }
@@ -85,12 +87,15 @@ async fn stay_writer(etcd: &Etcd) -> Result {
 
 /// Keeps all of etcd's leases alive. One that expired there would make a revision of etcd's own.
 async fn keep_leases_alive(etcd: &Etcd) -> Result {
+    // When each lease must be renewed next: after a tenth of its TTL.
     let mut renewals: HashMap<LeaseId, Instant> = HashMap::new();
 
     loop {
         let mut leases = BTreeSet::from_iter(etcd.list_leases().await?);
         leases.remove(&WRITER_LEASE);
 
+        // Forget the leases that have ended or are due. Those without an entry are then renewed,
+        // which includes the new ones.
         let now = Instant::now();
         renewals.retain(|lease, due| leases.contains(lease) && *due > now);
 

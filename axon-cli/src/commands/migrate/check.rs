@@ -1,6 +1,6 @@
 //! Finds all that etcd has and Axon could not take. It writes nothing.
 
-use super::client::says;
+use super::client::message_contains;
 use super::etcd::Etcd;
 use super::mirror::Side;
 use crate::connection::Axon;
@@ -40,7 +40,7 @@ pub async fn check(snapshot: &Snapshot, etcd: &Etcd, axon: &Axon) -> Result {
     let accounts = snapshot.accounts()?;
     check.accounts(&accounts).await?;
 
-    // Those that an earlier switch has brought are meant to be replaced.
+    // After an earlier switch, Axon has etcd's users and roles, and they are meant to be replaced.
     if axon.migration().await?.phase == Phase::None {
         check.names(&accounts).await?;
     }
@@ -142,6 +142,7 @@ impl Check<'_> {
         Ok(bytes)
     }
 
+    /// Checks that the node that answers has `bytes` of free disk space.
     async fn disk(&mut self, bytes: u64) -> Result {
         let NodeStatus { status, .. } = self.axon.get("/v1/status").await?;
 
@@ -156,6 +157,7 @@ impl Check<'_> {
         }
     }
 
+    /// Checks that etcd's current keys are within Axon's quotas.
     async fn quotas(&mut self, etcd: &Etcd) -> Result {
         let Quotas { quotas } = self.axon.get("/v1/quotas").await?;
 
@@ -195,12 +197,13 @@ impl Check<'_> {
         }
 
         let Me { enforced, .. } = self.axon.get("/v1/me").await?;
-        match (accounts.users.is_empty(), enforced) {
+        let etcd_has_users = !accounts.users.is_empty();
+        match (etcd_has_users, enforced) {
             // The keys would be open to everybody until the switch.
-            (false, false) => {
+            (true, false) => {
                 self.report("users: etcd requires users, and Axon has none: add an administrator")
             }
-            (true, true) => {
+            (false, true) => {
                 terminal::say(
                     "warning: Axon requires users, and etcd does not: its clients will need one",
                 );
@@ -236,6 +239,7 @@ struct RevisionCheck {
 impl RevisionCheck {
     /// Adds one of its changes. Returns why Axon cannot take the revision with it.
     fn add(&mut self, change: &Change, compacted: Revision) -> Option<&'static str> {
+        // A revision that is too large was reported at an earlier change.
         if !self.size.fits() {
             return None;
         }
@@ -252,14 +256,15 @@ impl RevisionCheck {
     }
 }
 
-/// Tries whether etcd runs with a higher `--max-txn-ops`.
+/// Reports whether etcd runs with a higher `--max-txn-ops`, by sending a read-only transaction with
+/// one operation more than the default allows.
 async fn takes_longer_transactions(etcd: &Etcd) -> Result<bool> {
     let count = RangeRequest { key: "\0".into(), count_only: true, ..RangeRequest::default() };
     let op = RequestOp { request_range: Some(count), ..RequestOp::default() };
 
     match etcd.txn(TxnRequest { success: vec![op; TXN_OPS_MAX + 1], ..Default::default() }).await {
         Ok(_) => Ok(true),
-        Err(status) if says(&status, "too many operations") => Ok(false),
+        Err(status) if message_contains(&status, "too many operations") => Ok(false),
         Err(status) => Err(status.into()),
     }
 }

@@ -38,7 +38,7 @@ pub struct Client {
     members: Vec<Grpc<Channel>>,
     login: Option<AuthenticateRequest>,
     /// Whether its calls may take long even on a healthy member.
-    is_patient: bool,
+    has_long_timeout: bool,
     state: Arc<Mutex<State>>,
 }
 
@@ -68,12 +68,12 @@ impl Client {
 
         let members =
             endpoints.iter().map(|endpoint| connect(endpoint, tls)).collect::<Result<_>>()?;
-        Ok(Self { members, login, is_patient: false, state: Arc::default() })
+        Ok(Self { members, login, has_long_timeout: false, state: Arc::default() })
     }
 
     /// Returns a client for calls that may take long.
-    pub fn patient(&self) -> Self {
-        Self { is_patient: true, ..self.clone() }
+    pub fn with_long_timeout(&self) -> Self {
+        Self { has_long_timeout: true, ..self.clone() }
     }
 
     /// Calls a method of `etcdserverpb`, such as `KV/Range`.
@@ -86,8 +86,8 @@ impl Client {
             .await
     }
 
-    /// Opens a stream, sends `messages`, and returns the first response with the stream of the others.
-    pub async fn open<Q, A>(
+    /// Opens a stream and sends `messages`. Returns the first response, and the stream of the rest.
+    pub async fn open_stream<Q, A>(
         &self,
         method: &str,
         messages: Vec<Q>,
@@ -98,6 +98,7 @@ impl Client {
         A: Message + Default + 'static,
     {
         let attempt = async |mut member: Grpc<Channel>, metadata| {
+            // `take(1)` of a pending stream never ends, and `take(0)` ends at once.
             let rest = stream::pending().take(usize::from(requests == Requests::StayOpen));
             let messages = stream::iter(messages.clone()).chain(rest);
             let request = Request::from_parts(metadata, Extensions::new(), messages);
@@ -106,12 +107,13 @@ impl Client {
             let stream = member.streaming(request, path(method), ProstCodec::default()).await?;
 
             let mut responses = Responses(stream.into_inner());
-            Ok((responses.expect().await?, responses))
+            Ok((responses.next_or_fail().await?, responses))
         };
         self.retry(attempt).await
     }
 
-    /// Runs `attempt` on one member after the other, until it succeeds or another one is pointless.
+    /// Runs `attempt` on one member after the other, in rounds, until it succeeds, fails with an
+    /// error that is not transient, or [`RETRY_TIME`] has passed.
     async fn retry<T>(
         &self,
         attempt: impl AsyncFn(Grpc<Channel>, MetadataMap) -> Result<T, Status>,
@@ -119,7 +121,7 @@ impl Client {
         let deadline = Instant::now() + RETRY_TIME;
         let mut attempt_timeout = self.attempt_timeout();
         let mut failures = 0;
-        let mut was_slow = false;
+        let mut round_had_timeout = false;
 
         loop {
             let current = lock(&self.state).current;
@@ -134,7 +136,7 @@ impl Client {
                 }
                 Ok(Err(status)) => status,
                 Err(_) => {
-                    was_slow = true;
+                    round_had_timeout = true;
                     Status::deadline_exceeded("request timed out")
                 }
             };
@@ -147,13 +149,18 @@ impl Client {
             lock(&self.state).current = (current + 1) % self.members.len();
 
             failures += 1;
-            if failures % self.members.len() == 0 {
-                let may_exist = was_slow || lock(&self.state).was_reached;
-                if !may_exist || Instant::now() >= deadline {
+            let is_end_of_round = failures % self.members.len() == 0;
+            if is_end_of_round {
+                // If every member has failed at once, and none has ever answered, the addresses are
+                // probably wrong.
+                let cluster_may_exist = round_had_timeout || lock(&self.state).was_reached;
+                if !cluster_may_exist || Instant::now() >= deadline {
                     return Err(status);
                 }
 
-                if std::mem::take(&mut was_slow) {
+                // The whole cluster may be slow, so the next round gets more time.
+                if round_had_timeout {
+                    round_had_timeout = false;
                     attempt_timeout *= 2;
                 }
                 sleep(PAUSE).await;
@@ -162,7 +169,7 @@ impl Client {
     }
 
     fn attempt_timeout(&self) -> Duration {
-        if self.is_patient {
+        if self.has_long_timeout {
             return LONG_ATTEMPT_TIMEOUT;
         }
         ATTEMPT_TIMEOUT.max(2 * lock(&self.state).latency)
@@ -171,7 +178,7 @@ impl Client {
     fn record_success(&self, latency: Duration) {
         let mut state = lock(&self.state);
         state.was_reached = true;
-        if !self.is_patient {
+        if !self.has_long_timeout {
             state.latency = latency;
         }
     }
@@ -179,7 +186,7 @@ impl Client {
     /// Returns the metadata of a call. Signs in first, if there is a user without a token.
     async fn metadata(&self, member: &Grpc<Channel>) -> Result<MetadataMap, Status> {
         let mut metadata = MetadataMap::new();
-        // A member without a leader returns an error.
+        // This makes a member without a leader fail the call, so that the next one is tried.
         metadata.insert("hasleader", AsciiMetadataValue::from_static("true"));
 
         let Some(login) = &self.login else { return Ok(metadata) };
@@ -203,7 +210,7 @@ impl Client {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Requests {
     End,
-    /// Its end would end the responses.
+    /// The stream stays open, because its end would end the responses as well.
     StayOpen,
 }
 
@@ -217,7 +224,7 @@ impl<A> Responses<A> {
     }
 
     /// Returns the next response of a stream that should go on. Cancel safe.
-    pub async fn expect(&mut self) -> Result<A, Status> {
+    pub async fn next_or_fail(&mut self) -> Result<A, Status> {
         self.next().await?.ok_or_else(|| Status::unavailable("stream closed"))
     }
 }
@@ -243,19 +250,20 @@ fn path(method: &str) -> PathAndQuery {
 }
 
 /// Reports whether the text of `status` has `part`. etcd's codes do not tell its errors apart.
-pub fn says(status: &Status, part: &str) -> bool {
+pub fn message_contains(status: &Status, part: &str) -> bool {
     status.message().contains(part)
 }
 
 fn is_token_stale(status: &Status) -> bool {
-    status.code() == Code::Unauthenticated || says(status, "revision of auth store is old")
+    status.code() == Code::Unauthenticated
+        || message_contains(status, "revision of auth store is old")
 }
 
 fn is_transient(status: &Status) -> bool {
     use Code::{Cancelled, DeadlineExceeded, Internal, Unavailable, Unknown};
 
     matches!(status.code(), Unavailable | Unknown | Internal | Cancelled | DeadlineExceeded)
-        || says(status, "too many requests")
+        || message_contains(status, "too many requests")
 }
 
 impl From<Status> for Failure {
@@ -263,13 +271,13 @@ impl From<Status> for Failure {
         let text = format!("etcd: {}", cause(&status).trim_start_matches("etcdserver: "));
         let is_denied = ["authentication failed", "user name is empty", "permission denied"]
             .iter()
-            .any(|part| says(&status, part));
+            .any(|part| message_contains(&status, part));
 
         if is_denied || is_token_stale(&status) {
             Exit::Denied
                 .because(text)
                 .hint("pass --etcd-user or --etcd-cert, of a user with the role root")
-        } else if says(&status, "database space exceeded") {
+        } else if message_contains(&status, "database space exceeded") {
             let hint = "compact and defragment etcd, and run `etcdctl alarm disarm`";
             Exit::NotApplied.because(text).hint(hint)
         } else if is_transient(&status) {
@@ -281,10 +289,13 @@ impl From<Status> for Failure {
     }
 }
 
-/// Returns the text of an error: that of the server, or of the system.
+/// Returns the text of the root cause of `status`, or the server's message if it has no cause.
 fn cause(status: &Status) -> String {
-    let last = std::iter::successors(status.source(), |cause| (*cause).source()).last();
-    last.map_or_else(|| status.message().to_owned(), ToString::to_string)
+    let root = std::iter::successors(status.source(), |cause| (*cause).source()).last();
+    match root {
+        Some(root) => root.to_string(),
+        None => status.message().to_owned(),
+    }
 }
 
 /// Fails if a password would cross the network in plain text, although `endpoint` does not say so.

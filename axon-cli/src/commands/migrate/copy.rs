@@ -2,7 +2,7 @@
 
 use super::check::{check, not_empty};
 use super::etcd::Etcd;
-use super::mirror::{Mirror, Side, compacted, persist};
+use super::mirror::{Mirror, Side, compacted, retry_transient};
 use super::snapshot::download;
 use crate::connection::Axon;
 use crate::failure::{Exit, Failure, Result, malformed};
@@ -20,22 +20,23 @@ const RESUME: &str = "repeat the command to resume; `axon migrate abort` ends th
 
 /// Returns once Axon has taken over.
 pub async fn run(etcd: &Etcd, axon: &Axon, directory: &Path) -> Result {
-    // A wrong address is not retried.
+    // One call outside of the retry loop, so that a wrong address fails at once.
     etcd.header().await?;
 
     // The file outlives an interruption: by then etcd may have compacted its revisions.
     let path = directory.join(format!("axon-migrate-{}.snapshot", axon.client.cluster_id()));
     interrupt::set_state(format!("{RESUME}\netcd's snapshot stays in {}", path.display()));
-    let loaded = persist(async || load(etcd, axon, &path).await).await;
+    let loaded = retry_transient(async || load(etcd, axon, &path).await).await;
 
+    // A signal never gets here. After success or a final error, the file is no longer needed.
     let _ = fs::remove_file(&path);
     interrupt::set_state("");
     loaded?;
 
     interrupt::set_state(RESUME);
     let mut mirror = Mirror::new(etcd, axon);
-    let follower = persist(async || {
-        expect_source(etcd, &axon.migration().await?).await?;
+    let follower = retry_transient(async || {
+        verify_source(etcd, &axon.migration().await?).await?;
         mirror.follow().await
     });
     let phase = axon.follow_during(Phase::Following, follower).await?;
@@ -47,8 +48,9 @@ pub async fn run(etcd: &Etcd, axon: &Axon, directory: &Path) -> Result {
     axon.done(&json!({ "primary": "axon" }), "Axon takes writes now, and no longer follows etcd")
 }
 
-/// Checks that `etcd` is the source of the migration, if there is one. Returns that.
-pub async fn expect_source(etcd: &Etcd, status: &MigrationStatus) -> Result<Option<Migration>> {
+/// Checks that `etcd` is the cluster that Axon was copied from. Returns the migration, or `None` if
+/// none has begun.
+pub async fn verify_source(etcd: &Etcd, status: &MigrationStatus) -> Result<Option<Migration>> {
     let Some(source) = status.source.clone() else { return Ok(None) };
     let migration = Migration::try_from(source).map_err(malformed)?;
 
@@ -69,20 +71,24 @@ pub async fn expect_source(etcd: &Etcd, status: &MigrationStatus) -> Result<Opti
 async fn load(etcd: &Etcd, axon: &Axon, path: &Path) -> Result {
     let status = axon.migration().await?;
     let position = status.revision;
-    let base = expect_source(etcd, &status).await?.map(|migration| migration.base);
+    let base = verify_source(etcd, &status).await?.map(|migration| migration.base);
     if status.phase == Phase::Switched {
         return Ok(());
     }
 
-    // The file is incomplete if its download was interrupted.
+    // An earlier run may have left its snapshot. That is usable only if its download was complete,
+    // and if it has the base of this migration.
     let kept = File::open(path).ok().and_then(|file| Snapshot::open(file).ok());
     let kept = kept.filter(|kept| Some(kept.compacted_revision()) == base);
 
     let snapshot = match (kept, base) {
         (Some(kept), _) => kept,
+        // From the base on, the follower gets the revisions from a watch.
         (None, Some(base)) if position >= base => return Ok(()),
+        // Nothing is copied yet, so any snapshot will do.
         (None, _) if position == Revision::INITIAL => begin(etcd, axon, path).await?,
         (None, None) => return Err(not_empty(position)),
+        // The copy was interrupted before the base. Only a snapshot with that base can continue it.
         (None, Some(base)) => {
             let snapshot = save(etcd, path).await?;
             if snapshot.compacted_revision() != base {
@@ -95,6 +101,7 @@ async fn load(etcd: &Etcd, axon: &Axon, path: &Path) -> Result {
     apply(&snapshot, axon, position).await
 }
 
+/// Downloads and checks a snapshot, and begins a migration with its base.
 async fn begin(etcd: &Etcd, axon: &Axon, path: &Path) -> Result<Snapshot> {
     let source = etcd.header().await?.cluster_id;
     let snapshot = save(etcd, path).await?;

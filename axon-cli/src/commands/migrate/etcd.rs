@@ -1,6 +1,6 @@
 //! The calls of etcd that a migration needs, in Axon's types.
 
-use super::client::{Client, Requests, Responses, says};
+use super::client::{Client, Requests, Responses, message_contains};
 use crate::failure::Result;
 use axon_core::migration::Change;
 use axon_core::{Bytes, KeyRange, KeyValue, LeaseId, Revision};
@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use tonic::{Code, Status};
 
 /// The first key. As the end of a range, it means all keys.
-const FIRST: Bytes = Bytes::from_static(&[0]);
+const FIRST_KEY: Bytes = Bytes::from_static(&[0]);
 const COMPACTED: &str = "required revision has been compacted";
 
 /// The keys of the first page. etcd builds a page in its memory, however large its values are.
@@ -39,15 +39,15 @@ pub struct Etcd(pub Client);
 
 /// Reports whether a call has failed because its revision is compacted.
 pub fn is_compacted(status: &Status) -> bool {
-    says(status, COMPACTED)
+    message_contains(status, COMPACTED)
 }
 
 /// Returns the request for the keys with `prefix` at a revision, or else at the latest one.
 pub fn prefix_request(prefix: &[u8], at: Option<Revision>) -> RangeRequest {
-    let key = if prefix.is_empty() { FIRST } else { Bytes::copy_from_slice(prefix) };
+    let key = if prefix.is_empty() { FIRST_KEY } else { Bytes::copy_from_slice(prefix) };
     let range_end = match KeyRange::prefix(prefix).end {
         Bound::Excluded(end) => end,
-        _ => FIRST,
+        _ => FIRST_KEY,
     };
 
     let revision = at.map_or(0, |at| at.0.cast_signed());
@@ -61,16 +61,16 @@ pub fn revision_of(header: Option<&ResponseHeader>) -> Revision {
 
 impl Etcd {
     pub async fn range(&self, request: RangeRequest) -> Result<RangeResponse, Status> {
-        self.0.patient().call("KV/Range", request).await
+        self.0.with_long_timeout().call("KV/Range", request).await
     }
 
     pub async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, Status> {
-        self.0.patient().call("KV/Txn", request).await
+        self.0.with_long_timeout().call("KV/Txn", request).await
     }
 
     /// Returns the header of a linearizable read.
     pub async fn header(&self) -> Result<ResponseHeader, Status> {
-        let request = RangeRequest { key: FIRST, count_only: true, ..RangeRequest::default() };
+        let request = RangeRequest { key: FIRST_KEY, count_only: true, ..RangeRequest::default() };
         let response: RangeResponse = self.0.call("KV/Range", request).await?;
         Ok(response.header.unwrap_or_default())
     }
@@ -88,7 +88,8 @@ impl Etcd {
 
     /// Watches the keys with `prefix` from a revision on.
     pub async fn watch(&self, prefix: &[u8], from: Revision) -> Result<Watch, Status> {
-        // etcd cancels a watch with an expired token as if a permission were missing. A read renews it.
+        // etcd cancels a watch with an expired token as if a permission were missing. So read
+        // first, which replaces such a token.
         self.header().await?;
 
         let RangeRequest { key, range_end, .. } = prefix_request(prefix, None);
@@ -101,17 +102,17 @@ impl Etcd {
         };
         let request = WatchRequest { create_request: Some(create), ..WatchRequest::default() };
         let (first, responses) =
-            self.0.open("Watch/Watch", vec![request], Requests::StayOpen).await?;
+            self.0.open_stream("Watch/Watch", vec![request], Requests::StayOpen).await?;
 
         let mut watch = Watch { responses, changes: VecDeque::new(), is_fragment: false };
-        watch.take(first)?;
+        watch.push_response(first)?;
         Ok(watch)
     }
 
     /// Compacts the history, unless that is done already.
     pub async fn compact(&self, revision: Revision) -> Result<(), Status> {
         let request = CompactionRequest { revision: revision.0.cast_signed(), physical: false };
-        match self.0.patient().call::<_, HeaderResponse>("KV/Compact", request).await {
+        match self.0.with_long_timeout().call::<_, HeaderResponse>("KV/Compact", request).await {
             Err(status) if !is_compacted(&status) => Err(status),
             _ => Ok(()),
         }
@@ -121,9 +122,12 @@ impl Etcd {
     pub async fn snapshot(
         &self,
     ) -> Result<(SnapshotResponse, Responses<SnapshotResponse>), Status> {
-        // The member has then applied every earlier write.
+        // After a linearizable read, the member has applied every earlier write.
         self.header().await?;
-        self.0.patient().open("Maintenance/Snapshot", vec![Empty {}], Requests::End).await
+        self.0
+            .with_long_timeout()
+            .open_stream("Maintenance/Snapshot", vec![Empty {}], Requests::End)
+            .await
     }
 
     /// Returns the number that each change of users and roles raises; `None` before etcd 3.5.
@@ -176,7 +180,7 @@ impl Etcd {
 
         match self.0.call::<_, LeaseGrantResponse>("Lease/LeaseGrant", request).await {
             Ok(_) => Ok(true),
-            Err(status) if says(&status, "lease already exists") => Ok(false),
+            Err(status) if message_contains(&status, "lease already exists") => Ok(false),
             Err(status) => Err(status),
         }
     }
@@ -185,7 +189,7 @@ impl Etcd {
     pub async fn revoke(&self, lease: LeaseId) -> Result<(), Status> {
         let request = LeaseRequest { id: lease.0.cast_signed() };
         match self.0.call::<_, HeaderResponse>("Lease/LeaseRevoke", request).await {
-            Err(status) if !says(&status, "lease not found") => Err(status),
+            Err(status) if !message_contains(&status, "lease not found") => Err(status),
             _ => Ok(()),
         }
     }
@@ -198,12 +202,14 @@ impl Etcd {
 
         for leases in leases.chunks(KEEP_ALIVE_LEASES) {
             let requests = leases.iter().map(|lease| LeaseRequest { id: lease.0.cast_signed() });
-            let (first, mut responses) =
-                self.0.open("Lease/LeaseKeepAlive", requests.collect(), Requests::StayOpen).await?;
+            let (first, mut responses) = self
+                .0
+                .open_stream("Lease/LeaseKeepAlive", requests.collect(), Requests::StayOpen)
+                .await?;
             ttls.push(ttl(first));
 
             for _ in 1..leases.len() {
-                let response = timeout(KEEP_ALIVE_TIMEOUT, responses.expect()).await;
+                let response = timeout(KEEP_ALIVE_TIMEOUT, responses.next_or_fail()).await;
                 let timed_out = |_| Status::deadline_exceeded("keepalive timed out");
                 ttls.push(ttl(response.map_err(timed_out)??));
             }
@@ -233,6 +239,7 @@ impl Scan<'_> {
                 page => page?,
             };
 
+            // etcd limits a page only by its number of keys, so adapt that to the sizes seen.
             let limit =
                 if page.encoded_len() < PAGE_BYTES { request.limit * 2 } else { request.limit / 2 };
             request.limit = limit.clamp(1, PAGE_KEYS_MAX);
@@ -247,6 +254,7 @@ impl Scan<'_> {
     }
 }
 
+/// Reports whether a response was too large. A compacted revision has the code `OutOfRange` too.
 fn is_too_large(status: &Status) -> bool {
     matches!(status.code(), Code::ResourceExhausted | Code::OutOfRange) && !is_compacted(status)
 }
@@ -265,17 +273,20 @@ impl Watch {
         loop {
             if let Some(revision) = self.changes.front().map(Change::revision) {
                 let count = self.changes.partition_point(|change| change.revision() == revision);
-                if count < self.changes.len() || !self.is_fragment {
+                let has_later_revision = count < self.changes.len();
+                let is_complete = has_later_revision || !self.is_fragment;
+                if is_complete {
                     return Ok(self.changes.drain(..count).collect());
                 }
             }
 
-            let response = self.responses.expect().await?;
-            self.take(response)?;
+            let response = self.responses.next_or_fail().await?;
+            self.push_response(response)?;
         }
     }
 
-    fn take(&mut self, response: WatchResponse) -> Result<(), Status> {
+    /// Queues the changes of `response`. Fails if etcd has ended the watch.
+    fn push_response(&mut self, response: WatchResponse) -> Result<(), Status> {
         if response.compact_revision > 0 {
             return Err(Status::out_of_range(COMPACTED));
         }

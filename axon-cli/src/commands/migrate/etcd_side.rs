@@ -1,9 +1,9 @@
 //! etcd as the source and as the target of a migration.
 //!
-//! etcd cannot be told a revision, but it counts as Axon does. So each revision becomes one request,
-//! and the response says whether it got the right number.
+//! A write cannot tell etcd its revision, but etcd numbers revisions as Axon does. So each revision
+//! becomes one request, and the response shows whether it got the right number.
 
-use super::client::says;
+use super::client::message_contains;
 use super::etcd::{Etcd, is_compacted, prefix_request, revision_of};
 use super::mirror::{LEASE_CALLS, Side, Ttls, changes_of, compacted, diverged};
 use crate::failure::{Exit, Failure, Result};
@@ -23,21 +23,23 @@ use tonic::Status;
 /// The lease in etcd that keeps a second `axon migrate back` from writing. It is never copied.
 pub const WRITER_LEASE: LeaseId = LeaseId(u64::from_be_bytes(*b"axonback"));
 
-/// The longest list of a transaction that it sends. etcd takes 128 entries, less those of the lists
-/// around a nested one. So four levels of this length take a million operations.
+/// The longest list of compares or operations in a transaction. etcd allows 128 entries, minus
+/// those of the lists around a nested one. So four levels of this length fit, which hold a million
+/// operations.
 const LIST_MAX: usize = 32;
 /// The keys that a transaction guards, with two compares each.
 const GUARDED_KEYS: usize = LIST_MAX / 2;
 
 impl Side for Etcd {
     const NAME: &str = "etcd";
-    const FOLLOWER: &str = "axon migrate back";
+    const FOLLOW_COMMAND: &str = "axon migrate back";
 
     async fn revision(&self) -> Result<Revision> {
         Ok(revision_of(Some(&self.header().await?)))
     }
 
     async fn takes_writes(&self) -> Result<bool> {
+        // etcd knows nothing of the migration, and never refuses its clients.
         Ok(true)
     }
 
@@ -61,6 +63,7 @@ impl Side for Etcd {
         };
         let watch = self.watch(&[], from).await.map_err(|status| failure(status, from))?;
 
+        // `next` is the revision that is awaited, which the error for a compaction names.
         let revisions = stream::try_unfold((watch, from), move |(mut watch, next)| async move {
             let changes = watch.next().await.map_err(|status| failure(status, next))?;
             let next = changes[0].revision().next();
@@ -103,6 +106,7 @@ impl Side for Etcd {
     }
 
     async fn end_leases(&self, leases: &[LeaseId]) -> Result {
+        // Revoking a lease with keys would delete them, in a revision that Axon does not have.
         let end = async |lease: &LeaseId| {
             if !self.has_keys(*lease).await? {
                 self.revoke(*lease).await?;
@@ -118,20 +122,21 @@ impl Etcd {
     async fn make_revision(&self, source: &impl Side, changes: &[Change]) -> Result {
         let revision = changes[0].revision();
 
-        // The transaction cannot guard so many keys.
+        // The compares guard only the first keys, so a larger revision checks etcd's position.
         if changes.len() > GUARDED_KEYS && self.revision().await?.next() != revision {
             return Err(foreign_write(revision));
         }
 
+        // Leases are copied only periodically, so a key may name one that etcd does not have yet.
         let mut result = self.txn(transaction(changes)).await;
-        if result.as_ref().is_err_and(|status| says(status, "lease not found")) {
+        if result.as_ref().is_err_and(|status| message_contains(status, "lease not found")) {
             self.grant_leases_of(source, changes).await?;
             result = self.txn(transaction(changes)).await;
         }
 
         let reached = match result {
             Ok(response) if response.succeeded => revision_of(response.header.as_ref()),
-            // An earlier attempt of this call may have made it.
+            // A compare has failed. That is expected if an earlier attempt has made the revision.
             Ok(_) if changes_of(self, revision).await? == changes => self.revision().await?,
             Ok(_) => return Err(foreign_write(revision)),
             Err(status) if is_over_limit(&status) => {
@@ -146,6 +151,7 @@ impl Etcd {
         if reached == revision { Ok(()) } else { Err(foreign_write(revision)) }
     }
 
+    /// Creates the leases that the keys of `changes` are attached to.
     async fn grant_leases_of(&self, source: &impl Side, changes: &[Change]) -> Result {
         let leases = changes.iter().filter_map(|change| change.stored()?.lease);
 
@@ -188,6 +194,7 @@ impl Etcd {
 fn transaction(changes: &[Change]) -> TxnRequest {
     let compare = changes.iter().take(GUARDED_KEYS).flat_map(guards).collect();
 
+    // A long list of operations becomes a tree of nested transactions.
     let nested = |ops: &[RequestOp]| {
         let txn = TxnRequest { success: ops.to_vec(), ..TxnRequest::default() };
         RequestOp { request_txn: Some(txn), ..RequestOp::default() }
@@ -213,6 +220,8 @@ fn guards(change: &Change) -> [Compare; 2] {
         mod_revision: change.revision().0.cast_signed(),
         ..of_key(CompareTarget::MOD, CompareResult::LESS)
     };
+    // A put needs the version before its own, which is 0 for a new key. A delete needs any version
+    // above 0, that is, an existing key.
     let has_version = match change.stored() {
         Some(stored) => Compare {
             version: stored.version.cast_signed() - 1,
@@ -236,7 +245,7 @@ fn operation(change: &Change) -> RequestOp {
 }
 
 fn is_over_limit(status: &Status) -> bool {
-    says(status, "request is too large") || says(status, "larger than max")
+    message_contains(status, "request is too large") || message_contains(status, "larger than max")
 }
 
 fn cannot_take(changes: &[Change], status: Status) -> Failure {
@@ -250,6 +259,7 @@ fn cannot_take(changes: &[Change], status: Status) -> Failure {
     Exit::NotApplied.because(text).hint(hint)
 }
 
+/// Returns the error for an etcd that has made a revision of its own.
 fn foreign_write(revision: Revision) -> Failure {
     diverged(revision).hint("a client has written to etcd, or one of its leases has expired")
 }

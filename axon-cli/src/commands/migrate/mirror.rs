@@ -1,6 +1,6 @@
 //! Keeps one store equal to another, revision by revision. It works alike in both directions.
 //!
-//! It remembers nothing that matters: the target's revision says where to continue.
+//! A mirror has no durable state: the target's revision says where to continue.
 
 use crate::failure::{Exit, Failure, Result};
 use crate::terminal;
@@ -35,8 +35,8 @@ pub type Ttls = BTreeMap<LeaseId, Duration>;
 /// etcd or Axon.
 pub trait Side {
     const NAME: &str;
-    /// The command that makes it follow the other store.
-    const FOLLOWER: &str;
+    /// The command that makes this store follow the other one.
+    const FOLLOW_COMMAND: &str;
 
     /// Returns the current revision.
     async fn revision(&self) -> Result<Revision>;
@@ -61,7 +61,7 @@ pub trait Side {
     /// Gives all leases their full time.
     async fn renew_leases(&self) -> Result<Ttls>;
 
-    /// Makes the revisions of `source` that follow `after`.
+    /// Replays `changes`, which are the whole revisions of `source` that follow `after`.
     async fn apply(&self, source: &impl Side, after: Revision, changes: Vec<Change>) -> Result;
 
     /// Creates leases, or corrects their times to live if it can.
@@ -86,7 +86,7 @@ impl<'a, Source: Side, Target: Side> Mirror<'a, Source, Target> {
 
     /// Returns the target's revision, after it has checked that the source has made that one too.
     pub async fn position(&self) -> Result<Revision> {
-        // In this order, a follower that runs meanwhile is never ahead.
+        // Read the target first. In the other order, a running follower could make it seem ahead.
         let position = self.target.revision().await?;
         if position > self.source.revision().await? {
             return Err(Self::diverged(position));
@@ -95,8 +95,8 @@ impl<'a, Source: Side, Target: Side> Mirror<'a, Source, Target> {
             return Ok(position);
         }
 
-        // Stores that have diverged do not make the same revision again. If one has compacted it,
-        // only all keys can tell.
+        // Stores that have diverged do not make the same revision again, so comparing the last one
+        // is enough. If it seems to differ, it may only be compacted: then all keys are compared.
         let (expected, found) =
             tokio::try_join!(changes_of(self.source, position), changes_of(self.target, position))?;
         let is_same_revision = !expected.is_empty() && expected == found;
@@ -116,11 +116,11 @@ impl<'a, Source: Side, Target: Side> Mirror<'a, Source, Target> {
         let mut has_caught_up = false;
         let mut checks = interval(CHECK_INTERVAL);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let goal = self.source.revision().await?;
+        let revision_at_start = self.source.revision().await?;
 
         loop {
             bar.set_position(position.0);
-            if !has_caught_up && position >= goal {
+            if !has_caught_up && position >= revision_at_start {
                 has_caught_up = true;
                 let text = format!(
                     "{} follows {} from revision {position} on",
@@ -132,13 +132,14 @@ impl<'a, Source: Side, Target: Side> Mirror<'a, Source, Target> {
 
             tokio::select! {
                 first = revisions.try_next() => {
-                    let changes = with_ready(first?.unwrap_or_default(), &mut revisions)?;
+                    let changes = append_arrived(first?.unwrap_or_default(), &mut revisions)?;
                     let last = changes.last().map_or(position, Change::revision);
                     self.target.apply(self.source, position, changes).await?;
                     position = last;
                 }
                 _ = checks.tick() => {
-                    bar.set_length(self.check_revisions(position).await?.0);
+                    let source_revision = self.check_revisions(position).await?;
+                    bar.set_length(source_revision.0);
                     self.copy_leases().await?;
                 }
             }
@@ -177,19 +178,19 @@ impl<'a, Source: Side, Target: Side> Mirror<'a, Source, Target> {
 
     /// Gives the target the source's leases. Returns those that only the target has.
     pub async fn add_leases(&mut self) -> Result<Vec<LeaseId>> {
-        // In this order, a lease that only the target has is not a new one.
+        // List the target first. A lease that is then missing in the source has ended there; in the
+        // other order it could be a new one.
         let present = self.target.leases().await?;
         let wanted = self.source.leases().await?;
 
+        // A lease that the target has is still copied once, because a key may have created it with
+        // a placeholder for its TTL.
         self.copied_leases.retain(|lease| present.contains(lease));
         let missing: Vec<_> = wanted.difference(&self.copied_leases).copied().collect();
 
         for leases in missing.chunks(BATCH_LEASES) {
-            let read = async |lease: &LeaseId| {
-                Ok::<_, Failure>(self.source.ttl(*lease).await?.map(|ttl| (*lease, ttl)))
-            };
-            let ttls = stream::iter(leases).map(read).buffer_unordered(LEASE_CALLS);
-            let ttls: Vec<_> = ttls.try_collect().await?;
+            let reads = stream::iter(leases).map(|lease| self.source_ttl(*lease));
+            let ttls: Vec<_> = reads.buffer_unordered(LEASE_CALLS).try_collect().await?;
 
             self.target.grant_leases(ttls.into_iter().flatten().collect()).await?;
             self.copied_leases.extend(leases);
@@ -197,8 +198,14 @@ impl<'a, Source: Side, Target: Side> Mirror<'a, Source, Target> {
         Ok(present.difference(&wanted).copied().collect())
     }
 
-    /// Makes the times to live of the leases that both have equal. A lease may have been revoked and
-    /// granted again, with another one.
+    /// Returns `lease` with its time to live in the source; `None` if it has ended there.
+    async fn source_ttl(&self, lease: LeaseId) -> Result<Option<(LeaseId, Duration)>> {
+        let ttl = self.source.ttl(lease).await?;
+        Ok(ttl.map(|ttl| (lease, ttl)))
+    }
+
+    /// Corrects the target's times to live (`present`) where they differ from the source's
+    /// (`wanted`). A lease may have been revoked and granted again with another TTL.
     pub async fn correct_ttls(&self, mut wanted: Ttls, present: &Ttls) -> Result {
         wanted.retain(|lease, ttl| present.get(lease).is_some_and(|found| found != ttl));
         if wanted.is_empty() {
@@ -206,6 +213,7 @@ impl<'a, Source: Side, Target: Side> Mirror<'a, Source, Target> {
         }
         self.target.grant_leases(wanted.clone()).await?;
 
+        // etcd cannot change the TTL of a lease, so check the result.
         for (lease, ttl) in wanted {
             let found = self.target.ttl(lease).await?.unwrap_or(ttl);
             if found < ttl || found > ttl + TTL_ROUNDING {
@@ -250,7 +258,7 @@ impl<'a, Source: Side, Target: Side> Mirror<'a, Source, Target> {
             return Ok(());
         }
 
-        // If a compaction has removed some of them meanwhile, only all keys can tell.
+        // If a compaction has removed some of them meanwhile, compare all keys instead.
         let is_equal = match self.have_same_revisions(after.next(), upto).await {
             Some(is_equal) => is_equal,
             None => self.first_difference(upto).await?.is_none(),
@@ -258,15 +266,15 @@ impl<'a, Source: Side, Target: Side> Mirror<'a, Source, Target> {
         if is_equal { Ok(()) } else { Err(Self::diverged(upto)) }
     }
 
-    /// Returns `None` if a store does not deliver all of these revisions.
+    /// Reports whether both stores have the same changes in the revisions `from..=upto`. Returns
+    /// `None` if a store does not deliver all of them.
     async fn have_same_revisions(&self, from: Revision, upto: Revision) -> Option<bool> {
         let (mut expected, mut found) =
             tokio::try_join!(self.source.revisions(from), self.target.revisions(from)).ok()?;
 
         for revision in (from.0..=upto.0).map(Revision) {
             let next = async { tokio::try_join!(expected.try_next(), found.try_next()) };
-            let (Some(expected), Some(found)) = timeout(CHANGES_TIMEOUT, next).await.ok()?.ok()?
-            else {
+            let Ok(Ok((Some(expected), Some(found)))) = timeout(CHANGES_TIMEOUT, next).await else {
                 return None;
             };
 
@@ -315,7 +323,7 @@ pub async fn changes_of(side: &impl Side, revision: Revision) -> Result<Vec<Chan
 }
 
 /// Adds the revisions that have arrived already to `changes`.
-fn with_ready(
+fn append_arrived(
     mut changes: Vec<Change>,
     revisions: &mut LocalBoxStream<'_, Result<Vec<Change>>>,
 ) -> Result<Vec<Change>> {
@@ -333,12 +341,12 @@ fn with_ready(
 }
 
 /// Repeats `attempt` while it fails for a cause that may pass, or that an operator can remove.
-pub async fn persist(mut attempt: impl AsyncFnMut() -> Result) -> Result {
+pub async fn retry_transient(mut attempt: impl AsyncFnMut() -> Result) -> Result {
     let mut reported = String::new();
 
     loop {
         let failure = match attempt().await {
-            Err(failure) if failure.may_pass() => failure,
+            Err(failure) if failure.is_transient() => failure,
             result => return result,
         };
 

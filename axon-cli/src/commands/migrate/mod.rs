@@ -1,5 +1,16 @@
 //! `migrate`: moves a running etcd to Axon and back, with its revisions.
 //!
+//! A migration goes through these phases, which Axon records:
+//!
+//! 1. `Copying`: Axon loads etcd's snapshot up to its *base*, the revision up to which etcd was
+//!    compacted.
+//! 2. `Following`: Axon replays etcd's revisions, while the clients still write to etcd.
+//! 3. `Switched`: the clients write to Axon. `migrate back` replays its revisions in etcd, so that
+//!    `switch --back` can return to the second phase.
+//!
+//! The *source* is the store that takes the writes, and the *target* is the other one. The
+//! *follower* is the running `copy` or `back` command. Its *position* is the target's revision.
+//!
 //! Each module uses only those above it:
 //!
 //! | module | |
@@ -141,17 +152,12 @@ impl EtcdOptions {
     }
 
     fn tls(&self) -> Result<Option<ClientTlsConfig>> {
-        let trusting = |ca| {
-            let ca = Certificate::from_pem(terminal::read(ca)?);
-            Result::<_>::Ok(ClientTlsConfig::new().ca_certificate(ca))
-        };
-
         match (&self.etcd_ca, &self.etcd_cert, &self.etcd_key) {
             (None, None, None) => Ok(None),
-            (Some(ca), None, None) => trusting(ca).map(Some),
+            (Some(ca), None, None) => tls_with_ca(ca).map(Some),
             (Some(ca), Some(cert), Some(key)) => {
                 let identity = Identity::from_pem(terminal::read(cert)?, terminal::read(key)?);
-                Ok(Some(trusting(ca)?.identity(identity)))
+                Ok(Some(tls_with_ca(ca)?.identity(identity)))
             }
             _ => {
                 Err(Exit::Usage
@@ -174,6 +180,12 @@ impl EtcdOptions {
         };
         Ok(Some(AuthenticateRequest { name: user.clone(), password }))
     }
+}
+
+/// Returns TLS settings that trust the CA in `file`.
+fn tls_with_ca(file: &Path) -> Result<ClientTlsConfig> {
+    let ca = Certificate::from_pem(terminal::read(file)?);
+    Ok(ClientTlsConfig::new().ca_certificate(ca))
 }
 
 async fn check(etcd: &Etcd, axon: &Axon, directory: &Path) -> Result {

@@ -1,11 +1,13 @@
-//! `migrate prefix`: copies the keys with a prefix into a store that is in use, and then every change.
+//! `migrate prefix`: copies the keys with a prefix into a store that is in use, and then every
+//! change.
 //!
-//! * The copy compares both stores in the order of their keys, and writes only differences. So it can be repeated.
-//! * Changes come from a watch that starts after the revision of the copy. If they are compacted before they were
-//!   read, another copy follows, which also removes keys.
+//! * The copy compares both stores in the order of their keys, and writes only differences. So it
+//!   can be repeated.
+//! * Changes come from a watch that starts after the revision of the copy. If they are compacted
+//!   before they were read, another copy follows, which also removes keys.
 
 use super::etcd::{Etcd, Scan, is_compacted, prefix_request};
-use super::mirror::{Side, persist};
+use super::mirror::{Side, retry_transient};
 use crate::commands::bulk::Writer;
 use crate::connection::{Axon, Consent};
 use crate::failure::{Exit, Failure, Result};
@@ -131,6 +133,7 @@ impl Import<'_> {
     }
 
     async fn copy_revision(&mut self) -> Result<(), Stop> {
+        // An earlier attempt may have left writes in the buffer, which the comparison must see.
         self.writer.flush().await?;
         self.with_lease = 0;
 
@@ -139,24 +142,26 @@ impl Import<'_> {
         let mut source = self.etcd.scan(prefix, revision);
         let mut target = self.axon.store.prefix(prefix).stream().await.map_err(Failure::from)?;
 
-        let mut new = self.next_wanted(&mut source).await?;
-        let mut old = target.try_next().await.map_err(Failure::from)?;
+        // Both sides are in key order, so each round takes the smallest key from either or both.
+        let mut next_in_etcd = self.next_wanted(&mut source).await?;
+        let mut next_in_axon = target.try_next().await.map_err(Failure::from)?;
         loop {
-            let order = match (&new, &old) {
+            let order = match (&next_in_etcd, &next_in_axon) {
                 (None, None) => break,
                 (Some(_), None) => Ordering::Less,
                 (None, Some(_)) => Ordering::Greater,
-                (Some(new), Some(old)) => new.key.cmp(&old.key),
+                (Some(in_etcd), Some(in_axon)) => in_etcd.key.cmp(&in_axon.key),
             };
 
             let mut wanted = None;
             if order.is_le() {
-                wanted = std::mem::replace(&mut new, self.next_wanted(&mut source).await?);
+                wanted = next_in_etcd;
+                next_in_etcd = self.next_wanted(&mut source).await?;
             }
             let mut present = None;
             if order.is_ge() {
-                present =
-                    std::mem::replace(&mut old, target.try_next().await.map_err(Failure::from)?);
+                present = next_in_axon;
+                next_in_axon = target.try_next().await.map_err(Failure::from)?;
             }
             self.reconcile(wanted, present).await?;
         }
@@ -205,24 +210,28 @@ impl Import<'_> {
         terminal::say(format_args!("{}; now copying changes until Ctrl-C", self.summary()));
 
         let stop = Notify::new();
-        let twice = async {
+        let second_signal = async {
             signals.next().await;
             stop.notify_one();
             signals.next().await
         };
         let follower = async {
-            persist(async || self.follow(&stop).await).await?;
+            retry_transient(async || self.follow(&stop).await).await?;
 
-            // The last revision may change nothing below the prefix, so the watch cannot tell the end.
+            // etcd's last revision may change nothing below the prefix, so the watch cannot tell
+            // whether it has seen everything. A last comparison makes sure.
             self.copy().await
         };
 
         tokio::select! {
             result = follower => result,
-            _ = twice => Err(Exit::Interrupted.because("interrupted before the last changes were copied")),
+            _ = second_signal => {
+                Err(Exit::Interrupted.because("interrupted before the last changes were copied"))
+            }
         }
     }
 
+    /// Copies changes until `stop` is notified, and recovers from compactions.
     async fn follow(&mut self, stop: &Notify) -> Result {
         loop {
             match self.watch(stop).await {
@@ -266,6 +275,7 @@ impl Import<'_> {
             let stored = change.stored();
             self.with_lease += u64::from(stored.is_some_and(|stored| stored.lease.is_some()));
 
+            // A key that is left out because of its lease is deleted: Axon may have an old value.
             let kept = stored.filter(|stored| stored.lease.is_none() || self.options.leased);
             let value = kept.map(|kept| kept.value.clone());
             self.writer.write(change.key().clone(), value, KeyLease::None).await?;

@@ -9,15 +9,15 @@ use std::fs::File;
 use std::io::Write;
 use std::path::Path;
 
-/// Downloads a snapshot into an empty `file`, which is in `directory`, and verifies it.
-pub async fn download(etcd: &Etcd, mut file: File, directory: &Path) -> Result<Snapshot> {
+/// Downloads a snapshot into an empty `file`, and verifies it. Errors name `path`.
+pub async fn download(etcd: &Etcd, mut file: File, path: &Path) -> Result<Snapshot> {
     let (first, mut others) = etcd.snapshot().await?;
     let bytes = first.remaining_bytes + first.blob.len() as u64;
     let bar = terminal::bar(bytes, "etcd's snapshot {wide_bar} {bytes}/{total_bytes}, {eta} left");
 
     let mut next = Some(first);
     while let Some(part) = next {
-        file.write_all(&part.blob).map_err(Failure::of_file(directory))?;
+        file.write_all(&part.blob).map_err(Failure::of_file(path))?;
         bar.inc(part.blob.len() as u64);
         next = others.next().await?;
     }

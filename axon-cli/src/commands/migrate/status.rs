@@ -1,6 +1,6 @@
 //! `migrate status`.
 
-use super::copy::expect_source;
+use super::copy::verify_source;
 use super::etcd::Etcd;
 use super::etcd_side::WRITER_LEASE;
 use super::mirror::{Mirror, Side};
@@ -46,13 +46,14 @@ pub async fn run(etcd: &Etcd, axon: &Axon) -> Result {
             .print()?;
     }
 
+    // Only now does an unreachable etcd fail the command.
     etcd_revision?;
-    expect_source(etcd, &status).await?;
+    verify_source(etcd, &status).await?;
     if status.phase == Phase::Switched && etcd.ttl(WRITER_LEASE).await?.is_none() {
         terminal::say("warning: no `axon migrate back` keeps etcd current");
     }
 
-    // A lag means nothing if both have taken writes.
+    // A lag means nothing if both have taken writes, so fail if the stores have diverged.
     match status.phase {
         Phase::Following => Mirror::new(etcd, axon).position().await.map(drop),
         Phase::Switched => Mirror::new(axon, etcd).position().await.map(drop),

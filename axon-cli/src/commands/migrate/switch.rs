@@ -4,7 +4,7 @@
 //! revisions are compared. So the pause does not depend on the size of the store.
 
 use super::check::{check_accounts, warn_of_alarms};
-use super::copy::expect_source;
+use super::copy::verify_source;
 use super::etcd::Etcd;
 use super::mirror::{Mirror, Side, Ttls, diverged};
 use super::snapshot::download_temporary;
@@ -71,15 +71,22 @@ impl Switch {
         let is_on_axon = status.phase == Phase::Switched;
         let primary = if is_on_axon { "Axon" } else { "etcd" };
         interrupt::set_state(format!("nothing was switched: {primary} takes the writes"));
-        expect_source(etcd, &status).await?;
+        verify_source(etcd, &status).await?;
 
-        // A repeated switch succeeds only if the clients lose nothing by moving now.
-        match (is_on_axon, self.back) {
-            (false, false) => return self.to_axon(etcd, axon, directory).await,
-            (true, true) => return self.to_etcd(etcd, axon, directory).await,
-            (false, true) => Mirror::new(etcd, axon).position().await?,
-            (true, false) => Mirror::new(axon, etcd).position().await?,
-        };
+        if self.back && is_on_axon {
+            return self.to_etcd(etcd, axon, directory).await;
+        }
+        if !self.back && !is_on_axon {
+            return self.to_axon(etcd, axon, directory).await;
+        }
+
+        // The switch was made already. Repeating it succeeds only if the stores have not diverged:
+        // otherwise clients that move now would lose writes.
+        if is_on_axon {
+            Mirror::new(axon, etcd).position().await?;
+        } else {
+            Mirror::new(etcd, axon).position().await?;
+        }
 
         let document = json!({ "primary": primary.to_lowercase() });
         axon.done(&document, format_args!("{primary} takes the writes already"))
@@ -88,6 +95,7 @@ impl Switch {
     async fn to_axon(&self, etcd: &Etcd, axon: &Axon, directory: &Path) -> Result {
         warn_of_alarms(etcd).await?;
 
+        // Only a snapshot has the hashes of the passwords.
         let snapshot = download_temporary(etcd, directory).await?;
         let accounts = snapshot.accounts()?;
         let auth_revision = snapshot.auth_revision()?;
@@ -95,7 +103,7 @@ impl Switch {
 
         check_accounts(&accounts, axon).await?;
         if !accounts.users.is_empty() {
-            name_kept_users(&accounts, axon).await?;
+            report_kept_users(&accounts, axon).await?;
             if etcd.auth_revision().await?.is_none() {
                 terminal::say(
                     "warning: this etcd does not report changes of users: change none from now on",
@@ -129,7 +137,8 @@ impl Switch {
 
         let revision = self.hand_over(Mirror::new(axon, etcd)).await?;
 
-        // It fails if Axon has taken another write, and no further one is taken afterwards.
+        // Axon begins to follow etcd again. That step fails if Axon has taken a write after
+        // `revision`, and makes it refuse all further ones.
         interrupt::set_state("`axon migrate status` shows whether it was switched");
         let migration = Migration { source, base: revision };
         axon.migrate(Step::Begin { migration, revision }).await?;
@@ -144,13 +153,15 @@ impl Switch {
         mut mirror: Mirror<'_, Source, Target>,
     ) -> Result<Revision> {
         let Mirror { source, target, .. } = mirror;
-        mirror.position().await?;
 
+        // While the clients run: check for divergence, and compare all keys.
+        mirror.position().await?;
         let compared = source.revision().await?;
-        wait_for(target, compared).await?;
+        wait_for_revision(target, compared).await?;
         mirror.compare_keys(compared).await?;
         terminal::say(format_args!("all keys are equal at revision {compared}"));
 
+        // Catch up with what was written meanwhile, so that little is left for the pause.
         mirror.add_leases().await?;
         let caught_up = wait_for_small_lag(source, target).await?;
         mirror.compare_revisions(compared, caught_up).await?;
@@ -159,13 +170,14 @@ impl Switch {
 
         // Without their clients, leases would expire in both stores: now, or before `back` keeps
         // them alive.
-        let ((wanted, revision), present) =
+        let ((source_ttls, revision), target_ttls) =
             tokio::try_join!(drain(&mirror, caught_up), target.renew_leases())?;
 
         mirror.copy_leases().await?;
-        mirror.correct_ttls(wanted, &present).await?;
+        mirror.correct_ttls(source_ttls, &target_ttls).await?;
 
-        expect_unchanged(source, revision).await?;
+        // Neither store may have been written to since.
+        verify_unchanged(source, revision).await?;
         if target.revision().await? != revision {
             return Err(diverged(revision.next()));
         }
@@ -206,10 +218,10 @@ async fn drain<Source: Side, Target: Side>(
     // The clients wait, so the quiet time is used to compare.
     let stays_quiet = async {
         sleep(QUIET_TIME).await;
-        expect_unchanged(source, revision).await
+        verify_unchanged(source, revision).await
     };
     let is_copied = async {
-        wait_for(target, revision).await?;
+        wait_for_revision(target, revision).await?;
         mirror.compare_revisions(compared, revision).await
     };
     tokio::try_join!(stays_quiet, is_copied)?;
@@ -218,7 +230,7 @@ async fn drain<Source: Side, Target: Side>(
 }
 
 /// Fails if `source` has left `revision`.
-async fn expect_unchanged<Source: Side>(source: &Source, revision: Revision) -> Result {
+async fn verify_unchanged<Source: Side>(source: &Source, revision: Revision) -> Result {
     if source.revision().await? != revision {
         let text = format!("{} still changes", Source::NAME);
         return Err(Exit::Condition.because(text).hint("stop all its clients"));
@@ -238,27 +250,27 @@ async fn wait_for_small_lag<Source: Side, Target: Side>(
         let start = Instant::now();
         let revision = source.revision().await?;
 
-        wait_for(target, revision).await?;
+        wait_for_revision(target, revision).await?;
         if start.elapsed() < SMALL_LAG {
             return Ok(revision);
         }
     }
 
-    let text = format!("`{}` does not keep up with {}", Target::FOLLOWER, Source::NAME);
+    let text = format!("`{}` does not keep up with {}", Target::FOLLOW_COMMAND, Source::NAME);
     Err(Exit::Condition
         .because(text)
         .hint("switch when there are fewer writes, or stop the clients first"))
 }
 
 /// Waits until the follower has brought `target` to a revision.
-async fn wait_for<Target: Side>(target: &Target, revision: Revision) -> Result {
+async fn wait_for_revision<Target: Side>(target: &Target, revision: Revision) -> Result {
     let mut position = target.revision().await?;
     let mut deadline = Instant::now() + FOLLOWER_TIMEOUT;
 
     while position < revision {
         if Instant::now() >= deadline {
             let text = format!("{} stays at revision {position} of {revision}", Target::NAME);
-            let hint = format!("`{}` must be running", Target::FOLLOWER);
+            let hint = format!("`{}` must be running", Target::FOLLOW_COMMAND);
             return Err(Exit::Condition.because(text).hint(hint));
         }
         sleep(POLL_INTERVAL).await;
@@ -274,7 +286,7 @@ async fn wait_for<Target: Side>(target: &Target, revision: Revision) -> Result {
 
 /// Names the users that only Axon has. After an earlier migration, they include those that were
 /// deleted in etcd since.
-async fn name_kept_users(accounts: &Accounts, axon: &Axon) -> Result {
+async fn report_kept_users(accounts: &Accounts, axon: &Axon) -> Result {
     let in_axon = axon.users().await?;
     let kept = in_axon.keys().filter(|name| !accounts.users.contains_key(*name));
 
@@ -292,17 +304,22 @@ async fn name_kept_users(accounts: &Accounts, axon: &Axon) -> Result {
 /// back, since etcd cannot check the hashes of Axon's passwords.
 async fn warn_of_differences(accounts: &Accounts, axon: &Axon) -> Result {
     let users = accounts.users.iter().map(|(name, user)| (name.clone(), json!(user.roles)));
-    warn("user", &users.collect(), &axon.users().await?);
+    warn_of_entries("user", &users.collect(), &axon.users().await?);
 
     let roles = accounts.roles.iter().map(|(name, permissions)| {
         let documents = permissions.iter().map(|one| json!(PermissionDocument::new(one)));
         (name.clone(), documents.collect())
     });
-    warn("role", &roles.collect(), &axon.roles().await?);
+    warn_of_entries("role", &roles.collect(), &axon.roles().await?);
     Ok(())
 }
 
-fn warn(what: &str, in_etcd: &BTreeMap<String, Value>, in_axon: &BTreeMap<String, Value>) {
+/// Warns of each user or role (`what`) that differs between the two stores.
+fn warn_of_entries(
+    what: &str,
+    in_etcd: &BTreeMap<String, Value>,
+    in_axon: &BTreeMap<String, Value>,
+) {
     for name in in_etcd.keys().chain(in_axon.keys()).collect::<BTreeSet<_>>() {
         let difference = match (in_etcd.get(name), in_axon.get(name)) {
             (Some(_), None) => "exists only in etcd",
