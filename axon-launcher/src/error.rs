@@ -143,5 +143,8 @@ impl From<ControlError> for Problem {
 
 /// Returns the message of the innermost source of `error`, which names the problem.
 pub fn root_cause(error: &dyn Error) -> String {
-    error.source().map_or_else(|| error.to_string(), root_cause)
+    match error.source() {
+        Some(source) => root_cause(source),
+        None => error.to_string(),
+    }
 }

@@ -15,7 +15,7 @@ use axon_dashboard::Monitor;
 use axon_server::cli::args::access;
 use axon_server::cli::watched_file::WatchedFile;
 use axon_server::net::tls::{Certificates, Tls, TlsVersion};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -55,12 +55,14 @@ impl Launcher {
         let manifest = first_start::load_or_create(&data, base_port, nodes)?;
 
         // The file is watched before it is read, so that no change is missed.
-        let secret_file = WatchedFile::new(data.secret());
+        let secret_file = WatchedFile::new(data.secret_path());
         let Shared { secret, launcher_token } = secret::share(&data, &manifest, access.token())?;
         let client = NodeClient::new(launcher_token.clone());
         client.trust(&secret);
-        let tls =
-            Tls::new(&certificates(secret, &public_hosts), None, TlsVersion::V1_3)?.without_http2();
+
+        let client_ca = None;
+        let tls = Tls::new(&certificates(secret, &public_hosts), client_ca, TlsVersion::V1_3)?
+            .without_http2();
 
         let directory = data.dashboard();
         let events = Monitor::open_events(Some(&directory));
@@ -110,7 +112,7 @@ async fn reconcile(supervisor: Supervisor) {
     let mut ticks = tokio::time::interval(RECONCILE_EVERY);
     loop {
         ticks.tick().await;
-        if supervisor.nodes.check_open().is_err() {
+        if supervisor.nodes.is_stopping() {
             return;
         }
 
@@ -145,12 +147,22 @@ async fn reload_secret(
             continue;
         }
 
-        let renewed = access::secret(file.path()).and_then(|secret| {
-            client.trust(&secret);
-            tls.set(&certificates(secret, &public_hosts), None)
-        });
-        if let Err(error) = renewed {
+        if let Err(error) = apply_secret(file.path(), &client, &tls, &public_hosts) {
             tracing::warn!("cannot reload the cluster secret, keeping the old one: {error}");
         }
     }
+}
+
+/// Reads the secret at `path`, and uses it to verify the nodes and for the launcher's certificate.
+fn apply_secret(
+    path: &Path,
+    client: &NodeClient,
+    tls: &Tls,
+    public_hosts: &[String],
+) -> Result<(), String> {
+    let secret = access::secret(path)?;
+    client.trust(&secret);
+
+    let client_ca = None;
+    tls.set(&certificates(secret, public_hosts), client_ca)
 }

@@ -112,9 +112,11 @@ async fn run_until_signal(
     let supervisor = &launcher.actions.supervisor;
     print_nodes(&supervisor.manifest.get(), address);
     tokio::select! {
-        reason = signals.next() => Ok(reason),
-        never = print_when_ready(supervisor, begun) => match never {},
+        reason = signals.next() => return Ok(reason),
+        () = print_when_ready(supervisor, begun) => {}
     }
+
+    Ok(signals.next().await)
 }
 
 /// Stops all nodes, or kills them after a second signal. Returns the launcher's exit code.
@@ -168,14 +170,13 @@ fn print_nodes(manifest: &Manifest, address: SocketAddr) {
     }
 }
 
-/// Prints when the cluster has a leader and when it has all voters, and then never returns.
-async fn print_when_ready(supervisor: &Supervisor, begun: Instant) -> std::convert::Infallible {
+/// Prints when the cluster has a leader and when it has all voters.
+async fn print_when_ready(supervisor: &Supervisor, begun: Instant) {
     let leader = supervisor.until_leader().await;
     print(&format!("ready in {:.1} s, leader {leader}", begun.elapsed().as_secs_f64()));
 
     let voters = supervisor.until_complete().await;
     print(&format!("complete in {:.1} s, {voters} voters", begun.elapsed().as_secs_f64()));
-    std::future::pending().await
 }
 
 /// Prints a line. A closed standard output is no reason to stop.

@@ -127,11 +127,18 @@ impl Operations {
         timeout: Duration,
         wanted: impl Fn(&Entry) -> bool,
     ) -> Option<Operation> {
+        // Every change of the entry wakes the receivers of `cancel`, not only a cancellation.
         let mut changes = self.entries().get(&id)?.cancel.subscribe();
         let is_pending = || self.entries().get(&id).is_some_and(|entry| !wanted(entry));
 
-        // `changed` fails when the entry is removed, which drops the sender.
-        let waiting = async { while is_pending() && changes.changed().await.is_ok() {} };
+        let waiting = async {
+            while is_pending() {
+                // This fails when the entry is removed, which drops the sender.
+                if changes.changed().await.is_err() {
+                    break;
+                }
+            }
+        };
         tokio::time::timeout(timeout, waiting).await.ok();
         self.find(id)
     }
@@ -196,6 +203,7 @@ impl Entry {
 
     /// Ends the running step, and records how long it took.
     fn end_step(&mut self, state: Progress) {
+        // The snapshot has the duration of the running step.
         self.operation = self.snapshot();
         self.step_began = Instant::now();
         if let Some(step) = running_step(&mut self.operation) {
@@ -229,16 +237,16 @@ pub struct Run {
 
 impl Run {
     /// Begins the next step, unless the operation was cancelled.
-    pub fn next(&self, cancel: Cancel) -> Result<(), ControlError> {
+    pub fn begin_step(&self, cancel: Cancel) -> Result<(), ControlError> {
         if *self.cancelled.borrow() {
             return Err(ControlError::Cancelled);
         }
-        self.advance(cancel);
+        self.force_step(cancel);
         Ok(())
     }
 
     /// Begins the next step, whether or not the operation was cancelled.
-    pub fn advance(&self, cancel: Cancel) {
+    pub fn force_step(&self, cancel: Cancel) {
         self.change(|entry| {
             entry.end_step(Progress::Done);
             entry.waits = cancel == Cancel::Now;
@@ -261,7 +269,10 @@ impl Run {
     }
 
     /// Awaits `waiting`, unless the operation is cancelled.
-    pub async fn wait<T>(&self, waiting: impl Future<Output = T>) -> Result<T, ControlError> {
+    pub async fn unless_cancelled<T>(
+        &self,
+        waiting: impl Future<Output = T>,
+    ) -> Result<T, ControlError> {
         let mut cancelled = self.cancelled.clone();
         tokio::select! {
             biased;

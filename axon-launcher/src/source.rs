@@ -63,7 +63,7 @@ impl Source for Processes {
     }
 
     fn is_stopping(&self) -> bool {
-        self.supervisor.nodes.check_open().is_err()
+        self.supervisor.nodes.is_stopping()
     }
 }
 
@@ -73,6 +73,7 @@ fn node(spec: &NodeSpec, view: &View) -> Node {
         Phase::Removed => State::Removed,
         _ if spec.decommission.is_some() => State::Decommissioning,
         Phase::Stopped => State::Stopped,
+        // A node that responds, but is not a member yet, is still shown as starting.
         Phase::Running { .. } if view.observed != Observation::Joining => State::Running,
         Phase::Starting { .. } | Phase::Running { .. } => State::Starting,
         Phase::Unhealthy { .. } => State::Unhealthy,

@@ -102,7 +102,7 @@ pub async fn delete_directory(
     let cluster = supervisor.manifest.get().cluster_id;
 
     tokio::task::spawn_blocking(move || {
-        data.retire(&name, cluster)?;
+        data.move_to_trash(&name, cluster)?;
         data.empty_trash(&name)
     })
     .await??;
@@ -121,7 +121,7 @@ async fn remove_and_stop(supervisor: &Supervisor, node: &NodeHandle) -> Result<(
         // the next launcher continues.
         let is_not_removed =
             matches!(error, ControlError::Rejected(_) | ControlError::Unavailable(_));
-        if is_not_removed && supervisor.nodes.check_open().is_ok() {
+        if is_not_removed && !supervisor.nodes.is_stopping() {
             abandon(supervisor, node).await?;
         }
         return Err(error);
@@ -130,7 +130,8 @@ async fn remove_and_stop(supervisor: &Supervisor, node: &NodeHandle) -> Result<(
     node.stop().await;
     node.until_stopped().await?;
 
-    // The node was removed once, so the mark stays, whatever the response.
+    // The node may have joined again before it stopped. It was removed once, so the mark stays,
+    // whatever the response.
     remove(supervisor, node).await.map_err(|error| {
         ControlError::OutcomeUnknown(format!("{error}. The launcher keeps retrying"))
     })

@@ -115,8 +115,10 @@ impl Actions {
         if_busy: IfBusy,
     ) -> Result<Started, ControlError> {
         let nodes = &self.supervisor.nodes;
+
+        // A stop or a kill is never queued, and is accepted even while the launcher stops.
         if !is_urgent(action.as_str()) {
-            nodes.check_open()?;
+            nodes.check_not_stopping()?;
             if if_busy == IfBusy::Wait {
                 self.until_idle(name).await;
             }
@@ -134,7 +136,7 @@ impl Actions {
         checked.map_err(|rejection| self.reject(&request, rejection.into()))?;
 
         let actions = self.clone();
-        self.start(request, dry_run.steps.clone(), |run| async move {
+        self.spawn_operation(request, dry_run.steps.clone(), |run| async move {
             steps::execute(&actions, action, &node, &dry_run, &run).await
         })
     }
@@ -144,7 +146,7 @@ impl Actions {
     /// # Errors
     /// If another operation is in progress, or the restart is unsafe.
     pub async fn rolling_restart(&self, actor: &str) -> Result<Started, ControlError> {
-        self.supervisor.nodes.check_open()?;
+        self.supervisor.nodes.check_not_stopping()?;
         let cluster = cluster_state(self).await;
         let Decision { dry_run, checked } = decide_rolling(&cluster);
 
@@ -156,7 +158,7 @@ impl Actions {
             rolling_order(&cluster).iter().map(|node| node.name.clone()).collect();
         let actions = self.clone();
         let actor = actor.to_owned();
-        self.start(request, dry_run.steps, |run| async move {
+        self.spawn_operation(request, dry_run.steps, |run| async move {
             rolling_restart::run(&actions, &order, &actor, &run).await
         })
     }
@@ -171,7 +173,7 @@ impl Actions {
         membership: NewMembership,
         actor: &str,
     ) -> Result<Started, ControlError> {
-        self.supervisor.nodes.check_open()?;
+        self.supervisor.nodes.check_not_stopping()?;
         let request = Request::new("add", format!("add {name}"), Some(name), actor);
         let created = self.create_node(name, membership).await;
         let node = created.map_err(|error| self.reject(&request, error))?;
@@ -186,7 +188,7 @@ impl Actions {
         }
 
         let actions = self.clone();
-        let started = self.start(request, steps, |run| async move {
+        let started = self.spawn_operation(request, steps, |run| async move {
             steps::add(&actions, &node, membership, &run).await
         });
 
@@ -239,7 +241,7 @@ impl Actions {
     }
 
     /// Begins an operation with these `steps`, and runs `work` in a task of its own.
-    fn start<F, Fut>(
+    fn spawn_operation<F, Fut>(
         &self,
         request: Request,
         steps: Vec<String>,
@@ -285,8 +287,9 @@ impl Actions {
         });
         let Some(running) = running else { return };
 
-        // Cancelling fails if the operation has ended in the meantime.
         self.operations.until_waits(running.id, QUEUE_TIMEOUT).await;
+
+        // Cancelling fails if the operation has ended in the meantime.
         self.operations.cancel(running.id).ok();
         self.operations.until_ended(running.id, QUEUE_TIMEOUT).await;
     }

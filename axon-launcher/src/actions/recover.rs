@@ -131,6 +131,7 @@ fn show(data: &DataDir, server: &Path, directories: &[PathBuf]) -> Result<(), St
     let id = text_field(&report, "cluster_id")?;
     print(findings)?;
 
+    // `majority`: the directories hold a quorum. `unfinished`: a recovery of one was interrupted.
     let is_intact = report["majority"] == true && report["unfinished"] != true;
     if is_intact {
         return Ok(());
@@ -186,6 +187,7 @@ fn create_cluster(data: &DataDir, server: &Path, plan: &Plan) -> Result<NewClust
     let directory = [data.replica(&plan.survivor)];
     let lost = plan.lost.to_string();
 
+    // If the survivor is no longer in the lost cluster, it is already in the new one.
     let report = run_server_json(server, &directory, &[])?;
     if text_field(&report, "cluster_id")? != lost {
         return NewCluster::parse(&report, &report["replicas"][0]);

@@ -39,12 +39,12 @@ async fn restart_all(actions: &Actions, order: &[String], run: &Run) -> Result<(
 
 /// Restarts one node, as one step of the operation.
 async fn restart(actions: &Actions, name: &str, run: &Run) -> Result<(), ControlError> {
-    run.next(Cancel::AfterStep)?;
+    run.begin_step(Cancel::AfterStep)?;
     let Some(node) = find_if_wanted(&actions.supervisor, name) else {
         run.note("skipped: the node was stopped");
         return Ok(());
     };
-    run.wait(until_others_are_ready(actions, name)).await??;
+    run.unless_cancelled(until_others_are_ready(actions, name)).await??;
 
     run.note("stopping");
     let request_lock = take_down(actions, &node, Action::Restart, QuorumLoss::Forbidden).await?;

@@ -7,8 +7,9 @@
 //! * Leadership is transferred before the leader stops, so that writes do not wait for an election.
 //! * Waiting can be cancelled, and has a deadline.
 //!
-//! The names of the steps come from [`decide`]. Each call of [`Run::next`] or [`Run::advance`] here
-//! begins the next one of them.
+//! The names of the steps come from [`decide`]. Each call of [`Run::begin_step`] or
+//! [`Run::force_step`] here begins the next one of them. Its argument says whether a client may
+//! cancel the operation during that step.
 
 use super::{Actions, NewMembership, decommission};
 use crate::data_dir::manifest::{Desired, NodeName};
@@ -63,9 +64,10 @@ pub async fn execute(
     dry_run: &DryRun,
     run: &Run,
 ) -> Result<(), ControlError> {
+    // An action that takes the leader down has the transfer of leadership as an extra first step.
     if dry_run.moves_leadership() && action != Action::Transfer {
-        run.next(Cancel::AfterStep)?;
-        if let Err(error) = run.wait(move_leadership(actions, node)).await? {
+        run.begin_step(Cancel::AfterStep)?;
+        if let Err(error) = run.unless_cancelled(move_leadership(actions, node)).await? {
             if matches!(action, Action::Restart | Action::Replace) {
                 return Err(error);
             }
@@ -88,20 +90,20 @@ pub async fn execute(
 }
 
 async fn start(actions: &Actions, node: &NodeHandle, run: &Run) -> Result<(), ControlError> {
-    run.next(Cancel::AfterStep)?;
+    run.begin_step(Cancel::AfterStep)?;
     {
         let _request = node.request_lock.lock().await;
         actions.supervisor.manifest.set_desired(node.name(), Desired::Running).await?;
         node.start().await;
     }
-    run.wait(until_started(node)).await??;
+    run.unless_cancelled(until_started(node)).await??;
 
-    run.next(Cancel::Now)?;
+    run.begin_step(Cancel::Now)?;
     wait_until_ready(actions, node, run).await
 }
 
 async fn stop(supervisor: &Supervisor, node: &NodeHandle, run: &Run) -> Result<(), ControlError> {
-    run.next(Cancel::No)?;
+    run.begin_step(Cancel::No)?;
     let _request = node.request_lock.lock().await;
     supervisor.manifest.set_desired(node.name(), Desired::Stopped).await?;
     node.stop().await;
@@ -114,14 +116,14 @@ async fn restart(
     dry_run: &DryRun,
     run: &Run,
 ) -> Result<(), ControlError> {
-    run.next(Cancel::No)?;
+    run.begin_step(Cancel::No)?;
     let loss = if dry_run.loses_quorum() { QuorumLoss::Accepted } else { QuorumLoss::Forbidden };
     let request_lock = take_down(actions, node, Action::Restart, loss).await?;
 
-    run.advance(Cancel::No);
+    run.force_step(Cancel::No);
     bring_up(node, request_lock).await?;
 
-    run.advance(Cancel::Now);
+    run.force_step(Cancel::Now);
     wait_until_ready(actions, node, run).await
 }
 
@@ -131,18 +133,18 @@ async fn restart(
 /// If the launcher is killed in between, the next one starts the node, which continues in the same
 /// way.
 async fn replace(actions: &Actions, node: &NodeHandle, run: &Run) -> Result<(), ControlError> {
-    run.next(Cancel::No)?;
+    run.begin_step(Cancel::No)?;
     let request_lock = take_down(actions, node, Action::Replace, QuorumLoss::Forbidden).await?;
     let stopped = node.until_stopped().await;
 
-    run.advance(Cancel::No);
+    run.force_step(Cancel::No);
     let deleted = match stopped {
         Ok(()) => decommission::delete_directory(&actions.supervisor, node.name()).await,
         Err(error) => Err(error),
     };
 
     // Errors are returned only after the start: the node should run even with its old data.
-    run.advance(Cancel::No);
+    run.force_step(Cancel::No);
     let started = bring_up(node, request_lock).await;
     deleted?;
     started?;
@@ -157,7 +159,7 @@ async fn replace(actions: &Actions, node: &NodeHandle, run: &Run) -> Result<(), 
 }
 
 async fn kill(node: &NodeHandle, run: &Run) -> Result<(), ControlError> {
-    run.next(Cancel::No)?;
+    run.begin_step(Cancel::No)?;
     let Some(pid) = node.view().pid else {
         run.note("no process is running");
         return Ok(());
@@ -176,7 +178,7 @@ async fn promote(
     node: &NodeHandle,
     run: &Run,
 ) -> Result<(), ControlError> {
-    run.next(Cancel::No)?;
+    run.begin_step(Cancel::No)?;
     let path = format!("/v1/members/{}/promote", id_of(supervisor, node)?);
     change_cluster(supervisor, &path, String::new()).await?;
 
@@ -186,12 +188,12 @@ async fn promote(
 
 /// Makes `node` the leader.
 async fn transfer(actions: &Actions, node: &NodeHandle, run: &Run) -> Result<(), ControlError> {
-    run.next(Cancel::No)?;
+    run.begin_step(Cancel::No)?;
     let id = id_of(&actions.supervisor, node)?;
     let body = json!({ "to": id }).to_string();
     change_cluster(&actions.supervisor, "/v1/leader/transfer", body).await?;
 
-    // The verdict names a new leader only once it has committed an entry.
+    // The cluster's health names a new leader only once it has committed an entry.
     let leader = async || cluster_state(actions).await.view?.health().leader;
     let deadline = Instant::now() + TRANSFER_TIMEOUT;
     while leader().await != Some(id) {
@@ -206,12 +208,12 @@ async fn transfer(actions: &Actions, node: &NodeHandle, run: &Run) -> Result<(),
 
 /// Decommissions a node. Deleting its directory is the second step of the operation.
 async fn delete(supervisor: &Supervisor, node: &NodeHandle, run: &Run) -> Result<(), ControlError> {
-    run.next(Cancel::No)?;
+    run.begin_step(Cancel::No)?;
     let _taking_down = supervisor.taking_down.lock().await;
     let _request = node.request_lock.lock().await;
 
     decommission::mark_removing(supervisor, node.name()).await?;
-    decommission::decommission(supervisor, node, || run.advance(Cancel::No)).await
+    decommission::decommission(supervisor, node, || run.force_step(Cancel::No)).await
 }
 
 /// Starts a new node and waits until it has reached `membership`.
@@ -221,12 +223,12 @@ pub async fn add(
     membership: NewMembership,
     run: &Run,
 ) -> Result<(), ControlError> {
-    run.next(Cancel::AfterStep)?;
+    run.begin_step(Cancel::AfterStep)?;
     {
         let _request = node.request_lock.lock().await;
         node.start().await;
     }
-    run.wait(until_started(node)).await??;
+    run.unless_cancelled(until_started(node)).await??;
 
     join_step(actions, node, run, is_member).await?;
     join_step(actions, node, run, is_ready).await?;
@@ -340,7 +342,7 @@ pub async fn wait_until_ready(
     node: &NodeHandle,
     run: &Run,
 ) -> Result<(), ControlError> {
-    run.wait(until_shown(actions, node, run, READY_TIMEOUT, is_ready)).await?
+    run.unless_cancelled(until_shown(actions, node, run, READY_TIMEOUT, is_ready)).await?
 }
 
 /// Runs a step that waits until a joining node is as `wanted`, unless the operation is cancelled.
@@ -350,12 +352,12 @@ async fn join_step(
     run: &Run,
     wanted: fn(&Node) -> bool,
 ) -> Result<(), ControlError> {
-    run.next(Cancel::Now)?;
-    run.wait(until_shown(actions, node, run, JOIN_TIMEOUT, wanted)).await?
+    run.begin_step(Cancel::Now)?;
+    run.unless_cancelled(until_shown(actions, node, run, JOIN_TIMEOUT, wanted)).await?
 }
 
-/// Waits until the monitor shows a node as `wanted`. Meanwhile, the note of the running step says
-/// what is missing.
+/// Waits until the dashboard's monitor shows a node as `wanted`. Meanwhile, the note of the running
+/// step says what is missing.
 async fn until_shown(
     actions: &Actions,
     node: &NodeHandle,
@@ -450,7 +452,7 @@ pub async fn decide_now(
 
 /// Returns the state of the cluster, after asking all nodes.
 pub async fn cluster_state(Actions { supervisor, monitor, .. }: &Actions) -> ClusterState {
-    let is_blank =
+    let has_no_data =
         |name: &str| name.parse().is_ok_and(|name| !supervisor.data.holds_replica(&name));
     let deadline = Instant::now() + AGREEMENT_TIMEOUT;
 
@@ -458,7 +460,7 @@ pub async fn cluster_state(Actions { supervisor, monitor, .. }: &Actions) -> Clu
         monitor.refresh().await;
         let is_formed = supervisor.manifest.get().formed;
         let phase = if is_formed { ClusterPhase::Formed } else { ClusterPhase::Forming };
-        let cluster = monitor.cluster_state(phase, is_blank);
+        let cluster = monitor.cluster_state(phase, has_no_data);
 
         // The members notice one after the other that a node has started or stopped. Until they
         // agree, that looks like a partition.

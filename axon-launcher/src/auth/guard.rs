@@ -111,6 +111,8 @@ impl Guard {
         let tokens = access.token().into_iter().chain([launcher_token]);
         let tokens = tokens.map(|accepted| accepted.token.clone()).collect();
         let allows_anonymous = access.token().is_none();
+
+        // The accepted values of `Host`. The empty lists add no host names to `localhost`.
         let hosts = match access {
             Access::Loopback => Hosts::Loopback(Vec::new()),
             Access::Token(_) => Hosts::Any,
@@ -129,7 +131,7 @@ impl Guard {
     /// Authenticates and authorizes a request, and passes it on if it is allowed.
     async fn serve(&self, mut request: Request, next: Next) -> Result<Response, Problem> {
         let client = self.identify(&request);
-        let peer = peer(&request);
+        let address = client_address(&request);
         request.extensions_mut().insert(client.clone());
 
         let path = request.uri().path();
@@ -140,10 +142,10 @@ impl Guard {
         // An action is never allowed from the cache, so that a revocation takes effect at once.
         let is_action = !request.method().is_safe() && needed > Rights::User;
         let age_max = if is_action { Duration::ZERO } else { VALID_FOR };
-        let rights = self.users.rights(&client, peer, age_max).await?;
+        let rights = self.users.rights(&client, address, age_max).await?;
         let user = self.users.name(&client);
         if rights < needed {
-            return Err(self.refuse(user.as_deref(), peer, rights, needed));
+            return Err(self.refuse(user.as_deref(), address, rights, needed));
         }
 
         // The launcher answers this itself, so that the dashboard opens while no node runs.
@@ -154,7 +156,7 @@ impl Guard {
             return Ok(Json(me).into_response());
         }
 
-        let response = self.run(user, request, next).await;
+        let response = self.serve_within_limits(user, request, next).await;
 
         // The node ends a user's forwarded streams itself, and lets them outlast the session.
         let is_left_to_node = matches!(client, Client::User(_)) && needed == Rights::User;
@@ -163,7 +165,8 @@ impl Guard {
             return Ok(response);
         }
 
-        let revoked = Box::pin(self.users.clone().until_revoked(client, peer, needed));
+        // Any other stream is cut off here when its client loses the rights to it.
+        let revoked = Box::pin(self.users.clone().until_revoked(client, address, needed));
         Ok(response.map(|body| Body::from_stream(body.into_data_stream().take_until(revoked))))
     }
 
@@ -171,7 +174,7 @@ impl Guard {
     fn refuse(
         &self,
         user: Option<&str>,
-        peer: Option<IpAddr>,
+        address: Option<IpAddr>,
         rights: Rights,
         needed: Rights,
     ) -> Problem {
@@ -187,25 +190,33 @@ impl Guard {
             _ => Problem::new(Code::Forbidden, "requires the permission `operator`"),
         };
 
-        if let Some(address) = peer {
+        if let Some(address) = address {
             self.audit.refused(Entry { user, address, route: "launcher" }, problem.message());
         }
         problem
     }
 
     /// Serves a request of `user` within that user's share of the connections and the memory.
-    async fn run(&self, user: Option<String>, mut request: Request, next: Next) -> Response {
+    async fn serve_within_limits(
+        &self,
+        user: Option<String>,
+        mut request: Request,
+        next: Next,
+    ) -> Response {
         request.extensions_mut().insert(Actor::of(user.as_deref()));
         let Some(connection) = request.extensions().get::<Connection>().cloned() else {
             return next.run(request).await;
         };
 
-        let anonymous = || net::Client::at(connection.address());
-        let client = user.map_or_else(anonymous, |name| net::Client::User(name.into()));
+        let client = match user {
+            Some(name) => net::Client::User(name.into()),
+            None => net::Client::at(connection.address()),
+        };
         if let Err(problem) = connection.admit(&client) {
             return problem.into_response();
         }
 
+        // Each chunk of the response counts against the budget until it is dropped.
         let budget = self.responses.clone();
         let account = connection.account(client);
         let charge = move |data| Ok(budget.permit(account.clone()).attach(data));
@@ -248,7 +259,7 @@ fn needed_rights(method: &Method, path: &str) -> Option<Rights> {
 }
 
 /// Returns the address that a request comes from.
-pub fn peer(request: &Request) -> Option<IpAddr> {
+pub fn client_address(request: &Request) -> Option<IpAddr> {
     request.extensions().get().map(Connection::address)
 }
 

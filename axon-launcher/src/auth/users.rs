@@ -98,15 +98,15 @@ impl Users {
         Self { supervisor, allows_anonymous, cache: Mutex::default(), marker }
     }
 
-    /// Returns what `client`, connected from `peer`, may do. Uses a cached result if it is younger
-    /// than `age_max`.
+    /// Returns what `client`, connected from `address`, may do. Uses a cached result if it is
+    /// younger than `age_max`.
     ///
     /// # Errors
     /// If only a node can decide, and none is available.
     pub async fn rights(
         &self,
         client: &Client,
-        peer: Option<IpAddr>,
+        address: Option<IpAddr>,
         age_max: Duration,
     ) -> Result<Rights, Problem> {
         match client {
@@ -118,7 +118,7 @@ impl Users {
             return Ok(rights);
         }
 
-        let (rights, user) = match self.look_up(client, peer).await {
+        let (rights, user) = match self.look_up(client, address).await {
             Lookup::Known(me) => (Rights::of(&me), me.user.map(Cow::into_owned)),
             Lookup::Rejected => (Rights::Nothing, None),
             Lookup::Unavailable => (self.rights_without_nodes()?, None),
@@ -148,11 +148,11 @@ impl Users {
     pub async fn until_revoked(
         self: Arc<Self>,
         client: Client,
-        peer: Option<IpAddr>,
+        address: Option<IpAddr>,
         needed: Rights,
     ) {
         loop {
-            if self.rights(&client, peer, VALID_FOR).await.is_ok_and(|rights| rights < needed) {
+            if self.rights(&client, address, VALID_FOR).await.is_ok_and(|rights| rights < needed) {
                 return;
             }
             tokio::time::sleep(VALID_FOR).await;
@@ -169,11 +169,12 @@ impl Users {
     }
 
     /// Asks a node who `client` is, and records whether the cluster has users.
-    async fn look_up(&self, client: &Client, peer: Option<IpAddr>) -> Lookup {
+    async fn look_up(&self, client: &Client, address: Option<IpAddr>) -> Lookup {
         let nodes = self.supervisor.nodes.all();
         let any_is_ready = nodes.iter().any(|node| node.view().observed.ready());
 
-        let response = tokio::time::timeout(RESPONSE_TIMEOUT, self.request_me(client, peer)).await;
+        let response =
+            tokio::time::timeout(RESPONSE_TIMEOUT, self.request_me(client, address)).await;
         let Ok(Some((status, body))) = response else { return Lookup::Unavailable };
         if status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS {
             return Lookup::Rejected;
@@ -182,8 +183,8 @@ impl Users {
             return Lookup::Unavailable;
         };
 
-        // A node that is behind may not know of the first user yet. So the answer that there
-        // are no users only counts while a node is ready.
+        // `enforced` means that the cluster has users. A node that is behind may not know of the
+        // first user yet, so the answer that there are none only counts while a node is ready.
         if !me.enforced && !any_is_ready {
             return Lookup::Unavailable;
         }
@@ -195,11 +196,11 @@ impl Users {
     async fn request_me(
         &self,
         client: &Client,
-        peer: Option<IpAddr>,
+        address: Option<IpAddr>,
     ) -> Option<(StatusCode, Bytes)> {
         let port = self.supervisor.nodes.best()?.location.api_port;
         let request = Request::get("/v1/me").body(Body::empty()).ok()?;
-        let response = self.supervisor.client.forward(port, client, peer, request).await.ok()?;
+        let response = self.supervisor.client.forward(port, client, address, request).await.ok()?;
 
         let status = response.status();
         let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await.ok()?;

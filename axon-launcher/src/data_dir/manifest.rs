@@ -183,6 +183,8 @@ impl Manifest {
         // The range excludes the highest port, which has no peer port after it.
         let slots = (self.base_port..u16::MAX).step_by(PORT_STRIDE.into());
         let is_assigned = |port| self.nodes.iter().any(|node| node.api_port == port);
+
+        // The search covers more slots than there can be nodes, because some may be unusable.
         slots.take(NODES_MAX * 2).find(|port| !is_assigned(*port) && usable(*port))
     }
 

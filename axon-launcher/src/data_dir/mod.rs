@@ -138,17 +138,17 @@ impl DataDir {
         self.root.join("cluster.json")
     }
 
-    pub fn secret(&self) -> PathBuf {
+    pub fn secret_path(&self) -> PathBuf {
         self.root.join("cluster.secret")
     }
 
     /// The token that the nodes require.
-    pub fn token(&self) -> PathBuf {
+    pub fn node_token_path(&self) -> PathBuf {
         self.root.join("node.token")
     }
 
     /// The token that the nodes accept from the launcher.
-    pub fn launcher_token(&self) -> PathBuf {
+    pub fn launcher_token_path(&self) -> PathBuf {
         self.root.join("launcher.token")
     }
 
@@ -213,7 +213,7 @@ impl DataDir {
     }
 
     /// Moves the node's directory into the trash, if it exists and is ours. Idempotent.
-    pub fn retire(&self, name: &NodeName, cluster: ClusterId) -> Result<(), FileError> {
+    pub fn move_to_trash(&self, name: &NodeName, cluster: ClusterId) -> Result<(), FileError> {
         // The trash may still have an earlier directory of this name.
         if self.node(name).symlink_metadata().is_ok() {
             self.empty_trash(name)?;
@@ -235,6 +235,8 @@ impl DataDir {
         check_directory(&keep)?;
 
         fs::rename(&path, keep.join(name.as_str())).map_err(at(&path))?;
+
+        // The rename changes two directories. The root changes too, if `keep` was just created.
         for directory in [&self.root.join("nodes"), &keep, &self.root] {
             sync_directory(directory).map_err(at(directory))?;
         }
@@ -264,8 +266,8 @@ impl DataDir {
 
     /// Deletes the node's directory from the trash. Idempotent.
     pub fn empty_trash(&self, name: &NodeName) -> Result<(), FileError> {
-        // Only `retire` moves directories here, after it has checked the marker. The marker is not
-        // checked again, because an interrupted attempt may already have deleted it.
+        // Only `move_to_trash` moves directories here, after it has checked the marker. The marker
+        // is not checked again, because an interrupted attempt may already have deleted it.
         let path = self.root.join("trash").join(name.as_str());
         if path.symlink_metadata().is_err() {
             return Ok(());
@@ -406,8 +408,8 @@ mod tests {
         let (_directory, data, name, id) = fixture();
         data.prepare(&name, id).unwrap();
         fs::create_dir_all(data.replica(&name).join("log")).unwrap();
-        data.retire(&name, id).unwrap();
-        data.retire(&name, id).unwrap();
+        data.move_to_trash(&name, id).unwrap();
+        data.move_to_trash(&name, id).unwrap();
         fs::remove_file(data.root().join("trash/node1/launcher.json")).unwrap();
         data.empty_trash(&name).unwrap();
         data.empty_trash(&name).unwrap();
@@ -415,9 +417,9 @@ mod tests {
 
         // A new directory of that name while the old one is still in the trash.
         data.prepare(&name, id).unwrap();
-        data.retire(&name, id).unwrap();
+        data.move_to_trash(&name, id).unwrap();
         data.prepare(&name, id).unwrap();
-        data.retire(&name, id).unwrap();
+        data.move_to_trash(&name, id).unwrap();
         data.empty_trash(&name).unwrap();
         assert!(data.found_nodes().unwrap().is_empty());
     }
@@ -449,14 +451,14 @@ mod tests {
             let outside = directory.path().join(outside);
             fs::rename(root.join(inside), &outside).unwrap();
             std::os::unix::fs::symlink(&outside, root.join(inside)).unwrap();
-            let error = data.retire(&name, id).unwrap_err();
+            let error = data.move_to_trash(&name, id).unwrap_err();
             assert!(matches!(error, FileError::Foreign { .. }), "{error}");
             assert!(DataDir::open(&root).is_err());
             fs::remove_file(root.join(inside)).unwrap();
             fs::rename(&outside, root.join(inside)).unwrap();
         }
 
-        data.retire(&name, id).unwrap();
+        data.move_to_trash(&name, id).unwrap();
         let outside = directory.path().join("other-trash");
         fs::rename(root.join("trash"), &outside).unwrap();
         std::os::unix::fs::symlink(&outside, root.join("trash")).unwrap();
@@ -471,15 +473,15 @@ mod tests {
     fn a_foreign_or_malformed_marker_protects_its_directory() {
         let (_directory, data, name, id) = fixture();
         data.prepare(&name, id).unwrap();
-        let error = data.retire(&name, random_cluster_id()).unwrap_err();
+        let error = data.move_to_trash(&name, random_cluster_id()).unwrap_err();
         assert!(error.to_string().contains("the marker names cluster"), "{error}");
         let other: NodeName = "node2".parse().unwrap();
         fs::rename(data.node(&name), data.node(&other)).unwrap();
-        assert!(data.retire(&other, id).unwrap_err().to_string().contains("names node1"));
+        assert!(data.move_to_trash(&other, id).unwrap_err().to_string().contains("names node1"));
         fs::write(data.node(&other).join("launcher.json"), "{").unwrap();
-        assert!(data.retire(&other, id).unwrap_err().to_string().contains("malformed"));
+        assert!(data.move_to_trash(&other, id).unwrap_err().to_string().contains("malformed"));
         fs::write(data.node(&name), "a file").unwrap();
-        assert!(matches!(data.retire(&name, id), Err(FileError::Foreign { .. })));
+        assert!(matches!(data.move_to_trash(&name, id), Err(FileError::Foreign { .. })));
         assert!(data.node(&other).exists() && data.node(&name).exists());
     }
 
@@ -490,12 +492,12 @@ mod tests {
         fs::create_dir(&precious).unwrap();
         fs::write(precious.join("file"), "x").unwrap();
         std::os::unix::fs::symlink(&precious, data.node(&name)).unwrap();
-        assert!(matches!(data.retire(&name, id), Err(FileError::Foreign { .. })));
+        assert!(matches!(data.move_to_trash(&name, id), Err(FileError::Foreign { .. })));
         std::os::unix::fs::symlink(&precious, data.root().join("trash/node1")).unwrap();
         assert!(matches!(data.empty_trash(&name), Err(FileError::Foreign { .. })));
         fs::remove_file(data.node(&name)).unwrap();
         fs::create_dir(data.node(&name)).unwrap();
-        assert!(matches!(data.retire(&name, id), Err(FileError::Foreign { .. })));
+        assert!(matches!(data.move_to_trash(&name, id), Err(FileError::Foreign { .. })));
         assert!(precious.join("file").exists());
         assert!(data.node(&name).exists());
     }

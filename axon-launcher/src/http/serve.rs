@@ -14,7 +14,7 @@ use bytes::Bytes;
 use hyper::Request;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tower::ServiceExt;
@@ -35,28 +35,33 @@ pub async fn serve(listener: TcpListener, router: Router, tls: Arc<Tls>) {
     // The launcher never drains connections, so this channel stays false.
     let (_sender, draining) = watch::channel(false);
 
-    let serve_connection = |stream, connection: Connection| {
-        let router = router.clone();
-        let handle = move |mut request: Request<RequestBody>| {
-            request.extensions_mut().insert(connection.clone());
-            respond(router.clone(), request)
-        };
+    let on_connection = |stream, connection| {
+        serve_connection(stream, connection, router.clone(), tls.clone(), draining.clone())
+    };
+    Connections::new(CONNECTIONS_MAX, DESCRIPTORS)
+        .accept(&listener, &mut JoinSet::new(), on_connection)
+        .await;
+}
 
-        let tls = tls.clone();
-        let draining = draining.clone();
-        async move {
-            let timeouts = Timeouts::default();
-            if let Some(socket) =
-                net::open(stream, Some(&tls), &[], timeouts, draining.clone()).await
-            {
-                net::drive(socket, handle, timeouts, draining).await;
-            }
-        }
+/// Completes the TLS handshake, if there is one, and serves HTTP/1.1 until the connection ends.
+async fn serve_connection(
+    stream: TcpStream,
+    connection: Connection,
+    router: Router,
+    tls: Arc<Tls>,
+    draining: watch::Receiver<bool>,
+) {
+    // The empty list names the networks that may connect without TLS, apart from this machine.
+    let timeouts = Timeouts::default();
+    let Some(socket) = net::open(stream, Some(&tls), &[], timeouts, draining.clone()).await else {
+        return;
     };
 
-    Connections::new(CONNECTIONS_MAX, DESCRIPTORS)
-        .accept(&listener, &mut JoinSet::new(), serve_connection)
-        .await;
+    let handle = move |mut request: Request<RequestBody>| {
+        request.extensions_mut().insert(connection.clone());
+        respond(router.clone(), request)
+    };
+    net::drive(socket, handle, timeouts, draining).await;
 }
 
 /// Routes a request, or responds with 408 if its body does not arrive in time.

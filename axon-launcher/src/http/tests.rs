@@ -184,7 +184,7 @@ async fn a_cluster_with_users_stays_protected_while_no_node_runs() {
     tokio::time::sleep(VALID_FOR).await;
     assert_eq!(guarded.status("GET", &[host]).await, 503);
 
-    let token = guarded.launcher.actions.supervisor.data.launcher_token();
+    let token = guarded.launcher.actions.supervisor.data.launcher_token_path();
     let bearer = format!("Bearer {}", std::fs::read_to_string(token).unwrap());
     let me = guarded.ask("GET", "/v1/me", &[host, ("authorization", &bearer)]).await;
     assert!(text(me).await.contains(r#""unrestricted":true,"enforced":true"#));

@@ -19,7 +19,7 @@ async fn an_operation_goes_from_step_to_step_and_ends() {
     let run = begin(&operations, "restart", Some("node1")).unwrap();
     assert_eq!(states(&operations, 1), (Running, vec![Pending, Pending]));
 
-    run.next(Cancel::No).unwrap();
+    run.begin_step(Cancel::No).unwrap();
     run.note("it takes its time");
     tokio::time::advance(Duration::from_millis(1_500)).await;
     assert_eq!(states(&operations, 1), (Running, vec![Running, Pending]));
@@ -30,7 +30,7 @@ async fn an_operation_goes_from_step_to_step_and_ends() {
         (1_500, Some("it takes its time"))
     );
 
-    run.next(Cancel::Now).unwrap();
+    run.begin_step(Cancel::Now).unwrap();
     tokio::time::advance(Duration::from_millis(500)).await;
     run.end(Progress::Done, None);
     assert_eq!(states(&operations, 1), (Done, vec![Done, Done]));
@@ -43,7 +43,7 @@ async fn an_operation_goes_from_step_to_step_and_ends() {
 async fn a_failed_operation_has_an_error_and_cancelled_steps() {
     let operations = Operations::default();
     let run = begin(&operations, "start", Some("node1")).unwrap();
-    run.next(Cancel::No).unwrap();
+    run.begin_step(Cancel::No).unwrap();
     run.end(Progress::Failed, Some("no node answers".to_owned()));
     let cancelled = Progress::Cancelled;
     assert_eq!(states(&operations, 1), (Progress::Failed, vec![Progress::Failed, cancelled]));
@@ -76,14 +76,14 @@ async fn stopping_and_killing_are_always_admitted_and_cancel_what_runs() {
     let operations = Operations::default();
     for (on, node) in [("start", Some("node1")), ("rolling_restart", None)] {
         let run = begin(&operations, on, node).unwrap();
-        run.next(Cancel::No).unwrap();
+        run.begin_step(Cancel::No).unwrap();
         let stop = begin(&operations, "stop", Some("node1")).unwrap();
         assert!(begin(&operations, "stop", Some("node1")).is_err(), "one is enough");
         let kill = begin(&operations, "kill", Some("node1")).unwrap();
-        stop.next(Cancel::No).unwrap();
-        kill.next(Cancel::No).unwrap();
+        stop.begin_step(Cancel::No).unwrap();
+        kill.begin_step(Cancel::No).unwrap();
         assert_eq!(states(&operations, run.id).1[0], Progress::Running, "the step is finished");
-        assert!(matches!(run.next(Cancel::No), Err(ControlError::Cancelled)));
+        assert!(matches!(run.begin_step(Cancel::No), Err(ControlError::Cancelled)));
         run.end(Progress::Cancelled, None);
 
         let [done, cancelled] = [Progress::Cancelled; 2];
@@ -99,12 +99,12 @@ async fn a_step_is_cancelled_afterwards_or_immediately_or_not_at_all() {
     let operations = Operations::default();
     assert!(matches!(operations.cancel(1), Err(ControlError::UnknownOperation(1))));
     let run = begin(&operations, "restart", Some("node1")).unwrap();
-    run.next(Cancel::No).unwrap();
+    run.begin_step(Cancel::No).unwrap();
     assert!(matches!(operations.cancel(1), Err(ControlError::Rejected(_))));
 
-    run.next(Cancel::Now).unwrap();
+    run.begin_step(Cancel::Now).unwrap();
     operations.until_waits(1, Duration::from_secs(10)).await;
-    let waiting = run.wait(std::future::pending::<()>());
+    let waiting = run.unless_cancelled(std::future::pending::<()>());
     let cancelling = async { operations.cancel(1).unwrap() };
     let (waited, _) = tokio::join!(waiting, cancelling);
     assert!(matches!(waited, Err(ControlError::Cancelled)));
@@ -112,10 +112,10 @@ async fn a_step_is_cancelled_afterwards_or_immediately_or_not_at_all() {
     assert!(matches!(operations.cancel(1), Err(ControlError::Rejected(_))));
 
     let run = begin(&operations, "rolling_restart", None).unwrap();
-    run.next(Cancel::AfterStep).unwrap();
+    run.begin_step(Cancel::AfterStep).unwrap();
     operations.cancel(2).unwrap();
     assert_eq!(states(&operations, 2).1[0], Progress::Running);
-    assert!(matches!(run.next(Cancel::AfterStep), Err(ControlError::Cancelled)));
+    assert!(matches!(run.begin_step(Cancel::AfterStep), Err(ControlError::Cancelled)));
 }
 
 #[tokio::test]

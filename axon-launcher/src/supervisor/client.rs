@@ -102,10 +102,10 @@ impl Answer {
 
     /// Returns the error message.
     pub fn error(&self) -> String {
-        self.problem().map_or_else(
-            || format!("the node returned {}", self.status),
-            |problem| problem.error.into(),
-        )
+        match self.problem() {
+            Some(problem) => problem.error.into(),
+            None => format!("the node returned {}", self.status),
+        }
     }
 
     /// Returns whether the request certainly changed nothing.
@@ -154,6 +154,7 @@ impl Http {
         let mut tcp = HttpConnector::new();
         tcp.set_connect_timeout(Some(PROBE_TIMEOUT));
         tcp.set_nodelay(true);
+        // By default, this connector rejects `https` URLs. The one around it adds TLS.
         tcp.enforce_http(false);
 
         let connector = HttpsConnectorBuilder::new()
@@ -179,7 +180,8 @@ impl NodeClient {
     ///
     /// The client uses plain HTTP until [`trust`](Self::trust) is called.
     pub fn new(token: AccessToken) -> Self {
-        let http = Http::new("http", trusting(iter::empty()));
+        let trusts_nobody = trusting(iter::empty());
+        let http = Http::new("http", trusts_nobody);
         Self { http: Arc::new(RwLock::new(http)), token }
     }
 
@@ -240,7 +242,7 @@ impl NodeClient {
             .unwrap_or_else(|_| Err(format!("no response within {timeout:?}")))
     }
 
-    /// Forwards a request of `client`, who connects from `peer`, to a port of this machine.
+    /// Forwards a request of `client`, who connects from `address`, to a port of this machine.
     ///
     /// Both bodies are streamed. Dropping the response closes the connection.
     ///
@@ -250,12 +252,13 @@ impl NodeClient {
         &self,
         port: u16,
         client: &Client,
-        peer: Option<IpAddr>,
+        address: Option<IpAddr>,
         request: Request<Body>,
     ) -> Result<Response<Incoming>, ForwardError> {
         let (mut head, body) = request.into_parts();
-        if let Some(peer) = peer {
-            head.headers.append(FORWARDED_FOR, self.token.forwarded_for(peer));
+        if let Some(address) = address {
+            // A node trusts this header only if it also contains the launcher's token.
+            head.headers.append(FORWARDED_FOR, self.token.forwarded_for(address));
         }
 
         let http = self.http();

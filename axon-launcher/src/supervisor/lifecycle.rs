@@ -208,6 +208,7 @@ impl Failures {
 
 /// Returns the time before a restart, after this many consecutive unexpected `exits`.
 pub fn back_off(exits: u32) -> Duration {
+    // The limit only prevents an overflow: `BACK_OFF_MAX` is reached much earlier.
     let doublings = exits.saturating_sub(1).min(16);
     BACK_OFF_MAX.min(BACK_OFF_MIN * 2_u32.pow(doublings))
 }

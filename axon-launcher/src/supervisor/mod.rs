@@ -200,14 +200,14 @@ impl Supervisor {
             let mut launch = launch(&server, "run", &name, &data);
             launch.option("--listen", format!("127.0.0.1:{api_port}"));
             launch.option("--peer-listen", format!("127.0.0.1:{peer_port}"));
-            launch.option(secret::OPTION, data.secret());
-            launch.option(secret::LAUNCHER_OPTION, data.launcher_token());
+            launch.option(secret::SECRET_OPTION, data.secret_path());
+            launch.option(secret::LAUNCHER_TOKEN_OPTION, data.launcher_token_path());
 
             if HISTORY_VARIABLES.iter().all(|name| std::env::var_os(name).is_none()) {
                 launch.option("--history-age", HISTORY_AGE);
             }
             if has_token {
-                launch.option("--token-file", data.token());
+                launch.option("--token-file", data.node_token_path());
             }
 
             let peers = join_addresses(&manifest, &name);
@@ -240,6 +240,7 @@ impl Supervisor {
                 // A node's vote may be needed for its own removal, which continues later.
                 (Desired::Running, None | Some(Decommission::Removing)) => node.start().await,
                 (Desired::Stopped, None) => node.stop().await,
+                // The decommission stops the node itself when it resumes.
                 (_, Some(_)) => {}
             }
         }
@@ -321,9 +322,14 @@ impl Nodes {
         self.0.closing.store(true, Ordering::SeqCst);
     }
 
+    /// Returns whether the launcher is stopping its nodes.
+    pub fn is_stopping(&self) -> bool {
+        self.0.closing.load(Ordering::SeqCst)
+    }
+
     /// Checks that the launcher is not stopping its nodes.
-    pub fn check_open(&self) -> Result<(), ControlError> {
-        if self.0.closing.load(Ordering::SeqCst) {
+    pub fn check_not_stopping(&self) -> Result<(), ControlError> {
+        if self.is_stopping() {
             return Err(ControlError::Unavailable("the launcher is stopping".to_owned()));
         }
         Ok(())

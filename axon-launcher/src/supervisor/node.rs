@@ -156,6 +156,7 @@ impl NodeHandle {
     /// # Errors
     /// If even the killed process has not exited.
     pub async fn until_stopped(&self) -> Result<(), ControlError> {
+        // The process is killed after `STOP_GRACE`, and then gets as long again to exit.
         if self.until(STOP_GRACE * 2, |view| view.pid.is_none()).await {
             return Ok(());
         }
@@ -200,6 +201,8 @@ impl Task {
     async fn run(mut self, mut inbox: mpsc::Receiver<Message>) {
         let mut rotate = tokio::time::interval(ROTATE_EVERY);
         loop {
+            // An `OptionFuture` of `None` yields `None`, which disables its branch: without a
+            // process, a probe or a timer, there is nothing to wait for.
             tokio::select! {
                 message = inbox.recv() => {
                     let Some(Message { command, done }) = message else { return };
@@ -251,6 +254,7 @@ impl Task {
             }
         }
 
+        // Probes are frequent at first, so that the start of a node is noticed quickly.
         let is_starting = matches!(self.phase(), Phase::Starting { .. });
         let is_eager = !self.publish.borrow().observed.ready() && Instant::now() < self.eager_until;
         let delay = if is_starting || is_eager { PROBE_EVERY_AT_START } else { PROBE_EVERY };

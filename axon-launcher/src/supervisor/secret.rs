@@ -25,9 +25,9 @@ use std::net::IpAddr;
 use std::path::Path;
 
 /// The option of `axon-server` that names the file with the cluster's secret.
-pub const OPTION: &str = "--secret-file";
+pub const SECRET_OPTION: &str = "--secret-file";
 /// The option of `axon-server` that names the file with the launcher's own token.
-pub const LAUNCHER_OPTION: &str = "--launcher-token-file";
+pub const LAUNCHER_TOKEN_OPTION: &str = "--launcher-token-file";
 
 /// A bearer token, which clients present to the launcher and the launcher to its nodes.
 #[derive(Clone)]
@@ -61,8 +61,8 @@ impl AccessToken {
     }
 
     /// Returns the header that passes the address of a forwarded request's client to a node.
-    pub fn forwarded_for(&self, peer: IpAddr) -> HeaderValue {
-        sensitive(&format!("{} {peer}", self.text))
+    pub fn forwarded_for(&self, address: IpAddr) -> HeaderValue {
+        sensitive(&format!("{} {address}", self.text))
     }
 }
 
@@ -94,13 +94,13 @@ pub fn share(
     manifest: &Manifest,
     token: Option<&AccessToken>,
 ) -> Result<Shared, String> {
-    provide(&data.secret(), &running_nodes(data, manifest))?;
+    check_or_generate(&data.secret_path(), &running_nodes(data, manifest))?;
 
     // Running nodes are no obstacle to a new token of the launcher, because they reload it.
-    provide(&data.launcher_token(), &[])?;
-    let launcher_token = read_token(&data.launcher_token())?;
+    check_or_generate(&data.launcher_token_path(), &[])?;
+    let launcher_token = read_token(&data.launcher_token_path())?;
 
-    let path = data.token();
+    let path = data.node_token_path();
     let saved = match token {
         Some(token) => replace_file(&path, token.text.as_bytes()),
         // Nodes of an earlier launcher have already read the file.
@@ -108,7 +108,7 @@ pub fn share(
     };
     saved.map_err(|error| format!("{}: {error}", path.display()))?;
 
-    let secret = access::secret(&data.secret())?;
+    let secret = access::secret(&data.secret_path())?;
     Ok(Shared { secret, launcher_token })
 }
 
@@ -116,13 +116,14 @@ pub fn share(
 fn running_nodes(data: &DataDir, manifest: &Manifest) -> Vec<RunningNode> {
     let mut running = Vec::new();
     for node in &manifest.nodes {
+        // This only looks the process up: dropping a `Process` leaves it running.
         let Some(process) = Process::adopt("--data-dir", &data.replica(&node.name)) else {
             continue;
         };
 
         // Only `axon-server run --name ..` counts. A leftover `init` does not connect to peers.
         if process.was_given("run", Path::new("--name")) {
-            let has_secret = process.was_given(OPTION, &data.secret());
+            let has_secret = process.was_given(SECRET_OPTION, &data.secret_path());
             running.push(RunningNode {
                 name: node.name.to_string(),
                 pid: process.pid(),
@@ -146,7 +147,7 @@ fn read_token(path: &Path) -> Result<AccessToken, String> {
 ///
 /// # Errors
 /// If the file is invalid, or one of the `running` nodes does not have this secret.
-fn provide(path: &Path, running: &[RunningNode]) -> Result<(), String> {
+fn check_or_generate(path: &Path, running: &[RunningNode]) -> Result<(), String> {
     let file = path.display();
     let exists = path.try_exists().map_err(|error| format!("{file}: {error}"))?;
 
@@ -222,12 +223,12 @@ mod tests {
     fn a_cluster_gets_a_private_secret_once_and_keeps_it() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("cluster.secret");
-        provide(&path, &[]).unwrap();
+        check_or_generate(&path, &[]).unwrap();
         let created = fs::read_to_string(&path).unwrap();
         assert_eq!(created.len(), 64);
         assert!(created.bytes().all(|b| b.is_ascii_hexdigit()));
         assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
-        provide(&path, &running(true)).unwrap();
+        check_or_generate(&path, &running(true)).unwrap();
         assert_eq!(fs::read_to_string(&path).unwrap(), created);
         assert_ne!(random_digits(), random_digits());
     }
@@ -237,14 +238,14 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("cluster.secret");
         for has_secret in [true, false] {
-            let error = provide(&path, &running(has_secret)).unwrap_err();
+            let error = check_or_generate(&path, &running(has_secret)).unwrap_err();
             for part in ["node1", "kill 42", "is missing"] {
                 assert!(error.contains(part), "{error}");
             }
             assert!(!path.exists());
         }
-        provide(&path, &[]).unwrap();
-        let error = provide(&path, &running(false)).unwrap_err();
+        check_or_generate(&path, &[]).unwrap();
+        let error = check_or_generate(&path, &running(false)).unwrap_err();
         assert!(error.contains("kill 42") && !error.contains("missing"), "{error}");
     }
 
@@ -257,7 +258,7 @@ mod tests {
         {
             fs::write(&path, &text).unwrap();
             fs::set_permissions(&path, fs::Permissions::from_mode(mode)).unwrap();
-            let error = provide(&path, &[]).unwrap_err();
+            let error = check_or_generate(&path, &[]).unwrap_err();
             assert_eq!(error.contains("chmod 600"), mode == 0o644, "{error}");
             assert_eq!(fs::read_to_string(&path).unwrap(), text);
         }

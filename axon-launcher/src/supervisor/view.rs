@@ -44,6 +44,7 @@ impl View {
 
     /// Records the result of a probe.
     pub fn observe(&mut self, observed: Observation) {
+        // The cluster assigns ids from 1 on, so 0 is not an id.
         let id = observed.status().map(|status| status.node_id).filter(|id| id.0 != 0);
         self.node_id = id.or(self.node_id);
         self.observed = observed;

@@ -78,7 +78,8 @@ impl LineFilter {
     /// Returns whether the level and the time of `line` are selected, as far as it has them.
     fn is_in_range(&self, line: &Line) -> bool {
         let period = self.since.unwrap_or(0)..=self.until.unwrap_or(u64::MAX);
-        let is_severe_enough = line.level.is_none_or(|level| Some(level) >= self.level);
+        let level_min = self.level.unwrap_or(Level::Trace);
+        let is_severe_enough = line.level.is_none_or(|level| level >= level_min);
         is_severe_enough && line.time.is_none_or(|time| period.contains(&time))
     }
 }

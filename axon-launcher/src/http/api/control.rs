@@ -121,7 +121,8 @@ async fn add(
     Actor(actor): Actor,
     received: Result<Bytes, BytesRejection>,
 ) -> Reply {
-    let Add { node_id: name } = body(received, r#"{"node_id":"NAME"}"#)?;
+    let expected = r#"{"node_id":"NAME"}"#;
+    let Add { node_id: name } = body(received, expected)?;
     let id = name.to_string();
 
     let starter = actions.clone();

@@ -134,6 +134,7 @@ async fn follow(
 
     let Tail { lines, end } = match from.as_deref() {
         None => read_tail(&location, count, &mut filter).await?,
+        // Reading no lines still finds the end of the last complete one.
         Some("end") => read_tail(&location, 0, &mut filter).await?,
         Some(position) => {
             Tail { lines: Vec::new(), end: position.parse().map_err(Problem::bad_request)? }

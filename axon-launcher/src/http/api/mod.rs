@@ -50,8 +50,11 @@ async fn page(State(ui): State<Arc<Ui>>, request: Request) -> Result<Response, P
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
         return Err(Problem::method_not_allowed("GET, HEAD"));
     }
-    ui.serve("", path.trim_start_matches('/'), request.headers())
-        .ok_or_else(dashboard::no_such_file)
+
+    // The launcher serves the dashboard at the root, so its base path is empty.
+    let base = "";
+    let name = path.trim_start_matches('/');
+    ui.serve(base, name, request.headers()).ok_or_else(dashboard::no_such_file)
 }
 
 /// Runs `work` to its end, also when the client disconnects.

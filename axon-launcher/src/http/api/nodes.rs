@@ -119,7 +119,8 @@ fn check_empty(received: Result<Bytes, BytesRejection>) -> Result<(), Problem> {
     if received.as_ref().is_ok_and(|received| received.trim_ascii().is_empty()) {
         return Ok(());
     }
-    let Empty {} = body(received, "empty, or {}")?;
+    let expected = "empty, or {}";
+    let Empty {} = body(received, expected)?;
     Ok(())
 }
 

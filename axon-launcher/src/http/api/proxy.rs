@@ -9,7 +9,7 @@
 //! * Only the headers that the node's API knows are forwarded, and no cookies. The token is the
 //!   client's, so that the node decides what the client may do.
 
-use crate::auth::guard::peer;
+use crate::auth::guard::client_address;
 use crate::data_dir::manifest::NodeName;
 use crate::supervisor::client::{Client, ForwardError};
 use crate::supervisor::node::NodeHandle;
@@ -53,7 +53,7 @@ async fn forward(
     Extension(client): Extension<Client>,
     request: Request,
 ) -> Result<Response, Problem> {
-    let peer = peer(&request);
+    let address = client_address(&request);
     let (head, body) = request.into_parts();
     let (node, target) = choose(&supervisor.nodes, &head.uri)?;
     let method = head.method;
@@ -63,7 +63,7 @@ async fn forward(
     *forwarded.uri_mut() = target;
     *forwarded.headers_mut() = known_headers(&head.headers);
 
-    let sent = supervisor.client.forward(node.location.api_port, &client, peer, forwarded).await;
+    let sent = supervisor.client.forward(node.location.api_port, &client, address, forwarded).await;
     let mut response = sent.map_err(|error| forward_failed(node.name(), &method, error))?;
     for name in NOT_RETURNED {
         response.headers_mut().remove(name);
