@@ -26,6 +26,7 @@ impl Availability {
 
     /// Adds what another monitor knows.
     pub(crate) fn merge(&mut self, other: Self) {
+        // The other list comes from the network, so its length is not trusted.
         let mut all = std::mem::take(&mut self.0);
         all.extend(other.0.into_iter().take(PERIODS_MAX));
         all.sort_by_key(|period| period.start);

@@ -94,6 +94,7 @@ impl<'a> Reports<'a> {
             let absence = processes.iter().find(|node| node.id == *name).and_then(Node::absence);
 
             if absence.is_some() || none_responds {
+                // `after` returns a copy with the members in the same order.
                 view = view.after(Change::Stop(*id));
                 view.members[at].error = absence;
             }
@@ -262,6 +263,7 @@ fn view_of_processes(processes: &[Node]) -> ClusterView {
         ..MemberView::default()
     };
 
+    // The real ids are unknown, so the members are simply numbered.
     let members: Vec<_> = (1..).zip(processes).map(member).collect();
     ClusterView { configs: vec![members.iter().map(|member| member.id).collect()], members }
 }

@@ -6,6 +6,15 @@
 //! and incidents from the health verdict of `axon-core`. A monitor never uses Raft and never
 //! changes the cluster, so it works without a leader or a quorum. `axon-server` has its routes.
 //!
+//! Terms:
+//!
+//! * A **view** is the members with their health reports, as one of them sees them. The **verdict**
+//!   is the health that `axon-core` derives from a view. Each problem in it is a **finding**.
+//! * A **managed** node is one that the launcher runs.
+//! * A **boot** is one start of a replica. Its event numbers and its counters restart with each.
+//! * A **tick** has the metrics of one second, or of a longer interval.
+//! * **Figures** are the numbers that change all the time, such as log indexes and latencies.
+//!
 //! Each module uses only those above it:
 //!
 //! | module | |

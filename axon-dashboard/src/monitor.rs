@@ -54,6 +54,9 @@ const RETRY_AFTER: Duration = Duration::from_secs(10);
 /// How long the readers may take to receive the last message, and the files to be written.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How long readers are told to wait before they reconnect, once the stream has ended.
+const RECONNECT_AFTER: Duration = Duration::from_secs(1);
+
 /// How far the ticks in a snapshot reach back, in milliseconds.
 const SNAPSHOT_TICKS: u64 = 15 * 60_000;
 
@@ -251,6 +254,7 @@ impl Monitor {
 
     /// Polls the members and sends alerts. Cancel safe.
     pub async fn run(&self) -> Infallible {
+        // None of the loops ends, so `.0` only selects the type.
         join3(self.poll(), self.publish(), self.send_alerts()).await.0
     }
 
@@ -318,19 +322,7 @@ impl Monitor {
     /// Asks the member `name` for its report, and stores it. Returns the member's new events, or
     /// `None` if it does not respond.
     async fn exchange(&self, name: String) -> Option<MemberEvents> {
-        let previous = self.memory.lock().exchanged.get(&name).copied();
-        let (our_revision, shared) = {
-            let incidents = self.incidents.lock();
-            let is_sent = previous.is_some_and(|previous| previous.ours == incidents.revision());
-            let shared = if is_sent { None } else { Some(incidents.shared().clone()) };
-            (incidents.revision(), shared)
-        };
-        let query = Query {
-            position: self.events.position(&name),
-            revision: previous.map(|previous| previous.theirs),
-            shared,
-        };
-
+        let (query, our_revision) = self.query_for(&name);
         let asked = Instant::now();
         let report = self.source.ask(&name, query).await;
 
@@ -356,6 +348,25 @@ impl Monitor {
         memory.samples.insert(name.clone(), sample);
 
         Some(MemberEvents { name, boot, events: report.events })
+    }
+
+    /// Returns the next query for the member `name`, and the revision of this monitor's incidents
+    /// and alert settings. The query contains those only if the member lacks that revision.
+    fn query_for(&self, name: &str) -> (Query, u64) {
+        let previous = self.memory.lock().exchanged.get(name).copied();
+
+        let incidents = self.incidents.lock();
+        let our_revision = incidents.revision();
+        let is_sent = previous.is_some_and(|previous| previous.ours == our_revision);
+        let shared = if is_sent { None } else { Some(incidents.shared().clone()) };
+        drop(incidents);
+
+        let query = Query {
+            position: self.events.position(name),
+            revision: previous.map(|previous| previous.theirs),
+            shared,
+        };
+        (query, our_revision)
     }
 
     /// Responds to the `query` of a monitor with the report of the replica `cluster`. `counters`
@@ -390,7 +401,9 @@ impl Monitor {
         Overview { cluster, nodes }
     }
 
-    /// Returns the state on which actions are decided. See [`ClusterState::of`] for the arguments.
+    /// Returns the state on which actions are decided.
+    ///
+    /// `blank` returns whether the launcher has no data of the node with a given name.
     pub fn cluster_state(&self, phase: ClusterPhase, blank: impl Fn(&str) -> bool) -> ClusterState {
         let Assessment { nodes, view, .. } = self.assess(&mut self.memory.lock());
         ClusterState::of(&nodes, view, phase, blank)
@@ -463,7 +476,8 @@ impl Monitor {
         // Nothing is an incident while the cluster is starting, or is being stopped on purpose.
         if !self.source.is_stopping() {
             self.record_quorum(&mut memory, &cluster);
-            let has_started = memory.had_quorum.is_some() || self.started.elapsed() > START_TIME;
+            let has_had_leader = memory.had_quorum.is_some();
+            let has_started = has_had_leader || self.started.elapsed() > START_TIME;
             if has_started && !cluster.voters.is_empty() {
                 incidents.observe(now(), &conditions(self.source.name(), &cluster));
             }
@@ -651,21 +665,23 @@ impl Monitor {
     /// Returns within a second. Cancel safe.
     pub async fn close(&self) {
         self.update();
-        self.ring.close("the server is stopping", Duration::from_secs(1));
-
-        let saving = async {
-            let mut history = self.history.clone().lock_owned().await;
-            let due = history.close(&self.incidents.lock(), &self.metrics);
-            let events = self.events.clone();
-            tokio::task::spawn_blocking(move || {
-                history.write(&due);
-                events.flush();
-            })
-            .await
-        };
+        self.ring.close("the server is stopping", RECONNECT_AFTER);
 
         // A reader returns its permit when its stream ends.
         let readers_gone = self.readers.acquire_many(READERS_MAX);
-        timeout(CLOSE_TIMEOUT, join(readers_gone, saving)).await.ok();
+        timeout(CLOSE_TIMEOUT, join(readers_gone, self.save_final_history())).await.ok();
+    }
+
+    /// Waits for a write that is in progress, and then writes all files for the last time.
+    async fn save_final_history(&self) {
+        let mut history = self.history.clone().lock_owned().await;
+        let due = history.close(&self.incidents.lock(), &self.metrics);
+
+        let events = self.events.clone();
+        let writing = tokio::task::spawn_blocking(move || {
+            history.write(&due);
+            events.flush();
+        });
+        writing.await.ok();
     }
 }

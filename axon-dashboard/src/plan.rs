@@ -187,6 +187,7 @@ impl ClusterState {
                 .into_iter()
                 .find(|membership| node.is(*membership))
                 .unwrap_or(Membership::None),
+            // A node has a role only while it reports one, or the other members reach it.
             online: node.role.is_some(),
             ready: node.ready,
             is_leader: leader.is_some() && node.node_id.map(NodeId) == leader,
@@ -269,8 +270,7 @@ fn effect(view: &ClusterView, action: Action, node: &NodeState) -> Effect {
     effect.moves_leadership = match action {
         // Without a majority, no other node can take over.
         Action::Stop | Action::Restart | Action::Replace | Action::Decommission => {
-            let has_successor = effect.has_quorum_after() && effect.online_after > 0;
-            node.is_leader && has_successor
+            node.is_leader && effect.has_quorum_after()
         }
         Action::Transfer => !node.is_leader,
         Action::Start | Action::Kill | Action::Promote => false,
@@ -318,6 +318,7 @@ fn check(
         return reject(reason);
     }
 
+    // A promotion adds a voter. A replacement or a decommission of a voter takes one away.
     let affects_voters = match action {
         Action::Promote => true,
         Action::Transfer => false,

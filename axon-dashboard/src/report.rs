@@ -88,8 +88,10 @@ pub(crate) fn read(
     counters: Counters,
     position: Option<EventPosition>,
 ) -> Result<(Replica, Vec<ReplicaEvent>), Error> {
-    // A position from an earlier boot means nothing in the current list.
+    // No event comes after `u64::MAX`, so this call only fetches the boot.
     let boot = cluster.events(u64::MAX)?.boot;
+
+    // A position from an earlier boot means nothing in the current list.
     let after = match position {
         Some((known_boot, seq)) if known_boot == boot => seq,
         _ => 0,

@@ -219,7 +219,11 @@ impl Ring {
         }
 
         change(&mut inner);
-        self.last.send_if_modified(|last| std::mem::replace(last, inner.seq) != inner.seq);
+        self.last.send_if_modified(|last| {
+            let is_new = *last != inner.seq;
+            *last = inner.seq;
+            is_new
+        });
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -243,6 +247,7 @@ impl Inner {
 
     fn send_cluster(&mut self, now: Instant, cluster: Cluster) {
         if let Some(Sent { value: known, at }) = &self.cluster {
+            // If only the figures differ, the update waits for `FIGURES_EVERY`.
             let with_known_figures =
                 Cluster { term: known.term, committed: known.committed, ..cluster.clone() };
             let is_throttled = with_known_figures == *known && now < *at + FIGURES_EVERY;

@@ -120,6 +120,7 @@ impl Ui {
         None
     }
 
+    /// Returns the file `name`, unless that is hidden or could lead out of the directory.
     fn find(&self, name: &str) -> Option<Asset> {
         let is_plain = |part: &str| {
             !part.is_empty() && !part.starts_with('.') && !part.contains(['\\', '\0', ':'])

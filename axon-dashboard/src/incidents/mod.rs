@@ -74,7 +74,10 @@ impl Incident {
     /// Returns whether the current alert has yet to be sent, and is still worth sending.
     fn needs_alert(&self, now: u64) -> bool {
         let is_stale = self.ended.is_some_and(|ended| now.saturating_sub(ended) >= STALE);
-        self.alerted < Some(self.alert()) && !is_stale
+
+        // Alerts are ordered as they are sent: `None`, then `Firing`, then `Resolved`.
+        let is_unsent = self.alerted < Some(self.alert());
+        is_unsent && !is_stale
     }
 
     /// Returns whether `other` is another monitor's record of this incident.
@@ -136,6 +139,7 @@ impl Incident {
         let sent_by_other = other.alerted.min(Some(self.alert()));
         self.alerted = self.alerted.max(sent_by_other);
 
+        // The incident covers both periods. If it is ongoing here, it stays ongoing.
         self.started = self.started.min(other.started);
         self.ended = self.ended.map(|ended| ended.max(other.ended.unwrap_or_default()));
 
@@ -170,6 +174,7 @@ pub(crate) struct Incidents {
 struct Holding {
     since: u64,
     is_outage: bool,
+    /// The requests that have failed during an outage, for the incident that it may yet open.
     failed_requests: u64,
 }
 
@@ -179,6 +184,7 @@ impl Incidents {
         Self {
             shared,
             // Other monitors may remember a revision of an earlier run, which must not recur.
+            // It does not, unless that run made more than 1,000 changes for each millisecond.
             revision: now * 1_000,
             holding: BTreeMap::new(),
             availability,
@@ -223,7 +229,8 @@ impl Incidents {
         }
         self.add_unobserved_outage(now);
 
-        // Usually there is nothing to do. Returning here avoids the copy that `change` makes.
+        // Usually there is nothing to do. Returning here avoids the copy that `change` makes. A
+        // refuted incident is not over: `end_quiet_incidents` has yet to remove it.
         let is_over = |incident: &Incident| incident.ended.is_some() && !incident.refuted;
         if conditions.is_empty() && self.shared.incidents.iter().all(is_over) {
             return;
@@ -377,6 +384,8 @@ impl Incidents {
     pub(crate) fn set_settings(&mut self, now: u64, settings: AlertSettings) {
         self.change(|this| {
             this.shared.settings = settings;
+
+            // The later time wins a merge, so it must increase even if this clock is behind.
             this.shared.settings_time = now.max(this.shared.settings_time.saturating_add(1));
         });
     }

@@ -92,9 +92,9 @@ impl MetricsHistory {
         let file = path.and_then(|path| File::open(path).ok()).map(BufReader::new);
         let saved: Option<Saved> = file.and_then(|file| serde_json::from_reader(file).ok());
 
-        let mut saved = saved.into_iter().flatten();
+        let mut saved_tiers = saved.unwrap_or_default().into_iter();
         let tiers = TIERS.map(|Resolution { interval_ms, ticks_max }| {
-            let ticks = saved.next().unwrap_or_default().into();
+            let ticks = saved_tiers.next().unwrap_or_default().into();
             Tier { interval_ms, ticks_max, ticks, parts: Vec::new() }
         });
         Self { latest: VecDeque::new(), tiers }
