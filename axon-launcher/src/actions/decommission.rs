@@ -156,12 +156,18 @@ async fn remove(supervisor: &Supervisor, node: &NodeHandle) -> Result<(), Contro
     // Once an attempt may have succeeded, a later rejection no longer proves that nothing changed.
     let mut may_be_removed = false;
     let reason = loop {
-        let reason = match try_remove(supervisor, node).await {
-            Ok(()) => return Ok(()),
-            Err(rejected @ ControlError::Rejected(_)) if !may_be_removed => return Err(rejected),
-            Err(reason) => reason,
-        };
-        may_be_removed |= matches!(reason, ControlError::OutcomeUnknown(_));
+        let mut reason = "no other node of the cluster is online and ready".to_owned();
+
+        // Ask each other node in turn, the leader first.
+        for other in supervisor.nodes.ready().iter().filter(|other| other.name() != node.name()) {
+            let error = match remove_through(supervisor, node, other.location.api_port).await {
+                Ok(()) => return Ok(()),
+                Err(error @ ControlError::Rejected(_)) if !may_be_removed => return Err(error),
+                Err(error) => error,
+            };
+            may_be_removed |= matches!(error, ControlError::OutcomeUnknown(_));
+            reason = error.to_string();
+        }
 
         if Instant::now() >= deadline {
             break reason;
@@ -179,20 +185,6 @@ async fn remove(supervisor: &Supervisor, node: &NodeHandle) -> Result<(), Contro
             "{name} cannot be removed now: {reason}. Nothing was changed"
         )))
     }
-}
-
-/// Requests the removal from each other node in turn, the leader first, until one decides.
-async fn try_remove(supervisor: &Supervisor, node: &NodeHandle) -> Result<(), ControlError> {
-    let reason = "no other node of the cluster is online and ready".to_owned();
-    let mut outcome = Err(ControlError::Unavailable(reason));
-
-    for other in supervisor.nodes.ready().iter().filter(|other| other.name() != node.name()) {
-        outcome = remove_through(supervisor, node, other.location.api_port).await;
-        if matches!(outcome, Ok(()) | Err(ControlError::Rejected(_))) {
-            break;
-        }
-    }
-    outcome
 }
 
 /// Asks the node at `port` to remove every member that has the name or a known id of `node`.
