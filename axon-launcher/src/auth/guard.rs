@@ -21,7 +21,7 @@
 //! * A valid token is always accepted, so nobody can lock others out. Tokens are too long to guess.
 //! * A stream ends when its client loses the right to it.
 
-use super::users::{Rights, Users, VALID_FOR};
+use super::users::{Identity, Rights, Users, VALID_FOR};
 use crate::args::{Args, TOKEN_VARIABLE};
 use crate::supervisor::Supervisor;
 use crate::supervisor::client::Client;
@@ -142,8 +142,7 @@ impl Guard {
         // An action is never allowed from the cache, so that a revocation takes effect at once.
         let is_action = !request.method().is_safe() && needed > Rights::User;
         let age_max = if is_action { Duration::ZERO } else { VALID_FOR };
-        let rights = self.users.rights(&client, address, age_max).await?;
-        let user = self.users.name(&client);
+        let Identity { user, rights } = self.users.authenticate(&client, address, age_max).await?;
         if rights < needed {
             return Err(self.refuse(user.as_deref(), address, rights, needed));
         }

@@ -71,13 +71,25 @@ enum Lookup {
     Unavailable,
 }
 
-/// The cached permissions of a client.
+/// Who a client is, and what it may do.
 #[derive(Debug, Clone)]
+pub struct Identity {
+    /// The name of the user, if the client is one.
+    pub user: Option<String>,
+    pub rights: Rights,
+}
+
+impl Identity {
+    fn without_user(rights: Rights) -> Self {
+        Self { user: None, rights }
+    }
+}
+
+/// The result of a recent lookup.
+#[derive(Debug)]
 struct Cached {
     at: Instant,
-    rights: Rights,
-    /// The name of the user, if the client is one.
-    user: Option<String>,
+    identity: Identity,
 }
 
 /// Looks up the permissions of clients.
@@ -98,49 +110,49 @@ impl Users {
         Self { supervisor, allows_anonymous, cache: Mutex::default(), marker }
     }
 
-    /// Returns what `client`, connected from `address`, may do. Uses a cached result if it is
-    /// younger than `age_max`.
+    /// Returns who `client`, connected from `address`, is. Uses a cached result if it is younger
+    /// than `age_max`.
     ///
     /// # Errors
     /// If only a node can decide, and none is available.
-    pub async fn rights(
+    pub async fn authenticate(
         &self,
         client: &Client,
         address: Option<IpAddr>,
         age_max: Duration,
-    ) -> Result<Rights, Problem> {
+    ) -> Result<Identity, Problem> {
         match client {
-            Client::Owner => return Ok(Rights::Operator),
-            Client::Anonymous if !self.allows_anonymous => return Ok(Rights::Nothing),
+            Client::Owner => return Ok(Identity::without_user(Rights::Operator)),
+            Client::Anonymous if !self.allows_anonymous => {
+                return Ok(Identity::without_user(Rights::Nothing));
+            }
             Client::Anonymous | Client::User(_) => {}
         }
-        if let Some(rights) = self.cached_rights(client, age_max) {
-            return Ok(rights);
+        if let Some(identity) = self.cached(client, age_max) {
+            return Ok(identity);
         }
 
-        let (rights, user) = match self.look_up(client, address).await {
-            Lookup::Known(me) => (Rights::of(&me), me.user.map(Cow::into_owned)),
-            Lookup::Rejected => (Rights::Nothing, None),
-            Lookup::Unavailable => (self.rights_without_nodes()?, None),
+        let identity = match self.look_up(client, address).await {
+            Lookup::Known(me) => {
+                let rights = Rights::of(&me);
+                Identity { user: me.user.map(Cow::into_owned), rights }
+            }
+            Lookup::Rejected => Identity::without_user(Rights::Nothing),
+            Lookup::Unavailable => Identity::without_user(self.rights_without_nodes()?),
         };
 
         let mut cache = self.cache.lock();
         cache.retain(|_, cached| cached.at.elapsed() < VALID_FOR);
         if cache.len() < CACHED_MAX {
-            cache.insert(client.clone(), Cached { at: Instant::now(), rights, user });
+            cache.insert(client.clone(), Cached { at: Instant::now(), identity: identity.clone() });
         }
-        Ok(rights)
+        Ok(identity)
     }
 
-    fn cached_rights(&self, client: &Client, age_max: Duration) -> Option<Rights> {
+    fn cached(&self, client: &Client, age_max: Duration) -> Option<Identity> {
         let cache = self.cache.lock();
         let cached = cache.get(client)?;
-        (cached.at.elapsed() < age_max).then_some(cached.rights)
-    }
-
-    /// Returns the name of a client that is a user, if it is cached.
-    pub fn name(&self, client: &Client) -> Option<String> {
-        self.cache.lock().get(client)?.user.clone()
+        (cached.at.elapsed() < age_max).then(|| cached.identity.clone())
     }
 
     /// Waits until `client` is known to have less than the `needed` rights. A failed lookup does
@@ -152,7 +164,8 @@ impl Users {
         needed: Rights,
     ) {
         loop {
-            if self.rights(&client, address, VALID_FOR).await.is_ok_and(|rights| rights < needed) {
+            let identity = self.authenticate(&client, address, VALID_FOR).await;
+            if identity.is_ok_and(|identity| identity.rights < needed) {
                 return;
             }
             tokio::time::sleep(VALID_FOR).await;
