@@ -114,14 +114,13 @@ impl<'a> Writer<'a> {
         self.next.ops.insert(source.key.clone(), Op::delete(&source.key));
     }
 
-    /// Commits what was written since the last flush.
+    /// Commits what was written since the last flush. If that fails, those writes are discarded.
     pub async fn flush(&mut self) -> Result {
         let Some(first_key) = self.next.ops.keys().next() else { return Ok(()) };
         let keys = format!("{} from {} on", counted(self.next.keys, "key"), quoted(first_key));
 
-        let ops = std::mem::take(&mut self.next.ops);
-        let compares = std::mem::take(&mut self.next.compares);
-        let txn = self.axon.store.txn().when(compares).then(ops.into_values());
+        let step = std::mem::take(&mut self.next);
+        let txn = self.axon.store.txn().when(step.compares).then(step.ops.into_values());
 
         // A signal may end the command during the commit, so the state is set before it.
         self.set_state(Outcome::Unknown);
@@ -141,15 +140,14 @@ impl<'a> Writer<'a> {
             return Err(Exit::Condition.because(format!("one of {keys} was changed meanwhile")));
         }
 
-        self.record_step(done.revision);
+        self.record_step(step.keys, done.revision);
         self.set_state(Outcome::Known);
         Ok(())
     }
 
-    fn record_step(&mut self, revision: Revision) {
-        let step = std::mem::take(&mut self.next);
-        self.bar.inc(step.keys);
-        self.written += step.keys;
+    fn record_step(&mut self, keys: u64, revision: Revision) {
+        self.bar.inc(keys);
+        self.written += keys;
 
         let committed =
             self.committed.get_or_insert(Committed { first: revision, last: revision, steps: 0 });
