@@ -147,7 +147,8 @@ fn record_quorum_contact(leader_client: &LeaderClient, metrics: &RaftMetrics<Typ
         let now = runtime::now();
         peers.contact().record(now.checked_sub(sent.elapsed()).unwrap_or(now));
     } else if sent.elapsed() < peers.timing().leader_stickiness() && !peers.is_acknowledged() {
-        // Heartbeats arrive but entries do not, so this leader is not merely cut off.
+        // Heartbeats arrive but entries do not, so this leader is not merely cut off. It would fail
+        // in the same way again, so `wait_for_election_timeout` lets the others go first.
         peers.contact().record_stall();
     }
 }
@@ -215,8 +216,10 @@ async fn campaign(leader_client: &LeaderClient, membership: &StoredMembership, v
     }
 }
 
-/// Waits until the leader has been silent for a random election timeout. If the leader is silent
-/// already, waits only for the part of the timeout that follows the leader stickiness.
+/// Waits until the leader has been silent for a random election timeout.
+///
+/// The timeout has two parts: the leader stickiness, in which nobody would grant a vote, and a
+/// random rest. If the leader is silent already, this waits only for the rest.
 async fn wait_for_election_timeout(peers: &Peers) {
     let timing = peers.timing();
     let contact = peers.contact();

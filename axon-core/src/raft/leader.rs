@@ -173,7 +173,8 @@ impl LeaderClient {
             verdicts.push(verdict);
         }
 
-        // The sender retries deferred commands at once, but there is no budget until the next tick.
+        // Hold the reply until the next tick, which renews the budget for disk space. Otherwise the
+        // sender would repeat these commands in vain until then.
         if verdicts.iter().all(|verdict| *verdict == Verdict::Deferred) {
             self.admission.next_tick().await;
         }

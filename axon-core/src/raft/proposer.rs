@@ -126,7 +126,8 @@ impl Proposer {
     }
 }
 
-/// Sends queued commands and retries in batches, until the [`Proposer`] is dropped.
+/// Sends queued commands and retries in batches, until the [`Proposer`] is dropped. A batch needs
+/// one of [`BATCHES_IN_FLIGHT_MAX`] *slots* to start.
 async fn dispatch(
     leader_client: Arc<LeaderClient>,
     mut queue: mpsc::UnboundedReceiver<PendingCommand>,
@@ -303,7 +304,10 @@ impl BatchSender {
 
         let mut retries = Vec::new();
         for (mut pending, result) in batch.into_iter().zip(results) {
-            match self.final_result(&mut pending, result) {
+            if matches!(result, Proposed::Unknown | Proposed::Stopped) {
+                pending.attempted = true;
+            }
+            match self.final_result(&pending, result) {
                 Some(result) => pending.finish(result),
                 None => retries.push(pending),
             }
@@ -394,14 +398,14 @@ impl BatchSender {
     }
 
     /// Returns the result for the caller of `pending`, or `None` if the command must be retried.
-    /// Records whether this attempt may have reached a log.
     fn final_result(
         &self,
-        pending: &mut PendingCommand,
+        pending: &PendingCommand,
         result: Proposed,
     ) -> Option<Result<Outcome, Error>> {
         match result {
-            // The expired session may have had the outcome of an earlier attempt.
+            // An earlier attempt may have been applied, but its outcome has expired with the
+            // session. So the caller must not conclude that nothing happened.
             Proposed::Done(Outcome::Expired) if pending.attempted => {
                 Some(Err(Error::RequestExpired))
             }
@@ -413,16 +417,9 @@ impl BatchSender {
             Proposed::Refused(reason) => Some(Err(Error::Refused { reason })),
             Proposed::DiskFull => Some(Err(Error::DiskFull)),
 
-            Proposed::NotLeader | Proposed::Deferred => None,
-            Proposed::Unknown => {
-                pending.attempted = true;
-                None
-            }
+            Proposed::NotLeader | Proposed::Deferred | Proposed::Unknown => None,
             // If the replica that stopped is another one, its successor gets the command.
-            Proposed::Stopped => {
-                pending.attempted = true;
-                self.leader_client.fatal().map(Err)
-            }
+            Proposed::Stopped => self.leader_client.fatal().map(Err),
         }
     }
 }

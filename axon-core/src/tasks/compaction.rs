@@ -74,7 +74,7 @@ pub(crate) async fn run(replica: Arc<Replica>) {
 
         let Some(settings) = replica.reader().settings() else { continue };
         let Settings { history_bytes: mut budget, history_age: age, .. } = settings.current;
-        let is_tight = replica.admission().policy().history_yields;
+        let is_tight = replica.admission().policy().shortens_history;
         if is_tight {
             let bytes = replica.reader().view().history_bytes();
             budget = budget.min(after_yield(bytes));

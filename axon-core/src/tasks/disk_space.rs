@@ -196,7 +196,7 @@ pub(crate) async fn watch(replica: Arc<Replica>, reserve: Option<Reserve>, confi
         // `among_voters` assumes that silent voters have space. That holds only for a while.
         let is_majority_tight = policy.majority.level >= SpaceLevel::Tight;
         if tight.has_lasted(is_majority_tight, ABSENCE_GRACE) {
-            policy.history_yields = true;
+            policy.shortens_history = true;
         }
         replica.admission().set_policy(policy);
 
@@ -265,7 +265,7 @@ fn among_voters(replica: &Replica, policy: WritePolicy) -> WritePolicy {
         // Without a reachable majority, writes fail for another reason, with another error.
         majority: of_majority(&configs, &disks).unwrap_or_default(),
         pauses_replication: is_full && is_dispensable,
-        history_yields: !is_majority(&configs, may_have_space),
+        shortens_history: !is_majority(&configs, may_have_space),
         ..policy
     }
 }

@@ -67,7 +67,7 @@ async fn scrub_once(replica: &Replica, bytes_per_second: u64) -> Result<Ended, S
         if is_complete {
             let index = scrub.position().index;
             replica.counters().scrubs.fetch_add(1, Ordering::Relaxed);
-            replica.state_health().scrubbed(index);
+            replica.state_health().record_scrub(index);
 
             let seconds = begun.elapsed().as_secs();
             let text = format!(

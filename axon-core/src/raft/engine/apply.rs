@@ -198,7 +198,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
         self.state.install(*snapshot).await?;
         (self.applied, self.membership) = decode_position(&self.state.position())?;
         self.advance_clock();
-        self.snapshots.installed(self.state.position().index);
+        self.snapshots.record_installed(self.state.position().index);
         Ok(())
     }
 

@@ -223,8 +223,11 @@ impl Log {
         records.into_iter().map(|record| Ok(decode_record(record)?)).collect()
     }
 
-    /// Records that the log is durable up to `last`, unless it was truncated since it had seen this
-    /// many `truncations`. The store completes its writes in order.
+    /// Records that a write has completed, which makes the log durable up to `last`: the store
+    /// completes its writes in order.
+    ///
+    /// `truncations` is their count when the write began. After a later truncation, these indexes
+    /// may belong to other entries that are not synced yet, so the write does not count.
     fn mark_durable(&self, last: u64, truncations: u64) {
         let mut tail = self.tail();
         if tail.truncations == truncations {

@@ -162,7 +162,8 @@ impl Replayer {
         config: Config,
     ) -> Result<Self, StorageError> {
         runtime::blocking(move || {
-            // The entries are durable in their source, and an incomplete state is not used.
+            // Checkpoints need not wait for a log: the entries are durable in their source, and a
+            // state whose replay was interrupted is not used.
             let (sender, durable) = watch::channel(LogIndex(u64::MAX));
             let config = Config { scrub_bytes_max: 0, ..config };
             let state = State::open(store.clone(), durable, config)?;

@@ -41,8 +41,9 @@ const NEEDED_FOR: Duration = Duration::from_secs(5);
 /// How often a held append is checked.
 const HOLD_INTERVAL: Duration = Duration::from_millis(100);
 
-/// At each tick, clients may use the room divided by this, and housekeeping as much again. Reports
-/// of disks are up to three ticks old.
+/// At each tick, clients may use the room divided by this, and housekeeping as much again. A tick
+/// must not use all of it: reports of disks are up to three ticks old, so the next ticks may count
+/// on the same room.
 const ROOM_DIVISOR: u64 = 4;
 
 /// What this replica does with commands, depending on the disk space of the voters.
@@ -59,7 +60,7 @@ pub(crate) struct WritePolicy {
     /// The leader rejects commands that add data: the majority has been low for a while.
     pub(crate) rejects_writes: bool,
     /// The leader compacts the history early, to free space.
-    pub(crate) history_yields: bool,
+    pub(crate) shortens_history: bool,
 }
 
 /// Whether a command may enter the leader's log.

@@ -38,7 +38,7 @@ pub(crate) struct Sample {
     pub(crate) matched: u64,
     /// The bytes of snapshots that it has received since its start.
     pub(crate) snapshot_bytes: u64,
-    /// How long its next step may take.
+    /// How long it may take to receive and sync its next append.
     pub(crate) step_time: Duration,
 }
 
@@ -109,7 +109,8 @@ impl Progress {
             self.moved_at = runtime::now();
             self.is_stalled = false;
         } else if self.moved_at.elapsed() > sample.step_time {
-            // The follower stays stalled even if a retry is larger, and so may take longer.
+            // Only progress clears this. Otherwise a larger retry, which has a longer `step_time`,
+            // would make the follower look healthy again.
             self.is_stalled = true;
         }
 

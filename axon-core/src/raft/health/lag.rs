@@ -1,6 +1,6 @@
 //! The leader's last heartbeat, and whether this replica keeps up with the leader.
 //!
-//! Guarantees:
+//! A replica that keeps up is *current*. Guarantees:
 //!
 //! * Only a recent heartbeat that was received since the start counts: the log on disk says nothing
 //!   about the present.
@@ -96,7 +96,7 @@ impl Lag {
 
     /// Measures the lag, and must be called at each tick. Returns why a replica that has applied
     /// `applied` is behind `committed`, or `None` if it is current.
-    pub(crate) fn reason_behind(
+    pub(crate) fn measure(
         &self,
         committed: Option<u64>,
         applied: LogIndex,
@@ -104,7 +104,8 @@ impl Lag {
     ) -> Option<String> {
         let mut progress = lock(&self.progress);
 
-        // The only voter may tick rarely, and misses nothing while it is suspended.
+        // The only voter may tick rarely, which `update` would take for a suspension. It misses
+        // nothing even in a real one, so the time of the last measurement is dropped.
         if leads_alone {
             progress.measured = None;
         }

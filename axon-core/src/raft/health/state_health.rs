@@ -30,7 +30,7 @@ impl StateHealth {
     }
 
     /// Records that the whole base as of `index` was read and is intact.
-    pub(crate) fn scrubbed(&self, index: LogIndex) {
+    pub(crate) fn record_scrub(&self, index: LogIndex) {
         *lock(&self.scrubbed) = Some((index, runtime::now()));
     }
 

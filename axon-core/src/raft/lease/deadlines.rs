@@ -48,6 +48,7 @@ impl LeaseClock {
         self.passed += time;
     }
 
+    /// Advances the clock by the time since the last read, but by at most [`Self::STEP_MAX`].
     /// Returns the milliseconds since the start.
     pub(crate) fn now(&mut self) -> u64 {
         let now = runtime::now();
@@ -68,7 +69,7 @@ pub(crate) struct LeaseDeadlines {
     /// The owner whose leases were removed last.
     last_owner: Owner,
     /// The leases that the running checkpoint has yet to write.
-    outdated: Vec<LeaseId>,
+    to_checkpoint: Vec<LeaseId>,
 }
 
 /// A hash of the name of a user.
@@ -99,7 +100,11 @@ impl LeaseDeadline {
     }
 }
 
-/// Reports whether the term is so young that it may end soon, like the one before.
+/// Reports whether the term began less than [`CHECKPOINT_MILLIS`] ago.
+///
+/// A young term checkpoints the leases that it has inherited, however little time has passed.
+/// Otherwise a series of short terms would write no checkpoint. Each leader would give a lease the
+/// same time again, and it might never end.
 const fn is_young(now: u64) -> bool {
     now < CHECKPOINT_MILLIS
 }
@@ -112,7 +117,8 @@ impl LeaseDeadlines {
 
     /// Adopts a lease of an earlier term, at the start of the [`LeaseClock`].
     pub(crate) fn inherit(&mut self, lease: LeaseId, row: LeaseRow) {
-        self.update(lease, Some(row), 0);
+        let clock_start = 0;
+        self.update(lease, Some(row), clock_start);
         self.leases.entry(lease).and_modify(|known| known.inherited = true);
     }
 
@@ -179,7 +185,7 @@ impl LeaseDeadlines {
     }
 
     /// Records that the log has the full time of a lease.
-    pub(crate) fn restored(&mut self, lease: LeaseId) {
+    pub(crate) fn record_restored(&mut self, lease: LeaseId) {
         if let Some(known) = self.leases.get_mut(&lease) {
             known.logged = known.ttl;
         }
@@ -194,12 +200,12 @@ impl LeaseDeadlines {
     }
 
     /// Returns when [`next_expired`](Self::next_expired) or
-    /// [`next_outdated`](Self::next_outdated) has something to do; `None` without leases.
+    /// [`next_to_checkpoint`](Self::next_to_checkpoint) has something to do; `None` without leases.
     pub(crate) fn next_due(&self) -> Option<u64> {
         if self.leases.is_empty() {
             return None;
         }
-        if !self.expired.is_empty() || !self.outdated.is_empty() {
+        if !self.expired.is_empty() || !self.to_checkpoint.is_empty() {
             return Some(0);
         }
         self.queue.peek().map(|Reverse((queued, _))| *queued)
@@ -262,29 +268,30 @@ impl LeaseDeadlines {
         self.expired.remove_entry(&owner)
     }
 
-    /// Finds the leases whose time in the log is out of date. In a young term, these are the
+    /// Queues the leases that have too much time in the log. In a young term, these are the
     /// inherited leases that end first.
     pub(crate) fn begin_checkpoint(&mut self, now: u64) {
         let leases = self.leases.iter();
-        let outdated = leases.filter_map(|(lease, known)| Some((known.time_to_log(now)?, *lease)));
-        let mut outdated: Vec<_> = outdated.collect();
+        let due = leases.filter_map(|(lease, known)| Some((known.time_to_log(now)?, *lease)));
+        let mut due: Vec<_> = due.collect();
 
-        if is_young(now) && outdated.len() > INHERITED_MAX {
-            outdated.select_nth_unstable(INHERITED_MAX);
-            outdated.truncate(INHERITED_MAX);
+        if is_young(now) && due.len() > INHERITED_MAX {
+            due.select_nth_unstable(INHERITED_MAX);
+            due.truncate(INHERITED_MAX);
         }
 
-        // `next_outdated` pops from the back, so that is where the earliest deadline goes.
-        outdated.sort_unstable();
-        self.outdated = outdated.into_iter().rev().map(|(_, lease)| lease).collect();
+        // `next_to_checkpoint` pops from the back, so that is where the earliest deadline goes.
+        due.sort_unstable();
+        self.to_checkpoint = due.into_iter().rev().map(|(_, lease)| lease).collect();
     }
 
-    /// Returns up to `count` outdated leases in the order of their ids, each with the remaining
-    /// time that the caller must write to the log. Skips those that were kept alive meanwhile.
-    pub(crate) fn next_outdated(&mut self, now: u64, count: usize) -> Vec<(LeaseId, u64)> {
+    /// Takes up to `count` leases that [`begin_checkpoint`](Self::begin_checkpoint) has queued, and
+    /// returns them in the order of their ids. Each comes with its remaining time, which the caller
+    /// must write to the log. Skips those that were kept alive meanwhile.
+    pub(crate) fn next_to_checkpoint(&mut self, now: u64, count: usize) -> Vec<(LeaseId, u64)> {
         let mut remaining = Vec::new();
         while remaining.len() < count
-            && let Some(lease) = self.outdated.pop()
+            && let Some(lease) = self.to_checkpoint.pop()
         {
             let Some(known) = self.leases.get_mut(&lease) else { continue };
             if let Some(millis) = known.time_to_log(now) {
@@ -311,7 +318,7 @@ mod tests {
 
     fn checkpoint(leases: &mut LeaseDeadlines, now: u64) -> Vec<(LeaseId, u64)> {
         leases.begin_checkpoint(now);
-        leases.next_outdated(now, usize::MAX)
+        leases.next_to_checkpoint(now, usize::MAX)
     }
 
     #[test]
@@ -356,9 +363,12 @@ mod tests {
         leases.update(B, Some(lease(long, long)), 0);
 
         leases.begin_checkpoint(CHECKPOINT_MILLIS);
-        assert_eq!(leases.next_outdated(CHECKPOINT_MILLIS, 1), [(A, long - CHECKPOINT_MILLIS)]);
+        assert_eq!(
+            leases.next_to_checkpoint(CHECKPOINT_MILLIS, 1),
+            [(A, long - CHECKPOINT_MILLIS)]
+        );
         leases.renew(B, CHECKPOINT_MILLIS);
-        assert_eq!(leases.next_outdated(CHECKPOINT_MILLIS, 1), []);
+        assert_eq!(leases.next_to_checkpoint(CHECKPOINT_MILLIS, 1), []);
     }
 
     #[test]
@@ -412,7 +422,7 @@ mod tests {
         );
         assert_eq!(checkpoint(&mut leases, 2 * CHECKPOINT_MILLIS - 1), [], "the log is recent");
 
-        leases.restored(A);
+        leases.record_restored(A);
         leases.renew(A, CHECKPOINT_MILLIS);
         assert_eq!(checkpoint(&mut leases, 2 * CHECKPOINT_MILLIS - 1), []);
         assert!(!leases.is_checkpointed(A));

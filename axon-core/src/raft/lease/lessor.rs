@@ -130,10 +130,12 @@ impl<'a> Lessor<'a> {
             return Ok(None);
         }
 
+        // The view has the leases so far. `adopt_changes` gets every change after it.
         let view = reader.follow_leases();
         let is_paused = view.metadata().is_migrating();
 
-        // Read the users after the view, so that only a removed owner of a lease can be missing.
+        // Read the users after the view. In the other order, the view could have a lease of a user
+        // who was added in between. That user would look removed, and lose the lease.
         let access = reader.access();
         let users = access.clone();
         let deadlines = runtime::blocking(move || read_leases(&view, &users)).await?;
@@ -161,7 +163,8 @@ impl<'a> Lessor<'a> {
         ticks: &mut Ticks,
         calls: &mut mpsc::Receiver<LeaseCall>,
     ) -> Result<Infallible, TermEnded> {
-        // The lessor after the migration starts from the times in the log, which must be full.
+        // During a migration every lease has its full time. The lessor after it starts from the
+        // times in the log, so one that a checkpoint has shortened would end its lease early.
         if self.is_paused {
             self.restore_checkpointed(&self.deadlines.ids()).await?;
         }
@@ -182,12 +185,16 @@ impl<'a> Lessor<'a> {
             self.answer(batch).await?;
         }
 
-        if !self.leads_a_quorum() || self.was_user_removed() {
+        if !self.leads_a_quorum() {
             return Err(TermEnded);
         }
+        self.adopt_users()?;
         self.adopt_changes()?;
+
+        // Keepalives wait during these writes, so each is limited to one command.
         if self.may_write() {
-            self.write_due().await?;
+            self.expire_some().await?;
+            self.checkpoint_some().await?;
         }
         Ok(())
     }
@@ -232,18 +239,25 @@ impl<'a> Lessor<'a> {
         batch
     }
 
+    /// Reports whether leases may be expired and checkpointed now. The leader's own writes have a
+    /// budget for each tick, which shrinks as the disks fill (`health/admission.rs`).
     fn may_write(&self) -> bool {
         !self.is_paused && self.leader_client.admission.allows_step()
     }
 
-    /// Writes a step of expiry and a step of the checkpoint, if due. Keepalives wait meanwhile.
-    async fn write_due(&mut self) -> Result<(), TermEnded> {
+    /// Ends some of the leases whose time is up, and charges the write to the budget of this tick.
+    async fn expire_some(&mut self) -> Result<(), TermEnded> {
         let leases = self.deadlines.next_expired(self.clock.now(), EXPIRED_PER_COMMAND);
         if !leases.is_empty() {
             self.leader_client.admission.charge_step();
             self.write(ExpireLeases { leases }).await?;
         }
+        Ok(())
+    }
 
+    /// Writes the next part of a checkpoint, if one is running or due. A checkpoint first queues
+    /// all leases that have too much time in the log. Each call then writes some of that queue.
+    async fn checkpoint_some(&mut self) -> Result<(), TermEnded> {
         let now = self.clock.now();
         if now >= self.checkpoint_at {
             self.deadlines.begin_checkpoint(now);
@@ -252,22 +266,26 @@ impl<'a> Lessor<'a> {
             self.checkpoint_at = now + now.min(CHECKPOINT_INTERVAL_MILLIS);
         }
 
-        let remaining = self.deadlines.next_outdated(now, CHECKPOINTED_PER_COMMAND);
+        let remaining = self.deadlines.next_to_checkpoint(now, CHECKPOINTED_PER_COMMAND);
         self.checkpoint(&remaining).await
     }
 
-    /// Reports whether keepalives can be served. While they cannot, no time may pass for leases,
-    /// even if the term goes on afterwards.
+    /// Reports whether keepalives can be served. If not, the lessor must stop even if the term goes
+    /// on. Otherwise it would expire leases whose holders had no way to keep them alive.
     fn leads_a_quorum(&self) -> bool {
         self.leader_client.is_leader() && self.leader_client.peers.is_acknowledged()
     }
 
-    /// Reports whether a user was removed since the last call. The next lessor then ends its
-    /// leases.
-    fn was_user_removed(&mut self) -> bool {
+    /// Adopts the current users. Fails if one was removed: the next lessor reads all leases again,
+    /// and ends those of that user.
+    fn adopt_users(&mut self) -> Result<(), TermEnded> {
         let before = std::mem::replace(&mut self.access, self.reader.access());
-        let is_unchanged = Arc::ptr_eq(&before, &self.access);
-        !is_unchanged && before.users.keys().any(|name| !self.access.users.contains_key(name))
+        if Arc::ptr_eq(&before, &self.access) {
+            return Ok(());
+        }
+
+        let is_any_removed = before.users.keys().any(|name| !self.access.users.contains_key(name));
+        if is_any_removed { Err(TermEnded) } else { Ok(()) }
     }
 
     /// Returns the time until the next step is due; `None` without leases.
@@ -284,13 +302,15 @@ impl<'a> Lessor<'a> {
             until(self.checkpoint_at).min(until(next_due) + EXPIRY_DELAY)
         };
 
-        // Wake up even without work: the clock falls behind unless it is read.
+        // Wake up even without work. `LeaseClock` takes a longer gap between two reads for a
+        // suspension of the process, and would not count all of it.
         Some(idle.min(LeaseClock::READ_INTERVAL))
     }
 
     /// Keeps the leases of `calls` alive and reports their times, if a quorum confirms the leader.
     async fn answer(&mut self, calls: Vec<LeaseCall>) -> Result<(), TermEnded> {
-        // Renew from before the confirmation: the next leader cannot have begun any earlier.
+        // Count the renewed time from before the confirmation. A successor may begin as soon as the
+        // quorum has answered, and could end a lease before a deadline that is counted from later.
         let received = self.clock.now();
         let deadline = self.leader_client.peers.timing().deadline(CONFIRM_DEADLINE);
         match tokio::time::timeout(deadline, self.leader_client.confirm()).await {
@@ -333,7 +353,7 @@ impl<'a> Lessor<'a> {
 
         self.checkpoint(&full).await?;
         for (lease, _) in full {
-            self.deadlines.restored(lease);
+            self.deadlines.record_restored(lease);
         }
         Ok(())
     }
@@ -346,8 +366,10 @@ impl<'a> Lessor<'a> {
         Ok(())
     }
 
-    /// Writes a decision, and waits until it is applied or the term has ended. There is no timeout:
-    /// another lessor of the same term could keep a lease alive that this decision ends.
+    /// Writes a decision, and waits until it is applied or the term has ended.
+    ///
+    /// It never gives up within the term. That would start a new lessor in the same term, which
+    /// could acknowledge a keepalive while this write is still on its way to end the lease.
     async fn write(&mut self, command: impl Into<Command>) -> Result<(), TermEnded> {
         let command = LoggedCommand::repeatable(command);
         let leader_client = self.leader_client;
@@ -388,7 +410,7 @@ impl<'a> Lessor<'a> {
 /// Gives each lease its time in the log, counted from the start of a [`LeaseClock`]. One whose
 /// owner was removed gets none.
 fn read_leases(view: &View, access: &Access) -> storage::Result<LeaseDeadlines> {
-    // Removing the last user switches permissions off, and its services go on.
+    // The last user keeps its leases: removing it switches permissions off, so its services go on.
     let is_removed = |owner: &[u8]| {
         let is_user = str::from_utf8(owner).is_ok_and(|name| access.users.contains_key(name));
         // The owner is empty if no user created the lease, and `SHARED` if a migration did.

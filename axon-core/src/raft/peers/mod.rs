@@ -1,8 +1,12 @@
 //! The connections to the other members, and which of them are alive.
 //!
-//! Each peer has one multiplexed client on the control lane, which is created on first use and
-//! replaced when the peer's address changes. The other lanes have dedicated channels. Pings
-//! ([`ping`]) tell whether a peer is alive and how far away it is, and carry its health report.
+//! Traffic is divided into *lanes*: control for requests and heartbeats, replication for appends,
+//! and one for snapshots. Each peer has one multiplexed client on the control lane, which is
+//! created on first use and replaced when the peer's address changes. The other lanes have
+//! dedicated channels.
+//!
+//! Pings ([`ping`]) tell whether a peer is alive and how far away it is. The last reply of a peer
+//! is its *report*, which also describes its log, its disk and its health.
 
 mod addresses;
 pub(crate) mod claims;

@@ -145,13 +145,14 @@ impl PeerConnection {
         let reply = client.request(frame, deadline).await.map_err(rpc_error)?;
 
         match rpc::decode(&reply).map_err(rpc_error)? {
-            Reply::Appended(bytes) => self.check_result(request.vote.leader_id.term, &bytes),
+            Reply::Appended(bytes) => self.process_result(request.vote.leader_id.term, &bytes),
             other => Err(unexpected(&other)),
         }
     }
 
-    /// Decodes and checks the result of an append of the leader of `term`.
-    fn check_result(&mut self, term: u64, frame: &[u8]) -> Result<AppendResult<TypeConfig>> {
+    /// Decodes the result of an append of the leader of `term`, and records what the peer has
+    /// acknowledged. Fails if the peer was rolled back, that is, has lost such an entry.
+    fn process_result(&mut self, term: u64, frame: &[u8]) -> Result<AppendResult<TypeConfig>> {
         let result = message::decode_appended(frame).map_err(malformed)?;
         match &result {
             Ok(matched) => self.acknowledged = self.acknowledged.max(matched.map(|id| id.index)),
@@ -286,12 +287,13 @@ where
 
         let oldest_bytes = self.unacknowledged.front().copied().unwrap_or(0);
         self.connection.peers.set_append_bytes(self.connection.id, oldest_bytes);
-        self.connection.check_result(self.term, &frame)
+        self.connection.process_result(self.term, &frame)
     }
 
     /// Sends one append.
     async fn send(&mut self, request: &AppendEntriesRequest<TypeConfig>) -> Result<()> {
-        // openraft would postpone the purge for as long as this stream lags behind it.
+        // End a stream that has yet to send entries which are to be purged. Otherwise openraft
+        // would postpone the purge until a slow follower has received them.
         let previous = request.prev_log_id.map_or(0, |id| id.index);
         if previous < self.connection.peers.purge_index.load(Ordering::Relaxed) {
             return Err(NetworkError::from_string("the entries are being purged").into());
@@ -434,7 +436,7 @@ impl NetSnapshot<TypeConfig> for PeerConnection {
         check_term(vote.leader_id.term, &response.vote).map_err(malformed)?;
         self.check_not_rolled_back()?;
 
-        self.snapshots.sent(self.id, bytes, begun.elapsed());
+        self.snapshots.record_sent(self.id, bytes, begun.elapsed());
         Ok(response)
     }
 }

@@ -120,7 +120,8 @@ impl Peers {
         let begun = runtime::now();
         let sent_millis = runtime::wall_clock_millis();
 
-        // Read before the ping, because the reply to a later ping may be processed first.
+        // Read this before the ping. The reply to a later ping may be processed first and raise the
+        // index, and the reply to this one would then look like a rollback.
         let durable_index = self.rollbacks.durable_index(id);
 
         // A ping that waits for a dial takes several round trips, so it does not measure one.
@@ -135,10 +136,11 @@ impl Peers {
 
         match reply {
             Ok(Reply::Pong(pong)) if pong.id == id => {
-                self.check_rollbacks(&pong, durable_index);
+                self.detect_rollbacks(&pong, durable_index);
 
                 let clock_offset_millis = clock_offset_millis(&pong, sent_millis);
                 let received = runtime::now();
+                // The next ping begins within a tick, and may take `alive_within`.
                 let alive_until = Some(received + alive_within + TICK);
                 let pong = Arc::from(pong);
                 peer.set_report(PeerReport { received, alive_until, clock_offset_millis, pong });
@@ -159,8 +161,9 @@ impl Peers {
         None
     }
 
-    /// Checks the reply of a peer that had synced the entries up to `durable_index` before.
-    fn check_rollbacks(&self, pong: &Pong, durable_index: u64) {
+    /// Records what `pong` shows about a rollback of the peer, or of this replica. The peer had
+    /// synced the entries up to `durable_index` before the ping.
+    fn detect_rollbacks(&self, pong: &Pong, durable_index: u64) {
         if pong.last_index < durable_index {
             self.rollbacks.record_rollback(pong.id);
         }

@@ -267,6 +267,7 @@ impl EventDetector {
                 continue;
             }
 
+            self.update_awaited(now, *id);
             let alive = self.counts_as_alive(now, *id);
             if !alive && self.unreachable.insert(*id) {
                 let text = format!("{} is unreachable", name_and_id(*id, member));
@@ -278,15 +279,23 @@ impl EventDetector {
         }
     }
 
-    /// Reports whether `id` is alive, or has not had the time to answer yet.
-    fn counts_as_alive(&mut self, now: &Observation, id: u64) -> bool {
-        if let Some(alive) = now.answered.get(&id) {
+    /// Starts or ends the wait for the first answer of `id`.
+    fn update_awaited(&mut self, now: &Observation, id: u64) {
+        if now.answered.contains_key(&id) {
             self.awaited.remove(&id);
+        } else {
+            self.awaited.entry(id).or_insert(now.at);
+        }
+    }
+
+    /// Reports whether `id` is alive, or has not had the time to answer yet.
+    fn counts_as_alive(&self, now: &Observation, id: u64) -> bool {
+        if let Some(alive) = now.answered.get(&id) {
             return *alive;
         }
 
         // A member that has moved must answer anew. If it was unreachable, it stays so until then.
-        let since = *self.awaited.entry(id).or_insert(now.at);
+        let since = self.awaited.get(&id).copied().unwrap_or(now.at);
         now.at - since < FIRST_REPLY_WITHIN && !self.unreachable.contains(&id)
     }
 

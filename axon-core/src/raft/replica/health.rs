@@ -48,7 +48,8 @@ impl Replica {
 
         let Some(registered) = registered else { return not_ready("not a member yet") };
 
-        // Otherwise the first restart could take away the only voter of a new cluster.
+        // If learners were ready, a new cluster would look complete while it has a single voter.
+        // A restart of that voter would then stop the whole cluster.
         if !registered.is_voter && self.config.promotion == Promotion::Auto {
             return not_ready("not promoted to voter yet");
         }

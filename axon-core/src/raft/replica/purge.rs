@@ -1,11 +1,12 @@
 //! Purges the log. This module alone decides how much of the log stays.
 //!
 //! * A purge never goes beyond the last checkpoint.
-//! * Normally the retention stays. So does what the archive still needs, up to its backlog limit,
-//!   and what a live follower needs, up to the size of the state more.
+//! * Normally the *retention* stays: the last `log_retention_bytes` of the log. So does what the
+//!   archive still needs, up to its backlog limit, and what a live follower needs, up to the size
+//!   of the state more.
 //! * When disk space is scarce, only entries that somebody needs stay, and at most a checkpoint's
-//!   worth. An archive that makes progress keeps its full backlog limit: a gap is worse than writes
-//!   that wait for an upload.
+//!   worth. An archive that makes progress keeps its full backlog limit. Writes may then have to
+//!   wait for an upload, but entries that are purged before it could never be restored.
 //!
 //! openraft would postpone a purge for any replication stream that lags, so such a stream is ended
 //! (`peers/network.rs`).
@@ -81,7 +82,8 @@ async fn purge(replica: &Replica, upto: u64) -> Result<(), Fatal<TypeConfig>> {
     if upto > replica.log.purged_index().unwrap_or(0) {
         without_log(trigger.purge_log(upto)).await?;
 
-        // The snapshot that was just triggered may not exist yet, so only this much is certain.
+        // Replication streams below this index are ended. openraft may not have the new snapshot
+        // yet, and then purges only up to the old one, so streams above that can continue.
         replica.peers.purge_index.fetch_max(upto.min(snapshot_index), Ordering::Relaxed);
     }
     Ok(())

@@ -63,7 +63,8 @@ async fn receive_and_install(
         return install(SnapshotData::Covered).await;
     }
     check_consistent(replica, last)?;
-    check_disk_space(replica, header.bytes, 0)?;
+    let received_bytes = 0;
+    check_disk_space(replica, header.bytes, received_bytes)?;
 
     let permit = with_step_deadline(replica.incoming_snapshots.begin(vote)).await?;
     let permit = permit.ok_or_else(|| failed("a newer leader is already sending a snapshot"))?;
@@ -72,7 +73,7 @@ async fn receive_and_install(
     // More may have been committed during the transfer.
     check_consistent(replica, last)?;
     let installed = install(snapshot).await?;
-    replica.snapshots.received(bytes, begun.elapsed());
+    replica.snapshots.record_received(bytes, begun.elapsed());
     Ok(installed)
 }
 
@@ -124,6 +125,8 @@ async fn load(
 
 /// Fails unless the disk has space for a snapshot of `bytes`, of which some are `received`. Until
 /// it is installed, a snapshot takes space in addition to the state.
+///
+/// Remembers a refusal, which `tasks/findings.rs` reports to operators.
 fn check_disk_space(replica: &Replica, bytes: u64, received: u64) -> Result<(), TransportError> {
     let policy = replica.leader_client.admission.policy();
     let free = policy.space.map_or(u64::MAX, |space| space.free);
@@ -132,7 +135,8 @@ fn check_disk_space(replica: &Replica, bytes: u64, received: u64) -> Result<(), 
     let needed = if received == 0 { bytes } else { 0 };
     let has_space = free.saturating_sub(needed) > FREE_BYTES_MIN;
 
-    // A snapshot that is smaller than the state frees space, so it may use the reserve.
+    // A disk that is low keeps its last space for deletes. A snapshot that is smaller than the
+    // state may use that space, since it frees more once it is installed.
     let is_smaller = bytes < replica.reader.view().totals().all_bytes();
     if has_space && (is_smaller || !policy.own.is_low()) {
         return Ok(());

@@ -67,7 +67,7 @@ pub(crate) async fn start(
     let config = parts.config.clone();
     let state = runtime::blocking(move || State::open(store, durable_receiver, config)).await?;
 
-    // All tasks that are spawned from here on inherit the supervision.
+    // From here on, a panic in any task that is spawned becomes a fault, which halts the replica.
     let faults = state.reader().fault_latch().clone();
     faults.supervise(Box::pin(assemble(parts, state, durable))).await
 }

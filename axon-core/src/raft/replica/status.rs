@@ -193,7 +193,7 @@ impl Replica {
     pub(crate) fn measure_lag(&self) -> Option<String> {
         let committed = self.leader_commit();
         let applied = *self.reader.applied().borrow();
-        self.leader_client.lag.reason_behind(committed, applied, self.peers.contact().leads_alone())
+        self.leader_client.lag.measure(committed, applied, self.peers.contact().leads_alone())
     }
 
     /// Returns the last entry of this replica's log that it knows to be committed.

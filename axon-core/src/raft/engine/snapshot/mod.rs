@@ -58,16 +58,16 @@ impl SnapshotCounters {
         Self { events, ..Self::default() }
     }
 
-    pub(crate) fn sent(&self, to: NodeId, bytes: u64, took: Duration) {
+    pub(crate) fn record_sent(&self, to: NodeId, bytes: u64, took: Duration) {
         count_transfer(&self.sent, bytes, took);
         self.record(EventKind::SnapshotSent, format!("a snapshot was sent to id {to}"));
     }
 
-    pub(crate) fn received(&self, bytes: u64, took: Duration) {
+    pub(crate) fn record_received(&self, bytes: u64, took: Duration) {
         count_transfer(&self.installed, bytes, took);
     }
 
-    pub(crate) fn installed(&self, index: LogIndex) {
+    pub(crate) fn record_installed(&self, index: LogIndex) {
         let text = format!("a snapshot was installed up to entry {index}");
         self.record(EventKind::SnapshotInstalled, text);
     }
