@@ -14,8 +14,9 @@
 //! * Once the history exceeds its size limit, the oldest revisions are compacted until it is a
 //!   tenth below. Their number is estimated from the average size. Since the oldest may be larger
 //!   than that, at most [`REVISIONS_PER_COMPACT`] per step are compacted before the next check.
-//! * While the disks of a majority are tight, the history is shortened in rounds, oldest first.
-//!   After each round, the replicas get the time to return the space and to report it.
+//! * While the disks of a majority are *tight*, that is, nearly full (`disk_space.rs`), the history
+//!   is shortened in rounds, oldest first. Each round gives up at least a quarter. After it, the
+//!   replicas get the time to return the space and to report it.
 //!
 //! The commands are idempotent, so they need no request id. After an error, such as an election,
 //! the task tries again later.
@@ -50,9 +51,9 @@ const BACKLOG_MAX: u64 = 50_000;
 const WIDTH_MAX: u64 = 32;
 
 /// The least history that one round gives up for a tight disk: a value file.
-const YIELD_BYTES_MIN: u64 = 32 << 20;
+const SHORTEN_BYTES_MIN: u64 = 32 << 20;
 /// The pause after such a round.
-const YIELD_PAUSE: Duration = Duration::from_secs(1);
+const SHORTEN_PAUSE: Duration = Duration::from_secs(1);
 /// The shortest time between two events about that.
 const REPORT_INTERVAL: Duration = Duration::from_mins(10);
 /// The history that is never given up, so that watches and paged reads keep working.
@@ -77,7 +78,7 @@ pub(crate) async fn run(replica: Arc<Replica>) {
         let is_tight = replica.admission().policy().shortens_history;
         if is_tight {
             let bytes = replica.reader().view().history_bytes();
-            budget = budget.min(after_yield(bytes));
+            budget = budget.min(shortened_size(bytes));
 
             let is_reported = reported.is_some_and(|at| at.elapsed() < REPORT_INTERVAL);
             if bytes > budget && !is_reported {
@@ -88,7 +89,7 @@ pub(crate) async fn run(replica: Arc<Replica>) {
         }
 
         pause = match round(&replica, age, budget, &mut progress).await {
-            Ok(()) if is_tight => YIELD_PAUSE,
+            Ok(()) if is_tight => SHORTEN_PAUSE,
             Ok(()) => TICK,
             Err(error) => {
                 tracing::debug!("compaction postponed: {error}");
@@ -99,9 +100,9 @@ pub(crate) async fn run(replica: Arc<Replica>) {
 }
 
 /// Returns the size to which one round shortens a history of `bytes` for a tight disk.
-fn after_yield(bytes: u64) -> u64 {
-    let yielded = YIELD_BYTES_MIN.max(bytes / 4);
-    bytes.saturating_sub(yielded).max(KEPT_BYTES)
+fn shortened_size(bytes: u64) -> u64 {
+    let given_up = SHORTEN_BYTES_MIN.max(bytes / 4);
+    bytes.saturating_sub(given_up).max(KEPT_BYTES)
 }
 
 /// Compacts and sweeps until the history is within `age` and `budget`, or this replica is not the
@@ -201,7 +202,10 @@ impl HistoryExtent {
         }
 
         let limit = if is_behind { SWEEP_REVISIONS_MAX } else { STEP_REVISIONS };
-        vec![Command::Sweep(Sweep { limit }); progress.width.min(backlog) as usize]
+
+        // A step may end after a single large revision, so up to one for each revision is useful.
+        let steps = progress.width.min(backlog);
+        vec![Command::Sweep(Sweep { limit }); steps as usize]
     }
 
     /// Estimates up to which revision to compact in order to free `bytes`, as if all revisions had

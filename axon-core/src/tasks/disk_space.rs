@@ -11,8 +11,12 @@
 //!   commands that add data. The reserve is released, so that deletes and their checkpoints fit.
 //! * **Critical**: deletes under an idempotency key, which store that key.
 //!
-//! When space is available again, the replica recovers without a restart or a command. Voters
-//! report their disks when they are pinged; one that does not answer counts as full. The log and
+//! The *reserve* is a file that only holds space, so that there is some left to release.
+//!
+//! Voters report their disks when they are pinged. One that does not answer counts as full when
+//! writes are admitted. But the history is not shortened on its account for [`ABSENCE_GRACE`].
+//!
+//! When space is available again, the replica recovers without a restart or a command. The log and
 //! the checkpoints wait for space instead of failing: see `storage/wal/pool.rs` and
 //! `mvcc/checkpoint.rs`.
 
@@ -42,6 +46,9 @@ const GRACE: Duration = Duration::from_secs(2);
 /// How long the history is kept for voters that do not answer, and may have space. Writes may fail
 /// meanwhile, but a restart must not cost the history.
 const ABSENCE_GRACE: Duration = Duration::from_mins(10);
+/// A peer's state counts as smaller if it is below this replica's by more than one part in this
+/// many. Without a margin, any write that frees a few bytes would make a full replica replicate.
+const SMALLER_DIVISOR: u64 = 32;
 
 /// The thresholds of free space for a disk of one size. Each includes the reserve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,6 +79,7 @@ impl Watermarks {
         let reserve = config.disk_reserve_bytes.min(total / 10);
 
         // The reserve is released only at `low`. Until then, a step of a delete must fit beside it.
+        // Such a step reads about `step_cost`, and writes at most 7 times as much (`sizes.rs`).
         let delete_bytes = COMMIT_BYTES + reserve.min(8 * Sizes::current().step_cost);
         let free_min = config.disk_low_bytes.min(total / 20).max(delete_bytes);
 
@@ -119,8 +127,12 @@ struct OwnDisk {
 }
 
 impl OwnDisk {
-    /// Measures it, and creates or releases the reserve. Blocks on the disk.
-    fn check(&self, before: SpaceLevel) -> Result<(DiskSpace, Headroom), StorageError> {
+    /// Measures the disk, and creates or releases the reserve. `before` is its level at the
+    /// previous check. Blocks on the disk.
+    fn measure_and_adjust(
+        &self,
+        before: SpaceLevel,
+    ) -> Result<(DiskSpace, Headroom), StorageError> {
         let disk = Measurement {
             space: self.reserve.space()?,
             reserved: self.reserve.bytes()?,
@@ -158,8 +170,9 @@ impl OwnDisk {
     /// Returns `policy` with the current state of this disk.
     async fn update(&self, policy: WritePolicy, events: &Events) -> WritePolicy {
         let disk = self.clone();
-        let (space, own) = match runtime::blocking(move || disk.check(policy.own.level)).await {
-            Ok(checked) => checked,
+        let measure = move || disk.measure_and_adjust(policy.own.level);
+        let (space, own) = match runtime::blocking(measure).await {
+            Ok(measured) => measured,
             Err(error) if error.is_shortage() => return policy,
             Err(error) => {
                 tracing::warn!("{error}");
@@ -191,11 +204,12 @@ pub(crate) async fn watch(replica: Arc<Replica>, reserve: Option<Reserve>, confi
         }
         policy = among_voters(&replica, policy);
 
-        policy.rejects_writes = low.has_lasted(policy.majority.is_low(), GRACE);
+        policy.rejects_writes = low.record_and_check(policy.majority.is_low(), GRACE);
 
-        // `among_voters` assumes that silent voters have space. That holds only for a while.
+        // `among_voters` keeps the history if silent voters may give a majority space. If they stay
+        // away, the voters that answer need the space, so the history is shortened after all.
         let is_majority_tight = policy.majority.level >= SpaceLevel::Tight;
-        if tight.has_lasted(is_majority_tight, ABSENCE_GRACE) {
+        if tight.record_and_check(is_majority_tight, ABSENCE_GRACE) {
             policy.shortens_history = true;
         }
         replica.admission().set_policy(policy);
@@ -245,14 +259,15 @@ fn among_voters(replica: &Replica, policy: WritePolicy) -> WritePolicy {
         disks.insert(id, report.pong.disk);
 
         // A peer that is ahead and has a smaller state has applied deletes that this one lacks.
-        let is_smaller = report.pong.state_bytes < own_bytes - own_bytes / 32;
+        let is_smaller = report.pong.state_bytes < own_bytes - own_bytes / SMALLER_DIVISOR;
         let is_ahead = report.pong.applied_index > replica.reader().applied().borrow().0;
         if is_smaller && is_ahead {
             lacks_deletes = true;
         }
     }
 
-    // A replica that data has filled must keep replicating, or it would never receive the deletes.
+    // A replica that has filled its disk gets space back by applying those deletes. If it paused
+    // replication now, it would never receive them.
     let can_free_space = lacks_deletes && policy.own.room > 0;
     let is_full = policy.own.is_low() && !can_free_space;
 

@@ -1,4 +1,5 @@
-//! The findings that a replica makes by itself. They reach the other members in its report.
+//! The findings that a replica makes by itself. A *finding* is a condition that operators should
+//! know of, with its remedy. It reaches the other members in the replica's reply to their pings.
 //!
 //! A finding is reported once it has lasted for [`REPORTED_AFTER`], so that a start or a join
 //! causes none. The task also logs when any finding about the cluster begins and ends.

@@ -14,9 +14,10 @@
 //!   All halt, and an operator decides (`axon-server recover`).
 //! * Too few members answered to decide: nobody halts, and the leader asks again soon.
 //!
-//! **Scrub.** Each replica also checks its base against its own hash (`scrub.rs`). A replica with a
-//! damaged base stops serving requests, and asks for a comparison, in which it has no hash. If no
-//! majority is found within [`MAJORITY_DEADLINE`], it halts with its fault.
+//! **Scrub.** Each replica also checks its *base*, the checkpointed state on disk, against its own
+//! hash (`scrub.rs`). A replica with a damaged base stops serving requests, and asks for a
+//! comparison, in which it has no hash. If no majority is found within [`MAJORITY_DEADLINE`], it
+//! halts with its fault.
 //!
 //! **Quarantine.** The replica records in its directory that its files must not be used, and halts.
 //! At its next start it joins as a new node (`storage/identity/quarantine.rs`).
@@ -160,7 +161,7 @@ async fn compare(replica: Arc<Replica>, interval: u64) {
         if !replica.is_leader() {
             continue;
         }
-        // A joint configuration has two majorities, but it is soon over.
+        // `evaluate` knows only one majority. A joint configuration has two, so wait until it ends.
         if replica.configs().len() > 1 || replica.member_ids().len() < 2 {
             continue;
         }

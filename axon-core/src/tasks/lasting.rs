@@ -10,7 +10,7 @@ pub(super) struct Lasting(Option<Instant>);
 
 impl Lasting {
     /// Records whether the condition `holds` now, and reports whether it has for `time`.
-    pub(super) fn has_lasted(&mut self, holds: bool, time: Duration) -> bool {
+    pub(super) fn record_and_check(&mut self, holds: bool, time: Duration) -> bool {
         if !holds {
             self.0 = None;
             return false;
@@ -29,7 +29,7 @@ mod tests {
         let mut results = Vec::new();
 
         for holds in [true, true, false, true, true, true] {
-            results.push(lasting.has_lasted(holds, Duration::from_secs(2)));
+            results.push(lasting.record_and_check(holds, Duration::from_secs(2)));
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
         assert_eq!(results, [false, false, false, false, false, true]);

@@ -96,7 +96,7 @@ impl Fitness {
             return None;
         };
 
-        if let Some(reason) = self.cannot_serve(&voters, is_stalled) {
+        if let Some(reason) = self.check_serving(&voters, is_stalled) {
             if runtime::now() < self.retry_at {
                 return None;
             }
@@ -142,7 +142,7 @@ impl Fitness {
         record_stall(replica, stall);
 
         let p99 = Duration::from_micros(log.sync_p99_micros);
-        let is_slow = self.slow.has_lasted(p99 > config.sync_p99_max, SLOW_AFTER);
+        let is_slow = self.slow.record_and_check(p99 > config.sync_p99_max, SLOW_AFTER);
         let has_become_slow = is_slow && !self.was_slow;
         self.was_slow = is_slow;
         if has_become_slow && !is_stalled {
@@ -156,17 +156,18 @@ impl Fitness {
 
     /// Returns why this leader fails some or all of its clients. Updates the timers of all reasons
     /// first, so that each keeps counting while another one is returned.
-    fn cannot_serve(&mut self, voters: &Voters<'_>, is_stalled: bool) -> Option<&'static str> {
+    fn check_serving(&mut self, voters: &Voters<'_>, is_stalled: bool) -> Option<&'static str> {
         let replica = voters.replica;
         let policy = replica.admission().policy();
 
         let lacks_majority = !voters.has_majority(replica.id());
         let is_unreachable =
-            self.unreachable.has_lasted(lacks_majority, replica.deadline(UNREACHABLE_AFTER));
+            self.unreachable.record_and_check(lacks_majority, replica.deadline(UNREACHABLE_AFTER));
 
         let best = voters.best_connected().map_or(0, |id| voters.connections(id));
         let has_fewer = voters.connections(replica.id()) < best;
-        let is_worse_connected = self.worse_connected.has_lasted(has_fewer, WORSE_CONNECTED_AFTER);
+        let is_worse_connected =
+            self.worse_connected.record_and_check(has_fewer, WORSE_CONNECTED_AFTER);
 
         if is_stalled {
             Some("disk I/O is stalled")
@@ -210,7 +211,7 @@ impl ApplyProgress {
         let is_waiting = applied == self.applied && applied < replica.committed_index();
         self.applied = applied;
 
-        // A full disk has its own remedy.
+        // A checkpoint that waits for space is no stall: `disk_space.rs` handles a full disk.
         if is_waiting && !replica.checkpointer().is_postponed() {
             self.ticks_without_progress = self.ticks_without_progress.saturating_add(1);
         } else {
@@ -269,7 +270,8 @@ impl<'a> Voters<'a> {
         })
     }
 
-    /// Returns the candidates that would not hand leadership back for lack of connections.
+    /// Returns the candidates with at least as many connections as this leader. One with fewer
+    /// would hand leadership back after [`WORSE_CONNECTED_AFTER`].
     fn equally_connected(&self) -> impl Iterator<Item = NodeId> {
         let own = self.connections(self.replica.id());
         self.candidates().filter(move |id| self.connections(*id) >= own)

@@ -4,7 +4,8 @@
 //! decides; the others answer who the leader is. `announce.rs` has the member's side.
 //!
 //! A joining node gets an id from a replicated counter, becomes a learner, catches up, and is
-//! promoted to voter.
+//! promoted to voter. Its join request has a *nonce*, a number that identifies its directory. The
+//! state keeps the nonce with the id until the node is promoted or removed.
 //!
 //! * An id is added to the membership only while its nonce is known, that is, once. An id that was
 //!   removed or replaced never comes back.
@@ -244,8 +245,8 @@ impl Coordinator {
         join: JoinRequest,
         may_replace: MayReplace,
     ) -> Decided {
-        // A single voter that has found another cluster admits nobody: a second voter would decide
-        // which of the clusters survives.
+        // A single voter that has found another cluster admits nobody. With a second voter it would
+        // take writes again, before an operator has decided which of the clusters to keep.
         replica.check_split_brain().map_err(unavailable)?;
 
         let version = replica.reader().cluster_version();
@@ -478,7 +479,7 @@ async fn delete_nonce(replica: &Replica, id: NodeId) -> Result<(), Reply> {
 /// Removes a member. If it is the leader, leadership moves first.
 async fn remove(replica: &Replica, id: NodeId) -> Decided {
     let Some(MemberEntry { member, is_voter, .. }) = replica.member(id) else {
-        // A node with a certificate has its id before it is a member.
+        // An invited node has its id before it is a member. Without its nonce it cannot join.
         delete_nonce(replica, id).await?;
         return Ok(Reply::Done);
     };
@@ -517,7 +518,8 @@ async fn check_quorum_without(
     let rest: Vec<NodeId> = rest.iter().copied().map(NodeId).collect();
     let answered = probe(replica, &rest, Until::AllAnswer).await;
 
-    // The view may be older than the probe, so voters that were silent just now count as stopped.
+    // The view is based on earlier pings, and may show a voter as alive that has just missed the
+    // probe. Count those as stopped.
     let mut view = replica.view();
     for silent in rest.iter().filter(|id| !answered.contains(id)) {
         view = view.after(Change::Stop(*silent));

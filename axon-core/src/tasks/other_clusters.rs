@@ -89,7 +89,8 @@ impl Search {
             return Some(false);
         }
 
-        // Clusters that were given the same id begin with the same node id, too.
+        // The cluster id alone would miss a cluster that was given the same one. Such a cluster
+        // begins with the same node id, too, which no other member of this cluster has.
         let peer = peers.hello_at(address).await.ok()?;
         let is_twin = peer.node_id == Some(myself.id);
         Some(is_twin || peer.cluster_id.is_some_and(|cluster| cluster != myself.cluster_id))

@@ -1,5 +1,5 @@
-//! Reads every row of the base in the background, and compares the rows with the hash that was
-//! committed with them (`mvcc/scrub.rs`).
+//! Reads every row of the *base*, the checkpointed state on disk, in the background. Compares the
+//! rows with the hash that was committed with them (`mvcc/scrub.rs`).
 //!
 //! A small base is scrubbed when it is opened, and a large one soon after. Then a scrub follows
 //! every [`Config::scrub_interval`], at [`Config::scrub_bytes_per_second`]. `integrity.rs` handles
