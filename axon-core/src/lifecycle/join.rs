@@ -118,7 +118,7 @@ impl Joiner<'_> {
         let locking = runtime::blocking(move || -> Result<_, StorageError> {
             let Some(path) = data_dir else { return Ok((None, fresh)) };
             let directory = DataDir::lock(&path)?;
-            let nonce = directory.nonce(fresh)?;
+            let nonce = directory.nonce_or_store(fresh)?;
             Ok((Some(directory), nonce))
         });
         let (directory, stored) = locking.await?;

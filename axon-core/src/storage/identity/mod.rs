@@ -271,7 +271,7 @@ impl DataDir {
     }
 
     /// Returns the nonce for join requests: the stored one, or `fresh`, which it stores.
-    pub(crate) fn nonce(&self, fresh: u128) -> Result<u128, StorageError> {
+    pub(crate) fn nonce_or_store(&self, fresh: u128) -> Result<u128, StorageError> {
         if let Some(nonce) = self.read(JOINING_NAME, JOINING_MAGIC)? {
             return Ok(nonce);
         }
@@ -438,7 +438,8 @@ pub(crate) fn sync_dir(path: &Path) -> Result<(), StorageError> {
 }
 
 impl Drop for DataDir {
-    /// Closing the file is not enough: a child process shares it while it is being started.
+    /// Closing the file is not enough: a child process that is being started shares it, and would
+    /// keep the directory locked meanwhile.
     fn drop(&mut self) {
         let _ = self.lock.unlock();
     }
@@ -467,8 +468,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let data = DataDir::lock(dir.path()).unwrap();
         assert_eq!(data.identity().unwrap(), None);
-        assert_eq!(data.nonce(5).unwrap(), 5);
-        assert_eq!(data.nonce(6).unwrap(), 5, "the stored nonce is reused");
+        assert_eq!(data.nonce_or_store(5).unwrap(), 5);
+        assert_eq!(data.nonce_or_store(6).unwrap(), 5, "the stored nonce is reused");
         data.write_identity(&identity()).unwrap();
         assert_eq!(data.identity().unwrap(), Some(identity()));
         assert!(!dir.path().join("joining").exists());
@@ -526,7 +527,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         vacant(&dir.path().join("missing")).unwrap();
         let data = DataDir::lock(dir.path()).unwrap();
-        data.nonce(5).unwrap();
+        data.nonce_or_store(5).unwrap();
         vacant(dir.path()).unwrap();
 
         fs::create_dir(dir.path().join("log")).unwrap();

@@ -219,10 +219,10 @@ mod tests {
         assert_eq!(fs::read_to_string(old_files_dir.join("log/1")).unwrap(), "log/1");
 
         // An interrupted joining node keeps its files and the addresses.
-        data.nonce(5).unwrap();
+        data.nonce_or_store(5).unwrap();
         data.begin_creation().unwrap();
         assert!(data.prepare_rejoin().unwrap());
-        assert_eq!(data.nonce(6).unwrap(), 5);
+        assert_eq!(data.nonce_or_store(6).unwrap(), 5);
         assert_eq!(data.quarantine().unwrap().unwrap().addresses(), ["n1"]);
 
         // They are still there when the new node has its identity, but is not a member yet.

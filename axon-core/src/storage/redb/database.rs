@@ -97,13 +97,14 @@ fn storage_error(path: &Path, error: redb::Error) -> StorageError {
     }
 }
 
-/// What it takes to open a file after a crash that follows a commit.
+/// Whether a commit prepares redb's quick repair, with which a start after a crash need not read
+/// the whole file.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Repair {
-    /// Nothing. The commit pays for that, at a cost that grows with the file.
-    Quick,
-    /// The whole file must be read. For a file that a crash discards anyway.
-    Full,
+pub(super) enum QuickRepair {
+    /// The commit pays for it, at a cost that grows with the file.
+    Prepare,
+    /// Cheaper. For a file that a crash discards anyway.
+    Skip,
 }
 
 /// An open redb file.
@@ -193,13 +194,13 @@ impl Database {
     /// Runs `write` in a transaction, and commits that unless `write` fails.
     pub(super) fn commit<T>(
         &self,
-        repair: Repair,
+        quick_repair: QuickRepair,
         write: impl FnOnce(&Transaction) -> Result<T>,
     ) -> Result<T> {
         // The outer result has the errors and panics of redb, and the inner one is that of `write`.
         guarded(&self.path, || {
             let mut redb = self.redb.begin_write()?;
-            redb.set_quick_repair(repair == Repair::Quick);
+            redb.set_quick_repair(quick_repair == QuickRepair::Prepare);
 
             let written = write(&Transaction { redb: &redb, path: &self.path });
             if written.is_ok() {
@@ -353,7 +354,7 @@ mod tests {
         assert!(!database.was_repaired);
 
         // Without quick repair, the whole file is read: the test detects it.
-        database.commit(Repair::Full, |transaction| transaction.apply(row("b"))).unwrap();
+        database.commit(QuickRepair::Skip, |transaction| transaction.apply(row("b"))).unwrap();
         assert!(open(&disk.crash(1)).unwrap().was_repaired);
     }
 

@@ -8,7 +8,7 @@
 //! write every page a second time. With 10 GB that takes longer than the leader waits for a
 //! snapshot to be installed.
 
-use super::database::{Database, Repair};
+use super::database::{Database, QuickRepair};
 use super::values::{Appender, Manifest};
 use super::{Directory, FILE_NAME, NEW_FILE_NAME, Shared};
 use crate::error::StorageError;
@@ -48,22 +48,22 @@ impl Load {
 
         if self.bytes >= LOAD_BYTES {
             // A crash discards the unfinished file, so only its last commit pays for quick repair.
-            self.commit(Repair::Full)?;
+            self.commit(QuickRepair::Skip)?;
         }
         Ok(())
     }
 
-    fn commit(&mut self, repair: Repair) -> Result<()> {
+    fn commit(&mut self, quick_repair: QuickRepair) -> Result<()> {
         self.bytes = 0;
         let changes = self.changes.drain(..).inspect(|_| {
             runtime::throttle();
         });
-        self.database.commit(repair, |transaction| transaction.apply(changes))
+        self.database.commit(quick_repair, |transaction| transaction.apply(changes))
     }
 
     /// Makes the new tables durable, and renames them over the current ones.
     fn finish(mut self, directory: &Directory) -> Result<()> {
-        self.commit(Repair::Quick)?;
+        self.commit(QuickRepair::Prepare)?;
 
         // Close the database first, so that it is opened in the same condition as after a restart.
         let file = self.database.file.clone();
@@ -128,10 +128,11 @@ impl Replacement for RedbReplacement {
     fn put(&mut self, space: Space, key: &[u8], value: &[u8]) -> Result<()> {
         let (load, appender) = self.writers.as_mut().expect("finishing consumes a replacement");
 
+        // A large value goes into a value file. The tables get only the rows that locate it.
         if space == Space::Values {
             appender.append(key, value)?;
-            for block in appender.take_index() {
-                load.change(block)?;
+            for row in appender.take_index_rows() {
+                load.change(row)?;
             }
             return Ok(());
         }
@@ -144,8 +145,8 @@ impl Replacement for RedbReplacement {
         let (mut load, appender) = self.writers.take().expect("finishing consumes a replacement");
 
         let edit = appender.finish()?;
-        for block in edit.index {
-            load.change(block)?;
+        for row in edit.index {
+            load.change(row)?;
         }
         load.change(edit.manifest.row())?;
         load.install(&self.shared)

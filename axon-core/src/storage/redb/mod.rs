@@ -26,7 +26,7 @@ use crate::error::StorageError;
 use crate::runtime::lock;
 use crate::sizes::Sizes;
 use bytes::Bytes;
-use database::{Database, Repair, Tables};
+use database::{Database, QuickRepair, Tables};
 use load::{RedbReplacement, remove_leftover};
 use paced::Closed;
 use shrink::{FreePages, Shrinker};
@@ -95,7 +95,7 @@ impl Shared {
     fn publish(&self, view: RedbView) {
         let previous = std::mem::replace(&mut *lock(&self.current), Arc::new(view));
 
-        // After the lock: this may close a database.
+        // After the lock: this may close a replaced database, and readers must not wait for that.
         drop(previous);
     }
 }
@@ -134,7 +134,8 @@ impl RedbState {
     }
 
     /// Commits `changes` in one transaction. Those of [`Space::Values`], which come last, are
-    /// passed to `edit_values`, and the edit that it returns is committed in their place.
+    /// passed to `edit_values`, and the edit that it returns is committed in their place. If
+    /// `shrinker` is copying the file, the copy gets the same changes.
     fn write(
         &self,
         shrinker: &mut Shrinker,
@@ -144,7 +145,7 @@ impl RedbState {
         let database = self.shared.current().tables.database.clone();
         let mut changes = changes.peekable();
 
-        let manifest = database.commit(Repair::Quick, |transaction| {
+        let manifest = database.commit(QuickRepair::Prepare, |transaction| {
             let rows = std::iter::from_fn(|| changes.next_if(|next| next.space != Space::Values));
             transaction.apply(rows.inspect(|change| shrinker.mirror(change)))?;
 
@@ -175,8 +176,8 @@ impl RedbState {
             let view = self.shared.current();
             let room = self.free_bytes().map_or(u64::MAX, |free| free.saturating_sub(COMMIT_BYTES));
 
-            // Older views keep a deleted file open. Once they are dropped, another victim may fit,
-            // so a deletion is a reason to be called again.
+            // A deleted file frees its space only when the older views are dropped. A victim that
+            // does not fit now may fit then, so after a deletion this asks to be called again.
             let chosen = must_finish.or_else(|| view.manifest.victim(room, tolerance));
             let Some(position) = chosen else { return Ok(has_deleted) };
             if must_finish.is_none() && moved_bytes >= MOVE_STEPS_MAX * step_bytes {

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 /// How often a write is retried on a full disk, and the pause before each retry. This is rare,
 /// because a commit that may not fit does not start. If something else fills the disk during a
-/// commit, the reserve is released within this time. Readers may have to wait as long.
+/// commit, the replica releases its disk reserve (`storage/space.rs`) within this time. Readers may
+/// have to wait as long.
 const FULL_RETRIES: u32 = 30;
 const FULL_PAUSE: Duration = Duration::from_millis(100);
 

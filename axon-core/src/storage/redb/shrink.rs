@@ -63,8 +63,9 @@ impl Shrinker {
         self.copying = None;
     }
 
-    /// Returns the expected size of a copy. The size of the last copy corrects an estimate that is
-    /// too low, which would cause endless copies.
+    /// Returns the expected size of a copy: the estimate `live_bytes`, corrected by the size of the
+    /// last copy. Otherwise, with too low an estimate, a fresh copy would look half free and be
+    /// copied again, without end.
     fn expected_bytes(&self, live_bytes: u64) -> u64 {
         // The last copy, scaled down if the rows have shrunk since, and never scaled up.
         let share = (live_bytes as f64 / self.last_live_bytes.max(1) as f64).min(1.0);
@@ -106,7 +107,7 @@ impl FreePages {
 
     /// Records the `view` after a commit, and the size of the file and of its rows.
     pub(super) fn update(&mut self, view: &Arc<RedbView>, allocated_bytes: u64, live_bytes: u64) {
-        self.estimate(allocated_bytes, live_bytes);
+        self.update_estimate(allocated_bytes, live_bytes);
 
         // The view of the previous commit is about to be closed, so it keeps its figure. While an
         // older one is open, the commits since may have used up all pages that were free before it.
@@ -120,7 +121,7 @@ impl FreePages {
     }
 
     /// Updates the estimate by the growth of the file and of its rows since the last commit.
-    fn estimate(&mut self, allocated_bytes: u64, live_bytes: u64) {
+    fn update_estimate(&mut self, allocated_bytes: u64, live_bytes: u64) {
         if live_bytes <= self.live_bytes {
             self.bytes += self.live_bytes - live_bytes;
         } else {
@@ -130,7 +131,8 @@ impl FreePages {
             self.bytes = self.bytes.saturating_sub(added.max(grown));
         }
 
-        // Rows take at most twice their estimate. After a restart, nothing else is known.
+        // Rows take at least `live_bytes`, and at most twice as much. After a restart there is no
+        // earlier estimate, and these bounds are all that is known.
         let least = (allocated_bytes / 2).saturating_sub(live_bytes);
         let most = allocated_bytes.saturating_sub(live_bytes);
         self.bytes = self.bytes.clamp(least, most);

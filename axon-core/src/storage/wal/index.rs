@@ -2,7 +2,7 @@
 //!
 //! Recovery and the writer build it with the same methods. It contains only durable changes.
 //!
-//! * The entries have no gaps, from the purge mark to the last one.
+//! * The entries have no gaps, from the *purge mark* (the last purged index) to the last one.
 //! * Segments are removed oldest first, once all their entries are purged; the newest one stays.
 //! * While a segment is in the index, its file is not recycled.
 
@@ -130,8 +130,8 @@ impl EntryIndex {
     pub(super) fn purge(&mut self, upto: u64) {
         self.bounds.purge(upto);
 
-        // The mark may be beyond the last entry. The next entry then does not continue the newest
-        // run, which must start anew.
+        // The purge mark may be beyond the last entry. The next entry then does not continue the
+        // newest run, and would get the wrong position in it unless the run starts anew.
         if self.last().is_none() {
             for run in &mut self.segments {
                 run.locations.clear();
@@ -141,7 +141,7 @@ impl EntryIndex {
 
     /// Removes the oldest segments whose entries are all purged, and returns them.
     pub(super) fn drop_purged(&mut self) -> Vec<Arc<Segment>> {
-        // Recovery accepts missing segments only under this condition.
+        // Otherwise recovery would take the removed segments for lost ones, and fail.
         if !self.starts_at_purge_mark() {
             return Vec::new();
         }

@@ -1,4 +1,7 @@
 //! The calls that wait for the writer of the log, in their order.
+//!
+//! A *deferred* request is one that nobody waits for: it saves the committed position. It does not
+//! wake the writer, and is written with the next other request.
 
 use super::writer::WriteRequest;
 use crate::runtime::WorkerQueue;

@@ -3,6 +3,10 @@
 //! It changes nothing on disk. It returns the files to remove, and the caller removes them once
 //! the whole log is verified.
 //!
+//! A *group* is the records of one write and one sync. It begins with a *mark*, a record that says
+//! how far the log was durable before it. A *lone mark*, without records, may follow the last group
+//! to prove that it was synced. The *purge mark* is unrelated: the last index that is purged.
+//!
 //! **Torn or corrupt?** A power failure can tear only the last group, because everything before it
 //! was synced. So the log ends where no valid group follows, unless a mark anywhere after that
 //! position proves that more was durable: then the log is corrupt. (A valid record after an invalid
@@ -89,7 +93,8 @@ fn find_files(disk: &dyn Disk, directory: &Path) -> Result<LogFiles> {
     for name in super::list_files(disk, directory)? {
         match name {
             FileName::Live(id) => {
-                // Segments before a gap were removed, but a crash has restored their names.
+                // Segments before a gap were purged and removed, but a crash has restored their
+                // names. If the gap is a lost file with live entries, the replay fails.
                 let follows_gap = files.chain.last().is_some_and(|last| last + 1 != id);
                 if follows_gap {
                     for removed in files.chain.drain(..) {
@@ -130,13 +135,15 @@ impl LogEnd {
         FilePosition { segment: self.segment.id, offset: self.offset }
     }
 
-    /// Reports whether an intact mark at `offset` of `bytes` names this end as durable. If its
-    /// group cannot be decoded, that group was the next one, and is torn.
+    /// Reports whether `bytes` have an intact mark at `offset` whose durable position is this end.
+    /// Such a mark began the next write, so if its records cannot be decoded, that write is torn.
     fn is_named_by_mark(&self, bytes: &[u8], offset: usize, seed: u32) -> bool {
         durable_in_mark(bytes, offset, seed) == Some(self.position())
     }
 
-    /// Fails if `bytes`, from offset `from` on, prove that the log was durable beyond this end.
+    /// Fails if a mark in `bytes`, from offset `from` on, proves that the log was durable beyond
+    /// this end. All the rest is searched: a damaged group may hide where the next one starts, and
+    /// a lone mark is written at the next sector, not right after its group.
     fn check_is_end(&self, bytes: &[u8], from: usize, seed: u32) -> Result<()> {
         let durable = highest_durable_mark(bytes, from, seed);
         if durable.is_some_and(|durable| durable > self.position()) {
@@ -160,12 +167,10 @@ pub(super) struct Replay {
     pub state: LogState,
     /// `None` until the oldest segment is read.
     end: Option<LogEnd>,
-    /// The log ended in an earlier segment.
-    ended: bool,
     pub torn: Option<TornGroup>,
     /// The last group, or nothing: the only group that may not be durable yet.
     pub last_group: Vec<u8>,
-    /// Segments after the end, in order.
+    /// Segments after the end, in order. Once there is one, the end is final.
     unused: Vec<Segment>,
 }
 
@@ -173,22 +178,26 @@ impl Replay {
     /// Reads the next segment, whose file has the content `bytes`.
     fn read_segment(&mut self, segment: Segment, bytes: &[u8]) -> Result<()> {
         if !self.continues_in(&segment, bytes)? {
-            self.unused.push(segment);
-            return Ok(());
+            return self.add_unused(segment, bytes);
         }
+
+        // Only the first segment that a log ever had, number 1, has no predecessor to begin with.
+        let is_oldest = self.end.is_none();
+        let lacks_predecessor = is_oldest && segment.id != 1;
 
         // A torn group in an earlier segment was replaced by the groups that followed.
         self.torn = None;
         let segment = Arc::new(segment);
         self.index.add_segment(Arc::clone(&segment));
 
-        let end = self.read_groups(&segment, bytes)?;
+        let end = self.read_groups(&segment, bytes, lacks_predecessor)?;
         end.check_is_end(bytes, end.offset as usize, segment.seed)?;
         self.last_group = bytes[end.last_group_offset as usize..end.offset as usize].to_vec();
 
-        // Earlier segments are removed only after this one has got a group.
+        // A purge never removes the newest segment that has a group. So if the oldest one is empty,
+        // its predecessor was not purged, but lost.
         let is_empty = end.offset == FIRST_GROUP_OFFSET;
-        if is_empty && self.lacks_predecessor(&segment) {
+        if is_empty && lacks_predecessor {
             return Err(segment.corrupt(FIRST_GROUP_OFFSET, "the previous segment is missing"));
         }
 
@@ -196,40 +205,42 @@ impl Replay {
         Ok(())
     }
 
-    /// Reports whether `segment`, which is being read, is the oldest one but not the log's first.
-    fn lacks_predecessor(&self, segment: &Segment) -> bool {
-        self.end.is_none() && segment.id != 1
+    /// Reports whether the log continues in `segment`: it is the oldest one, or its first group
+    /// names the current end. Fails if that group has a newer format.
+    fn continues_in(&self, segment: &Segment, bytes: &[u8]) -> Result<bool> {
+        let Some(end) = &self.end else { return Ok(true) };
+        let Some(group) = decode_group(segment, bytes, FIRST_GROUP_OFFSET as usize)? else {
+            return Ok(false);
+        };
+
+        let is_end_final = !self.unused.is_empty();
+        let is_lone_mark = group.records.is_empty();
+        Ok(!is_end_final && !is_lone_mark && group.mark.durable == end.position())
     }
 
-    /// Reports whether the log continues in `segment`. If not, the log has ended, and the segment
-    /// must not prove that more was durable. Updates `ended` and `torn` in that case.
-    fn continues_in(&mut self, segment: &Segment, bytes: &[u8]) -> Result<bool> {
-        let Some(end) = &self.end else { return Ok(true) };
+    /// Adds a segment after the end of the log. Fails if it proves that more was durable.
+    fn add_unused(&mut self, segment: Segment, bytes: &[u8]) -> Result<()> {
+        let end = self.end.as_ref().expect("the log continues in its oldest segment");
         let start = FIRST_GROUP_OFFSET as usize;
-        let first_group = decode_group(segment, bytes, start)?;
 
-        if !self.ended {
-            // The log continues only with a group that names the current end as its predecessor.
-            if let Some(group) = first_group
-                && group.mark.durable == end.position()
-                && !group.records.is_empty()
-            {
-                return Ok(true);
-            }
-
-            self.ended = true;
-            if end.is_named_by_mark(bytes, start, segment.seed) {
-                self.torn =
-                    Some(TornGroup { file: segment.path.clone(), offset: FIRST_GROUP_OFFSET });
-            }
+        // The last write may have been the first group of the segment right after the end.
+        let is_right_after_end = self.unused.is_empty();
+        if is_right_after_end && end.is_named_by_mark(bytes, start, segment.seed) {
+            self.torn = Some(TornGroup { file: segment.path.clone(), offset: FIRST_GROUP_OFFSET });
         }
 
         end.check_is_end(bytes, start, segment.seed)?;
-        Ok(false)
+        self.unused.push(segment);
+        Ok(())
     }
 
     /// Replays the groups of a segment, and returns their end.
-    fn read_groups(&mut self, segment: &Arc<Segment>, bytes: &[u8]) -> Result<LogEnd> {
+    fn read_groups(
+        &mut self,
+        segment: &Arc<Segment>,
+        bytes: &[u8],
+        lacks_predecessor: bool,
+    ) -> Result<LogEnd> {
         let mut end = LogEnd {
             segment: Arc::clone(segment),
             last_group_offset: FIRST_GROUP_OFFSET,
@@ -252,15 +263,15 @@ impl Replay {
             }
 
             // The entries of purged segments are gone, so only the mark knows the next index.
-            if is_first && self.lacks_predecessor(segment) {
+            if is_first && lacks_predecessor {
                 self.index.bounds.next = group.mark.next;
             }
             if group.mark.next != self.index.bounds.next {
                 return Err(segment.corrupt(offset, "log indexes are not contiguous"));
             }
 
-            // A mark without records is no group, and the next group overwrites it. It is at the
-            // start of a sector, so mostly beyond the end, where only `check_is_end` finds it.
+            // A lone mark only proves that the last group was synced. The log ends here, and the
+            // next group overwrites the mark.
             if group.records.is_empty() {
                 return Ok(end);
             }

@@ -2,7 +2,8 @@
 //!
 //! The whole length of a segment is written before it is used: with zeros, or by the earlier
 //! segment whose file it recycles. A sync in such a file takes half as long as in a file that
-//! grows. Segments for large groups are only allocated.
+//! grows. If the *groups* (the records of one write and one sync) are large, a segment is only
+//! allocated.
 //!
 //! * A file is named `<id>.wal` only when its header and its whole length are durable, and these
 //!   never change. So a short file or a wrong header is damage, not a torn write.
@@ -28,6 +29,8 @@ pub(super) const FORMAT: u32 = 1;
 const MAGIC: [u8; 8] = *b"AXONWAL\n";
 /// The used bytes of the header. The same in every format.
 const HEAD_USED: usize = 64;
+/// The offset of the segment's id in the header.
+const ID_OFFSET: u64 = 32;
 /// The offset of the header's checksum, which takes the last four of the used bytes.
 const CHECKSUM_OFFSET: usize = HEAD_USED - 4;
 
@@ -242,7 +245,7 @@ fn check_head(path: &Path, bytes: &[u8], log_id: u128, id: u64) -> Result<u64> {
 
     let found_id = fields.get_u64_le();
     if found_id != id {
-        return Err(corrupt(path, 32, &format!("the header belongs to segment {found_id}")));
+        return Err(corrupt(path, ID_OFFSET, &format!("the header belongs to segment {found_id}")));
     }
 
     let capacity = fields.get_u64_le();

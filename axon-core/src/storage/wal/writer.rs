@@ -1,7 +1,12 @@
 //! The writer of the log: combines requests into groups, and writes each group with one write and
 //! one sync.
 //!
-//! It is synchronous. Its caller (a worker thread, a simulated one, or `close`) holds its lock.
+//! A group begins with a *mark*, a record that says how far the log was durable before it. While no
+//! group follows, a mark without records says the same. That lets recovery tell damage to the last
+//! group from a torn write. The *purge mark* is unrelated: the last index that is purged.
+//!
+//! The writer is synchronous. Its caller (a worker thread, a simulated one, or `close`) holds its
+//! lock.
 //!
 //! * At most one group is not durable at any time.
 //! * The index is updated after the sync of a group.
@@ -265,7 +270,8 @@ impl Writer {
     }
 
     fn stage_entry(&mut self, record: &LogRecord) -> Result<()> {
-        // Staging may flush the group or begin another one. Both need the bounds before this entry.
+        // The bounds advance only after staging, which may flush the group or begin another one.
+        // Otherwise the mark of the new group would name the index after this entry as its first.
         let placement = self.stage_record(&entry(record))?;
         let index = record.index.0;
         self.bounds.append(index).map_err(|reason| self.invalid_call(reason))?;
@@ -341,8 +347,9 @@ impl Writer {
         }
         self.committed_pending = false;
 
-        // The successor is prepared at once, because only a successor shows that a segment was
-        // lost. If the worker has ended, the writer creates the successor when it needs it.
+        // The successor is prepared at once. Without it, if this segment's file were lost, recovery
+        // would take the end of the previous one for the end of the log. If the worker has ended,
+        // the writer creates the successor when it needs it.
         let Segment { id, capacity, .. } = *next;
         let _ = self.jobs.push(SegmentJob::PrepareAfter { id, capacity, fill: self.fill() });
 

@@ -1,4 +1,6 @@
 //! Appends values to the last file of a manifest, and to new ones.
+//!
+//! It also builds the rows of the [`index`] that locate them: one *block* for each run of values.
 
 use super::index::{self, Block, Location};
 use super::manifest::{ValueFile, full_file_bytes};
@@ -86,8 +88,8 @@ impl Appender {
         Ok(())
     }
 
-    /// Returns the blocks that were completed since the last call.
-    pub(crate) fn take_index(&mut self) -> Vec<RowChange> {
+    /// Returns the rows of the blocks that were completed since the last call.
+    pub(crate) fn take_index_rows(&mut self) -> Vec<RowChange> {
         std::mem::take(&mut self.index)
     }
 
@@ -104,7 +106,7 @@ impl Appender {
         // From here on, dropping must keep the values.
         self.continued = None;
         self.created.clear();
-        Ok(Edit { manifest: std::mem::take(&mut self.manifest), index: self.take_index() })
+        Ok(Edit { manifest: std::mem::take(&mut self.manifest), index: self.take_index_rows() })
     }
 
     /// Continues the last file unless it is full. Otherwise creates one that starts with
@@ -112,7 +114,8 @@ impl Appender {
     fn open_tail(&mut self, first_id: u64) -> Result<Tail> {
         let bytes_max = full_file_bytes(self.manifest.bytes());
 
-        // A file that this appender has closed is full, even if the state has grown since.
+        // `bytes_max` grows with the state, so a file that this appender has just closed as full
+        // may seem to have room again. Only the appender's first file may be an existing one.
         let has_room = self.manifest.files.last().is_some_and(|last| last.bytes < bytes_max);
         let is_first_file = self.continued.is_none() && self.created.is_empty();
         if has_room && is_first_file {

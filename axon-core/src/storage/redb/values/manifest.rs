@@ -3,6 +3,8 @@
 //! All files stay open, without a cache of descriptors. So a read cannot fail for lack of a
 //! descriptor, and a view can still read a file that was deleted. The files are few: their size
 //! grows with the state, and small neighbours are merged.
+//!
+//! The bytes of a removed value stay in its file as *garbage*. The others are *live*.
 
 use super::directory::{OpenFile, ValueDirectory};
 use crate::error::StorageError;
@@ -156,7 +158,11 @@ impl Manifest {
         let live_bytes: u64 = self.files.iter().map(|file| file.live_bytes).sum();
         let garbage_bytes = self.bytes().saturating_sub(live_bytes);
         let share_bytes = (self.bytes() as f64 * tolerance.in_total) as u64;
-        let tolerated_bytes = share_bytes.max(Sizes::current().value_file_bytes / 32);
+
+        // A little garbage (1 MiB) is always tolerated. Otherwise a small state would rewrite a
+        // file after every few removals, to free next to nothing.
+        let tolerated_bytes_min = Sizes::current().value_file_bytes / 32;
+        let tolerated_bytes = share_bytes.max(tolerated_bytes_min);
         if garbage_bytes <= tolerated_bytes {
             return None;
         }
