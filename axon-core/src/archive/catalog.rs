@@ -1,5 +1,9 @@
 //! What an archive holds, and what is derived from that: the restorable windows, and the work that
 //! is due. There is no I/O here.
+//!
+//! A restore loads a *base*, a snapshot of the state, and replays the log after it. The *head* says
+//! where that log ends, and lists its *gaps*: entries that were purged before they were archived. A
+//! *window* is a span in which every moment can be restored.
 
 use super::objects::{Base, Head, Point, Verification};
 use crate::status::ArchiveWindow;

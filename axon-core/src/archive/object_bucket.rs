@@ -75,8 +75,9 @@ impl ObjectBucket {
         store: Store,
         credentials: Option<AwsCredentialProvider>,
     ) -> Result<Self, String> {
-        let runtime =
-            TaskRuntime::start(1).map_err(|error| format!("cannot start a thread: {error}"))?;
+        let threads = 1;
+        let runtime = TaskRuntime::start(threads)
+            .map_err(|error| format!("cannot start a thread: {error}"))?;
         Ok(Self { url, store, credentials, runtime, received_bytes: Arc::default() })
     }
 

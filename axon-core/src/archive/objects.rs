@@ -9,8 +9,8 @@
 //! | `base/INDEX-RANDOM.VERSION` | [`Base`] | written after its parts; each verification adds a version |
 //!
 //! The head is rewritten after each segment. Otherwise the loss of the last segment would shorten a
-//! restore silently; and a get is cheaper than a listing. A verification is a version of the base's
-//! manifest, so that one listing tells everything, failures included.
+//! restore silently; and a get is cheaper than a listing. A verification writes a new version of
+//! the base's manifest, under a new name. So one listing shows which bases have a new result.
 
 use crate::machine::Metadata;
 use crate::mvcc::{Summary, View};

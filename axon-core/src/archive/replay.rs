@@ -1,5 +1,8 @@
 //! Loads a base and replays the log after it. Restores and verifications share this code.
 //!
+//! A *base* is a snapshot of the state, and a *segment* is an object with consecutive log entries.
+//! A command's *stamp* has the leader's wall clock and the cluster time.
+//!
 //! The state belongs to no running replica: no lease expires, and nothing is compacted, unless the
 //! log says so. Its hash is compared with the cluster's at the end of each segment that has one. A
 //! replay to a revision stops inside an entry or a command if the revision is there.
@@ -353,8 +356,10 @@ fn cut_after(records: &mut Vec<LogRecord>, millis: u64) -> Option<Stamp> {
 }
 
 /// Reports whether the wall clock of `next` is in the future, or has jumped since the `previous`
-/// entry: whether it has gained on cluster time. Cluster time stops between leaders, but that is no
-/// false alarm, because a leader's first entry has no stamp.
+/// entry. A jump shows as a gain of the wall clock on cluster time.
+///
+/// Cluster time stops between two leaders, which would look like a jump. But a new leader's first
+/// entry has no stamp, so `previous` is `None` then.
 fn is_clock_wrong(previous: Option<Stamp>, next: Stamp) -> bool {
     let offset = |stamp: Stamp| stamp.wall_millis.saturating_sub(stamp.cluster_millis);
     let has_jumped =

@@ -1,4 +1,7 @@
 //! Restores a moment of an archive: as a new cluster, or as a store to read from.
+//!
+//! It chooses a *base* (a snapshot of the state) before that moment, and replays the log after it.
+//! The *head* says where the archived log ends.
 
 use super::Archive;
 use super::catalog::Catalog;
@@ -80,8 +83,8 @@ impl Archive {
         Ok(Folder::all(self).await?.into_iter().map(|folder| folder.cluster_id).collect())
     }
 
-    /// Returns the cluster that has succeeded all others, if there is one. Of two that ran at the
-    /// same time, one may be a rehearsal.
+    /// Returns the cluster that began after all others had ended, if there is one. If two ran at
+    /// the same time, either may be a test of a restore, so neither is chosen.
     pub(crate) async fn latest_cluster(&self) -> Result<Option<ClusterId>> {
         let mut lifetimes = Vec::new();
         for folder in Folder::all(self).await? {
@@ -218,8 +221,8 @@ impl<'a> Source<'a> {
             return Err(error);
         }
 
-        // A base is uploaded only once the log has reached it. So a head that is read later reaches
-        // all of these bases.
+        // The bases are read first. A base is uploaded only once the log has reached it, so the
+        // head then reaches all of them. In the other order, a new base could be beyond the head.
         let bases = folder.bases(&[]).await?;
         let head = folder.find_head().await?;
 
@@ -238,7 +241,8 @@ impl<'a> Source<'a> {
         let is_latest = at == RestorePoint::Latest;
         let goal = at.goal(head.point.index);
 
-        // Damage may hide the real end of the log, so the known end must not pass for it.
+        // Damage may hide the real end of the log. A restore up to the known end would then lose
+        // the later writes silently.
         let needs_the_end = is_latest || goal > at.position_of(&head.point);
         if needs_the_end
             && let Some(damage) = &self.head_damage

@@ -1,4 +1,6 @@
 //! Keeps the list of bases up to date, and uploads a new one when it is due.
+//!
+//! A *base* is an archived snapshot of the state: its *parts*, and a manifest that counts them.
 
 use super::{Archiver, Job};
 use crate::archive::error::{ArchiveError, Result};
@@ -70,7 +72,8 @@ async fn upload(archiver: &Archiver) -> Result<()> {
     let summary = source.summary();
     let point = Point::of_checkpoint(summary);
 
-    // Until the archived log has reached this state, it may be that of another copy of the cluster.
+    // Wait until the archived log has reached this state, and was compared with this replica's log.
+    // Otherwise a copy of the cluster could add a base that does not belong to the archived log.
     let mut ticks = replica.ticks();
     let log_reaches_it = async {
         while archiver.known().catalog.head.index < point.index {

@@ -2,6 +2,7 @@
 //!
 //! The segments form a *chain*, each beginning after the one before. The *head* is an object that
 //! says how far the chain reaches. The *backlog* is what remains to upload after a full segment.
+//! The head has a *fingerprint*, a digest of the last entries, by which logs are compared.
 //!
 //! * Only applied entries are uploaded, so all writers upload the same ones.
 //! * A segment is named after its first entry, and written only if it is absent. So there is one
@@ -65,7 +66,7 @@ pub(super) async fn run(archiver: Arc<Archiver>) {
             writer.target = None;
         }
 
-        // The peers choose the writers by this.
+        // Pings report this id, so that peers leave a role only to a replica that can write.
         let writable = if round == Some(Round::Unable) { None } else { writer.id };
         replica.archiving().state().writable = writable;
 
@@ -80,7 +81,7 @@ pub(super) async fn run(archiver: Arc<Archiver>) {
         tokio::select! {
             () = sleep_until(due) => {}
             () = space_is_needed(replica, &mut ticks), if round == Some(Round::Done) => {
-                // An early round must not count as a whole interval.
+                // Otherwise early rounds would shorten the wait before a takeover or a gap.
                 writer.unchanged = writer.unchanged.saturating_sub(1);
             }
             _ = stopping.wait_for(|stops| *stops) => {}
@@ -188,7 +189,8 @@ impl<'a> Writer<'a> {
             return Ok(Round::Unable);
         }
 
-        // The head of an idle cluster is rewritten, so that the window includes the idle time.
+        // The head of an idle cluster is rewritten with a later time. Otherwise no time after its
+        // last command could be restored.
         let is_head_old = self.written.elapsed() >= self.archiver.slow_interval();
         let is_due = has_new_entries || !is_head_current || is_head_old;
         let starts_upload = is_due && self.should_write(archive_id);
@@ -223,7 +225,7 @@ impl<'a> Writer<'a> {
         // A missing or damaged head reads as an empty one. The segments then tell where the end is.
         let stored = separate_damage(folder.get::<Head>(HEAD).await)?.unwrap_or_default();
         if stored.index < self.head.index {
-            self.check_for_rollback().await?;
+            self.follow_rollback().await?;
         }
 
         let archive_id = match self.id {
@@ -249,9 +251,9 @@ impl<'a> Writer<'a> {
         self.target = None;
     }
 
-    /// Goes back to the end of the chain if segments are gone. Usually only the write of the head
-    /// was late.
-    async fn check_for_rollback(&mut self) -> Result<()> {
+    /// Goes back to the end of the chain if that is before the known head, because segments are
+    /// gone. Usually none are, and the stored head only lags behind them: then nothing changes.
+    async fn follow_rollback(&mut self) -> Result<()> {
         let found = self.archiver.folder.find_head().await?.found;
         if found.is_empty() {
             return Err(ArchiveError::Vanished);
@@ -308,7 +310,8 @@ impl<'a> Writer<'a> {
 
         let replica = self.archiver.replica.clone();
         let range = theirs.first..=last_index;
-        let records = runtime::blocking(move || replica.read_applied(range, usize::MAX)).await?;
+        let bytes_max = usize::MAX;
+        let records = runtime::blocking(move || replica.read_applied(range, bytes_max)).await?;
 
         let is_complete = records.last().is_some_and(|last| last.index == last_index);
         if is_complete && records.iter().fold(None, Fingerprint::after) != Some(theirs) {
@@ -323,8 +326,9 @@ impl<'a> Writer<'a> {
         let now = runtime::wall_clock_millis();
         let has_caught_up = self.catch_up().await;
 
-        // If the replica has caught up, no other command was committed before `now`. But more may
-        // follow in that very millisecond.
+        // If the replica has caught up, its state has every command that was committed before
+        // `now`. It counts as current only until a millisecond earlier, because another command may
+        // yet get the time `now`.
         let mut point = Point::of_view(&reader.view());
         if has_caught_up {
             point.wall_millis = point.wall_millis.max(now.saturating_sub(1));

@@ -1,8 +1,9 @@
 //! The tasks of a replica that write its archive.
 //!
-//! Every replica with an archive reads its head, and compares that with its own log. So the lag is
-//! measured in the bucket, the log is kept until it is there, and a copy of the cluster notices
-//! that it is one.
+//! Every replica with an archive reads its *head*, the object that says where the archived log
+//! ends, and compares that with its own log. So the lag is measured in the bucket, and the log is
+//! kept until it is there. And if two copies of a cluster, such as on cloned disks, share the
+//! archive, the one whose log differs notices.
 //!
 //! Pings say who can write which archive. Among those replicas, the leader uploads the [`log`]. One
 //! follower, the *maintainer*, uploads [`bases`], and does the [`verification`] and the

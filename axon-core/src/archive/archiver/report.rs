@@ -38,7 +38,7 @@ fn publish(archiver: &Archiver, backlog: &mut Backlog, successes: &mut Successes
     let Archiver { replica, folder, config, .. } = archiver;
     let applied = *replica.reader().applied().borrow();
     let mut known = archiver.known();
-    known.lag = backlog.age(applied, known.catalog.head.index);
+    known.lag = backlog.update_lag(applied, known.catalog.head.index);
     successes.update(&known.catalog.bases);
 
     let status = ArchiveStatus {
@@ -90,7 +90,7 @@ struct Backlog {
 
 impl Backlog {
     /// Takes a sample, and returns the age of the oldest entry that is not archived.
-    fn age(&mut self, applied: LogIndex, archived: LogIndex) -> Duration {
+    fn update_lag(&mut self, applied: LogIndex, archived: LogIndex) -> Duration {
         let is_full = self.samples.len() == SAMPLES_MAX;
         match self.samples.back_mut() {
             // The last sample keeps its time, so the age is never too low.

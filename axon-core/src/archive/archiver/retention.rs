@@ -1,5 +1,7 @@
 //! Deletes what precedes a verified base that is older than the retention.
 //!
+//! A *base* is a snapshot of the state: its parts, and a manifest without which it is not listed.
+//!
 //! * Age is cluster time before the newest archived entry. So neither a wrong clock nor a stopped
 //!   cluster empties an archive.
 //! * Manifests go first, oldest first. So wherever the deletion is interrupted, every base that is

@@ -136,6 +136,7 @@ async fn out_of_space(archiver: &Archiver, path: PathBuf, bytes: u64) -> Archive
     let replica = &archiver.replica;
     let mut ticks = replica.ticks();
 
+    // `bytes` is an estimate, and the rows in the state's file may take twice as much.
     let fits = replica.disk_status().is_none_or(|disk| disk.free > 2 * bytes);
     while fits && replica.admission().policy().own.level == SpaceLevel::Ample {
         ticks.next().await;
