@@ -11,7 +11,8 @@
 //!   answers mean that the replica had no cluster from the first to the second, and between the two
 //!   rounds this was true of all replicas at once.
 //! * A replica that has told the creator that it has no cluster does not accept an id that it
-//!   requested before: the member that granted the id may be gone.
+//!   requested before. The member that granted the id may have lost its disk since, and denied too.
+//!   The replica would then join the old cluster while the creator makes a new one.
 //! * There is no time limit on the wait for replicas that do not answer.
 //! * Different lists create nothing. An answer names the creator according to the sender's own
 //!   list, and only that replica may count the answer.
@@ -61,6 +62,8 @@ impl JoiningNode {
             Origin::Members(members) => members.iter().min().cloned(),
             _ => None,
         };
+
+        // A replica that rejoins has a cluster. Its denial could let the creator make a second one.
         let denials = AtomicU64::new(if rejoins { DECIDED } else { 0 });
         Self { name: config.name.clone(), nonce, creator, denials, rejoins }
     }
@@ -74,17 +77,17 @@ impl JoiningNode {
         self.denials.load(Ordering::SeqCst)
     }
 
-    /// Reports whether this replica may accept the id that it requested when `denials` was read. If
-    /// so, it no longer answers that it has no cluster.
-    pub(crate) fn may_accept_id(&self, denials: u64) -> bool {
+    /// Decides to accept the id that was requested when `denials` was read, so that this replica no
+    /// longer answers that it has no cluster. Returns `false` if there was another denial since.
+    pub(crate) fn try_decide_to_join(&self, denials: u64) -> bool {
         let decided =
             self.denials.compare_exchange(denials, DECIDED, Ordering::SeqCst, Ordering::SeqCst);
         decided.is_ok()
     }
 
-    /// Reports whether this replica may create a cluster. If so, it no longer answers that it has
-    /// none.
-    pub(crate) fn may_create_cluster(&self) -> bool {
+    /// Decides to create a cluster, so that this replica no longer answers that it has none.
+    /// Returns `false` if it had decided already.
+    pub(crate) fn try_decide_to_create(&self) -> bool {
         self.denials.swap(DECIDED, Ordering::SeqCst) != DECIDED
     }
 
@@ -324,19 +327,19 @@ mod tests {
         let joining_node = JoiningNode::new(&config(&["a", "b"]), 7, false);
         let asked = joining_node.denials();
         assert!(matches!(joining_node.reply_to("a"), Reply::NoCluster { nonce: 7, .. }));
-        assert!(!joining_node.may_accept_id(asked));
+        assert!(!joining_node.try_decide_to_join(asked));
 
         let asked = joining_node.denials();
         assert!(
             matches!(joining_node.reply_to("c"), Reply::NoCluster { .. }),
             "it creates nothing"
         );
-        assert!(joining_node.may_accept_id(asked));
+        assert!(joining_node.try_decide_to_join(asked));
         assert!(matches!(joining_node.reply_to("a"), Reply::Unavailable(_)));
 
         let rejoining = JoiningNode::new(&config(&["a", "b"]), 7, true);
         assert!(matches!(rejoining.reply_to("a"), Reply::Unavailable(_)));
-        assert!(rejoining.may_accept_id(rejoining.denials()));
-        assert!(!rejoining.may_create_cluster(), "it creates no other cluster");
+        assert!(rejoining.try_decide_to_join(rejoining.denials()));
+        assert!(!rejoining.try_decide_to_create(), "it creates no other cluster");
     }
 }

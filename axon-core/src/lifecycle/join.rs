@@ -1,7 +1,8 @@
 //! Joins a cluster with an empty data directory.
 //!
 //! The node sends rounds of join requests until a leader assigns it an id, or until `bootstrap.rs`
-//! chooses it to create the cluster.
+//! chooses it to create the cluster. Meanwhile it answers other empty nodes with a *denial*: that
+//! it has no cluster. The *creator* is the one listed node that may act on these answers.
 //!
 //! * The node stores a nonce before its first request. The same nonce gets the same id, so a
 //!   request can be repeated, even after a crash.
@@ -196,10 +197,11 @@ impl Joiner<'_> {
             return Err(NOT_FOUND.into());
         }
 
-        // Until the archive allows a cluster, the others must still hear that this node has none.
+        // The archive is asked first, because the decision cannot be taken back. If the archive
+        // allows no cluster yet, this node must go on answering that it has none.
         let creation = self.plugins.creation(self.config).await;
         let creation = creation.inspect_err(|reason| tracing::error!("{reason}"))?;
-        if !joining_node.may_create_cluster() {
+        if !joining_node.try_decide_to_create() {
             return Err(NOT_FOUND.into());
         }
 
@@ -243,7 +245,7 @@ impl Joiner<'_> {
 
             match reply {
                 Ok(Reply::Joined { cluster_id, id }) => {
-                    if joining_node.may_accept_id(denials) {
+                    if joining_node.try_decide_to_join(denials) {
                         return Ok(Accepted { cluster_id, node_id: id });
                     }
                     reason = format!("retrying the join request to {address}");

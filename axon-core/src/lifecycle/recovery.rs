@@ -329,7 +329,8 @@ impl Survey {
         // replica is unchanged until the swap is recorded.
         let highest_id =
             self.replicas.iter().filter_map(Replica::node_id).max().unwrap_or_default();
-        let runtime = TaskRuntime::start(1).map_err(|error| {
+        let threads = 1;
+        let runtime = TaskRuntime::start(threads).map_err(|error| {
             let cause = format!("cannot start a thread: {error}");
             Error::Halted { cause }
         })?;
@@ -372,7 +373,9 @@ async fn build(
     // Copy the old checkpoint, if there is one, and apply the old log to the copy.
     if Summary::read(&*old_storage.state.view()?)?.is_some() {
         let mut source = SnapshotSource::open(&*old_storage.state)?;
-        load(SnapshotSink::begin(&*storage.state, None)?, || Ok(source.next_chunk()?))?;
+        let any_cluster = None;
+        let sink = SnapshotSink::begin(&*storage.state, any_cluster)?;
+        load(sink, || Ok(source.next_chunk()?))?;
     }
     let certain_revision = offline::replay(&*old_storage.log, storage.state.clone()).await?;
 

@@ -43,7 +43,7 @@ pub(crate) struct OpenedReplica {
 
 impl Identity {
     /// Reports whether this replica created its cluster empty. The first replica of a recovered or
-    /// restored cluster has an id that was never used instead.
+    /// restored cluster has the same origin, but a node id that the old cluster never used.
     pub(crate) fn created_cluster(&self) -> bool {
         self.origin == identity::IdentityOrigin::Init && self.node_id == FIRST_NODE_ID
     }
@@ -146,7 +146,8 @@ pub(crate) fn check_before_changes(
             "the directory contains no replica: list all replicas in `members`, set some to \
              `join`, or create a cluster with `init`, once",
         )),
-        // The same call runs at every start, and this may be the first one after a lost disk.
+        // A service passes `Init` at every start. After a lost disk, it would create a second
+        // cluster beside the one that its peers still run.
         Origin::Init(_) if config.listen.is_some() => Err(Error::mismatch(
             path,
             "the directory is empty, and a replica that listens for peers does not create a \
