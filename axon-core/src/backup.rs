@@ -192,7 +192,8 @@ pub fn inspect(mut source: impl Read) -> Result<Contents, Error> {
 
     // Only the rows that `Contents` needs are kept in memory.
     let state = MemState::new();
-    let sink = SnapshotSink::begin(&state, None)?.keeping(|space, key| {
+    let any_cluster = None;
+    let sink = SnapshotSink::begin(&state, any_cluster)?.keeping(|space, key| {
         let is_access = space == Space::Sessions && key.starts_with(&[access::PREFIX]);
         space == Space::Meta || is_access
     });
@@ -254,7 +255,10 @@ pub struct Restored {
 pub fn restore(mut source: impl Read, options: &RestoreOptions) -> Result<Restored, Error> {
     check_head(&mut source)?;
     let restore = PendingRestore::begin(options)?;
-    load(SnapshotSink::begin(&*restore.storage.state, None)?, || next_chunk(&mut source))?;
+
+    let any_cluster = None;
+    let sink = SnapshotSink::begin(&*restore.storage.state, any_cluster)?;
+    load(sink, || next_chunk(&mut source))?;
     restore.finish()
 }
 

@@ -110,7 +110,8 @@ impl Loader {
     }
 
     /// Applies `changes` up to the revision `last`. A large revision may take several steps, each
-    /// of which must raise the store's revision. The restore replaces that anyway.
+    /// of which must raise the store's revision, so that may run ahead of `last`. This does no
+    /// harm, because the restore ends by setting a new revision.
     async fn apply(&mut self, changes: Vec<Change>, last: Revision) -> Result<(), Error> {
         let after = self.replayer.view().revision();
         self.migrate(Step::Apply { after, upto: last.max(after.next()), changes }).await
