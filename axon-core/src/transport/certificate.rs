@@ -1,7 +1,8 @@
 //! The certificate of an invited node, which does not have the cluster's secret.
 //!
-//! The node id is in the certificate, instead of the key being in the member's entry. So a replica
-//! that was down can accept a leader that joined meanwhile, although it lacks that leader's entry.
+//! A peer can verify a certificate without knowing the membership. If the membership listed each
+//! node's key instead, a replica that was down would reject a leader that has joined meanwhile:
+//! only that leader could send it the entry with the key.
 
 use crate::runtime::codec;
 use crate::types::{ClusterId, NodeId};

@@ -151,8 +151,8 @@ impl Secret {
         }
     }
 
-    /// Returns the accepted keys. A peer presents one of them, or a certificate that one of them
-    /// has signed.
+    /// Returns the accepted public keys: one for each accepted secret. A peer presents one of them,
+    /// or a certificate that one of them has signed.
     pub(crate) fn authorities(&self) -> Vec<AuthorityKey> {
         match self.certificate() {
             Some(certificate) => certificate.authorities.clone(),

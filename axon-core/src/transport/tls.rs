@@ -10,6 +10,9 @@
 //!
 //! When the secret is rotated, channels whose peers have presented a key that is no longer accepted
 //! end at their next frame.
+//!
+//! An *authority* is the public key that is derived from a cluster's secret. A replica accepts one,
+//! or two during a rotation.
 
 use super::certificate::{AuthorityKey, Certificate};
 use super::secret::{Secret, signer};
@@ -173,8 +176,9 @@ impl Trust {
             return Ok(());
         }
 
-        // Later checks must fail as well. The error is no refusal, because the peer may have the
-        // new secret too, which the next handshake will show.
+        // Mark the keys as changed again, or the next check would return early and pass. The error
+        // is `Closed`, not `Refused`: the peer may have the new secret too, which the next
+        // handshake will show.
         self.keys.mark_changed();
         Err(TransportError::closed("the cluster secret was rotated"))
     }

@@ -280,7 +280,7 @@ fn network(world: &World, words: &Words<'_>) -> String {
         "cut" => {
             let (from, to) = (address(words.number(1)), address(words.number(3)));
             let scope = match words.plain.get(4) {
-                Some(&"dialled") => Scope::Dialled,
+                Some(&"dialled") => Scope::DialledBySender,
                 Some(&"large") => Scope::FramesAbove(1_400),
                 _ => Scope::All,
             };

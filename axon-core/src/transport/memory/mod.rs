@@ -49,7 +49,7 @@ pub enum Scope {
     #[default]
     All,
     /// The channels that the sending side dials, as with a firewall before the other side's port.
-    Dialled,
+    DialledBySender,
     /// The channels of one lane.
     Lane(Lane),
     /// Each channel from its first larger frame on, as with a wrong MTU. Such a cut always stalls.
@@ -94,7 +94,7 @@ impl Faults {
     fn of_channel(self, lane: Lane, sender: Side) -> Self {
         let is_affected = match self.scope {
             Scope::All | Scope::FramesAbove(_) => true,
-            Scope::Dialled => sender == Side::Dialer,
+            Scope::DialledBySender => sender == Side::Dialer,
             Scope::Lane(affected) => affected == lane,
         };
         if is_affected { self } else { Self { cut: None, ..self } }

@@ -1,4 +1,7 @@
 //! A channel in memory: a queue of frames for each direction, each frame with its due time.
+//!
+//! The *dialer* is the end that has opened the channel, the *acceptor* the other. A direction is
+//! *silent* while a fault holds back its frames without an error.
 
 use super::{Cut, Faults, Side};
 use crate::error::TransportError;
@@ -245,7 +248,8 @@ impl Sink<Bytes> for MemSink {
     type Error = TransportError;
 
     fn poll_ready(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> SinkPoll {
-        // Only the reader can make room, so it must get the frames that were fed.
+        // Flush before waiting. Only the reader makes room, and it cannot take frames that were
+        // only fed, so both ends would wait forever.
         let is_full = self.wire.direction(self.side).cost + self.fed_cost >= QUEUE_BYTES_MAX;
         if is_full {
             self.flush()?;

@@ -221,8 +221,8 @@ impl Client {
 
         let is_unsent = number >= state.written_below;
         if is_unsent {
-            // The error of the previous dial says more than that this one is still in progress.
-            // `failures` counts the current connection, so above 1 the previous one has failed.
+            // If the previous dial has failed, report its error, which says more than "not sent in
+            // time". `failures` includes the current connection, so that is the case above 1.
             if let Some(Backoff { error: error @ TransportError::Unreachable { .. }, .. }) =
                 &state.backoff
                 && state.failures > 1
@@ -265,7 +265,8 @@ impl ClientShared {
         };
 
         {
-            // If this connection was dropped already, the state may have its successor.
+            // A closed queue means that this connection was dropped already. The state may hold a
+            // newer one by now, which the code below would close by mistake.
             let mut state = lock(&self.state);
             if queue.is_closed() {
                 return;
@@ -340,7 +341,8 @@ impl ClientShared {
 
             let mut next = Some(first);
             while let Some(QueuedRequest { number, body, responder }) = next {
-                // A caller that gave up before this point was told that its request was not sent.
+                // Skip the request of a caller that has given up: `expire` has told it that the
+                // request was not sent. From here on, `expire` reports it as possibly sent.
                 lock(&self.state).written_below = number + 1;
                 if !responder.is_closed() {
                     lock(written).insert(number, responder);

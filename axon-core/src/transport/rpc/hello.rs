@@ -216,7 +216,8 @@ async fn handshake_as_acceptor(
 ) -> Result<Hello, TransportError> {
     let (their_protocol, hello) = next_frame(channel).await?;
     if let Err(refusal) = check_protocols(their_protocol, PROTOCOL) {
-        // The version is all that such a dialer can read, and it draws the same conclusion.
+        // Send only the version: a dialer with another protocol may be unable to decode a refusal.
+        // It compares the versions itself, and reports the same error.
         channel.sink.send(Bytes::copy_from_slice(&PROTOCOL.to_le_bytes())).await?;
         return Err(refusal.into());
     }

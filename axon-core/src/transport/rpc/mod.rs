@@ -33,8 +33,8 @@ use std::time::Duration;
 /// The longest body of a request or response, in bytes.
 pub const BODY_BYTES_MAX: usize = FRAME_BYTES_MAX - NUMBER_BYTES;
 
-/// The timeout of a dial. With TLS and the handshake, a dial takes four round trips, and no round
-/// trip has been measured yet.
+/// The timeout of a dial. It is long, because a dial takes four round trips with TLS and the
+/// handshake, and the time of a round trip is not known before the first dial.
 pub const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The size of a request number in a frame.

@@ -1,4 +1,6 @@
 //! Faults of the network: partitions, asymmetric cuts, and slow or lossy links.
+//!
+//! Faults choose among the `unretired` replicas: those that are running, or will run again.
 
 use super::Nemesis;
 use crate::random::{choose, millis_between, one_of};
@@ -15,7 +17,7 @@ pub const FRAME_BYTES_MAX: usize = 1_400;
 pub fn random_scope(rng: &mut Rng) -> Scope {
     match rng.below(8) {
         0 => Scope::All,
-        1 | 2 => Scope::Dialled,
+        1 | 2 => Scope::DialledBySender,
         3 | 4 => Scope::FramesAbove(FRAME_BYTES_MAX),
         5 => Scope::Lane(Lane::Control),
         6 => Scope::Lane(Lane::Replication),
