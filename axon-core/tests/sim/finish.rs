@@ -5,6 +5,9 @@
 //! * Every replica accepts writes, and serves reads of every key.
 //! * A new replica can join.
 //! * All states become equal, and watches have delivered everything.
+//!
+//! A *retired* replica is never started again. A *corrupted* one has a bit that the nemesis has
+//! flipped, so it may halt or fail to start.
 
 use crate::plan::SMALL_DISK_BYTES;
 use crate::recorder::Recorder;
@@ -47,7 +50,7 @@ pub fn end_faults(sim: &Simulation) {
                 replica.disk.leave_free(AMPLE_FREE_BYTES, LARGE_DISK_BYTES);
             }
 
-            // Cancel the failures that were scheduled for later calls.
+            // Cancel a scheduled failure, by replacing it with one that is never due.
             replica.disk.fail_write(NEVER, Fault::Io);
             replica.disk.fail_sync(NEVER, Fault::Io);
         });
@@ -192,8 +195,8 @@ async fn settle_membership(sim: &Simulation) -> Option<String> {
 
 /// Lets a new replica join, to check that whatever was written fits into frames and chunks.
 pub async fn join_new_replica(sim: &Simulation) {
-    // A snapshot starts over when its channel breaks. With shrunk chunks it has many frames, and
-    // may never pass a link that keeps breaking.
+    // A snapshot starts over when its channel breaks. If the plan has shrunk the size of chunks, it
+    // has so many frames that it might never pass a link that keeps breaking.
     sim.set_link_faults(Faults { break_probability: 0.0, ..sim.plan.network });
 
     let number = sim.all_replicas().len() as u64 + 1;

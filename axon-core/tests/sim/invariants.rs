@@ -7,6 +7,10 @@
 //! * The overlays of a replica stay within its budget, whatever its commands are.
 //! * A replica halts only if it was stopped or its disk was made to fail.
 //! * A replica reports its removal only if that was requested.
+//!
+//! An *instance* is one start of a replica, on a simulated node of its own (see `simulation.rs`).
+//! Besides checking, this module records the node id of each replica, and tells the nemesis of
+//! votes.
 
 use crate::simulation::{Instance, Simulation};
 use axon_core::internals::sizes::Sizes;
@@ -223,8 +227,8 @@ impl InvariantChecker {
     }
 
     fn check_memory(&self, number: u64, metrics: &Metrics) {
-        // Each of the two overlays may exceed its budget by a batch, which may end with the
-        // costliest command.
+        // There are two overlays: one takes the writes, while a checkpoint stores the other. Each
+        // may exceed its budget by a batch, which may end with the costliest command.
         let budget = self.sim.plan.config.memory().overlay_bytes_max as u64;
         let sizes = Sizes::current();
         let bytes_max = 2 * (budget + sizes.entry_cost + sizes.cost_max);

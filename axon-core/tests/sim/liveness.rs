@@ -15,7 +15,7 @@ use crate::nemesis::network::{FRAME_BYTES_MAX, random_scope};
 use crate::plan::Plan;
 use crate::random::one_of;
 use crate::run::{Report, create_cluster, simulate};
-use crate::simulation::{CALL_DEADLINE, Cuts, Instance, Replica, Simulation};
+use crate::simulation::{ANY_CRASH_SEED, CALL_DEADLINE, Cuts, Instance, Replica, Simulation};
 use axon_core::internals::transport::memory::{Cut, Scope};
 use axon_core::internals::{Rng, runtime};
 use axon_core::status::HealthState;
@@ -66,7 +66,8 @@ async fn scenario(seed: u64) -> Report {
             break;
         }
 
-        // The rollback is last, because the simulation replaces no replica.
+        // Only the last round may roll back. That retires a replica and nothing replaces it, so a
+        // later round could pick a majority that cannot run.
         match run.rng.below(4) {
             0 => run.stop_a_majority().await,
             1 if round == ROUNDS => run.roll_back().await,
@@ -280,6 +281,7 @@ impl Run {
         let Some(leader) = self.sim.leader().and_then(|number| self.sim.instance(number)) else {
             return;
         };
+        // The follower is the replica after the leader, or the first one.
         let number = leader.number % self.sim.plan.replicas + 1;
         self.sim.trace.note(format!("FAULT: n{number} is rolled back"));
 
@@ -288,14 +290,15 @@ impl Run {
         self.writes.put(&leader, LARGE_BYTES).await;
         sleep(Duration::from_secs(1)).await;
 
-        self.sim.crash(number, 0).await;
+        self.sim.crash(number, ANY_CRASH_SEED).await;
         self.sim.with_replica(number, |replica| replica.disk = old_copy);
 
-        // Without the leader, only the other followers know of the rollback, and the next leader
-        // has never matched the follower's log.
+        // Sometimes crash the leader too. The next leader has never seen the follower's longer log,
+        // so it depends on the other followers to know of the rollback. With fewer than five
+        // replicas, the others would be no majority.
         if self.sim.plan.replicas > 4 && self.rng.once_in(2) {
             self.sim.trace.note(format!("n{} crashes", leader.number));
-            self.sim.crash(leader.number, 0).await;
+            self.sim.crash(leader.number, ANY_CRASH_SEED).await;
         }
 
         if let Err(error) = self.sim.start(number).await {
@@ -310,7 +313,7 @@ impl Run {
             return self.fail("rollback", &format!("n{number} is not quarantined: {cause:?}"));
         }
 
-        self.sim.crash(number, 0).await;
+        self.sim.crash(number, ANY_CRASH_SEED).await;
         self.sim.retire(number);
     }
 
@@ -320,7 +323,8 @@ impl Run {
             let Some(instance) = self.sim.instance(number) else { continue };
 
             let before = Claim::of(&instance);
-            let is_done = self.writes.put(&instance, 0).await;
+            let value_bytes = 0;
+            let is_done = self.writes.put(&instance, value_bytes).await;
             let after = Claim::of(&instance);
 
             let state = instance.cluster.health().map(|health| health.state);

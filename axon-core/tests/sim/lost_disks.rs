@@ -48,7 +48,8 @@ async fn scenario(seed: u64) -> Report {
         let number = 1 + rng.below(REPLICAS);
         let wants_wipe = rng.once_in(2);
 
-        // A stopped replica is wiped only if the quorum may be lost.
+        // With `keeps_quorum`, a disk is lost only while all replicas serve. So a stopped replica
+        // is started instead.
         let is_stopped = sim.instance(number).is_none();
         let is_wiped = wants_wipe && !(is_stopped && keeps_quorum);
         if is_wiped {

@@ -212,6 +212,7 @@ impl Plan {
         // One run in three has the longest round trip.
         let random = millis_between(rng, 10, 400);
         let round_trip = one_of(rng, &[random, random, Duration::from_millis(400)]);
+        // Each direction takes half of the round trip, give or take 10 %.
         let delay_min = round_trip * 9 / 20;
         let delay_max = round_trip * 11 / 20;
 

@@ -1,7 +1,8 @@
 //! The environment of a run: the replicas, their disks, and the network between them.
 //!
 //! A replica is known by its number: replica `n` is named `node<n>` and listens on `n<n>`. Numbers
-//! are not reused, so the replacement of a lost replica gets a new one.
+//! are not reused, so the replacement of a lost replica gets a new one. A replica is *retired* once
+//! it will never be started again, because it was removed or its data is unusable.
 //!
 //! Each start of a replica creates a new *instance*, which runs on a *simulated node* of its own.
 //! That is what core's `runtime::simulation` has in place of a process: a set of tasks that are
@@ -39,6 +40,9 @@ pub const CALL_DEADLINE: Duration = Duration::from_secs(6);
 pub const LARGE_DISK_BYTES: u64 = 1 << 41;
 /// The free space of such a disk while the nemesis does not make it full.
 pub const AMPLE_FREE_BYTES: u64 = 1 << 40;
+
+/// The seed of a crash for which it does not matter which unsynced writes survive.
+pub const ANY_CRASH_SEED: u64 = 0;
 
 /// The maximum number of instances of a replica. Their nodes are numbered from the replica's number
 /// times this.
@@ -127,7 +131,8 @@ pub struct Instance {
 
 impl Instance {
     /// Runs `future` on the instance's node, so that it is paused and killed with the replica.
-    /// Returns `None` if the replica crashes, or after `deadline`.
+    /// Returns `None` if the replica crashes, or after `deadline`. If the replica is paused
+    /// already, this first waits until it resumes, and `deadline` counts only from then.
     pub async fn run<F>(&self, deadline: Duration, future: F) -> Option<F::Output>
     where
         F: Future<Output: Send + 'static> + Send + 'static,
@@ -442,13 +447,13 @@ impl Simulation {
     /// Crashes all running replicas, at the end of a run.
     pub async fn tear_down(&self) {
         for Instance { number, .. } in self.running() {
-            self.crash(number, 0).await;
+            self.crash(number, ANY_CRASH_SEED).await;
         }
     }
 
     /// Crashes a replica, if it is running, and replaces its disk with an empty one.
     pub async fn lose_disk(&self, number: u64) {
-        self.crash(number, 0).await;
+        self.crash(number, ANY_CRASH_SEED).await;
 
         let directory = self.with_replica(number, |replica| {
             replica.disk = FaultyDisk::new();
@@ -486,6 +491,7 @@ impl Simulation {
             transport.close().await;
         }
 
+        // `on_node` would wait forever on a paused node.
         simulation::resume(node);
         simulation::kill(node);
         simulation::on_node(node, async move { drop(cluster) }).await;

@@ -75,7 +75,7 @@ impl Nemesis {
             return false;
         }
         self.crash(number, "and a bit of its state flips").await;
-        self.schedule_restart(number, 500);
+        self.schedule_restart_within(number, Duration::from_millis(500));
 
         // A replica that has just joined may have no state yet.
         let disk = self.sim.with_replica(number, |replica| replica.disk.clone());

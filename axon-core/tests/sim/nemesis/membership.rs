@@ -1,5 +1,8 @@
 //! Membership changes and leadership transfers. The nemesis does not wait for their results, so
 //! they overlap with the next faults.
+//!
+//! A replica is *retired* once it will never be started again. A *lost* one is retired because its
+//! data is unusable, and stays a member until it is removed.
 
 use super::Nemesis;
 use crate::random::choose;
@@ -65,7 +68,8 @@ impl Nemesis {
 
     /// Stops some of the removed replicas, and removes lost ones from the membership.
     pub(super) async fn retire_replicas(&mut self) {
-        // The others keep running for now: a removed replica must do no harm.
+        // Stop only a few at a time. The rest keep running, which tests that a removed replica
+        // cannot disturb the cluster.
         let mut removed = self.sim.running();
         removed.retain(|instance| matches!(instance.cluster.status(), Err(Error::Removed { .. })));
         for Instance { number, .. } in removed {

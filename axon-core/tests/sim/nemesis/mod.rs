@@ -51,7 +51,7 @@ impl Nemesis {
     /// Injects the planned number of faults.
     pub async fn run(&mut self) {
         while self.faults < self.sim.plan.faults && !self.sim.has_failed() {
-            let next_fault_at = self.random_time_within(self.sim.plan.gap_max.as_millis() as u64);
+            let next_fault_at = self.random_time_within(self.sim.plan.gap_max);
             self.wait_until(next_fault_at).await;
 
             self.heal_network_at_random();
@@ -68,12 +68,13 @@ impl Nemesis {
         }
     }
 
-    /// Heals the network for a while. A cluster that never commits has no writes to lose.
+    /// Heals the network for a while. Otherwise the faults could keep the cluster from committing
+    /// anything, and a run without acknowledged writes cannot show that one is lost.
     async fn let_cluster_recover(&mut self) {
         self.sim.trace.note("the network is healthy");
         self.sim.heal_network();
 
-        let quiet_until = self.random_time_within(2_000);
+        let quiet_until = self.random_time_within(Duration::from_secs(2));
         self.wait_until(quiet_until).await;
     }
 
@@ -145,8 +146,8 @@ impl Nemesis {
         choose(&mut self.rng, active)
     }
 
-    fn random_time_within(&mut self, millis_max: u64) -> Instant {
-        runtime::now() + millis_between(&mut self.rng, 1, millis_max)
+    fn random_time_within(&mut self, delay_max: Duration) -> Instant {
+        runtime::now() + millis_between(&mut self.rng, 1, delay_max.as_millis() as u64)
     }
 
     fn note_fault(&self, description: &str) {
@@ -170,7 +171,7 @@ impl Nemesis {
             }
             _ => self.crash(number, "").await,
         }
-        self.schedule_restart(number, 2_500);
+        self.schedule_restart_within(number, Duration::from_millis(2_500));
     }
 
     async fn crash(&mut self, number: u64, circumstance: &str) {
@@ -182,7 +183,7 @@ impl Nemesis {
         self.note_fault("all replicas crash");
         for Instance { number, .. } in self.sim.running() {
             self.sim.crash(number, self.rng.next_u64()).await;
-            self.schedule_restart(number, 1_500);
+            self.schedule_restart_within(number, Duration::from_millis(1_500));
         }
     }
 
@@ -196,9 +197,10 @@ impl Nemesis {
         self.crash(number, "after its vote").await;
         self.faults += 1;
 
-        // The voter restarts before the election is over, and the candidate may not reach all
-        // replicas.
-        self.schedule_restart(number, 60);
+        // A second vote needs two things: the voter must be back before the election is over, and
+        // another candidate must ask for it. Cutting a replica off may keep the first candidate
+        // from reaching everybody, which makes a rival more likely.
+        self.schedule_restart_within(number, Duration::from_millis(60));
         if self.rng.once_in(2) {
             self.isolate(Cut::Stall);
         }
@@ -220,7 +222,7 @@ impl Nemesis {
             if self.has_halted(number) {
                 self.sim.trace.note(format!("n{number} has halted"));
                 self.sim.crash(number, self.rng.next_u64()).await;
-                self.schedule_restart(number, 800);
+                self.schedule_restart_within(number, Duration::from_millis(800));
             }
         }
     }
@@ -234,8 +236,8 @@ impl Nemesis {
         }
     }
 
-    fn schedule_restart(&mut self, number: u64, millis_max: u64) {
-        let restart_at = self.random_time_within(millis_max);
+    fn schedule_restart_within(&mut self, number: u64, delay_max: Duration) {
+        let restart_at = self.random_time_within(delay_max);
         self.restarts.insert(number, restart_at);
     }
 

@@ -40,7 +40,8 @@ pub async fn sample(sim: Arc<Simulation>, mut rng: Rng) -> Samples {
         let index = rng.below(running.len() as u64 + 1) as usize;
         let Some(instance) = running.get(index) else { continue };
 
-        // On a paused replica, the deadline of `run` does not even start.
+        // `run` waits for a paused replica to resume before its deadline starts, so it needs a
+        // second timeout around it.
         let revisions_back = rng.below(4);
         let reading = instance.run(SAMPLE_INTERVAL, read(instance.cluster.store(), revisions_back));
         if let Ok(Some(Ok(sample))) = timeout(2 * SAMPLE_INTERVAL, reading).await {
@@ -69,8 +70,10 @@ pub async fn check(
     bucket: &FaultyBucket,
     mut samples: Samples,
 ) -> Result<usize, String> {
-    let last =
-        read(sim.running()[0].cluster.store(), 0).await.map_err(|error| error.to_string())?;
+    let revisions_back = 0;
+    let last = read(sim.running()[0].cluster.store(), revisions_back)
+        .await
+        .map_err(|error| error.to_string())?;
 
     bucket.set(Behaviour::Healthy);
     for instance in sim.running() {

@@ -4,6 +4,10 @@
 //! Each is a user with keys of its own, and keeps a model of them. The store must match that model,
 //! now and in its history. A write is applied completely and once; or it is too large, too costly
 //! or over the quota, and changes nothing.
+//!
+//! A *late attempt* is one that has failed or timed out for its client, and is still applied after
+//! the client has moved on. To keep it from changing keys behind the model, each transaction
+//! compares and increments a counter of its client: the *fence*.
 
 use crate::random::one_of;
 use crate::simulation::Simulation;
@@ -217,7 +221,8 @@ impl BulkWriter {
         added > 0 && self.keys_max.is_some_and(|max| (self.keys.len() + added) as u64 > max)
     }
 
-    /// Gives its keys a quota. That happens once, so a late attempt changes nothing.
+    /// Gives its keys a quota. Each client does so only once, so a late attempt cannot overwrite a
+    /// newer quota.
     async fn set_quota(&mut self) {
         let keys_max = self.rng.below(GROUPS * GROUP_KEYS / 2);
         let quota = Quota { keys: Some(keys_max), bytes: None };
@@ -279,8 +284,9 @@ impl BulkWriter {
     }
 
     async fn delete_in_steps(&mut self, round: u64, group: String) {
-        // An attempt of a rejected transaction may still be in flight, and cost less once these
-        // keys are gone. Raise the fence, so that it cannot be applied.
+        // An attempt of a transaction that was rejected as too costly may still be in flight. Once
+        // these keys are gone it could be cheap enough to pass, and the model would miss it. So
+        // first raise the fence, with an empty transaction.
         self.commit(Vec::new()).await;
 
         let range = KeyRange::prefix(group);

@@ -4,6 +4,9 @@
 //! * What the quiet user repeats under its idempotency key is applied once, despite the flood.
 //! * It can write only where its role allows.
 //! * Once it is removed, it can write nothing, and its lease ends.
+//!
+//! A *late attempt* is one that has failed or timed out for its client, and is still applied after
+//! the client has moved on.
 
 use crate::simulation::Simulation;
 use axon_core::access::{Author, Authorization, Edit, PasswordChange, Permission, reason};

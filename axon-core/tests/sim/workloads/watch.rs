@@ -182,6 +182,7 @@ impl Watcher {
 
             let final_revision = self.progress.final_revision.load(Ordering::Relaxed);
             if final_revision > 0 && delivered_to >= Some(Revision(final_revision)) {
+                // Returning would make `run` start another watch.
                 return std::future::pending().await;
             }
         };
