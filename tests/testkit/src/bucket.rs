@@ -213,6 +213,7 @@ impl Bucket for FaultyBucket {
 
     async fn list(&self, folder: &str) -> Result<Vec<String>> {
         self.send(&format!("{folder}/"), |objects, folder| {
+            // Reversed, because a bucket may list in any order and callers must not rely on one.
             let names = objects.keys().rev().filter_map(|path| path.strip_prefix(folder));
             names.map(str::to_owned).collect()
         })

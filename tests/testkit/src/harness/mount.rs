@@ -28,6 +28,7 @@ impl Mount {
     pub fn fill(&self) -> Check {
         let file = File::create(self.filler());
         let mut file = file.map_err(|error| format!("{}: {error}", self.directory.display()))?;
+        // Write until it fails, in ever smaller blocks.
         for block in [1 << 20, 4 << 10, 1] {
             while file.write_all(&vec![7; block]).is_ok() {}
         }

@@ -147,6 +147,7 @@ impl Link {
         let sent = (*busy_until).max(Instant::now()) + sending;
         *busy_until = sent;
 
+        // The share of the round trip that this direction takes.
         let one_way = rand::rng().random_range(1.0 - JITTER..1.0 + JITTER) / 2.0;
         Transit { sent, arrives: sent + self.round_trip.mul_f64(one_way) }
     }

@@ -129,7 +129,8 @@ impl<'a> Run<'a> {
             }
         }
 
-        // If a watch is at fault, an order that ignores the watches shows what it got wrong.
+        // Search without the watches, because a faulty one can rule out the correct order. If there
+        // is an order now, `watches::check` compares them with it and names the fault.
         search_with(&self.evidence)
     }
 

@@ -4,6 +4,9 @@
 //! The search has a choice only for a revision whose writer did not report it, usually because the
 //! answer was lost. The other answers narrow that choice: they tell which keys the revision
 //! changed, to which values, and which keys it cannot have changed.
+//!
+//! An operation *makes* a revision if it is the write that gets that number. Its *edits* are the
+//! keys that it changes, each with its new state (a `Cell` of `model.rs`).
 
 use super::compile::Compiled;
 use super::interner::Interner;
@@ -219,7 +222,8 @@ impl Evidence {
 
     /// Adds what the watches delivered, on the assumption that they are correct.
     pub fn add_watches(&mut self, history: &History, compiled: &Compiled) {
-        // A watch may have delivered any value.
+        // A watch may have delivered any value, so no two puts of different values are
+        // interchangeable any more.
         self.is_distinguishable.fill(true);
 
         // Each operation makes at most one revision. An event beyond that is a violation, which
@@ -290,7 +294,8 @@ impl Evidence {
         let intervals = &self.unchanged[key as usize];
 
         // Only the intervals that start last before `revision` are consulted. Of those, the first
-        // is the longest.
+        // is the longest. Ignoring the others is safe: it can only leave the search a candidate
+        // that the model rejects later.
         let started = intervals.partition_point(|interval| interval.from < revision);
         let Some(latest) = intervals[..started].last() else { return true };
         let longest = intervals.partition_point(|interval| interval.from < latest.from);
@@ -365,7 +370,8 @@ impl WatchReader<'_> {
 
         // The watch would have delivered any change up to `complete_to`, at an unknown time.
         if let (Some(next), Some(to)) = (self.next, watch.complete_to) {
-            self.record(next..=to.0, &[], u64::MAX);
+            let delivered_at = u64::MAX;
+            self.record(next..=to.0, &[], delivered_at);
         }
     }
 

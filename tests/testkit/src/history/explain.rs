@@ -2,6 +2,9 @@
 //! other.
 //!
 //! The rules never decide whether a history is valid: they run only once it is known not to be.
+//!
+//! An operation *makes* a revision if it is the write that gets that number. A *witness* is an
+//! operation whose answer proves that the store had reached a revision (see `evidence.rs`).
 
 use super::action::Outcome;
 use super::compile::Compiled;

@@ -116,7 +116,8 @@ impl Store {
     }
 
     fn evaluate_txn(&self, op: &Op, precision: Precision, guess: Guess, edits: &mut Edits) -> Fit {
-        // A shortcut: a transaction either keeps the revision or increments it.
+        // A shortcut: a transaction either keeps the revision or increments it, so one that has
+        // reported any other revision cannot fit here.
         let next_revision = self.revision + 1;
         if !may_report(op, self.revision, precision) && !may_report(op, next_revision, precision) {
             return Fit::No;

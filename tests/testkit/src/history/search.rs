@@ -22,6 +22,9 @@
 //! * With [`Evidence`], only one of several equivalent operations without an answer is tried. Such
 //!   an operation can happen at any later time, so a long run collects hundreds of them.
 //!
+//! A condition may compare a revision or a version that the model does not know. Its result is then
+//! a *guess*, and an operation is placed together with its guess.
+//!
 //! Prefixes are memoized by a hash of 128 bits: a collision is less likely than a memory error.
 
 use super::compile::Compiled;
@@ -271,8 +274,10 @@ impl<'a> Search<'a> {
         let history = self.history;
         let op = history.op(index);
 
-        // An operation that fits at the revision which it reported need not wait either: no write
-        // can precede it, or the store's revision would be higher than its own.
+        // There are two cases in which waiting cannot help. Either the answer proves that the
+        // operation changed nothing, so no other one depends on its position. Or it fits at the
+        // revision which it reported, and any write placed before it would move the store past that
+        // revision.
         let has_revision = self.precision() == Precision::Everything && op.revision.is_some();
         let need_not_wait = has_revision || op.changed_nothing();
         if !need_not_wait || op.begin > horizon {
@@ -330,6 +335,7 @@ impl<'a> Search<'a> {
             self.offer(prefix, op, horizon, &mut choices);
         }
         if self.evidence.is_none() {
+            // No revision suggests an order, so begin with the one that holds back the horizon.
             choices.sort_by_key(|choice| history.op(choice.op).end);
         }
 
@@ -470,6 +476,8 @@ impl Fingerprint {
     }
 }
 
+/// Hashes `word` with `seed`. The small constants that callers pass are arbitrary: they only keep
+/// the hashes for different purposes apart.
 fn mix(seed: u64, word: u64) -> u64 {
     let mut mixed = (seed ^ word).wrapping_mul(0x9E37_79B9_7F4A_7C15);
     mixed = (mixed ^ (mixed >> 32)).wrapping_mul(0xD6E8_FEB8_6659_FD93);

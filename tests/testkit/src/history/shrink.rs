@@ -51,7 +51,8 @@ fn has_no_order(history: &Compiled, ops: &[OpIndex]) -> bool {
 }
 
 /// Cuts the history off at the earliest end time at which no order is left, and returns the
-/// operations that had begun by then. Those that had not ended become optional in `history`.
+/// operations that had begun by then. Those that had not ended lose their end time in `history`, so
+/// they count as unanswered, and an order may leave them out.
 fn truncate(history: &mut Compiled, ops: &[OpIndex]) -> Vec<OpIndex> {
     let original_ends: Vec<u64> = history.ops.iter().map(|op| op.end).collect();
     let cut_at = |history: &mut Compiled, time: u64| -> Vec<OpIndex> {

@@ -61,7 +61,8 @@ impl Http {
     /// Sends a request and returns the response with its body unread.
     pub async fn open(&self, node: SocketAddr, call: Call) -> Result<Response<Incoming>, NoAnswer> {
         let what = describe(node, &call);
-        let failed = |reason: String, sent| NoAnswer { reason: format!("{what}: {reason}"), sent };
+        let unsent = |reason: String| NoAnswer { reason: format!("{what}: {reason}"), sent: false };
+        let failed = |reason: String| NoAnswer { reason: format!("{what}: {reason}"), sent: true };
 
         let mut request = Request::builder().method(call.method).uri(url(node, &call.path));
         if let Some(token) = &self.token {
@@ -71,12 +72,13 @@ impl Http {
             request = request.header(name, value);
         }
         let request = request.body(Full::new(call.body));
-        let request = request.map_err(|error| failed(error.to_string(), false))?;
+        let request = request.map_err(|error| unsent(error.to_string()))?;
 
         match timeout(call.wait_max, self.client.request(request)).await {
             Ok(Ok(response)) => Ok(response),
-            Ok(Err(error)) => Err(failed(error.to_string(), !error.is_connect())),
-            Err(_) => Err(failed(format!("no answer within {} s", call.wait_max.as_secs()), true)),
+            Ok(Err(error)) if error.is_connect() => Err(unsent(error.to_string())),
+            Ok(Err(error)) => Err(failed(error.to_string())),
+            Err(_) => Err(failed(format!("no answer within {} s", call.wait_max.as_secs()))),
         }
     }
 
