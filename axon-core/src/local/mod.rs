@@ -10,6 +10,10 @@
 //! The caller's thread reads only what is in memory. Anything that may block on the disk runs on
 //! one of three thread pools, so that short reads never wait behind long ones: `lookups` reads a
 //! few rows, `steps` runs the bounded steps of queries (`scan.rs`), and `scans` runs long reads.
+//!
+//! A *view* is the replica's state at one log index, with the history up to there. A call comes
+//! either from the *host process*, which embeds the replica and is trusted, or from a *server's
+//! client*, whose writes carry an authorization.
 
 mod query;
 mod scan;
@@ -265,8 +269,9 @@ fn newest_view(replica: &Replica) -> Result<HeldView> {
 
 /// Returns a view that has `revision`, if that revision exists.
 async fn view_with(replica: &Replica, revision: Revision, timeout: Duration) -> Result<HeldView> {
-    // Either this replica is behind, or the revision is in the future. In that case waiting for it
-    // would time out, but a view as fresh as a linearizable read proves that it does not exist.
+    // Either this replica is behind, or the revision is in the future. Waiting for a future
+    // revision would only time out. So also catch up as for a linearizable read: if the view then
+    // still lacks the revision, it does not exist.
     if replica.reader().view().revision() < revision {
         tokio::select! {
             reached = await_revision(replica, revision, timeout) => reached?,

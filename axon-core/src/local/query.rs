@@ -11,6 +11,9 @@ use bytes::Bytes;
 use futures_util::stream;
 use tokio::task::JoinHandle;
 
+/// The delimiter of a query that does not group keys into folders.
+const NO_DELIMITER: &[u8] = &[];
+
 impl Local {
     /// Reads one page, which is grouped by `delimiter` unless that is empty.
     pub(super) async fn read_listing(
@@ -33,7 +36,7 @@ impl Local {
         options: ReadOptions,
         read: &RangeRead,
     ) -> Result<Counted, Error> {
-        let query = self.start_query(options, read, &[]).await?;
+        let query = self.start_query(options, read, NO_DELIMITER).await?;
         let revision = query.snapshot.revision();
         let Some(rest) = &query.rest else { return Ok(Counted { count: 0, revision }) };
 
@@ -59,7 +62,7 @@ impl Local {
         options: ReadOptions,
         read: &RangeRead,
     ) -> Result<KeyValueStream, Error> {
-        let query = self.start_query(options, read, &[]).await?;
+        let query = self.start_query(options, read, NO_DELIMITER).await?;
         let keys_only = read.keys_only;
         let threads = query.threads.clone();
         let first = query.scan()?.map(|scan| prefetch_chunk(threads.clone(), scan, keys_only));

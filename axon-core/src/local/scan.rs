@@ -4,6 +4,10 @@
 //! in steps of a bounded number of rows and bytes, each on a thread that may block. Between steps
 //! the deadline is checked, and other scans run. A [`Collector`] decides what becomes of the
 //! key-values.
+//!
+//! A *folder* is a listing of a prefix with a delimiter. Keys that have the delimiter after that
+//! prefix are not listed: they are counted under a *child*, their prefix up to and including the
+//! delimiter.
 
 use crate::error::Error;
 use crate::machine::rows::Version;

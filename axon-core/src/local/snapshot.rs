@@ -121,8 +121,8 @@ impl LocalSnapshot {
     }
 
     /// Reads the places in the queue of the lock or the election `name`, oldest first and without
-    /// their values. The index of places has no history: this reads the newest state of the
-    /// snapshot.
+    /// their values. A place is the leased key of one holder or waiter. The index of places has no
+    /// history: this reads the newest state of the snapshot.
     ///
     /// # Errors
     /// [`Error::TooLarge`] if they take more than [`PAGE_BYTES_MAX`]; [`Error::Storage`].
@@ -134,6 +134,7 @@ impl LocalSnapshot {
         let end = rows.end.as_ref().map(AsRef::as_ref);
 
         let newest = Self::of(view.clone(), view.revision())?;
+        // The first key-value of a page may exceed `bytes_max`, so this reads one key.
         let options = PageOptions { items_max: 1, bytes_max: 0, reverse: false, keys_only: true };
         let mut items = Vec::new();
         let mut bytes = 0;
@@ -196,7 +197,8 @@ impl LocalSnapshot {
         &self,
         range: &KeyRange,
     ) -> Result<impl Iterator<Item = Result<(Bytes, usize), Error>> + use<>, Error> {
-        let mut scan = self.scan(range.clone(), false)?;
+        let reverse = false;
+        let mut scan = self.scan(range.clone(), reverse)?;
         let mut sizes = ValueSizes::default();
         let mut has_more = true;
 

@@ -1,4 +1,8 @@
 //! Lets writes wait for the [turns](KeyTurn) of transactions.
+//!
+//! A *turn* is a short time in which other writes of some keys wait, so that a transaction can read
+//! them and commit without a conflict. It guarantees nothing, so a wait for one may simply time
+//! out.
 
 use super::Local;
 use crate::error::Error;
@@ -35,12 +39,13 @@ impl Local {
         turn: &KeyTurn,
         deadline: Deadline,
     ) -> Result<(), Error> {
-        // Without ranges, this has ended a turn.
+        // A `KeyTurn` without ranges ends a turn, so nothing will begin.
         if turn.ranges.is_empty() {
             return Ok(());
         }
 
-        // A follower may get the outcome before it has applied the entry.
+        // A follower may get the outcome before it has applied the entry, and would not know the
+        // turn yet.
         let replica = self.handle.replica()?;
         replica.linearize(deadline.left()).await?;
 

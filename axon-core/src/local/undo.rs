@@ -1,7 +1,8 @@
 //! Plans an undo from the history.
 //!
-//! The selected changes of each key form *runs*: changes that follow each other with no unselected
-//! change in between. Undoing a key's last run restores the version before that run.
+//! An [`Undo`] *selects* changes by their revisions, their keys and their user. The selected
+//! changes of each key form *runs*: changes that follow each other with no unselected change in
+//! between. Undoing a key's last run restores the version before that run.
 //!
 //! Runs that share a revision are linked into a *group*, so that no revision is undone in part. If
 //! an unselected change has followed any run of a group, the whole group is skipped.
@@ -182,7 +183,8 @@ fn select(
         }
     };
 
-    // The state to return to must not be compacted. A start in the future just selects nothing.
+    // Fail if the state to return to is compacted; the snapshot is created only for that check. A
+    // start in the future is no error, and selects nothing.
     let before_first = Revision(first.0.saturating_sub(1));
     LocalSnapshot::of(view.clone(), before_first.min(newest))?;
 

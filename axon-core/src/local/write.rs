@@ -11,6 +11,9 @@
 //!    state machine apply it once, however often the proposer retries.
 //! 6. Its [`Outcome`] becomes a [`WriteResult`]. The outcome of a transaction may lack the values
 //!    that it has read. This replica then reads them, at the revision that the outcome names.
+//!
+//! A *tenant* is who the limiter charges for a write: a user, an address, or this process. The
+//! *memo* of a commit is the result that a repeated call returns.
 
 use super::{Local, LocalSnapshot};
 use crate::access::{Author, Authorization, NAME_BYTES_MAX};
@@ -252,7 +255,11 @@ impl Local {
         }
     }
 
-    /// Rejects a command that no attempt could have passed. Returns what is left of `timeout`.
+    /// Rejects a command that is invalid, or exceeds the highest limits that the cluster has ever
+    /// had. Returns what is left of `timeout`.
+    ///
+    /// The current limits are not checked here. An earlier attempt of this write may have been
+    /// applied before they were lowered, and a rejection would claim that it was not.
     async fn check_limits(&self, command: &Command, timeout: Duration) -> Result<Duration, Error> {
         let error = match command.check(&self.highest_limits()) {
             Ok(()) => return Ok(timeout),
@@ -291,7 +298,9 @@ impl Local {
 
         // An expired session is replaced, once.
         for _ in 0..2 {
-            let ticket = session.ticket(1, timeout, || open_session(replica, timeout)).await?;
+            let sequence_numbers = 1;
+            let open = || open_session(replica, timeout);
+            let ticket = session.ticket(sequence_numbers, timeout, open).await?;
             command.request = Some(ticket.id);
 
             match replica.propose_admitted(command, Some(permit.clone()), timeout).await {
@@ -348,7 +357,8 @@ impl LocalSnapshot {
     pub fn committed(&self, user: Option<&str>, key: &[u8]) -> Result<Option<StoredCommit>, Error> {
         let view = self.view()?;
         // A commit is a write with a single step.
-        let key = stored_key(user, key, 0);
+        let step = 0;
+        let key = stored_key(user, key, step);
 
         let row = |row: &Bytes| view.row(Space::Sessions, row);
         let Some(record) = idempotency::used(&key, view.metadata().clock, row)? else {
@@ -449,7 +459,8 @@ fn rejection_of(outcome: Outcome) -> Result<Error, Error> {
     })
 }
 
-/// Returns the idempotency key of a step as the state machine stores it.
+/// Returns an idempotency key as the state machine stores it. A call may make several writes under
+/// one key, which `step` numbers from 0.
 fn stored_key(user: Option<&str>, key: &[u8], step: u32) -> Bytes {
     let user = user.unwrap_or_default();
 
@@ -475,7 +486,8 @@ type ReadAt<'a> = &'a mut dyn FnMut(&Bytes, Revision) -> Result<Option<KeyValue>
 /// Returns a function that reads keys at revisions, up to the bytes that a command may return.
 ///
 /// The state machine has checked that bound, but perhaps for other keys: a reused request id gets
-/// the outcome of the first transaction that had it.
+/// the outcome of the first transaction that had it. Without a second check, a client could read
+/// any amount by repeating the id of small gets with the keys of large values.
 fn bounded_reads(view: View) -> impl FnMut(&Bytes, Revision) -> Result<Option<KeyValue>, Error> {
     let mut bytes = 0;
     move |key, at| {
