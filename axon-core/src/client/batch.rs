@@ -6,6 +6,9 @@
 //!
 //! Requests have no deadline of their own: one ends when all its callers have their results, or
 //! have given up.
+//!
+//! Each caller has an [`Activity`], in which its request records the progress of transfers. Without
+//! progress, `failover.rs` soon sends the call to another node as well.
 
 use super::endpoint::Endpoint;
 use super::http::{Activity, Body, Connections, Request, upload_time};
@@ -35,8 +38,9 @@ const SLOT_TIME: Duration = Duration::from_millis(20);
 /// The most requests in flight, each on a connection of its own.
 const REQUESTS_MAX: usize = 32;
 /// Further requests that may start, one every [`SPARE_INTERVAL`]. Writes that wait for a
-/// [turn](crate::txn::KeyTurn) may keep all the other requests open, and these last as long as the
-/// longest turn.
+/// [turn](crate::txn::KeyTurn) may keep all the other requests open, which would hold up the commit
+/// that they wait for. At this rate, the spare ones are not used up before the longest turn (2 s)
+/// has ended.
 const SPARE_REQUESTS: usize = 16;
 const SPARE_INTERVAL: Duration = Duration::from_millis(125);
 
@@ -198,9 +202,10 @@ async fn send(
         caller.activity.record_upload(upload_time);
     }
 
-    // A socket does not tell a slow upload from one to a node that is gone, so a probe does.
+    // On the socket, a slow upload looks like one to a node that is gone, and the callers would
+    // wait for all of `upload_time`. A small second request tells the two apart.
     let mut needs_probe = upload_time > PROBE_AFTER;
-    let mut probe = std::pin::pin!(is_silent(link, connections));
+    let mut probe = std::pin::pin!(probe_times_out(link, connections));
 
     let request = Request::to(Method::POST, "/v1/batch", body.into()).ndjson();
     let mut ticks = tokio::time::interval_at(runtime::now() + SLOT_TIME, SLOT_TIME);
@@ -240,12 +245,15 @@ async fn deliver_answers(
     callers: &mut [Option<Caller>],
     ticks: &mut Interval,
 ) -> Result<(), Error> {
+    // Silence is no error here: the callers have their own deadlines.
+    let silence_max = None;
+
     // Read to the end even after the last answer, so that the connection can be used again.
     let mut last_received = None;
     loop {
         let answer = tokio::select! {
             biased;
-            answer = answers.line(None) => answer?,
+            answer = answers.line(silence_max) => answer?,
             _ = ticks.tick() => {
                 if nobody_waits(callers) {
                     return Ok(());
@@ -277,7 +285,7 @@ async fn deliver_answers(
 }
 
 /// Waits for [`PROBE_AFTER`], and then reports whether a small request to the node times out.
-async fn is_silent(link: &Link, connections: &Connections) -> bool {
+async fn probe_times_out(link: &Link, connections: &Connections) -> bool {
     sleep(PROBE_AFTER).await;
 
     let request = Request::to(Method::GET, "/livez", Bytes::new());

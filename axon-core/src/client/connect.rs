@@ -160,7 +160,8 @@ impl Connect {
     /// # Errors
     /// As [`Store::connect`].
     pub async fn client(self) -> Result<Client, Error> {
-        let runtime = TaskRuntime::start(1)
+        let threads = 1;
+        let runtime = TaskRuntime::start(threads)
             .map_err(|error| invalid("runtime", format!("cannot start a thread: {error}")))?;
         let nodes = runtime.run(self.find_nodes()).await?;
 

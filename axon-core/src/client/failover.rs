@@ -7,6 +7,10 @@
 //! * A call that transfers nothing for a while is *hedged*: it is sent to the next node as well.
 //!   The first attempt continues, because a slow node cannot be told from a dead one.
 //! * An error has the outcome `NotApplied` only if that is known of every attempt.
+//!
+//! A *call* is what the user asks for, an *attempt* one try of it on one node. A *round* is as many
+//! failed attempts as it takes to try every node. To *refresh* is to ask a node for the members and
+//! the leader.
 
 use super::batch::Batcher;
 use super::endpoint::Endpoint;
@@ -120,7 +124,8 @@ impl Nodes {
         Arc::new(Self { link, given: endpoints, state: Mutex::new(state), mode })
     }
 
-    /// Asks `endpoints` for their cluster, and pins the cluster of the first one that answers.
+    /// Asks `endpoints` for their cluster, and pins the cluster of the first one that answers: all
+    /// later requests name it, so that nodes of other clusters reject them.
     pub(super) async fn connect(
         link: Arc<Link>,
         endpoints: Vec<Endpoint>,
@@ -246,7 +251,8 @@ impl Nodes {
                     return failures.finish(Ok(value), effect, running.len());
                 }
                 CallEvent::Failure { node, error } => {
-                    // The failed attempt's transfer must not postpone the next attempt.
+                    // Otherwise the failed attempt's transfer would still count as progress, and
+                    // postpone the next attempt.
                     activity.clear();
                     match self.after_failure(&node, error, effect, &mut failures) {
                         Some(pause) if schedule.may_start_at(runtime::now() + pause) => pause,

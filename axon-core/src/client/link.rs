@@ -112,7 +112,8 @@ impl Link {
         }
     }
 
-    /// Pins the cluster behind `to`, if it was restored from this one.
+    /// Pins the cluster behind `to`, if it was restored from this one. Otherwise changes nothing,
+    /// so that a repeated request is rejected again.
     async fn follow_restore(&self, to: &Connections) -> Result<(), Error> {
         let request = Request::to(Method::GET, "/v1/endpoints", Bytes::new());
         let found: Endpoints = self.send_signed_in(to, &request, None).await?.json().await?;

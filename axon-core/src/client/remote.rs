@@ -43,6 +43,8 @@ type Converted<T> = std::result::Result<T, String>;
 const STREAM_PAGE_ITEMS: usize = 5_000;
 /// Bytes in a page of a stream. Each page must arrive within the timeout, even over a slow link.
 const STREAM_PAGE_BYTES: usize = 1 << 20;
+/// The delimiter of a listing that does not group keys into folders.
+const NO_DELIMITER: Bytes = Bytes::new();
 /// The most versions in a response.
 const VERSIONS_MAX: usize = 1_000;
 /// The most leases in a response.
@@ -349,7 +351,7 @@ impl Backend for Remote {
         // rest of the range at that page's revision.
         if let Some(cursor) = &read.cursor {
             let first = RangeRead { limit: 1, ..read.clone() };
-            let revision = self.list(options, &first, Bytes::new()).await?.revision;
+            let revision = self.list(options, &first, NO_DELIMITER).await?.revision;
             let Some(rest) = cursor.position.rest(&range, read.reverse) else {
                 return Ok(Counted { count: 0, revision });
             };
@@ -373,7 +375,7 @@ impl Backend for Remote {
     ) -> Result<KeyValueStream> {
         // The first page is read now, because it decides the revision. Cursors carry that on.
         let read = RangeRead { limit: STREAM_PAGE_ITEMS, bytes_max: STREAM_PAGE_BYTES, ..read };
-        let Listing { items, next, revision, .. } = self.list(options, &read, Bytes::new()).await?;
+        let Listing { items, next, revision, .. } = self.list(options, &read, NO_DELIMITER).await?;
 
         let runtime = self.runtime.clone();
         let later_pages = stream::try_unfold(next, move |cursor| {
@@ -383,7 +385,7 @@ impl Backend for Remote {
                 if read.cursor.is_none() {
                     return Ok(None);
                 }
-                let page = remote.list(options, &read, Bytes::new()).await?;
+                let page = remote.list(options, &read, NO_DELIMITER).await?;
                 Ok(Some((page.items, page.next)))
             }
         });
@@ -407,7 +409,9 @@ impl Backend for Remote {
         let mut subscription =
             Subscription::new(self.nodes.clone(), interest, first_revision, options.timeout);
         match subscription.open().await {
-            // The caller has not asked for this revision. It gets a `Resync` as the first event.
+            // The revision that was just read is compacted already. The caller did not name it, so
+            // that is no error: the watch connects again when it is polled, and its first event is
+            // a `Resync`.
             Err(Error::Compacted { .. }) if start == WatchStart::NextChange => {}
             opened => opened?,
         }

@@ -63,7 +63,8 @@ impl Subscription {
     pub(super) async fn open(&mut self) -> Result<(), Error> {
         let Interest { range, with_previous, progress_interval, .. } = &self.interest;
         let progress_ms = progress_interval.clamp(&PROGRESS_MIN, &PROGRESS_MAX).as_millis();
-        // No change has the revision 0 or 1, so a watch from either gets the same events.
+        // A replica would report revision 0 as compacted. No change has the revision 0 or 1, so a
+        // watch from 1 gets the same events.
         let from = self.next.map(|next| next.max(Revision::INITIAL));
 
         let target = Target::new("/v1/watch")
