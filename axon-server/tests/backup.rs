@@ -97,7 +97,7 @@ async fn after_a_restore_etags_and_event_ids_of_lost_writes_are_invalid() {
     let made_of_lost = client.call_with("PUT", path, &[("if-match", "\"3\"")], b"x").await;
     assert_eq!(made_of_lost.status, 412);
     let watch = client.call_with("GET", "/v1/watch", &[("last-event-id", "3")], b"").await;
-    watch.is_problem(410, "compacted");
+    watch.assert_problem(410, "compacted");
 }
 
 #[tokio::test]
@@ -145,7 +145,7 @@ async fn stalled_backups_are_limited_and_do_not_block_writes() {
         assert_eq!(connection.head().await.unwrap().status, 200);
         idle.push(connection);
     }
-    backup(&server).await.is_problem(429, "overloaded");
+    backup(&server).await.assert_problem(429, "overloaded");
     put(&server, "meanwhile", 3).await;
     assert_eq!(server.call("GET", "/kv/meanwhile", "").await.status, 200);
     drop(idle);

@@ -121,7 +121,7 @@ async fn every_error_is_a_problem_document() {
                         "{case}"
                     );
                 } else {
-                    let document = answer.assert_problem();
+                    let document = answer.assert_any_problem();
                     // The only voter cannot transfer leadership, which is not an error of the server.
                     let unavailable = [503, 507].contains(&answer.status);
                     assert!(answer.status < 500 || unavailable, "{case}: {document}");
@@ -136,7 +136,7 @@ async fn every_error_is_a_problem_document() {
 async fn rejects_deeply_nested_and_oversized_bodies() {
     let server = Server::start().await;
     let nested = format!(r#"{{"x":{}"#, "[".repeat(100_000));
-    server.call("PUT", "/kv/a", &nested).await.is_problem(400, "bad_request");
+    server.call("PUT", "/kv/a", &nested).await.assert_problem(400, "bad_request");
 
     let mut client = server.connect().await;
     client
@@ -146,19 +146,19 @@ async fn rejects_deeply_nested_and_oversized_bodies() {
     for _ in 0..11 {
         client.send(chunk.as_bytes()).await;
     }
-    client.answer().await.unwrap().is_problem(413, "too_large");
+    client.answer().await.unwrap().assert_problem(413, "too_large");
 
     let mut client = server.connect().await;
     client
         .send(b"PUT /kv/a HTTP/1.1\r\nhost: localhost\r\ntransfer-encoding: chunked\r\n\r\nzz\r\n")
         .await;
-    client.answer().await.unwrap().is_problem(400, "bad_request");
+    client.answer().await.unwrap().assert_problem(400, "bad_request");
 
     let mut client = server.connect().await;
     client
         .send(b"PUT /kv/a HTTP/1.1\r\nhost: localhost\r\ncontent-length: 99999999999999\r\n\r\n")
         .await;
-    client.answer().await.unwrap().is_problem(413, "too_large");
+    client.answer().await.unwrap().assert_problem(413, "too_large");
 }
 
 #[tokio::test]
@@ -200,8 +200,8 @@ async fn slow_and_idle_connections_are_closed() {
     let mut idle = server.connect().await;
     assert_eq!(idle.call("GET", "/livez", "").await.status, 200);
 
-    slow_head.answer().await.unwrap().is_problem(408, "request_timeout");
-    slow_body.answer().await.unwrap().is_problem(408, "request_timeout");
+    slow_head.answer().await.unwrap().assert_problem(408, "request_timeout");
+    slow_body.answer().await.unwrap().assert_problem(408, "request_timeout");
     for client in [&mut silent, &mut slow_head, &mut slow_body, &mut idle] {
         assert_eq!(client.closed().await, b"", "closed without further output");
     }
@@ -281,7 +281,7 @@ async fn connections_over_the_maximum_serve_only_health_checks() {
     assert_eq!(first.call("GET", "/livez", "").await.status, 200);
     assert_eq!(second.call("GET", "/livez", "").await.status, 200);
     let rejected = server.connect().await.call("GET", "/kv/a", "").await;
-    rejected.is_problem(503, "too_many_connections");
+    rejected.assert_problem(503, "too_many_connections");
     assert_eq!(rejected.header("connection"), Some("close"));
     for path in ["/livez", "/readyz", "/metrics"] {
         let health = server.connect().await.call("GET", path, "").await;

@@ -79,7 +79,10 @@ async fn a_condition_on_a_write_reads_the_key() {
             [&headers[..2], &[("if-match", "*")]].concat()
         };
         let mut client = guarded.server.client();
-        client.call_with(method, "/v1/kv/a/1", &headers, b"").await.is_problem(403, "forbidden");
+        client
+            .call_with(method, "/v1/kv/a/1", &headers, b"")
+            .await
+            .assert_problem(403, "forbidden");
     }
 }
 
@@ -145,15 +148,15 @@ async fn the_first_user_ends_open_access() {
     server
         .call("PUT", "/v1/users/ada", r#"{"roles":["admin"]}"#)
         .await
-        .is_problem(400, "bad_request");
-    server.call("PUT", "/v1/users/ada", &user("short")).await.is_problem(400, "bad_request");
+        .assert_problem(400, "bad_request");
+    server.call("PUT", "/v1/users/ada", &user("short")).await.assert_problem(400, "bad_request");
     assert_eq!(server.call("PUT", "/v1/users/ada", &user(PASSWORD)).await.status, 200);
-    server.call("GET", "/v1/users", "").await.is_problem(401, "unauthorized");
-    server.call("GET", "/kv/a", "").await.is_problem(401, "unauthorized");
+    server.call("GET", "/v1/users", "").await.assert_problem(401, "unauthorized");
+    server.call("GET", "/kv/a", "").await.assert_problem(401, "unauthorized");
     let Event { name, data: problem, .. } = watch.event().await.unwrap();
     assert_eq!((name.as_str(), &problem["code"]), ("error", &json!("unauthorized")));
     let wrong = json!({"user": "ada", "password": "wrong password"}).to_string();
-    server.call("POST", "/v1/login", &wrong).await.is_problem(401, "unauthorized");
+    server.call("POST", "/v1/login", &wrong).await.assert_problem(401, "unauthorized");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -188,7 +191,7 @@ async fn a_lease_is_revoked_by_those_who_may_change_its_keys() {
     let lease = format!("/v1/leases/{}", granted["id"].as_str().unwrap());
     let put = format!("/v1/kv/a/1?lease={}", granted["id"].as_str().unwrap());
     assert_eq!(guarded.call("writer", "PUT", &put, "v").await.status, 201);
-    guarded.call("reader", "DELETE", &lease, "").await.is_problem(403, "forbidden");
+    guarded.call("reader", "DELETE", &lease, "").await.assert_problem(403, "forbidden");
     assert_eq!(guarded.call("writer", "DELETE", &lease, "").await.json()["deleted"], 1);
     let lock = guarded.call("writer", "POST", "/v1/locks/a/lock", "{}").await.json();
     let key = format!("/v1/history/a/lock/{}", lock["lease"].as_str().unwrap());
@@ -212,7 +215,7 @@ async fn an_undo_does_not_attach_a_key_to_the_lease_of_another_user() {
     };
     let added = guarded.call("both", "POST", "/v1/add/a/q?amount=1", "").await.json();
     assert_eq!(undo(added["revision"].as_u64().unwrap()).await.json()["restore_count"], 1);
-    undo(store.delete("a/q").await.unwrap().revision.0).await.is_problem(403, "forbidden");
+    undo(store.delete("a/q").await.unwrap().revision.0).await.assert_problem(403, "forbidden");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -35,7 +35,7 @@ async fn a_pair_can_be_written_read_and_deleted() {
             "deleting a missing key creates no revision"
         );
     }
-    client.call("GET", "/kv/greeting", "").await.is_problem(404, "not_found");
+    client.call("GET", "/kv/greeting", "").await.assert_problem(404, "not_found");
 }
 
 #[tokio::test]
@@ -43,7 +43,7 @@ async fn reads_return_the_revision_of_the_store() {
     let server = Server::start().await;
     let mut client = server.client();
     let absent = client.call("GET", "/kv/a", "").await;
-    absent.is_problem(404, "not_found");
+    absent.assert_problem(404, "not_found");
     assert_eq!(absent.header("x-axon-revision"), Some("1"));
     client.call("PUT", "/kv/a", &put("1")).await;
     server.cluster.store().put("binary", &b"\xff"[..]).await.unwrap();
@@ -62,7 +62,7 @@ async fn reads_return_the_revision_of_the_store() {
     let all = client.call("GET", "/kv", "").await;
     assert_eq!(all.header("x-axon-applied-index"), Some(applied.as_str()));
     let too_long = format!("/kv/{}", "k".repeat(4097));
-    client.call("GET", &too_long, "").await.is_problem(413, "too_large");
+    client.call("GET", &too_long, "").await.assert_problem(413, "too_large");
 }
 
 #[tokio::test]
@@ -114,12 +114,12 @@ async fn values_are_any_text_up_to_the_limit() {
 
     let too_long = "x".repeat((3 << 19) + 1);
     let rejected = client.call("PUT", "/kv/k", &put(&too_long)).await;
-    rejected.is_problem(413, "too_large");
+    rejected.assert_problem(413, "too_large");
     assert_eq!(rejected.json()["details"]["limit"], 3 << 19);
     let huge = "x".repeat(10 << 20);
-    server.connect().await.call("PUT", "/kv/k", &put(&huge)).await.is_problem(413, "too_large");
+    server.connect().await.call("PUT", "/kv/k", &put(&huge)).await.assert_problem(413, "too_large");
     let long_key = format!("/kv/{}", "k".repeat(4097));
-    server.call("PUT", &long_key, &put("v")).await.is_problem(413, "too_large");
+    server.call("PUT", &long_key, &put("v")).await.assert_problem(413, "too_large");
     let long_key = format!("/kv/{}", "%41".repeat(4096));
     assert_eq!(server.call("PUT", &long_key, &put("v")).await.status, 200);
     assert_eq!(
@@ -146,7 +146,7 @@ async fn rejects_invalid_keys_methods_and_bodies() {
     let mut client = server.connect().await;
     for path in ["/kv/", "/kv/%", "/kv/%4", "/kv/%zz", "/kv/%FF"] {
         for method in ["GET", "PUT", "DELETE"] {
-            client.call(method, path, &put("v")).await.is_problem(400, "bad_request");
+            client.call(method, path, &put("v")).await.assert_problem(400, "bad_request");
         }
     }
     let invalid = [
@@ -164,16 +164,16 @@ async fn rejects_invalid_keys_methods_and_bodies() {
         r#"{"value":"\ud800"}"#,
     ];
     for body in invalid {
-        client.call("PUT", "/kv/k", body).await.is_problem(400, "bad_request");
+        client.call("PUT", "/kv/k", body).await.assert_problem(400, "bad_request");
     }
     let not_utf8 = client.call_with("PUT", "/kv/k", &[], b"{\"value\":\"\xff\"}").await;
-    not_utf8.is_problem(400, "bad_request");
+    not_utf8.assert_problem(400, "bad_request");
     for media_type in
         ["text/plain", "application/x-www-form-urlencoded", "application/octet-stream"]
     {
         let headers = [("content-type", media_type)];
         let rejected = client.call_with("PUT", "/kv/k", &headers, put("v").as_bytes()).await;
-        rejected.is_problem(415, "unsupported_media_type");
+        rejected.assert_problem(415, "unsupported_media_type");
     }
     for (method, path, allow) in [
         ("POST", "/kv/k", "GET, HEAD, PUT, DELETE"),
@@ -182,18 +182,18 @@ async fn rejects_invalid_keys_methods_and_bodies() {
         ("PUT", "/kv", "GET, HEAD"),
     ] {
         let rejected = client.call(method, path, "").await;
-        rejected.is_problem(405, "method_not_allowed");
+        rejected.assert_problem(405, "method_not_allowed");
         assert_eq!(rejected.header("allow"), Some(allow));
     }
     for (method, path, allow) in
         [("POST", "/v1/status", "GET, HEAD"), ("GET", "/v1/leader/transfer", "POST")]
     {
         let rejected = client.call(method, path, "").await;
-        rejected.is_problem(405, "method_not_allowed");
+        rejected.assert_problem(405, "method_not_allowed");
         assert_eq!(rejected.header("allow"), Some(allow));
     }
     for path in ["/uis", "/kvs", "/v1", "/v1/nothing", "/KV/k", "//kv/k"] {
-        client.call("GET", path, "").await.is_problem(404, "not_found");
+        client.call("GET", path, "").await.assert_problem(404, "not_found");
     }
     assert_eq!(
         client.call("PUT", "/kv/k", &put("v")).await.status,
@@ -209,7 +209,7 @@ async fn binary_values_are_answered_406_or_omitted_and_counted() {
     store.put("binary", &b"\xff\xfe"[..]).await.unwrap();
     store.put(&b"\xff"[..], "under a binary key").await.unwrap();
     store.put("text", "t").await.unwrap();
-    server.call("GET", "/kv/binary", "").await.is_problem(406, "not_acceptable");
+    server.call("GET", "/kv/binary", "").await.assert_problem(406, "not_acceptable");
     let all = server.call("GET", "/kv", "").await;
     assert_eq!((all.status, all.text()), (200, r#"{"text":"t"}"#));
     assert_eq!(all.header("x-axon-skipped"), Some("2"));
@@ -313,7 +313,7 @@ async fn events_can_be_read_after_any_number() {
     }
     for query in ["after=", "after=-1", "after=x", "after=1&after=2", "since=1", "after=1&x"] {
         let answer = client.call("GET", &format!("/v1/events?{query}"), "").await;
-        answer.is_problem(400, "bad_request");
+        answer.assert_problem(400, "bad_request");
     }
 }
 
@@ -321,19 +321,22 @@ async fn events_can_be_read_after_any_number() {
 async fn rejects_impossible_changes_of_the_cluster() {
     let server = Server::start().await;
     let mut client = server.client();
-    client.call("POST", "/v1/members/99/promote", "").await.is_problem(404, "not_found");
-    client.call("DELETE", "/v1/members/node9", "").await.is_problem(404, "not_found");
-    client.call("DELETE", "/v1/members/99", "").await.is_problem(404, "not_found");
-    client.call("POST", "/v1/leader/transfer", r#"{"to":99}"#).await.is_problem(404, "not_found");
+    client.call("POST", "/v1/members/99/promote", "").await.assert_problem(404, "not_found");
+    client.call("DELETE", "/v1/members/node9", "").await.assert_problem(404, "not_found");
+    client.call("DELETE", "/v1/members/99", "").await.assert_problem(404, "not_found");
+    client
+        .call("POST", "/v1/leader/transfer", r#"{"to":99}"#)
+        .await
+        .assert_problem(404, "not_found");
     for path in ["/v1/members/-1/promote", "/v1/members/%FF/promote"] {
-        client.call("POST", path, "").await.is_problem(400, "bad_request");
+        client.call("POST", path, "").await.assert_problem(400, "bad_request");
     }
     for body in ["[]", "[1]", r#"{"to":"node1"}"#, r#"{"too":1}"#, "x"] {
-        client.call("POST", "/v1/leader/transfer", body).await.is_problem(400, "bad_request");
+        client.call("POST", "/v1/leader/transfer", body).await.assert_problem(400, "bad_request");
     }
     let id = client.call("GET", "/v1/status", "").await.json()["node_id"].clone();
     let last = client.call("DELETE", &format!("/v1/members/{id}"), "").await;
-    last.is_problem(409, "conflict");
+    last.assert_problem(409, "conflict");
     assert_eq!(last.json()["outcome"], "not_applied");
     assert_eq!(client.call("GET", "/readyz", "").await.status, 200, "nothing has changed");
 }
@@ -378,6 +381,6 @@ async fn health_version_and_metrics_are_served() {
 async fn configured_limits_apply() {
     let server = Server::with_limits(Limits { key_bytes_max: 3, value_bytes_max: 5 }).await;
     assert_eq!(server.call("PUT", "/kv/abc", &put("12345")).await.status, 200);
-    server.call("PUT", "/kv/abcd", &put("1")).await.is_problem(413, "too_large");
-    server.call("PUT", "/kv/a", &put("123456")).await.is_problem(413, "too_large");
+    server.call("PUT", "/kv/abcd", &put("1")).await.assert_problem(413, "too_large");
+    server.call("PUT", "/kv/a", &put("123456")).await.assert_problem(413, "too_large");
 }

@@ -161,11 +161,11 @@ async fn rejects_invalid_watches_before_the_first_event() {
         ("initial=true&from=1", 400, "bad_request"),
     ] {
         let path = format!("/v1/watch?{query}");
-        client.call("GET", &path, "").await.is_problem(status, code);
+        client.call("GET", &path, "").await.assert_problem(status, code);
     }
     let headers = [("last-event-id", "x")];
-    client.call_with("GET", "/v1/watch", &headers, b"").await.is_problem(400, "bad_request");
-    client.call("POST", "/v1/watch", "").await.is_problem(405, "method_not_allowed");
+    client.call_with("GET", "/v1/watch", &headers, b"").await.assert_problem(400, "bad_request");
+    client.call("POST", "/v1/watch", "").await.assert_problem(405, "method_not_allowed");
     assert_eq!(client.call("HEAD", "/v1/watch", "").await.status, 200);
 }
 
@@ -180,10 +180,10 @@ async fn a_watch_of_compacted_history_is_answered_410() {
     axon_testkit::until("the history is swept", async || is_swept().then_some(())).await;
     let mut client = server.client();
     let gone = client.call("GET", "/v1/watch?from=4", "").await;
-    gone.is_problem(410, "compacted");
+    gone.assert_problem(410, "compacted");
     assert_eq!(gone.json()["details"], json!({"requested": 4, "oldest": 5}));
     let late = [("last-event-id", "3")];
-    client.call_with("GET", "/v1/watch", &late, b"").await.is_problem(410, "compacted");
+    client.call_with("GET", "/v1/watch", &late, b"").await.assert_problem(410, "compacted");
     let (head, _) = client.open("/v1/watch?from=5", &[]).await;
     assert_eq!(head.status, 200);
 }

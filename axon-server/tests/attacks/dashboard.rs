@@ -96,7 +96,7 @@ async fn the_space_is_summed_up_by_folder_in_parts() {
 async fn a_node_without_the_dashboard_serves_and_stores_nothing_of_it() {
     let site = Site::start(&["--dashboard=false"]).await;
     for path in ["/", "/ui/", "/api/v1/cluster"] {
-        site.call("root", "GET", path, "").await.is_problem(404, "not_found");
+        site.call("root", "GET", path, "").await.assert_problem(404, "not_found");
     }
     assert!(!site.root.path().join("n1/dashboard").exists());
 }

@@ -111,7 +111,7 @@ async fn a_named_token_creates_no_successor_and_outlasts_a_sign_out() {
     site.ok("ci", "PUT", "/v1/kv/b/1", &json!(1)).await;
 
     let successor = json!({"name": "mine", "expires_in_days": 3650}).to_string();
-    site.call("ci", "POST", "/v1/tokens", &successor).await.is_problem(403, "forbidden");
+    site.call("ci", "POST", "/v1/tokens", &successor).await.assert_problem(403, "forbidden");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -140,7 +140,7 @@ async fn the_token_of_a_node_neither_forges_an_actor_nor_acts_as_the_launcher() 
         page["events"].as_array().unwrap().iter().map(|event| &event["actor"]).collect();
     assert!(actors.contains(&&json!("api")) && !actors.contains(&&json!("root")), "{page}");
 
-    site.call("owner", "POST", "/api/v1/reports/n1", "{}").await.is_problem(403, "forbidden");
+    site.call("owner", "POST", "/api/v1/reports/n1", "{}").await.assert_problem(403, "forbidden");
 }
 
 /// Returns the certificate of a new CA in PEM, and its issuer.
@@ -181,7 +181,7 @@ async fn a_connection_ends_when_the_authority_of_its_certificate_is_withdrawn() 
     site.node.call("GET", "/readyz", "");
 
     // Without a token or users, only a certificate admits a client.
-    site.call("", "GET", "/v1/kv/a/1", "").await.is_problem(401, "unauthorized");
+    site.call("", "GET", "/v1/kv/a/1", "").await.assert_problem(401, "unauthorized");
 
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(root.as_bytes()).unwrap()).unwrap();

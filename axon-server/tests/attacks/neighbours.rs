@@ -17,7 +17,7 @@ async fn the_id_of_a_lease_gives_no_power_over_it() {
             ("DELETE", format!("/v1/leases/{id}")),
         ] {
             for user in ["reader", "writer"] {
-                site.call(user, method, &path, "").await.is_problem(403, "forbidden");
+                site.call(user, method, &path, "").await.assert_problem(403, "forbidden");
             }
         }
         site.ok("other", "POST", &format!("/v1/leases/{id}/keepalive"), &Value::Null).await;
@@ -31,7 +31,7 @@ async fn the_owner_of_a_lease_deletes_no_key_that_it_may_not_change() {
     site.ok("writer", "POST", "/v1/leases", &json!({"id": "a", "ttl": 600})).await;
     site.ok("writer", "PUT", "/v1/kv/a/1?lease=a", &Value::Null).await;
     site.ok("root", "PUT", "/v1/roles/writer", &json!({"permissions": []})).await;
-    site.call("writer", "DELETE", "/v1/leases/a", "").await.is_problem(403, "forbidden");
+    site.call("writer", "DELETE", "/v1/leases/a", "").await.assert_problem(403, "forbidden");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

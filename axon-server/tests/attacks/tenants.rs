@@ -40,7 +40,7 @@ async fn a_repeated_write_gets_its_first_answer_after_its_lease_has_ended() {
     site.ok("other", "DELETE", &format!("/v1/leases/{lease}"), &Value::Null).await;
     assert_eq!(send_all().await, first);
 
-    site.call("other", "PUT", &put, "v").await.is_problem(404, "lease_not_found");
+    site.call("other", "PUT", &put, "v").await.assert_problem(404, "lease_not_found");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -134,7 +134,7 @@ async fn an_invitation_is_listed_until_it_is_revoked() {
 
     let path = format!("/v1/invitations/{}", invitation["id"].as_str().unwrap());
     site.ok("root", "DELETE", &path, &Value::Null).await;
-    site.call("root", "DELETE", &path, "").await.is_problem(409, "conflict");
+    site.call("root", "DELETE", &path, "").await.assert_problem(409, "conflict");
     assert_eq!(
         site.ok("root", "GET", "/v1/invitations", &Value::Null).await["invitations"],
         json!([])

@@ -86,10 +86,10 @@ async fn rejects_invalid_parameters_and_methods() {
         let rejected = request(&mut client, "GET", &format!("/v1/history/k?{query}"), &[]).await;
         rejects_parameter(&rejected, parameter);
     }
-    request(&mut client, "GET", "/v1/history/", &[]).await.is_problem(400, "bad_request");
-    request(&mut client, "GET", "/v1/history/%f", &[]).await.is_problem(400, "bad_request");
-    request(&mut client, "GET", "/v1/history", &[]).await.is_problem(404, "not_found");
+    request(&mut client, "GET", "/v1/history/", &[]).await.assert_problem(400, "bad_request");
+    request(&mut client, "GET", "/v1/history/%f", &[]).await.assert_problem(400, "bad_request");
+    request(&mut client, "GET", "/v1/history", &[]).await.assert_problem(404, "not_found");
     let rejected = request(&mut client, "DELETE", "/v1/history/k", &[]).await;
-    rejected.is_problem(405, "method_not_allowed");
+    rejected.assert_problem(405, "method_not_allowed");
     assert_eq!(rejected.header("allow"), Some("GET, HEAD"));
 }

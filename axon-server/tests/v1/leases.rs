@@ -34,10 +34,10 @@ async fn a_lease_is_granted_kept_alive_shown_and_revoked() {
     for (method, path) in
         [("DELETE", &path), ("GET", &path), ("POST", &format!("{path}/keepalive"))]
     {
-        server.call(method, path, "").await.is_problem(404, "lease_not_found");
+        server.call(method, path, "").await.assert_problem(404, "lease_not_found");
     }
     let unknown = server.call("PUT", &format!("/v1/kv/k?lease={id}"), "x").await;
-    unknown.is_problem(404, "lease_not_found");
+    unknown.assert_problem(404, "lease_not_found");
     assert_eq!(unknown.json()["details"]["lease"], json!(id));
 }
 
@@ -61,11 +61,11 @@ async fn a_chosen_id_is_used_once_and_bad_input_has_its_own_error() {
     let granted = grant(r#"{"ttl":60,"id":"c0ffee"}"#).await;
     assert_eq!(granted.json(), json!({"id": "c0ffee", "ttl": 60}));
     let again = grant(r#"{"ttl":60,"id":"c0ffee"}"#).await;
-    again.is_problem(409, "lease_exists");
+    again.assert_problem(409, "lease_exists");
     for wrong in
         [r#"{"ttl":0}"#, r#"{"ttl":-1}"#, r#"{"ttl":31536001}"#, r#"{"ttl":1,"id":"x"}"#, "{}"]
     {
-        grant(wrong).await.is_problem(400, "bad_request");
+        grant(wrong).await.assert_problem(400, "bad_request");
     }
     for (query, parameter) in
         [("ttl=0", "ttl"), ("ttl=31536001", "ttl"), ("lease=0", "lease"), ("ttl=1&lease=1", "ttl")]
@@ -73,5 +73,5 @@ async fn a_chosen_id_is_used_once_and_bad_input_has_its_own_error() {
         let answer = server.call("PUT", &format!("/v1/kv/k?{query}"), "x").await;
         rejects_parameter(&answer, parameter);
     }
-    server.call("GET", "/v1/leases/xyz", "").await.is_problem(400, "bad_request");
+    server.call("GET", "/v1/leases/xyz", "").await.assert_problem(400, "bad_request");
 }

@@ -12,7 +12,7 @@ async fn a_lock_has_one_holder_and_a_fair_queue() {
     let (token, lease) = (first.json()["token"].as_u64().unwrap(), first.json()["lease"].clone());
 
     let held = server.call("POST", path, r#"{"ttl":60}"#).await;
-    held.is_problem(409, "held");
+    held.assert_problem(409, "held");
     assert_eq!(held.json()["details"], json!({"token": token, "lease": lease}));
     assert_eq!(held.json()["retryable"], true);
 
@@ -26,7 +26,7 @@ async fn a_lock_has_one_holder_and_a_fair_queue() {
         };
         assert_eq!(shown["holder"], json!({"token": token, "lease": lease}));
         let wrong = server.call("DELETE", &format!("{path}?token=999"), "").await;
-        wrong.is_problem(409, "not_held");
+        wrong.assert_problem(409, "not_held");
         let released = server.call("DELETE", &format!("{path}?token={token}"), "").await;
         assert_eq!(released.status, 200);
         shown["queue"][0]["token"].clone()
@@ -41,10 +41,10 @@ async fn a_lock_has_one_holder_and_a_fair_queue() {
     let free = server.call("GET", path, "").await.json();
     assert_eq!(free, json!({"holder": null, "queue": []}));
 
-    server.call("POST", "/v1/locks/", "{}").await.is_problem(400, "bad_request");
-    server.call("DELETE", path, "").await.is_problem(400, "bad_request");
+    server.call("POST", "/v1/locks/", "{}").await.assert_problem(400, "bad_request");
+    server.call("DELETE", path, "").await.assert_problem(400, "bad_request");
     let long = format!("/v1/locks/{}", "x".repeat(4 << 10));
-    server.call("POST", &long, "{}").await.is_problem(413, "too_large");
+    server.call("POST", &long, "{}").await.assert_problem(413, "too_large");
 }
 
 #[tokio::test]
@@ -64,7 +64,7 @@ async fn an_election_shows_its_leader_and_streams_each_next_one() {
     let first = campaign("a:80").await;
     let token = first.json()["token"].as_u64().unwrap();
     next(r#""value":"a:80""#).await;
-    campaign("b:80").await.is_problem(409, "held");
+    campaign("b:80").await.assert_problem(409, "held");
     let proclaim = format!("{path}?token={token}");
     assert_eq!(server.call("PUT", &proclaim, r#"{"value":"a:81"}"#).await.status, 200);
     next(r#""value":"a:81""#).await;
@@ -75,8 +75,8 @@ async fn an_election_shows_its_leader_and_streams_each_next_one() {
     );
 
     assert_eq!(server.call("DELETE", &proclaim, "").await.status, 200);
-    server.call("DELETE", &proclaim, "").await.is_problem(409, "not_held");
-    server.call("PUT", &proclaim, r#"{"value":"a:82"}"#).await.is_problem(409, "not_held");
+    server.call("DELETE", &proclaim, "").await.assert_problem(409, "not_held");
+    server.call("PUT", &proclaim, r#"{"value":"a:82"}"#).await.assert_problem(409, "not_held");
     assert_eq!(campaign("b:80").await.status, 200);
     next(r#""value":"b:80""#).await;
 }

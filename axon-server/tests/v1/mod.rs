@@ -27,7 +27,7 @@ async fn request(
 /// Checks that `answer` rejects a request because of `parameter`.
 #[track_caller]
 fn rejects_parameter(answer: &Answer, parameter: &str) {
-    answer.is_problem(400, "bad_request");
+    answer.assert_problem(400, "bad_request");
     let document = answer.json();
     assert_eq!(document["details"]["parameter"], parameter, "{document}");
     assert!(document["error"].as_str().unwrap().contains(&format!("`{parameter}`")), "{document}");

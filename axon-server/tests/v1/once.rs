@@ -53,7 +53,7 @@ async fn a_failed_condition_is_repeated_in_the_response() {
     let headers = [("idempotency-key", "x"), ("if-none-match", "*")];
     for _ in 0..2 {
         let lost = client.call_with("PUT", "/v1/kv/a", &headers, b"2").await;
-        lost.is_problem(412, "precondition_failed");
+        lost.assert_problem(412, "precondition_failed");
         assert_eq!(lost.header("etag"), Some("\"2\""));
         // The current value does not change the stored result.
         client.call_with("DELETE", "/v1/kv/a", &[], b"").await;
@@ -75,7 +75,7 @@ async fn rejects_a_key_that_was_used_for_another_request() {
     ];
     for (method, path, body) in others {
         let rejected = client.call_with(method, path, &key("x"), body).await;
-        rejected.is_problem(422, "idempotency_mismatch");
+        rejected.assert_problem(422, "idempotency_mismatch");
         assert_eq!(rejected.json()["outcome"], json!("not_applied"), "{method} {path}");
     }
     let same = client.call_with("PUT", "/kv/a", &key("x"), br#"{"value":"1"}"#).await;
@@ -98,7 +98,7 @@ async fn rejects_invalid_keys_on_every_route() {
             ("POST", "/v1/txn", "{}"),
         ] {
             let rejected = client.call_with(method, path, &key(bad), body.as_bytes()).await;
-            rejected.is_problem(400, "bad_request");
+            rejected.assert_problem(400, "bad_request");
         }
     }
     assert_eq!(server.cluster.status().unwrap().revision.0, 1);

@@ -54,7 +54,7 @@ async fn values_are_any_bytes_and_entity_tags_are_revisions() {
         assert_eq!(answer.header("x-axon-revision"), Some(revision));
     }
     let gone = request(&mut client, "GET", path, &[]).await;
-    gone.is_problem(404, "not_found");
+    gone.assert_problem(404, "not_found");
     assert_eq!((gone.header("x-axon-revision"), gone.header("etag")), (Some("5"), None));
     assert_eq!(gone.header("cache-control"), Some("no-store"));
 }
@@ -95,7 +95,7 @@ async fn a_write_is_applied_only_if_its_condition_holds() {
         ("DELETE", absent),
     ] {
         let lost = client.call_with(method, "/v1/kv/k", &[condition], b"lost").await;
-        lost.is_problem(412, "precondition_failed");
+        lost.assert_problem(412, "precondition_failed");
         assert_eq!(lost.header("etag"), Some("\"4\""), "{method} {condition:?}");
         assert_eq!(lost.header("x-axon-revision"), Some("4"));
         let document = lost.json();
@@ -107,7 +107,7 @@ async fn a_write_is_applied_only_if_its_condition_holds() {
     }
     for condition in [("if-match", "\"4\""), ("if-match", "*")] {
         let lost = client.call_with("PUT", "/v1/kv/absent", &[condition], b"lost").await;
-        lost.is_problem(412, "precondition_failed");
+        lost.assert_problem(412, "precondition_failed");
         assert_eq!(lost.header("etag"), None);
         assert_eq!(lost.json()["details"]["current_revision"], Value::Null);
     }
@@ -122,7 +122,9 @@ async fn a_write_is_applied_only_if_its_condition_holds() {
     assert_eq!(client.call_with("PUT", "/v1/kv/k", &[any], b"3").await.status, 200);
     let deleted = request(&mut client, "DELETE", "/v1/kv/k", &[("if-match", "\"5\"")]).await;
     assert_eq!(deleted.json(), json!({ "deleted": 1, "revision": 6 }));
-    request(&mut client, "DELETE", "/v1/kv/k", &[any]).await.is_problem(412, "precondition_failed");
+    request(&mut client, "DELETE", "/v1/kv/k", &[any])
+        .await
+        .assert_problem(412, "precondition_failed");
 }
 
 #[tokio::test]
@@ -166,10 +168,10 @@ async fn an_unmodified_value_is_answered_304() {
     let newer = request(&mut client, "GET", "/v1/kv/k", &[("if-none-match", "\"2\"")]).await;
     assert_eq!((newer.status, newer.text()), (200, "2"));
     let other = request(&mut client, "GET", "/v1/kv/k", &[("if-match", "\"2\"")]).await;
-    other.is_problem(412, "precondition_failed");
+    other.assert_problem(412, "precondition_failed");
     assert_eq!(other.header("etag"), Some("\"3\""));
     let absent = request(&mut client, "GET", "/v1/kv/absent", &[("if-none-match", "*")]).await;
-    absent.is_problem(404, "not_found");
+    absent.assert_problem(404, "not_found");
 }
 
 #[tokio::test]
@@ -197,10 +199,10 @@ async fn a_read_has_the_requested_consistency_and_revision() {
         assert_eq!(read.header("x-axon-applied-index").is_some(), local, "{query}");
     }
     let deleted = request(&mut client, "GET", "/v1/kv/k?revision=4", &[]).await;
-    deleted.is_problem(404, "not_found");
+    deleted.assert_problem(404, "not_found");
     assert_eq!(deleted.header("x-axon-revision"), Some("4"));
     let future = request(&mut client, "GET", "/v1/kv/k?revision=6", &[]).await;
-    future.is_problem(400, "future_revision");
+    future.assert_problem(400, "future_revision");
     assert_eq!(future.json()["details"], json!({ "requested": 6, "newest": 5 }));
     for (query, parameter) in [
         ("revision=1&min_revision=1", "min_revision"),
@@ -234,24 +236,24 @@ async fn rejects_unsupported_headers_and_parameters_of_writes() {
             &[("idempotency-key", "a"), ("idempotency-key", "b")],
         ] {
             let rejected = client.call_with(method, "/v1/kv/k", headers, b"v").await;
-            rejected.is_problem(400, "bad_request");
+            rejected.assert_problem(400, "bad_request");
             assert!(rejected.json()["details"]["header"].is_string(), "{headers:?}");
         }
         let rejected = client.call_with(method, "/v1/kv/k?revision=1", &[], b"v").await;
         rejects_parameter(&rejected, "revision");
     }
     let part = [("content-range", "bytes 0-0/2")];
-    client.call_with("PUT", "/v1/kv/k", &part, b"v").await.is_problem(400, "bad_request");
+    client.call_with("PUT", "/v1/kv/k", &part, b"v").await.assert_problem(400, "bad_request");
     let coded = [("content-encoding", "gzip")];
     let rejected = client.call_with("PUT", "/v1/kv/k", &coded, b"v").await;
-    rejected.is_problem(415, "unsupported_media_type");
+    rejected.assert_problem(415, "unsupported_media_type");
     for path in ["/v1/kv/", "/v1/kv/%", "/v1/kv/%4", "/v1/kv/%zz"] {
         for method in ["GET", "PUT", "DELETE"] {
-            client.call_with(method, path, &[], b"v").await.is_problem(400, "bad_request");
+            client.call_with(method, path, &[], b"v").await.assert_problem(400, "bad_request");
         }
     }
     let rejected = request(&mut client, "POST", "/v1/kv/k", &[]).await;
-    rejected.is_problem(405, "method_not_allowed");
+    rejected.assert_problem(405, "method_not_allowed");
     assert_eq!(rejected.header("allow"), Some("GET, HEAD, PUT, DELETE"));
     assert_eq!(server.cluster.status().unwrap().revision.0, 1, "nothing was written");
 }
@@ -268,13 +270,13 @@ async fn rejects_keys_and_values_over_the_limits() {
         ("DELETE", "/v1/kv/abcd", b""),
         ("GET", "/v1/history/abcd", b""),
     ] {
-        client.call_with(method, path, &[], body).await.is_problem(413, "too_large");
+        client.call_with(method, path, &[], body).await.assert_problem(413, "too_large");
     }
     let chunked = b"PUT /v1/kv/a HTTP/1.1\r\nhost: localhost\r\ntransfer-encoding: chunked\r\n\r\n";
     let mut client = server.connect().await;
     client.send(chunked).await;
     client.send(b"3\r\nabc\r\n3\r\ndef\r\n0\r\n\r\n").await;
-    client.answer().await.unwrap().is_problem(413, "too_large");
+    client.answer().await.unwrap().assert_problem(413, "too_large");
     let mut client = server.connect().await;
     client.send(chunked).await;
     client.send(b"2\r\nab\r\n3\r\ncde\r\n0\r\n\r\n").await;

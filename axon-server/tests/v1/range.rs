@@ -281,12 +281,12 @@ async fn rejects_invalid_parameters_by_name() {
     }
     for cursor in ["", "x", "%FF", "AAAA"] {
         let rejected = request(&mut client, "GET", &format!("/v1/kv?cursor={cursor}"), &[]).await;
-        rejected.is_problem(400, "bad_cursor");
+        rejected.assert_problem(400, "bad_cursor");
     }
     let future = request(&mut client, "GET", "/v1/kv?revision=2", &[]).await;
-    future.is_problem(400, "future_revision");
+    future.assert_problem(400, "future_revision");
     let rejected = request(&mut client, "POST", "/v1/kv", &[]).await;
-    rejected.is_problem(405, "method_not_allowed");
+    rejected.assert_problem(405, "method_not_allowed");
     assert_eq!(rejected.header("allow"), Some("GET, HEAD, DELETE"));
 }
 
@@ -299,13 +299,13 @@ async fn a_cursor_is_valid_only_for_its_query_and_store() {
     let cursor = page["next"].as_str().unwrap();
     for query in ["prefix=k", "", "prefix=k/&reverse=true", "prefix=k/&delimiter=/"] {
         let path = format!("/v1/kv?{query}&cursor={cursor}");
-        request(&mut client, "GET", &path, &[]).await.is_problem(400, "bad_cursor");
+        request(&mut client, "GET", &path, &[]).await.assert_problem(400, "bad_cursor");
     }
     let other = Server::start().await;
     let path = format!("/v1/kv?prefix=k/&cursor={cursor}");
-    other.call("GET", &path, "").await.is_problem(400, "bad_cursor");
+    other.call("GET", &path, "").await.assert_problem(400, "bad_cursor");
     let damaged = format!("{path}A");
-    request(&mut client, "GET", &damaged, &[]).await.is_problem(400, "bad_cursor");
+    request(&mut client, "GET", &damaged, &[]).await.assert_problem(400, "bad_cursor");
     assert_eq!(request(&mut client, "GET", &format!("{path}&limit=9"), &[]).await.status, 200);
 }
 
@@ -330,11 +330,11 @@ async fn reads_of_compacted_revisions_are_answered_410() {
         ("/v1/kv?count_only=true&revision=2", &[]),
     ] {
         let gone = request(&mut client, "GET", path, headers).await;
-        gone.is_problem(410, "compacted");
+        gone.assert_problem(410, "compacted");
         assert_eq!(gone.json()["details"], json!({ "requested": 2, "oldest": 5 }), "{path}");
     }
     let gone = request(&mut client, "GET", &format!("/v1/kv?{cursor}"), &[]).await;
-    gone.is_problem(410, "compacted");
+    gone.assert_problem(410, "compacted");
     assert_eq!(request(&mut client, "GET", "/v1/kv/a?revision=5", &[]).await.text(), "3");
     let history = request(&mut client, "GET", "/v1/history/a", &[]).await.json();
     assert_eq!(history["versions"].as_array().map(Vec::len), Some(1), "{history}");
@@ -360,7 +360,7 @@ async fn deleting_every_key_needs_a_confirmation() {
         rejects_parameter(&rejected, parameter);
     }
     let conditional = request(&mut client, "DELETE", "/v1/kv?prefix=k", &[("if-match", "*")]).await;
-    conditional.is_problem(400, "bad_request");
+    conditional.assert_problem(400, "bad_request");
     let before = server.cluster.status().unwrap().revision.0;
     let deleted = request(&mut client, "DELETE", "/v1/kv?prefix=k/&in_steps=true", &[]).await;
     assert_eq!(deleted.json(), json!({ "deleted": 2500, "revision": before + 3 }));

@@ -100,7 +100,7 @@ async fn rejects_invalid_transactions_with_specific_codes() {
     ];
     for (body, status, code) in cases {
         let rejected = commit(&server, &body).await;
-        rejected.is_problem(status, code);
+        rejected.assert_problem(status, code);
         assert_eq!(rejected.json()["outcome"], "not_applied", "{code}");
     }
     let fault = commit(&server, r#"{"success":[{"get":{"key":"a"}},{"put":{"key":"a"}}]}"#).await;
@@ -111,13 +111,13 @@ async fn rejects_invalid_transactions_with_specific_codes() {
     let mut client = server.client();
     let text = [("content-type", "text/plain")];
     let rejected = client.call_with("POST", "/v1/txn", &text, b"{}").await;
-    rejected.is_problem(415, "unsupported_media_type");
+    rejected.assert_problem(415, "unsupported_media_type");
     let rejected = client.call_with("POST", "/v1/txn", &[("if-match", "*")], b"{}").await;
-    rejected.is_problem(400, "bad_request");
+    rejected.assert_problem(400, "bad_request");
     let rejected = client.call_with("POST", "/v1/txn?dry_run=true", &[], b"{}").await;
-    rejected.is_problem(400, "bad_request");
+    rejected.assert_problem(400, "bad_request");
     let rejected = client.call("GET", "/v1/txn", "").await;
-    rejected.is_problem(405, "method_not_allowed");
+    rejected.assert_problem(405, "method_not_allowed");
     assert_eq!(rejected.header("allow"), Some("POST"));
     assert_eq!(server.cluster.status().unwrap().revision.0, 1, "nothing was written");
 }
@@ -139,7 +139,7 @@ async fn a_transaction_can_have_megabytes() {
     let encoded = BASE64_STANDARD.encode(&value);
     let is_complete = |result: &Value| result["get"]["kv"]["value"] == encoded.as_str();
     assert!(read["results"].as_array().unwrap().iter().all(is_complete));
-    server.connect().await.call("POST", "/v1/txn", &puts(7)).await.is_problem(413, "too_large");
+    server.connect().await.call("POST", "/v1/txn", &puts(7)).await.assert_problem(413, "too_large");
 }
 
 #[tokio::test]
@@ -153,8 +153,8 @@ async fn an_add_returns_the_sum_and_a_put_can_keep_the_lease() {
         json!({"value": -2, "revision": 3})
     );
     assert_eq!(server.call("PUT", "/v1/kv/n?lease=keep", "x").await.status, 200);
-    server.call("POST", "/v1/add/n?amount=1", "").await.is_problem(409, "not_a_number");
-    server.call("POST", "/v1/add/n?amount=1.5", "").await.is_problem(400, "bad_request");
+    server.call("POST", "/v1/add/n?amount=1", "").await.assert_problem(409, "not_a_number");
+    server.call("POST", "/v1/add/n?amount=1.5", "").await.assert_problem(400, "bad_request");
     let ops = json!([{"put": {"key": "n", "value": "1", "lease": "keep"}}, {"add": {"key": "m", "amount": 2}}]);
     let done = commit(&server, &json!({ "success": ops }).to_string()).await.json();
     assert_eq!(done["results"][1], json!({"add": {"value": 2}}));
@@ -162,5 +162,5 @@ async fn an_add_returns_the_sum_and_a_put_can_keep_the_lease() {
     server
         .call("POST", &format!("/v1/add/m?amount={}", i64::MAX), "")
         .await
-        .is_problem(409, "overflow");
+        .assert_problem(409, "overflow");
 }

@@ -33,7 +33,10 @@ async fn an_undo_applies_what_was_planned() {
     assert_eq!((&plan["revision"], &plan["restore_count"]), (&json!(3), &json!(2)));
     server.call("PUT", "/v1/kv/b", "2").await;
     for invalid in ["", "?since=0", "?since=yesterday&until=3", "?since=1800000000&until=3"] {
-        server.call("POST", &format!("/v1/undo{invalid}"), "").await.is_problem(400, "bad_request");
+        server
+            .call("POST", &format!("/v1/undo{invalid}"), "")
+            .await
+            .assert_problem(400, "bad_request");
     }
     let done = json!({
         "revision": 5, "restore_count": 1, "skipped_count": 1,

@@ -91,14 +91,14 @@ impl Answer {
 
     /// Asserts that this is a valid problem document with `status` and `code`.
     #[track_caller]
-    pub fn is_problem(&self, status: u16, code: &str) {
-        let document = self.assert_problem();
+    pub fn assert_problem(&self, status: u16, code: &str) {
+        let document = self.assert_any_problem();
         assert_eq!((self.status, document["code"].as_str()), (status, Some(code)), "{document}");
     }
 
     /// Asserts that this is an error with a valid problem document, and returns the document.
     #[track_caller]
-    pub fn assert_problem(&self) -> Value {
+    pub fn assert_any_problem(&self) -> Value {
         assert!(self.status >= 400, "not an error: {self:?}");
         assert_eq!(self.header("content-type"), Some("application/problem+json"), "{self:?}");
 
