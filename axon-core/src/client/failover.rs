@@ -47,8 +47,6 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 const REFRESH_AFTER_FAILURE: Duration = Duration::from_secs(1);
 /// How long a node has to answer that.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
-/// Longer than any call, and short enough that clocks do not overflow.
-const TIMEOUT_MAX: Duration = Duration::from_hours(24 * 365);
 
 /// What a request does if it is sent twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -505,7 +503,7 @@ struct Schedule {
 
 impl Schedule {
     fn new(begun: Instant, limit: Duration) -> Self {
-        let limit = limit.min(TIMEOUT_MAX);
+        let limit = limit.min(runtime::TIMEOUT_MAX);
         let deadline = begun + limit;
         Self { limit, deadline, last_start: deadline - limit / 8 }
     }

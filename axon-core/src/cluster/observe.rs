@@ -110,7 +110,7 @@ impl Cluster {
     }
 
     async fn poll_readiness(&self, timeout: Duration) -> Result<(), Error> {
-        let deadline = runtime::now() + timeout;
+        let deadline = runtime::now() + timeout.min(runtime::TIMEOUT_MAX);
         loop {
             let reason = match self.readiness() {
                 // Readiness tolerates some lag, so also catch up as a linearizable read does.

@@ -43,6 +43,9 @@ use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinHandle};
 use tokio::time::Instant;
 
+/// A caller's timeout is cut to this, because adding `Duration::MAX` to an [`Instant`] panics.
+pub(crate) const TIMEOUT_MAX: Duration = Duration::from_hours(24 * 365);
+
 /// Spawns a task on the caller's runtime; under simulation, on the caller's node.
 ///
 /// If the caller is a task of a replica, so is the new one: its panic halts that replica.

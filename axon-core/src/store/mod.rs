@@ -78,7 +78,7 @@ pub use write::{
 };
 
 use crate::error::{Error, check_len};
-use crate::runtime::TaskRuntime;
+use crate::runtime::{TIMEOUT_MAX, TaskRuntime};
 use crate::types::{KeyRange, KeyValue, Revision, key_bytes};
 use bytes::Bytes;
 use std::fmt;
@@ -131,6 +131,7 @@ impl fmt::Debug for Store {
 impl Store {
     pub(crate) fn new(backend: Arc<dyn Backend>, timeout: Duration) -> Self {
         let consistency = ReadConsistency::default();
+        let timeout = timeout.min(TIMEOUT_MAX);
         Self { backend, consistency, timeout, idempotency_key: None, user: None, address: None }
     }
 
@@ -162,7 +163,7 @@ impl Store {
     /// # Ok(()) }
     /// ```
     pub fn with_timeout(&self, timeout: Duration) -> Self {
-        Self { timeout, ..self.clone() }
+        Self { timeout: timeout.min(TIMEOUT_MAX), ..self.clone() }
     }
 
     /// Returns a handle for one write that is applied once, however often and by whichever client

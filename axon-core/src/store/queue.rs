@@ -123,7 +123,7 @@ impl QueueRequest {
     }
 
     async fn enter_and_wait(self, value: Bytes, wait: Option<Duration>) -> Result<Place, Error> {
-        let deadline = wait.map(|wait| runtime::now() + wait);
+        let deadline = wait.map(|wait| runtime::now() + wait.min(runtime::TIMEOUT_MAX));
         let mut place = self.enter(value).await?;
 
         match place.wait_until_first(deadline).await {

@@ -15,6 +15,7 @@ on_both_backends! {
     a_detached_place_is_entered_again_at_the_end,
     data_that_is_named_after_its_lease_is_not_hidden,
     observers_get_each_leader,
+    the_longest_duration_is_a_valid_timeout,
 }
 
 async fn a_lease_owns_its_keys_until_it_is_revoked(store: Store) {
@@ -108,4 +109,17 @@ async fn observers_get_each_leader(store: Store) {
     assert_eq!(leaders.next().await, Some(Some("b".into())));
     leadership.resign().await.unwrap();
     assert_eq!(leaders.next().await, Some(None));
+}
+
+async fn the_longest_duration_is_a_valid_timeout(store: Store) {
+    let store = store.with_timeout(Duration::MAX);
+
+    store.put("key", "1").await.unwrap();
+    store.transact(async |tx| tx.get("key").await).await.unwrap();
+    assert_eq!(store.prefix("key").count().await.unwrap().count, 1);
+    store.watch("key").start().await.unwrap();
+
+    let _guard = store.lock_within("job", Duration::MAX).await.unwrap();
+    let election = store.election("leader");
+    let _leadership = election.campaign_within("me", Duration::MAX).await.unwrap();
 }
