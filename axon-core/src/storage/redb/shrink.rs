@@ -186,47 +186,50 @@ impl RedbState {
     /// only if the file has at least `file_min` bytes, and there is enough free space.
     pub(super) fn shrink(&self, live_bytes: u64, file_min: u64, step_bytes: u64) -> Result<bool> {
         let mut shrinker = lock(&self.shrinker);
-        if shrinker.copying.is_none() {
+        let mut copy = if let Some(copy) = shrinker.copying.take() {
+            copy
+        } else {
             if !self.should_copy(shrinker.expected_bytes(live_bytes), file_min) {
                 return Ok(false);
             }
             shrinker.live_bytes = live_bytes;
+
+            match Load::begin(&self.shared.directory, CACHE_BYTES) {
+                Ok(load) => FileCopy { load, upto: None, failed: None },
+                Err(error) => return self.abandon_copy(&error),
+            }
+        };
+
+        match copy.step(&self.shared.current().tables, step_bytes) {
+            Ok(Progress::Finished) => {}
+            Ok(Progress::Unfinished) => {
+                shrinker.copying = Some(copy);
+                return Ok(true);
+            }
+            Err(error) => {
+                drop(copy);
+                return self.abandon_copy(&error);
+            }
         }
 
         let before = self.allocated_bytes();
-        match self.copy(&mut shrinker.copying, step_bytes) {
-            Ok(Progress::Unfinished) => return Ok(true),
-            Ok(Progress::Finished) => {
-                shrinker.last_bytes = self.allocated_bytes();
-                shrinker.last_live_bytes = shrinker.live_bytes;
-                tracing::info!(before, after = shrinker.last_bytes, "shrank the state file");
-            }
+        if let Err(error) = copy.load.install(&self.shared) {
             // If the new file is renamed already, it is the state: the error is fatal.
-            Err(error) if !self.has_new_file().unwrap_or(false) => return Err(error),
-            Err(error) => {
-                tracing::warn!(%error, "cannot shrink the state file now");
-                remove_leftover(&self.shared.directory)?;
-            }
+            let is_renamed = !self.has_new_file().unwrap_or(false);
+            return if is_renamed { Err(error) } else { self.abandon_copy(&error) };
         }
+
+        shrinker.last_bytes = self.allocated_bytes();
+        shrinker.last_live_bytes = shrinker.live_bytes;
+        tracing::info!(before, after = shrinker.last_bytes, "shrank the state file");
         Ok(false)
     }
 
-    /// Continues the copy in `slot`, or starts one. A finished copy replaces the state, and an
-    /// error aborts the copy.
-    fn copy(&self, slot: &mut Option<FileCopy>, step_bytes: u64) -> Result<Progress> {
-        let mut copying = if let Some(copying) = slot.take() {
-            copying
-        } else {
-            let load = Load::begin(&self.shared.directory, CACHE_BYTES)?;
-            FileCopy { load, upto: None, failed: None }
-        };
-
-        let progress = copying.step(&self.shared.current().tables, step_bytes)?;
-        match progress {
-            Progress::Finished => copying.load.install(&self.shared)?,
-            Progress::Unfinished => *slot = Some(copying),
-        }
-        Ok(progress)
+    /// Removes the file of a copy that has failed. Returns `false`, since no copy is unfinished.
+    fn abandon_copy(&self, error: &StorageError) -> Result<bool> {
+        tracing::warn!(%error, "cannot shrink the state file now");
+        remove_leftover(&self.shared.directory)?;
+        Ok(false)
     }
 
     /// Returns the disk space of the file. Its length says less: redb doubles the length when the

@@ -213,6 +213,16 @@ fn opening_returns_the_space_of_an_append_that_a_crash_has_interrupted() {
 }
 
 #[test]
+fn a_copy_whose_file_cannot_be_created_is_postponed() {
+    let (disk, store) = created();
+    let live_bytes = 0;
+    let file_min = 0;
+
+    disk.exhaust_descriptors(true);
+    store.shrink(live_bytes, file_min, u64::MAX).unwrap();
+}
+
+#[test]
 fn closing_ends_a_commit_that_waits_for_a_file_descriptor() {
     let (disk, store) = created();
     let change =
