@@ -381,7 +381,7 @@ impl PendingRestore {
                           empty directory";
             return Err(Error::mismatch(path, reason));
         }
-        DataDir::check_vacant(path, &engine)?;
+        DataDir::check_fit_for_new_cluster(path, &engine)?;
 
         // Locking creates the directory and the lock file.
         let had_directory = path.exists();

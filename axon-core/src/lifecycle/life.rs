@@ -214,8 +214,10 @@ impl Lifecycle {
         let storage = startup::storage_engine(&config, plugins.storage.clone());
         startup::check_before_changes(&config, &*storage)?;
 
-        // The archive may have a cluster whose disks were lost.
-        let is_empty = config.data_dir.as_deref().is_some_and(|path| !DataDir::holds_replica(path));
+        // The archive may have a cluster whose disks were lost. A quarantined replica may have no
+        // identity either, but its cluster still runs.
+        let has_no_cluster = |path| !DataDir::holds_replica(path) && !DataDir::is_quarantined(path);
+        let is_empty = config.data_dir.as_deref().is_some_and(has_no_cluster);
         if is_empty && matches!(config.origin, Origin::Init(_)) {
             let creation = plugins.creation(&config).await;
             let refusal = |reason| ConfigError { setting: "existing_archive", reason };

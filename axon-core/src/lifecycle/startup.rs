@@ -82,13 +82,7 @@ pub(crate) fn init(config: &Config, engine: &dyn StorageEngine) -> Result<Cluste
         ));
     }
 
-    DataDir::check_vacant(path, engine)?;
-    if DataDir::is_quarantined(path) {
-        return Err(Error::mismatch(
-            path,
-            "the directory contains a quarantined replica that is about to rejoin its cluster",
-        ));
-    }
+    DataDir::check_fit_for_new_cluster(path, engine)?;
 
     let requested = match &config.origin {
         Origin::Init(requested) => *requested,

@@ -166,6 +166,33 @@ async fn an_empty_cluster_is_created_beside_an_archive_only_on_request() {
 }
 
 #[tokio::test]
+async fn no_cluster_is_restored_into_the_directory_of_a_quarantined_replica() {
+    let dir = tempfile::tempdir().unwrap();
+    let bucket = FaultyBucket::default();
+    let old = open(&dir.path().join("old"), &bucket).await;
+    archived(&old).await;
+
+    // A replica that has yet to rejoin has no identity, only the record of its quarantine. This
+    // record is unreadable, so that the start ends there.
+    let data_dir = dir.path().join("quarantined");
+    std::fs::create_dir(&data_dir).unwrap();
+    std::fs::write(data_dir.join("quarantine"), "").unwrap();
+
+    for existing in [ExistingArchive::Restore, ExistingArchive::default()] {
+        let builder = Cluster::builder().data_dir(&data_dir).init().archive(bucket.archive());
+        let builder = builder.settings(|config| config.existing_archive = existing);
+        let error = builder.start().await.unwrap_err();
+        assert!(!data_dir.join("identity").exists(), "a cluster was restored");
+        assert!(!error.to_string().contains("archive"), "{error}");
+    }
+
+    let options =
+        RestoreOptions { data_dir, name: "node1".into(), cluster_id: None, drop_tokens: false };
+    let refusal = bucket.archive().restore(LATEST, None, &options, drop).await.unwrap_err();
+    assert!(refusal.to_string().contains("about to rejoin"), "{refusal}");
+}
+
+#[tokio::test]
 async fn no_cluster_is_restored_automatically_if_two_ran_at_the_same_time() {
     let dir = tempfile::tempdir().unwrap();
     let bucket = FaultyBucket::default();

@@ -191,6 +191,22 @@ impl DataDir {
         Ok(())
     }
 
+    /// Like [`check_vacant`](Self::check_vacant), but also rejects the directory of a quarantined
+    /// replica. That one belongs to a running cluster, so a new cluster would be a second one.
+    pub(crate) fn check_fit_for_new_cluster(
+        path: &Path,
+        engine: &dyn StorageEngine,
+    ) -> Result<(), StorageError> {
+        Self::check_vacant(path, engine)?;
+        if Self::is_quarantined(path) {
+            return Err(StorageError::mismatch(
+                path,
+                "the directory contains a quarantined replica that is about to rejoin its cluster",
+            ));
+        }
+        Ok(())
+    }
+
     /// Reports whether `path` contains a replica or an interrupted recovery.
     pub(crate) fn holds_replica_or_recovery(path: &Path) -> bool {
         Self::holds_replica(path) || path.join(RECOVERY_NAME).exists()
