@@ -2,6 +2,9 @@
 //!
 //! Each command reads the changes of all commands before it, because they are moved after every
 //! command. Readers see none of them until the batch is complete and published.
+//!
+//! A *batch* of entries is not the [`Batch`] of the state machine, which holds the changes of one
+//! command at a time.
 
 use super::base::{self, Position};
 use super::row_checksums::RowHasher;
@@ -140,7 +143,8 @@ impl Core {
     /// Applies the commands of an entry, and appends their outcomes.
     fn apply_entry(&mut self, entry: &StateEntry, outcomes: &mut Vec<Outcome>) -> Result<()> {
         let Some(commands) = &entry.command else {
-            outcomes.push(self.apply_command(entry, 0, None)?);
+            let position = 0;
+            outcomes.push(self.apply_command(entry, position, None)?);
             return Ok(());
         };
 
@@ -201,7 +205,8 @@ impl Core {
 
     /// Notes the state hash as of the entry at `index`.
     fn note_hash(&mut self, index: LogIndex) -> Result<()> {
-        // The hash must depend only on the log up to this entry, not on where batches end.
+        // Replicas end their batches at different entries. Without this, each would have written
+        // the deferred rows up to a different entry, and equal states would get different hashes.
         self.write_deferred_rows()?;
 
         let revision = self.machine.metadata.revision;

@@ -291,6 +291,8 @@ impl CheckpointJob {
             let was_postponed = inner.postponed.swap(true, Ordering::Relaxed);
             if !was_postponed {
                 tracing::warn!("checkpoint postponed: not enough disk space");
+
+                // Apply may be waiting for this checkpoint, and can stop now: see `make_room`.
                 inner.checkpoint_changed.send_replace(());
             }
             tokio::time::sleep(SPACE_INTERVAL).await;
@@ -342,7 +344,8 @@ impl CheckpointJob {
 
     /// Publishes the new base in place of the old one and the frozen overlay. Returns the old base.
     fn switch_base(&self, core: &mut Core, written: Written) -> Arc<Base> {
-        // Another checkpoint must follow, even if nothing is applied any more.
+        // Only a checkpoint reclaims space. Without this, the remaining garbage would stay on the
+        // disk until the next entry is applied.
         if written.has_garbage {
             core.dirty_since.get_or_insert_with(runtime::now);
         }
@@ -359,7 +362,8 @@ impl CheckpointJob {
         let Self { inner, overlay, summary } = self;
         let Summary { position, totals, .. } = summary;
 
-        // Not an assertion: a faulty leader can make the log go back.
+        // `queue_when_ready` has waited for this already. But a faulty leader can make the log go
+        // back since then, so it is an error and not an assertion.
         let durable = *inner.durable.borrow();
         if durable < position.index {
             let index = position.index;

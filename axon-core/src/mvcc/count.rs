@@ -133,7 +133,9 @@ impl KeyCounter {
         self.end.as_ref().is_none_or(|end| block.end <= *end)
     }
 
-    /// Reports whether `block` is old, and at most `changes_max` revisions behind this count.
+    /// Reports whether `block` is behind this count, and can be brought up to date from the changes
+    /// since. Each revision has at least one change, so it may be at most `changes_max` revisions
+    /// behind.
     fn can_extend(&self, block: &Block, changes_max: u64) -> bool {
         let is_old = block.until < self.at;
         let is_compacted = block.until < self.view.compacted_revision();
@@ -191,6 +193,8 @@ impl KeyCounter {
             changed_keys += changes.len() as u64;
 
             // From here on, reading the rows again is less work than following the changes.
+            // `changes_left` drops to 0 below, so `consult_cache` removes the blocks that are
+            // behind.
             if changed_keys > self.changes_left {
                 break;
             }
@@ -244,8 +248,8 @@ impl KeyCounter {
         drop(walk);
         self.keys += keys;
 
-        // The rows next to a bound of the range are not cached, so clients cannot choose the bounds
-        // of blocks.
+        // Neither the last block of the range (it has no `block_end`) nor the first is cached.
+        // Otherwise clients could choose the bounds of cached blocks, by those of their ranges.
         let Some(end) = block_end else { return Ok(Some(self.keys)) };
         let start = std::mem::replace(&mut self.next, end.clone());
         if start != self.start {

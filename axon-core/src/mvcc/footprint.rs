@@ -6,6 +6,9 @@
 //!
 //! Each replica reports its free space less the worst case for its overlays. The leader admits only
 //! what a majority has room for (`raft/health/admission.rs`).
+//!
+//! A *run* is a sequence of changed rows with no unchanged row between them, so that they share
+//! pages.
 
 use super::base::Base;
 use super::overlay::Overlay;
@@ -93,7 +96,8 @@ impl Footprint {
 
 /// Reports whether `base` may have a row between the `previous` changed key and `key`.
 fn starts_run(base: &Base, space: Space, previous: Option<Bytes>, key: &[u8]) -> Result<bool> {
-    // A scan of values would read one, and their index is small anyway.
+    // Each value counts as a run, because a scan for one in between would read all its bytes. That
+    // overestimates little: the caller limits the copied bytes by the size of their index.
     if space == Space::Values {
         return Ok(true);
     }

@@ -1,9 +1,10 @@
 //! Views for readers who take their time, such as the clients of a server.
 //!
 //! A view keeps its overlays in memory, even after they are checkpointed. Slow readers that began
-//! at different times would keep an overlay each. So they hold their views through a slot. When the
-//! obsolete overlays reach a limit, the oldest slots get the newest view instead. Their readers
-//! continue in its history, unless their revision is compacted.
+//! at different times would keep an overlay each. So they hold their views through a slot, a
+//! [`HeldView`]. When the obsolete overlays reach a limit, the oldest slots are *renewed*: they get
+//! the newest view instead. Their readers continue in its history, unless their revision is
+//! compacted.
 //!
 //! A view also keeps the pages and files of its base. So all slots get the newest view while disk
 //! space is short.

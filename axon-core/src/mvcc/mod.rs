@@ -19,6 +19,8 @@
 //! * A *moment* is the overlays, the base and the counters after one batch. A [`View`] reads one.
 //! * A row is *sealed* while it has its checksum appended, as it has in the engine.
 //! * The *totals* are the number of rows, their bytes, and the hash of the state.
+//! * Reads below the *compacted* revision fail. The rows that only those reads needed are removed
+//!   later, and so far up to the *swept* revision.
 //! * A [`Note`] is that hash as of one log entry, which replicas compare.
 //! * [`Throttle`] slows writes down for a checkpoint. [`runtime::throttle`] does the opposite: it
 //!   pauses a checkpoint, or other background work, for the sake of requests.
@@ -226,12 +228,14 @@ impl SharedState {
         self.free_bytes.store(self.store.free_bytes().unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
-    /// Bounds the memory and the disk space that only slow readers keep.
+    /// Bounds the memory and the disk space that only slow readers keep, by giving them the newest
+    /// view. While disk space is short, all of them get it.
     fn renew_held_views(&self) {
         let is_urgent = self.is_urgent.load(Ordering::Relaxed);
         let bytes_max = if is_urgent { 0 } else { self.config.memory().overlay_bytes_max };
 
-        // Lock first, so that no tracked view can be newer than `newest`.
+        // Lock before taking `newest`. Otherwise a newer view could be tracked in between, and
+        // renewing it would take its readers back to an older state.
         let mut tracked = lock(&self.held);
         let newest = View { moment: self.moment(), faults: self.faults.clone() };
         let over_limit = tracked.over_limit(&newest.moment, bytes_max);

@@ -153,7 +153,9 @@ impl Overlay {
                 let mut before =
                     known.insert(RowVersion { sequence, row: new, older: Some(older) });
 
-                // `old` has the same bytes, but shares the memory of the copy in the history.
+                // A superseded row of `kv` is also copied to `changes` or `history`, and counted
+                // there. `old` shares the memory of that copy, so keeping it instead frees the
+                // original.
                 if space == Space::Kv {
                     debug_assert_eq!(before.row, old);
                     bytes -= length(&before.row);

@@ -110,7 +110,8 @@ impl RowCache {
     pub(crate) fn successor(&self, changed: impl Iterator<Item = KeyRow>) -> Self {
         let next = Self { generation: self.generation + 1, shared: self.shared.clone() };
 
-        // From here on, readers of this base can no longer add entries that the next one outdates.
+        // Stop the inserts of this base first. Otherwise one of its readers could cache an old row
+        // after the loop below has replaced it, and the next base would return that row.
         let newest =
             std::mem::replace(&mut write_lock(&self.shared).newest_generation, next.generation);
         assert_eq!(newest, self.generation, "a base has two successors");

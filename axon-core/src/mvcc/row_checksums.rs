@@ -144,7 +144,8 @@ impl Totals {
     pub(crate) fn add(&mut self, hasher: &mut RowHasher, space: Space, key: &[u8], row: &[u8]) {
         match space {
             Space::Meta => {}
-            // With a malformed key, the hash differs from the expected one.
+            // A malformed key needs no error here. It gives a wrong hash, which is detected when
+            // the totals are compared.
             Space::Values => {
                 self.add_value(ValueRef::new(rows::number(key).unwrap_or(u64::MAX), row));
             }
@@ -152,7 +153,8 @@ impl Totals {
         }
     }
 
-    /// Removes a row of a space before `meta`.
+    /// Removes a row of any space but `meta` and `values`. A value is [removed](Self::remove_value)
+    /// by its reference, so that it need not be read.
     pub(crate) fn remove(&mut self, hasher: &mut RowHasher, space: Space, key: &[u8], row: &[u8]) {
         self.discount(space, hasher.hash(space, key, row), (key.len() + row.len()) as u64);
     }

@@ -9,6 +9,9 @@
 //! * The cache is bounded, and is cleared when it is full. So the deleted rows may be stepped over
 //!   again, but only after commands have paid for reading as many bytes as the cache holds.
 //! * Writes keep it up to date.
+//!
+//! A *span* is an interval of keys whose live rows are all in the cache. It reaches from the first
+//! deleted row that a scan has met to the last row that it has read.
 
 use super::merge::{Layers, Merge};
 use super::overlay::{KeyRow, as_slice};

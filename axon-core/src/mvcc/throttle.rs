@@ -59,8 +59,8 @@ impl Throttle {
         let previous_batch = std::mem::replace(&mut checkpoint.applied_at, now);
         checkpoint.overlay_bytes = overlay_bytes;
 
-        // Below this size the checkpoint still yields to requests. It may end early once it runs
-        // at full speed, so writes are not delayed yet.
+        // Below this size, `checkpoint::choose_pace` still pauses the checkpoint for the sake of
+        // requests. It may end early once it runs at full speed, so writes are not delayed yet.
         if overlay_bytes < budget.checkpoint_bytes / 3 {
             return;
         }

@@ -1,7 +1,7 @@
 //! Snapshot transfer: sends the rows of a base as a stream of chunks, and loads them.
 //!
-//! This is also the format of backups. It does not depend on the engine: rows are sent with the
-//! checksums that core gave them. A chunk:
+//! This is also the format of backups. It does not depend on the engine: rows are sent *sealed*,
+//! that is, with the checksums that core gave them. A chunk:
 //!
 //! ```text
 //! crc32c u32 | number u32 | kind u8 | bytes u32 | content, compressed (lz4 block)    little endian
@@ -88,11 +88,12 @@ struct OmittedHistory {
 }
 
 impl OmittedHistory {
-    /// Reports whether a row is left out, and then removes it from `totals`. Rows must come in
-    /// order.
+    /// Leaves a row out if only the history needs it: subtracts it from `totals`, and returns
+    /// `true`. Rows must come in order.
     fn omit(&mut self, totals: &mut Totals, space: Space, key: &[u8], row: &Bytes) -> Result<bool> {
         if space == Space::Changes {
-            // The totals are sent before the values, so these are removed now.
+            // `meta`, which has the totals, is sent before `values`. So a value that will be left
+            // out must be subtracted now, and not when its row comes.
             for value in values::released_by(key, row, self.swept)? {
                 totals.remove_value(value);
                 self.released.insert(value.id);

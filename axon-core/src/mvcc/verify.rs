@@ -1,4 +1,6 @@
 //! Reads every row of a base and compares their totals with the expected ones.
+//!
+//! The *totals* are the number of rows, their bytes and their hash.
 
 use super::row_checksums::{RowHasher, Totals, unseal};
 use crate::machine::corrupt;
@@ -22,6 +24,8 @@ impl RunningTotals {
 
         for row in all_rows(view, self.last.take()) {
             let (space, (key, sealed)) = row?;
+
+            // The totals are themselves a row of `meta`, and do not cover that space.
             if space == Space::Meta {
                 continue;
             }

@@ -7,7 +7,9 @@
 //! * Its calls may block on the disk.
 //! * A read that fails, for example at a corrupt row, halts the replica.
 //!
-//! Reads at earlier revisions are in [`history_reads`](super::history_reads).
+//! Reads at earlier revisions are in [`history_reads`](super::history_reads). They fail below the
+//! *compacted* revision. The rows that only such reads needed are removed later, and so far up to
+//! the *swept* revision.
 
 use super::base::{Base, Position};
 use super::count_cache::CountCaches;
@@ -175,7 +177,8 @@ impl View {
             return Ok(from);
         }
 
-        // The first revision of an empty or a restored store has no changes.
+        // The swept revision keeps its row, so reading can start there. But the first revision of
+        // an empty or a restored store never had one.
         let row = self.row(Space::Changes, &rows::number_key(swept.0))?;
         Ok(if row.is_some() { swept } else { swept.next() })
     }

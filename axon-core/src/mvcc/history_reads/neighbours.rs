@@ -4,6 +4,9 @@
 //! of the revision that superseded it. So a read starts at the first newer version in `history` or
 //! `kv`, and follows the inlined ones backwards. It ends at one that is old enough, or at the last
 //! older row in `history`.
+//!
+//! The inlined versions between two such rows form a *chain*. A key is *escaped* as it is in the
+//! keys of `history` ([`rows`]).
 
 use super::decode_version;
 use crate::machine::corrupt;
@@ -87,6 +90,7 @@ impl Neighbours {
         let Some(mut version) = chain_end else { return Ok(older) };
 
         while version.mod_revision > at {
+            // The version before this one is the row in `history`, so it has no inlined copy.
             if supersedes(&version, older.as_ref()) {
                 return Ok(older);
             }
@@ -114,13 +118,16 @@ impl Neighbours {
         at: Revision,
     ) -> Result<Option<Revision>> {
         let older = KeyEvent::decode(self.older)?;
-        let chain_end = match KeyEvent::decode(self.newer)? {
+
+        // This cannot use `chain_end`, which returns `None` if the key was removed or created after
+        // `at`. Here, that removal or creation is the result.
+        let first_not_inlined = match KeyEvent::decode(self.newer)? {
             // The version before a tombstone is never inlined, so nothing lies in between.
             Some(KeyEvent { revision, version: None }) => return Ok(Some(revision)),
             Some(newer) => newer.version,
             None => current,
         };
-        let Some(mut version) = chain_end else { return Ok(None) };
+        let Some(mut version) = first_not_inlined else { return Ok(None) };
 
         // The key was absent at `at`.
         if version.create_revision > at {

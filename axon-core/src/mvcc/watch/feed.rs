@@ -1,4 +1,7 @@
 //! A feed: the stream of events of one watcher.
+//!
+//! A feed may have a *budget*: memory that its host shares between watchers ([`WatchBudget`]). It
+//! reserves a part before it reads, and keeps that *reservation* until the events are delivered.
 
 use super::hub::{Hub, NextAction, halted};
 use super::index::WatcherId;
@@ -171,6 +174,7 @@ impl FeedState {
                 NextAction::Event(event) => break event,
                 NextAction::Closed(cause) => return Err(cause),
                 NextAction::Read { from, upto } => Box::pin(self.read_changes(from, upto)).await?,
+                // The reader has requested progress. `take` clears that request.
                 NextAction::Wait(through) if self.progress.take() => {
                     break WatchEvent::Progress(through);
                 }
@@ -289,6 +293,7 @@ impl FeedState {
 
                 let needed = size(&found);
                 if needed <= bytes {
+                    // Calling a reservation shrinks it.
                     reservation(needed);
                     break (found, reservation);
                 }

@@ -1,4 +1,7 @@
 //! Reads the changes of revisions from a view, in bounded steps. May block on the disk.
+//!
+//! A feed reads one *step* at a time, with the events of its range. The hub reads one [`Chunk`] at
+//! a time, with the changed keys of all ranges.
 
 use super::recent::DecodedRevision;
 use super::{WatchChange, WatchEvent};
@@ -118,7 +121,8 @@ fn candidates<'a>(
     from: Revision,
     last: Revision,
 ) -> Result<Revisions<'a>> {
-    // Lookups pay only up to `keys_max` keys, and need the history from `before` on.
+    // Scan all revisions instead if the range has more than `keys_max` keys, whose lookups would
+    // take longer, or if the history that they need, from `before` on, is swept.
     let before = Revision(from.0 - 1);
     let revisions = last.0.saturating_sub(before.0);
     let keys_max = (revisions / LOOKUP_REVISIONS).min(LOOKUP_KEYS_MAX);

@@ -1,4 +1,7 @@
 //! A feed's entry in the hub: its position, and its waker.
+//!
+//! The hub *matches* a revision by looking its keys up among the watched ranges, and *marks* it as
+//! unread in the slot of each feed that it finds.
 
 use crate::types::Revision;
 use std::task::Waker;
@@ -19,13 +22,13 @@ pub(super) struct Slot {
 
 impl Slot {
     /// Creates the slot of a feed that starts at `next`. The hub has matched the revisions up to
-    /// `unmatched` without this feed, so the feed reads those by itself.
-    pub(super) fn new(next: Revision, unmatched: Revision) -> Self {
+    /// `missed_upto` without this feed, so the feed reads those by itself.
+    pub(super) fn new(next: Revision, missed_upto: Revision) -> Self {
         Self {
             next,
             first_unread: next,
-            last_unread: unmatched,
-            matched_from: unmatched.next(),
+            last_unread: missed_upto,
+            matched_from: missed_upto.next(),
             waker: None,
         }
     }

@@ -1,6 +1,8 @@
 //! The hub of a replica: reads what is applied, and wakes the feeds whose keys changed.
 //!
-//! It matches a chunk of revisions at a time, and holds its lock only while it works in memory:
+//! To *match* a revision is to find the feeds that watch its keys, and to *mark* it as unread in
+//! their slots. The hub matches a chunk of revisions at a time, and holds its lock only while it
+//! works in memory:
 //!
 //! 1. [`begin`](Hub::begin) finds the first revision to match. The chunk is read without the lock.
 //! 2. [`look_up`](Hub::look_up) finds the feeds that watch its keys. The watched changes are
@@ -257,7 +259,8 @@ impl Hub {
         drop(slot);
     }
 
-    /// Returns what feed `id` does next. If it must wait, `waker` wakes it.
+    /// Decides what feed `id` does next, and advances its slot past what it returns or skips. If
+    /// the feed must wait, `waker` wakes it.
     pub(super) fn next_action(
         &self,
         id: WatcherId,
@@ -290,6 +293,8 @@ impl Hub {
             return NextAction::Wait(Revision(from.0 - 1));
         }
 
+        // `recent` has only the changes that were watched when they were matched. Before
+        // `matched_from`, it may lack those of this feed.
         let is_in_memory = from >= slot.matched_from && recent.covers(from);
         if !is_in_memory {
             return NextAction::Read { from, upto: *position };
@@ -333,6 +338,8 @@ impl Hub {
 
         let Some(ChunkStart { epoch, from }) = self.begin(&view) else { return Ok(false) };
         let chunk = Chunk::read(&view, from)?;
+
+        // If all feeds have left meanwhile, new ones may have come. So the caller must try again.
         let Some(matched) = self.look_up(chunk, epoch) else { return Ok(true) };
 
         let mut recent = Recent::starting_at(from);
