@@ -39,6 +39,7 @@ pub(super) struct Entry {
 impl Entry {
     /// Returns the entry for `key`, which is stored at `at` with a row of `row_bytes`.
     pub fn new(key: Bytes, row_bytes: usize, at: ClusterTime) -> Self {
+        // The key is in both of its rows: that of its outcome, and this entry.
         Self { bytes: OVERHEAD_BYTES + (2 * key.len() + row_bytes) as u64, at, key }
     }
 

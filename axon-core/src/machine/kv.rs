@@ -16,6 +16,9 @@
 //!   a few steps.
 //! * Only [`commit`] adds to the history. It increments the revision by one, however many keys
 //!   change. Before a store has any history, a migration may [`load`] keys and skip revisions.
+//!
+//! A separate value is *released* when only the history still needs it. A *sweep* later removes
+//! what compacted revisions have superseded; the last of them so far is the *swept* revision.
 
 use super::abort::Result;
 use super::meter::{MeteredRows, keyed_row_cost};
@@ -27,7 +30,8 @@ use crate::types::{KeyRange, LeaseId, Revision};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
-// The hash of the state depends on these two limits.
+// These two limits decide which rows are written. Replicas that differed in them would have
+// different hashes of their states.
 
 /// A version whose number is a multiple of this goes to `history`, which ends a chain of inlined
 /// versions.
@@ -162,7 +166,8 @@ impl KeyEdit {
             None
         };
 
-        // The overlay keeps `old` for earlier views. The inlined copy takes no further memory.
+        // The overlay keeps `old` in memory for earlier views. The inlined copy is a slice of the
+        // row of `changes`, which is there anyway, so it takes no further memory.
         let old = inlined.or(self.before.map(|before| before.row));
         batch.change(Space::Kv, self.key, old, new);
     }
@@ -258,7 +263,8 @@ fn write_loaded_changes_row(context: &mut Context<'_>, revision: Revision, chang
     }
 
     let row = context.batch.row(|out| {
-        rows::put_header(out, context.metadata.wall_clock.millis(), None);
+        let author = None;
+        rows::put_header(out, context.metadata.wall_clock.millis(), author);
         for change in last_changes.into_iter().rev() {
             let kind = if change.stored().is_some() { Kind::Put } else { Kind::Delete };
             let key = change.key().clone();
@@ -277,6 +283,7 @@ fn overwrite(metadata: &mut Metadata, batch: &mut Batch, before: Option<Current>
         leases::move_key(metadata, batch, change.key(), lease_before, lease);
     }
 
+    // No history will refer to the old value, so it is removed at once instead of by a sweep.
     if let Some(before) = &before
         && let Value::Separate(reference) = before.version.value
     {
@@ -307,7 +314,8 @@ pub(crate) struct Written {
 }
 
 impl Written {
-    /// Like [`current`], for a command that may have changed `key` itself.
+    /// Like [`current`], for a command that may have changed `key` itself. It first takes in the
+    /// changes that the batch has got since the last call.
     pub fn current(&mut self, context: &Context<'_>, key: &Bytes) -> Result<Option<Current>> {
         let changes = &context.batch.changes;
         for change in changes[self.seen..].iter().filter(|change| change.space == Space::Kv) {

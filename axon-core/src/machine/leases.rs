@@ -42,7 +42,7 @@ pub const LEASED_KEY: u8 = 0xfd;
 pub const SHARED: &[u8] = b"*";
 const FORMAT: u8 = 1;
 const KEY_ROW: Bytes = Bytes::from_static(&[FORMAT]);
-/// The bytes before the key in the row of a leased key.
+/// The bytes before the key in the row of a leased key: `fd` and the lease.
 const KEY_PREFIX_BYTES: usize = 9;
 /// The ids that the cluster chooses have this prefix, and differ in these bits.
 const CHOSEN_PREFIX: u64 = 0x7a0e << 48;

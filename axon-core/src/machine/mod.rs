@@ -23,6 +23,9 @@
 //! A *space* is one table of the state. Despite its name, the space `sessions` also has the leases,
 //! users, quotas, settings and idempotency keys: the first byte of a row's key tells its kind.
 //! Every row except a value begins with the version byte of its layout ([`rows`]).
+//!
+//! A [`Batch`] holds the changes of one command. "Once a batch" refers to something else: the log
+//! entries that a replica applies together, before it calls [`StateMachine::finish`].
 
 mod abort;
 pub mod access;
@@ -113,8 +116,8 @@ pub struct Batch {
     /// The position of this command in its log entry.
     pub position: usize,
     /// The revision at which a restore stops, even in the middle of an expiry of leases. A step of
-    /// a migration runs past it, because a part of the step might be accepted where the whole was
-    /// rejected.
+    /// a migration is not cut short there: if the old cluster has rejected the whole step, the
+    /// restore might otherwise accept its first part.
     pub(crate) last_revision: Option<Revision>,
     /// Bytes of key-values that the outcomes of this log entry may still carry.
     answer_bytes_left: usize,
@@ -209,7 +212,8 @@ pub(crate) struct Context<'a> {
 }
 
 impl Context<'_> {
-    /// Returns the name of the author, if it is a user who may not write all keys.
+    /// Returns the name of the author, if it is a user who may not write all keys. Charges the
+    /// command for that check, and so may reject it.
     pub fn restricted_author(&self) -> abort::Result<Option<&str>> {
         if !self.is_author_restricted {
             return Ok(None);

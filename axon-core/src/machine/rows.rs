@@ -279,6 +279,7 @@ pub fn put_history_key(out: &mut BytesMut, key: &[u8], mod_revision: Revision) {
 
 /// Returns the history key of a version.
 pub fn encode_history_key(key: &[u8], mod_revision: Revision) -> Bytes {
+    // The terminator takes 2 bytes, and the revision 8.
     let mut out = BytesMut::with_capacity(key.len() + 10);
     put_history_key(&mut out, key, mod_revision);
     out.freeze()

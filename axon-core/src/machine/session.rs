@@ -278,7 +278,8 @@ impl Sessions {
 impl SessionState {
     /// The part of [`Sessions::admit`] that concerns the window of outcomes.
     fn admit(&mut self, request: RequestId, allowance: u64) -> Option<Outcome> {
-        // A request cannot acknowledge its own outcome.
+        // A request cannot acknowledge its own outcome. Otherwise it would raise the floor above
+        // itself, and expire without being applied.
         self.raise_floor(request.lowest_unacknowledged.min(request.sequence));
         if request.sequence < self.floor {
             return Some(Outcome::Expired);

@@ -28,8 +28,8 @@ pub const KEY: u8 = 0xfa;
 pub struct StoredSettings {
     /// The current settings.
     pub current: Settings,
-    /// The highest limits that the cluster has ever had. No larger key or value was ever accepted,
-    /// so these may be checked before the log.
+    /// The highest limits that the cluster has ever had. A write that exceeds them cannot be the
+    /// retry of one that was applied, so it may be rejected before it enters the log.
     pub highest_limits: Limits,
 }
 

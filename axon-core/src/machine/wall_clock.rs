@@ -9,6 +9,9 @@
 //!   jump, too.
 //! * The clock may go back, but only to undo a jump of about that size.
 //! * The revisions in between keep their rows. A *correction* caps the time that is read from them.
+//!
+//! [Cluster time](super::clock) is the other clock in the log. It never jumps, and advances only
+//! while there is a leader.
 
 use super::corrupt;
 use super::rows::{Reader, put_varint};
@@ -67,7 +70,8 @@ impl WallClock {
 
         let is_back = self.millis.saturating_sub(stamp) >= JUMP_MILLIS_MIN;
         if is_back && self.take_jump(expected - stamp) {
-            // The clock may have returned long before this entry.
+            // All revisions so far were made by the time of the previous entry, which may be long
+            // ago. By the clock that has returned, that was `elapsed` before `stamp`.
             self.correct(Correction { revision, millis: stamp.saturating_sub(elapsed) });
             self.millis = stamp;
         }
@@ -84,7 +88,8 @@ impl WallClock {
 
     /// Removes the jump that a step of `back` milliseconds undoes. Reports whether there is one.
     fn take_jump(&mut self, back: u64) -> bool {
-        // A restart makes the jump look larger, and the step back smaller.
+        // Cluster time stands still during a downtime. If the clock changes across a restart, the
+        // downtime adds to a jump, and subtracts from a step back. So half of the jump is enough.
         let is_undone =
             |size: &u64| size / 2 <= back && back <= size.saturating_add(JUMP_MILLIS_MIN);
         let Some(at) = self.jumps.iter().position(is_undone) else { return false };

@@ -55,7 +55,9 @@ impl ReplicatedCommand for Authorized {
         let is_user = matches!(authorization.author, Author::User { .. });
         context.is_author_restricted = is_user && context.access.is_enforced();
 
-        // The batch outlives this command, so the author is cleared after a rejection, too.
+        // Each command gets a new context, so `is_author_restricted` needs no reset. But the batch
+        // is reused: its author must be cleared, after a rejection too, or the next command would
+        // run under this name.
         let result = command.apply(context);
         context.batch.author = None;
         result

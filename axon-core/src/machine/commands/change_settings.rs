@@ -68,7 +68,8 @@ impl ReplicatedCommand for ChangeSettings {
         quotas.count_step(context.metadata, context.rows)?;
         settings::store(context, changed);
 
-        // Quotas are not rolled back, so nothing may reject the command after this.
+        // The state machine charges for the batch after this returns. If it rejected the command
+        // then, it would not roll back the quotas. So check that cost before they are replaced.
         context.rows.check_remaining(context.batch.cost())?;
         *context.quotas = quotas;
         Ok(Outcome::Done.into())

@@ -1,4 +1,7 @@
 //! Records how much time leases have left.
+//!
+//! The *lessor* is the part of the leader that times leases (`raft/lease/lessor.rs`). This has
+//! nothing to do with the checkpoints of the state.
 
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, refused};
 use crate::machine::abort::Result;
@@ -26,7 +29,8 @@ impl ReplicatedCommand for CheckpointLeases {
 
         let mut previous: Option<LeaseId> = None;
         for (lease, remaining_millis) in self.remaining {
-            // A command cannot read its own changes, so no lease may come twice.
+            // No lease may come twice. A command cannot read its own changes, so the second change
+            // would name the wrong old row, and corrupt the hash of the state.
             let is_ascending = previous.is_none_or(|previous| previous < lease);
             if !is_ascending {
                 break;

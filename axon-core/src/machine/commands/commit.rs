@@ -29,7 +29,8 @@ impl Read {
     fn is_unchanged(&self, context: &Context<'_>, since: Revision) -> Result<bool> {
         match self {
             Self::Key { key, existed } => {
-                // Unlike the operations of a transaction, reads are bounded only by their cost.
+                // Only their cost bounds the number of reads, while operations have a limit of
+                // their own. So a read also pays for its search.
                 context.rows.charge(SEARCH_COST)?;
 
                 Ok(match kv::current(context.metadata, context.rows, key)? {
@@ -81,8 +82,9 @@ impl ReplicatedCommand for Commit {
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
         let Self { revision, reads, writes, memo } = self;
 
-        // A restore brings older versions back, which would pass for unchanged ones. It counts as a
-        // requested compaction, so a snapshot from before that conflicts, at its first read.
+        // A restore can bring back a version that is older than the one that was read, and its
+        // revision would pass the checks below. A restore also raises `requested_compaction`. So
+        // any snapshot from before that revision conflicts, at its first read.
         if revision < context.metadata.requested_compaction && !reads.is_empty() {
             return Ok(Outcome::Conflict(0).into());
         }

@@ -1,4 +1,7 @@
 //! Removes expired leases.
+//!
+//! The *lessor* is the part of the leader that times leases (`raft/lease/lessor.rs`). One command
+//! is a *step*: it is full once its reads have cost [`Sizes::step_cost`].
 
 use super::revoke_lease::Revocation;
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, refused};
@@ -42,7 +45,8 @@ impl ReplicatedCommand for ExpireLeases {
         let mut seen = BTreeSet::new();
         let mut authors = Authors::default();
         for lease in self.leases {
-            // A command cannot read its own changes, so no lease may come twice.
+            // A command cannot read its own changes, so a lease that came twice would be removed
+            // twice.
             let is_repeated = !seen.insert(lease);
             let is_full = deleted >= EXPIRED_KEYS_MAX || context.rows.is_step_full();
             if is_repeated || is_full {
@@ -51,7 +55,8 @@ impl ReplicatedCommand for ExpireLeases {
 
             let Some(revocation) = Revocation::prepare(context, lease)? else { continue };
 
-            // The lease may fit into a command of its own, which removes its keys atomically.
+            // Earlier leases have used a part of this step. Leave this one to the next command,
+            // where all its keys may fit, and are then removed under one revision.
             if revocation.step.more && deleted > 0 {
                 break;
             }

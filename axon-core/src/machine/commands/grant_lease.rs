@@ -39,7 +39,10 @@ impl ReplicatedCommand for GrantLease {
                 return Ok(Outcome::LeaseExists(lease).into());
             }
             Some(lease) => lease,
-            None => leases::choose_id(metadata, store, *index, batch.position, 0)?,
+            None => {
+                let nth = 0;
+                leases::choose_id(metadata, store, *index, batch.position, nth)?
+            }
         };
 
         leases::grant(context, &[(lease, self.ttl_millis)])?;

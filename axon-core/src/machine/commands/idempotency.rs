@@ -1,7 +1,8 @@
 //! Idempotency keys: a command is applied once under its key, whichever client or replica sends it.
 //!
 //! Sessions do this for the retries of one client. An idempotency key is chosen by the application
-//! and is valid for the whole cluster.
+//! and is valid for the whole cluster. A stored key has two rows: a *record* with the outcome, and
+//! an *entry* in its user's queue, which decides when it is removed.
 //!
 //! * A command under a stored key is not applied. It gets the outcome of the first one.
 //! * Keys expire after [`EXPIRES_AFTER`] of cluster time. Each command that stores a key removes a
@@ -178,7 +179,8 @@ fn make_room(context: &mut Context<'_>, user: &Bytes, new: &Entry) -> Result<()>
             && record.number == number
             && entry.key != new.key
         {
-            // An entry from an older backup has no time of its own.
+            // An entry from an older backup has no time of its own, so it has looked expired above.
+            // Its record has the true time.
             if is_within_limit && !record.is_expired(now) {
                 break;
             }

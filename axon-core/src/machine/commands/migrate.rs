@@ -73,7 +73,8 @@ impl ReplicatedCommand for Migrate {
                 }
             }
             (Step::Leases { granted, ended }, Some(Following(_))) => {
-                // A command cannot read its own changes, so a lease in both sets is only granted.
+                // A lease in both sets is only granted. A command cannot read its own changes, so
+                // `import` would still find a lease that was just removed, and not create it again.
                 for lease in ended.into_iter().filter(|lease| !granted.contains_key(lease)) {
                     leases::remove_if_unused(context, lease)?;
                 }

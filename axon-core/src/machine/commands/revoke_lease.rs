@@ -72,7 +72,8 @@ impl Revocation {
             }
         });
 
-        let step = Step::take(store, keys, u64::MAX)?;
+        let keys_max = u64::MAX;
+        let step = Step::take(store, keys, keys_max)?;
         Ok(Some(Self { lease, row, step }))
     }
 
@@ -85,6 +86,7 @@ impl Revocation {
         let revision = kv::commit(metadata, batch, removals);
 
         if more {
+            // No remaining time marks the lease as ending, so that it accepts no more keys.
             let ending = LeaseRow { remaining_millis: 0, ..LeaseRow::decode(&row)? };
             let ending = batch.row(|out| ending.encode(out));
             batch.change(Space::Sessions, row_key(lease), Some(row), Some(ending));

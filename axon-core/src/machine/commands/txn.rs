@@ -260,7 +260,8 @@ impl<'a> Execution<'a> {
     /// Adds an edit that stores a version, and returns its outcome.
     fn put(&mut self, edit: KeyEdit) -> OpOutcome {
         let version = edit.before.as_ref().map_or(0, |before| before.version.version);
-        OpOutcome::Put { version: version.saturating_add(1), previous: self.edit(edit) }
+        let previous = self.edit(edit);
+        OpOutcome::Put { version: version.saturating_add(1), previous }
     }
 
     /// Stores a key with a lease. Without a `value`, the key keeps its current one.
@@ -375,6 +376,8 @@ impl<'a> Execution<'a> {
         let mut deleted = 0;
         for found in kv::scan(self.metadata, self.store, range)? {
             let (key, current) = found?;
+
+            // An earlier operation on this key can only have removed it.
             if self.edited.contains_key(&key) {
                 continue;
             }
@@ -519,10 +522,11 @@ impl Stored for TxnOutcome {
     }
 
     fn take(reader: &mut Reader) -> storage::Result<Self> {
+        let depth = 1;
         Ok(Self {
             succeeded: Stored::take(reader)?,
             revision: Stored::take(reader)?,
-            results: take_results(reader, 1)?,
+            results: take_results(reader, depth)?,
         })
     }
 }
