@@ -176,6 +176,10 @@ impl RevisionSize {
     #[must_use]
     pub const fn fits(self) -> bool {
         let bytes_max = Limits::COMMAND_BYTES_MAX as u64;
+
+        // The other revisions cost at most `STEP_COST`, and have fewer bytes than that. The second
+        // `STEP_COST` covers the encoding, since `bytes` counts only keys and values: it leaves 64
+        // bytes for each of the most changes that `COST_MAX` allows.
         self.cost + STEP_COST <= COST_MAX && self.bytes + 2 * STEP_COST <= bytes_max
     }
 }

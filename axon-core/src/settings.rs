@@ -22,6 +22,8 @@ pub const QUOTAS_MAX: usize = 1_000;
 pub const PREFIX_BYTES_MAX: usize = 1 << 10;
 /// The share of a quota from which a replica warns of it.
 const QUOTA_WARNING_SHARE: f64 = 0.8;
+/// The bytes of a command that are left for what is neither key nor value, such as its request id.
+const COMMAND_OVERHEAD_BYTES: u64 = 1 << 10;
 
 /// The settings of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,7 +82,7 @@ impl Settings {
         check_size("value_bytes_max", value_bytes, Between(1, command_bytes))?;
         check_size("history_bytes", self.history_bytes, AtLeast(1 << 20))?;
         check_size("idempotency_bytes", self.idempotency_bytes, AtLeast(64 << 10))?;
-        if key_bytes + value_bytes > command_bytes - 1024 {
+        if key_bytes + value_bytes > command_bytes - COMMAND_OVERHEAD_BYTES {
             let reason = "a key and a value together must fit into a command of 16MiB";
             return invalid("value_bytes_max", reason);
         }

@@ -103,12 +103,15 @@ impl WatchChange {
     /// Returns about how much memory the change takes, in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
+        // A rough estimate of the memory besides the struct, the keys and the values.
+        const OVERHEAD_BYTES: usize = 64;
+
         let current = match self {
             Self::Put { key_value, .. } => key_value.size(),
             Self::Delete { key, .. } => key.len(),
         };
         let previous = self.previous().map_or(0, KeyValue::size);
-        size_of::<Self>() + 64 + current + previous
+        size_of::<Self>() + OVERHEAD_BYTES + current + previous
     }
 
     /// Returns a copy without the previous version.
