@@ -1,5 +1,8 @@
 //! The actions that several APIs share: signing in, and changing users, settings or a migration in
 //! the name of the caller.
+//!
+//! Until it has signed in, a caller is a *stranger*. The connections of strangers have a small
+//! budget of their own, and are closed to make room for new ones.
 
 use super::Call;
 use crate::auth::caller::unix_seconds;

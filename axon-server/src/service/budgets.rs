@@ -1,5 +1,8 @@
 //! Charges the memory of a request to its client.
 //!
+//! A *client* is a user, or else an address. Its *share* is the most that it gets of a [`Budget`],
+//! and a [`Permit`] is an amount that it holds.
+//!
 //! * The head and the body are charged as they arrive. Beyond the client's share, the request is
 //!   refused.
 //! * A handler [reserves](Call::reserve) memory before it builds a large response, and waits for
@@ -160,14 +163,20 @@ impl Call {
         waited.map_err(|_| too_many_responses())
     }
 
-    /// Reserves memory for a page. A scan that takes as long as a page is limited in the same way.
+    /// Reserves memory for a *page*: a response, or a part of one, of bounded size. A scan that
+    /// needs little memory but takes as long as a page calls this too, to limit how many run.
     pub(crate) async fn reserve_page(&self) -> Result<(), Problem> {
         self.reserve(PAGE_BYTES_MAX).await
     }
 
-    /// Reserves memory for the values that `txn` may return, and `more_bytes`.
-    pub(crate) async fn reserve_for(&self, txn: &Txn, more_bytes: usize) -> Result<(), Problem> {
-        match self.cluster.returned_bytes_max(txn) + more_bytes {
+    /// Reserves memory for the response to `txn`: for the values that it may return, and
+    /// `range_bytes` for ranges that are read besides.
+    pub(crate) async fn reserve_txn_response(
+        &self,
+        txn: &Txn,
+        range_bytes: usize,
+    ) -> Result<(), Problem> {
+        match self.cluster.returned_bytes_max(txn) + range_bytes {
             0 => Ok(()),
             bytes => self.reserve(bytes).await,
         }
@@ -192,7 +201,10 @@ impl Call {
     }
 
     /// Waits for a permit to send a download: a response that is read from a snapshot while it is
-    /// sent. The reservation shrinks to `held_bytes` first.
+    /// sent.
+    ///
+    /// The reservation first shrinks to `held_bytes`, the memory that the handler keeps while it
+    /// waits. Otherwise waiting downloads would hold the memory that running ones need to finish.
     pub(crate) async fn start_download(&self, held_bytes: usize) -> Result<(), Problem> {
         if self.state().download.is_some() {
             return Ok(());

@@ -1,4 +1,7 @@
 //! Takes a request from its arrival to the head of its response, and records it.
+//!
+//! A *stranger* is a caller who needs credentials, and has no valid ones. To *admit* a request is
+//! to charge it to the budgets of its client (`budgets.rs`).
 
 use super::budgets::too_many_responses;
 use super::call::{Arrival, CallState};
@@ -222,7 +225,8 @@ impl Exchange {
     async fn serve(&mut self, request: Request<RequestBody>) -> Result<Response<Body>, Problem> {
         let route = self.call.route;
 
-        // This comes first: the token of a client of another cluster would be unknown here.
+        // This comes first. Otherwise a client that has reached the wrong cluster would only be
+        // told that its token is invalid.
         if let Some(expected) = request.headers().get(CLUSTER_ID) {
             check_cluster(&self.call, expected)?;
         }
@@ -239,7 +243,8 @@ impl Exchange {
         let call = &self.call;
         let response = (route.handler)(call.clone(), request).await;
 
-        // The replica may have applied a revocation together with the data that was read.
+        // The caller may have lost a permission since it was authorized, and must not get data that
+        // was written after that.
         if route.class == Class::Read && route.access != Access::Public {
             call.recheck_permissions()?;
         }
@@ -251,7 +256,8 @@ impl Exchange {
             return Ok(response);
         }
 
-        // Only a read can still be refused. The result of a write must reach its client.
+        // Only a read can still be refused. A write has been applied, and its client must learn
+        // that.
         if route.class == Class::Read && !call.try_reserve(bytes) {
             return Err(too_many_responses());
         }
@@ -281,7 +287,7 @@ impl Exchange {
         let is_stream = sent_bytes == 0 && !call.state().is_batch;
         let charge = move |data: bytes::Bytes| {
             if is_stream {
-                record_streamed(&call, data.len())?;
+                check_and_count_streamed(&call, data.len())?;
             }
             Ok::<_, axum::Error>(call.charge(data))
         };
@@ -313,8 +319,8 @@ impl Exchange {
             }
         }
 
-        // Otherwise the client would keep a connection beyond the limit, and be rejected even when
-        // there is room again.
+        // The connection is beyond the limit, and so still counts as a stranger's. If it stayed
+        // open, it would use up the small budget that new connections need.
         if !call.caller.is_stranger() && !call.connection.is_admitted() {
             headers.insert(CONNECTION, HeaderValue::from_static("close"));
         }
@@ -331,7 +337,8 @@ impl Exchange {
             return;
         }
 
-        // Only the state machine refuses a write without `Call::audit_refusal`.
+        // The server's own refusals go through `Call::audit_refusal`, and have returned above. So
+        // this one comes from the state machine, which checks each write again.
         if matches!(status, 401 | 403) && call.route.class == Class::Write {
             let reason = "the write was not authorized at its place in the log";
             call.audit.refused(call.audit_entry(), reason);
@@ -399,10 +406,11 @@ impl Drop for Exchange {
     }
 }
 
-/// Counts `bytes` of a streamed response before they are sent. An error breaks the response off.
-fn record_streamed(call: &Call, bytes: usize) -> Result<(), axum::Error> {
-    // A download ends with its permission. Streams that wait report the reason themselves: see
-    // `Call::guard_stream`.
+/// Checks that a streamed response may continue, and counts its next `bytes`. An error breaks the
+/// response off.
+fn check_and_count_streamed(call: &Call, bytes: usize) -> Result<(), axum::Error> {
+    // A download is broken off when its caller loses a permission. A stream that waits is left to
+    // `Call::guard_stream`, which tells the client the reason.
     if !call.route.waits && call.recheck_permissions().is_err() {
         return Err(axum::Error::new("the client's permission was revoked"));
     }

@@ -101,7 +101,7 @@ impl Metrics {
         status: StatusCode,
         elapsed: Duration,
     ) {
-        // A client can make up any number of methods.
+        // A client can make up any number of methods, and each label would be a new series.
         let is_known = *method == route.method || method == Method::HEAD;
         let method = if is_known { method.as_str() } else { "other" };
         let labels = [method, &route.label, status.as_str()];

@@ -1,4 +1,6 @@
 //! The state that all requests share: the replica, the options, the budgets and the counters.
+//!
+//! A *stranger* is a caller who needs credentials, and has no valid ones.
 
 use super::metrics::Metrics;
 use super::usage::Usage;
@@ -28,8 +30,8 @@ const BACKUPS_MAX: usize = 8;
 /// The most memory that a download takes. As many downloads may run at once as would fit into the
 /// budget of responses.
 const DOWNLOAD_BYTES: usize = 8 << 20;
-/// The most threads for the later steps of ranges. The replica's other scan threads stay free for
-/// first steps and short reads.
+/// A long range is read in steps, on the replica's scan threads. This many of them may run steps
+/// after the first one. The others stay free for first steps and short reads.
 const RANGE_THREADS_MAX: usize = 4;
 /// How long a local read waits for the replica to apply a revision that a response has reported.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -140,7 +142,8 @@ impl Node {
         let descriptors_each = 1;
 
         Self {
-            // Not `Cluster::store`, whose calls count as the host's own.
+            // Not `Cluster::store`: its calls are counted as those of a process that embeds the
+            // replica, and the server counts its requests itself.
             local_store: cluster
                 .store_authorized_by(|| Authorization::TRUSTED)
                 .with_consistency(ReadConsistency::Local),
@@ -199,8 +202,8 @@ impl Node {
 
     /// Like [`Cluster::scan`], for the steps of a range after the first one.
     ///
-    /// No more of them run at once than there are cores. More would not finish sooner, but each
-    /// write would wait for the CPU.
+    /// No more of them run at once than there are cores. More would not finish sooner, and would
+    /// make writes wait for the CPU.
     pub(crate) async fn continue_scan<T: Send + 'static>(
         &self,
         step: impl FnOnce() -> T + Send + 'static,

@@ -26,7 +26,7 @@ use std::task::{Poll, ready};
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// How long the stream of a stranger may last.
+/// How long the stream of a stranger, a caller without valid credentials, may last.
 const STRANGER_STREAM_TIME: Duration = Duration::from_secs(30);
 
 impl Call {
@@ -56,6 +56,7 @@ impl Call {
     fn must_catch_up(&self, class: Class) -> bool {
         let was_current = self.was_current.load(Ordering::Relaxed);
         match (class, &*self.caller) {
+            // Even a replica that counts as current may be 2 s behind, and miss a revocation.
             (Class::Admin, Caller::User(_)) => return true,
             // The node's own token does not depend on the replicated state.
             (_, Caller::Owner(..)) => return false,
@@ -116,6 +117,7 @@ impl Call {
 
     /// Checks that the caller may write all keys of `lease`, which a revocation deletes.
     pub(crate) async fn authorize_revoke(self: &Arc<Self>, lease: LeaseId) -> Result<(), Problem> {
+        // As in `authorize_lease`, only a user can lack a permission.
         if self.caller.name().is_none() {
             return Ok(());
         }
@@ -180,7 +182,8 @@ impl Call {
                 Poll::Pending => {
                     let item = ready!(items.poll_next_unpin(context));
 
-                    // The replica may have applied a revocation together with this item.
+                    // The item may have been written after the caller lost a permission, which
+                    // `interrupted` notices only with a delay.
                     match (item, self.recheck_permissions()) {
                         (Some(Ok(_)), Err(problem)) => problem,
                         (item, _) => return Poll::Ready(item),

@@ -82,7 +82,8 @@ fn guard_body(call: Arc<Call>, body: Body) -> Body {
 
 /// Responds to the launcher's monitor with the report of a member.
 pub(super) async fn report(call: Arc<Call>, request: Request<RequestBody>) -> Answer {
-    // A query can rewrite the incidents and the settings of alerts.
+    // The body is the query of a monitor, which can rewrite the member's incidents and its settings
+    // of alerts. So not even an operator may send one.
     if !call.is_from_launcher() {
         let problem = Problem::new(Code::Forbidden, "only the launcher requests reports");
         return Err(call.audit_refusal(problem));

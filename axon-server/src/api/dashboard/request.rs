@@ -17,8 +17,8 @@ pub const BODY_BYTES_MAX: usize = 8 << 10;
 #[derive(Debug)]
 pub struct Id<T>(pub T);
 
-/// The parameter `id` of a path, still percent-encoded. An extension of a request that a node has
-/// routed, where the launcher's requests have the parameters of axum's router.
+/// The parameter `id` of a path, still percent-encoded. A node does not route with axum, so it
+/// passes the parameter in this extension. The launcher's requests have axum's own parameters.
 #[derive(Clone)]
 pub(super) struct EncodedId(pub(super) String);
 

@@ -27,7 +27,7 @@ pub(crate) async fn follow(
         .admit_reader()
         .ok_or_else(|| Problem::overloaded("too many streams; close one first"))?;
 
-    // There may not have been an update yet.
+    // Before the monitor's first update there is no snapshot, and the stream would end at once.
     monitor.update();
 
     let epoch = monitor.ring.epoch;

@@ -17,7 +17,8 @@ pub(super) fn requested_revision(revision: i64) -> Option<Revision> {
     u64::try_from(revision).ok().filter(|revision| *revision > 0).map(Revision)
 }
 
-/// Returns the header of a response that shows the revision `at`.
+/// Returns the header of a response that shows the revision `at`. Also records `at` as reported, so
+/// that later serializable reads and watches on this node wait for it.
 #[allow(clippy::unnecessary_wraps, reason = "the fields of messages are optional")]
 pub(super) fn header(call: &Call, at: Revision) -> Option<ResponseHeader> {
     call.record_reported(at);

@@ -28,7 +28,7 @@ pub(crate) async fn campaign(
 
     let rev = convert::revision(leadership.token());
     let key = leadership.key().clone();
-    // From here on only the client's lease holds the leadership.
+    // Dropping `leadership` would resign. From here on only the client's lease holds it.
     let lease = leadership.detach();
 
     let leader = LeaderKey { key, name, rev, lease: lease.0.cast_signed() };

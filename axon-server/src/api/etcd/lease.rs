@@ -144,9 +144,9 @@ async fn all_keys(call: &Call, lease: LeaseId) -> Result<Vec<Bytes>, Status> {
     let mut reserved_bytes = 0;
 
     loop {
-        // A request must hold no memory while it waits for more. So when the keys outgrow the
-        // reservation, they are dropped, and read again with twice as much. The first round makes
-        // the initial reservation.
+        // `reserve` gives up the old reservation while it waits, so no budget would cover the keys
+        // meanwhile. When they outgrow the reservation, they are therefore dropped, and read again
+        // with twice as much. The first round makes the initial reservation.
         if bytes >= reserved_bytes {
             reserved_bytes = PAGE_BYTES_MAX.max(2 * bytes);
             keys = Vec::new();

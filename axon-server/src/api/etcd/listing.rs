@@ -1,6 +1,9 @@
 //! Selects the key-values that a range request asks for, in bounded steps and bounded memory.
 //! Everything here blocks on the disk.
 //!
+//! A *pass* reads the range once, page by page. A *step* is the work of one call of
+//! [`Listing::step`], after which the thread is free for other requests.
+//!
 //! A listing in the order of keys takes one pass over the range. Any other order takes a pass for
 //! every [`SORT_BYTES_MAX`] of the result: each pass keeps the first entries that come after those
 //! of the pass before. Equal entries stay in the order of their keys.
@@ -145,7 +148,8 @@ impl Listing {
         while !self.is_done && bytes < STEP_BYTES {
             bytes += match &self.sorter {
                 Some(sorter) if sorter.is_complete => self.take_sorted(&mut found)?,
-                // Only the count is left. A counter reads one snapshot, and a transaction has two.
+                // The limit is reached, and only the count is left. A counter reads one snapshot.
+                // So in the middle of a transaction, which merges two, `read_page` counts instead.
                 _ if self.more && self.source.changed.is_none() => self.count_keys()?,
                 _ => self.read_page(&mut found)?,
             };
@@ -199,7 +203,8 @@ impl Listing {
             }
         }
 
-        // In a transaction, a page may be empty although it took as long to read as a full one.
+        // In a transaction, the merge may leave a page empty although two full ones were read.
+        // Count it as a whole step, or a step could go on through the entire range.
         Ok(if self.source.changed.is_some() { STEP_BYTES } else { bytes })
     }
 

@@ -1,7 +1,8 @@
 //! The `Lock` service. Its locks are the same as those of core and of etcd's client libraries.
 //!
-//! As in etcd, a lease has one place in a queue: locking again with the same lease finds that
-//! place, where Axon's own guards each get one.
+//! The holder of a lock and those who wait for it each have a *place* in its queue. As in etcd, a
+//! lease has only one: locking again with the same lease finds that place. In Axon's own API, each
+//! attempt gets a new one.
 
 use super::convert::{self, header, local_header};
 use super::messages::{HeaderResponse, LockRequest, LockResponse, UnlockRequest};
@@ -20,7 +21,7 @@ pub(crate) async fn lock(call: Arc<Call>, request: LockRequest) -> Result<LockRe
     let guard = call.wait_in_queue(call.store.lock(request.name.clone()).reentrant(&lease)).await?;
 
     let key = guard.key().clone();
-    // From here on only the client's lease holds the lock.
+    // Dropping the guard would release the lock. From here on only the client's lease holds it.
     let _ = guard.detach();
     Ok(LockResponse { header: local_header(&call).await, key })
 }

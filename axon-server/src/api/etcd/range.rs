@@ -36,7 +36,9 @@ async fn list_range(call: &Call, request: &RangeRequest) -> Result<Reply, Status
     call.reserve_page().await?;
 
     let RangeSnapshot { snapshot, newest } = snapshot(call, request).await?;
-    request.list(&mut Lister::new(call, 0), snapshot.into(), header(call, newest)).await
+    let held_bytes = 0;
+    let mut lister = Lister::new(call, held_bytes);
+    request.list(&mut lister, snapshot.into(), header(call, newest)).await
 }
 
 /// What a range request reads.

@@ -1,4 +1,7 @@
-//! `RangeStream`: a range as a stream of messages. Unlike one large message, it is read only once.
+//! `RangeStream`: a range as a stream of messages.
+//!
+//! The range is read only once. For `Range`, a large one is read twice, because its one message
+//! begins with its length ([`reply`](super::reply)).
 
 use super::access::Needs;
 use super::convert::header;
@@ -71,7 +74,8 @@ impl Download {
             // It must hold no memory while it waits for the permit: the running downloads need that
             // memory to finish. So the part is dropped, and read again.
             drop((listing, kvs));
-            self.call.start_download(0).await?;
+            let held_bytes = 0;
+            self.call.start_download(held_bytes).await?;
             self.has_permit = true;
             (listing, kvs) = self.read().await?;
         }

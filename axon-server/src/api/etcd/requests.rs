@@ -53,7 +53,7 @@ impl Requests {
                 return Q::decode(&message[..]).map(Some).map_err(Status::malformed);
             }
 
-            // This releases the previous message.
+            // Shrink the permit to the buffer: the caller is done with the previous message.
             receive::charge(&mut self.permit, self.buffer.len())?;
             match self.body.frame().await {
                 Some(frame) => self.add(frame)?,
@@ -91,7 +91,8 @@ impl Requests {
                 self.check_json_size()?;
             }
 
-            // Otherwise the connection would close after the response.
+            // Drop the body. If the response still held it, an HTTP/1.1 connection would take it
+            // for unread, and close after the response.
             self.body = RequestBody::default();
             Ok(())
         };
@@ -116,7 +117,7 @@ impl Requests {
 
     /// Rejects a body in JSON that has grown too large.
     fn check_json_size(&self) -> Result<(), Status> {
-        // Base64 takes a third more.
+        // Allow half as much again as in gRPC: base64 alone takes a third more.
         let limit = self.call.body_limit(self.message_limit() / 2 * 3);
         if self.buffer.len() > limit {
             return Err(too_large(self.buffer.len(), limit));

@@ -37,8 +37,9 @@ const LEADER_INTERVAL: Duration = Duration::from_secs(1);
 const LEADERLESS_CHECKS: u32 = 4;
 /// The size after which no further message of a stream is added to a frame.
 const FRAME_BYTES: usize = 16 << 10;
-/// A large message of a stream is sent in parts of this size. Each is charged by itself: a watch
-/// has reserved the whole.
+/// A large message of a stream is sent in parts of this size, so that the budget of responses is
+/// charged for one part at a time. A watch has already reserved the whole message, in the budget of
+/// events.
 const PART_BYTES: usize = 256 << 10;
 
 fn requires_leader(request: &Request<RequestBody>) -> bool {
@@ -217,8 +218,8 @@ fn parts(mut data: Bytes) -> impl Iterator<Item = Bytes> {
             return None;
         }
 
-        // A small rest stays with this part: a client may pause as long as it likes before a small
-        // one.
+        // A small rest stays with this part. In HTTP/2 only a large frame has a stall timeout, so a
+        // client could stop before a small last part, which keeps all of `data` in memory.
         let bytes = if data.len() < 2 * PART_BYTES { data.len() } else { PART_BYTES };
         Some(data.split_to(bytes))
     })

@@ -82,8 +82,8 @@ impl Status {
         Code::InvalidArgument,
         "etcdserver: authentication failed, invalid user ID or password",
     );
-    /// The call has no token. After `BAD_TOKEN`, a client without a user would repeat the call 100
-    /// times.
+    /// The call has no token. With `BAD_TOKEN` instead, a client without a user would repeat the
+    /// call 100 times.
     pub(super) const NO_USER: Self =
         Self::known(Code::InvalidArgument, "etcdserver: user name is empty");
     /// The token is invalid. A client library then authenticates again.
@@ -110,8 +110,8 @@ impl Status {
         Self::new(Code::Internal, format!("grpc: error unmarshalling request: {error}"))
     }
 
-    /// Returns this error for a write that was applied at `revision`. Its code must not look like a
-    /// refusal.
+    /// Returns this error for a write that was applied at `revision`. The code becomes `Unknown`:
+    /// with the original one, the client could take the write for refused, and send it again.
     pub(super) fn after_write(self, revision: Revision) -> Self {
         let cause = self.message.trim_start_matches("etcdserver: ");
         let error = format!(

@@ -78,7 +78,7 @@ async fn commit<'a>(call: &'a Call, request: &TxnRequest) -> Result<Committed<'a
     let mut memory = call.body_permit();
     receive::charge(&mut memory, plan.entries * ENTRY_BYTES)?;
     let range_bytes = if plan.reads_ranges { PAGE_BYTES_MAX } else { 0 };
-    call.reserve_for(&txn, range_bytes).await?;
+    call.reserve_txn_response(&txn, range_bytes).await?;
 
     // A revision that cannot be read fails the request before anything is applied.
     let mut snapshots = BTreeMap::new();
@@ -94,8 +94,8 @@ async fn commit<'a>(call: &'a Call, request: &TxnRequest) -> Result<Committed<'a
     let after = done.revision;
     let before = if changes > 0 { Revision(after.0 - 1) } else { after };
 
-    // Both are taken now, before they can be compacted. An error counts only if a read needs that
-    // snapshot.
+    // Take the snapshots before and after the transaction now: while the response is built, their
+    // revisions may be compacted. An error is kept, and fails only a read that needs that snapshot.
     if plan.reads_ranges {
         for revision in [before, after] {
             let snapshot = call.cluster.snapshot_at(revision).await;

@@ -5,8 +5,8 @@
 //!   result.
 //! * Calls run concurrently. Linearizable reads share one snapshot, and so one `ReadIndex` round.
 //! * Results are sent as they become ready. The calls that are still running after the first
-//!   results go on in a task: a client that does not read must not keep them waiting in a queue
-//!   that other clients share.
+//!   results go on in a task. Otherwise they would run only while their client reads, and could
+//!   hold up other clients in the queues where they wait.
 //! * The id of a session is a hash of its user and of the number that the client was given. So no
 //!   user can name the session of another.
 
@@ -349,7 +349,8 @@ impl Batch {
             }
         };
 
-        // The replica may have applied a revocation together with the data that was read.
+        // The caller may have lost a permission since it was authorized, and must not get data that
+        // was written after that.
         call.recheck_permissions()?;
         Ok(line)
     }

@@ -81,6 +81,7 @@ impl<E: Encoder> Chunks<E> {
 
     /// Builds the next chunk. Blocks on the disk.
     fn next(mut self) -> Result<(Vec<u8>, Self), Error> {
+        // A chunk ends with a whole page, and so is usually larger than `CHUNK_BYTES`.
         let mut chunk = Vec::with_capacity(CHUNK_BYTES + CHUNK_BYTES / 4);
         self.fill(&mut chunk)?;
 

@@ -46,7 +46,7 @@ problems! {
     ),
 )]
 pub(crate) async fn get_text(call: Arc<Call>, request: Request) -> Answer {
-    // Only for its check of the length.
+    // Rejects a key that is too long. The key is then decoded again, as text.
     path_key(&call, &request)?;
     let key = &*key::text(path_parameter(&call, &request))?;
     call.authorize_read(KeyRange::key(key)).await?;

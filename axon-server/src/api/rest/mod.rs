@@ -118,7 +118,8 @@ async fn encode_key_value(
         return Ok(encode(&key_value));
     }
 
-    // A request must hold no memory while it waits for some, so the value is read again afterwards.
+    // No budget covers the value while the request waits for its reservation. So it is dropped, and
+    // read again afterwards.
     let key = key_value.key.to_vec();
     drop(key_value);
     call.reserve_page().await?;

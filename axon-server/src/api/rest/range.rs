@@ -205,7 +205,8 @@ impl ListParams {
     fn query(&self, call: &Call) -> Result<Query, Problem> {
         let store = call.store.with_consistency(self.freshness.consistency());
 
-        // A setting changes the type of a query. `read_only` does so up front, for the `if`s below.
+        // The methods below return a read-only query, which is another type. Convert to it first,
+        // so that `query` has the same type whichever of them are called.
         let mut query = store.range(self.keys.range()?).read_only();
 
         if let Some(items) = self.limit {

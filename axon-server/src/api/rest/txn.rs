@@ -45,7 +45,10 @@ pub(crate) async fn transact(call: Arc<Call>, request: Request) -> Answer {
     let txn = txn::parse(received.bytes()).map_err(malformed)?;
 
     call.authorize(&txn.needed_permissions()).await?;
-    call.reserve_for(&txn, 0).await?;
+
+    // Unlike those of etcd, these transactions read only single keys.
+    let range_bytes = 0;
+    call.reserve_txn_response(&txn, range_bytes).await?;
 
     let transaction = store.txn().when(txn.when).then(txn.then).or_else(txn.or_else);
     let result = transaction.commit().await?;
@@ -55,6 +58,8 @@ pub(crate) async fn transact(call: Arc<Call>, request: Request) -> Answer {
 /// Returns the limit for a body that carries commands: the size of the largest command in base64,
 /// or less on a node with little memory for its clients.
 pub(super) fn body_limit(call: &Call) -> usize {
+    // A sixteenth is a third of one client's share of the memory for requests. The body must not
+    // fill that share: a batch is also charged for its parsed calls.
     wire::batch::BODY_BYTES_MAX.min(call.options.client_memory_bytes / 16)
 }
 

@@ -150,7 +150,8 @@ async fn make_plan(call: &Call, selection: Selection) -> Result<UndoPlan, Proble
     call.reserve(UNDO_BYTES_MAX).await?;
     let plan = call.store.undo(undo).await?;
 
-    // The replica may have applied a revocation together with the changes that were read.
+    // The caller may have lost a permission since it was authorized, and must not see changes that
+    // were made after that.
     call.recheck_permissions()?;
     Ok(plan)
 }

@@ -13,7 +13,7 @@
 //! * The stream is never silent for longer than [`KEEP_ALIVE`], or as NDJSON for longer than its
 //!   progress interval, which is bounded too. So a disconnected client is noticed.
 //! * A shutdown ends the stream immediately, with a retryable `error`. It also ends after a few
-//!   seconds without a leader, and with the client's token or permission.
+//!   seconds without a leader, and when the client loses its token or its permission.
 
 use super::conditions;
 use super::openapi::responses::{QUORUM, problems};

@@ -36,7 +36,7 @@ use tokio::time::{Instant, sleep_until};
 
 /// How often a watch with `progress_notify` reports its progress while nothing changes.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
-/// The same for other watches, which do not report it.
+/// The interval for other watches. Their clients are not told of progress, so it is long.
 const UNREPORTED_PROGRESS_INTERVAL: Duration = Duration::from_hours(24);
 /// How long a request for progress holds back the events of one watch while another catches up.
 const HOLD_MAX: Duration = Duration::from_millis(100);
@@ -126,9 +126,10 @@ impl Watch {
         self.progress.request();
     }
 
-    /// Reports whether an event of progress is one for `progress_notify`. Those follow a whole
-    /// interval without events, so one soon after a request of the stream is an answer to that.
+    /// Reports whether an event of progress at `at` is sent to the client, for `progress_notify`.
     fn is_notification(&self, at: Revision) -> bool {
+        // Core sends such an event when the stream asks for it, and after a whole interval without
+        // events. Only the second kind is a notification, and it cannot come soon after a request.
         let is_answer = self.asked_at.is_some_and(|asked| asked.elapsed() < PROGRESS_INTERVAL / 2);
         self.progress_notify && !is_answer && at.next() >= self.start
     }
@@ -168,8 +169,9 @@ impl Session {
     fn deliver_ready(&mut self, mut step: Step) {
         let mut bytes = 0;
         loop {
-            // Any step but a change ends the loop: later changes must not be merged into a response
-            // that precedes it.
+            // Any step but a change ends the loop. Otherwise `deliver` could merge later changes
+            // into a response that is queued before that of this step, and the client would get
+            // them out of order.
             match step {
                 Step::Progress(at) => return self.report_progress(at),
                 Step::Event(_, Err(error)) => {
@@ -202,7 +204,8 @@ impl Session {
         } else if let Some(WatchCancelRequest { watch_id }) = request.cancel_request {
             if self.watches.contains_key(&watch_id) {
                 let at = self.call.reported_snapshot().await?.revision();
-                self.cancel(watch_id, at, 0);
+                let compact_revision = 0;
+                self.cancel(watch_id, at, compact_revision);
             }
         } else if request.progress_request.is_some() && !self.watches.is_empty() {
             self.request_progress().await?;
@@ -300,7 +303,8 @@ impl Session {
         };
         self.watches.insert(watch_id, watch);
 
-        // Progress must not be behind the start of this watch either.
+        // A pending barrier does not wait for the new watch, and would report progress that this
+        // watch has not made. So replace it by one that does.
         if self.feeds.has_barrier() {
             self.request_progress().await?;
         }
@@ -357,8 +361,8 @@ impl Session {
 
     /// Tells the client that all its watches have sent everything up to `at`.
     fn report_progress(&mut self, at: Revision) {
-        // Without a watch there is nobody to tell. A watch of a future revision has no progress
-        // yet.
+        // Without a watch there is nobody to tell. A client would resume a watch of a future
+        // revision from `at`, and get changes from before its start, so it is not told either.
         if self.watches.is_empty() || self.watches.values().any(|watch| watch.start > at.next()) {
             return;
         }
@@ -370,7 +374,8 @@ impl Session {
         let Some(watch) = self.watches.get_mut(&watch_id) else { return };
 
         if self.feeds.is_behind(watch_id) {
-            // Watchers learn of a revision a moment after it is applied.
+            // `at` is before the barrier, because watchers learn of a revision a moment after it is
+            // applied. Ask again, or the barrier would wait for this watch's next event.
             watch.ask_for_progress();
         } else if watch.is_notification(at) {
             self.respond(at, WatchResponse { watch_id, ..WatchResponse::default() });
