@@ -175,7 +175,7 @@ async fn serve_connection(service: Arc<Service>, stream: TcpStream, connection: 
     // Completes when the connection must be cut off, even if requests are still running.
     let cutoff = async {
         let cause = tokio::select! {
-            () = tls.distrusts(&chain) => DrainCause::Distrusted,
+            () = tls.until_distrusted(&chain) => DrainCause::Distrusted,
             () = net::until_draining(draining) => DrainCause::Shutdown,
         };
 

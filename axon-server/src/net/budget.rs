@@ -25,6 +25,8 @@ use tokio::time::Instant;
 
 /// The memory that a queued frame takes besides its data.
 const FRAME_OVERHEAD_BYTES: usize = 256;
+/// The threshold with which any client can be evicted, however little it holds.
+const ANY_CLIENT: usize = 0;
 
 /// Who gets a share of a budget.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -198,8 +200,8 @@ impl Ledger {
 }
 
 impl Budget {
-    /// Creates a budget of `capacity`, of which one client gets three quarters. The last quarter
-    /// spares that client an eviction whenever another one needs a little.
+    /// Creates a budget of `capacity`, of which one client gets three quarters. If it could take
+    /// all, it would lose a connection whenever another client needs a little.
     #[must_use]
     pub fn new(capacity: usize) -> Self {
         Self::with_share(capacity, capacity / 4 * 3)
@@ -236,7 +238,7 @@ impl Budget {
         if ledger.used < self.0.capacity {
             return None;
         }
-        ledger.victim(0).map(|victim| victim.since)
+        ledger.victim(ANY_CLIENT).map(|victim| victim.since)
     }
 
     /// Returns an empty permit.
@@ -293,7 +295,8 @@ impl Permit {
     /// Waits until the permit holds `amount`, or the client's whole share if that is less. Cancel
     /// safe.
     pub(crate) async fn acquire(&mut self, amount: usize) {
-        // Permits that kept their amounts while they wait could wait for each other.
+        // Otherwise two permits that hold a client's share between them could both wait for more,
+        // forever.
         self.shrink_to(0);
 
         let budget = self.budget.0.clone();
@@ -325,7 +328,7 @@ impl Permit {
 
         ledger.add(&self.account, amount - self.amount);
         self.amount = amount;
-        ledger.evict(self.budget.0.capacity, 0);
+        ledger.evict(self.budget.0.capacity, ANY_CLIENT);
     }
 
     /// Charges `bytes` until the last slice of them is dropped, even inside a library's buffer.

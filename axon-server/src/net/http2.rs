@@ -65,7 +65,8 @@ const SEND_BUFFER_BYTES: usize = 64 << 10;
 /// The most requests that may arrive while the client reads nothing. The heads of their responses
 /// are queued in the `h2` crate, where no budget counts them.
 const BACKLOG_MAX: usize = 1_024;
-/// The same for a connection that is not admitted.
+/// The same for a stranger's connection: one that is not [admitted](Connection::admit) for an
+/// identified client.
 const STRANGER_BACKLOG_MAX: usize = 32;
 /// How long a stream stays open after an error response, for a client that still sends its body.
 /// If the stream is reset at once, curl drops the response.
@@ -204,7 +205,7 @@ pub(crate) async fn serve<F, B>(
                     let Some(Ok((request, reply))) = accepted else { return };
 
                     // Disconnect a client that sends requests, but does not read the responses.
-                    if socket.count_backlog() > backlog_max(client) {
+                    if socket.add_to_backlog() > backlog_max(client) {
                         return;
                     }
 
@@ -225,8 +226,9 @@ pub(crate) async fn serve<F, B>(
                     let body = bodies.open(&head.headers, body).into();
                     exchange.start(handle(Request::from_parts(head, body)));
                 }
-                // This branch must be the last: it has no waker, and `accept` reads the socket.
-                () = socket.received(UNCHARGED_BYTES) => bodies.charge(),
+                // This branch must be the last. It registers no waker, so it notices new bytes only
+                // if it is polled after `accept`, which reads them from the socket.
+                () = socket.until_received(UNCHARGED_BYTES) => bodies.charge(),
             }
         }
     };

@@ -56,8 +56,8 @@ pub struct Encrypted {
 
 /// Waits for the first byte of a new connection, and completes the TLS handshake if there is one.
 ///
-/// Returns `None` if the client is too slow, the handshake fails or the server stops. So it does
-/// for a client without TLS that is neither on this machine nor in a network of `plaintext`.
+/// Returns `None` if the client is too slow, the handshake fails or the server stops. Also returns
+/// `None` for a client without TLS that is neither on this machine nor in a network of `plaintext`.
 pub async fn open(
     stream: TcpStream,
     tls: Option<&Tls>,
@@ -112,6 +112,9 @@ pub(crate) fn client_chain(socket: &Socket) -> &[CertificateDer<'static>] {
 
 /// Sends `problem`, if any, and closes the connection once the client has stopped sending. The wait
 /// is bounded in time and bytes.
+///
+/// If the socket were closed with unread bytes, the kernel would reset the connection, and the
+/// client could lose the last response.
 pub(super) async fn linger(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     problem: Option<&Problem>,

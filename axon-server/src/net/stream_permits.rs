@@ -6,8 +6,8 @@
 //!
 //! * It evicts a stream of a client that has at least two more than its own client. So nobody can
 //!   keep others from their first stream, however it reads and however often it reconnects. A
-//!   stream that can wait does so only after [`EVICTION_DELAY`], and only if it is its client's
-//!   first.
+//!   stream that can wait evicts in this way only after [`EVICTION_DELAY`], and only if its client
+//!   has no other stream.
 //! * Or it evicts a stream below [`BYTES_PER_SECOND_MIN`], unless that is in its first minute or
 //!   its client has fewer streams.
 

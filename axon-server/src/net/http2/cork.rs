@@ -26,7 +26,7 @@ struct State<S> {
     socket: BufWriter<S>,
     /// The bytes that were read in this poll.
     read_in_poll: usize,
-    /// The bytes that were read since [`Corked::received`] last completed.
+    /// The bytes that were read since [`Corked::until_received`] last completed.
     received: usize,
     /// The requests that have arrived since writes began to block; `None` while they do not.
     backlog: Option<usize>,
@@ -61,7 +61,7 @@ impl<S: AsyncWrite + Unpin> Corked<S> {
 
     /// Counts a new request. Returns how many have arrived since writes began to block, or 0 if
     /// they do not block.
-    pub(super) fn count_backlog(&self) -> usize {
+    pub(super) fn add_to_backlog(&self) -> usize {
         let mut state = self.0.lock();
         let Some(backlog) = &mut state.backlog else { return 0 };
         *backlog += 1;
@@ -70,7 +70,7 @@ impl<S: AsyncWrite + Unpin> Corked<S> {
 
     /// Completes once `bytes` were read since the last completion. The future registers no waker,
     /// so poll it after whatever reads the socket.
-    pub(super) fn received(&self, bytes: usize) -> impl Future<Output = ()> {
+    pub(super) fn until_received(&self, bytes: usize) -> impl Future<Output = ()> {
         poll_fn(move |_| {
             let mut state = self.0.lock();
             if state.received < bytes {
@@ -101,8 +101,9 @@ impl<S: AsyncWrite + Unpin> Corked<S> {
                 context.waker().wake_by_ref();
             }
 
-            // Yield at most once before each flush. Not with `yield_now`: the first response would
-            // wake this task ahead of the others.
+            // Yield at most once before each flush. A task that wakes itself goes to the end of the
+            // runtime's queue, so the ready handlers run first. With `yield_now`, the first
+            // response would wake this task ahead of the other handlers.
             let may_yield = !has_yielded && !state.socket.buffer().is_empty();
             has_yielded = may_yield && expects_more();
             if has_yielded {

@@ -77,7 +77,8 @@ pub(super) async fn send_body(
         // The stream ends with the body, or with its trailers.
         let frame = unless_reset(body.frame(), |context| stream.poll_reset(context)).await?;
         let Some(frame) = frame.transpose().map_err(|_| SendError::Aborted)? else {
-            return Ok(stream.send_data(Bytes::new(), true)?);
+            let is_last = true;
+            return Ok(stream.send_data(Bytes::new(), is_last)?);
         };
         let mut data = match frame.into_data().map_err(Frame::into_trailers) {
             Ok(data) => data,

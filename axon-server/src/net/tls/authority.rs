@@ -69,7 +69,8 @@ impl Authority {
 
         let mut params = CertificateParams::default();
         params.distinguished_name = distinguished_name(&authority_name(key.public_key_raw()));
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        let intermediates_max = 0;
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(intermediates_max));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::DigitalSignature];
 
         // The dates are the same on all nodes. 2049 is the last year that X.509's `UTCTime` has.
@@ -152,7 +153,8 @@ fn key_from_seed(mut seed: [u8; 32]) -> KeyPair {
     // Every number below 2^255 is below the order of the curve, and so is a private key.
     seed[0] &= 0x7f;
     let public = p256::SecretKey::from_slice(&seed).expect("it is not zero").public_key();
-    let public = public.to_encoded_point(false);
+    let compress = false;
+    let public = public.to_encoded_point(compress);
 
     let parts = [PKCS8_BEFORE_PRIVATE_KEY, &seed, PKCS8_BEFORE_PUBLIC_KEY, public.as_bytes()];
     let pkcs8 = PrivatePkcs8KeyDer::from(parts.concat());

@@ -8,7 +8,7 @@
 //!
 //! * TLS 1.3 is required, unless 1.2 is allowed.
 //! * [`Tls::set`] replaces everything for new connections. Open ones continue, unless their
-//!   client's certificate is [no longer valid](Tls::distrusts).
+//!   client's certificate is [no longer valid](Tls::until_distrusted).
 //! * The cluster's authority certifies only the names that the server was given, whatever a client
 //!   asks for.
 //! * A client without a certificate is served like one without TLS. One that presents an invalid
@@ -222,7 +222,7 @@ impl Tls {
 
     /// Waits until a client's certificate `chain` has expired, or its authority is withdrawn.
     /// Never completes for an empty chain. Cancel safe.
-    pub(crate) async fn distrusts(&self, chain: &[CertificateDer<'_>]) {
+    pub(crate) async fn until_distrusted(&self, chain: &[CertificateDer<'_>]) {
         let Some((certificate, intermediates)) = chain.split_first() else {
             return pending().await;
         };
@@ -297,7 +297,8 @@ impl Loaded {
             .with_client_cert_verifier(verifier.clone())
             .with_cert_resolver(Arc::new(resolver.clone()));
 
-        // If a client closes its connection with a session ticket unread, its kernel sends a reset.
+        // Send no session tickets. A client that closes its connection without having read one
+        // makes its kernel send a reset.
         config.send_tls13_tickets = 0;
 
         let secret = match certificates {
@@ -402,8 +403,9 @@ impl ResolvesServerCert for Resolver {
             return Some(given.clone());
         }
 
-        // Whoever can redirect a name to this server must not get a certificate for it. So the
-        // name that the client asks for is added only if it is one of these two.
+        // The name that the client asks for is added only if it is one of these two. Otherwise
+        // whoever can redirect another server's name to this one would make it pass for that
+        // server.
         let built_in = asked.filter(|name| [MEMBER_SERVER_NAME, "localhost"].contains(name));
         let mut names = self.hosts.clone();
         names.extend(built_in.map(str::to_owned));
