@@ -136,7 +136,7 @@ impl Authenticator {
         self.launcher.as_ref().is_some_and(|launcher| launcher.has(digest))
     }
 
-    /// Identifies the sender of `request`.
+    /// Identifies the sender of `request`. The use of a named token is recorded in the background.
     pub(crate) fn identify<B>(&self, request: &Request<B>) -> Result<Caller, Problem> {
         let token = presented_token(request.headers());
         let digest = token.and_then(Token::digest);
@@ -395,7 +395,8 @@ impl User {
 
     /// Checks that the user still exists, and has the credentials and permissions that it has used.
     fn recheck(&self, access: &Arc<Access>) -> Result<(), Problem> {
-        // Each change of access makes a new `Arc`, so the same address means the same state.
+        // Each change of access makes a new `Arc`, and the `Weak` keeps the old address from being
+        // reused. So the same address means the same state.
         let mut checked = self.checked.lock();
         if checked.access.as_ptr() == Arc::as_ptr(access) {
             return Ok(());

@@ -68,7 +68,8 @@ impl Credentials {
             return Ok(None);
         }
 
-        let bytes = read_private(&file, 1, BYTES_MAX)?;
+        let bytes_min = 1;
+        let bytes = read_private(&file, bytes_min, BYTES_MAX)?;
         let damaged = |_| {
             format!("{} is corrupt: empty the directory, and invite the node again", file.display())
         };

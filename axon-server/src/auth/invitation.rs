@@ -37,6 +37,8 @@ pub const VALID_FOR_MAX: Duration = INVITATION_LIFETIME;
 /// The label under which the key of the HMAC is derived from the cluster's secret.
 const PURPOSE: &str = "axon invitations";
 const PREFIX: &str = "axon-";
+/// The host in the HMAC of an invitation that names none.
+const NO_HOST: &str = "";
 /// The size of an uncompressed P-256 public key.
 const AUTHORITY_BYTES: usize = 65;
 
@@ -196,7 +198,7 @@ pub(crate) fn verify(
     let code = Code(code.try_into().map_err(|_| "the invitation is malformed")?);
 
     if !code.is_for(secret, host) {
-        if !code.is_for(secret, "") {
+        if !code.is_for(secret, NO_HOST) {
             return Err("the invitation is for another host or cluster, or the secret was rotated");
         }
 

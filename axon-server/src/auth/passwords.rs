@@ -26,7 +26,8 @@ use tokio::time::{sleep, timeout};
 /// The longest password, in bytes.
 const BYTES_MAX: usize = 1024;
 
-/// How long an attempt waits for its turn. The budget of strangers bounds how many do.
+/// How long an attempt waits for its turn. The small budget for callers without credentials bounds
+/// how many wait.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(15);
 const FAILURE_PAUSE: Duration = Duration::from_millis(250);
 /// How many addresses each set of [`Outcomes`] holds.
@@ -92,7 +93,8 @@ impl Turn {
     /// Returns `hash` if `password` matches it. Pass `None` for an unknown user, or one without a
     /// password.
     pub(crate) async fn verify(self, password: String, hash: Option<String>) -> Option<String> {
-        // A task of its own: a client that disconnects must not end its turn early.
+        // A task of its own. Otherwise a client could release its guards by disconnecting, and so
+        // skip the failure pause, or start another hash while this one is still computed.
         tokio::spawn(self.verify_and_release(password, hash)).await.ok()?
     }
 
@@ -123,7 +125,8 @@ impl Passwords {
     pub(crate) async fn turn(&self, address: IpAddr, user: &str) -> Result<Turn, Problem> {
         let address = network(address);
 
-        // From the narrowest queue to the widest, so that each key has one attempt in the next.
+        // Each queue lets one attempt into the next, wider one. So however many attempts an address
+        // makes, only one of them is ahead of those of other addresses.
         let waiting = async {
             let attempt = self.attempts.take((address, user.into())).await;
             let mut hashing = vec![self.addresses.take(address).await];
