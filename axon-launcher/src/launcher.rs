@@ -143,7 +143,7 @@ async fn reload_secret(
 ) {
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
-        if !file.has_changed() {
+        if !file.take_change() {
             continue;
         }
 

@@ -11,8 +11,12 @@ use std::path::Path;
 
 /// Reads the file of `--archive-key-file`.
 pub fn key(file: &Path) -> Result<Key, String> {
+    // `Key::new` checks the exact length.
+    const BYTES_MIN: usize = 1;
+    const BYTES_MAX: usize = 1024;
+
     let invalid = |reason: String| format!("--archive-key-file: {reason}");
-    let text = read_private(file, 1, 1024).map_err(invalid)?;
+    let text = read_private(file, BYTES_MIN, BYTES_MAX).map_err(invalid)?;
     Key::new(text).map_err(|error| invalid(format!("{} {}", file.display(), error.reason)))
 }
 

@@ -78,8 +78,8 @@ async fn restore_etcd(
         |error: SnapshotError| Error::from(StorageError::mismatch(path, error.to_string()));
     let snapshot = Snapshot::open(file).map_err(unusable)?;
 
-    // Axon's administrator must have a password, while etcd's may have only a certificate. No
-    // password has this hash.
+    // Axon's administrator must have a password, while etcd's may have only a certificate. Then it
+    // gets `!`, which no password matches.
     let mut accounts = snapshot.accounts().map_err(unusable)?;
     if let Some(root) = accounts.users.get_mut(ROOT) {
         root.password.get_or_insert_with(|| "!".into());

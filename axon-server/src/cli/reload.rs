@@ -128,7 +128,7 @@ impl Reloader {
 
     fn reload_secret(&mut self) {
         let Some(file) = &mut self.settings.files.secret else { return };
-        if !file.has_changed() {
+        if !file.take_change() {
             return;
         }
 
@@ -159,7 +159,7 @@ impl Reloader {
         for file in
             [&mut files.certificate, &mut files.key, &mut files.client_ca].into_iter().flatten()
         {
-            any_changed |= file.has_changed();
+            any_changed |= file.take_change();
         }
 
         if any_changed {
@@ -197,7 +197,7 @@ impl Reloader {
 
 /// Replaces `token` if its `file`, which `flag` names, has changed.
 fn reload_token(flag: &str, file: &mut WatchedFile, token: &Token) {
-    if !file.has_changed() {
+    if !file.take_change() {
         return;
     }
 

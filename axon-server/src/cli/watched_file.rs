@@ -52,8 +52,9 @@ impl WatchedFile {
         self.seen = None;
     }
 
-    /// Reports whether the file exists and has changed since the last call.
-    pub fn has_changed(&mut self) -> bool {
+    /// Returns whether the file exists and has changed since the last call. Each change is returned
+    /// only once.
+    pub fn take_change(&mut self) -> bool {
         let found = Version::of(&self.path);
         let changed = found.is_some() && found != self.seen;
         self.seen = found;
@@ -71,19 +72,19 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("file");
         let mut file = WatchedFile::new(path.clone());
-        assert!(!file.has_changed(), "it is missing");
+        assert!(!file.take_change(), "it is missing");
 
         fs::write(&path, "one").unwrap();
-        assert!(file.has_changed());
-        assert!(!file.has_changed());
+        assert!(file.take_change());
+        assert!(!file.take_change());
 
         fs::write(path.with_extension("new"), "two").unwrap();
         fs::rename(path.with_extension("new"), &path).unwrap();
-        assert!(file.has_changed());
+        assert!(file.take_change());
 
         fs::remove_file(&path).unwrap();
-        assert!(!file.has_changed(), "what was read stays in use");
+        assert!(!file.take_change(), "what was read stays in use");
         fs::write(&path, "two").unwrap();
-        assert!(file.has_changed());
+        assert!(file.take_change());
     }
 }

@@ -30,6 +30,12 @@ const LEAF: u16 = 2;
 /// The size of the header of a page, and of that of a bucket.
 const HEADER_BYTES: usize = 16;
 const ELEMENT_BYTES: usize = 16;
+
+// The offsets of the fields in the header of a page.
+const FLAGS_AT: usize = 8;
+const ELEMENTS_AT: usize = 10;
+const OVERFLOW_PAGES_AT: usize = 12;
+
 /// The largest page with its overflow. A leaf has a few values, however large they are.
 const PAGE_BYTES_MAX: u64 = 128 << 20;
 /// No tree with pages of at least two elements is deeper.
@@ -102,7 +108,7 @@ impl Database {
         let mut page = vec![0; self.page_bytes as usize];
         self.file.read_exact_at(&mut page, offset)?;
 
-        let overflow_pages = u32::from_le_bytes(array(&page, 12)?);
+        let overflow_pages = u32::from_le_bytes(array(&page, OVERFLOW_PAGES_AT)?);
         let pages = 1 + u64::from(overflow_pages);
         if id + pages > self.pages || pages * self.page_bytes > PAGE_BYTES_MAX {
             return Err(out_of_range());
@@ -139,7 +145,7 @@ impl Entries<'_> {
     /// Walks the tree depth first, up to the next element of a leaf.
     fn advance(&mut self) -> Result<Option<Entry>> {
         while let Some(Position { page, next }) = self.path.last_mut() {
-            let elements = u16::from_le_bytes(array(page, 10)?).into();
+            let elements = u16::from_le_bytes(array(page, ELEMENTS_AT)?).into();
             if *next >= elements {
                 self.path.pop();
                 continue;
@@ -148,7 +154,7 @@ impl Entries<'_> {
             let element = HEADER_BYTES + *next * ELEMENT_BYTES;
             *next += 1;
 
-            let flags = u16::from_le_bytes(array(page, 8)?);
+            let flags = u16::from_le_bytes(array(page, FLAGS_AT)?);
             let child = match flags {
                 LEAF => return leaf_entry(page, element).map(Some),
                 BRANCH => u64::from_le_bytes(array(page, element + 8)?),

@@ -274,7 +274,8 @@ impl Settings {
 
     /// Returns where the certificate of the API comes from; `None` if the node has no TLS.
     fn certificates(&self) -> Option<Certificates> {
-        // What an invited node authenticates with is not the cluster's secret, and issues nothing.
+        // On an invited node, `config.secret` is made of its credentials. That is not the cluster's
+        // secret, so the node cannot issue certificates with it.
         let secret = if self.credentials.is_some() { None } else { self.config.secret.clone() };
 
         if let (Some(certificate), Some(key)) = (&self.files.certificate, &self.files.key) {
