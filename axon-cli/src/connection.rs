@@ -1,4 +1,7 @@
 //! Decides which cluster is meant, and sends requests to it.
+//!
+//! A *context* has the addresses and the credentials of a cluster. It may be stored under a name
+//! ([`Contexts`]).
 
 use crate::context::{Context, Contexts};
 use crate::failure::{Exit, Failure, Result, malformed};
@@ -287,8 +290,9 @@ pub struct Consent {
 }
 
 impl Consent {
-    /// Reports whether to do `action`, such as "delete 3 keys". Fails if the user declines.
-    pub fn allows(&self, axon: &Axon, action: impl Display) -> Result<bool> {
+    /// Asks the user to confirm `action`, such as "delete 3 keys", unless `--yes` was passed. Fails
+    /// if the user declines. A dry run only prints the action, and returns `false`.
+    pub fn confirm(&self, axon: &Axon, action: impl Display) -> Result<bool> {
         let action = format!("{action} in {}", axon.label);
         if self.dry_run {
             terminal::say(format_args!("would {action}"));

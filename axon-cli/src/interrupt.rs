@@ -35,6 +35,11 @@ pub fn set_state(text: impl Into<String>) {
     *lock(&STATE) = text.into();
 }
 
+/// Withdraws the statement of [`set_state`], so that none is printed.
+pub fn clear_state() {
+    lock(&STATE).clear();
+}
+
 /// Runs `write`. If its outcome stays unknown, the report has `advice`.
 pub async fn writing<T, E: Into<Failure>>(
     advice: impl Into<String>,

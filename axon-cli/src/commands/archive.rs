@@ -228,7 +228,7 @@ impl RestorePrefix {
         let Plan { created, changed, deleted, .. } = plan;
         let action =
             format!("create {created}, change {changed} and delete {}", counted(deleted, "key"));
-        if !self.consent.allows(axon, action)? {
+        if !self.consent.confirm(axon, action)? {
             return Ok(());
         }
         self.apply(axon, &plan, &archived).await

@@ -76,7 +76,8 @@ async fn save(axon: &Axon, path: &Path, key: Option<Key>) -> Result {
     let mut file = NewFile::create(path)?;
     interrupt::set_state(file.state_if_interrupted());
 
-    let bar = terminal::bar(0, "{spinner} {bytes}, {bytes_per_sec}");
+    let unknown_length = 0;
+    let bar = terminal::bar(unknown_length, "{spinner} {bytes}, {bytes_per_sec}");
     let mut parts = axon.client.download("/v1/backup").await?;
     let mut encryptor = key.map(Encryptor::new);
     while let Some(mut part) = parts.try_next().await? {

@@ -84,7 +84,8 @@ impl<'a> Writer<'a> {
     pub async fn write(&mut self, key: Bytes, value: Option<Bytes>, lease: KeyLease) -> Result {
         let bytes = key.len() + value.as_ref().map_or(0, Bytes::len);
 
-        // A second operation and a compare may follow, and must be in the same transaction.
+        // Leave room for the delete and the compare that `take_from` or `only_if` may add: they
+        // must be in the same transaction as this write.
         let is_full =
             self.next.ops.len() + 2 > OPERATIONS_MAX || self.next.compares.len() == COMPARES_MAX;
         if is_full || self.next.bytes + bytes > BYTES_MAX {

@@ -237,6 +237,7 @@ async fn fetch_new_events(
                     }
                 }
             }
+            // With --follow, the error would otherwise be repeated every second.
             Err(failure) if is_first_round => {
                 terminal::say(format_args!("{}: {}", member.name, failure.message));
             }
@@ -372,7 +373,7 @@ async fn remove(axon: &Axon, member: &str, consent: Consent) -> Result {
     if consent.dry_run {
         check_removal(axon, &name).await?;
     }
-    if !consent.allows(axon, format_args!("remove {name} ({state})"))? {
+    if !consent.confirm(axon, format_args!("remove {name} ({state})"))? {
         return Ok(());
     }
 

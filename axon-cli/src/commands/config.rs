@@ -138,8 +138,8 @@ async fn set(
 
     let effect = if shortens_history { ", and delete the history beyond that" } else { "" };
     let action = format!("set {name} to {}{effect}", escaped(value));
-    // Other changes need no confirmation, but `allows` also prints a dry run and ends it.
-    if (shortens_history || consent.dry_run) && !consent.allows(axon, action)? {
+    // Other changes need no confirmation, but `confirm` also prints a dry run and ends it.
+    if (shortens_history || consent.dry_run) && !consent.confirm(axon, action)? {
         return Ok(());
     }
 

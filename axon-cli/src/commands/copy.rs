@@ -47,7 +47,7 @@ impl Remove {
 
         let query = axon.store.prefix(&prefix);
         let count = preview_query(query.clone().read_only(), &prefix, |key| escaped(key)).await?;
-        if !self.consent.allows(axon, format_args!("delete {}", counted(count, "key")))? {
+        if !self.consent.confirm(axon, format_args!("delete {}", counted(count, "key")))? {
             return Ok(());
         }
 
@@ -98,7 +98,8 @@ async fn remove_in_steps(axon: &Axon, mut range: KeyRange, count: u64) -> Result
     let mut first_revision = None;
 
     loop {
-        // Not with a cursor: on a full disk, its revision is soon compacted.
+        // Each page is read at the latest revision. A cursor would stay at that of the first page,
+        // and fail once that is compacted, which happens soon on a full disk.
         let page = axon.store.range(range.clone()).keys_only().limit(LIMIT_MAX).page().await?;
         let began = *first_revision.get_or_insert(page.revision);
 
@@ -235,9 +236,9 @@ impl Transfer {
             return Err(absent(source).hint("--prefix takes all keys that begin with it"));
         };
 
-        // A single key needs no confirmation. In a dry run, `allows` only prints the action.
+        // A single key needs no confirmation. In a dry run, `confirm` only prints the action.
         if self.consent.dry_run {
-            self.consent.allows(axon, format_args!("store {source} as {destination}"))?;
+            self.consent.confirm(axon, format_args!("store {source} as {destination}"))?;
             return Ok(());
         }
 
@@ -265,7 +266,7 @@ impl Transfer {
         warn_of_existing(axon, destination).await;
 
         let action = format!("{} {}", mode.verb(), counted(count, "key"));
-        if !self.consent.allows(axon, action)? {
+        if !self.consent.confirm(axon, action)? {
             return Ok(());
         }
 

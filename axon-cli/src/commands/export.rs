@@ -229,7 +229,7 @@ impl Import {
         self.check_size(axon, largest_value).await?;
 
         preview(first_keys, keys);
-        if !self.consent.allows(axon, format_args!("store {}", counted(keys, "key")))? {
+        if !self.consent.confirm(axon, format_args!("store {}", counted(keys, "key")))? {
             return Ok(());
         }
 

@@ -240,7 +240,7 @@ impl UndoChanges {
         let action = format!("restore {}", counted(plan.restore.len() as u64, "key"));
         if plan.restore.is_empty() {
             terminal::say("nothing to restore");
-        } else if self.consent.allows(axon, action)? {
+        } else if self.consent.confirm(axon, action)? {
             plan = apply(axon, plan).await?;
         }
 
@@ -282,7 +282,8 @@ async fn apply(axon: &Axon, plan: UndoPlan) -> Result<UndoPlan> {
     let skipped = done.skipped.len();
     terminal::say(format_args!("restored {restored} at revision {revision}, skipped {skipped}"));
 
-    // The undo is known to be a single revision only if that directly follows the plan.
+    // An undo may take several revisions, of which `axon undo` would then take back only the last.
+    // It is known to be a single one only if that directly follows the plan.
     if revision == planned_at.next() && !done.restore.is_empty() {
         terminal::say(format_args!("to undo: {} undo {revision}", axon.command));
     }

@@ -151,7 +151,7 @@ impl Job {
         watchdog.arm(NO_GROUP, kill_at()).await?;
 
         let mut child = self.spawn(held.token(), &marker)?;
-        interrupt::set_state("");
+        interrupt::clear_state();
         let group = child.id().expect("it was not waited for").cast_signed();
         let signal = |signal| signal_job(group, &marker, signal);
 

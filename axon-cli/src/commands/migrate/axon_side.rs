@@ -58,7 +58,8 @@ impl Axon {
         Err(unknown.expect("an attempt has had no outcome").into())
     }
 
-    /// Runs a `follower` until the migration has left its `phase`. Returns the new one.
+    /// Runs `follower`, which replays the revisions of one store in the other, until the migration
+    /// has left `phase`. Returns the new phase.
     pub async fn follow_during(
         &self,
         phase: Phase,
@@ -69,7 +70,7 @@ impl Axon {
             Err(failure) = follower => {
                 // After a switch, the follower may be the first to notice, and fail because clients
                 // write to its target. That is no failure if the phase has changed.
-                interrupt::set_state("");
+                interrupt::clear_state();
                 self.phase_after(phase).await.ok_or(failure)
             }
         }

@@ -34,7 +34,8 @@ pub async fn run(etcd: &Etcd, axon: &Axon) -> Result {
         "etcd no longer follows Axon; repeat the command before one of etcd's leases expires",
     );
 
-    // etcd's leases are renewed from the start: becoming the writer may take longer than a TTL.
+    // etcd's leases are renewed even before this command is the writer. Otherwise a short one could
+    // expire while it waits for the `WRITER_LEASE`.
     let follower = async {
         tokio::select! {
             result = retry_transient(async || keep_leases_alive(etcd).await) => result,
@@ -52,7 +53,7 @@ async fn write(etcd: &Etcd, axon: &Axon) -> Result {
 
     // Check for divergence first, so that nothing is compacted in an etcd that has diverged.
     let mut mirror = Mirror::new(axon, etcd);
-    retry_transient(async || mirror.position().await.map(drop)).await?;
+    retry_transient(async || mirror.verified_position().await.map(drop)).await?;
 
     tokio::select! {
         result = retry_transient(async || mirror.follow().await) => result,
@@ -61,7 +62,8 @@ async fn write(etcd: &Etcd, axon: &Axon) -> Result {
     }
 }
 
-/// Takes the [`WRITER_LEASE`]. If an attempt without an answer has granted it, that one expires.
+/// Takes the [`WRITER_LEASE`], waiting for an existing one to expire. That may be the lease of a
+/// killed command, or this command's own, from an attempt whose response was lost.
 async fn become_writer(etcd: &Etcd) -> Result {
     let deadline = Instant::now() + WRITER_TIMEOUT;
 
@@ -85,7 +87,8 @@ async fn stay_writer(etcd: &Etcd) -> Result {
     }
 }
 
-/// Keeps all of etcd's leases alive. One that expired there would make a revision of etcd's own.
+/// Keeps all of etcd's leases alive. If one expired, etcd would delete its keys in a revision that
+/// Axon does not have, and the stores would diverge.
 async fn keep_leases_alive(etcd: &Etcd) -> Result {
     // When each lease must be renewed next: after a tenth of its TTL.
     let mut renewals: HashMap<LeaseId, Instant> = HashMap::new();
@@ -115,7 +118,8 @@ async fn compact(etcd: &Etcd, axon: &Axon) -> Result {
     loop {
         sleep(COMPACTION_INTERVAL).await;
 
-        // If etcd is behind that, the follower fails, and etcd keeps its history.
+        // If etcd has not reached that revision, Axon has compacted changes that etcd still needs.
+        // The follower fails on that, and etcd keeps its history.
         let due = axon.migration().await?.compacted_revision;
         if compacted < due && due <= etcd.revision().await? {
             etcd.compact(due).await?;

@@ -249,7 +249,8 @@ impl RevisionCheck {
             return Some("the revision changes more than one write of Axon can: compact it");
         }
 
-        // Of a compacted revision, only the result is copied.
+        // Up to the compacted revision only the resulting keys are copied, so a key that is changed
+        // twice is no problem there.
         let is_repeated = !self.keys.insert(change.key().clone());
         (is_repeated && self.revision > compacted)
             .then_some("the revision changes the key twice: compact it")

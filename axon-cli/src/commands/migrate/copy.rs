@@ -1,4 +1,8 @@
 //! `migrate copy`: loads a snapshot of etcd into Axon, and then follows etcd until the switch.
+//!
+//! The *base* of a migration is the revision up to which etcd was compacted when the snapshot was
+//! taken. Up to there, Axon must be loaded from a snapshot. Later revisions can also come from a
+//! watch.
 
 use super::check::{check, not_empty};
 use super::etcd::Etcd;
@@ -23,14 +27,15 @@ pub async fn run(etcd: &Etcd, axon: &Axon, directory: &Path) -> Result {
     // One call outside of the retry loop, so that a wrong address fails at once.
     etcd.header().await?;
 
-    // The file outlives an interruption: by then etcd may have compacted its revisions.
+    // The file is kept after an interruption. A new snapshot could not continue the copy if etcd
+    // has been compacted further by then.
     let path = directory.join(format!("axon-migrate-{}.snapshot", axon.client.cluster_id()));
     interrupt::set_state(format!("{RESUME}\netcd's snapshot stays in {}", path.display()));
     let loaded = retry_transient(async || load(etcd, axon, &path).await).await;
 
     // A signal never gets here. After success or a final error, the file is no longer needed.
     let _ = fs::remove_file(&path);
-    interrupt::set_state("");
+    interrupt::clear_state();
     loaded?;
 
     interrupt::set_state(RESUME);
@@ -41,7 +46,7 @@ pub async fn run(etcd: &Etcd, axon: &Axon, directory: &Path) -> Result {
     });
     let phase = axon.follow_during(Phase::Following, follower).await?;
 
-    interrupt::set_state("");
+    interrupt::clear_state();
     if phase != Phase::Switched {
         return Err(Exit::Condition.because("the migration was aborted"));
     }

@@ -73,7 +73,8 @@ impl Side for Etcd {
     }
 
     async fn leases(&self) -> Result<BTreeSet<LeaseId>> {
-        // A member lists its own leases. After a read it has applied every earlier grant.
+        // A member lists the leases in its own state, which may lag. After this linearizable read,
+        // it has applied every earlier grant.
         self.header().await?;
         Ok(self.list_leases().await?.into_iter().filter(|lease| *lease != WRITER_LEASE).collect())
     }
@@ -122,7 +123,8 @@ impl Etcd {
     async fn make_revision(&self, source: &impl Side, changes: &[Change]) -> Result {
         let revision = changes[0].revision();
 
-        // The compares guard only the first keys, so a larger revision checks etcd's position.
+        // If the revision has more keys than the compares guard, they would miss a foreign write to
+        // one of the others. So check that etcd is still at the previous revision.
         if changes.len() > GUARDED_KEYS && self.revision().await?.next() != revision {
             return Err(foreign_write(revision));
         }
@@ -140,7 +142,7 @@ impl Etcd {
             Ok(_) if changes_of(self, revision).await? == changes => self.revision().await?,
             Ok(_) => return Err(foreign_write(revision)),
             Err(status) if is_over_limit(&status) => {
-                if !self.delete_range(changes).await? {
+                if !self.try_delete_as_range(changes).await? {
                     return Err(cannot_take(changes, status));
                 }
                 self.revision().await?
@@ -156,16 +158,18 @@ impl Etcd {
         let leases = changes.iter().filter_map(|change| change.stored()?.lease);
 
         for lease in leases.collect::<BTreeSet<_>>() {
-            // If it has ended in the source, a later revision removes its keys.
+            // If the lease has ended in the source, its TTL is unknown, and a placeholder will do:
+            // a later revision removes its keys.
             let ttl = source.ttl(lease).await?.unwrap_or(Duration::from_millis(UNKNOWN_TTL_MILLIS));
             self.grant(lease, ttl).await?;
         }
         Ok(())
     }
 
-    /// Makes a revision that is too large for a transaction. Returns `false` unless it deletes all
-    /// keys of a range, and does nothing else.
-    async fn delete_range(&self, changes: &[Change]) -> Result<bool> {
+    /// Makes a revision that is too large for a transaction, as one delete of a range. That works
+    /// only if `changes` delete all keys of a range and do nothing else. Otherwise it changes
+    /// nothing, and returns `false`.
+    async fn try_delete_as_range(&self, changes: &[Change]) -> Result<bool> {
         let only_deletes = changes.iter().all(|change| change.stored().is_none());
         if !only_deletes || !changes.is_sorted_by_key(Change::key) {
             return Ok(false);
@@ -189,8 +193,9 @@ impl Etcd {
 /// Returns the transaction that makes `changes`. It has no effect if it is repeated, or if others
 /// have changed one of its first keys meanwhile.
 ///
-/// No compare stops a copy that arrives after the key that it creates was deleted again. Then the
-/// stores diverge, which the next revision or check finds.
+/// One case escapes the compares: the transaction creates a key, a later revision deletes it, and
+/// then a delayed duplicate of the transaction arrives. That creates the key again. The stores then
+/// diverge, which the next revision or check finds.
 fn transaction(changes: &[Change]) -> TxnRequest {
     let compare = changes.iter().take(GUARDED_KEYS).flat_map(guards).collect();
 

@@ -1,6 +1,8 @@
 //! Keeps one store equal to another, revision by revision. It works alike in both directions.
 //!
-//! A mirror has no durable state: the target's revision says where to continue.
+//! The *source* is the store that takes the writes. A *follower*, the running `copy` or `back`
+//! command, replays its revisions in the *target*. The target's revision is its *position*. That
+//! says where to continue, so a mirror has no durable state.
 
 use crate::failure::{Exit, Failure, Result};
 use crate::terminal;
@@ -84,8 +86,9 @@ impl<'a, Source: Side, Target: Side> Mirror<'a, Source, Target> {
         Self { source, target, copied_leases: BTreeSet::new() }
     }
 
-    /// Returns the target's revision, after it has checked that the source has made that one too.
-    pub async fn position(&self) -> Result<Revision> {
+    /// Returns the target's revision. Fails if the stores have diverged: if the source has not made
+    /// that revision, or has made it with other changes.
+    pub async fn verified_position(&self) -> Result<Revision> {
         // Read the target first. In the other order, a running follower could make it seem ahead.
         let position = self.target.revision().await?;
         if position > self.source.revision().await? {
@@ -96,7 +99,8 @@ impl<'a, Source: Side, Target: Side> Mirror<'a, Source, Target> {
         }
 
         // Stores that have diverged do not make the same revision again, so comparing the last one
-        // is enough. If it seems to differ, it may only be compacted: then all keys are compared.
+        // is enough. Its changes may also be missing or incomplete because a store has compacted
+        // it. So if they differ, a comparison of all keys decides.
         let (expected, found) =
             tokio::try_join!(changes_of(self.source, position), changes_of(self.target, position))?;
         let is_same_revision = !expected.is_empty() && expected == found;
@@ -109,10 +113,11 @@ impl<'a, Source: Side, Target: Side> Mirror<'a, Source, Target> {
 
     /// Applies the source's revisions as they are made. Returns only after an error.
     pub async fn follow(&mut self) -> Result {
-        let mut position = self.position().await?;
+        let mut position = self.verified_position().await?;
         let mut revisions = self.source.revisions(position.next()).await?;
 
-        let bar = terminal::bar(0, "{wide_bar} revision {pos} of {len}");
+        let unknown_length = 0;
+        let bar = terminal::bar(unknown_length, "{wide_bar} revision {pos} of {len}");
         let mut has_caught_up = false;
         let mut checks = interval(CHECK_INTERVAL);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -140,7 +145,7 @@ impl<'a, Source: Side, Target: Side> Mirror<'a, Source, Target> {
                 _ = checks.tick() => {
                     let source_revision = self.check_revisions(position).await?;
                     bar.set_length(source_revision.0);
-                    self.copy_leases().await?;
+                    self.sync_leases().await?;
                 }
             }
         }
@@ -162,15 +167,16 @@ impl<'a, Source: Side, Target: Side> Mirror<'a, Source, Target> {
 
     /// Gives the target the source's leases, and ends its others. Nothing else may apply revisions
     /// meanwhile: they could attach keys to a lease that is about to end.
-    pub async fn copy_leases(&mut self) -> Result {
-        let ended = self.add_leases().await?;
+    pub async fn sync_leases(&mut self) -> Result {
+        let only_in_target = self.add_leases().await?;
 
-        // If there was a switch meanwhile, these are the leases of the target's new clients.
-        if ended.is_empty() || !self.source.takes_writes().await? {
+        // If there was a switch meanwhile, the clients now take their leases in the target. The
+        // source lacks those although they are in use, so they must not be ended.
+        if only_in_target.is_empty() || !self.source.takes_writes().await? {
             return Ok(());
         }
 
-        for leases in ended.chunks(BATCH_LEASES) {
+        for leases in only_in_target.chunks(BATCH_LEASES) {
             self.target.end_leases(leases).await?;
         }
         Ok(())
@@ -178,13 +184,14 @@ impl<'a, Source: Side, Target: Side> Mirror<'a, Source, Target> {
 
     /// Gives the target the source's leases. Returns those that only the target has.
     pub async fn add_leases(&mut self) -> Result<Vec<LeaseId>> {
-        // List the target first. A lease that is then missing in the source has ended there; in the
-        // other order it could be a new one.
+        // List the target first: a lease that is then missing in the source has ended there. In the
+        // other order, one that is granted and reaches the target between the two calls would look
+        // ended.
         let present = self.target.leases().await?;
         let wanted = self.source.leases().await?;
 
-        // A lease that the target has is still copied once, because a key may have created it with
-        // a placeholder for its TTL.
+        // What is missing is judged by `copied_leases`, not by `present`: a replayed key may have
+        // created its lease in the target, with a placeholder for the TTL.
         self.copied_leases.retain(|lease| present.contains(lease));
         let missing: Vec<_> = wanted.difference(&self.copied_leases).copied().collect();
 
@@ -205,7 +212,8 @@ impl<'a, Source: Side, Target: Side> Mirror<'a, Source, Target> {
     }
 
     /// Corrects the target's times to live (`present`) where they differ from the source's
-    /// (`wanted`). A lease may have been revoked and granted again with another TTL.
+    /// (`wanted`). [`add_leases`](Self::add_leases) copies each only once, so it misses a lease
+    /// that was revoked and granted again with another TTL.
     pub async fn correct_ttls(&self, mut wanted: Ttls, present: &Ttls) -> Result {
         wanted.retain(|lease, ttl| present.get(lease).is_some_and(|found| found != ttl));
         if wanted.is_empty() {
@@ -252,7 +260,8 @@ impl<'a, Source: Side, Target: Side> Mirror<'a, Source, Target> {
         }
     }
 
-    /// Compares the changes of the revisions `after` one and `upto` another, which both must have.
+    /// Fails unless both stores have made the same changes in the revisions after `after`, up to
+    /// and including `upto`. Both must have reached `upto`.
     pub async fn compare_revisions(&self, after: Revision, upto: Revision) -> Result {
         if after == upto {
             return Ok(());

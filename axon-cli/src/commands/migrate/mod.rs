@@ -219,7 +219,7 @@ async fn abort(axon: &Axon, consent: &Consent) -> Result {
     };
 
     let action = format!("stop following etcd, and take writes with {keys}");
-    if !consent.allows(axon, action)? {
+    if !consent.confirm(axon, action)? {
         return Ok(());
     }
     axon.migrate(Step::Abort).await?;

@@ -55,8 +55,8 @@ pub async fn run(etcd: &Etcd, axon: &Axon) -> Result {
 
     // A lag means nothing if both have taken writes, so fail if the stores have diverged.
     match status.phase {
-        Phase::Following => Mirror::new(etcd, axon).position().await.map(drop),
-        Phase::Switched => Mirror::new(axon, etcd).position().await.map(drop),
+        Phase::Following => Mirror::new(etcd, axon).verified_position().await.map(drop),
+        Phase::Switched => Mirror::new(axon, etcd).verified_position().await.map(drop),
         Phase::None | Phase::Copying => Ok(()),
     }
 }

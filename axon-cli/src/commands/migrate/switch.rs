@@ -2,6 +2,10 @@
 //!
 //! All that takes long is done while the clients still run. After they have stopped, only the last
 //! revisions are compared. So the pause does not depend on the size of the store.
+//!
+//! The *source* is the store that takes the writes so far, and the *target* is the other one. This
+//! command replays no revision itself: it waits for the *follower*, a `migrate copy` or `migrate
+//! back` that runs beside it.
 
 use super::check::{check_accounts, warn_of_alarms};
 use super::copy::verify_source;
@@ -83,9 +87,9 @@ impl Switch {
         // The switch was made already. Repeating it succeeds only if the stores have not diverged:
         // otherwise clients that move now would lose writes.
         if is_on_axon {
-            Mirror::new(axon, etcd).position().await?;
+            Mirror::new(axon, etcd).verified_position().await?;
         } else {
-            Mirror::new(etcd, axon).position().await?;
+            Mirror::new(etcd, axon).verified_position().await?;
         }
 
         let document = json!({ "primary": primary.to_lowercase() });
@@ -112,6 +116,7 @@ impl Switch {
         }
 
         let revision = self.hand_over(Mirror::new(etcd, axon)).await?;
+        // `accounts` was read before the hand-over. Axon would miss any change since then.
         if etcd.auth_revision().await?.is_some_and(|current| current != auth_revision) {
             let text = "etcd's users or roles have changed meanwhile";
             return Err(Exit::Condition.because(text).hint("repeat the command"));
@@ -155,25 +160,29 @@ impl Switch {
         let Mirror { source, target, .. } = mirror;
 
         // While the clients run: check for divergence, and compare all keys.
-        mirror.position().await?;
+        mirror.verified_position().await?;
         let compared = source.revision().await?;
         wait_for_revision(target, compared).await?;
         mirror.compare_keys(compared).await?;
         terminal::say(format_args!("all keys are equal at revision {compared}"));
 
-        // Catch up with what was written meanwhile, so that little is left for the pause.
+        // Catch up with what was written meanwhile, so that little is left for the pause. Leases
+        // are only added here: the follower still applies revisions, which could attach a key to a
+        // lease that is about to be ended.
         mirror.add_leases().await?;
         let caught_up = wait_for_small_lag(source, target).await?;
         mirror.compare_revisions(compared, caught_up).await?;
 
         self.stop_clients(Source::NAME).await?;
 
-        // Without their clients, leases would expire in both stores: now, or before `back` keeps
-        // them alive.
+        // The stopped clients send no keepalives, so each lease gets its full time in both stores
+        // (in the source by `drain`). Otherwise it could expire and delete its keys before the
+        // clients are back, or before `migrate back` has begun to renew etcd's leases.
         let ((source_ttls, revision), target_ttls) =
             tokio::try_join!(drain(&mirror, caught_up), target.renew_leases())?;
 
-        mirror.copy_leases().await?;
+        // No revision is applied any more, so leases that only the target has can be ended.
+        mirror.sync_leases().await?;
         mirror.correct_ttls(source_ttls, &target_ttls).await?;
 
         // Neither store may have been written to since.
