@@ -1,5 +1,7 @@
 //! Decommissioning: removes a node from the membership, stops it and deletes its directory.
 //!
+//! A *mark* in the node's entry of the manifest ([`Decommission`]) records how far that has got.
+//!
 //! ```text
 //!   step                                             if killed after it, the next start ...
 //! 1 save the mark `removing`                         continues with 2
@@ -55,7 +57,9 @@ pub async fn resume(supervisor: &Supervisor, name: &NodeName) -> Result<(), Cont
     let node = supervisor.nodes.find(name.as_str())?;
     let Ok(_taking_down) = supervisor.taking_down.try_lock() else { return Ok(()) };
     let Ok(_request) = node.request_lock.try_lock() else { return Ok(()) };
-    decommission(supervisor, &node, || {}).await
+
+    let on_removed = || {};
+    decommission(supervisor, &node, on_removed).await
 }
 
 /// Steps 2 to 8. Calls `on_removed` after step 5.
@@ -117,8 +121,9 @@ async fn remove_and_stop(supervisor: &Supervisor, node: &NodeHandle) -> Result<(
     }
 
     if let Err(error) = remove(supervisor, node).await {
-        // While the launcher stops its nodes, none of them responds. That is no reason to give up:
-        // the next launcher continues.
+        // Give up only if the node is certainly still a member. An exception is a launcher that is
+        // stopping its nodes: the removal has then failed because none of them responds, and the
+        // next launcher continues it.
         let is_not_removed =
             matches!(error, ControlError::Rejected(_) | ControlError::Unavailable(_));
         if is_not_removed && !supervisor.nodes.is_stopping() {
@@ -130,8 +135,8 @@ async fn remove_and_stop(supervisor: &Supervisor, node: &NodeHandle) -> Result<(
     node.stop().await;
     node.until_stopped().await?;
 
-    // The node may have joined again before it stopped. It was removed once, so the mark stays,
-    // whatever the response.
+    // The node may have joined again before it stopped, so remove it once more. The first removal
+    // has succeeded, so no error here may say that nothing was changed, and the mark stays.
     remove(supervisor, node).await.map_err(|error| {
         ControlError::OutcomeUnknown(format!("{error}. The launcher keeps retrying"))
     })

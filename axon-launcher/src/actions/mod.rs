@@ -120,7 +120,7 @@ impl Actions {
         if !is_urgent(action.as_str()) {
             nodes.check_not_stopping()?;
             if if_busy == IfBusy::Wait {
-                self.until_idle(name).await;
+                self.end_running_operation(name).await;
             }
         }
 
@@ -208,8 +208,9 @@ impl Actions {
         let Supervisor { data, manifest, .. } = &self.supervisor;
         let has_directory = data.found_nodes()?.contains(&name.to_string());
 
-        // Members that the launcher does not run count, too. A decommission removes members by
-        // name, so deleting the new node would remove its namesake.
+        // The name must also differ from those of members that the launcher does not run. A
+        // decommission removes members by name, so deleting the new node would remove that member
+        // too.
         let is_member = cluster_state(self).await.node(name.as_str()).is_some();
 
         let create = |manifest: &mut Manifest| {
@@ -281,7 +282,7 @@ impl Actions {
     }
 
     /// Waits for the running operation on a node, and cancels it once it only waits.
-    async fn until_idle(&self, name: &NodeName) {
+    async fn end_running_operation(&self, name: &NodeName) {
         let running = self.operations.list().into_iter().find(|operation| {
             operation.node.as_deref() == Some(name.as_str()) && operation.state == Progress::Running
         });

@@ -13,6 +13,8 @@
 //! 6 recovery.json is deleted
 //! ```
 //!
+//! A *marker* is the file in a node's directory that names the node and its cluster.
+//!
 //! The launcher's lock is held throughout, and the server rejects a directory whose node is still
 //! running.
 
@@ -220,7 +222,8 @@ fn update_files(
     }
     data.update_marker(&plan.survivor, plan.lost, cluster.id)?;
 
-    // Only the survivor is a member of the new cluster, so other decommissions are complete.
+    // No other node is a member of the new cluster. So one that was being decommissioned needs no
+    // removal any more, and is just dropped.
     manifest.nodes.retain(|node| node.name == plan.survivor || node.decommission.is_none());
     for node in &mut manifest.nodes {
         node.decommission = None;

@@ -47,6 +47,8 @@ async fn restart(actions: &Actions, name: &str, run: &Run) -> Result<(), Control
     run.unless_cancelled(until_others_are_ready(actions, name)).await??;
 
     run.note("stopping");
+    // The lock keeps other actions from starting, stopping or deleting the node until it is started
+    // again.
     let request_lock = take_down(actions, &node, Action::Restart, QuorumLoss::Forbidden).await?;
 
     run.note("starting");

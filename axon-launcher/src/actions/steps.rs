@@ -4,12 +4,14 @@
 //!   or cancel the start, and no other request reaches the node.
 //! * Only one node at a time is taken down, because two actions that are harmless alone could lose
 //!   the quorum together. [`Supervisor::taking_down`] is held from the decision to the stop.
+//!   A plain stop or kill does not take it: those are allowed even if they lose the quorum.
 //! * Leadership is transferred before the leader stops, so that writes do not wait for an election.
 //! * Waiting can be cancelled, and has a deadline.
 //!
 //! The names of the steps come from [`decide`]. Each call of [`Run::begin_step`] or
 //! [`Run::force_step`] here begins the next one of them. Its argument says whether a client may
-//! cancel the operation during that step.
+//! cancel the operation during that step. `force_step` goes on even if the operation is cancelled,
+//! as a stop or a kill may do at any time. It is used where ending would leave the work half done.
 
 use super::{Actions, NewMembership, decommission};
 use crate::data_dir::manifest::{Desired, NodeName};
@@ -143,7 +145,8 @@ async fn replace(actions: &Actions, node: &NodeHandle, run: &Run) -> Result<(), 
         Err(error) => Err(error),
     };
 
-    // Errors are returned only after the start: the node should run even with its old data.
+    // Errors are returned only after the start. Otherwise a failed stop or deletion would leave the
+    // node stopped, although it should run even with its old data.
     run.force_step(Cancel::No);
     let started = bring_up(node, request_lock).await;
     deleted?;
@@ -443,7 +446,7 @@ pub async fn decide_now(
     action: Action,
     name: &NodeName,
 ) -> Result<Decision, ControlError> {
-    // The state of the cluster also has members that the launcher does not run.
+    // Reject a member that the launcher does not run, which `decide` would accept.
     actions.supervisor.nodes.find(name.as_str())?;
 
     let decision = decide(&cluster_state(actions).await, action, name.as_str());

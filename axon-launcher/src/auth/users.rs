@@ -176,6 +176,7 @@ impl Users {
     /// needs polling, because users may be created directly at any node.
     pub async fn poll_for_users(self: Arc<Self>) {
         loop {
+            // The lookup is made only because it updates the marker file.
             self.look_up(&Client::Owner, None).await;
             tokio::time::sleep(VALID_FOR).await;
         }

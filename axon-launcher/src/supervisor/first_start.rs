@@ -34,6 +34,9 @@ const INIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the other nodes wait for the first node to be the leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Interval between warnings that the first node has not reported its cluster id.
+const WARN_EVERY: Duration = Duration::from_mins(1);
+
 /// What is known about the cluster after [`init`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Formation {
@@ -94,7 +97,7 @@ pub async fn start_nodes(supervisor: Supervisor, formation: Formation) {
         Formation::Unconfirmed => {
             // A probe only yields a status if the name and the cluster id are the expected ones.
             let is_confirmed = |view: &View| view.observed.status().is_some();
-            while !node.until(Duration::from_mins(1), is_confirmed).await {
+            while !node.until(WARN_EVERY, is_confirmed).await {
                 tracing::warn!(node = %first.name, "still waiting for the node to report its cluster id");
             }
 

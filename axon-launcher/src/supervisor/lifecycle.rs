@@ -17,6 +17,9 @@
 //!
 //! External causes do not count towards that limit, and are retried indefinitely: a signal says
 //! nothing about the node, and a full disk may be freed at any time.
+//!
+//! A *fault* is an exit in which the replica has halted itself. A process has *settled* once it has
+//! responded for [`SETTLED_AFTER`].
 
 use super::process::ExitReason;
 use axon_server::exit_code;
@@ -176,6 +179,8 @@ impl Failures {
     fn after(self, end: End) -> Self {
         let exits = self.exits.saturating_add(1);
         let own = self.own + u32::from(matches!(end, End::Fault | End::Failed));
+        // Another failure of the node ends a series of faults. An external cause neither ends nor
+        // extends it.
         let faults = match end {
             End::Fault => self.faults + 1,
             End::DiskFull | End::External => self.faults,

@@ -70,6 +70,9 @@ const HISTORY_VARIABLES: [&str; 2] = ["AXON_HISTORY_AGE", "AXON_HISTORY_LATEST_O
 /// The polling interval while waiting for nodes.
 const POLL_EVERY: Duration = Duration::from_millis(20);
 
+/// How long killed nodes may take to exit.
+const KILL_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// Keeps the nodes of a cluster running. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Supervisor {
@@ -126,7 +129,7 @@ impl Supervisor {
     pub async fn kill(&self) {
         join_all(self.nodes.all().iter().map(|node| async move {
             node.kill().await;
-            node.until(Duration::from_secs(5), |view| view.pid.is_none()).await
+            node.until(KILL_TIMEOUT, |view| view.pid.is_none()).await
         }))
         .await;
     }
@@ -237,7 +240,8 @@ impl Supervisor {
             let Some(wanted) = manifest.node(&name) else { continue };
 
             match (wanted.desired, wanted.decommission) {
-                // A node's vote may be needed for its own removal, which continues later.
+                // A node that is being removed is started too: without its vote, the cluster may
+                // lack the quorum to commit the removal.
                 (Desired::Running, None | Some(Decommission::Removing)) => node.start().await,
                 (Desired::Stopped, None) => node.stop().await,
                 // The decommission stops the node itself when it resumes.

@@ -10,6 +10,9 @@
 //!   is checked right before the command.
 //! * Transitions that matter to operators become events, here and nowhere else.
 //! * The task ends when its last [`NodeHandle`] is dropped. The process keeps running.
+//!
+//! A *probe* asks the node for its status over HTTP. An *adopted* process is one that an earlier
+//! launcher started, and that this one has found by its command line.
 
 use super::client::{NodeClient, Observation};
 use super::lifecycle::{self, End, Input, Output, Phase, STOP_GRACE};
