@@ -8,6 +8,9 @@
 //!   counts as stopped in the view at once.
 //! * When no member responds, the last view counts, with all members stopped.
 //! * Unknown values are `None`. The lag is what the leader reports, and unknown without a leader.
+//!
+//! A *view* is the members with their health reports, as one of them sees them. The *verdict* is
+//! the health that follows from a view. A *managed* node is one that the launcher runs.
 
 use crate::report::Replica;
 use crate::wire::{Archive, Cluster, Node, State, millis};

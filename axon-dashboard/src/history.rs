@@ -70,8 +70,9 @@ impl History {
         Loaded { history, incidents, metrics }
     }
 
-    /// Returns what the caller must [`write`](Self::write) now, if anything.
-    pub(crate) fn due(
+    /// Returns what the caller must [`write`](Self::write) now, if anything, and counts it as
+    /// saved.
+    pub(crate) fn take_due(
         &mut self,
         incidents: &Incidents,
         metrics: &Mutex<MetricsHistory>,

@@ -7,6 +7,11 @@
 //!   while there are any.
 //! * Nothing waits for the disk. Without a directory, or while it cannot be written, the history is
 //!   in memory only.
+//!
+//! The *stream* carries changes to the open pages, its *readers* ([`Ring`]). A *sample* is a
+//! member's state from its latest report, and a *tick* has the metrics of one second. The *shared
+//! state* is the incidents and the alert settings, which monitors merge with each other. Its
+//! *revision* counts its changes, and has nothing to do with the store's.
 
 use crate::events::EventLog;
 use crate::events::reported::{MemberEvents, collect, is_recorded};
@@ -284,7 +289,7 @@ impl Monitor {
             self.refresh().await;
             if second != ticked_second {
                 ticked_second = second;
-                ticked_samples = self.tick(&ticked_samples);
+                ticked_samples = self.add_tick(&ticked_samples);
             }
             self.update();
 
@@ -383,8 +388,9 @@ impl Monitor {
         let (replica, events) = report::read(cluster, counters, query.position)?;
         let mut incidents = self.incidents.lock();
 
-        // A sender whose state has changed gets ours even if it has this revision: it may have
-        // opened an incident that this monitor knows more about.
+        // A sender whose state has changed gets ours again, even if it has this revision. It may
+        // have just opened an incident that was ongoing here before. It ignored our record of that
+        // then, and would not learn that the alert was already sent.
         let is_known = query.shared.is_none() && query.revision == Some(incidents.revision());
         if let Some(shared) = query.shared {
             incidents.merge(shared);
@@ -403,10 +409,14 @@ impl Monitor {
 
     /// Returns the state on which actions are decided.
     ///
-    /// `blank` returns whether the launcher has no data of the node with a given name.
-    pub fn cluster_state(&self, phase: ClusterPhase, blank: impl Fn(&str) -> bool) -> ClusterState {
+    /// `has_no_data` returns whether the launcher has no data of the node with a given name.
+    pub fn cluster_state(
+        &self,
+        phase: ClusterPhase,
+        has_no_data: impl Fn(&str) -> bool,
+    ) -> ClusterState {
         let Assessment { nodes, view, .. } = self.assess(&mut self.memory.lock());
-        ClusterState::of(&nodes, view, phase, blank)
+        ClusterState::of(&nodes, view, phase, has_no_data)
     }
 
     /// Returns the cluster and its nodes by the latest samples, and notes in `memory` what changed.
@@ -442,7 +452,7 @@ impl Monitor {
     }
 
     /// Adds the work since the `last` samples to the metrics, and returns the current ones.
-    fn tick(&self, last: &Samples) -> Samples {
+    fn add_tick(&self, last: &Samples) -> Samples {
         let mut memory = self.memory.lock();
         let nodes = self.assess(&mut memory).nodes;
 
@@ -462,7 +472,7 @@ impl Monitor {
         self.incidents.lock().count_failures(failed_requests);
 
         let tick = self.metrics.lock().add(work);
-        self.ring.tick(&tick);
+        self.ring.send_tick(&tick);
         memory.samples.clone()
     }
 
@@ -506,21 +516,21 @@ impl Monitor {
     fn send_changes(&self, cluster: Cluster, nodes: Vec<Node>, incidents: &Incidents) {
         let last_event = self.ring.last_event();
         self.ring.update(Instant::now(), cluster, nodes);
-        self.ring.operations(Instant::now(), self.source.operations());
+        self.ring.send_operations(Instant::now(), self.source.operations());
 
         // Of the events of earlier runs, only as many are sent as a snapshot has.
         let limit = if last_event == 0 { EVENTS_MAX } else { usize::MAX };
         for event in self.events.latest(last_event, limit) {
-            self.ring.event(event);
+            self.ring.send_event(event);
         }
 
-        self.ring.incidents(&incidents.shared().incidents);
+        self.ring.send_incidents(&incidents.shared().incidents);
     }
 
     /// Writes the files that are out of date in the background, unless a write is in progress.
     fn save_history(&self, incidents: &Incidents) {
         if let Ok(mut history) = self.history.clone().try_lock_owned()
-            && let Some(due) = history.due(incidents, &self.metrics)
+            && let Some(due) = history.take_due(incidents, &self.metrics)
         {
             tokio::task::spawn_blocking(move || history.write(&due));
         }
@@ -583,7 +593,8 @@ impl Monitor {
                 sleep(RETRY_AFTER).await;
             }
 
-            // Updates in the meantime may have queued alerts that have now been sent.
+            // Updates in the meantime may have queued alerts that have now been sent, and would be
+            // sent twice. The next update queues those that are still due.
             self.due_alerts.lock().clear();
         }
     }

@@ -170,12 +170,12 @@ pub enum ClusterPhase {
 impl ClusterState {
     /// Extracts what matters for the quorum from `nodes`.
     ///
-    /// `blank` returns whether the launcher has no data of the node with a given name.
+    /// `has_no_data` returns whether the launcher has no data of the node with a given name.
     pub fn of(
         nodes: &[Node],
         view: Option<ClusterView>,
         phase: ClusterPhase,
-        blank: impl Fn(&str) -> bool,
+        has_no_data: impl Fn(&str) -> bool,
     ) -> Self {
         let leader = view.as_ref().and_then(|view| view.health().leader);
 
@@ -193,7 +193,7 @@ impl ClusterState {
             is_leader: leader.is_some() && node.node_id.map(NodeId) == leader,
             wanted: node.managed && node.desired_running,
             leaving: node.state == State::Decommissioning,
-            blank: node.managed && node.pid.is_none() && blank(&node.id),
+            blank: node.managed && node.pid.is_none() && has_no_data(&node.id),
         };
         Self {
             view,

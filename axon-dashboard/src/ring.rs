@@ -7,8 +7,9 @@
 //! * Readers hold no resources here. Each asks for the messages after a number, and needs a
 //!   snapshot if those were dropped.
 //! * The ring has at most [`MESSAGES_MAX`] messages and [`BYTES_MAX`] bytes.
-//! * The figures of a node or the cluster are sent at most twice a second. A change of state, role
-//!   or leader is sent immediately.
+//! * *Figures*, the numbers that change all the time such as log indexes and latencies, are sent at
+//!   most twice a second for a node or the cluster. A change of state, role or leader is sent
+//!   immediately.
 
 use crate::wire::{Cluster, Event, Incident, Node, Operation, Snapshot, Tick, millis};
 use parking_lot::{Mutex, MutexGuard};
@@ -103,13 +104,13 @@ impl Ring {
         });
     }
 
-    /// Sends the work of a second.
-    pub(crate) fn tick(&self, tick: &Tick) {
+    /// Sends the metrics of a second.
+    pub(crate) fn send_tick(&self, tick: &Tick) {
         self.change(|inner| inner.push("tick", tick));
     }
 
     /// Sends an event, unless it was sent before.
-    pub(crate) fn event(&self, event: Event) {
+    pub(crate) fn send_event(&self, event: Event) {
         self.change(|inner| {
             if inner.events.back().is_some_and(|last| last.id >= event.id) {
                 return;
@@ -129,7 +130,7 @@ impl Ring {
     }
 
     /// Sends the progress of the latest operations, which are listed newest first.
-    pub(crate) fn operations(&self, now: Instant, operations: Vec<Operation>) {
+    pub(crate) fn send_operations(&self, now: Instant, operations: Vec<Operation>) {
         self.change(|inner| {
             for operation in operations.into_iter().take(OPERATIONS_MAX).rev() {
                 inner.send_operation(now, operation);
@@ -138,7 +139,7 @@ impl Ring {
     }
 
     /// Sends the latest incidents that have changed, which are listed oldest first.
-    pub(crate) fn incidents(&self, incidents: &[Incident]) {
+    pub(crate) fn send_incidents(&self, incidents: &[Incident]) {
         self.change(|inner| {
             for incident in incidents.iter().rev().take(INCIDENTS_MAX).rev().cloned() {
                 if inner.incidents.get(&incident.id) != Some(&incident) {

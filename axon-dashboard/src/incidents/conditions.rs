@@ -1,4 +1,5 @@
-//! Turns the findings of a verdict into the conditions of incidents. Pure.
+//! Turns findings, the problems that `axon-core` sees in the health of a cluster, into the
+//! conditions of incidents. Pure.
 
 use crate::wire::{Cluster, Severity};
 use axon_core::status::{self, Finding, HealthState};

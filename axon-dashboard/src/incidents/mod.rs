@@ -1,7 +1,8 @@
 //! Incidents: periods in which the cluster or a node needed attention. Pure.
 //!
 //! A [condition](conditions) that holds for long enough opens an incident. The incident ends when
-//! the condition has been absent for [`QUIET`].
+//! the condition has been absent for [`QUIET`]. An *outage* is an incident in which the cluster
+//! takes no writes.
 //!
 //! * Each monitor decides by itself what is ongoing, and [merges](Incidents::merge) the lists of
 //!   the others. That is how it learns what happened while it was down, who has acknowledged an
@@ -105,7 +106,9 @@ impl Incident {
         let outage_time = uncovered.end - uncovered.start;
         let covered_time = ended - self.started - outage_time;
 
-        // The others may have needed an election to go on without this node.
+        // This node was only cut off if the others were seen to take writes for a while, and the
+        // rest of the time is no longer than the election that they may have needed to go on
+        // without it.
         let was_only_cut_off = outage_time <= GAP_MIN + SKEW && covered_time >= GAP_MIN;
         if was_only_cut_off {
             self.refuted = true;
@@ -121,8 +124,8 @@ impl Incident {
         self.severity = self.severity.max(condition.severity);
         self.next_step = Some(condition.next_step.clone());
 
-        // Only an outage collects causes. The texts of other findings contain figures that change
-        // all the time.
+        // Only an outage collects causes. The texts of other conditions contain numbers that change
+        // all the time, so the list would fill up with variants of one cause.
         let limit = if self.outage { CAUSES_MAX } else { 1 };
         for cause in &condition.causes {
             let cause = cause[..cause.floor_char_boundary(CAUSE_BYTES_MAX)].to_owned();
@@ -183,8 +186,9 @@ impl Incidents {
     pub(crate) fn new(shared: Shared, availability: Availability, now: u64) -> Self {
         Self {
             shared,
-            // Other monitors may remember a revision of an earlier run, which must not recur.
-            // It does not, unless that run made more than 1,000 changes for each millisecond.
+            // Other monitors may remember a revision of an earlier run. If it recurred, they would
+            // take this state for one that they already have. It does not, unless that run made
+            // more than 1,000 changes for each millisecond.
             revision: now * 1_000,
             holding: BTreeMap::new(),
             availability,
@@ -412,7 +416,8 @@ impl Incidents {
         })
     }
 
-    /// Returns the incidents whose alerts this monitor should send `now`.
+    /// Returns the incidents whose alerts this monitor should send `now`. The wait for its turn
+    /// begins with the first call that finds an alert unsent.
     ///
     /// `rank` is the number of monitors whose turn comes before that of this one.
     pub(crate) fn due_alerts(&mut self, now: u64, rank: usize) -> Vec<Incident> {

@@ -1,7 +1,8 @@
 //! The metrics of the last 24 hours.
 //!
 //! Seconds are merged into intervals. The further one of the [`TIERS`] reaches back, the longer its
-//! intervals are.
+//! intervals are. A *tick* has the metrics of one interval. [`Work`] is a tick together with the
+//! latencies from which its percentiles are computed.
 //!
 //! * A percentile covers at least [`REQUESTS_MIN`] requests, if there were that many in the last
 //!   minute. The 99th percentile of only a few requests would simply be the slowest one.
@@ -219,7 +220,8 @@ fn merge(parts: &[Work]) -> Work {
     let Some(Work { tick: last, .. }) = parts.last() else { return merged };
     tick.t = last.t;
 
-    // With few requests, the percentiles of the last part already cover more than this interval.
+    // With few requests, the 99th percentile of this interval would just be its slowest request.
+    // Use those of the last part instead, which reach back further (`sum_latest`).
     if merged.writes.count() < REQUESTS_MIN {
         tick.write_p50_ms = last.write_p50_ms;
         tick.write_p99_ms = last.write_p99_ms;

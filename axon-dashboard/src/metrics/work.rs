@@ -79,7 +79,8 @@ impl Work {
     /// Raises the commit rate to that of a node. All nodes commit the same entries, so the highest
     /// rate counts, not the sum.
     fn add_commits(&mut self, before: &Replica, after: &Replica, seconds: f64) {
-        // A node that has restarted only learns what was committed earlier.
+        // A node that has restarted first learns what was committed earlier. That jump of its
+        // commit index would look like a burst of commits.
         if !before.ready || !after.ready {
             return;
         }

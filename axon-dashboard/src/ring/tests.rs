@@ -30,12 +30,12 @@ fn a_snapshot_and_what_follows_it_add_up() {
     assert!(ring.snapshot().is_none());
     let now = Instant::now();
     ring.update(now, cluster(), vec![node("node1"), node("node2")]);
-    ring.event(event(7));
+    ring.send_event(event(7));
     let snapshot = ring.snapshot().unwrap();
     assert_eq!((snapshot.seq, snapshot.nodes.len(), snapshot.events.len()), (4, 2, 1));
     assert!(messages(&ring, snapshot.seq).is_empty());
 
-    ring.event(event(7));
+    ring.send_event(event(7));
     ring.update(now, cluster(), vec![Node { ready: false, term: Some(5), ..node("node1") }]);
     let got = messages(&ring, snapshot.seq);
     assert_eq!(got[0], (5, "node", json!({"id": "node2", "gone": true})));
@@ -89,8 +89,8 @@ fn a_running_operation_is_sent_four_times_a_second_and_its_end_immediately() {
     };
 
     ring.update(at(0), cluster(), vec![]);
-    ring.operations(at(0), vec![operation(1, None)]);
-    ring.operations(at(100), vec![operation(1, Some(1))]);
+    ring.send_operations(at(0), vec![operation(1, None)]);
+    ring.send_operations(at(100), vec![operation(1, Some(1))]);
     let sent = || {
         messages(&ring, 0)
             .into_iter()
@@ -100,15 +100,15 @@ fn a_running_operation_is_sent_four_times_a_second_and_its_end_immediately() {
     };
     assert_eq!(sent(), [Value::Null]);
 
-    ring.operations(at(250), vec![operation(1, Some(2))]);
+    ring.send_operations(at(250), vec![operation(1, Some(2))]);
     assert_eq!(sent(), [Value::Null, json!(2)]);
 
-    ring.operations(at(260), vec![operation(1, Some(3))]);
-    ring.operations(at(261), vec![operation(1, Some(9))]);
-    ring.operations(at(600), vec![operation(1, Some(9))]);
+    ring.send_operations(at(260), vec![operation(1, Some(3))]);
+    ring.send_operations(at(261), vec![operation(1, Some(9))]);
+    ring.send_operations(at(600), vec![operation(1, Some(9))]);
     assert_eq!(sent(), [Value::Null, json!(2), json!(9)], "and nothing after its end");
 
-    ring.operations(at(700), vec![operation(2, None), operation(1, Some(9))]);
+    ring.send_operations(at(700), vec![operation(2, None), operation(1, Some(9))]);
     let ids: Vec<u64> = ring.snapshot().unwrap().operations.iter().map(|o| o.id).collect();
     assert_eq!(ids, [2, 1]);
 }
@@ -118,7 +118,7 @@ fn dropped_and_foreign_numbers_are_unknown() {
     let ring = Ring::default();
     ring.update(Instant::now(), cluster(), vec![]);
     for id in 1..=MESSAGES_MAX as u64 {
-        ring.event(event(id));
+        ring.send_event(event(id));
     }
     let last = MESSAGES_MAX as u64 + 1;
     assert!(ring.following(0).is_none(), "dropped");
@@ -138,7 +138,7 @@ fn large_messages_drop_earlier_ones() {
     let ring = Ring::default();
     let large = "x".repeat(BYTES_MAX / 4);
     for id in 1..=6 {
-        ring.event(Event { text: large.clone(), ..event(id) });
+        ring.send_event(Event { text: large.clone(), ..event(id) });
     }
     assert!(ring.following(1).is_none());
     assert_eq!(messages(&ring, 3).len(), 3);
@@ -151,7 +151,7 @@ async fn nothing_follows_the_last_message() {
     let waiting = ring.until_after(1);
     ring.close("stopping", Duration::from_secs(1));
     waiting.await;
-    ring.event(event(1));
+    ring.send_event(event(1));
     let bye = json!({"reason": "stopping", "retry_ms": 1000});
     assert_eq!(messages(&ring, 1), [(2, "bye", bye)]);
     assert!(ring.is_closed());
