@@ -62,7 +62,7 @@ pub enum ArchiveError {
         cause: Box<Self>,
     },
     /// The requested moment is in none of these windows.
-    #[error("the archive does not cover that moment: it has {}", windows(.0))]
+    #[error("the archive does not cover that moment: it has {}", describe_windows(.0))]
     OutsideWindow(Vec<ArchiveWindow>),
     /// The time cannot be mapped to a revision, because the cluster's clock has jumped over it, or
     /// is in the future.
@@ -121,7 +121,7 @@ fn joined(items: impl Iterator<Item = String>) -> String {
 }
 
 /// Describes what can be restored.
-pub(super) fn windows(windows: &[ArchiveWindow]) -> String {
+pub(super) fn describe_windows(windows: &[ArchiveWindow]) -> String {
     if windows.is_empty() {
         return "no base yet".into();
     }

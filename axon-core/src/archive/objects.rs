@@ -24,6 +24,7 @@ use serde::{Deserialize, Serialize};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+/// The name of the object that holds the archive's id.
 pub(super) const ORIGIN: &str = "origin";
 pub(super) const HEAD: &str = "head";
 pub(super) const SEGMENTS: &str = "log";

@@ -1,11 +1,15 @@
 //! Restores a moment of an archive: as a new cluster, or as a store to read from.
 //!
 //! It chooses a *base* (a snapshot of the state) before that moment, and replays the log after it.
-//! The *head* says where the archived log ends.
+//! The *head* says where the archived log ends: `index` is its last entry, and `point` the last
+//! entry whose revision and time are known. The two differ while a *backlog* is uploaded.
+//!
+//! A restore can often work around a damaged object. [`separate_damage`] therefore passes on the
+//! other errors with `?`, and leaves an inner result whose `Err` is the damage.
 
 use super::Archive;
 use super::catalog::Catalog;
-use super::error::{ArchiveError, Result, windows};
+use super::error::{ArchiveError, Result, describe_windows};
 use super::folder::{Folder, separate_damage};
 use super::objects::{Base, ORIGIN};
 use super::replay::{Progress, Reached, Replay, RestorePoint, Scratch};
@@ -64,7 +68,8 @@ impl Archive {
         // The restored users are replaced by the newest ones, if those differ and are wanted.
         let may_use_latest = selection.at != RestorePoint::Latest && users != Some(Users::Then);
         let latest = if may_use_latest {
-            source.later_access(&then, users, scratch_path).await?
+            let accepts_changes = users == Some(Users::Latest);
+            source.later_access(&then, accepts_changes, scratch_path).await?
         } else {
             None
         };
@@ -86,10 +91,11 @@ impl Archive {
     /// Returns the cluster that began after all others had ended, if there is one. If two ran at
     /// the same time, either may be a test of a restore, so neither is chosen.
     pub(crate) async fn latest_cluster(&self) -> Result<Option<ClusterId>> {
+        let ignore_progress = |_| {};
         let mut lifetimes = Vec::new();
         for folder in Folder::all(self).await? {
             let cluster_id = folder.cluster_id;
-            let windows = Source::open(folder, &drop).await?.catalog.windows();
+            let windows = Source::open(folder, &ignore_progress).await?.catalog.windows();
 
             if let (Some(first), Some(last)) = (windows.first(), windows.last()) {
                 lifetimes.push((first.from.time..=last.to.time, cluster_id));
@@ -201,7 +207,7 @@ impl<'a> Source<'a> {
                 let mut clusters = Vec::new();
                 for folder in several {
                     let text = match separate_damage(Self::open(folder.clone(), progress).await)? {
-                        Ok(source) => windows(&source.catalog.windows()),
+                        Ok(source) => describe_windows(&source.catalog.windows()),
                         Err(damage) => damage.to_string(),
                     };
                     clusters.push((folder.cluster_id, text));
@@ -214,8 +220,8 @@ impl<'a> Source<'a> {
     async fn open(folder: Folder, progress: &'a (dyn Fn(Progress) + Sync)) -> Result<Self> {
         use ArchiveError::{KeyRequired, NotEncrypted, WrongKey};
 
-        // A restore does not need the origin, but with the wrong key every object would look
-        // damaged.
+        // Test the key on the object that holds the archive's id, which a restore does not need
+        // otherwise. With the wrong key, every later object would look damaged.
         let origin = separate_damage(folder.get::<u128>(ORIGIN).await)?;
         if let Err(error @ (WrongKey | KeyRequired | NotEncrypted)) = origin {
             return Err(error);
@@ -239,6 +245,9 @@ impl<'a> Source<'a> {
     fn bases_for(&self, at: RestorePoint) -> Result<Vec<&Base>> {
         let Catalog { head, bases } = &self.catalog;
         let is_latest = at == RestorePoint::Latest;
+
+        // The goal and the positions are in the unit of `at`: revisions, milliseconds, or log
+        // indexes for the latest moment.
         let goal = at.goal(head.point.index);
 
         // Damage may hide the real end of the log. A restore up to the known end would then lose
@@ -253,6 +262,7 @@ impl<'a> Source<'a> {
         }
 
         let leads_there = |base: &&Base| {
+            // During a backlog a base may be beyond the head's `point`. It still leads to the end.
             let starts_before = is_latest || at.position_of(&base.point) <= goal;
             starts_before && goal <= at.position_of(&self.catalog.end_of(base))
         };
@@ -285,7 +295,7 @@ impl<'a> Source<'a> {
         base: &Base,
         at: RestorePoint,
     ) -> Result<Replayed> {
-        // While a backlog is uploaded, the log reaches beyond the last known state.
+        // The latest moment includes a backlog, whose revisions and times are not known yet.
         let last = match at {
             RestorePoint::Latest => self.catalog.head.index,
             _ => self.catalog.end_of(base).index,
@@ -310,17 +320,19 @@ impl<'a> Source<'a> {
         Ok(Replayed { view: reader.view(), access: reader.access() })
     }
 
-    /// Returns the newest users, roles and tokens if they may differ from `then`, and `choice`
-    /// wants them. Without a choice, it fails if they differ.
+    /// Returns the newest users, roles and tokens if they may differ from `then`. Unless the
+    /// caller `accepts_changes`, a difference is an error.
     async fn later_access(
         &self,
         then: &Access,
-        choice: Option<Users>,
+        accepts_changes: bool,
         path: PathBuf,
     ) -> Result<Option<Arc<Access>>> {
-        // The digest usually saves the second restore. It is current unless there is a backlog.
+        // The head's digest of the users usually saves a second restore. It does not cover a
+        // backlog.
         let head = &self.catalog.head;
-        if head.point.index == head.index && users::digest(then) == head.users {
+        let has_backlog = head.point.index != head.index;
+        if !has_backlog && users::digest(then) == head.users {
             return Ok(None);
         }
 
@@ -328,8 +340,7 @@ impl<'a> Source<'a> {
         let latest = separate_damage(self.replay(RestorePoint::Latest, &scratch.state).await)?;
         let latest = latest.map(|replayed| replayed.access);
 
-        // The caller does not ask with `Users::Then`, so a choice is one for the newest users.
-        if choice.is_some() {
+        if accepts_changes {
             return latest.map(Some);
         }
 

@@ -132,13 +132,14 @@ impl CountCache {
         }
     }
 
-    /// Brings the blocks that are known at `from` up to `to`, with the `changes` in between.
+    /// Advances each block whose `until` is in `from..to` to `to`. `changes` are those after `from`.
     pub(super) fn extend(&mut self, from: Revision, to: Revision, changes: &[CountChange]) {
         for change in changes {
             let Some(block) = self.around(&change.key) else { continue };
 
-            // An older block misses earlier changes, and a newer one may have this change already.
-            if from <= block.until && block.until < change.revision {
+            let has_no_gap = from <= block.until;
+            let lacks_change = block.until < change.revision;
+            if has_no_gap && lacks_change {
                 block.record(change);
             }
         }

@@ -586,7 +586,7 @@ fn archive_lag(facts: &Facts<'_>) -> Option<String> {
     let others_can_write = facts.reports().any(|report| report.pong.archive.is_some());
 
     let state = facts.replica.archiving().state();
-    if state.writable.is_none() && others_can_write {
+    if state.writable_id.is_none() && others_can_write {
         return None;
     }
     state.problems.lag.clone()

@@ -67,8 +67,8 @@ pub(super) async fn run(archiver: Arc<Archiver>) {
         }
 
         // Pings report this id, so that peers leave a role only to a replica that can write.
-        let writable = if round == Some(Round::Unable) { None } else { writer.id };
-        replica.archiving().state().writable = writable;
+        let writable_id = if round == Some(Round::Unable) { None } else { writer.id };
+        replica.archiving().state().writable_id = writable_id;
 
         // A backlog is uploaded without a pause, even in the last round.
         if round == Some(Round::More) {
@@ -88,7 +88,7 @@ pub(super) async fn run(archiver: Arc<Archiver>) {
         }
     }
 
-    replica.archiving().state().writable = None;
+    replica.archiving().state().writable_id = None;
 }
 
 /// Waits until disk space is scarce and more entries are applied. They can be purged only once

@@ -29,12 +29,13 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Starts the tasks. `engine` returns the storage engine for a memory budget.
+/// Starts the tasks. `scratch_engine` creates the engine for a temporary state, into which the
+/// archive is restored to verify it.
 pub(crate) fn start(
     replica: &Arc<Replica>,
     archive: Archive,
     config: Arc<Config>,
-    engine: impl FnOnce(&Config) -> Arc<dyn StorageEngine>,
+    scratch_engine: impl FnOnce(&Config) -> Arc<dyn StorageEngine>,
 ) {
     // Keep the whole log until the archive has been read.
     replica.archiving().state().needed = Some(LogIndex(0));
@@ -50,7 +51,7 @@ pub(crate) fn start(
     replica.spawn(log::run(archiver.clone()));
     replica.spawn(bases::run(archiver.clone()));
 
-    let engine = engine(&verification::config(&archiver.config));
+    let engine = scratch_engine(&verification::config(&archiver.config));
     replica.spawn(verification::run(archiver, engine));
 }
 
@@ -132,8 +133,9 @@ impl Archiver {
         self.peers_with(id).all(|peer| rank(peer) <= rank(self.replica.id()))
     }
 
+    /// Reports whether this replica is the chosen maintainer, and does not lag behind its leader.
     fn is_maintainer(&self) -> bool {
-        let Some(id) = self.replica.archiving().state().writable else { return false };
+        let Some(id) = self.replica.archiving().state().writable_id else { return false };
         self.is_chosen(id, Role::Maintainer) && self.replica.is_current()
     }
 

@@ -75,8 +75,14 @@ async fn verify_next(archiver: &Archiver, engine: &Arc<dyn StorageEngine>) -> Re
     let config = config(&archiver.config);
     let path = config.data_dir.clone();
     let scratch = Scratch::create(engine.clone(), path.clone()).await?;
-    let replay =
-        Replay { folder, state: &scratch.state, config, is_background: true, progress: &drop };
+    let ignore_progress = |_| {};
+    let replay = Replay {
+        folder,
+        state: &scratch.state,
+        config,
+        is_background: true,
+        progress: &ignore_progress,
+    };
     let result = tokio::select! {
         biased;
         error = out_of_space(archiver, path.unwrap_or_default(), base.disk_bytes) => Err(error),

@@ -81,12 +81,16 @@ impl Timing {
         base + REQUEST_ROUND_TRIPS * self.round_trip()
     }
 
-    /// Returns the range of the randomized election timeout. It widens with the round trip, because
-    /// candidates that start within one round trip split the vote.
+    /// Returns the range of the randomized election timeout, which depends on the round trip.
     pub(crate) fn election_timeout(&self) -> Range<Duration> {
         let Range { start, end } = self.election_timeout;
         let round_trip = self.round_trip();
-        start + 3 * round_trip..end + 5 * round_trip
+
+        // A heartbeat waits for the reply to the previous one, so a distant leader is heard less
+        // often. And candidates that start within one round trip split the vote. Both get a margin.
+        let delay = 3 * round_trip;
+        let spread = 2 * round_trip;
+        start + delay..end + delay + spread
     }
 
     /// Returns how long a replica refuses to vote after it has heard from its leader (Raft thesis,

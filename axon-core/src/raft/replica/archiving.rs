@@ -28,7 +28,7 @@ pub(crate) struct ArchivingState {
     /// The first entry that the log should keep.
     pub(crate) needed: Option<LogIndex>,
     /// The id of the archive, while this replica can continue it.
-    pub(crate) writable: Option<u128>,
+    pub(crate) writable_id: Option<u128>,
     pub(crate) status: Option<ArchiveStatus>,
     pub(crate) problems: ArchiveProblems,
 }

@@ -138,7 +138,7 @@ impl Replica {
 
     /// Returns the reply to a ping.
     pub(super) fn pong(&self) -> Pong {
-        let archive = self.archiving.state().writable;
+        let archive = self.archiving.state().writable_id;
         let applied_index = self.reader.applied().borrow().0;
 
         Pong {
