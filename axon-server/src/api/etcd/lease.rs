@@ -81,7 +81,8 @@ async fn keep_all_alive(
     call: &Arc<Call>,
     ids: Vec<LeaseId>,
 ) -> Result<impl Iterator<Item = LeaseKeepAliveResponse> + use<>, Status> {
-    // The replica may have fallen behind since the stream was opened.
+    // The caller may have lost a permission since the stream was opened, and this replica may not
+    // know yet.
     call.catch_up_access(Class::Write).await?;
     for id in &ids {
         match call.authorize_lease(*id).await {
@@ -138,22 +139,29 @@ async fn find(call: &Call, id: i64) -> Result<Option<axon_core::LeaseStatus>, Er
 
 /// Reads all keys of `lease`, and checks that the caller may read them.
 async fn all_keys(call: &Call, lease: LeaseId) -> Result<Vec<Bytes>, Status> {
+    // `reserve` gives up the old reservation while it waits, so no budget would cover the keys
+    // meanwhile. If they outgrow the reservation, they are therefore dropped and read again.
+    let mut reserved_bytes = PAGE_BYTES_MAX;
+    loop {
+        call.reserve(reserved_bytes).await?;
+        match keys_within(call, lease, reserved_bytes).await? {
+            Some(keys) => return Ok(keys),
+            None => reserved_bytes *= 2,
+        }
+    }
+}
+
+/// Like [`all_keys`], but returns `None` once it has read `bytes_max` and more keys may follow.
+async fn keys_within(
+    call: &Call,
+    lease: LeaseId,
+    bytes_max: usize,
+) -> Result<Option<Vec<Bytes>>, Status> {
     let leases = call.store.leases();
     let mut keys = Vec::<Bytes>::new();
     let mut bytes = 0;
-    let mut reserved_bytes = 0;
 
-    loop {
-        // `reserve` gives up the old reservation while it waits, so no budget would cover the keys
-        // meanwhile. When they outgrow the reservation, they are therefore dropped, and read again
-        // with twice as much. The first round makes the initial reservation.
-        if bytes >= reserved_bytes {
-            reserved_bytes = PAGE_BYTES_MAX.max(2 * bytes);
-            keys = Vec::new();
-            bytes = 0;
-            call.reserve(reserved_bytes).await?;
-        }
-
+    while bytes < bytes_max {
         let page = leases.keys(lease, keys.last().map(AsRef::as_ref), LEASE_LIMIT_MAX).await?;
         call.authorize_read_each(&page).await?;
 
@@ -161,9 +169,10 @@ async fn all_keys(call: &Call, lease: LeaseId) -> Result<Vec<Bytes>, Status> {
         bytes += page.iter().map(|key| size_of::<Bytes>() + key.len()).sum::<usize>();
         keys.extend(page);
         if is_last {
-            return Ok(keys);
+            return Ok(Some(keys));
         }
     }
+    Ok(None)
 }
 
 /// Lists the leases.
