@@ -80,7 +80,8 @@ pub async fn decommission(
             supervisor.manifest.update_node(name, |node| node.decommission = mark).await?;
         }
         Some(Decommission::Removed) => {
-            // A launcher was killed after step 5, and may have left a process that was adopted.
+            // An earlier attempt has stopped the process in step 3. Make sure again, because the
+            // directory of a running process must never be deleted.
             node.stop().await;
             node.until_stopped().await?;
         }

@@ -40,7 +40,8 @@ pub async fn check(snapshot: &Snapshot, etcd: &Etcd, axon: &Axon) -> Result {
     let accounts = snapshot.accounts()?;
     check.accounts(&accounts).await?;
 
-    // After an earlier switch, Axon has etcd's users and roles, and they are meant to be replaced.
+    // Only a new migration looks for names that both stores have. One that went to Axon and back
+    // has copied etcd's users and roles already, and will replace them.
     if axon.migration().await?.phase == Phase::None {
         check.names(&accounts).await?;
     }
