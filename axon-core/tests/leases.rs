@@ -1,8 +1,9 @@
 //! Leases, locks and elections on three replicas, in simulated time.
 
 use axon_core::internals::runtime::{self, simulation};
-use axon_core::internals::transport::memory::{Cut, MemNetwork};
-use axon_core::{Cluster, Error, Lease, NodeId, Op, Store};
+use axon_core::internals::transport::memory::{Cut, Faults, MemNetwork, Scope};
+use axon_core::transport::Lane;
+use axon_core::{Cluster, Error, Lease, NodeId, Op, ReadConsistency, Store};
 use axon_testkit::replicas;
 use futures_util::future::join_all;
 use futures_util::{FutureExt, StreamExt};
@@ -86,6 +87,29 @@ fn a_key_with_a_time_to_live_expires_unless_it_is_stored_again() {
         assert_eq!(store.get("b").await.unwrap().unwrap().value, "2");
         assert_eq!(store.put("a", "1").ttl(Duration::ZERO).await, Err(Error::InvalidTtl));
         assert_eq!(store.leases().list(None, 10).await.unwrap(), []);
+    });
+}
+
+#[test]
+fn a_page_of_leases_is_full_although_some_end_while_it_is_read() {
+    simulate(|world| async move {
+        let leases = world.store(1).leases();
+        let mut ids = Vec::new();
+        for _ in 0..4 {
+            ids.push(leases.grant(None, TTL).await.unwrap());
+        }
+        ids.sort();
+        assert_eq!(world.store(2).leases().list(None, 10).await.unwrap().len(), 4);
+
+        // Replica 2 still has the first lease, but the leader tells it that the lease has ended.
+        let scope = Scope::Lane(Lane::Replication);
+        let no_entries = Faults { cut: Some(Cut::Stall), scope, ..Faults::default() };
+        world.network.set_faults("n1", "n2", no_entries);
+        leases.revoke(ids[0]).await.unwrap();
+
+        let lagging = world.store(2).with_consistency(ReadConsistency::Local).leases();
+        let page = lagging.list(None, 2).await.unwrap();
+        assert_eq!(page.iter().map(|status| status.id).collect::<Vec<_>>(), ids[1..3]);
     });
 }
 

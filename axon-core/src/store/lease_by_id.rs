@@ -121,7 +121,7 @@ impl Leases {
     }
 
     /// Returns the leases in order of their ids: those after `after`, at most `limit` and
-    /// [`LEASE_LIMIT_MAX`].
+    /// [`LEASE_LIMIT_MAX`]. A shorter page is the last one.
     ///
     /// Cancel safe.
     ///
@@ -134,12 +134,29 @@ impl Leases {
     ) -> Result<Vec<LeaseStatus>, Error> {
         let store = &self.store;
         let limit = limit.min(LEASE_LIMIT_MAX);
-        let listing = store.backend.lease_ids(store.read_options(None), after, limit);
-        let ids = store.runtime().run(listing).await?;
+        let mut page = Vec::new();
+        let mut after = after;
+        let mut ids_max = limit;
 
-        // Only the leader knows the remaining times. Leases that have ended meanwhile are omitted.
-        let found = self.ask(&ids, LeaseOp::TimeToLive).await?;
-        Ok(found.into_iter().flatten().collect())
+        loop {
+            let listing = store.backend.lease_ids(store.read_options(None), after, ids_max);
+            let ids = store.runtime().run(listing).await?;
+
+            // Only the leader knows the remaining times. It omits leases that have ended meanwhile.
+            let found = self.ask(&ids, LeaseOp::TimeToLive).await?;
+            page.extend(found.into_iter().flatten());
+
+            let has_no_more = ids.len() < ids_max;
+            if has_no_more || page.len() >= limit {
+                page.truncate(limit);
+                return Ok(page);
+            }
+
+            // Fill the gaps, or the caller would take the page for the last one. Many leases may
+            // have ended together, so read more ids than are missing.
+            after = ids.last().copied();
+            ids_max = LEASE_LIMIT_MAX;
+        }
     }
 
     /// Returns the keys of a lease in order: those after `after`, at most `limit` and

@@ -186,7 +186,6 @@ pub(crate) async fn leases(call: Arc<Call>, _: Empty) -> Result<LeaseLeasesRespo
         let page = all.list(after, LEASE_LIMIT_MAX).await?;
         leases.extend(page.iter().map(|status| LeaseStatus { id: status.id.0.cast_signed() }));
 
-        // A page lacks the leases that have ended meanwhile, so only an empty page is the last.
         let Some(last) = page.last() else { break };
         after = Some(last.id);
     }
