@@ -10,8 +10,19 @@ on() { nsenter --target "${init[$1]}" --all env -i PATH=/usr/sbin:/usr/bin HOME=
 ready() { eventually on "$1" "systemctl is-active axon && systemctl show axon | grep -x StatusText=ready"; }
 leader() { axon status --json | jq -r '.leader.name[-1:]'; }
 
-# Each systemd needs a control group of its own.
-mapfile -t groups < <(findmnt -nlo TARGET -t cgroup2; findmnt -nlo TARGET -t cgroup -O name=systemd)
+# Prints the directory of this script's control group in one hierarchy, if that is mounted.
+#
+#   usage: own_group NAME_IN_PROC FINDMNT_FILTER...
+own_group() {
+    local mount root path
+    read -r mount root < <(findmnt -fnlo TARGET,FSROOT "${@:2}") || return 0
+    path=$(sed -n "s/^[0-9]*:$1://p" /proc/self/cgroup)
+    echo "$mount${path#"${root%/}"}"
+}
+
+# Each systemd needs a control group of its own. They are below this script's, so that its limits apply to them, and
+# whoever stops that group stops them too.
+mapfile -t groups < <(own_group '' -t cgroup2; own_group name=systemd -t cgroup -O name=systemd)
 groups=("${groups[@]/%//axon-${work##*.}}")
 trap 'kill_descendants; sleep 1; find "${groups[@]}" -type d -delete' EXIT
 
