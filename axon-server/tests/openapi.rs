@@ -164,3 +164,41 @@ async fn responses_have_the_described_members() {
         check(&server.call("GET", path, "").await.json(), schema, &document, path);
     }
 }
+
+#[tokio::test]
+async fn every_body_has_a_schema() {
+    let server = Server::start().await;
+    let document = server.call("GET", "/openapi.json", "").await.json();
+
+    for (path, item) in document["paths"].as_object().unwrap() {
+        for (method, operation) in item.as_object().unwrap() {
+            let responses = operation["responses"].as_object().unwrap().values();
+            let bodies = responses.chain([&operation["requestBody"]]);
+
+            for (media_type, content) in bodies.filter_map(|it| it["content"].as_object()).flatten()
+            {
+                let schema = &content["schema"];
+                assert!(schema.is_object(), "{method} {path}: {media_type}");
+
+                let is_raw = media_type == "application/octet-stream";
+                assert_eq!(schema["format"] == "binary", is_raw, "{method} {path}: {media_type}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn every_variant_of_a_union_has_a_name() {
+    let server = Server::start().await;
+    let document = server.call("GET", "/openapi.json", "").await.json();
+    let schemas = document["components"]["schemas"].as_object().unwrap();
+
+    for (name, schema) in schemas {
+        for variant in schema["oneOf"].as_array().into_iter().flatten() {
+            assert!(variant["$ref"].is_string(), "{name}: {variant}");
+        }
+    }
+    for name in ["OpRequestDeleteRange", "ChangePut", "EventLineProgress"] {
+        assert!(schemas.contains_key(name), "{name}");
+    }
+}

@@ -30,7 +30,7 @@ problems! {
 #[utoipa::path(
     get, path = "/v1/backup", tag = "cluster",
     responses(
-        (status = 200, description = "The backup.", body = Vec<u8>, content_type = "application/octet-stream",
+        (status = 200, description = "The backup.", content(("application/octet-stream")),
             headers(
                 ("X-Axon-Revision" = u64, description = "The revision of the backup."),
                 ("Content-Disposition" = String, description = "A file name with the cluster id and the revision."),

@@ -32,7 +32,11 @@ problems! {
     DeleteProblems = [Code::PreconditionFailed, Code::TooLarge], IDEMPOTENT, WRITE, QUORUM;
 }
 
-/// Reads a value: its bytes, or with `Accept: application/json` its envelope.
+/// Reads a value.
+///
+/// With `Accept: application/json`, the response is an `Envelope` with the value and its revisions.
+// The envelope is not listed as a media type. Generated clients would expect it, but send no
+// `Accept`.
 #[utoipa::path(
     get, path = "/v1/kv/{*key}", tag = "data", operation_id = "get_value",
     params(
@@ -43,7 +47,7 @@ problems! {
     ),
     responses(
         (status = 200, description = "The value.",
-            content(("application/octet-stream"), (kv::Envelope<'_> = "application/json")),
+            content(("application/octet-stream")),
             headers(
                 ("ETag" = String, description = "The revision of the key's last change, in quotes."),
                 ("X-Axon-Revision" = u64, description = "The revision of the store that was read."),

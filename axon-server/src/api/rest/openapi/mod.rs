@@ -6,9 +6,11 @@
 //!
 //! Unlike a document that is written by hand, this one follows the code. Tests check that every GET
 //! can also be a HEAD, and that the server accepts every example of a body. `make fuzz` compares
-//! the responses of a running server with the document.
+//! the responses of a running server with the document, and `make clients` generates clients from
+//! it.
 
 pub(crate) mod responses;
+mod schemas;
 
 use super::{Answer, Request, json_document};
 use crate::service::{Access, Call, Route};
@@ -59,6 +61,8 @@ fn describe(routes: &[Route]) -> openapi::OpenApi {
         api.merge(part);
     }
 
+    api.paths.paths.values_mut().for_each(schemas::describe_raw_bodies);
+    schemas::name_variants(&mut api.components.get_or_insert_default().schemas);
     add_common_parts(&mut api);
     api
 }

@@ -5,10 +5,11 @@
 
 use crate::wire;
 use crate::wire::problem::{Code, MEDIA_TYPE};
+use serde_json::json;
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 use utoipa::openapi::header::Header;
-use utoipa::openapi::schema::{AllOfBuilder, Object, ObjectBuilder, Schema, Type};
+use utoipa::openapi::schema::{AllOfBuilder, Object, Schema, Type};
 use utoipa::openapi::{Content, Ref, RefOr, Response};
 
 /// Errors of every request.
@@ -109,11 +110,13 @@ pub(super) fn describe(name: &str) -> Response {
     let sentences: Vec<_> = codes_of(name).map(sentence).collect();
     let mut response = Response::new(sentences.join(", ") + ".");
 
-    let codes = codes_of(name).map(Code::as_str);
-    let code = ObjectBuilder::new().schema_type(Type::String).enum_values(Some(codes));
+    // The codes are next to `allOf`, not in it. They restrict the response just the same, but a
+    // generator uses one type for all errors, instead of one for each operation and status.
+    let codes: Vec<_> = codes_of(name).map(Code::as_str).collect();
+    let restriction = [("properties", json!({"code": {"type": "string", "enum": codes}}))];
     let schema = AllOfBuilder::new()
         .item(Ref::from_schema_name(wire::ProblemDocument::name()))
-        .item(ObjectBuilder::new().property("code", code));
+        .extensions(Some(restriction.into_iter().collect()));
     let content = Content::new(Some(Schema::from(schema.build())));
     response.content.insert(MEDIA_TYPE.to_owned(), content);
 

@@ -5,7 +5,7 @@
 use super::responses::ANY;
 use super::*;
 use crate::wire::problem::{Code, MEDIA_TYPE};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 fn document() -> Value {
@@ -27,9 +27,9 @@ fn every_code_is_described_under_its_status() {
     let responses = document["components"]["responses"].as_object().unwrap();
     let mut described = BTreeSet::new();
     for (name, response) in responses {
-        let schema = &response["content"][MEDIA_TYPE]["schema"]["allOf"];
-        assert_eq!(schema[0]["$ref"], "#/components/schemas/Problem", "{name}");
-        for code in schema[1]["properties"]["code"]["enum"].as_array().unwrap() {
+        let schema = &response["content"][MEDIA_TYPE]["schema"];
+        assert_eq!(schema["allOf"], json!([{"$ref": "#/components/schemas/Problem"}]), "{name}");
+        for code in schema["properties"]["code"]["enum"].as_array().unwrap() {
             let code = Code::ALL.iter().find(|known| known.as_str() == code).unwrap();
             assert!(name.starts_with(code.status().as_str()), "{name}");
             described.insert(code.as_str());
