@@ -306,6 +306,12 @@ async fn a_request_for_an_unknown_or_silent_node_is_rejected() {
     let problem = put.json();
     assert_eq!((put.status, &problem["code"]), (503, &json!("not_ready")));
     assert_eq!(problem["retryable"], true);
+
+    // An `EventSource` would stop for good at an error status.
+    let watch = ask(port, Method::GET, "/v1/watch", &[("accept", "text/event-stream")], b"").await;
+    assert_eq!((watch.status, watch.header("content-type")), (200, Some("text/event-stream")));
+    assert!(watch.text().starts_with("event: error\ndata: {"), "{watch:?}");
+
     until("the lost quorum is recorded", async || {
         let (_, page) = get(port, "/api/v1/events?kind=quorum_lost").await;
         let found = page["events"].as_array().unwrap().len();

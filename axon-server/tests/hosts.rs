@@ -233,6 +233,34 @@ async fn streams_outlast_an_election_and_end_without_a_quorum() {
     assert_eq!(head.header("x-accel-buffering"), Some("no"), "nginx would hold the events back");
 }
 
+#[tokio::test]
+async fn an_event_source_gets_no_error_status_without_a_quorum() {
+    let site = Site::new();
+    let [mut first, mut second, third] = site.three("");
+    first.kill();
+    second.kill();
+    within(WAIT_MAX, "the quorum is lost", || {
+        third.request("GET", "/v1/kv/k", "").filter(|answer| answer.status == 503)
+    });
+
+    let accept = [("accept", "text/event-stream")];
+    for path in ["/v1/watch", "/v1/watch?from=1", "/v1/watch?initial=true", "/v1/elections/e"] {
+        let (head, mut stream) = Client::to(third.api).open(path, &accept).await;
+        assert_eq!(head.status, 200, "{path}");
+        assert_eq!(head.header("content-type"), Some("text/event-stream"), "{path}");
+
+        let error = stream.until("an error", |event| event.name == "error").await.pop().unwrap();
+        assert_eq!(error.data["retryable"], true, "{path}: {}", error.data);
+        assert!(stream.event().await.is_none(), "{path}");
+    }
+
+    // Other clients still get the status, and so does a request that can never succeed.
+    let (head, _) = Client::to(third.api).open("/v1/watch", &[]).await;
+    assert_eq!(head.status, 503);
+    let (head, _) = Client::to(third.api).open("/v1/watch?from=0", &accept).await;
+    assert_eq!(head.status, 400);
+}
+
 #[test]
 fn a_stopping_node_does_not_wait_for_its_clients() {
     let site = Site::new();

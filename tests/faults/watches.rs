@@ -107,7 +107,12 @@ impl Watcher {
                 Ok(mut events) => {
                     opened += 1;
                     while let Ok(Some(event)) = events.try_event().await {
-                        latest = Instant::now();
+                        // An unavailable node answers each attempt with an error event.
+                        if event.name == "error" {
+                            reason = event.data.to_string();
+                        } else {
+                            latest = Instant::now();
+                        }
                         take(event, &mut last, &mut received)?;
                         if end.borrow().is_some_and(|end| last >= Some(end)) {
                             return Ok((received, opened));

@@ -11,6 +11,7 @@ use super::{Access, Call, Class, Node};
 use crate::auth::caller::{Caller, MISSING};
 use crate::auth::guard::{Hosts, add_security_headers};
 use crate::net::{Connection, Encrypted, RequestBody, map_data};
+use crate::wire::event_source;
 use crate::wire::problem::{Code, Problem};
 use crate::wire::usage::Load;
 use axon_core::ClusterId;
@@ -94,6 +95,7 @@ impl Service {
         self.node.metrics.running.inc();
         let exchange = Exchange {
             grpc: GrpcCall::start(&call),
+            is_event_source: call.route.waits && event_source::is_sender_of(&request),
             call: Arc::new(call),
             method: request.method().clone(),
             begun: Instant::now(),
@@ -169,6 +171,8 @@ fn head_bytes<B>(request: &Request<B>) -> Result<usize, Problem> {
 struct Exchange {
     call: Arc<Call>,
     grpc: Option<GrpcCall>,
+    /// Whether the request opens a stream for a client that stops at an error status.
+    is_event_source: bool,
     method: Method,
     begun: Instant,
     /// The request id. A gRPC call has one only if its client chose it.
@@ -277,6 +281,11 @@ impl Exchange {
         };
         let sent_bytes = response.body().size_hint().lower();
         self.answered = Some(Answered { status, sent_bytes });
+
+        // Metrics and logs keep the status of the error.
+        if self.is_event_source {
+            response = event_source::keep_reconnecting(response);
+        }
 
         self.add_headers(response.headers_mut());
         tracing::trace!(target: "axon_steps", "response ready");

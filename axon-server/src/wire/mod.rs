@@ -12,6 +12,7 @@
 pub mod access;
 mod address;
 pub mod cluster;
+pub mod event_source;
 pub mod events;
 pub mod join;
 pub mod key;

@@ -14,12 +14,13 @@ use crate::data_dir::manifest::NodeName;
 use crate::supervisor::client::{Client, ForwardError};
 use crate::supervisor::node::NodeHandle;
 use crate::supervisor::{Nodes, Supervisor};
+use axon_server::wire::event_source;
 use axon_server::wire::problem::{Code, Problem};
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::header::{self, HeaderName};
 use axum::http::{HeaderMap, Method, Uri};
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use axum::routing::any;
 use axum::{Extension, Router};
 
@@ -43,14 +44,28 @@ const NOT_RETURNED: [HeaderName; 2] = [header::CONNECTION, header::TRANSFER_ENCO
 
 pub fn routes(supervisor: Supervisor) -> Router {
     Router::new()
-        .route("/openapi.json", any(forward))
-        .route("/v1/{*rest}", any(forward))
+        .route("/openapi.json", any(respond))
+        .route("/v1/{*rest}", any(respond))
         .with_state(supervisor)
 }
 
-async fn forward(
+async fn respond(
     State(supervisor): State<Supervisor>,
     Extension(client): Extension<Client>,
+    request: Request,
+) -> Response {
+    let is_event_source = event_source::is_sender_of(&request);
+
+    match forward(supervisor, client, request).await {
+        Ok(response) => response,
+        Err(problem) if is_event_source => event_source::keep_reconnecting(problem.into_response()),
+        Err(problem) => problem.into_response(),
+    }
+}
+
+async fn forward(
+    supervisor: Supervisor,
+    client: Client,
     request: Request,
 ) -> Result<Response, Problem> {
     let address = client_address(&request);

@@ -22,6 +22,7 @@ use super::range::RangeParams;
 use super::{Answer, NDJSON, Request, typed, with_revision};
 use crate::service::Call;
 use crate::wire;
+use crate::wire::event_source::EVENT_STREAM;
 use crate::wire::problem::{Code, Problem};
 use crate::wire::watch::{Change, EventLine, ServerSentEvent};
 use axon_core::{Error, KeyRange, Revision, WatchChange, WatchEvent};
@@ -48,8 +49,6 @@ const PROGRESS_SECONDS_MAX: usize = 60;
 /// The shortest progress interval that a client can request.
 const PROGRESS_MILLIS_MIN: usize = 100;
 
-pub(crate) const EVENT_STREAM: &str = "text/event-stream";
-
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
 problems! {
@@ -67,6 +66,9 @@ problems! {
 /// were compacted before they could be sent, or exceed 64 MiB) and `error` (a problem document; the
 /// last event). The `id` of an event is its revision. A client that reconnects with `Last-Event-ID`
 /// continues after it.
+///
+/// With `Accept: text/event-stream`, which an `EventSource` sends, the statuses 429, 503 and 504
+/// become a 200 with an `error` event, so that the client reconnects.
 #[utoipa::path(
     get, path = "/v1/watch", tag = "data",
     params(

@@ -129,7 +129,8 @@ async function connect(
 	closed: AbortSignal,
 	onopen: () => void
 ): Promise<ApiError | null> {
-	const headers = headersOf({ headers: { accept: 'text/event-stream' } });
+	// With `Accept: text/event-stream`, an unavailable node would answer 200, as to an EventSource.
+	const headers = headersOf({ headers: { accept: '*/*' } });
 	if (parser.lastEventId !== '') headers.set('last-event-id', parser.lastEventId);
 	parser.reset();
 	const dead = new AbortController();
