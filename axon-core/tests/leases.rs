@@ -453,6 +453,27 @@ fn an_abandoned_request_does_not_release_the_lock_that_its_retry_took() {
 }
 
 #[test]
+fn a_late_attempt_that_gives_up_leaves_the_place_to_the_earlier_one() {
+    simulate(|world| async move {
+        let held = world.store(1).lock("job").await.unwrap();
+        let own = world.store(1).lease(TTL).await.unwrap();
+        let waiting = world.store(1).lock("job").repeatable(&own).into_future();
+
+        let giving_up = async {
+            while world.store(1).lock_queue("job").await.unwrap().len() < 2 {
+                tokio::time::sleep(TTL / 100).await;
+            }
+            let late = world.store(2).try_lock("job").repeatable(&own).await;
+            assert!(matches!(late, Err(Error::Held { .. })), "{late:?}");
+            held.release().await.unwrap();
+        };
+
+        let (acquired, ()) = tokio::join!(waiting, giving_up);
+        acquired.unwrap().release().await.unwrap();
+    });
+}
+
+#[test]
 fn revoking_a_lease_loses_its_clones_at_once() {
     simulate(|world| async move {
         let lease = world.store(1).lease(TTL).await.unwrap();

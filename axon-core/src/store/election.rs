@@ -1,6 +1,6 @@
 //! Elections: one of several processes leads. An election is a lock with a value (`queue.rs`).
 
-use super::queue::{self, Place, PlaceEdit, QueueHead, QueueRequest};
+use super::queue::{self, Place, PlaceEdit, QueueHead, QueueRequest, Sharing};
 use super::{Lease, Store, Transaction, TxnRequest, Watcher};
 use crate::error::Error;
 use crate::types::{KeyValue, LeaseId, Revision, key_bytes};
@@ -63,7 +63,15 @@ impl Election {
     /// place in the queue, and do not exclude each other.
     #[must_use]
     pub fn reentrant(mut self, lease: &Lease) -> Self {
-        self.request.reentrant = true;
+        self.request.sharing = Sharing::Reentrant;
+        self.lease(lease)
+    }
+
+    /// Like [`reentrant`](Self::reentrant), for the attempts of one campaign. See
+    /// [`LockRequest::repeatable`](super::LockRequest::repeatable).
+    #[must_use]
+    pub fn repeatable(mut self, lease: &Lease) -> Self {
+        self.request.sharing = Sharing::Repeatable;
         self.lease(lease)
     }
 

@@ -1,6 +1,6 @@
 //! Locks with a fencing token. The holder of a lock is the first in its queue (`queue.rs`).
 
-use super::queue::{self, Place, PlaceEdit, QueueRequest};
+use super::queue::{self, Place, PlaceEdit, QueueRequest, Sharing};
 use super::{Lease, Store, Transaction, TxnRequest};
 use crate::error::Error;
 use crate::types::{KeyValue, LeaseId, Revision, key_bytes};
@@ -121,7 +121,15 @@ impl LockRequest {
     /// Like [`lease`](Self::lease), but with etcd's rule: all requests with this lease share one
     /// place in the queue, and do not exclude each other.
     pub fn reentrant(mut self, lease: &Lease) -> Self {
-        self.request.reentrant = true;
+        self.request.sharing = Sharing::Reentrant;
+        self.lease(lease)
+    }
+
+    /// Like [`reentrant`](Self::reentrant), for the attempts of one request, which may overlap or
+    /// arrive in any order. An attempt that gives up never takes the lock from another one: once
+    /// two have used the place, it stays until it is released or `lease` ends.
+    pub fn repeatable(mut self, lease: &Lease) -> Self {
+        self.request.sharing = Sharing::Repeatable;
         self.lease(lease)
     }
 }

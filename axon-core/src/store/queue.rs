@@ -3,7 +3,7 @@
 //! * A *place* in the queue `NAME` is a key `NAME/LEASE` that is attached to that lease. etcd's
 //!   clients write the same keys, so they can share locks and elections with this library.
 //! * A lease that the caller provides may have several places, `NAME/LEASE-RANDOM`, so that each
-//!   guard excludes all others. Reentrant requests, such as those of etcd's API, have no suffix.
+//!   guard excludes all others. Requests that [share](Sharing) a place have no suffix.
 //! * Places are ordered by the revisions that created them, and the first one holds the lock or
 //!   leads. That revision is the place's fencing token: it is higher for each new holder, and a
 //!   transaction that compares it fails once the lock is lost.
@@ -88,6 +88,18 @@ async fn with_value(store: &Store, place: KeyValue) -> Result<Option<KeyValue>, 
     Ok(stored.filter(|stored| stored.create_revision == place.create_revision))
 }
 
+/// Whether the requests with one lease share a place.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sharing {
+    /// Each has a place of its own.
+    Exclusive,
+    /// They share one, as in etcd. The latest request removes it if it gives up.
+    Reentrant,
+    /// They are attempts of one request, and share one place. An attempt that gives up removes it
+    /// only if no other has used it.
+    Repeatable,
+}
+
 /// The settings with which a lock or an election enters its queue.
 #[derive(Debug, Clone)]
 pub(super) struct QueueRequest {
@@ -96,8 +108,7 @@ pub(super) struct QueueRequest {
     pub(super) ttl: Duration,
     /// `None`: the place gets a lease of its own.
     pub(super) lease: Option<Lease>,
-    /// Whether all requests with this lease share one place.
-    pub(super) reentrant: bool,
+    pub(super) sharing: Sharing,
 }
 
 impl QueueRequest {
@@ -107,7 +118,7 @@ impl QueueRequest {
             name: key_bytes(name),
             ttl: TTL_DEFAULT,
             lease: None,
-            reentrant: false,
+            sharing: Sharing::Exclusive,
         }
     }
 
@@ -130,26 +141,30 @@ impl QueueRequest {
             Ok(()) => {
                 // A holder releases its place even if the key was stored again meanwhile.
                 place.remove_if = Some(place.compare_token());
+                place.removes_on_drop = true;
                 Ok(place)
             }
             Err(error) => {
                 // Leave before returning, because the caller may look at the queue next. If this
                 // fails, dropping the place continues in the background.
-                let _ = place.leave().await;
+                if place.removes_on_drop {
+                    let _ = place.leave().await;
+                }
                 Err(error)
             }
         }
     }
 
-    /// Enters the queue at its end. A reentrant request whose lease already has a place keeps that
-    /// place, and only stores the new value.
+    /// Enters the queue at its end. A request that shares an existing place keeps that place, and
+    /// only stores the new value.
     async fn enter(self, value: Bytes) -> Result<Place, Error> {
-        let Self { store, name, ttl, lease, reentrant } = self;
+        let Self { store, name, ttl, lease, sharing } = self;
         if name.is_empty() {
             return Err(Error::EmptyKey);
         }
 
-        let needs_suffix = lease.is_some() && !reentrant;
+        let is_shared = sharing != Sharing::Exclusive;
+        let needs_suffix = lease.is_some() && !is_shared;
         let suffix = if needs_suffix { Some(runtime::random_u128() as u64) } else { None };
 
         // Check the key's length before a lease is granted, assuming the longest id.
@@ -162,7 +177,7 @@ impl QueueRequest {
         };
 
         // Create the `Place` before the write, so that dropping it removes the key if the write is
-        // cancelled or fails. A reentrant key may belong to an earlier request, and must stay.
+        // cancelled or fails. A shared key may belong to an earlier request, and must stay.
         let key = lease.id().place_in(&name, suffix);
         let mut place = Place {
             store,
@@ -171,7 +186,7 @@ impl QueueRequest {
             token: Revision(0),
             lease,
             remove_if: None,
-            removes_on_drop: !reentrant,
+            removes_on_drop: !is_shared,
         };
 
         // The token is the revision that created the key: an earlier one if the key existed.
@@ -181,14 +196,17 @@ impl QueueRequest {
             _ => stored.revision,
         };
 
-        // If a reentrant request gives up, a retry may take over its place and get the lock. The
+        // If this request gives up, a retry may take over a shared place and get the lock. The
         // retry's put then keeps this request from removing the key, however late it tries.
-        place.remove_if = Some(if reentrant {
+        place.remove_if = Some(if is_shared {
             Compare::mod_revision(key, Relation::Equal, stored.revision)
         } else {
             place.compare_token()
         });
-        place.removes_on_drop = true;
+
+        // An attempt may arrive after the one whose client holds the lock by now.
+        let is_repeated = sharing == Sharing::Repeatable && place.token != stored.revision;
+        place.removes_on_drop = !is_repeated;
         Ok(place)
     }
 }
