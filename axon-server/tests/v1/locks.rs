@@ -1,6 +1,8 @@
 //! Tests locks and elections over HTTP.
 
+use axon_testkit::harness::http::Answer;
 use axon_testkit::server::Server;
+use axon_testkit::until;
 use serde_json::json;
 
 #[tokio::test]
@@ -79,4 +81,62 @@ async fn an_election_shows_its_leader_and_streams_each_next_one() {
     server.call("PUT", &proclaim, r#"{"value":"a:82"}"#).await.assert_problem(409, "not_held");
     assert_eq!(campaign("b:80").await.status, 200);
     next(r#""value":"b:80""#).await;
+}
+
+/// Sends a POST with the idempotency key `key`.
+async fn post_once(server: &Server, path: &str, key: &str, body: &str) -> Answer {
+    server.client().call_with("POST", path, &[("idempotency-key", key)], body.as_bytes()).await
+}
+
+#[tokio::test]
+async fn a_repeated_request_gets_the_place_of_the_first_one() {
+    let server = Server::start().await;
+    let lock = ("/v1/locks/job", r#"{"ttl":60}"#);
+    let election = ("/v1/elections/scheduler", r#"{"ttl":60,"value":"a"}"#);
+
+    for (path, body) in [lock, election] {
+        let attempt = || post_once(&server, path, path, body);
+        let (first, concurrent) = tokio::join!(attempt(), attempt());
+        assert_eq!(first.status, 200, "{first:?}");
+        assert_eq!(concurrent.json(), first.json());
+        assert_eq!(attempt().await.json(), first.json());
+
+        let rival = format!("{path}-rival");
+        post_once(&server, path, &rival, body).await.assert_problem(409, "held");
+        let other_ttl = body.replace("60", "61");
+        post_once(&server, path, path, &other_ttl)
+            .await
+            .assert_problem(422, "idempotency_mismatch");
+
+        // A request is over when its lease is.
+        let lease = format!("/v1/leases/{}", first.json()["lease"].as_str().unwrap());
+        assert_eq!(server.call("DELETE", &lease, "").await.status, 200);
+        attempt().await.assert_problem(404, "lease_not_found");
+
+        // The request that was rejected has left the queue, and can be repeated.
+        assert_eq!(post_once(&server, path, &rival, body).await.status, 200);
+    }
+}
+
+#[tokio::test]
+async fn a_request_with_an_idempotency_key_waits_for_longer_than_its_ttl() {
+    let server = Server::start().await;
+    let path = "/v1/locks/job";
+    let holder = server.call("POST", path, r#"{"ttl":600}"#).await.json();
+
+    let waiting = post_once(&server, path, "k", r#"{"ttl":3,"wait":60}"#);
+    let releasing = async {
+        let store = server.cluster.store();
+        let is_queued = async || store.lock_queue("job").await.unwrap().get(1).map(drop);
+        until("the request waits", is_queued).await;
+
+        // A key with a longer TTL shows when the waiter's would have passed.
+        server.call("PUT", "/v1/kv/timer?ttl=4", "").await;
+        let has_expired = async || store.get("timer").await.unwrap().is_none().then_some(());
+        until("the TTL has passed", has_expired).await;
+        server.call("DELETE", &format!("{path}?token={}", holder["token"]), "").await;
+    };
+
+    let (acquired, ()) = tokio::join!(waiting, releasing);
+    assert_eq!(acquired.status, 200, "{acquired:?}");
 }

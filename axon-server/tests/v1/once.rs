@@ -96,6 +96,8 @@ async fn rejects_invalid_keys_on_every_route() {
             ("DELETE", "/v1/kv/a", ""),
             ("DELETE", "/v1/kv?prefix=a", ""),
             ("POST", "/v1/txn", "{}"),
+            ("POST", "/v1/locks/l", "{}"),
+            ("POST", "/v1/elections/e", r#"{"value":"a"}"#),
         ] {
             let rejected = client.call_with(method, path, &key(bad), body.as_bytes()).await;
             rejected.assert_problem(400, "bad_request");

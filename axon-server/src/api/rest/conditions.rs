@@ -221,8 +221,16 @@ pub(crate) fn idempotent<'a>(
     store: &'a Store,
     headers: &HeaderMap,
 ) -> Result<Cow<'a, Store>, Problem> {
+    Ok(idempotent_if_asked(store, headers)?.map_or(Cow::Borrowed(store), Cow::Owned))
+}
+
+/// Like [`idempotent`], but returns `None` if the request has no `Idempotency-Key`.
+pub(crate) fn idempotent_if_asked(
+    store: &Store,
+    headers: &HeaderMap,
+) -> Result<Option<Store>, Problem> {
     let mut keys = headers.get_all(IDEMPOTENCY_KEY).iter();
-    let Some(key) = keys.next() else { return Ok(Cow::Borrowed(store)) };
+    let Some(key) = keys.next() else { return Ok(None) };
 
     let is_valid = (1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&key.len())
         && key.as_bytes().iter().all(u8::is_ascii_graphic);
@@ -235,7 +243,7 @@ pub(crate) fn idempotent<'a>(
         return Err(Problem::bad_request(error).detail("header", "Idempotency-Key"));
     }
 
-    Ok(Cow::Owned(store.with_idempotency_key(Bytes::copy_from_slice(key.as_bytes()))?))
+    Ok(Some(store.with_idempotency_key(Bytes::copy_from_slice(key.as_bytes()))?))
 }
 
 /// Reports whether `Accept` names `media_type` explicitly, with at least the weight of `default`.

@@ -1,8 +1,8 @@
 //! Elections: campaign, proclaim, resign, and read or observe the leader.
 
 use super::conditions;
-use super::lock::{queue_name, token};
-use super::openapi::responses::{BODY, QUORUM, WRITE, problems};
+use super::lock::{hand_over, queue_name, shared_lease, token, wait_and_renew};
+use super::openapi::responses::{BODY, IDEMPOTENT, QUORUM, WRITE, problems};
 use super::params::Params;
 use super::watch::{KEEP_ALIVE, KEEP_ALIVE_COMMENT};
 use super::{Answer, Request, json, json_value_limit, receive_json, typed, with_revision};
@@ -21,7 +21,7 @@ use tokio::time::timeout;
 
 problems! {
     GetProblems = QUORUM;
-    CampaignProblems = [Code::Held, Code::LeaseNotFound], BODY, WRITE, QUORUM;
+    CampaignProblems = [Code::Held, Code::LeaseNotFound], BODY, IDEMPOTENT, WRITE, QUORUM;
     ProclaimProblems = [Code::NotHeld], BODY, WRITE, QUORUM;
     ResignProblems = [Code::NotHeld], WRITE, QUORUM;
 }
@@ -94,7 +94,10 @@ fn error_event(problem: &Problem) -> Vec<u8> {
 /// long as you lead.
 #[utoipa::path(
     post, path = "/v1/elections/{*name}", tag = "coordination", operation_id = "campaign",
-    params(("name" = String, Path, min_length = 1, description = "Any bytes, percent-encoded; may contain slashes.")),
+    params(
+        ("name" = String, Path, min_length = 1, description = "Any bytes, percent-encoded; may contain slashes."),
+        ("Idempotency-Key" = Option<String>, Header, description = "Repeated requests with the same key share one lease and one place in the queue, until that lease ends. 1 to 128 printable ASCII characters."),
+    ),
     request_body(content = lease::CampaignRequest, example = json!({"value": "10.0.0.7:80", "ttl": 10, "wait": 5})),
     responses((status = 200, description = "The client is the leader.", body = lease::Acquired), CampaignProblems),
 )]
@@ -103,15 +106,24 @@ pub(crate) async fn campaign(call: Arc<Call>, request: Request) -> Answer {
     Params::parse(request.uri().query())?.finish()?;
     call.authorize(&[Permission::write_queue(&name)]).await?;
 
+    let idempotent = conditions::idempotent_if_asked(&call.store, request.headers())?;
     let (value, times) = receive(&call, request, lease::CampaignRequest::parse).await?;
     let election = call.store.election(name).ttl(times.ttl);
+
+    if let Some(store) = idempotent {
+        let lease = shared_lease(&call, &store, times.ttl).await?;
+        let election = election.repeatable(&lease);
+        let campaign = election.campaign_within(value, times.wait);
+        let leadership = wait_and_renew(&call, &lease, campaign).await?;
+
+        // Detached before anything can fail: another attempt may have returned this token.
+        return hand_over(&call, leadership.token(), leadership.detach()).await;
+    }
+
     let leadership = call.wait_in_queue(election.campaign_within(value, times.wait)).await?;
-
-    // From here on the client keeps the lease alive, so it starts with the full time to live.
-    call.store.leases().keep_alive(leadership.lease().id()).await?;
-
-    let token = leadership.token();
-    Ok(json(&lease::Acquired { token, lease: leadership.detach().to_string() }))
+    let response = hand_over(&call, leadership.token(), leadership.lease().id()).await?;
+    let _ = leadership.detach();
+    Ok(response)
 }
 
 /// Changes the value of the leader, or of another candidate.

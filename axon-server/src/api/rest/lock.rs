@@ -1,22 +1,31 @@
 //! Locks with a fencing token.
 //!
 //! A place in the queue of a lock or an election is a key below its name.
+//!
+//! An idempotency key covers the grant of the place's lease. So all attempts of a request get the
+//! same lease, on any node, and through it the same place and token.
 
+use super::conditions;
 use super::leases::BODY_BYTES_MAX;
-use super::openapi::responses::{BODY, QUORUM, WRITE, problems};
+use super::openapi::responses::{BODY, IDEMPOTENT, QUORUM, WRITE, problems};
 use super::params::{Params, invalid};
 use super::{Answer, Request, json, path_parameter, receive_json};
 use crate::service::Call;
 use crate::wire::key;
 use crate::wire::lease;
 use crate::wire::problem::{Code, Problem};
-use axon_core::Revision;
 use axon_core::access::Permission;
+use axon_core::{Error, Lease, LeaseId, Revision, Store};
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// How often the lease of a waiting request is renewed within its time to live.
+const RENEWALS: u32 = 3;
 
 problems! {
     GetProblems = QUORUM;
-    AcquireProblems = [Code::Held, Code::LeaseNotFound], BODY, WRITE, QUORUM;
+    AcquireProblems = [Code::Held, Code::LeaseNotFound], BODY, IDEMPOTENT, WRITE, QUORUM;
     ReleaseProblems = [Code::NotHeld], WRITE, QUORUM;
 }
 
@@ -45,7 +54,10 @@ pub(crate) async fn get(call: Arc<Call>, request: Request) -> Answer {
 /// `lease` alive for as long as you need the lock.
 #[utoipa::path(
     post, path = "/v1/locks/{*name}", tag = "coordination", operation_id = "acquire_lock",
-    params(("name" = String, Path, min_length = 1, description = "Any bytes, percent-encoded; may contain slashes.")),
+    params(
+        ("name" = String, Path, min_length = 1, description = "Any bytes, percent-encoded; may contain slashes."),
+        ("Idempotency-Key" = Option<String>, Header, description = "Repeated requests with the same key share one lease and one place in the queue, until that lease ends. 1 to 128 printable ASCII characters."),
+    ),
     request_body(content = lease::LockRequest, example = json!({"ttl": 10, "wait": 5})),
     responses(
         (status = 200, description = "The client holds the lock.", body = lease::Acquired),
@@ -57,14 +69,66 @@ pub(crate) async fn acquire(call: Arc<Call>, request: Request) -> Answer {
     Params::parse(request.uri().query())?.finish()?;
     call.authorize(&[Permission::write_queue(&name)]).await?;
 
+    let idempotent = conditions::idempotent_if_asked(&call.store, request.headers())?;
     let times = receive_json(&call, request, BODY_BYTES_MAX, lease::LockRequest::parse).await?;
-    let guard = call.wait_in_queue(call.store.lock_within(name, times.wait).ttl(times.ttl)).await?;
+    let lock = call.store.lock_within(name, times.wait).ttl(times.ttl);
 
+    if let Some(store) = idempotent {
+        let lease = shared_lease(&call, &store, times.ttl).await?;
+        let guard = wait_and_renew(&call, &lease, lock.repeatable(&lease)).await?;
+
+        // Detached before anything can fail: another attempt may have returned this token.
+        return hand_over(&call, guard.token(), guard.detach()).await;
+    }
+
+    let guard = call.wait_in_queue(lock).await?;
+    let response = hand_over(&call, guard.token(), guard.lease().id()).await?;
+    let _ = guard.detach();
+    Ok(response)
+}
+
+/// Returns the lease of all attempts with the idempotency key of `store`. Fails if it has ended.
+///
+/// No attempt revokes it, because another one may still need it.
+pub(super) async fn shared_lease(
+    call: &Call,
+    store: &Store,
+    ttl: Duration,
+) -> Result<Lease, Error> {
+    let id = store.leases().grant(None, ttl).await?;
+
+    // An earlier attempt may have left little of its time.
+    call.store.leases().keep_alive(id).await?;
+    call.store.foreign_lease(id).await
+}
+
+/// Waits in a queue, and keeps the shared `lease` alive meanwhile.
+pub(super) async fn wait_and_renew<T>(
+    call: &Call,
+    lease: &Lease,
+    queued: impl IntoFuture<Output = Result<T, Error>>,
+) -> Result<T, Problem> {
+    let renewals = async {
+        loop {
+            sleep(lease.ttl() / RENEWALS).await;
+
+            // If the lease has ended, the wait fails by itself.
+            let _ = call.store.leases().keep_alive(lease.id()).await;
+        }
+    };
+
+    tokio::select! {
+        biased;
+        acquired = call.wait_in_queue(queued) => acquired,
+        never = renewals => never,
+    }
+}
+
+/// Responds with the place that the client has acquired.
+pub(super) async fn hand_over(call: &Call, token: Revision, lease: LeaseId) -> Answer {
     // From here on the client keeps the lease alive, so it starts with the full time to live.
-    call.store.leases().keep_alive(guard.lease().id()).await?;
-
-    let token = guard.token();
-    Ok(json(&lease::Acquired { token, lease: guard.detach().to_string() }))
+    call.store.leases().keep_alive(lease).await?;
+    Ok(json(&lease::Acquired { token, lease: lease.to_string() }))
 }
 
 /// Releases a lock, or stops waiting for it.
