@@ -71,7 +71,7 @@ clean: ## Remove everything that was built; ./axon-data stays
 ## Reliability
 
 test-deep: test test-e2e ## Also run the tests that take long
-	+@$(SUBMAKE) slow-tests browser-tests downstream torture fuzz sim mutants
+	+@$(SUBMAKE) slow-tests browser-tests downstream torture fuzz clients sim mutants
 	+@$(SUBMAKE) faults ARGS="hostile paused removed processes network leases clocks flips slow-disk"
 	+@$(SUBMAKE) faults ARGS="--seconds 30 leaders restarts failed-sync blocked-sync overload distance slow-join"
 	+@$(SUBMAKE) faults ARGS="--seconds 30 names proxies client findings cli"
@@ -99,6 +99,9 @@ faults: release-harness ## Run the fault tests on real processes (ARGS="processe
 
 fuzz: debug ## Test a running server against its /openapi.json; needs Python (FUZZ_SEED=2 FUZZ_EXAMPLES=100)
 	axon-server/tests/fuzz/run.sh $(TARGET)/debug/axon-server $(TARGET)
+
+clients: debug ## Generate clients for Python and TypeScript, and run their examples while nodes fail; needs Python (ARGS=TypeScript)
+	tests/clients/run.sh $(TARGET)/debug/axon-server $(TARGET)/clients $(ARGS)
 
 s3: release-harness ## Test the archive on a real S3 server; installs SeaweedFS with micromamba
 	@scripts/need-conda.sh $(TARGET)/s3 weed seaweedfs || $(SKIP)

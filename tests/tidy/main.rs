@@ -315,6 +315,24 @@ fn the_documentation_quotes_the_examples() {
 }
 
 #[test]
+fn the_page_about_clients_quotes_their_examples() {
+    let document = read("docs/clients.md");
+
+    for (language, extension) in [("python", "py"), ("typescript", "ts")] {
+        let files = fs::read_dir(root().join("examples").join(language)).unwrap();
+        let paths = files.map(|file| file.unwrap().path());
+        let programs = paths.filter(|path| path.extension().is_some_and(|it| it == extension));
+        let examples: Vec<_> = programs.map(|path| fs::read_to_string(path).unwrap()).collect();
+
+        for rest in document.split(&format!("```{language}\n")).skip(1) {
+            let snippet = rest.split("```").next().unwrap();
+            let is_quoted = examples.iter().any(|example| example.contains(snippet));
+            assert!(is_quoted, "not in the examples:\n{snippet}");
+        }
+    }
+}
+
+#[test]
 fn monitoring_names_only_what_exists() {
     // Another test generates the list of metrics from a running node.
     let metrics = read("docs/metrics.md");

@@ -1,0 +1,149 @@
+"""Runs the programs of docs/clients.md against real nodes. run.sh installs what they need."""
+
+import os
+import re
+import shutil
+import subprocess
+import unittest
+from pathlib import Path
+
+from cluster import Program, start_cluster
+
+EXAMPLES = Path(os.environ["EXAMPLES"])
+DOCUMENT = Path(__file__).parents[2] / "docs/clients.md"
+ROUNDS = range(1, 21)
+
+
+class Examples:
+    """The tests of both languages, whose programs print the same."""
+
+    def setUp(self):
+        self.nodes = start_cluster(self)
+        self.leader, self.follower, _ = self.nodes
+
+    def start(self, name, nodes=None):
+        return Program(self, self.command(name), self.directory, nodes or self.nodes)
+
+    def run_and_kill_the_leader(self, name):
+        """Kills the leader, which the program talks to, after its first line. Returns all lines."""
+        program = self.start(name)
+        program.until("the first line", program.lines)
+
+        self.leader.kill()
+        self.assertLess(len(program.lines()), len(ROUNDS), "the leader was killed too late")
+        return program.finish()
+
+    def shell(self, command):
+        """Runs `command` among the examples, and returns its output."""
+        done = subprocess.run(
+            command,
+            shell=True,
+            cwd=self.directory,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            timeout=300,
+        )
+        self.assertEqual(done.returncode, 0, done.stdout)
+        return done.stdout
+
+    def test_a_generated_client_puts_gets_transacts_and_locks(self):
+        shutil.rmtree(self.directory / self.generated, ignore_errors=True)
+        [command] = re.findall(f"^{self.generator} .*", DOCUMENT.read_text(), re.MULTILINE)
+        report = self.shell(command.replace("http://127.0.0.1:9000", self.leader.url))
+
+        expected = ["get 41", "error not_found", "transact 42", "lock same", "release success"]
+        self.assertEqual(self.start("generated").finish(), expected)
+        self.check_generated(report)
+
+    def test_reads_and_writes_fail_over(self):
+        lines = self.run_and_kill_the_leader("failover")
+        self.assertEqual(lines, [f"beat {number}" for number in ROUNDS])
+
+    def test_each_transfer_is_applied_whole_and_once(self):
+        lines = self.run_and_kill_the_leader("transaction")
+        self.assertEqual(lines, [f"ann {100 - 5 * number} bob {5 * number}" for number in ROUNDS])
+
+    def test_each_order_is_counted_once(self):
+        lines = self.run_and_kill_the_leader("exactly_once")
+        self.assertEqual(lines, [f"sold {number}" for number in ROUNDS])
+
+        self.assertEqual(self.start("exactly_once").finish(), lines)
+        self.assertEqual(self.follower.get("sold"), "20")
+
+    def test_a_lock_outlasts_the_leader_and_fences_a_late_write(self):
+        lines = self.run_and_kill_the_leader("fenced_lock")
+        self.assertEqual(
+            lines, [*(f"page {number}" for number in ROUNDS), "a late write is rejected"]
+        )
+        self.assertEqual(self.follower.get("report"), "page 20")
+
+    def start_watch(self, nodes):
+        """Starts the watch, and waits until it has printed an existing key and a change."""
+        self.leader.put("config/a", "existing")
+        watch = self.start("watch", nodes)
+        watch.until("the existing key", watch.lines)
+
+        self.leader.put("config/a", "before")
+        watch.until("the first change", lambda: len(watch.lines()) > 1)
+        return watch
+
+    def assert_watched(self, watch, values):
+        expected = [f"put config/a {value}" for value in ["existing", "before", *values]]
+        watch.until("the last change", lambda: expected[-1] in watch.lines())
+        self.assertEqual(watch.lines(), expected)
+
+    def test_a_watch_misses_and_repeats_nothing(self):
+        watch = self.start_watch(self.nodes)
+
+        self.leader.kill()
+        for number in ROUNDS:
+            self.follower.put("config/a", str(number))
+        self.assert_watched(watch, ROUNDS)
+
+
+class Python(Examples, unittest.TestCase):
+    directory = EXAMPLES / "python"
+    generator = "openapi-python-client generate"
+    generated = "axon_client"
+
+    def command(self, name):
+        return ["python3", "-u", f"{name}.py"]
+
+    def check_generated(self, report):
+        # The generator omits what it cannot parse, and succeeds. It does not support NDJSON.
+        omitted = re.findall(
+            r"^(?:WARNING parsing|Unable to \w+ schema) (\S+ ?\S*)", report, re.MULTILINE
+        )
+        self.assertEqual(omitted, ["POST /v1/batch"], report)
+
+
+class TypeScript(Examples, unittest.TestCase):
+    directory = EXAMPLES / "typescript"
+    generator = "npx @hey-api/openapi-ts"
+    generated = "axon-client"
+
+    def command(self, name):
+        # Unlike `npx tsx`, this is a single process, which a signal ends.
+        return ["node", "--import", "tsx", f"{name}.ts"]
+
+    def check_generated(self, _report):
+        self.shell("npx tsc")
+
+    def test_an_event_source_outlasts_the_loss_of_the_quorum(self):
+        survivor, *others = self.nodes
+        watch = self.start_watch([survivor])
+
+        # The first error ends the stream. The others answer attempts to reconnect.
+        for node in others:
+            node.kill()
+        watch.until("three errors", lambda: len(watch.stderr.read_text().splitlines()) >= 3)
+
+        for node in others:
+            node.start()
+        survivor.put("config/a", "after")
+        self.assert_watched(watch, ["after"])
+
+
+if __name__ == "__main__":
+    unittest.main()
