@@ -1,0 +1,35 @@
+//! Generates `docs/errors.md` from the error codes.
+
+use axon_server::wire::problem::Code;
+use axon_testkit::assert_current;
+
+const INTRODUCTION: &str = "\
+# Error codes
+
+<!-- Generated from axon-server/src/wire/problem.rs. Do not edit. -->
+
+When a request to [the HTTP API](http.md) fails, look up the `code` of its response below. A program should decide by that code and
+by two other fields, not by the text in `error`:
+
+- `retryable` says whether the same request may succeed later.
+- `outcome` is `not_applied` if the write was not applied and will not be. If it is `unknown`, repeat the write only
+  [with its idempotency key](guide.md#exactly-once), or [find out first](guide.md#unknown-outcomes).
+
+The `axon` command has [exit codes](cli.md#axon) instead, and [etcd's API](etcd.md) has the errors of etcd.
+
+| code | status | meaning, and what to do |
+|---|---|---|
+";
+
+#[test]
+fn the_reference_of_errors_is_current() {
+    let mut codes = Code::ALL.to_vec();
+    codes.sort_by_key(|code| code.as_str());
+
+    let mut lines = Vec::new();
+    for code in codes {
+        let status = code.status().as_u16();
+        lines.push(format!("| `{}` | {status} | {} |\n", code.as_str(), code.description()));
+    }
+    assert_current("docs/errors.md", &(INTRODUCTION.to_owned() + &lines.concat()));
+}
