@@ -7,6 +7,8 @@
 //! - A command must succeed, and `curl` must get no HTTP error unless the output shown begins with it.
 //! - If the last line shown is `# ...`, the command is a stream. It is stopped once it has printed the other lines.
 //! - A command that ends with `&` is a server. It must become ready, and runs until the next heading.
+//! - `kill -9 %N` kills the Nth server since the last heading, as in an interactive shell.
+//! - A `js` block that begins with `// NAME.mjs` is saved under that name.
 
 use crate::support::{Site, server};
 use axon_testkit::until;
@@ -43,6 +45,17 @@ fn examples(text: &str) -> Vec<Example> {
     }
     examples.retain(|it| !it.command.split(' ').any(|word| word == "make" || word == "cargo"));
     examples
+}
+
+/// Saves the programs that a document tells its reader to save.
+fn save_programs(text: &str, directory: &Path) {
+    for rest in text.split("```js\n// ").skip(1) {
+        let (block, _) = rest.split_once("```").unwrap();
+        let (name, program) = block.split_once('\n').unwrap();
+        if Path::new(name).extension().is_some_and(|extension| extension == "mjs") {
+            fs::write(directory.join(name), program).unwrap();
+        }
+    }
 }
 
 /// Replaces the addresses in a document with those of `site`.
@@ -137,12 +150,17 @@ async fn check(text: &str) {
     let directory = directory.path();
     fs::write(directory.join(".curlrc"), CURLRC).unwrap();
 
-    for section in localize(text, &site, launcher.port).split("\n##") {
+    let text = localize(text, &site, launcher.port);
+    save_programs(&text, directory);
+
+    for section in text.split("\n##") {
         let mut servers = Vec::new();
         for example in examples(section) {
             println!("$ {}", example.command);
             if let Some(command) = example.command.strip_suffix('&') {
                 servers.push(serve(directory, command).await);
+            } else if let Some(job) = example.command.strip_prefix("kill -9 %") {
+                servers[job.parse::<usize>().unwrap() - 1].kill().await.unwrap();
             } else if example.shown.last().is_some_and(|line| line == "...") {
                 let shown = &example.shown[..example.shown.len() - 1];
                 follow(directory, &example.command, shown).await;
