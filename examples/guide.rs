@@ -1,5 +1,5 @@
-//! The Rust snippets of `docs/guide.md`, run in the same order. A test checks that the guide quotes
-//! this file exactly. Run it with `cargo run --example guide [directory]`.
+//! The Rust snippets of `docs/guide.md` and `docs/typed.md`. A test checks that they quote this
+//! file exactly. Run it with `cargo run --example guide [directory]`.
 
 use axon_core::{
     Cluster, Compare, Error, ErrorOutcome, Expect, KeyLease, Op, ReadConsistency, Store, Swap,

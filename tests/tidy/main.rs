@@ -4,6 +4,8 @@
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+mod manual;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -304,8 +306,8 @@ fn the_documentation_quotes_the_examples() {
     let examples: Vec<_> =
         sources(&root().join("examples")).iter().map(|file| trimmed(&file.text)).collect();
 
-    for document in ["README.md", "docs/guide.md"] {
-        let text = read(document);
+    for document in manual::pages().into_iter().chain(["README.md".to_owned()]) {
+        let text = read(&document);
         for rest in text.split("```rust\n").skip(1) {
             let snippet = rest.split("```").next().unwrap();
             let quoted = examples.iter().any(|example| example.contains(trimmed(snippet).trim()));
