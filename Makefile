@@ -63,6 +63,12 @@ test-e2e: test-programs examples ui browser etcd-clients ## Run the examples, an
 	if [ $$EUID = 0 ]; then scripts/test-ignored.sh 'needs root'; else $(SKIP); fi
 	if [ -x $(CHROMIUM) ]; then $(NPM) test:e2e -- --grep @smoke; fi
 
+docs: ## Build the manual, with a search, in target/manual; installs mdBook with micromamba
+	@scripts/need-conda.sh $(TARGET)/mdbook mdbook 'mdbook>=0.5'
+	node scripts/manual.mjs $(TARGET)/manual-source
+	PATH="$$PATH:$(TARGET)/mdbook/bin" mdbook build $(TARGET)/manual-source --dest-dir $(TARGET)/manual
+	@echo 'Open $(TARGET)/manual/index.html'
+
 clean: ## Remove everything that was built; ./axon-data stays
 	cargo clean
 	rm -rf $(addprefix ui-svelte/,build node_modules .svelte-kit test-results)
