@@ -474,6 +474,21 @@ fn a_late_attempt_that_gives_up_leaves_the_place_to_the_earlier_one() {
 }
 
 #[test]
+fn a_late_attempt_of_a_campaign_does_not_undo_a_proclaim() {
+    simulate(|world| async move {
+        let store = world.store(1);
+        let lease = store.lease(TTL).await.unwrap();
+        let election = store.election("job").repeatable(&lease);
+        let leadership = election.campaign("old").await.unwrap();
+        leadership.proclaim("new").await.unwrap();
+
+        let late = election.campaign("old").await.unwrap();
+        assert_eq!(late.token(), leadership.token());
+        assert_eq!(store.get(leadership.key()).await.unwrap().unwrap().value, "new");
+    });
+}
+
+#[test]
 fn revoking_a_lease_loses_its_clones_at_once() {
     simulate(|world| async move {
         let lease = world.store(1).lease(TTL).await.unwrap();

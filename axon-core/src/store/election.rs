@@ -68,7 +68,8 @@ impl Election {
     }
 
     /// Like [`reentrant`](Self::reentrant), for the attempts of one campaign. See
-    /// [`LockRequest::repeatable`](super::LockRequest::repeatable).
+    /// [`LockRequest::repeatable`](super::LockRequest::repeatable). Only the attempt that creates
+    /// the place stores its value.
     #[must_use]
     pub fn repeatable(mut self, lease: &Lease) -> Self {
         self.request.sharing = Sharing::Repeatable;

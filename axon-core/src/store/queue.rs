@@ -17,7 +17,7 @@
 use super::{Lease, OpResult, PAGE_BYTES_MAX, Page, Store, Transaction, TxnRequest, TxnResult};
 use crate::error::{Error, ErrorOutcome, check_len};
 use crate::runtime;
-use crate::txn::{Compare, KeyLease, Op, Relation, Target};
+use crate::txn::{Compare, KeyLease, Op, Relation, Target, Txn};
 use crate::types::{KeyRange, KeyValue, LeaseId, Revision, key_bytes};
 use crate::watch::{WatchChange, WatchEvent};
 use bytes::Bytes;
@@ -155,8 +155,8 @@ impl QueueRequest {
         }
     }
 
-    /// Enters the queue at its end. A request that shares an existing place keeps that place, and
-    /// only stores the new value.
+    /// Enters the queue at its end. A request that shares an existing place keeps that place. A
+    /// reentrant one stores its value there.
     async fn enter(self, value: Bytes) -> Result<Place, Error> {
         let Self { store, name, ttl, lease, sharing } = self;
         if name.is_empty() {
@@ -190,7 +190,7 @@ impl QueueRequest {
         };
 
         // The token is the revision that created the key: an earlier one if the key existed.
-        let stored = place.store_key(value).await?;
+        let stored = place.store_key(value, sharing).await?;
         place.token = match stored.results.first() {
             Some(OpResult::Get(Some(earlier))) => earlier.create_revision,
             _ => stored.revision,
@@ -228,9 +228,17 @@ pub(super) struct Place {
 
 impl Place {
     /// Stores the key of the place. The first result is the version that the key had before.
-    async fn store_key(&self, value: Bytes) -> Result<TxnResult, Error> {
+    async fn store_key(&self, value: Bytes, sharing: Sharing) -> Result<TxnResult, Error> {
         let key = &self.key;
-        let put = Op::put_leased(key.clone(), value, self.lease.id());
+        let mut put = Op::put_leased(key.clone(), value, self.lease.id());
+
+        // A late attempt must not undo a change of the value. It still stores the key, because the
+        // new `mod_revision` keeps the first attempt from removing the place.
+        if sharing == Sharing::Repeatable {
+            let touch = Op::PutLeased { key: key.clone(), value: None, lease: KeyLease::Keep };
+            let when = vec![Compare::present(key)];
+            put = Op::Txn(Box::new(Txn { when, then: vec![touch], or_else: vec![put] }));
+        }
 
         loop {
             // A key that was detached from the lease must not get its old token back. Delete it
