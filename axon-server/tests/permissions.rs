@@ -1,12 +1,13 @@
 //! Users, roles and tokens. `attacks/table.rs` checks who may use which route.
 
+use axon_core::Error;
 use axon_core::access::{Edit, NewToken, TokenDigest};
 use axon_testkit::harness::http::{Answer, Event};
 use axon_testkit::server::Server;
 use futures_util::future::try_join_all;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 pub const PASSWORD: &str = "correct horse battery staple";
 
@@ -113,6 +114,41 @@ async fn a_stream_ends_with_its_permission_or_its_token() {
     assert_eq!(guarded.call("reader", "POST", "/v1/logout", "").await.status, 200);
     let Event { name, data: problem, .. } = third.event().await.unwrap();
     assert_eq!((name.as_str(), &problem["code"]), ("error", &json!("unauthorized")));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_attempt_whose_session_ends_does_not_release_the_lock_of_its_retry() {
+    let mut guarded = Guarded::start().await;
+    let ended_token = guarded.token("writer").to_owned();
+    guarded.tokens.insert("ended", ended_token);
+    guarded.log_in("writer").await;
+
+    let store = guarded.server.cluster.store();
+    let holder = store.lock("a/job").await.unwrap();
+    let attempt = async |client: &str| {
+        let mut headers = guarded.headers(client);
+        headers.push(("idempotency-key", "k".into()));
+        let headers: Vec<_> = headers.iter().map(|(name, value)| (*name, value.as_str())).collect();
+        let body = br#"{"ttl":600,"wait":60}"#;
+        guarded.server.client().call_with("POST", "/v1/locks/a/job", &headers, body).await
+    };
+
+    let releasing = async {
+        // Each attempt stores the key of the shared place once.
+        let both_wait = async || {
+            let queue = store.lock_queue("a/job").await.unwrap();
+            queue.iter().find(|place| place.version == 2).map(drop)
+        };
+        axon_testkit::until("both attempts wait", both_wait).await;
+        assert_eq!(guarded.call("ended", "POST", "/v1/logout", "").await.status, 200);
+        holder.release().await.unwrap();
+    };
+    let (ended, retry, ()) = tokio::join!(attempt("ended"), attempt("writer"), releasing);
+    ended.assert_problem(401, "unauthorized");
+    assert_eq!(retry.status, 200, "{retry:?}");
+
+    let rival = store.lock_within("a/job", Duration::from_millis(200)).await;
+    assert!(matches!(rival, Err(Error::Held { .. })), "{rival:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

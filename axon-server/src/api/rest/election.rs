@@ -113,11 +113,16 @@ pub(crate) async fn campaign(call: Arc<Call>, request: Request) -> Answer {
     if let Some(store) = idempotent {
         let lease = shared_lease(&call, &store, times.ttl).await?;
         let election = election.repeatable(&lease);
-        let campaign = election.campaign_within(value, times.wait);
-        let leadership = wait_and_renew(&call, &lease, campaign).await?;
+        let campaign = async {
+            let leadership = election.campaign_within(value, times.wait).await?;
 
-        // Detached before anything can fail: another attempt may have returned this token.
-        return hand_over(&call, leadership.token(), leadership.detach()).await;
+            // Detach before anything can fail: another attempt may have returned this token.
+            let token = leadership.token();
+            let _ = leadership.detach();
+            Ok(token)
+        };
+        let token = wait_and_renew(&call, &lease, campaign).await?;
+        return hand_over(&call, token, lease.id()).await;
     }
 
     let leadership = call.wait_in_queue(election.campaign_within(value, times.wait)).await?;

@@ -75,10 +75,16 @@ pub(crate) async fn acquire(call: Arc<Call>, request: Request) -> Answer {
 
     if let Some(store) = idempotent {
         let lease = shared_lease(&call, &store, times.ttl).await?;
-        let guard = wait_and_renew(&call, &lease, lock.repeatable(&lease)).await?;
+        let acquiring = async {
+            let guard = lock.repeatable(&lease).await?;
 
-        // Detached before anything can fail: another attempt may have returned this token.
-        return hand_over(&call, guard.token(), guard.detach()).await;
+            // Detach before anything can fail: another attempt may have returned this token.
+            let token = guard.token();
+            let _ = guard.detach();
+            Ok(token)
+        };
+        let token = wait_and_renew(&call, &lease, acquiring).await?;
+        return hand_over(&call, token, lease.id()).await;
     }
 
     let guard = call.wait_in_queue(lock).await?;
