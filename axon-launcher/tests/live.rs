@@ -311,6 +311,8 @@ async fn a_request_for_an_unknown_or_silent_node_is_rejected() {
     let watch = ask(port, Method::GET, "/v1/watch", &[("accept", "text/event-stream")], b"").await;
     assert_eq!((watch.status, watch.header("content-type")), (200, Some("text/event-stream")));
     assert!(watch.text().starts_with("event: error\ndata: {"), "{watch:?}");
+    let get_key = ask(port, Method::GET, "/v1/kv/k", &[("accept", "text/event-stream")], b"").await;
+    assert_eq!(get_key.status, 503, "only a stream gets an error as an event");
 
     until("the lost quorum is recorded", async || {
         let (_, page) = get(port, "/api/v1/events?kind=quorum_lost").await;

@@ -14,6 +14,7 @@ use crate::data_dir::manifest::NodeName;
 use crate::supervisor::client::{Client, ForwardError};
 use crate::supervisor::node::NodeHandle;
 use crate::supervisor::{Nodes, Supervisor};
+use axon_server::routes_at;
 use axon_server::wire::event_source;
 use axon_server::wire::problem::{Code, Problem};
 use axum::body::Body;
@@ -54,7 +55,8 @@ async fn respond(
     Extension(client): Extension<Client>,
     request: Request,
 ) -> Response {
-    let is_event_source = event_source::is_sender_of(&request);
+    let is_stream = routes_at(request.uri().path()).iter().any(|route| route.waits);
+    let is_event_source = is_stream && event_source::is_sender_of(&request);
 
     match forward(supervisor, client, request).await {
         Ok(response) => response,
