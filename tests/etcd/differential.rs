@@ -84,7 +84,8 @@ impl Side {
 
     /// Returns the events of a watch up to revision `now`, or the compacted revision that cancels it.
     async fn events(&self, watch: &Value, now: u64) -> Result<Vec<Value>, Value> {
-        let (client, body) = (connect(self.address), json!({"create_request": watch}).to_string());
+        let client = connect(self.address);
+        let body = json!({"create_request": watch}).to_string();
         let headers = [("authorization", &*self.tokens[ROOT])];
         let (_, mut stream) = client.open_with("POST", "/v3/watch", &headers, &body).await;
         let mut events = Vec::<Value>::new();

@@ -303,7 +303,8 @@ fn all_attacks_at_once_delay_no_put_and_take_no_lock() {
     let work = async || {
         let lock = site.ok("other", "POST", "/v1/locks/b/job", &json!({"ttl": 5})).await;
         let keep_alive = format!("/v1/leases/{}/keepalive", lock["lease"].as_str().unwrap());
-        let (mut client, headers) = (Connection::to(site.node.api).await, site.headers("other"));
+        let mut client = Connection::to(site.node.api).await;
+        let headers = site.headers("other");
         let (begun, mut latencies) = (Instant::now(), Vec::new());
         while begun.elapsed() < TIME {
             let sent = Instant::now();

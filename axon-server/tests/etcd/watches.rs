@@ -144,7 +144,8 @@ async fn a_watch_catches_up_with_few_responses() {
 async fn a_body_creates_several_watches() {
     let etcd = Gateway::start().await;
     let create = |key| json!({"create_request": {"key": encoded(key)}});
-    let (client, body) = (etcd.server.client(), format!("{}\n{}\n", create("a"), create("b")));
+    let client = etcd.server.client();
+    let body = format!("{}\n{}\n", create("a"), create("b"));
     let (_, mut stream) = client.open_with("POST", "/v3beta/watch", &[], &body).await;
     assert_eq!(next(&mut stream).await["created"], true);
     assert_eq!(next(&mut stream).await["watch_id"], "1");
