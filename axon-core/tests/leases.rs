@@ -456,14 +456,14 @@ fn an_abandoned_request_does_not_release_the_lock_that_its_retry_took() {
 fn a_late_attempt_that_gives_up_leaves_the_place_to_the_earlier_one() {
     simulate(|world| async move {
         let held = world.store(1).lock("job").await.unwrap();
-        let own = world.store(1).lease(TTL).await.unwrap();
-        let waiting = world.store(1).lock("job").repeatable(&own).into_future();
+        let attempt = |node| world.store(node).with_idempotency_key("k").unwrap();
+        let waiting = attempt(1).lock("job").into_future();
 
         let giving_up = async {
             while world.store(1).lock_queue("job").await.unwrap().len() < 2 {
                 tokio::time::sleep(TTL / 100).await;
             }
-            let late = world.store(2).try_lock("job").repeatable(&own).await;
+            let late = attempt(2).try_lock("job").await;
             assert!(matches!(late, Err(Error::Held { .. })), "{late:?}");
             held.release().await.unwrap();
         };
@@ -474,11 +474,31 @@ fn a_late_attempt_that_gives_up_leaves_the_place_to_the_earlier_one() {
 }
 
 #[test]
+fn only_a_release_takes_a_lock_from_another_attempt() {
+    simulate(|world| async move {
+        let attempt = |node| world.store(node).with_idempotency_key("k").unwrap();
+        let first = attempt(1).lock("job").ttl(TTL).await.unwrap();
+        let second = attempt(2).lock("job").ttl(TTL).await.unwrap();
+        let third = attempt(3).lock("job").ttl(TTL).await.unwrap();
+        assert_eq!(first.token(), second.token());
+
+        // The same key for another lock is another request.
+        let other = attempt(1).lock("other").ttl(TTL).await.unwrap();
+        assert_ne!(other.lease().id(), first.lease().id());
+
+        drop((first, third));
+        assert!(timeout(TTL * 3, second.lost()).await.is_err(), "the lock is lost");
+
+        second.release().await.unwrap();
+        assert_eq!(world.store(1).lock_queue("job").await.unwrap(), []);
+    });
+}
+
+#[test]
 fn a_late_attempt_of_a_campaign_does_not_undo_a_proclaim() {
     simulate(|world| async move {
         let store = world.store(1);
-        let lease = store.lease(TTL).await.unwrap();
-        let election = store.election("job").repeatable(&lease);
+        let election = store.with_idempotency_key("k").unwrap().election("job");
         let leadership = election.campaign("old").await.unwrap();
         leadership.proclaim("new").await.unwrap();
 

@@ -1,6 +1,6 @@
 //! Elections: one of several processes leads. An election is a lock with a value (`queue.rs`).
 
-use super::queue::{self, Place, PlaceEdit, QueueHead, QueueRequest, Sharing};
+use super::queue::{self, Place, PlaceEdit, QueueHead, QueueRequest};
 use super::{Lease, Store, Transaction, TxnRequest, Watcher};
 use crate::error::Error;
 use crate::types::{KeyValue, LeaseId, Revision, key_bytes};
@@ -63,21 +63,15 @@ impl Election {
     /// place in the queue, and do not exclude each other.
     #[must_use]
     pub fn reentrant(mut self, lease: &Lease) -> Self {
-        self.request.sharing = Sharing::Reentrant;
-        self.lease(lease)
-    }
-
-    /// Like [`reentrant`](Self::reentrant), for the attempts of one campaign. See
-    /// [`LockRequest::repeatable`](super::LockRequest::repeatable). Only the attempt that creates
-    /// the place stores its value.
-    #[must_use]
-    pub fn repeatable(mut self, lease: &Lease) -> Self {
-        self.request.sharing = Sharing::Repeatable;
+        self.request.is_reentrant = true;
         self.lease(lease)
     }
 
     /// Waits until this process leads. Everybody who observes the election gets `value`, such as an
     /// address.
+    ///
+    /// A campaign can be [repeated](Store::lock#repeating-a-request) like a lock. Only the attempt
+    /// that creates the candidate stores its value.
     ///
     /// Cancel safe: dropping the future withdraws the candidate.
     ///
@@ -312,7 +306,7 @@ impl Leadership {
     /// # Errors
     /// As [`Store::put`]. The leadership then ends in the background, or after its time to live.
     pub async fn resign(self) -> Result<(), Error> {
-        self.0.leave().await
+        self.0.release().await
     }
 
     /// Gives up this handle without resigning, and returns the leadership's lease. Somebody else

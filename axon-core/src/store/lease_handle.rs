@@ -48,11 +48,21 @@ struct LeaseInner {
     ttl: Duration,
     /// The time until which the lease is known to last. The channel closes when the lease is lost.
     expiry: watch::Receiver<Instant>,
-    /// Whether somebody else keeps the lease alive.
-    is_foreign: bool,
+    keeping: Keeping,
     revokes_on_drop: AtomicBool,
     /// The task that owns the sender of `expiry`: [`keep_alive`], or [`observe`] if foreign.
     keeper: AbortOnDrop,
+}
+
+/// Who keeps a lease alive.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Keeping {
+    /// This handle alone.
+    Own,
+    /// This handle, and possibly others: see [`Store::joint_lease`].
+    Joint,
+    /// Somebody else.
+    Foreign,
 }
 
 impl Store {
@@ -79,19 +89,38 @@ impl Store {
     pub async fn lease(&self, ttl: Duration) -> Result<Lease, Error> {
         let requested_at = self.runtime().poll(runtime::now);
         let id = self.leases().grant(None, ttl).await?;
+        Ok(self.keep(id, ttl, requested_at, Keeping::Own))
+    }
 
-        let (sender, expiry) = watch::channel(requested_at + ttl);
+    /// Returns the lease of all calls with the idempotency key of this store, which the first of
+    /// them creates. Each handle keeps it alive, and none revokes it on drop.
+    ///
+    /// # Errors
+    /// [`Error::LeaseNotFound`] if that lease has ended; and as [`lease`](Self::lease).
+    pub(super) async fn joint_lease(&self, ttl: Duration) -> Result<Lease, Error> {
+        let id = self.leases().grant(None, ttl).await?;
+
+        // An earlier call may have left little of its time.
+        let requested_at = self.runtime().poll(runtime::now);
+        self.leases().keep_alive(id).await?;
+        Ok(self.keep(id, ttl, requested_at, Keeping::Joint))
+    }
+
+    /// Returns a handle that keeps the lease `id` alive, which lasts `ttl` from `renewed_at`.
+    fn keep(&self, id: LeaseId, ttl: Duration, renewed_at: Instant, keeping: Keeping) -> Lease {
+        let (sender, expiry) = watch::channel(renewed_at + ttl);
         let store = self.for_inner_calls();
         let keeper = self.runtime().spawn(keep_alive(store.clone(), id, ttl, sender));
-        Ok(Lease(Arc::new(LeaseInner {
+
+        Lease(Arc::new(LeaseInner {
             store,
             id,
             ttl,
             expiry,
-            is_foreign: false,
-            revokes_on_drop: AtomicBool::new(true),
+            keeping,
+            revokes_on_drop: AtomicBool::new(keeping == Keeping::Own),
             keeper: AbortOnDrop::new(keeper),
-        })))
+        }))
     }
 
     /// Returns a handle on a lease that somebody else keeps alive, such as a client of this
@@ -126,7 +155,7 @@ impl Store {
             id,
             ttl: status.ttl,
             expiry,
-            is_foreign: true,
+            keeping: Keeping::Foreign,
             revokes_on_drop: AtomicBool::new(false),
             keeper: AbortOnDrop::new(observer),
         })))
@@ -150,7 +179,7 @@ impl Lease {
     #[must_use]
     pub fn is_lost(&self) -> bool {
         // The clock decides as well, because a busy runtime may not have run the keeper.
-        let has_expired = !self.0.is_foreign && self.remaining().is_zero();
+        let has_expired = self.0.keeping != Keeping::Foreign && self.remaining().is_zero();
         has_expired || self.has_keeper_ended()
     }
 
@@ -170,10 +199,10 @@ impl Lease {
         self.0.expiry.has_changed().is_err()
     }
 
-    /// Reports whether somebody else keeps the lease alive. If so, the lease may still exist after
-    /// this handle is lost.
-    pub(super) fn is_foreign(&self) -> bool {
-        self.0.is_foreign
+    /// Reports whether somebody else may keep the lease alive. If so, the lease may still exist
+    /// after this handle is lost.
+    pub(super) fn has_other_keepers(&self) -> bool {
+        self.0.keeping != Keeping::Own
     }
 
     /// Stops keeping the lease alive, so that all clones are lost.

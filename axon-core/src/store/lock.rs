@@ -1,6 +1,6 @@
 //! Locks with a fencing token. The holder of a lock is the first in its queue (`queue.rs`).
 
-use super::queue::{self, Place, PlaceEdit, QueueRequest, Sharing};
+use super::queue::{self, Place, PlaceEdit, QueueRequest};
 use super::{Lease, Store, Transaction, TxnRequest};
 use crate::error::Error;
 use crate::types::{KeyValue, LeaseId, Revision, key_bytes};
@@ -22,6 +22,17 @@ impl Store {
     ///   `WHERE token <= $token`.
     /// * An object store: write with a condition on the version that was read, and reject objects
     ///   whose token, in their metadata, is higher.
+    ///
+    /// # Repeating a request
+    ///
+    /// All requests for this lock with the same [idempotency key](Self::with_idempotency_key) get
+    /// the same lease, place and token, in any process. Once that lease has ended, they fail with
+    /// [`Error::LeaseNotFound`]. The key has no effect on a request with a
+    /// [`lease`](LockRequest::lease) of its own.
+    ///
+    /// An attempt never takes the lock from another one by giving up, or by dropping its guard:
+    /// once two have used the place, it stays until it is [released](LockGuard::release) or no
+    /// attempt has kept it alive for its time to live.
     ///
     /// # Errors
     /// [`Error::EmptyKey`]; [`Error::TooLarge`] if the name is too long, or the keys of the queue
@@ -121,15 +132,7 @@ impl LockRequest {
     /// Like [`lease`](Self::lease), but with etcd's rule: all requests with this lease share one
     /// place in the queue, and do not exclude each other.
     pub fn reentrant(mut self, lease: &Lease) -> Self {
-        self.request.sharing = Sharing::Reentrant;
-        self.lease(lease)
-    }
-
-    /// Like [`reentrant`](Self::reentrant), for the attempts of one request, which may overlap or
-    /// arrive in any order. An attempt that gives up never takes the lock from another one: once
-    /// two have used the place, it stays until it is released or `lease` ends.
-    pub fn repeatable(mut self, lease: &Lease) -> Self {
-        self.request.sharing = Sharing::Repeatable;
+        self.request.is_reentrant = true;
         self.lease(lease)
     }
 }
@@ -200,7 +203,7 @@ impl LockGuard {
     /// # Errors
     /// As [`Store::put`]. The lock is then released in the background, or after its time to live.
     pub async fn release(self) -> Result<(), Error> {
-        self.0.leave().await
+        self.0.release().await
     }
 
     /// Gives up the guard without releasing the lock, and returns the lock's lease. Somebody else

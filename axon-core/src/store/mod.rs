@@ -173,7 +173,8 @@ impl Store {
     /// Each [user](Self::as_user) has its own keys. The cluster stores a key for 24 h, or less if
     /// all keys exceed the setting `idempotency_bytes` (by default about a million short keys).
     /// After that a key can be used again. A write that is rejected, or whose condition is false,
-    /// does not use up its key. Locks, elections and undo ignore the key.
+    /// does not use up its key. A key also identifies the attempts of a
+    /// [lock](Self::lock#repeating-a-request) or a campaign. Undo ignores it.
     ///
     /// The retries that [`Store`] makes within one call are always safe, and need no key.
     ///

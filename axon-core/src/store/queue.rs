@@ -8,8 +8,10 @@
 //!   leads. That revision is the place's fencing token: it is higher for each new holder, and a
 //!   transaction that compares it fails once the lock is lost.
 //! * A place ends with its lease, or when its key is deleted or detached from that lease.
-//! * A *foreign* lease is one that somebody else keeps alive, such as a client of this process.
-//!   Its handle may be lost while the lease still exists.
+//! * The attempts of a request with an idempotency key get the same lease, on any replica, and
+//!   through it the same place and token.
+//! * Somebody else may keep a lease alive: a client of this process, or another attempt. Its handle
+//!   may then be lost while the lease still exists.
 //! * A waiter watches only the place before its own, so a release wakes one waiter.
 //! * A queue is read from an index (`machine/places.rs`), so data below its name costs nothing.
 //! * Values are read only for those who ask for them, so large ones do not slow the queue down.
@@ -24,6 +26,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use std::time::Duration;
 use tokio::time::Instant;
+use xxhash_rust::xxh3::xxh3_128;
 
 /// The default time to live of the lease of a place.
 pub(super) const TTL_DEFAULT: Duration = Duration::from_secs(10);
@@ -90,13 +93,13 @@ async fn with_value(store: &Store, place: KeyValue) -> Result<Option<KeyValue>, 
 
 /// Whether the requests with one lease share a place.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Sharing {
+enum Sharing {
     /// Each has a place of its own.
     Exclusive,
     /// They share one, as in etcd. The latest request removes it if it gives up.
     Reentrant,
-    /// They are attempts of one request, and share one place. An attempt that gives up removes it
-    /// only if no other has used it.
+    /// They are attempts of one request, and share one place. An attempt that gives up, or whose
+    /// guard is dropped, removes it only if no other has used it.
     Repeatable,
 }
 
@@ -108,7 +111,10 @@ pub(super) struct QueueRequest {
     pub(super) ttl: Duration,
     /// `None`: the place gets a lease of its own.
     pub(super) lease: Option<Lease>,
-    pub(super) sharing: Sharing,
+    /// With a `lease`: whether all requests with that lease share one place.
+    pub(super) is_reentrant: bool,
+    /// Without a `lease`: identifies the attempts of this request.
+    idempotency_key: Option<Bytes>,
 }
 
 impl QueueRequest {
@@ -118,8 +124,32 @@ impl QueueRequest {
             name: key_bytes(name),
             ttl: TTL_DEFAULT,
             lease: None,
-            sharing: Sharing::Exclusive,
+            is_reentrant: false,
+            idempotency_key: store.idempotency_key.clone(),
         }
+    }
+
+    fn sharing(&self) -> Sharing {
+        match self.lease {
+            Some(_) if self.is_reentrant => Sharing::Reentrant,
+            None if self.idempotency_key.is_some() => Sharing::Repeatable,
+            _ => Sharing::Exclusive,
+        }
+    }
+
+    /// Returns the lease for the place: that of the caller, that of all attempts, or a new one.
+    async fn lease(&self) -> Result<Lease, Error> {
+        if let Some(lease) = &self.lease {
+            return Ok(lease.clone());
+        }
+
+        // The guard must be able to revoke the lease after the caller has lost its permissions.
+        let store = self.store.trusted();
+        let Some(key) = &self.idempotency_key else { return store.lease(self.ttl).await };
+
+        // The grant does not name the queue, so its key does: two queues never share a lease.
+        let key_in_queue = format!("{:032x}{:032x}", xxh3_128(&self.name), xxh3_128(key));
+        store.with_idempotency_key(key_in_queue)?.joint_lease(self.ttl).await
     }
 
     /// Enters the queue, and waits until the place is the first one. Leaves again if that takes
@@ -135,13 +165,15 @@ impl QueueRequest {
 
     async fn enter_and_wait(self, value: Bytes, wait: Option<Duration>) -> Result<Place, Error> {
         let deadline = wait.map(|wait| runtime::now() + wait.min(runtime::TIMEOUT_MAX));
-        let mut place = self.enter(value).await?;
+        let sharing = self.sharing();
+        let mut place = self.enter(value, sharing).await?;
 
         match place.wait_until_first(deadline).await {
             Ok(()) => {
-                // A holder releases its place even if the key was stored again meanwhile.
-                place.remove_if = Some(place.compare_token());
-                place.removes_on_drop = true;
+                // The caller of another attempt may have this token too, and rely on it.
+                if sharing != Sharing::Repeatable {
+                    place.take_ownership();
+                }
                 Ok(place)
             }
             Err(error) => {
@@ -157,31 +189,25 @@ impl QueueRequest {
 
     /// Enters the queue at its end. A request that shares an existing place keeps that place. A
     /// reentrant one stores its value there.
-    async fn enter(self, value: Bytes) -> Result<Place, Error> {
-        let Self { store, name, ttl, lease, sharing } = self;
-        if name.is_empty() {
+    async fn enter(self, value: Bytes, sharing: Sharing) -> Result<Place, Error> {
+        if self.name.is_empty() {
             return Err(Error::EmptyKey);
         }
 
         let is_shared = sharing != Sharing::Exclusive;
-        let needs_suffix = lease.is_some() && !is_shared;
+        let needs_suffix = self.lease.is_some() && !is_shared;
         let suffix = if needs_suffix { Some(runtime::random_u128() as u64) } else { None };
 
         // Check the key's length before a lease is granted, assuming the longest id.
-        store.check_key(&LeaseId(i64::MAX as u64).place_in(&name, suffix))?;
-
-        let lease = match lease {
-            Some(lease) => lease,
-            // The guard must be able to revoke the lease after the caller has lost its permissions.
-            None => store.trusted().lease(ttl).await?,
-        };
+        self.store.check_key(&LeaseId(i64::MAX as u64).place_in(&self.name, suffix))?;
+        let lease = self.lease().await?;
 
         // Create the `Place` before the write, so that dropping it removes the key if the write is
         // cancelled or fails. A shared key may belong to an earlier request, and must stay.
-        let key = lease.id().place_in(&name, suffix);
+        let key = lease.id().place_in(&self.name, suffix);
         let mut place = Place {
-            store,
-            name,
+            store: self.store,
+            name: self.name,
             key: key.clone(),
             token: Revision(0),
             lease,
@@ -303,8 +329,8 @@ impl Place {
     fn position_in(&self, places: &[KeyValue]) -> Result<usize, Error> {
         match places.iter().position(|place| self.matches(place)) {
             Some(position) if !self.lease.is_lost() => Ok(position),
-            // The foreign lease still exists, but its handle could not confirm that in time.
-            Some(_) if self.lease.is_foreign() => Err(Error::Timeout {
+            // The lease still exists, but its handle could not confirm that in time.
+            Some(_) if self.lease.has_other_keepers() => Err(Error::Timeout {
                 waited: self.store.timeout,
                 outcome: ErrorOutcome::NotApplied,
             }),
@@ -382,11 +408,23 @@ impl Place {
     /// Reports whether the lease must outlive the place, because others may have keys attached to
     /// it.
     fn lease_stays(&self) -> bool {
-        self.lease.is_shared() || self.lease.is_foreign()
+        self.lease.is_shared() || self.lease.has_other_keepers()
+    }
+
+    /// Makes leaving or dropping remove the place, even if its key was stored again meanwhile.
+    fn take_ownership(&mut self) {
+        self.remove_if = Some(self.compare_token());
+        self.removes_on_drop = true;
+    }
+
+    /// Gives the first place to the next waiter.
+    pub(super) async fn release(mut self) -> Result<(), Error> {
+        self.take_ownership();
+        self.leave().await
     }
 
     /// Leaves the queue.
-    pub(super) async fn leave(mut self) -> Result<(), Error> {
+    async fn leave(mut self) -> Result<(), Error> {
         if self.lease_stays() {
             remove(&self.store, &self.key, self.remove_if.clone()).await?;
         } else {
@@ -427,10 +465,10 @@ async fn remove_with_retries(store: Store, key: Bytes, condition: Option<Compare
     let begun = runtime::now();
 
     while let Err(error) = remove(&store, &key, condition.clone()).await {
-        // This process stops renewing a lost lease of its own, so the key expires with it. A
-        // foreign lease may live on, so only a permanent error ends the retries.
+        // This process stops renewing a lost lease of its own, so the key expires with it. Any
+        // other lease may live on, so only a permanent error ends the retries.
         let is_transient = error.is_retryable();
-        let gives_up = if lease.is_foreign() { !is_transient } else { lease.is_lost() };
+        let gives_up = if lease.has_other_keepers() { !is_transient } else { lease.is_lost() };
         if gives_up {
             return;
         }

@@ -1,7 +1,7 @@
 //! Elections: campaign, proclaim, resign, and read or observe the leader.
 
 use super::conditions;
-use super::lock::{hand_over, queue_name, shared_lease, token, wait_and_renew};
+use super::lock::{hand_over, queue_name, token};
 use super::openapi::responses::{BODY, IDEMPOTENT, QUORUM, WRITE, problems};
 use super::params::Params;
 use super::watch::{KEEP_ALIVE, KEEP_ALIVE_COMMENT};
@@ -106,25 +106,10 @@ pub(crate) async fn campaign(call: Arc<Call>, request: Request) -> Answer {
     Params::parse(request.uri().query())?.finish()?;
     call.authorize(&[Permission::write_queue(&name)]).await?;
 
-    let idempotent = conditions::idempotent_if_asked(&call.store, request.headers())?;
+    let store = conditions::idempotent(&call.store, request.headers())?;
     let (value, times) = receive(&call, request, lease::CampaignRequest::parse).await?;
-    let election = call.store.election(name).ttl(times.ttl);
 
-    if let Some(store) = idempotent {
-        let lease = shared_lease(&call, &store, times.ttl).await?;
-        let election = election.repeatable(&lease);
-        let campaign = async {
-            let leadership = election.campaign_within(value, times.wait).await?;
-
-            // Detach before anything can fail: another attempt may have returned this token.
-            let token = leadership.token();
-            let _ = leadership.detach();
-            Ok(token)
-        };
-        let token = wait_and_renew(&call, &lease, campaign).await?;
-        return hand_over(&call, token, lease.id()).await;
-    }
-
+    let election = store.election(name).ttl(times.ttl);
     let leadership = call.wait_in_queue(election.campaign_within(value, times.wait)).await?;
     let response = hand_over(&call, leadership.token(), leadership.lease().id()).await?;
     let _ = leadership.detach();

@@ -1,9 +1,6 @@
 //! Locks with a fencing token.
 //!
 //! A place in the queue of a lock or an election is a key below its name.
-//!
-//! An idempotency key covers the grant of the place's lease. So all attempts of a request get the
-//! same lease, on any node, and through it the same place and token.
 
 use super::conditions;
 use super::leases::BODY_BYTES_MAX;
@@ -15,13 +12,8 @@ use crate::wire::key;
 use crate::wire::lease;
 use crate::wire::problem::{Code, Problem};
 use axon_core::access::Permission;
-use axon_core::{Error, Lease, LeaseId, Revision, Store};
+use axon_core::{LeaseId, Revision};
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::sleep;
-
-/// How often the lease of a waiting request is renewed within its time to live.
-const RENEWALS: u32 = 3;
 
 problems! {
     GetProblems = QUORUM;
@@ -69,65 +61,13 @@ pub(crate) async fn acquire(call: Arc<Call>, request: Request) -> Answer {
     Params::parse(request.uri().query())?.finish()?;
     call.authorize(&[Permission::write_queue(&name)]).await?;
 
-    let idempotent = conditions::idempotent_if_asked(&call.store, request.headers())?;
+    let store = conditions::idempotent(&call.store, request.headers())?;
     let times = receive_json(&call, request, BODY_BYTES_MAX, lease::LockRequest::parse).await?;
-    let lock = call.store.lock_within(name, times.wait).ttl(times.ttl);
 
-    if let Some(store) = idempotent {
-        let lease = shared_lease(&call, &store, times.ttl).await?;
-        let acquiring = async {
-            let guard = lock.repeatable(&lease).await?;
-
-            // Detach before anything can fail: another attempt may have returned this token.
-            let token = guard.token();
-            let _ = guard.detach();
-            Ok(token)
-        };
-        let token = wait_and_renew(&call, &lease, acquiring).await?;
-        return hand_over(&call, token, lease.id()).await;
-    }
-
-    let guard = call.wait_in_queue(lock).await?;
+    let guard = call.wait_in_queue(store.lock_within(name, times.wait).ttl(times.ttl)).await?;
     let response = hand_over(&call, guard.token(), guard.lease().id()).await?;
     let _ = guard.detach();
     Ok(response)
-}
-
-/// Returns the lease of all attempts with the idempotency key of `store`. Fails if it has ended.
-///
-/// No attempt revokes it, because another one may still need it.
-pub(super) async fn shared_lease(
-    call: &Call,
-    store: &Store,
-    ttl: Duration,
-) -> Result<Lease, Error> {
-    let id = store.leases().grant(None, ttl).await?;
-
-    // An earlier attempt may have left little of its time.
-    call.store.leases().keep_alive(id).await?;
-    call.store.foreign_lease(id).await
-}
-
-/// Waits in a queue, and keeps the shared `lease` alive meanwhile.
-pub(super) async fn wait_and_renew<T>(
-    call: &Call,
-    lease: &Lease,
-    queued: impl IntoFuture<Output = Result<T, Error>>,
-) -> Result<T, Problem> {
-    let renewals = async {
-        loop {
-            sleep(lease.ttl() / RENEWALS).await;
-
-            // If the lease has ended, the wait fails by itself.
-            let _ = call.store.leases().keep_alive(lease.id()).await;
-        }
-    };
-
-    tokio::select! {
-        biased;
-        acquired = call.wait_in_queue(queued) => acquired,
-        never = renewals => never,
-    }
 }
 
 /// Responds with the place that the client has acquired.
