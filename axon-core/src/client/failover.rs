@@ -53,7 +53,7 @@ const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) enum Effect {
     /// Nothing that matters, such as a read.
     None,
-    /// It is applied once: a write in a session.
+    /// It is applied once: a write in a session, or with an idempotency key.
     Once,
     /// It is applied twice. So it is sent again only after an attempt that is known to have failed.
     Each,
@@ -356,7 +356,14 @@ impl Nodes {
         request: &Request,
         limit: Duration,
     ) -> Result<Bytes, Error> {
-        let effect = if request.method == Method::GET { Effect::None } else { Effect::Each };
+        let effect = if request.method == Method::GET {
+            Effect::None
+        } else if request.headers.contains_key("idempotency-key") {
+            Effect::Once
+        } else {
+            Effect::Each
+        };
+
         let attempt = |attempt| async move { self.send(&attempt, request).await?.bytes().await };
         self.retry(effect, limit, attempt).await.result
     }

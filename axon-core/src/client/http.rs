@@ -42,6 +42,8 @@ pub(super) struct Request {
     pub(super) method: Method,
     target: PathAndQuery,
     body: Bytes,
+    /// Further headers, which replace the default ones.
+    pub(super) headers: HeaderMap,
     /// The media type of the body, or of the expected response if there is no body.
     media_type: &'static str,
     /// Whether this is a watch, whose response does not end.
@@ -52,13 +54,17 @@ impl Request {
     pub(super) fn new(method: &str, target: &str, body: Bytes) -> Result<Self, Error> {
         let method = method.parse().map_err(|_| invalid("method", "is not an HTTP method"))?;
         let target = target.parse().map_err(|error| invalid("target", format!("{error}")))?;
-        Ok(Self { method, target, body, media_type: "application/json", is_watch: false })
+        Ok(Self::json(method, target, body))
     }
 
     /// Creates a request with a constant `path`.
     pub(super) fn to(method: Method, path: &'static str, body: Bytes) -> Self {
-        let target = PathAndQuery::from_static(path);
-        Self { method, target, body, media_type: "application/json", is_watch: false }
+        Self::json(method, PathAndQuery::from_static(path), body)
+    }
+
+    fn json(method: Method, target: PathAndQuery, body: Bytes) -> Self {
+        let headers = HeaderMap::new();
+        Self { method, target, body, headers, media_type: "application/json", is_watch: false }
     }
 
     pub(super) fn ndjson(self) -> Self {
@@ -208,6 +214,7 @@ impl Connections {
 
         let header = if request.body.is_empty() { ACCEPT } else { CONTENT_TYPE };
         sent.headers_mut().insert(header, HeaderValue::from_static(request.media_type));
+        sent.headers_mut().extend(request.headers.clone());
 
         pool.request(sent).await.map_err(|error| self.endpoint.unanswered(&error))
     }

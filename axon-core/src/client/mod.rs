@@ -41,10 +41,12 @@ use crate::error::Error;
 use crate::store::Store;
 use crate::types::ClusterId;
 use bytes::Bytes;
+use endpoint::invalid;
 use failover::{Effect, Nodes};
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
 use http::Request;
+use hyper::header::HeaderName;
 use remote::Remote;
 use std::sync::Arc;
 use std::time::Duration;
@@ -113,7 +115,34 @@ impl Client {
         body: Option<&serde_json::Value>,
     ) -> Result<Bytes, Error> {
         let body = body.map(|body| Bytes::from(body.to_string())).unwrap_or_default();
-        let request = Request::new(method, target, body)?;
+        self.request_with(method, target, &[], body).await
+    }
+
+    /// Sends a [`request`](Self::request) with further `headers`, and any bytes as its body.
+    ///
+    /// A request with an `Idempotency-Key` is also retried if its outcome is unknown. So pass one
+    /// only to a route that supports it.
+    ///
+    /// Not cancel safe, except for a `GET`: if the future is dropped, the request may still take
+    /// effect.
+    ///
+    /// # Errors
+    /// [`Error::Config`] for an invalid header; and as [`request`](Self::request).
+    pub async fn request_with(
+        &self,
+        method: &str,
+        target: &str,
+        headers: &[(&str, &str)],
+        body: Bytes,
+    ) -> Result<Bytes, Error> {
+        let mut request = Request::new(method, target, body)?;
+        for (name, value) in headers {
+            let (Ok(name), Ok(value)) = (name.parse::<HeaderName>(), value.parse()) else {
+                return Err(invalid("headers", format!("{name:?} is not a valid header")));
+            };
+            request.headers.insert(name, value);
+        }
+
         self.remote.runtime.run(self.nodes.fetch(&request, self.timeout)).await
     }
 
