@@ -239,6 +239,7 @@ impl<'a> Reports<'a> {
 
         Cluster {
             id: String::new(),
+            name: String::new(),
             health: health.state,
             sentence: health.summary,
             since: 0,

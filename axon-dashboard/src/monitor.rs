@@ -437,6 +437,7 @@ impl Monitor {
 
         let mut assessment = reports.assess(&memory.most_recent, processes);
         assessment.cluster.id = self.cluster_id(&memory.most_recent);
+        assessment.cluster.name.clone_from(&memory.most_recent.status.cluster_name);
         memory.track_changes(&mut assessment);
         memory.add_measurements(&mut assessment.nodes);
         assessment
@@ -604,7 +605,7 @@ impl Monitor {
         let Some(webhook) = self.settings().webhook else { return Delivery::NoWebhook };
 
         let cluster = self.state().cluster;
-        let is_accepted = webhook.send(&cluster.id, incident).await;
+        let is_accepted = webhook.send(&cluster, incident).await;
         if is_accepted { Delivery::Accepted } else { Delivery::Failed }
     }
 

@@ -4,7 +4,7 @@
 //! ports this way, they only learn whether the webhook has accepted a message. The reason for a
 //! failure is logged at the level `debug`.
 
-use crate::wire::{Incident, Severity, Webhook, WebhookFormat};
+use crate::wire::{Cluster, Incident, Severity, Webhook, WebhookFormat};
 use axum::BoxError;
 use axum::http::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, HOST, TRANSFER_ENCODING};
 use axum::http::{HeaderName, HeaderValue, Request, Uri};
@@ -20,7 +20,6 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 const URL_BYTES_MAX: usize = 2_048;
-const NAME_BYTES_MAX: usize = 64;
 
 /// How long Alertmanager keeps an unresolved alert firing, in milliseconds. By default, it would
 /// expect the alert to be repeated every few minutes.
@@ -33,15 +32,10 @@ impl Webhook {
     /// Returns a request to the webhook with this `body`.
     ///
     /// # Errors
-    /// A message for the user, if the webhook's URL, headers or cluster name are invalid.
+    /// A message for the user, if the webhook's URL or headers are invalid.
     pub(crate) fn request(&self, body: String) -> Result<Request<String>, String> {
         if self.url.len() > URL_BYTES_MAX {
             return Err(format!("the webhook's URL is longer than {URL_BYTES_MAX} bytes"));
-        }
-        if let Some(name) = &self.cluster_name
-            && !(1..=NAME_BYTES_MAX).contains(&name.len())
-        {
-            return Err(format!("the cluster's name must have 1 to {NAME_BYTES_MAX} bytes"));
         }
 
         let mut request = Request::post(self.uri()?).header(CONTENT_TYPE, "application/json");
@@ -68,11 +62,11 @@ impl Webhook {
         Ok(uri)
     }
 
-    /// Sends the alert about an incident of the cluster `cluster_id`, and returns whether the
-    /// webhook has accepted it.
-    pub(crate) async fn send(&self, cluster_id: &str, incident: &Incident) -> bool {
+    /// Sends the alert about an incident of `cluster`, and returns whether the webhook has accepted
+    /// it.
+    pub(crate) async fn send(&self, cluster: &Cluster, incident: &Incident) -> bool {
         let deadline = Instant::now() + RESPONSE_TIMEOUT;
-        let message = self.message(cluster_id, incident);
+        let message = self.message(&cluster.id, &cluster.name, incident);
         let error = match timeout_at(deadline, self.post(message)).await {
             Ok(Ok(())) => return true,
             Ok(Err(error)) => error,
@@ -100,9 +94,9 @@ impl Webhook {
     }
 
     /// Returns the body of the alert about `incident`, in the webhook's format.
-    fn message(&self, cluster_id: &str, incident: &Incident) -> Value {
+    fn message(&self, cluster_id: &str, cluster_name: &str, incident: &Incident) -> Value {
         let short_id = &cluster_id[..cluster_id.floor_char_boundary(8)];
-        let cluster = self.cluster_name.as_deref().unwrap_or(short_id);
+        let cluster = if cluster_name.is_empty() { short_id } else { cluster_name };
         let text = format!("Axon cluster {cluster}: {}", describe(incident));
 
         match self.format {
@@ -203,12 +197,12 @@ mod tests {
             });
             serde_json::from_value(fields).unwrap()
         };
-        let message = |format: &str, name: Option<&str>, ended| {
-            let webhook = webhook(&json!({"url": "", "format": format, "cluster_name": name}));
-            webhook.message("0123456789abcdef", &incident(ended))
+        let message = |format: &str, name: &str, ended| {
+            let webhook = webhook(&json!({"url": "", "format": format}));
+            webhook.message("0123456789abcdef", name, &incident(ended))
         };
 
-        let plain = message("json", None, None);
+        let plain = message("json", "", None);
         assert_eq!(plain["text"], "Axon cluster 01234567: node2: <!channel>. Next: Read its log");
         assert_eq!(
             (&plain["cluster_id"], &plain["incident"]["id"]),
@@ -216,10 +210,10 @@ mod tests {
         );
 
         let text = "Axon cluster prod: Resolved after 28 s: node2: &lt;!channel&gt;";
-        assert_eq!(message("slack", Some("prod"), Some(29_000)), json!({ "text": text }));
+        assert_eq!(message("slack", "prod", Some(29_000)), json!({ "text": text }));
 
         let [firing, resolved] =
-            [None, Some(29_000)].map(|ended| message("alertmanager", Some("prod"), ended));
+            [None, Some(29_000)].map(|ended| message("alertmanager", "prod", ended));
         let labels = json!({"alertname": "axon_no_quorum", "cluster": "prod", "node": "", "severity": "critical"});
         assert_eq!((&firing[0]["labels"], &resolved[0]["labels"]), (&labels, &labels));
         assert_eq!(firing[0]["endsAt"], "1970-01-31T00:00:01.000Z");

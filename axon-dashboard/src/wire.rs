@@ -142,6 +142,8 @@ pub struct Archive {
 #[cfg_attr(test, derive(ts_rs::TS))]
 pub struct Cluster {
     pub id: String,
+    /// The setting `name`; may be empty.
+    pub name: String,
     #[cfg_attr(
         test,
         ts(type = "'healthy' | 'degraded' | 'read_only' | 'no_leader' | 'no_quorum'")
@@ -410,8 +412,6 @@ pub struct Webhook {
     #[serde(default)]
     #[cfg_attr(test, ts(type = "Record<string, string>"))]
     pub headers: BTreeMap<String, String>,
-    /// What alerts call the cluster; null: the start of its id.
-    pub cluster_name: Option<String>,
 }
 
 /// The body of an alert.

@@ -93,6 +93,8 @@ pub struct Status {
     #[serde(with = "json")]
     #[cfg_attr(feature = "client", schema(value_type = String))]
     pub cluster_id: ClusterId,
+    /// The setting [`name`](crate::settings::Settings::name) of its cluster; may be empty.
+    pub cluster_name: String,
     /// Its id.
     pub node_id: NodeId,
     /// Its name.

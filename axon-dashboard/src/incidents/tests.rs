@@ -32,7 +32,7 @@ fn periods(monitor: &Incidents) -> Vec<(&str, u64, Option<u64>)> {
 
 fn webhook(url: &str) -> AlertSettings {
     let format = WebhookFormat::Json;
-    let webhook = Webhook { url: url.into(), format, headers: BTreeMap::new(), cluster_name: None };
+    let webhook = Webhook { url: url.into(), format, headers: BTreeMap::new() };
     AlertSettings { webhook: Some(webhook) }
 }
 

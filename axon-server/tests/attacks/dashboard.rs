@@ -40,7 +40,8 @@ async fn one_node_sends_each_alert_and_so_does_a_node_without_a_quorum() {
     assert_eq!(site.get("/v1/status?node=n3").await["name"], "n3");
     let (url, mut messages) = webhook().await;
     let mut settings = site.get("/api/v1/alerts").await;
-    settings["webhook"] = json!({"url": url, "cluster_name": "production"});
+    settings["webhook"] = json!({"url": url});
+    site.ok("root", "PATCH", "/v1/settings", &json!({"name": "production"})).await;
     site.ok("root", "PUT", "/api/v1/alerts", &settings).await;
 
     let mut next = async || until("an alert arrives", async || messages.try_recv().ok()).await;

@@ -45,11 +45,13 @@ impl Replica {
             if is_leader(&metrics) { metrics.last_quorum_acked.as_ref() } else { None };
 
         let view = self.reader.view();
+        let settings = self.reader.settings();
         let vote = &metrics.vote.leader_id;
         let archive = self.archiving.state().status.clone();
 
         Status {
             cluster_id: self.peers.myself().cluster_id,
+            cluster_name: settings.map(|stored| stored.current.name.clone()).unwrap_or_default(),
             node_id: id,
             name: self.peers.myself().name.clone(),
             raft_state: self.raft_state(),

@@ -185,6 +185,10 @@ export type Archive = {
  */
 export type Cluster = {
 	id: string;
+	/**
+	 * The setting `name`; may be empty.
+	 */
+	name: string;
 	health: 'healthy' | 'degraded' | 'read_only' | 'no_leader' | 'no_quorum';
 	/**
 	 * A summary: whether it accepts writes, and how many more failures it tolerates.
@@ -552,10 +556,6 @@ export type Webhook = {
 	 * Further request headers, such as `Authorization`.
 	 */
 	headers: Record<string, string>;
-	/**
-	 * What alerts call the cluster; null: the start of its id.
-	 */
-	cluster_name: string | null;
 };
 
 /**
