@@ -241,8 +241,22 @@ impl Axon {
 
     /// Sends an administrative request.
     pub async fn send(&self, method: &str, target: &str, body: Option<&Value>) -> Result<Value> {
+        self.send_with(method, target, &[], body).await
+    }
+
+    /// Sends an administrative request with further `headers`.
+    pub async fn send_with(
+        &self,
+        method: &str,
+        target: &str,
+        headers: &[(&str, &str)],
+        body: Option<&Value>,
+    ) -> Result<Value> {
+        let body = body.map(Value::to_string).unwrap_or_default();
+        let request = self.client.request_with(method, target, headers, body.into());
+
         let advice = "the change may have been made: check that before you repeat it";
-        let answer = interrupt::writing(advice, self.client.request(method, target, body)).await?;
+        let answer = interrupt::writing(advice, request).await?;
         serde_json::from_slice(&answer).map_err(malformed)
     }
 

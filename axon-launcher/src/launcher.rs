@@ -68,11 +68,12 @@ impl Launcher {
         let events = Monitor::open_events(Some(&directory));
         let has_token = access.token().is_some();
         let supervisor = Supervisor::new(data, manifest, events.clone(), server, client, has_token);
-        let guard = Arc::new(Guard::new(access, &launcher_token, supervisor.clone()));
 
         let operations = Operations::default();
         let source = Processes { supervisor: supervisor.clone(), operations: operations.clone() };
         let monitor = Arc::new(Monitor::new(source, events, Some(directory)));
+        let guard = Guard::new(access, &launcher_token, supervisor.clone(), monitor.clone());
+        let guard = Arc::new(guard);
         let actions = Actions { operations, supervisor, monitor };
         Ok(Self { guard, actions, tls: Arc::new(tls), secret_file, public_hosts })
     }

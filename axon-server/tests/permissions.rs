@@ -173,10 +173,12 @@ async fn a_stream_outlasts_its_session() {
 async fn the_first_user_ends_open_access() {
     let server = Server::start().await;
     let me = server.call("GET", "/v1/me", "").await.json();
-    assert_eq!(
-        me,
-        json!({"user": null, "unrestricted": true, "enforced": false, "permissions": []})
-    );
+    let id = server.cluster.status().unwrap().cluster_id.to_string();
+    let expected = json!({
+        "user": null, "unrestricted": true, "enforced": false, "permissions": [],
+        "cluster": {"id": id, "name": null},
+    });
+    assert_eq!(me, expected);
     let (_, mut watch) = server.client().open("/v1/watch", &[]).await;
     let role = r#"{"permissions":[{"allow":"admin"}]}"#;
     assert_eq!(server.call("PUT", "/v1/roles/admin", role).await.status, 200);
@@ -196,14 +198,66 @@ async fn the_first_user_ends_open_access() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn adding_a_user_or_a_role_never_changes_one_and_changing_never_adds_one() {
+    let guarded = Guarded::start().await;
+    let token = format!("Bearer {}", guarded.token("root"));
+
+    for (kind, body) in [("users", r#"{"roles":[]}"#), ("roles", r#"{"permissions":[]}"#)] {
+        let put = async |name: &str, header: &str, tags: &str| {
+            let path = format!("/v1/{kind}/{name}");
+            let headers = [("authorization", token.as_str()), (header, tags)];
+            guarded.server.client().call_with("PUT", &path, &headers, body.as_bytes()).await
+        };
+
+        put("reader", "if-none-match", "*").await.assert_problem(409, "already_exists");
+        put("reader", "if-match", "\"1\"").await.assert_problem(400, "bad_request");
+        assert_eq!(guarded.call("reader", "GET", "/v1/kv?prefix=a/", "").await.status, 200);
+
+        put("new", "if-match", "*").await.assert_problem(404, "not_found");
+        let (one, other) =
+            tokio::join!(put("new", "if-none-match", "*"), put("new", "if-none-match", "*"));
+        assert_eq!([one.status.min(other.status), one.status.max(other.status)], [200, 409]);
+        assert_eq!(put("new", "if-match", "*").await.status, 200);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn users_change_their_own_password_if_they_know_it() {
+    let mut guarded = Guarded::start().await;
+    let change = async |current: &str, new: &str| {
+        let body = json!({"current_password": current, "password": new}).to_string();
+        guarded.call("reader", "PUT", "/v1/me/password", &body).await
+    };
+    change("wrong password", "a new password").await.assert_problem(403, "forbidden");
+    change(PASSWORD, "short").await.assert_problem(400, "bad_request");
+
+    let session = change(PASSWORD, "a new password").await.json();
+    guarded.tokens.insert("renewed", session["token"].as_str().unwrap().to_owned());
+    assert_eq!(guarded.call("reader", "GET", "/v1/me", "").await.status, 401);
+    assert_eq!(guarded.call("renewed", "GET", "/v1/kv?prefix=a/", "").await.status, 200);
+
+    for (password, status) in [(PASSWORD, 401), ("a new password", 200)] {
+        let login = json!({"user": "reader", "password": password}).to_string();
+        assert_eq!(guarded.server.call("POST", "/v1/login", &login).await.status, status);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_tokens_are_valid_during_rotation() {
     let guarded = Guarded::start().await;
-    let create = async || {
-        let answer = guarded.call("reader", "POST", "/v1/tokens", r#"{"name":"ci"}"#).await;
+    let post = async |body: &str| guarded.call("reader", "POST", "/v1/tokens", body).await;
+    let new = r#"{"name":"ci"}"#;
+    let rotated = r#"{"name":"ci","rotate":true}"#;
+    post(rotated).await.assert_problem(404, "not_found");
+
+    let create = async |body: &str| {
+        let answer = post(body).await;
         assert_eq!(answer.status, 200, "{answer:?}");
         format!("Bearer {}", answer.json()["token"].as_str().unwrap())
     };
-    let tokens = [create().await, create().await, create().await];
+    let tokens = [create(new).await, create(rotated).await, create(rotated).await];
+    post(new).await.assert_problem(409, "already_exists");
+
     for (token, status) in tokens.iter().zip([401, 200, 200]) {
         let headers = [("authorization", token.as_str())];
         let mut client = guarded.server.client();

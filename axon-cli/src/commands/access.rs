@@ -1,9 +1,10 @@
 //! `user`, `role`, `token` and `whoami`.
 
 use crate::connection::Axon;
-use crate::failure::{Exit, Result};
+use crate::failure::{Exit, Failure, Result};
 use crate::terminal::{self, Table, cell};
 use crate::values::{encoded, escaped, timestamp};
+use axon_core::access::Intent;
 use axon_core::wire::kv::time;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
@@ -80,21 +81,25 @@ impl Collection {
         Table::new(headings, self.entries(&document).map(row)).print()
     }
 
-    /// Fails if `name` exists and is to be added, or is absent and is to be changed. The API itself
-    /// does not tell the two apart.
-    async fn check(&self, axon: &Axon, name: &str, intent: Intent) -> Result {
-        let document = self.fetch(axon).await?;
-        let exists = self.entries(&document).any(|entry| entry["name"] == name);
+    /// Creates or changes the user or the role `name`.
+    async fn put(&self, axon: &Axon, name: &str, intent: Intent, body: &Value) -> Result<Value> {
+        let target = format!("/v1/{}s/{}", self.kind, encoded(name));
+        let condition = match intent {
+            Intent::Create => ("if-none-match", "*"),
+            Intent::Change => ("if-match", "*"),
+        };
 
+        let answer = axon.send_with("PUT", &target, &[condition], Some(body)).await;
+        answer.map_err(|failure| self.suggest(failure))
+    }
+
+    /// Adds a hint if the name was taken or unknown.
+    fn suggest(&self, failure: Failure) -> Failure {
         let kind = self.kind;
-        match intent {
-            Intent::Add if exists => Err(Exit::Condition
-                .because(format!("{kind} {name} exists"))
-                .hint(format!("`axon {kind} set` changes it"))),
-            Intent::Change if !exists => Err(Exit::Absent
-                .because(format!("no {kind} {name}"))
-                .hint(format!("`axon {kind} add` creates it"))),
-            _ => Ok(()),
+        match failure.exit {
+            Exit::Condition => failure.hint(format!("`axon {kind} set` changes it")),
+            Exit::Absent => failure.hint(format!("`axon {kind} ls` lists those that exist")),
+            _ => failure,
         }
     }
 
@@ -103,13 +108,6 @@ impl Collection {
         let answer = axon.send("DELETE", &format!("/v1/{kind}s/{}", encoded(name)), None).await?;
         axon.done(&answer, format_args!("removed {kind} {name}"))
     }
-}
-
-/// Whether the subcommand is `add` or `set`.
-#[derive(Clone, Copy)]
-enum Intent {
-    Add,
-    Change,
 }
 
 /// Manage users
@@ -155,7 +153,7 @@ impl User {
             Self::Ls => {
                 Collection::USERS.print(axon, ["NAME", "PASSWORD", "ROLES"], user_row).await
             }
-            Self::Add(settings) => settings.store(axon, Intent::Add).await,
+            Self::Add(settings) => settings.store(axon, Intent::Create).await,
             Self::Set(settings) => settings.store(axon, Intent::Change).await,
             Self::Rm { name } => Collection::USERS.remove(axon, &name).await,
         }
@@ -170,7 +168,6 @@ fn user_row(user: &Value) -> [String; 3] {
 impl UserSettings {
     async fn store(mut self, axon: &Axon, intent: Intent) -> Result {
         let name = &self.name;
-        Collection::USERS.check(axon, name, intent).await?;
 
         // `--roles ''` removes all roles.
         if let Some(roles) = &mut self.roles {
@@ -185,9 +182,9 @@ impl UserSettings {
             body["password"] = Value::Null;
         }
 
-        let answer = axon.send("PUT", &format!("/v1/users/{}", encoded(name)), Some(&body)).await?;
+        let answer = Collection::USERS.put(axon, name, intent, &body).await?;
         let verb = match intent {
-            Intent::Add => "created",
+            Intent::Create => "created",
             Intent::Change => "changed",
         };
         axon.done(&answer, format_args!("{verb} user {name}"))
@@ -242,7 +239,7 @@ impl Role {
     pub async fn run(self, axon: &Axon) -> Result {
         match self {
             Self::Ls => Collection::ROLES.print(axon, ["NAME", "PERMISSIONS"], role_row).await,
-            Self::Add(permissions) => permissions.store(axon, Intent::Add).await,
+            Self::Add(permissions) => permissions.store(axon, Intent::Create).await,
             Self::Set(permissions) => permissions.store(axon, Intent::Change).await,
             Self::Rm { name } => Collection::ROLES.remove(axon, &name).await,
         }
@@ -256,7 +253,6 @@ fn role_row(role: &Value) -> [String; 2] {
 impl Permissions {
     async fn store(self, axon: &Axon, intent: Intent) -> Result {
         let Self { name, read, write, allow } = self;
-        Collection::ROLES.check(axon, &name, intent).await?;
 
         let reads = read.iter().map(|prefix| json!({ "allow": "read", "prefix": prefix }));
         let writes = write.iter().map(|prefix| json!({ "allow": "write", "prefix": prefix }));
@@ -264,8 +260,7 @@ impl Permissions {
         let permissions: Value = reads.chain(writes).chain(others).collect();
 
         let body = json!({ "permissions": permissions });
-        let answer =
-            axon.send("PUT", &format!("/v1/roles/{}", encoded(&name)), Some(&body)).await?;
+        let answer = Collection::ROLES.put(axon, &name, intent, &body).await?;
 
         let allowed = joined(&permissions, describe_permission);
         axon.done(&answer, format_args!("role {name} allows: {allowed}"))
@@ -316,7 +311,7 @@ impl Token {
                 let headings = ["USER", "NAME", "EXPIRES", "USED"];
                 Collection::tokens(user.as_deref()).print(axon, headings, token_row).await
             }
-            Self::Add(token) => token.create(axon, Intent::Add).await,
+            Self::Add(token) => token.create(axon, Intent::Create).await,
             Self::Set(token) => token.create(axon, Intent::Change).await,
             Self::Rm(token) => token.revoke(axon).await,
         }
@@ -332,10 +327,12 @@ fn token_row(token: &Value) -> [String; 4] {
 impl NewToken {
     async fn create(self, axon: &Axon, intent: Intent) -> Result {
         let TokenName { name, user } = self.token;
-        Collection::tokens(user.as_deref()).check(axon, &name, intent).await?;
+        let rotate = intent == Intent::Change;
+        let body =
+            json!({ "user": user, "name": name, "rotate": rotate, "expires_in_days": self.days });
 
-        let body = json!({ "user": user, "name": name, "expires_in_days": self.days });
-        let answer = axon.send("POST", "/v1/tokens", Some(&body)).await?;
+        let answer = axon.send("POST", "/v1/tokens", Some(&body)).await;
+        let answer = answer.map_err(|failure| Collection::tokens(None).suggest(failure))?;
         if axon.json {
             return terminal::json(&answer);
         }
@@ -368,9 +365,13 @@ pub async fn whoami(axon: &Axon) -> Result {
     } else {
         joined(&me["permissions"], describe_permission)
     };
-    let cluster_id = axon.client.cluster_id();
+    let id = axon.client.cluster_id();
+    let cluster = match me["cluster"]["name"].as_str() {
+        Some(name) => format!("{} ({id})", escaped(name)),
+        None => id.to_string(),
+    };
 
-    terminal::line(format_args!("cluster      {cluster_id} at {}", escaped(&axon.label)))?;
+    terminal::line(format_args!("cluster      {cluster} at {}", escaped(&axon.label)))?;
     terminal::line(format_args!("user         {}", escaped(text(&me["user"]))))?;
     terminal::line(format_args!("permissions  {}", escaped(permissions)))
 }

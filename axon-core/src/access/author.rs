@@ -4,7 +4,7 @@
 //! lose its rights before the command is in the log. So every replica checks the author again, at
 //! the command's place in the log.
 
-use super::{Access, Edit, NewToken, Permission, Token, TokenDigest, reason};
+use super::{Access, Amendment, Edit, NewToken, Permission, Token, TokenDigest, reason};
 use serde::{Deserialize, Serialize};
 
 /// The most needed permissions that an [`Authorization`] always lists one by one.
@@ -29,7 +29,8 @@ pub enum Author {
         /// The token that was presented; `None` for a client certificate.
         token: Option<TokenDigest>,
     },
-    /// A user who signs in. May only begin a session, and replace the hash of its password.
+    /// A user who has presented its password. May only begin a session, and replace that password
+    /// or its hash.
     Password {
         /// The user's name.
         name: String,
@@ -124,18 +125,20 @@ impl Access {
     /// # Errors
     /// The [`reason`] why not.
     pub(crate) fn check_author(&self, author: &Author, edit: &Edit) -> Result<(), &'static str> {
+        let edit = edit.change();
         let is_permitted = match author {
             Author::Trusted | Author::Delegate { .. } => true,
             Author::Password { name, hash } => {
                 let password = self.users.get(name).and_then(|user| user.password.as_ref());
 
                 // Signing in adds a session, which is a token without a name.
-                let is_sign_in = match edit {
+                let is_own = match edit {
                     Edit::AddToken(NewToken { user, name: None, .. })
+                    | Edit::Amend(Amendment::SetPassword { user, .. })
                     | Edit::Rehash { user, .. } => user == name,
                     _ => false,
                 };
-                is_sign_in && password == Some(hash)
+                is_own && password == Some(hash)
             }
             _ if !self.is_enforced() => true,
             Author::Anonymous => false,

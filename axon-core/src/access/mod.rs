@@ -72,6 +72,8 @@ pub mod reason {
     pub const USER_EXISTS: &str = "the user exists already";
     /// The name of a new role is taken.
     pub const ROLE_EXISTS: &str = "the role exists already";
+    /// The user has a token with the name of the new one.
+    pub const TOKEN_EXISTS: &str = "the token exists already";
     /// The role to revoke was not granted.
     pub const ROLE_NOT_GRANTED: &str = "the user does not have the role";
     /// The permission to revoke was not granted.
@@ -188,6 +190,24 @@ pub enum Edit {
         /// The new hash.
         password: String,
     },
+    /// Applies an edit only if it creates something, or only if it changes what exists. Otherwise
+    /// it fails with a [`reason`], such as `USER_EXISTS` or `NO_USER`.
+    Only {
+        /// What the edit is meant to do.
+        intent: Intent,
+        /// A `SetUser`, a `SetRole` or an `AddToken` with a name.
+        #[serde(deserialize_with = "crate::runtime::codec::nested")]
+        edit: Box<Edit>,
+    },
+}
+
+/// What an edit of a user, a role or a named token is meant to do: see [`Edit::Only`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Intent {
+    /// To create it, under a name that is not in use.
+    Create,
+    /// To change or replace the one that has this name.
+    Change,
 }
 
 /// Identifies a part of [`Access`] that is stored in a row of its own. An edit returns the items
@@ -256,10 +276,32 @@ impl Access {
                 self.users.get_mut(&user).ok_or(reason::NO_USER)?.password = Some(password);
                 vec![Item::User(user)]
             }
+            Edit::Only { intent, edit } => {
+                self.check_intent(intent, &edit)?;
+                self.apply(*edit, at)?
+            }
         };
 
         self.check_changed(had_users)?;
         Ok(items)
+    }
+
+    /// Checks that `edit` would do what `intent` says.
+    fn check_intent(&self, intent: Intent, edit: &Edit) -> Result<(), &'static str> {
+        match edit {
+            Edit::SetUser { name, .. } => {
+                intent.check(self.users.contains_key(name), reason::USER_EXISTS, reason::NO_USER)
+            }
+            Edit::SetRole { name, .. } => {
+                intent.check(self.roles.contains_key(name), reason::ROLE_EXISTS, reason::NO_ROLE)
+            }
+            Edit::AddToken(NewToken { user, name: name @ Some(_), .. }) => {
+                let mut tokens = self.tokens.values();
+                let exists = tokens.any(|token| token.user == *user && token.name == *name);
+                intent.check(exists, reason::TOKEN_EXISTS, reason::NO_TOKEN)
+            }
+            _ => Err("only an edit of a user, a role or a named token can have an intent"),
+        }
     }
 
     /// Checks what must hold after any change: the limits, and that somebody can manage the users.
@@ -331,13 +373,43 @@ impl Access {
     }
 }
 
+impl Intent {
+    /// Checks the intent against whether the name `exists`. Fails with one of the two reasons.
+    fn check(
+        self,
+        exists: bool,
+        if_taken: &'static str,
+        if_absent: &'static str,
+    ) -> Result<(), &'static str> {
+        match self {
+            Self::Create if exists => Err(if_taken),
+            Self::Change if !exists => Err(if_absent),
+            _ => Ok(()),
+        }
+    }
+}
+
 impl Edit {
+    /// Returns the edit, restricted to `intent`.
+    #[must_use]
+    pub fn only(self, intent: Intent) -> Self {
+        Self::Only { intent, edit: Box::new(self) }
+    }
+
+    /// Returns the change itself, without an intent.
+    pub(crate) fn change(&self) -> &Self {
+        match self {
+            Self::Only { edit, .. } => edit.change(),
+            edit => edit,
+        }
+    }
+
     /// Checks names and sizes.
     ///
     /// # Errors
     /// Why it is rejected.
     pub(crate) fn check(&self) -> Result<(), String> {
-        match self {
+        match self.change() {
             Self::SetUser { name, password, roles } => {
                 check_name("user", name)?;
                 if let PasswordChange::Replace(Some(hash)) = password {

@@ -104,7 +104,7 @@ impl Cluster {
     /// Also [`Error::Refused`] with [`NOT_AUTHORIZED`](crate::access::reason::NOT_AUTHORIZED).
     pub async fn edit_access_as(&self, author: Author, edit: Edit) -> Result<(), Error> {
         let adds_user =
-            matches!(edit, Edit::SetUser { .. } | Edit::Amend(Amendment::AddUser { .. }));
+            matches!(edit.change(), Edit::SetUser { .. } | Edit::Amend(Amendment::AddUser { .. }));
         if adds_user {
             self.check_users_allowed()?;
         }

@@ -26,11 +26,12 @@ use crate::args::{Args, TOKEN_VARIABLE};
 use crate::supervisor::Supervisor;
 use crate::supervisor::client::Client;
 use crate::supervisor::secret::AccessToken;
+use axon_dashboard::Monitor;
 use axon_server::auth::audit::{Audit, Entry};
 use axon_server::cli::args::{ArgsError, access};
 use axon_server::dashboard::request::Actor;
 use axon_server::net::{self, Budget, Connection};
-use axon_server::wire::access::Me;
+use axon_server::wire::access::{ClusterIdentity, Me};
 use axon_server::wire::problem::{Code, Problem};
 use axon_server::{Hosts, Token, bearer, routes_at};
 use axum::Json;
@@ -100,6 +101,8 @@ pub struct Guard {
     /// The tokens that allow everything.
     tokens: Vec<Token>,
     pub users: Arc<Users>,
+    /// Knows the id and the name of the cluster.
+    monitor: Arc<Monitor>,
     audit: Audit,
     /// Responses that clients have not read yet.
     responses: Budget,
@@ -107,7 +110,12 @@ pub struct Guard {
 
 impl Guard {
     /// Creates the rules for `access`. Its token, and `launcher_token`, allow everything.
-    pub fn new(access: &Access, launcher_token: &AccessToken, supervisor: Supervisor) -> Self {
+    pub fn new(
+        access: &Access,
+        launcher_token: &AccessToken,
+        supervisor: Supervisor,
+        monitor: Arc<Monitor>,
+    ) -> Self {
         let tokens = access.token().into_iter().chain([launcher_token]);
         let tokens = tokens.map(|accepted| accepted.token.clone()).collect();
         let allows_anonymous = access.token().is_none();
@@ -123,6 +131,7 @@ impl Guard {
             hosts,
             tokens,
             users: Arc::new(Users::new(supervisor, allows_anonymous)),
+            monitor,
             audit: Audit::default(),
             responses: Budget::new(RESPONSE_BYTES_MAX),
         }
@@ -150,9 +159,7 @@ impl Guard {
         // The launcher answers this itself, so that the dashboard opens while no node runs.
         let is_unrestricted = rights == Rights::Operator && user.is_none();
         if path == "/v1/me" && is_unrestricted {
-            let enforced = self.users.exist();
-            let me = Me { user: None, unrestricted: true, enforced, permissions: Vec::new() };
-            return Ok(Json(me).into_response());
+            return Ok(Json(self.unrestricted_client()).into_response());
         }
 
         let response = self.serve_within_limits(user, request, next).await;
@@ -167,6 +174,18 @@ impl Guard {
         // Any other stream is cut off here when its client loses the rights to it.
         let revoked = Box::pin(self.users.clone().until_revoked(client, address, needed));
         Ok(response.map(|body| Body::from_stream(body.into_data_stream().take_until(revoked))))
+    }
+
+    /// Returns the response to `GET /v1/me` for a client that may do everything.
+    fn unrestricted_client(&self) -> Me<'static> {
+        let cluster = self.monitor.state().cluster;
+        Me {
+            user: None,
+            unrestricted: true,
+            enforced: self.users.exist(),
+            permissions: Vec::new(),
+            cluster: ClusterIdentity::new(cluster.id, cluster.name),
+        }
     }
 
     /// Records the refusal of a client that has `rights` in the audit log, and returns it.

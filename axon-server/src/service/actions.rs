@@ -12,7 +12,7 @@ use crate::net::Client;
 use crate::wire;
 use crate::wire::problem::{Code, Problem};
 use axon_core::Error;
-use axon_core::access::{Author, Edit, NewToken, reason};
+use axon_core::access::{Amendment, Author, Edit, Intent, NewToken, reason};
 use axon_core::migration::Step;
 use axon_core::settings::Change;
 
@@ -50,6 +50,7 @@ impl Call {
 
         let code = match &*reason {
             reason::NO_USER | reason::NO_ROLE | reason::NO_TOKEN => Code::NotFound,
+            reason::USER_EXISTS | reason::ROLE_EXISTS | reason::TOKEN_EXISTS => Code::AlreadyExists,
             reason::NOT_AUTHORIZED | reason::SELF_RENEWAL => Code::Forbidden,
             reason::INVITATION_USED => Code::Conflict,
             _ => Code::BadRequest,
@@ -57,23 +58,29 @@ impl Call {
         Err(self.audit_refusal(Problem::new(code, reason)))
     }
 
-    /// Creates a token of `user` that is valid for `seconds`, and returns its text. A token
-    /// without a `name` is a session.
+    /// Creates or replaces the token `name` of `user`, which is valid for `seconds`.
     pub(crate) async fn create_token(
         &self,
-        author: Author,
         user: String,
-        name: Option<String>,
+        name: String,
         seconds: u64,
+        intent: Intent,
     ) -> Result<wire::access::NewToken, Problem> {
-        let token = format!("axon_{}", random_digits());
-        let digest = Token::digest(token.as_bytes()).expect("it is short enough");
+        let (stored, issued) = generate_token(user, Some(name), seconds);
+        self.edit_access(Edit::AddToken(stored).only(intent)).await?;
+        Ok(issued)
+    }
 
-        let created = unix_seconds();
-        let edit = Edit::AddToken(NewToken { digest, user, name, created, seconds });
-        self.edit_access_as(author, edit).await?;
-
-        Ok(wire::access::NewToken { token, expires: (created + seconds) * 1000 })
+    /// Begins a session of `user`, if its password still has this `hash`.
+    async fn begin_session(
+        &self,
+        user: String,
+        hash: String,
+    ) -> Result<wire::access::NewToken, Problem> {
+        let author = Author::Password { name: user.clone(), hash };
+        let (stored, issued) = generate_token(user, None, SESSION_SECONDS);
+        self.edit_access_as(author, Edit::AddToken(stored)).await?;
+        Ok(issued)
     }
 
     /// Begins a session for a user who has a password.
@@ -85,7 +92,7 @@ impl Call {
         // Catch up, so that a user who was just created on another node can sign in here.
         self.read_barrier().await?;
 
-        let mut hash = self.verify_password(&user, &password).await?;
+        let mut hash = self.verify_password(&user, &password, invalid_credentials).await?;
         if passwords::is_imported(&hash) {
             hash = Box::pin(self.rehash(&user, password, hash)).await?;
         }
@@ -96,12 +103,50 @@ impl Call {
         // many connections, the client learns that from its next request.
         let _ = self.connection.admit(&Client::User((*user).into()));
 
-        let author = Author::Password { name: user.clone(), hash };
-        self.create_token(author, user, None, SESSION_SECONDS).await
+        self.begin_session(user, hash).await
     }
 
-    /// Returns the stored hash of the password of `user`, if `password` matches it.
-    async fn verify_password(&self, user: &str, password: &str) -> Result<String, Problem> {
+    /// Replaces the `current` password of `user` by a `new` one. That ends all sessions of the user,
+    /// so this returns a new one.
+    pub(crate) async fn change_password(
+        &self,
+        user: String,
+        current: &str,
+        new: String,
+    ) -> Result<wire::access::NewToken, Problem> {
+        self.set_audit_object(&user);
+        self.read_barrier().await?;
+
+        // Not 401, which would tell the client that its session has ended.
+        let wrong = || Problem::new(Code::Forbidden, "the current password is wrong");
+        let current_hash = self.verify_password(&user, current, wrong).await?;
+        let new_hash = self.hash_password(new).await?;
+
+        let author = Author::Password { name: user.clone(), hash: current_hash };
+        let change = Amendment::SetPassword { user: user.clone(), password: new_hash.clone() };
+        self.edit_access_as(author, Edit::Amend(change)).await?;
+
+        // The password has changed by now, so an error must not say that nothing was applied.
+        self.begin_session(user, new_hash).await.map_err(|_| {
+            let error = "the password was changed, but no session has begun: sign in again";
+            Problem::new(Code::ResultLost, error).outcome_unknown()
+        })
+    }
+
+    /// Checks the length of a new password, and returns its hash.
+    pub(crate) async fn hash_password(&self, password: String) -> Result<String, Problem> {
+        let length_min = self.options.password_length_min.get();
+        self.passwords.hash(password, length_min).await.map_err(Problem::bad_request)
+    }
+
+    /// Returns the stored hash of the password of `user`, if `password` matches it. Otherwise fails
+    /// with `mismatch`.
+    async fn verify_password(
+        &self,
+        user: &str,
+        password: &str,
+        mismatch: fn() -> Problem,
+    ) -> Result<String, Problem> {
         // Verifying a password is expensive, so attempts queue for it.
         let turn = self.passwords.turn(self.address, user).await?;
 
@@ -115,9 +160,7 @@ impl Call {
         let name = known.is_some().then_some(user);
 
         let matched = turn.verify(password.into(), known.flatten()).await;
-        matched.ok_or_else(|| {
-            self.audit_refusal_as(name, unauthorized("invalid user name or password"))
-        })
+        matched.ok_or_else(|| self.audit_refusal_as(name, mismatch()))
     }
 
     /// Replaces the hash that was `imported` from etcd, and that `password` has matched, by one of
@@ -141,9 +184,29 @@ impl Call {
             // All clients sign in at once after a migration, and another one was faster.
             Err(Error::Refused { .. }) => {
                 self.read_barrier().await?;
-                self.verify_password(user, &password).await
+                self.verify_password(user, &password, invalid_credentials).await
             }
             Err(error) => Err(error.into()),
         }
     }
+}
+
+fn invalid_credentials() -> Problem {
+    unauthorized("invalid user name or password")
+}
+
+/// Generates a token that is valid for `seconds`. Returns what the cluster stores, and what the
+/// client gets. A token without a `name` is a session.
+fn generate_token(
+    user: String,
+    name: Option<String>,
+    seconds: u64,
+) -> (NewToken, wire::access::NewToken) {
+    let token = format!("axon_{}", random_digits());
+    let digest = Token::digest(token.as_bytes()).expect("it is short enough");
+    let created = unix_seconds();
+
+    let stored = NewToken { digest, user, name, created, seconds };
+    let issued = wire::access::NewToken { token, expires: (created + seconds) * 1000 };
+    (stored, issued)
 }

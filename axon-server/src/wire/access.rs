@@ -201,8 +201,11 @@ fn present<'de, D: Deserializer<'de>>(json: D) -> Result<Option<Option<String>>,
 pub struct TokenRequest {
     /// The user of the token. Default: the caller.
     pub user: Option<String>,
-    /// The name of the token. If there is one with this name, it stays valid for another hour.
+    /// The name of the token.
     pub name: String,
+    /// Replaces the token with this name, which stays valid for another hour.
+    #[serde(default)]
+    pub rotate: bool,
     /// After how many days it expires: 1 to 3650, default 90.
     #[schema(minimum = 1, maximum = 3650)]
     pub expires_in_days: Option<u64>,
@@ -218,7 +221,18 @@ pub struct LoginRequest {
     pub password: String,
 }
 
-/// The response to `POST /v1/tokens` and `POST /v1/login`.
+/// The body of `PUT /v1/me/password`.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PasswordRequest {
+    /// The password that the user has.
+    pub current_password: String,
+    /// The new one: by default at least 8 characters, and at most 1024 bytes.
+    #[schema(min_length = 8)]
+    pub password: String,
+}
+
+/// A new token or session.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct NewToken {
     /// The token, which is not shown again.
@@ -344,6 +358,26 @@ pub struct Me<'a> {
     pub enforced: bool,
     /// The permissions of the user.
     pub permissions: Vec<PermissionDocument<'a>>,
+    /// The cluster that the client has reached.
+    pub cluster: ClusterIdentity,
+}
+
+/// The id and the name of a cluster.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct ClusterIdentity {
+    /// The id.
+    pub id: String,
+    /// The setting `name`; null if that is empty.
+    #[schema(required = true)]
+    pub name: Option<String>,
+}
+
+impl ClusterIdentity {
+    /// Creates it from the id and the setting `name`.
+    #[must_use]
+    pub fn new(id: String, name: String) -> Self {
+        Self { id, name: if name.is_empty() { None } else { Some(name) } }
+    }
 }
 
 #[cfg(test)]

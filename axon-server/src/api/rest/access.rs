@@ -3,17 +3,18 @@
 //! Creating a user here switches permissions on, so that nobody ends up with an open cluster by
 //! mistake. In etcd's API that is a separate step.
 
+use super::conditions;
 use super::openapi::responses::{QUORUM, REPLICA, WRITE, problems};
 use super::params::Params;
 use super::{Answer, Request, json, path_parameter, receive_json, require_json};
 use crate::service::Call;
 use crate::wire::access::{
-    LoginRequest, Me, NewToken, PermissionDocument, RoleRequest, Roles, TokenRequest, Tokens,
-    UserRequest, Users,
+    ClusterIdentity, LoginRequest, Me, NewToken, PasswordRequest, PermissionDocument, RoleRequest,
+    Roles, TokenRequest, Tokens, UserRequest, Users,
 };
 use crate::wire::problem::{Code, Problem};
 use crate::wire::{self, Success, key};
-use axon_core::access::{Access, Edit, PasswordChange, Permission};
+use axon_core::access::{Access, Edit, Intent, PasswordChange, Permission};
 use serde::de::DeserializeOwned;
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -30,6 +31,7 @@ problems! {
     AccessProblems = REPLICA;
     ListProblems = REPLICA, QUORUM;
     EditProblems = [Code::NotFound, Code::TooLarge, Code::UnsupportedMediaType], WRITE, QUORUM;
+    PutProblems = [Code::AlreadyExists, Code::NotFound, Code::TooLarge, Code::UnsupportedMediaType], WRITE, QUORUM;
     LoginProblems = [Code::TooLarge, Code::UnsupportedMediaType], WRITE, QUORUM;
 }
 
@@ -49,12 +51,17 @@ pub(crate) async fn users(call: Arc<Call>, _: Request) -> Answer {
 /// the sessions of the user.
 #[utoipa::path(
     put, path = "/v1/users/{name}", tag = "access", operation_id = "put_user",
-    params(("name" = String, Path, description = "Up to 64 letters, digits, `-`, `_`, `.` and `@`.")),
+    params(
+        ("name" = String, Path, description = "Up to 64 letters, digits, `-`, `_`, `.` and `@`."),
+        ("If-None-Match" = Option<String>, Header, description = "`*`: fails with `already_exists` if the user exists."),
+        ("If-Match" = Option<String>, Header, description = "`*`: fails with `not_found` unless the user exists."),
+    ),
     request_body = UserRequest,
-    responses((status = 200, description = "The user exists.", body = Success), EditProblems),
+    responses((status = 200, description = "The user exists.", body = Success), PutProblems),
 )]
 pub(crate) async fn put_user(call: Arc<Call>, request: Request) -> Answer {
     let name = path_name(&call, &request)?;
+    let intent = conditions::intent(request.headers())?;
     let expected = r#"{"password":"...","roles":["..."]}"#;
     let request: UserRequest = receive(&call, request, expected).await?;
 
@@ -62,14 +69,10 @@ pub(crate) async fn put_user(call: Arc<Call>, request: Request) -> Answer {
     let password = match request.password {
         None => PasswordChange::Keep,
         Some(None) => PasswordChange::Replace(None),
-        Some(Some(password)) => {
-            let length_min = call.options.password_length_min.get();
-            let hash = call.passwords.hash(password, length_min).await;
-            PasswordChange::Replace(Some(hash.map_err(Problem::bad_request)?))
-        }
+        Some(Some(password)) => PasswordChange::Replace(Some(call.hash_password(password).await?)),
     };
 
-    apply(&call, Edit::SetUser { name, password, roles: request.roles }).await
+    apply_with(&call, intent, Edit::SetUser { name, password, roles: request.roles }).await
 }
 
 /// Removes a user with all tokens.
@@ -98,12 +101,17 @@ pub(crate) async fn roles(call: Arc<Call>, _: Request) -> Answer {
 /// Creates or replaces a role.
 #[utoipa::path(
     put, path = "/v1/roles/{name}", tag = "access", operation_id = "put_role",
-    params(("name" = String, Path, description = "Up to 64 letters, digits, `-`, `_`, `.` and `@`.")),
+    params(
+        ("name" = String, Path, description = "Up to 64 letters, digits, `-`, `_`, `.` and `@`."),
+        ("If-None-Match" = Option<String>, Header, description = "`*`: fails with `already_exists` if the role exists."),
+        ("If-Match" = Option<String>, Header, description = "`*`: fails with `not_found` unless the role exists."),
+    ),
     request_body = RoleRequest<'_>,
-    responses((status = 200, description = "The role exists.", body = Success), EditProblems),
+    responses((status = 200, description = "The role exists.", body = Success), PutProblems),
 )]
 pub(crate) async fn put_role(call: Arc<Call>, request: Request) -> Answer {
     let name = path_name(&call, &request)?;
+    let intent = conditions::intent(request.headers())?;
     require_json(request.headers())?;
 
     let received = call.receive(request.into_body(), BODY_BYTES_MAX).await?;
@@ -119,7 +127,7 @@ pub(crate) async fn put_role(call: Arc<Call>, request: Request) -> Answer {
         permissions.push(permission);
     }
 
-    apply(&call, Edit::SetRole { name, permissions }).await
+    apply_with(&call, intent, Edit::SetRole { name, permissions }).await
 }
 
 /// Removes a role, also from its users.
@@ -158,12 +166,13 @@ pub(crate) async fn tokens(call: Arc<Call>, request: Request) -> Answer {
 
 /// Creates a token for the caller, or as an administrator for another user.
 ///
-/// To rotate a token, create another one with the same name: the previous one stays valid for an
-/// hour. A request with a named token or a client certificate cannot create one for the same user.
+/// The name must be new, unless `rotate` is set: then the token replaces the one with that name,
+/// which stays valid for an hour. A request with a named token or a client certificate cannot
+/// create one for the same user.
 #[utoipa::path(
     post, path = "/v1/tokens", tag = "access", operation_id = "create_token",
     request_body = TokenRequest,
-    responses((status = 200, description = "The token.", body = NewToken), EditProblems),
+    responses((status = 200, description = "The token.", body = NewToken), PutProblems),
 )]
 pub(crate) async fn create_token(call: Arc<Call>, request: Request) -> Answer {
     let request: TokenRequest = receive(&call, request, r#"{"name":"..."}"#).await?;
@@ -176,8 +185,8 @@ pub(crate) async fn create_token(call: Arc<Call>, request: Request) -> Answer {
     }
 
     call.set_audit_object(format!("{user}/{}", request.name));
-    let author = call.caller.author();
-    let token = call.create_token(author, user, Some(request.name), days * DAY_SECONDS).await?;
+    let intent = if request.rotate { Intent::Change } else { Intent::Create };
+    let token = call.create_token(user, request.name, days * DAY_SECONDS, intent).await?;
     Ok(json(&token))
 }
 
@@ -225,7 +234,7 @@ pub(crate) async fn logout(call: Arc<Call>, _: Request) -> Answer {
     }
 }
 
-/// Returns the authenticated user and their permissions.
+/// Returns the authenticated user, their permissions, and the cluster. Works without a quorum.
 #[utoipa::path(
     get, path = "/v1/me", tag = "access", operation_id = "me",
     responses((status = 200, description = "The user.", body = Me<'_>), AccessProblems),
@@ -234,12 +243,35 @@ pub(crate) async fn me(call: Arc<Call>, _: Request) -> Answer {
     let access = call.cluster.access()?;
     let permissions = call.user().into_iter().flat_map(|name| access.permissions(name));
 
+    // A node that is still joining has no settings yet.
+    let name = call.cluster.settings().map(|settings| settings.name).unwrap_or_default();
+    let cluster = ClusterIdentity::new(call.origin().cluster_id.to_string(), name);
+
     Ok(json(&Me {
         user: call.user().map(Cow::Borrowed),
         unrestricted: call.user().is_none(),
         enforced: access.is_enforced(),
         permissions: permissions.map(PermissionDocument::new).collect(),
+        cluster,
     }))
+}
+
+/// Changes the caller's own password.
+///
+/// This ends all sessions of the user, and begins a new one. Named tokens stay valid.
+#[utoipa::path(
+    put, path = "/v1/me/password", tag = "access", operation_id = "change_password",
+    request_body = PasswordRequest,
+    responses((status = 200, description = "The token of the new session.", body = NewToken), LoginProblems),
+)]
+pub(crate) async fn change_password(call: Arc<Call>, request: Request) -> Answer {
+    let expected = r#"{"current_password":"...","password":"..."}"#;
+    let PasswordRequest { current_password, password } = receive(&call, request, expected).await?;
+    let Some(user) = call.user() else {
+        return Err(Problem::bad_request("the request is not from a user"));
+    };
+
+    Ok(json(&call.change_password(user.into(), &current_password, password).await?))
 }
 
 /// Returns the name of the user or the role in the path.
@@ -271,6 +303,14 @@ async fn user_or_self(call: &Call, user: Option<String>) -> Result<String, Probl
 async fn apply(call: &Call, edit: Edit) -> Answer {
     call.edit_access(edit).await?;
     Ok(json(&Success::PLAIN))
+}
+
+/// Applies `edit`, restricted to the `intent` of the request if that has one.
+async fn apply_with(call: &Call, intent: Option<Intent>, edit: Edit) -> Answer {
+    match intent {
+        Some(intent) => apply(call, edit.only(intent)).await,
+        None => apply(call, edit).await,
+    }
 }
 
 /// Returns the users, roles and tokens with every change that was acknowledged before.

@@ -9,6 +9,7 @@
 
 use super::params::parse_digits;
 use crate::wire::problem::Problem;
+use axon_core::access::Intent;
 use axon_core::limits::IDEMPOTENCY_KEY_BYTES_MAX;
 use axon_core::{Compare, Relation, Revision, Store};
 use axum::http::header::{ACCEPT, IF_MATCH, IF_NONE_MATCH};
@@ -186,6 +187,22 @@ pub(crate) fn compare_of_write(
     }
 }
 
+/// Returns what the write of a user or a role is restricted to, if anything. These have no entity
+/// tags, so only `*` can match.
+pub(crate) fn intent(headers: &HeaderMap) -> Result<Option<Intent>, Problem> {
+    let expected = Tags::parse(headers, &IF_MATCH)?;
+    let unexpected = Tags::parse(headers, &IF_NONE_MATCH)?;
+
+    match (expected, unexpected) {
+        (None, None) => Ok(None),
+        (Some(_), Some(_)) => Err(invalid(&IF_NONE_MATCH, "cannot be combined with `If-Match`")),
+        (Some(Tags::Any), None) => Ok(Some(Intent::Change)),
+        (None, Some(Tags::Any)) => Ok(Some(Intent::Create)),
+        (Some(Tags::Listed(_)), None) => Err(invalid(&IF_MATCH, "must be `*` on this route")),
+        (None, Some(Tags::Listed(_))) => Err(invalid(&IF_NONE_MATCH, "must be `*` on this route")),
+    }
+}
+
 /// Parses an entity tag that [`etag`] can return.
 fn revision(opaque: &[u8]) -> Option<Revision> {
     // This also rejects 0, which a compare would take for an absent key.
@@ -221,16 +238,8 @@ pub(crate) fn idempotent<'a>(
     store: &'a Store,
     headers: &HeaderMap,
 ) -> Result<Cow<'a, Store>, Problem> {
-    Ok(idempotent_if_asked(store, headers)?.map_or(Cow::Borrowed(store), Cow::Owned))
-}
-
-/// Like [`idempotent`], but returns `None` if the request has no `Idempotency-Key`.
-pub(crate) fn idempotent_if_asked(
-    store: &Store,
-    headers: &HeaderMap,
-) -> Result<Option<Store>, Problem> {
     let mut keys = headers.get_all(IDEMPOTENCY_KEY).iter();
-    let Some(key) = keys.next() else { return Ok(None) };
+    let Some(key) = keys.next() else { return Ok(Cow::Borrowed(store)) };
 
     let is_valid = (1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&key.len())
         && key.as_bytes().iter().all(u8::is_ascii_graphic);
@@ -243,7 +252,7 @@ pub(crate) fn idempotent_if_asked(
         return Err(Problem::bad_request(error).detail("header", "Idempotency-Key"));
     }
 
-    Ok(Some(store.with_idempotency_key(Bytes::copy_from_slice(key.as_bytes()))?))
+    Ok(Cow::Owned(store.with_idempotency_key(Bytes::copy_from_slice(key.as_bytes()))?))
 }
 
 /// Reports whether `Accept` names `media_type` explicitly, with at least the weight of `default`.
