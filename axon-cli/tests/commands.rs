@@ -128,6 +128,10 @@ async fn an_import_is_checked_first_and_its_undo_spares_others() {
     shell.expect(SIGN_IN, 0, "").await;
     let printed = shell.expect(&format!("{lines} | axon import - -y"), 0, "--user ada").await;
     assert!(!printed.contains("also selects"), "{printed}");
+
+    let leased = r#"axon put k old --ttl 10m; echo '{"key":"k","value":"new"}' | axon import - -y"#;
+    shell.expect(leased, 0, "k (overwritten)").await;
+    assert!(store.get("k").await.unwrap().unwrap().lease.is_some(), "the key is permanent");
 }
 
 const SIGN_IN: &str = "axon role add r --allow admin,read,write; echo 'long enough' > p; \

@@ -77,9 +77,9 @@ async fn every_example_of_a_body_is_accepted() {
         }
     }
     assert_eq!(
-        accepted, 10,
-        "a put, a transaction, a batch, a transfer, a lease, a lock, a candidate, an invitation, \
-         settings, a quota"
+        accepted, 11,
+        "a put, an import, a transaction, a batch, a transfer, a lease, a lock, a candidate, an \
+         invitation, settings, a quota"
     );
 }
 

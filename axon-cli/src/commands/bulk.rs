@@ -3,11 +3,11 @@
 
 use super::list::none_below;
 use crate::connection::Axon;
-use crate::failure::{Exit, Result};
+use crate::failure::{Exit, Failure, Result};
 use crate::values::{Raw, counted, quoted};
 use crate::{interrupt, terminal};
 use axon_core::limits::{COMPARES_MAX, OPERATIONS_MAX};
-use axon_core::{Bytes, Compare, KeyLease, KeyValue, Op, Query, Relation, Revision};
+use axon_core::{Bytes, Compare, Error, KeyLease, KeyValue, Op, Query, Relation, Revision};
 use axon_server::wire::access::Me;
 use indicatif::ProgressBar;
 use std::collections::BTreeMap;
@@ -29,7 +29,7 @@ pub struct Writer<'a> {
     /// The number of keys that the committed steps have written.
     pub written: u64,
     committed: Option<Committed>,
-    /// The common prefix of the keys that were passed to [`write`](Self::write).
+    /// The common prefix of the keys that are written.
     written_prefix: Option<Bytes>,
     /// The common prefix of the keys that were passed to [`take_from`](Self::take_from).
     taken_prefix: Option<Bytes>,
@@ -92,7 +92,7 @@ impl<'a> Writer<'a> {
             self.flush().await?;
         }
 
-        narrow(&mut self.written_prefix, &key);
+        self.expect_key(&key);
         let op = match value {
             Some(value) => Op::put_leased(&key, value, lease),
             None => Op::delete(&key),
@@ -122,31 +122,45 @@ impl<'a> Writer<'a> {
 
         let step = std::mem::take(&mut self.next);
         let txn = self.axon.store.txn().when(step.compares).then(step.ops.into_values());
-
-        // A signal may end the command during the commit, so the state is set before it.
-        self.set_state(Outcome::Unknown);
-        let advice = format!("{keys} may have been {}", self.verb);
-        let done = match interrupt::writing(advice, txn.commit()).await {
-            Ok(done) => done,
-            Err(mut failure) => {
-                if failure.exit != Exit::Unknown {
-                    self.set_state(Outcome::Known);
-                }
-                failure.message = format!("cannot write {keys}: {}", failure.message);
-                return Err(failure);
-            }
-        };
+        let done = self.attempt(&keys, txn.commit()).await?;
         if !done.succeeded {
-            self.set_state(Outcome::Known);
             return Err(Exit::Condition.because(format!("one of {keys} was changed meanwhile")));
         }
 
         self.record_step(step.keys, done.revision);
-        self.set_state(Outcome::Known);
         Ok(())
     }
 
-    fn record_step(&mut self, keys: u64, revision: Revision) {
+    /// Awaits the `write` of a step, which changes what `keys` describes. If that has changed
+    /// anything, the caller must [record](Self::record_step) it.
+    pub async fn attempt<T>(
+        &self,
+        keys: &str,
+        write: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T> {
+        // A signal may end the command during the write, so the state is set before it.
+        self.set_state(Outcome::Unknown);
+        let advice = format!("{keys} may have been {}", self.verb);
+        let result = interrupt::writing(advice, write).await;
+
+        let is_unknown = result.as_ref().is_err_and(|failure| failure.exit == Exit::Unknown);
+        if !is_unknown {
+            self.set_state(Outcome::Known);
+        }
+
+        result.map_err(|failure| {
+            let message = format!("cannot write {keys}: {}", failure.message);
+            Failure { message, ..failure }
+        })
+    }
+
+    /// Makes the advice on how to undo the change include `key`, which a step will write.
+    pub fn expect_key(&mut self, key: &Bytes) {
+        narrow(&mut self.written_prefix, key);
+    }
+
+    /// Counts a step that has written a number of `keys` under `revision`.
+    pub fn record_step(&mut self, keys: u64, revision: Revision) {
         self.bar.inc(keys);
         self.written += keys;
 
@@ -154,6 +168,7 @@ impl<'a> Writer<'a> {
             self.committed.get_or_insert(Committed { first: revision, last: revision, steps: 0 });
         committed.last = revision;
         committed.steps += 1;
+        self.set_state(Outcome::Known);
     }
 
     /// Sets what the user is told if the command ends now.

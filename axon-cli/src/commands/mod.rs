@@ -13,6 +13,7 @@ mod copy;
 mod doctor;
 mod export;
 mod history;
+mod import;
 mod keys;
 mod lease;
 mod list;
@@ -61,7 +62,7 @@ enum Command {
     Add(keys::Add),
     Txn(keys::Transact),
     Export(export::Export),
-    Import(export::Import),
+    Import(import::Import),
     History(history::History),
     Diff(history::Diff),
     Undo(history::UndoChanges),

@@ -5,7 +5,7 @@ use super::Cluster;
 use crate::access::{Author, Authorization};
 use crate::error::Error;
 use crate::local::LocalSnapshot;
-use crate::machine::commands::{OpenClientSession, check_bound_len};
+use crate::machine::commands::{OpenClientSession, check_bound_len, check_key_value};
 use crate::sizes::RETURNED_BYTES_MAX;
 use crate::store::{Deadline, ReadConsistency, ReadOptions, WriteRequest, WriteResult};
 use crate::txn::{Op, Txn};
@@ -147,6 +147,14 @@ impl Cluster {
     #[must_use]
     pub fn highest_limits(&self) -> Limits {
         self.local.highest_limits()
+    }
+
+    /// Checks that a put of `key` and `value` is within the present size limits.
+    ///
+    /// # Errors
+    /// [`Error::EmptyKey`], [`Error::TooLarge`]; and as [`settings`](Self::settings).
+    pub fn check_put(&self, key: &[u8], value: &[u8]) -> Result<(), Error> {
+        check_key_value(key, value, &self.settings()?.limits)
     }
 
     /// Checks that a bound of a range with `bytes` is no longer than the successor of the longest

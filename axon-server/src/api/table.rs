@@ -99,6 +99,7 @@ fn data_routes() -> Vec<Route> {
         history::revision: User, Read;
         undo::plan: Keys, Read;
         undo::apply: Keys, Write, "undo";
+        import::import: Keys, Write;
         txn::transact: Keys, Write;
         watch::watch: Keys, Read, Waits;
         batch::batch: Keys, Mixed;
@@ -163,6 +164,7 @@ fn cluster_routes() -> Vec<Route> {
         access::login: Public, Admin, "login";
         access::logout: User, Admin, "logout";
         access::me: User, Read;
+        access::change_password: User, Admin, "change_password";
 
         health::livez: Public, Read;
         health::readyz: Public, Read;

@@ -7,13 +7,15 @@
 //!
 //! The types of keys are in [`axon_core::wire`], which the client shares. [`simple`] has those of
 //! `/kv`; [`lease`] those of leases, locks and elections; [`access`], [`cluster`], [`events`],
-//! [`migration`], [`settings`], [`usage`] and [`counters`] the others. [`problem`] has the errors.
+//! [`import`], [`migration`], [`settings`], [`usage`] and [`counters`] the others. [`problem`] has
+//! the errors.
 
 pub mod access;
 mod address;
 pub mod cluster;
 pub mod event_source;
 pub mod events;
+pub mod import;
 pub mod join;
 pub mod key;
 pub mod lease;

@@ -89,6 +89,8 @@ codes! {
     LeaseNotFound = NOT_FOUND, "lease_not_found", "Lease not found";
     /// The id of the new lease is in use. Choose another id, or let the cluster choose.
     LeaseExists = CONFLICT, "lease_exists", "Lease exists";
+    /// A user, a role or a token has this name. Choose another name, or change the existing one.
+    AlreadyExists = CONFLICT, "already_exists", "Already exists";
     /// Somebody else holds the lock, or leads. Try again later, or pass a longer `wait`.
     Held = CONFLICT, "held", "Held by another client";
     /// Nobody holds the lock, or leads, with this token. Stop the work that the lock protects.
@@ -235,6 +237,13 @@ impl Problem {
     pub fn outcome_unknown(mut self) -> Self {
         self.0.outcome = ErrorOutcome::Unknown;
         self
+    }
+
+    /// Reports that the cause is in the line `number` of the body.
+    #[must_use]
+    pub(crate) fn in_line(mut self, number: u64) -> Self {
+        self.0.error = format!("line {number}: {}", self.0.error).into();
+        self.detail("line", number)
     }
 
     /// Adds a member to `details`.

@@ -1,6 +1,7 @@
 //! Tests the key routes under `/v1` with a single replica.
 
 mod history;
+mod import;
 mod leases;
 mod locks;
 mod once;

@@ -19,6 +19,7 @@ pub(crate) mod events;
 mod freshness;
 pub(crate) mod health;
 pub(crate) mod history;
+pub(crate) mod import;
 pub(crate) mod join;
 pub(crate) mod kv;
 pub(crate) mod leases;

@@ -1,0 +1,213 @@
+//! `import`: sends the lines of an export to `POST /v1/import`, which decides what they mean.
+
+use super::bulk::{PREVIEW_KEYS, Writer, preview, report_leased};
+use crate::connection::{Axon, Consent};
+use crate::failure::{Exit, Failure, Result, malformed};
+use crate::values::{Raw, counted, encoded, escaped};
+use crate::{interrupt, terminal};
+use axon_core::limits::OPERATIONS_MAX;
+use axon_core::wire::NDJSON;
+use axon_core::{Bytes, Error, Revision};
+use axon_server::wire::import::{Action, Imported};
+use clap::Args;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read, Seek};
+use std::path::PathBuf;
+
+/// The most bytes in a request, unless it is a single line.
+const PART_BYTES_MAX: usize = 1 << 20;
+/// Where a line is cut off. That of the largest key-value is shorter.
+const LINE_BYTES_MAX: u64 = 128 << 20;
+
+/// Store the keys of an export
+///
+/// The whole file is checked before anything is written. A line needs only "key" and "value".
+/// Existing keys are overwritten, and keep their leases. Keys that had a lease are left out.
+#[derive(Args)]
+pub struct Import {
+    /// The file; - for standard input
+    file: PathBuf,
+    /// Import only the keys that begin with this
+    #[arg(long)]
+    prefix: Option<Raw>,
+    #[command(flatten)]
+    consent: Consent,
+}
+
+impl Import {
+    pub async fn run(self, axon: &Axon) -> Result {
+        interrupt::set_state("nothing was changed");
+        let file = self.open().map_err(Failure::of_file(&self.file))?;
+
+        let plan = self.check(axon, &file).await?;
+        report_leased(plan.leased);
+        if plan.keys == 0 {
+            let message = format!("{} has no keys to import", self.file.display());
+            return Err(Exit::Absent.because(message));
+        }
+
+        preview(plan.first_keys.iter().cloned(), plan.keys);
+        if !self.consent.confirm(axon, plan.action())? {
+            return Ok(());
+        }
+        self.write(axon, &file, &plan).await
+    }
+
+    /// Has the cluster check the whole file, and returns what importing it would do.
+    async fn check(&self, axon: &Axon, file: &File) -> Result<Plan> {
+        let mut plan = Plan::default();
+        let mut parts = Parts::new(file)?;
+
+        while let Some(part) = parts.read_next().map_err(Failure::of_file(&self.file))? {
+            let target = format!("{}&dry_run=true", self.target(&part));
+            let answer = send(axon, &target, part).await.map_err(|error| {
+                let failure = Failure::from(error).not_applied();
+                let message = format!("{}: {}", self.file.display(), failure.message);
+                Failure { message, ..failure }
+            })?;
+            plan.add(serde_json::from_slice(&answer).map_err(malformed)?)?;
+        }
+        Ok(plan)
+    }
+
+    async fn write(&self, axon: &Axon, file: &File, plan: &Plan) -> Result {
+        let mut writer = Writer::new(axon, "imported", terminal::progress(plan.keys)).await?;
+        for key in plan.bounds.iter().flatten() {
+            writer.expect_key(key);
+        }
+
+        let mut parts = Parts::new(file)?;
+        while let Some(part) = parts.read_next().map_err(Failure::of_file(&self.file))? {
+            let last_line = part.first_line + part.lines as u64 - 1;
+            let keys = format!("the keys of lines {} to {last_line}", part.first_line);
+
+            let target = self.target(&part);
+            let answer = writer.attempt(&keys, send(axon, &target, part)).await?;
+            let done: Imported<'_> = serde_json::from_slice(&answer).map_err(malformed)?;
+            if !done.keys.is_empty() {
+                writer.record_step(done.keys.len() as u64, Revision(done.revision));
+            }
+        }
+        writer.finish().await
+    }
+
+    /// Returns the path and the query of the request for `part`.
+    fn target(&self, part: &Part) -> String {
+        let prefix = encoded(self.prefix.as_deref().unwrap_or_default());
+        format!("/v1/import?prefix={prefix}&first_line={}", part.first_line)
+    }
+
+    /// Returns the input as a file that can be read twice. A pipe is copied to a temporary one.
+    fn open(&self) -> io::Result<File> {
+        let mut source: Box<dyn Read> = match &*self.file {
+            path if path == "-" => Box::new(io::stdin()),
+            path if path.is_file() => return File::open(path),
+            pipe => Box::new(File::open(pipe)?),
+        };
+
+        let mut copy = tempfile::tempfile()?;
+        io::copy(&mut source, &mut copy)?;
+        Ok(copy)
+    }
+}
+
+/// Sends `part` under a new idempotency key, with which the client retries it if a node fails.
+async fn send(axon: &Axon, target: &str, part: Part) -> Result<Bytes, Error> {
+    let key = format!("{:032x}", rand::random::<u128>());
+    let headers = [("content-type", NDJSON), ("idempotency-key", &key)];
+    axon.client.request_with("POST", target, &headers, part.body.into()).await
+}
+
+/// What the dry run has found.
+#[derive(Default)]
+struct Plan {
+    /// The number of keys to import.
+    keys: u64,
+    /// The number of those that have another value now.
+    overwritten: u64,
+    /// The number of keys that are left out because they had a lease.
+    leased: u64,
+    /// The lines of the preview.
+    first_keys: Vec<String>,
+    /// The lowest and the highest key. Their common prefix is that of all keys.
+    bounds: Option<[Bytes; 2]>,
+}
+
+impl Plan {
+    fn add(&mut self, checked: Imported<'_>) -> Result {
+        self.keys += checked.keys.len() as u64;
+        self.overwritten += checked.overwritten as u64;
+        self.leased += checked.leased as u64;
+
+        for imported in checked.keys {
+            let key = imported.key.decode("key", imported.key_encoding).map_err(malformed)?;
+            if self.first_keys.len() < PREVIEW_KEYS {
+                let note = if imported.action == Action::Overwrite { " (overwritten)" } else { "" };
+                self.first_keys.push(format!("{}{note}", escaped(&key)));
+            }
+
+            self.bounds = Some(match self.bounds.take() {
+                Some([lowest, highest]) => [lowest.min(key.clone()), highest.max(key)],
+                None => [key.clone(), key],
+            });
+        }
+        Ok(())
+    }
+
+    /// Returns what the user is asked to confirm.
+    fn action(&self) -> String {
+        let keys = counted(self.keys, "key");
+        match self.overwritten {
+            0 => format!("store {keys}"),
+            values => format!("store {keys}, which overwrites {}", counted(values, "value")),
+        }
+    }
+}
+
+/// The lines of one request.
+struct Part {
+    body: Vec<u8>,
+    /// The number of its first line in the file, from 1.
+    first_line: u64,
+    lines: usize,
+}
+
+/// Splits a file into parts.
+struct Parts<'a> {
+    reader: BufReader<&'a File>,
+    /// A line that was read, and did not fit into the last part; or empty.
+    pending: Vec<u8>,
+    /// The number of the first line of the next part.
+    next_line: u64,
+}
+
+impl<'a> Parts<'a> {
+    /// Starts at the beginning of `file`.
+    fn new(mut file: &'a File) -> io::Result<Self> {
+        file.rewind()?;
+        Ok(Self { reader: BufReader::new(file), pending: Vec::new(), next_line: 1 })
+    }
+
+    /// Returns the next part; `None` at the end of the file.
+    fn read_next(&mut self) -> io::Result<Option<Part>> {
+        let mut part = Part { body: Vec::new(), first_line: self.next_line, lines: 0 };
+
+        while part.lines < OPERATIONS_MAX {
+            if self.pending.is_empty() {
+                self.reader.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut self.pending)?;
+            }
+
+            let is_at_end = self.pending.is_empty();
+            let is_full = part.lines > 0 && part.body.len() + self.pending.len() > PART_BYTES_MAX;
+            if is_at_end || is_full {
+                break;
+            }
+
+            part.body.append(&mut self.pending);
+            part.lines += 1;
+        }
+
+        self.next_line += part.lines as u64;
+        Ok(if part.lines == 0 { None } else { Some(part) })
+    }
+}

@@ -1,0 +1,191 @@
+//! Import: stores the lines of an export. The `axon` command and the dashboard only split a file
+//! into requests, so every rule about its lines is here.
+
+use super::openapi::responses::{BODY, IDEMPOTENT, QUORUM, WRITE, problems};
+use super::params::Params;
+use super::{Answer, Request, conditions, json, txn, with_revision};
+use crate::service::Call;
+use crate::wire::import::{Action, Imported, Line};
+use crate::wire::problem::{Code, Problem};
+use crate::wire::text::decode;
+use axon_core::access::Permission;
+use axon_core::limits::OPERATIONS_MAX;
+use axon_core::serve::LocalSnapshot;
+use axon_core::{Error, KeyLease, KeyRange, Op};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use utoipa::IntoParams;
+
+problems! {
+    ImportProblems = BODY, IDEMPOTENT, WRITE, QUORUM;
+}
+
+#[derive(IntoParams)]
+#[into_params(parameter_in = Query)]
+struct Query {
+    /// Only checks the lines, and returns what would be written. Does not check quotas.
+    #[param(required = false)]
+    dry_run: bool,
+    /// Imports only the keys with this prefix.
+    #[param(value_type = Option<String>)]
+    prefix: Bytes,
+    /// The number that errors give the first line of the body. Default 1.
+    #[param(required = false)]
+    first_line: u64,
+}
+
+impl Query {
+    fn parse(request: &Request) -> Result<Self, Problem> {
+        let mut params = Params::parse(request.uri().query())?;
+        let dry_run = params.flag("dry_run")?;
+        let prefix = params.bytes("prefix")?.unwrap_or_default();
+        let first_line = params.number("first_line")?.unwrap_or(1);
+        params.finish()?;
+
+        Ok(Self { dry_run, prefix, first_line })
+    }
+}
+
+/// Stores up to 512 lines of an export, under one revision.
+///
+/// Needs `read` and `write` for the keys. An existing key is overwritten, and keeps its lease. A
+/// line with a `lease` is left out, because its key would outlive its owner. If a key has several
+/// lines, the last one counts.
+///
+/// If a line is invalid, nothing is written, and `details.line` has its number. To import a larger
+/// file, send all its parts with `dry_run` first.
+#[utoipa::path(
+    post, path = "/v1/import", tag = "data", operation_id = "import_keys",
+    params(
+        Query,
+        ("Idempotency-Key" = Option<String>, Header, description = "Repeated requests with the same key have no further effect. 1 to 128 printable ASCII characters."),
+    ),
+    request_body(content = Line, content_type = "application/x-ndjson",
+        description = "A JSON object on each line.", example = json!({"key": "app/color", "value": "blue"})),
+    responses(
+        (status = 200, description = "The keys that were written, or would be.", body = Imported<'_>,
+            headers(("X-Axon-Revision" = u64, description = "The revision of the store after the import."))),
+        ImportProblems,
+    ),
+)]
+pub(crate) async fn import(call: Arc<Call>, request: Request) -> Answer {
+    let query = Query::parse(&request)?;
+    conditions::reject_conditions(request.headers())?;
+    let store = conditions::idempotent(&call.store, request.headers())?;
+
+    let received = call.receive(request.into_body(), txn::body_limit(&call)).await?;
+    let Entries { values, leased } = Entries::parse(&call, received.bytes(), &query)?;
+    call.authorize(&needed_permissions(&values)).await?;
+
+    call.reserve_page().await?;
+    let snapshot = call.latest_snapshot().await?;
+    let mut revision = snapshot.revision();
+    let compared = values.clone();
+    let actions = call.cluster.scan(move || compare(&snapshot, compared)).await?;
+    call.recheck_permissions()?;
+
+    // Unchanged keys are written too. A repeated request must be the same write, whatever is stored
+    // by then, or its idempotency key would not match.
+    if !query.dry_run && !values.is_empty() {
+        let put = |(key, value): (Bytes, Bytes)| Op::put_leased(key, value, KeyLease::Keep);
+        revision = store.txn().then(values.into_iter().map(put)).commit().await?.revision;
+    }
+    Ok(with_revision(revision, json(&Imported::new(revision.0, &actions, leased))))
+}
+
+/// What the lines of a body say.
+#[derive(Default)]
+struct Entries {
+    /// The values to store, by key.
+    values: BTreeMap<Bytes, Bytes>,
+    /// The number of lines that are left out because they have a lease.
+    leased: usize,
+}
+
+impl Entries {
+    fn parse(call: &Call, body: &[u8], query: &Query) -> Result<Self, Problem> {
+        let mut entries = Self::default();
+
+        for (index, line) in body.split_inclusive(|byte| *byte == b'\n').enumerate() {
+            if index == OPERATIONS_MAX {
+                let error = format!("the body has more than {OPERATIONS_MAX} lines");
+                let problem = Problem::new(Code::TooLarge, error);
+                return Err(problem.detail("what", "lines").detail("limit", OPERATIONS_MAX));
+            }
+
+            let number = query.first_line.saturating_add(index as u64);
+            let added = entries.add(call, line.trim_ascii(), &query.prefix);
+            added.map_err(|problem| problem.in_line(number))?;
+        }
+        Ok(entries)
+    }
+
+    /// Adds `line`, unless it is blank or its key does not have `prefix`.
+    fn add(&mut self, call: &Call, line: &[u8], prefix: &[u8]) -> Result<(), Problem> {
+        if line.is_empty() {
+            return Ok(());
+        }
+
+        let line = parse_line(line).map_err(Problem::bad_request)?;
+        let key = decode("key", line.key.into(), line.key_encoding);
+        let key = key.map_err(Problem::bad_request)?;
+        let value = decode("value", line.value.into(), line.encoding);
+        let value = value.map_err(Problem::bad_request)?;
+
+        if !key.starts_with(prefix) {
+            return Ok(());
+        }
+        if line.lease.is_some() {
+            self.leased += 1;
+            return Ok(());
+        }
+
+        call.cluster.check_put(&key, &value)?;
+        self.values.insert(key, value);
+        Ok(())
+    }
+}
+
+fn parse_line(line: &[u8]) -> Result<Line, String> {
+    // Serde also accepts an array for a struct, but the API does not.
+    if !line.starts_with(b"{") {
+        return Err("not a JSON object".into());
+    }
+
+    // Each line is parsed alone, so serde's own line number is always 1.
+    serde_json::from_slice(line).map_err(|error| error.to_string().replace("line 1 ", ""))
+}
+
+/// Returns the permissions for `values`. An import reveals whether a key has a value, so it reads.
+fn needed_permissions(values: &BTreeMap<Bytes, Bytes>) -> Vec<Permission> {
+    let mut needed = Vec::new();
+    for key in values.keys() {
+        needed.push(Permission::Write(KeyRange::key(key)));
+        needed.push(Permission::Read(KeyRange::key(key)));
+    }
+    needed
+}
+
+/// Returns each key of `values` with what storing its value would do. May block on the disk.
+fn compare(
+    snapshot: &LocalSnapshot,
+    values: BTreeMap<Bytes, Bytes>,
+) -> Result<Vec<(Bytes, Action)>, Error> {
+    let mut actions = Vec::new();
+
+    for (key, value) in values {
+        // Only a value of the same size is read, so a request reads no more than it has sent.
+        let stored = snapshot.value_sizes(&KeyRange::key(&key))?.next().transpose()?;
+        let action = match stored {
+            None => Action::Create,
+            Some((_, size)) if size != value.len() => Action::Overwrite,
+            Some(_) => match snapshot.get(&key)? {
+                Some(stored) if stored.value == value => Action::Unchanged,
+                _ => Action::Overwrite,
+            },
+        };
+        actions.push((key, action));
+    }
+    Ok(actions)
+}

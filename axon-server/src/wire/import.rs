@@ -1,0 +1,95 @@
+//! The lines of an import, and its response.
+
+use super::text::{Encoding, Text};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// A line of `POST /v1/import`: a key-value as an export has it.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = ImportLine)]
+pub struct Line {
+    /// The key.
+    pub key: String,
+    /// The encoding of `key` if it is not text.
+    pub key_encoding: Option<Encoding>,
+    /// The value.
+    pub value: String,
+    /// The encoding of `value` if it is not text.
+    pub encoding: Option<Encoding>,
+    /// The lease that the key had. A line with one is left out.
+    pub lease: Option<String>,
+    /// Ignored.
+    pub create_revision: Option<u64>,
+    /// Ignored.
+    pub mod_revision: Option<u64>,
+    /// Ignored.
+    pub version: Option<u64>,
+}
+
+/// What an import has done, or would do. The keys are compared just before they are written.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct Imported<'a> {
+    /// The revision of the store afterwards.
+    pub revision: u64,
+    /// The number of keys that were absent.
+    pub created: usize,
+    /// The number of keys that had another value.
+    pub overwritten: usize,
+    /// The number of keys that had the same value.
+    pub unchanged: usize,
+    /// The number of lines that are left out because they have a lease.
+    pub leased: usize,
+    /// The keys that are written, in order.
+    pub keys: Vec<ImportedKey<'a>>,
+}
+
+/// A key that an import writes.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct ImportedKey<'a> {
+    /// The key.
+    #[schema(value_type = String)]
+    pub key: Text<'a>,
+    /// The encoding of `key` if it is not text.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub key_encoding: Option<Encoding>,
+    /// What happens to its value.
+    pub action: Action,
+}
+
+/// What an import does to the value of a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[schema(as = ImportAction)]
+pub enum Action {
+    /// The key is absent.
+    Create,
+    /// The key has another value.
+    Overwrite,
+    /// The key has this value already.
+    Unchanged,
+}
+
+impl<'a> Imported<'a> {
+    /// Creates the response for the keys with their `actions`.
+    #[must_use]
+    pub fn new(revision: u64, actions: &'a [(bytes::Bytes, Action)], leased: usize) -> Self {
+        let count = |wanted| actions.iter().filter(|(_, action)| *action == wanted).count();
+
+        let mut keys = Vec::new();
+        for (key, action) in actions {
+            let key = Text::new(key);
+            keys.push(ImportedKey { key_encoding: key.encoding(), key, action: *action });
+        }
+
+        Self {
+            revision,
+            created: count(Action::Create),
+            overwritten: count(Action::Overwrite),
+            unchanged: count(Action::Unchanged),
+            leased,
+            keys,
+        }
+    }
+}

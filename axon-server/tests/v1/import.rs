@@ -1,0 +1,72 @@
+//! Tests `POST /v1/import`.
+
+use axon_testkit::server::Server;
+use serde_json::json;
+
+const LINES: &str = r#"{"key":"a/leased","value":"new"}
+{"key":"a/same","value":"old","mod_revision":9}
+
+{"key":"a/session","value":"v","lease":"7"}
+{"key":"YS//","key_encoding":"base64","value":"first"}
+{"key":"YS//","key_encoding":"base64","value":"last"}
+{"key":"b/outside","value":"v"}
+"#;
+
+#[tokio::test]
+async fn an_import_keeps_leases_and_does_what_its_dry_run_says() {
+    let server = Server::start().await;
+    let store = server.cluster.store();
+    server.call("PUT", "/v1/kv/a/leased?ttl=600", "old").await;
+    server.call("PUT", "/v1/kv/a/same", "old").await;
+    let before = store.get("a/leased").await.unwrap().unwrap();
+
+    let mut expected = json!({
+        "revision": 3, "created": 1, "overwritten": 1, "unchanged": 1, "leased": 1,
+        "keys": [
+            {"key": "a/leased", "action": "overwrite"},
+            {"key": "a/same", "action": "unchanged"},
+            {"key": "YS//", "key_encoding": "base64", "action": "create"},
+        ],
+    });
+    let checked = server.call("POST", "/v1/import?prefix=a/&dry_run=true", LINES).await;
+    assert_eq!(checked.json(), expected);
+
+    let headers = [("idempotency-key", "k")];
+    let import = async || {
+        server.client().call_with("POST", "/v1/import?prefix=a/", &headers, LINES.as_bytes()).await
+    };
+    expected["revision"] = json!(4);
+    assert_eq!(import().await.json(), expected);
+    assert_eq!(import().await.json()["revision"], 4, "a repeated request writes nothing");
+
+    let after = store.get("a/leased").await.unwrap().unwrap();
+    assert_eq!(after.value, "new");
+    assert!(after.lease.is_some() && after.lease == before.lease);
+    assert_eq!(store.get(b"a/\xff").await.unwrap().unwrap().value, "last");
+    assert_eq!(store.prefix("").count().await.unwrap().count, 3);
+}
+
+#[tokio::test]
+async fn an_invalid_line_is_named_and_nothing_is_written() {
+    let server = Server::start().await;
+    let long_key = json!({"key": "k".repeat(5_000), "value": ""}).to_string();
+
+    for (line, status, code) in [
+        (r#"{"key":"k""#, 400, "bad_request"),
+        (r#"["k",null,"v",null,null,null,null,null]"#, 400, "bad_request"),
+        (r#"{"key":"k"}"#, 400, "bad_request"),
+        (r#"{"key":"","value":"v"}"#, 400, "bad_request"),
+        (r#"{"key":"k","value":"v","encodng":"base64"}"#, 400, "bad_request"),
+        (r#"{"key":"k","value":"!","encoding":"base64"}"#, 400, "bad_request"),
+        (&long_key, 413, "too_large"),
+    ] {
+        let body = format!("{{\"key\":\"valid\",\"value\":\"v\"}}\n{line}");
+        let answer = server.call("POST", "/v1/import?first_line=10", &body).await;
+        answer.assert_problem(status, code);
+        assert_eq!(answer.json()["details"]["line"], 11, "{line}");
+    }
+
+    let too_many = "{\"key\":\"k\",\"value\":\"v\"}\n".repeat(513);
+    server.call("POST", "/v1/import", &too_many).await.assert_problem(413, "too_large");
+    assert_eq!(server.cluster.store().prefix("").count().await.unwrap().count, 0);
+}
