@@ -138,9 +138,17 @@ impl Ring {
         });
     }
 
-    /// Sends the latest incidents that have changed, which are listed oldest first.
+    /// Sends which incidents are gone, and the latest ones that have changed. `incidents` are listed
+    /// oldest first.
     pub(crate) fn send_incidents(&self, incidents: &[Incident]) {
         self.change(|inner| {
+            // An outage is withdrawn if it turns out that only this node was cut off.
+            let is_gone = |id: &u64, _: &mut _| incidents.iter().all(|listed| listed.id != *id);
+            let gone: Vec<_> = inner.incidents.extract_if(.., is_gone).collect();
+            for (id, _) in gone {
+                inner.push("incident", &json!({ "id": id, "gone": true }));
+            }
+
             for incident in incidents.iter().rev().take(INCIDENTS_MAX).rev().cloned() {
                 if inner.incidents.get(&incident.id) != Some(&incident) {
                     inner.push("incident", &incident);

@@ -45,6 +45,20 @@ fn a_snapshot_and_what_follows_it_add_up() {
 }
 
 #[test]
+fn a_withdrawn_incident_is_gone() {
+    let ring = Ring::default();
+    ring.update(Instant::now(), cluster(), Vec::new());
+    ring.send_incidents(&[Incident { id: 7, ..Incident::new("no_quorum", 7) }]);
+    let before = ring.snapshot().unwrap();
+    assert_eq!(before.incidents.len(), 1);
+
+    ring.send_incidents(&[]);
+    assert_eq!(ring.snapshot().unwrap().incidents, []);
+    let gone = (before.seq + 1, "incident", json!({"id": 7, "gone": true}));
+    assert_eq!(messages(&ring, before.seq), [gone]);
+}
+
+#[test]
 fn figures_are_delayed_and_changes_of_state_are_not() {
     let ring = Ring::default();
     let now = Instant::now();

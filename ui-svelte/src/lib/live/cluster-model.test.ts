@@ -35,6 +35,14 @@ describe('the model of the cluster', () => {
 		});
 	});
 
+	it('forgets an incident that was withdrawn', () => {
+		const { model, apply } = setup();
+		apply('incident', { id: 1 });
+		apply('incident', { id: 2 });
+		expect(apply('incident', { id: 2, gone: true }).incidents).toBe(true);
+		expect(ids(model.incidents)).toEqual([1]);
+	});
+
 	it('changes only what a message is about', () => {
 		const { model, apply } = setup();
 		apply('snapshot', snapshot());

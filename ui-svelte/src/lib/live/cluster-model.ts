@@ -7,6 +7,9 @@ export const EVENTS_MAX = 500;
 const OPERATIONS_MAX = 100;
 const INCIDENTS_MAX = 50;
 
+/** The message about an incident that the monitor has withdrawn. */
+type GoneIncident = { id: number; gone: true };
+
 const natural = new Intl.Collator('en', { numeric: true });
 
 /** The parts that messages have changed, and that have to be rendered. */
@@ -63,7 +66,7 @@ export class ClusterModel {
 			case 'event':
 				return this.addEvents([JSON.parse(data) as Event], changes);
 			case 'incident':
-				return this.setIncident(JSON.parse(data) as Incident, changes);
+				return this.setIncident(JSON.parse(data) as Incident | GoneIncident, changes);
 			case 'operation':
 				return this.setOperation(JSON.parse(data) as Operation, changes);
 		}
@@ -113,9 +116,11 @@ export class ClusterModel {
 		changes.operations = true;
 	}
 
-	private setIncident(incident: Incident, changes: Changes): void {
-		const others = this.incidents.filter((other) => other.id !== incident.id);
-		this.incidents = [incident, ...others].sort((a, b) => b.id - a.id).slice(0, INCIDENTS_MAX);
+	private setIncident(incident: Incident | GoneIncident, changes: Changes): void {
+		const incidents = this.incidents.filter((other) => other.id !== incident.id);
+		if (!('gone' in incident)) incidents.push(incident);
+
+		this.incidents = incidents.sort((a, b) => b.id - a.id).slice(0, INCIDENTS_MAX);
 		changes.incidents = true;
 	}
 
