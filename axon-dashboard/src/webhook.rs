@@ -153,22 +153,30 @@ fn describe(incident: &Incident) -> String {
 
 fn alertmanager_message(cluster: &str, text: &str, incident: &Incident) -> Value {
     let Incident { kind, node, started, ended, causes, .. } = incident;
-    let severity = if incident.severity == Severity::Error { "critical" } else { "warning" };
     let firing_max = if kind == "test" { TEST_FIRING_MAX } else { FIRING_MAX };
     let ends = ended.unwrap_or(started.saturating_add(firing_max));
 
-    // The labels identify an alert, so they must not change while it fires.
-    json!([{
-        "labels": {
-            "alertname": format!("axon_{kind}"),
-            "cluster": cluster,
-            "node": node.as_deref().unwrap_or_default(),
-            "severity": severity,
-        },
-        "annotations": { "summary": causes.join("; "), "description": text },
-        "startsAt": rfc3339(*started),
-        "endsAt": rfc3339(ends),
-    }])
+    let alert = |severity: &str| {
+        json!({
+            "labels": {
+                "alertname": format!("axon_{kind}"),
+                "cluster": cluster,
+                "node": node.as_deref().unwrap_or_default(),
+                "severity": severity,
+            },
+            "annotations": { "summary": causes.join("; "), "description": text },
+            "startsAt": rfc3339(*started),
+            "endsAt": rfc3339(ends),
+        })
+    };
+
+    // The labels identify an alert. A critical incident may have begun, and fired, as a warning, so
+    // its end resolves both.
+    match incident.severity {
+        Severity::Error if ended.is_some() => json!([alert("critical"), alert("warning")]),
+        Severity::Error => json!([alert("critical")]),
+        _ => json!([alert("warning")]),
+    }
 }
 
 fn rfc3339(millis: u64) -> String {
@@ -218,6 +226,11 @@ mod tests {
         assert_eq!((&firing[0]["labels"], &resolved[0]["labels"]), (&labels, &labels));
         assert_eq!(firing[0]["endsAt"], "1970-01-31T00:00:01.000Z");
         assert_eq!(resolved[0]["endsAt"], "1970-01-01T00:00:29.000Z");
+
+        // The incident may have been announced as a warning, before it became critical.
+        assert_eq!(resolved[1]["labels"]["severity"], "warning");
+        assert_eq!(resolved[1]["endsAt"], resolved[0]["endsAt"]);
+        assert_eq!(firing[1], Value::Null);
     }
 
     #[test]
