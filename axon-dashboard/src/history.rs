@@ -26,7 +26,10 @@ const AVAILABILITY_INTERVAL: Duration = Duration::from_secs(3);
 pub(crate) struct History {
     /// `None`: nothing is written.
     directory: Option<PathBuf>,
+    /// The revision of the incidents that were last written, or tried to.
     incidents_revision: u64,
+    /// Whether that has failed. They are then tried again together with the availability.
+    are_incidents_unsaved: bool,
     metrics_saved: Instant,
     availability_saved: Instant,
     is_closed: bool,
@@ -63,6 +66,7 @@ impl History {
         let history = Self {
             directory,
             incidents_revision: incidents.revision(),
+            are_incidents_unsaved: false,
             metrics_saved: Instant::now(),
             availability_saved: Instant::now(),
             is_closed: false,
@@ -92,8 +96,9 @@ impl History {
             self.metrics_saved = Instant::now();
         }
 
+        let has_incidents = has_changed || self.are_incidents_unsaved;
         Some(Due {
-            incidents: has_changed.then(|| encode(incidents.shared())),
+            incidents: has_incidents.then(|| encode(incidents.shared())),
             metrics: has_metrics.then(|| metrics.lock().saved()),
             availability: encode(&incidents.availability),
         })
@@ -111,12 +116,17 @@ impl History {
     }
 
     /// Writes the files, and logs if that fails. Blocks.
-    pub(crate) fn write(&self, due: &Due) {
+    pub(crate) fn write(&mut self, due: &Due) {
         let Some(directory) = &self.directory else { return };
-        let Err(error) = write_files(directory, due) else { return };
+        let written = write_files(directory, due);
 
-        // The availability alone would repeat the warning every few seconds.
-        if due.incidents.is_some() || due.metrics.is_some() {
+        let is_retry = self.are_incidents_unsaved;
+        self.are_incidents_unsaved = due.incidents.is_some() && written.is_err();
+        let Err(error) = written else { return };
+
+        // A retry, or the availability alone, would repeat the warning every few seconds.
+        let has_new_incidents = due.incidents.is_some() && !is_retry;
+        if has_new_incidents || due.metrics.is_some() {
             tracing::warn!(%error, "cannot save the dashboard's history in {}", directory.display());
         }
     }
@@ -141,4 +151,31 @@ fn read<T: DeserializeOwned + Default>(path: Option<PathBuf>) -> T {
 
 fn encode(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).expect("API types serialize to JSON")
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn incidents_that_could_not_be_saved_are_saved_later() {
+        let parent = tempfile::tempdir().unwrap();
+        let directory = parent.path().join("dashboard");
+        let Loaded { mut history, metrics, .. } = History::load(Some(directory.clone()), 0);
+        let metrics = Mutex::new(metrics);
+
+        // These have another revision than those that were loaded.
+        let incidents = History::load(None, 1).incidents;
+        std::fs::remove_dir(&directory).unwrap();
+        let due = history.take_due(&incidents, &metrics).unwrap();
+        history.write(&due);
+        assert!(history.take_due(&incidents, &metrics).is_none(), "it retries without a pause");
+
+        std::fs::create_dir(&directory).unwrap();
+        tokio::time::advance(AVAILABILITY_INTERVAL).await;
+        let due = history.take_due(&incidents, &metrics).unwrap();
+        history.write(&due);
+        assert!(directory.join(INCIDENTS_FILE).exists());
+    }
 }
