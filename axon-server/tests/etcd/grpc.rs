@@ -56,6 +56,22 @@ pub(super) async fn outcome(response: Response<Incoming>) -> (Bytes, String, Str
 }
 
 #[tokio::test]
+async fn a_health_watch_knows_only_the_server_as_a_whole() {
+    const SERVING: u8 = 1;
+    const SERVICE_UNKNOWN: u8 = 3;
+    let server = Server::start().await;
+    let mut client = connect(server.address).await;
+
+    // No service, and the service `x`.
+    for (message, status) in [(&[][..], SERVING), (&[0x0a, 1, b'x'], SERVICE_UNKNOWN)] {
+        let watch = request("grpc.health.v1.Health/Watch", Full::new(framed(message)));
+        let mut responses = client.send_request(watch).await.unwrap().into_body();
+        let first = timeout(WAIT_MAX, responses.frame()).await.unwrap().unwrap().unwrap();
+        assert_eq!(first.into_data().unwrap(), framed(&[0x08, status]));
+    }
+}
+
+#[tokio::test]
 async fn malformed_calls_get_the_errors_of_grpc() {
     let server = Server::start().await;
     let mut client = connect(server.address).await;

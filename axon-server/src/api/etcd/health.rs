@@ -29,7 +29,7 @@ pub(crate) fn watch(
     call: Arc<Call>,
     requests: Requests,
 ) -> impl Stream<Item = Result<HealthCheckResponse, Status>> + Send + 'static {
-    let watch = HealthWatch { call, requests, reported: None };
+    let watch = HealthWatch { call, requests, is_known_service: false, reported: None };
     stream::try_unfold(watch, HealthWatch::next_response)
 }
 
@@ -37,6 +37,8 @@ pub(crate) fn watch(
 struct HealthWatch {
     call: Arc<Call>,
     requests: Requests,
+    /// Whether the request names the server as a whole.
+    is_known_service: bool,
     /// The last response. `None` at the start, when the request is still unread.
     reported: Option<HealthCheckResponse>,
 }
@@ -45,17 +47,26 @@ impl HealthWatch {
     /// Waits until the health differs from what was last reported.
     async fn next_response(mut self) -> Result<Option<(HealthCheckResponse, Self)>, Status> {
         if self.reported.is_none() {
-            self.requests.only::<HealthCheckRequest>().await?;
+            let request: HealthCheckRequest = self.requests.only().await?;
+            self.is_known_service = request.service.is_empty();
         }
 
-        let mut current = health(&self.call);
+        let mut current = self.health();
         while self.reported.as_ref() == Some(&current) {
             sleep(INTERVAL).await;
-            current = health(&self.call);
+            current = self.health();
         }
 
         self.reported = Some(current.clone());
         Ok(Some((current, self)))
+    }
+
+    fn health(&self) -> HealthCheckResponse {
+        // Unlike a check, a watch of an unknown service does not fail: the protocol says so.
+        if !self.is_known_service {
+            return HealthCheckResponse { status: ServingStatus::SERVICE_UNKNOWN };
+        }
+        health(&self.call)
     }
 }
 
