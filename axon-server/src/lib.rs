@@ -120,7 +120,7 @@ async fn serve_until(
     let node = Node::new(cluster, options, api::router());
     let service = Arc::new(Service::new(node, is_loopback));
     let Node { connections, options, .. } = &*service.node;
-    if connections.max() < options.connections_max {
+    if connections.max() < options.connections_max.get() {
         tracing::warn!(
             connections_max = connections.max(),
             configured = options.connections_max,

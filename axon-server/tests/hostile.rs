@@ -275,7 +275,8 @@ async fn a_slow_client_gets_the_complete_response() {
 
 #[tokio::test]
 async fn connections_over_the_maximum_serve_only_health_checks() {
-    let server = Server::with(Options { connections_max: 2, ..Options::default() }).await;
+    let connections_max = 2.try_into().unwrap();
+    let server = Server::with(Options { connections_max, ..Options::default() }).await;
     let mut first = server.connect().await;
     let mut second = server.connect().await;
     assert_eq!(first.call("GET", "/livez", "").await.status, 200);

@@ -112,7 +112,8 @@ async fn a_body_that_is_announced_as_too_large_is_not_waited_for() {
 /// Otherwise its client would keep it, and be rejected even when there is room again.
 #[tokio::test]
 async fn a_connection_beyond_the_maximum_is_closed_after_a_response() {
-    let server = Server::with(Options { connections_max: 1, ..Options::default() }).await;
+    let connections_max = 1.try_into().unwrap();
+    let server = Server::with(Options { connections_max, ..Options::default() }).await;
     let mut first = Client::to(server.address).await;
     assert_eq!(first.call("GET", "/kv").await.0, 200);
     let mut surplus = Client::to(server.address).await;

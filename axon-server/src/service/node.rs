@@ -157,7 +157,7 @@ impl Node {
             passwords: Passwords::default(),
             metrics: Metrics::new(),
             usage: Usage::default(),
-            connections: Connections::new(options.connections_max, descriptors_each),
+            connections: Connections::new(options.connections_max.get(), descriptors_each),
             draining: Sender::new(false),
             memory,
             audit: Audit::default(),

@@ -16,7 +16,7 @@ pub struct Options {
     /// Maximum number of open connections. On further ones only health checks and monitoring are
     /// answered; other requests get 503. Default 10,000, or fewer if the process may not open that
     /// many files, some of which are reserved for the replica.
-    pub connections_max: usize,
+    pub connections_max: NonZeroUsize,
     /// The memory that clients can make the node hold, in bytes: a quarter each for requests, for
     /// responses and events, for streams, and for connections. Default 2 GiB.
     pub client_memory_bytes: usize,
@@ -58,7 +58,7 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             name: "node1".into(),
-            connections_max: 10_000,
+            connections_max: NonZeroUsize::new(10_000).expect("it is not zero"),
             client_memory_bytes: 2 << 30,
             token: None,
             launcher_token: None,

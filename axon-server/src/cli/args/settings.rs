@@ -13,6 +13,7 @@ use axon_core::archive::Archive;
 use axon_core::config::{History, Origin, Promotion, RuntimeChoice, Secret};
 use axon_core::{Cluster, Config};
 use std::ffi::OsString;
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -199,6 +200,7 @@ fn server_options(values: &Values, config: &Config) -> Options {
     }
     if !values.given.contains("connections-max") {
         let fitting = options.client_memory_bytes / 4 / CONNECTION_BYTES;
+        let fitting = NonZeroUsize::new(fitting).unwrap_or(NonZeroUsize::MIN);
         options.connections_max = options.connections_max.min(fitting);
     }
     options
@@ -413,9 +415,6 @@ impl Settings {
         if self.options.client_memory_bytes < CLIENT_MEMORY_BYTES_MIN {
             let min = format_size(CLIENT_MEMORY_BYTES_MIN as u64);
             return Err(format!("--client-memory-bytes: must be at least {min}"));
-        }
-        if self.options.connections_max == 0 {
-            return Err("--connections-max: must be at least 1".into());
         }
         Ok(())
     }

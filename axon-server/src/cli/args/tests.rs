@@ -70,7 +70,7 @@ fn flags_override_the_environment_which_overrides_the_file() {
     let Ok(Command::Run(settings)) = given else { panic!("{given:?}") };
     assert_eq!(settings.options.name, "flag");
     assert_eq!(settings.listen.port, 2000);
-    assert_eq!(settings.options.connections_max, 7);
+    assert_eq!(settings.options.connections_max.get(), 7);
     assert_eq!(settings.log_format, LogFormat::Json);
 
     let config = settings.config(2000);
