@@ -145,7 +145,7 @@ impl Supervisor {
         }
     }
 
-    /// Waits until every node that should run is a voter and ready, and returns their number.
+    /// Waits until every node that should vote is a ready voter, and returns their number.
     pub async fn until_complete(&self) -> usize {
         let is_ready_voter = |spec: &NodeSpec| {
             let Ok(node) = self.nodes.find(spec.name.as_str()) else { return false };
@@ -155,7 +155,7 @@ impl Supervisor {
 
         loop {
             let mut wanted = self.manifest.get().nodes;
-            wanted.retain(NodeSpec::should_run);
+            wanted.retain(|spec| spec.should_run() && !spec.learner);
             if wanted.iter().all(is_ready_voter) {
                 return wanted.len();
             }
