@@ -47,7 +47,7 @@ pub enum RestorePoint {
     Time(SystemTime),
 }
 
-/// Parses `latest`, a revision, a time in UTC (RFC 3339), or how long ago, such as `10m`.
+/// Parses `latest`, a revision, a time in RFC 3339, or how long ago, such as `10m`.
 impl FromStr for RestorePoint {
     type Err = &'static str;
 
@@ -65,10 +65,10 @@ impl FromStr for RestorePoint {
         {
             return Ok(Self::Time(time));
         }
-        if let Ok(time) = humantime::parse_rfc3339(text) {
-            return Ok(Self::Time(time));
+        if let Ok(time) = chrono::DateTime::parse_from_rfc3339(text) {
+            return Ok(Self::Time(time.into()));
         }
-        Err("expected latest, a revision, or a time such as 10m (ago) or 2030-01-31T14:05:00Z")
+        Err("expected latest, a revision, or a time such as 10m (ago) or 2030-01-31T14:05:00+01:00")
     }
 }
 

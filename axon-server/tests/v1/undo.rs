@@ -15,10 +15,14 @@ async fn histories_watches_and_revisions_have_the_same_time() {
             json!({"revision": 2, "time": time})
         );
     }
-    assert_eq!(
-        get("/v1/revision?time=2001-01-01T00:00:00Z").await,
-        json!({"revision": 1, "time": null})
-    );
+    for early in
+        ["2001-01-01T00:00:00Z", "2001-01-01T00:00:00%2B05:30", "1970-01-01T00:00:00%2B01:00"]
+    {
+        assert_eq!(
+            get(&format!("/v1/revision?time={early}")).await,
+            json!({"revision": 1, "time": null})
+        );
+    }
     let (_, mut events) = server.client().open("/v1/watch?from=2&time=true", &[]).await;
     assert_eq!(events.event().await.unwrap().data["time"], time);
 }

@@ -72,7 +72,7 @@ pub(crate) async fn history(call: Arc<Call>, request: Request) -> Answer {
 #[utoipa::path(
     get, path = "/v1/revision", tag = "data", operation_id = "revision",
     params(
-        ("time" = Option<String>, Query, description = "Milliseconds since 1970, or RFC 3339 in UTC. Default: now."),
+        ("time" = Option<String>, Query, description = "Milliseconds since 1970, or RFC 3339. Default: now."),
         Freshness,
     ),
     responses(

@@ -11,6 +11,7 @@ use crate::wire::key;
 use crate::wire::problem::Problem;
 use axon_core::{LeaseId, Revision};
 use bytes::Bytes;
+use chrono::DateTime;
 use std::borrow::Cow;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -101,17 +102,18 @@ impl<'a> Params<'a> {
         self.parsed(name, str::parse, "the id of a lease: hexadecimal digits")
     }
 
-    /// Takes the parameter `name` as a time: milliseconds since 1970, or RFC 3339 in UTC.
+    /// Takes the parameter `name` as a time: milliseconds since 1970, or RFC 3339.
     pub fn time(&mut self, name: &str) -> Result<Option<SystemTime>, Problem> {
         let parse = |text: &str| match parse_digits(text.as_bytes()) {
             // Such a small number is in seconds, by mistake. As milliseconds, it would select the
             // whole history.
             Some(1..100_000_000_000) => Err(()),
             Some(millis) => UNIX_EPOCH.checked_add(Duration::from_millis(millis)).ok_or(()),
-            None => humantime::parse_rfc3339(text).map_err(drop),
+            None => DateTime::parse_from_rfc3339(text).map(Into::into).map_err(drop),
         };
 
-        let expected = "milliseconds since 1970, or a UTC time such as 2030-01-31T14:05:00Z";
+        let expected = "milliseconds since 1970, or a time such as 2030-01-31T14:05:00Z or \
+                        2030-01-31T15:05:00%2B01:00";
         self.parsed(name, parse, expected)
     }
 
