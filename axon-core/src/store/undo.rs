@@ -68,7 +68,12 @@ impl Undo {
 
     /// Selects only the changes of keys that start with `prefix`.
     pub fn prefix(self, prefix: impl AsRef<[u8]>) -> Self {
-        Self { range: KeyRange::prefix(prefix), ..self }
+        self.range(KeyRange::prefix(prefix))
+    }
+
+    /// Selects only the changes of the keys in `range`.
+    pub fn range(self, range: impl Into<KeyRange>) -> Self {
+        Self { range: range.into(), ..self }
     }
 
     /// Selects only the changes that [`user`](Store::as_user) made.

@@ -3,6 +3,7 @@
 use super::conditions;
 use super::openapi::responses::{QUORUM, WRITE, problems};
 use super::params::{Params, invalid};
+use super::range::RangeParams;
 use super::{Answer, Request, json, with_revision};
 use crate::service::Call;
 use crate::wire;
@@ -10,7 +11,6 @@ use crate::wire::problem::{Code, Problem};
 use axon_core::access::Permission::{Read, Write};
 use axon_core::limits::UNDO_BYTES_MAX;
 use axon_core::{KeyRange, Revision, Undo, UndoPlan};
-use bytes::Bytes;
 use std::sync::Arc;
 use std::time::SystemTime;
 use utoipa::IntoParams;
@@ -30,16 +30,16 @@ struct Selection {
     /// Selects the changes of this revision. Either this or `since` is required.
     #[param(value_type = Option<u64>)]
     revision: Option<Revision>,
-    /// Selects the changes from this time on: milliseconds since 1970, or RFC 3339 in UTC.
+    /// Selects the changes from this time on: milliseconds since 1970, or RFC 3339.
     #[param(value_type = Option<String>)]
     since: Option<SystemTime>,
     /// The last selected revision. With `since`, `POST` requires it: pass the `revision` of the
     /// plan.
     #[param(value_type = Option<u64>)]
     until: Option<Revision>,
-    /// Selects only the keys with this prefix. The caller needs permission for all of them.
-    #[param(value_type = Option<String>)]
-    prefix: Option<Bytes>,
+    /// The caller needs permission for all of these keys.
+    #[param(ignore, value_type = String)]
+    keys: KeyRange,
     /// Selects only the changes of this user.
     #[param(min_length = 1)]
     user: Option<String>,
@@ -57,18 +57,18 @@ impl Selection {
         let revision = params.revision("revision")?;
         let until = params.revision("until")?;
         let since = params.time("since")?;
-        let prefix = params.bytes("prefix")?;
+        let keys = RangeParams::take(&mut params)?.range()?;
         // Not `Params::text`: an empty name must not select the changes of everybody.
         let user = params.bytes("user")?.map(|user| String::from_utf8_lossy(&user).into_owned());
         let limit = params.number("limit")?.map_or(LIMIT_DEFAULT, |limit| limit as usize);
         let partial = params.flag("partial")?;
         params.finish()?;
 
-        Ok(Self { revision, since, until, prefix, user, partial, limit })
+        Ok(Self { revision, since, until, keys, user, partial, limit })
     }
 
     fn range(&self) -> KeyRange {
-        self.prefix.as_ref().map_or(KeyRange::all(), KeyRange::prefix)
+        self.keys.clone()
     }
 
     fn undo(self) -> Result<Undo, Problem> {
@@ -84,7 +84,7 @@ impl Selection {
         if let Some(until) = self.until {
             undo = undo.until(until);
         }
-        undo = undo.prefix(self.prefix.unwrap_or_default());
+        undo = undo.range(self.keys);
         if let Some(user) = self.user {
             undo = undo.user(user);
         }
@@ -98,7 +98,7 @@ impl Selection {
 /// Returns what an undo would restore, and which keys it would skip. Changes nothing.
 #[utoipa::path(
     get, path = "/v1/undo", tag = "data", operation_id = "plan_undo",
-    params(Selection),
+    params(RangeParams, Selection),
     responses((status = 200, description = "The plan.", body = wire::undo::Undo<'_>), PlanProblems),
 )]
 pub(crate) async fn plan(call: Arc<Call>, request: Request) -> Answer {
@@ -118,7 +118,7 @@ pub(crate) async fn plan(call: Arc<Call>, request: Request) -> Answer {
 /// request to restore the rest.
 #[utoipa::path(
     post, path = "/v1/undo", tag = "data", operation_id = "undo",
-    params(Selection),
+    params(RangeParams, Selection),
     responses(
         (status = 200, description = "The keys that were restored, and those that were skipped.", body = wire::undo::Undo<'_>,
             headers(("X-Axon-Revision" = u64, description = "The revision of the store after the undo."))),
