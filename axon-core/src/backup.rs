@@ -87,17 +87,13 @@ impl fmt::Debug for Backup {
 }
 
 impl Backup {
-    /// Starts a backup that contains all writes acknowledged before the call.
-    pub(crate) async fn begin(
-        replica: &Replica,
-        timeout: Duration,
-        runtime: TaskRuntime,
-    ) -> Result<Self, Error> {
-        let source = replica.snapshot(timeout).await?.without_history();
+    /// Starts a backup of `source`, a snapshot of `replica`.
+    pub(crate) fn new(replica: &Replica, source: SnapshotSource, runtime: TaskRuntime) -> Self {
+        let source = source.without_history();
         let cluster_id = replica.peers().myself().cluster_id;
         let revision = source.revision();
         let head = MAGIC.iter().chain(&FORMAT.to_le_bytes()).collect();
-        Ok(Self { cluster_id, head, source: Some(source), revision, runtime })
+        Self { cluster_id, head, source: Some(source), revision, runtime }
     }
 
     /// Returns the revision of the backup.

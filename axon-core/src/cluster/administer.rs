@@ -235,7 +235,29 @@ impl Cluster {
         let replica = self.inner.replica()?;
         let timeout = self.inner.config.request_timeout;
         let runtime = self.inner.runtime.clone();
-        self.inner.run(async move { Backup::begin(&replica, timeout, runtime).await }).await
+        let beginning = async move {
+            let source = replica.snapshot(timeout).await?;
+            Ok::<_, Error>(Backup::new(&replica, source, runtime))
+        };
+        self.inner.run(beginning).await
+    }
+
+    /// Starts a [backup](Self::backup) of what this replica has applied. It needs no quorum, and
+    /// may lack writes that were acknowledged.
+    ///
+    /// Cancel safe.
+    ///
+    /// # Errors
+    /// [`Error::NotReady`] while the replica is joining, and errors of the disk.
+    pub async fn local_backup(&self) -> Result<Backup, Error> {
+        let replica = self.inner.replica()?;
+        let timeout = self.inner.config.request_timeout;
+        let runtime = self.inner.runtime.clone();
+        let beginning = async move {
+            let source = replica.local_snapshot(timeout).await?;
+            Ok::<_, Error>(Backup::new(&replica, source, runtime))
+        };
+        self.inner.run(beginning).await
     }
 
     /// Returns the cluster version, and what keeps it from being raised, as this replica sees it.

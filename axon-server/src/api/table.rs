@@ -138,7 +138,7 @@ fn cluster_routes() -> Vec<Route> {
         cluster::transfer: Operator, Admin, "transfer_leadership";
         cluster::upgrade_status: Monitor, Read;
         cluster::finish_upgrade: Operator, Admin, "finish_upgrade";
-        backup::backup: Backup, Admin, "backup";
+        backup::backup: Backup, Backup, "backup";
         join::list: Admin, Read;
         join::invite: Admin, Admin, "create_invitation";
         join::revoke: Admin, Admin, "revoke_invitation";
@@ -298,7 +298,7 @@ fn etcd_cluster_routes() -> Vec<Route> {
         "etcdserverpb.Maintenance/Hash" "maintenance/hash" => unary maintenance::hash: Operator, Read;
         "etcdserverpb.Maintenance/HashKV" "maintenance/hashkv" => unary maintenance::hash_kv: Operator, Read;
         "etcdserverpb.Maintenance/Snapshot" "maintenance/snapshot"
-            => stream maintenance::snapshot: Backup, Admin, "backup";
+            => stream maintenance::snapshot: Backup, Backup, "backup";
         "etcdserverpb.Maintenance/MoveLeader" "maintenance/transfer-leadership"
             => unary maintenance::move_leader: Operator, Admin, "transfer_leadership";
 

@@ -33,7 +33,8 @@ impl Call {
     /// Brings the replica's users and roles up to date, if they are too old for a request of
     /// `class`.
     ///
-    /// If that is impossible, a write fails. A read proceeds with what the replica knows.
+    /// If that is impossible, a write fails. A read or a backup proceeds with what the replica
+    /// knows.
     pub(crate) async fn catch_up_access(&self, class: Class) -> Result<(), Problem> {
         // The handler of a mixed request calls this again for each write.
         let class = if class == Class::Mixed { Class::Read } else { class };
@@ -46,7 +47,7 @@ impl Call {
         self.recheck_permissions()?;
 
         match caught_up {
-            Err(error) if class != Class::Read => Err(error.into()),
+            Err(error) if !matches!(class, Class::Read | Class::Backup) => Err(error.into()),
             _ => Ok(()),
         }
     }
@@ -57,7 +58,7 @@ impl Call {
         let was_current = self.was_current.load(Ordering::Relaxed);
         match (class, &*self.caller) {
             // Even a replica that counts as current may be 2 s behind, and miss a revocation.
-            (Class::Admin, Caller::User(_)) => return true,
+            (Class::Admin | Class::Backup, Caller::User(_)) => return true,
             // The node's own token does not depend on the replicated state.
             (_, Caller::Owner(..)) => return false,
             // A partitioned replica serves local reads without trying to catch up, unless it has

@@ -77,8 +77,11 @@ pub enum Class {
     Write,
     /// Carries reads and writes. Its handler treats each as a request of that class.
     Mixed,
-    /// Changes the cluster or its users, or copies the whole store. A node always catches up before
-    /// it authorizes a user for such a request.
+    /// Copies the whole store. A node always tries to catch up before it authorizes a user for such
+    /// a request. Without a quorum, what it knows decides, as for a read.
+    Backup,
+    /// Changes the cluster or its users. A node always catches up before it authorizes a user for
+    /// such a request.
     Admin,
 }
 

@@ -85,6 +85,15 @@ impl Replica {
     pub(crate) async fn snapshot(&self, timeout: Duration) -> Result<SnapshotSource, Error> {
         // This is the read barrier. It also gives a new cluster its id and settings.
         self.bootstrap(timeout).await?;
+        self.local_snapshot(timeout).await
+    }
+
+    /// Opens a snapshot with what this replica has applied. Needs no quorum.
+    pub(crate) async fn local_snapshot(&self, timeout: Duration) -> Result<SnapshotSource, Error> {
+        // An empty state must not pass for that of the cluster.
+        if !self.has_joined() {
+            return Err(Error::NotReady { reason: "still catching up with the cluster".into() });
+        }
 
         // A large checkpoint may take long, but one that waits for space may wait forever.
         let mut checkpoint = std::pin::pin!(self.checkpointer.checkpoint_now());

@@ -9,7 +9,9 @@
 //!   concurrent backups is limited, and slow ones are evicted for new ones
 //!   ([`stream_permits`](crate::net::stream_permits)).
 
+use super::freshness::Consistency;
 use super::openapi::responses::{QUORUM, problems};
+use super::params::Params;
 use super::{Answer, Request, typed, with_revision};
 use crate::service::Call;
 use axum::body::Body;
@@ -29,6 +31,8 @@ problems! {
 /// valid backup.
 #[utoipa::path(
     get, path = "/v1/backup", tag = "cluster",
+    params(("consistency" = inline(Option<Consistency>), Query,
+        description = "`linearizable` (the default), or `local`: what this node has applied, which needs no quorum and may lack acknowledged writes.")),
     responses(
         (status = 200, description = "The backup.", content(("application/octet-stream")),
             headers(
@@ -38,9 +42,16 @@ problems! {
         BackupProblems,
     ),
 )]
-pub(crate) async fn backup(call: Arc<Call>, _: Request) -> Answer {
+pub(crate) async fn backup(call: Arc<Call>, request: Request) -> Answer {
+    let mut params = Params::parse(request.uri().query())?;
+    let consistency = Consistency::take(&mut params)?;
+    params.finish()?;
+
     let permit = call.backups.acquire(call.client())?;
-    let backup = call.cluster.backup().await?;
+    let backup = match consistency {
+        Some(Consistency::Local) => call.cluster.local_backup().await?,
+        Some(Consistency::Linearizable) | None => call.cluster.backup().await?,
+    };
 
     let revision = backup.revision();
     let disposition = format!("attachment; filename=\"{}-{revision}.axon\"", backup.cluster_id());

@@ -34,6 +34,14 @@ pub(super) enum Consistency {
     Local,
 }
 
+impl Consistency {
+    /// Parses `consistency`.
+    pub(super) fn take(params: &mut Params<'_>) -> Result<Option<Self>, Problem> {
+        let choices = [("linearizable", Self::Linearizable), ("local", Self::Local)];
+        params.choice("consistency", &choices)
+    }
+}
+
 impl Freshness {
     /// Parses `consistency`, `min_revision` and `revision`.
     pub(super) fn take(params: &mut Params<'_>) -> Result<Self, Problem> {
@@ -48,8 +56,7 @@ impl Freshness {
 
     /// Parses `consistency` and `min_revision`.
     pub(super) fn take_without_revision(params: &mut Params<'_>) -> Result<Self, Problem> {
-        let choices = [("linearizable", Consistency::Linearizable), ("local", Consistency::Local)];
-        let consistency = params.choice("consistency", &choices)?;
+        let consistency = Consistency::take(params)?;
         let min_revision = params.revision("min_revision")?;
 
         if min_revision.is_some() && consistency == Some(Consistency::Linearizable) {
