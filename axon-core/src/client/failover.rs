@@ -110,6 +110,8 @@ struct State {
     /// Never empty.
     list: VecDeque<Arc<Node>>,
     leader: Option<Arc<Node>>,
+    /// The members, as last reported by a node that had a leader.
+    members: Vec<Endpoint>,
     /// When to ask for the members again; `None` without discovery.
     refresh_at: Option<Instant>,
 }
@@ -118,7 +120,7 @@ impl Nodes {
     fn new(link: Arc<Link>, endpoints: Vec<Endpoint>, mode: Mode) -> Arc<Self> {
         let list = endpoints.iter().map(|endpoint| Node::new(&link, endpoint.clone())).collect();
         let refresh_at = if mode == Mode::Discover { Some(runtime::now()) } else { None };
-        let state = State { list, leader: None, refresh_at };
+        let state = State { list, leader: None, members: Vec::new(), refresh_at };
         Arc::new(Self { link, given: endpoints, state: Mutex::new(state), mode })
     }
 
@@ -170,6 +172,10 @@ impl Nodes {
     pub(super) fn only(&self, address: &str) -> Result<Arc<Self>, Error> {
         let endpoint = self.choose(Effect::None).endpoint.sibling(address, &self.given)?;
         Ok(Self::new(self.link.clone(), vec![endpoint], Mode::SingleMember))
+    }
+
+    pub(super) fn members(&self) -> Vec<Endpoint> {
+        lock(&self.state).members.clone()
     }
 
     /// Returns the node for the next attempt.
@@ -435,7 +441,12 @@ impl Nodes {
         let endpoint_of = |address: &String| node.endpoint.sibling(address, &self.given).ok();
         let members: Vec<Endpoint> = found.members.iter().filter_map(endpoint_of).collect();
 
+        // A node without a leader may have been cut off, or removed, long ago.
         let mut state = lock(&self.state);
+        if found.leader.is_some() {
+            state.members.clone_from(&members);
+        }
+
         state.list.retain(|known| {
             self.given.contains(&known.endpoint) || members.contains(&known.endpoint)
         });

@@ -81,6 +81,16 @@ impl Client {
         self.nodes.choose(Effect::None).endpoint.to_string()
     }
 
+    /// Returns the URLs of the members, to connect to later. As for [`Store::connect`], they have
+    /// HTTPS if the node that has reported them has, or if they are on another machine.
+    ///
+    /// The list is empty until a node that has a leader has answered, and
+    /// [without discovery](Connect::without_discovery).
+    #[must_use]
+    pub fn members(&self) -> Vec<String> {
+        self.remote.nodes.members().iter().map(ToString::to_string).collect()
+    }
+
     /// Returns a handle whose calls fail after `timeout`.
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
