@@ -5,6 +5,7 @@ use crate::failure::{Exit, Result};
 use crate::interrupt;
 use crate::terminal::{self, Table};
 use crate::values::{self, counted, escaped};
+use axon_core::limits::LEASE_LIMIT_MAX;
 use axon_core::wire::{kv, lease};
 use axon_core::{Error, LeaseId};
 use clap::Subcommand;
@@ -66,15 +67,12 @@ async fn list(axon: &Axon) -> Result {
     let mut after = None;
 
     loop {
-        let page = leases.list(after, axon_core::limits::LEASE_LIMIT_MAX).await?;
-        let Some(last) = page.last() else { break };
-        after = Some(last.id);
-
-        for status in page {
+        let page = leases.list(after, LEASE_LIMIT_MAX).await?;
+        for status in &page {
             // One more key tells whether the list is complete.
             let keys = leases.keys(status.id, None, KEYS_SHOWN + 1).await?;
             if axon.json {
-                terminal::json(&lease::Lease::new(&status, &keys, KEYS_SHOWN))?;
+                terminal::json(&lease::Lease::new(status, &keys, KEYS_SHOWN))?;
                 continue;
             }
 
@@ -85,6 +83,11 @@ async fn list(axon: &Axon) -> Result {
             let id = status.id.to_string();
             rows.push([id, seconds(status.ttl), seconds(status.remaining), names.join(" ")]);
         }
+
+        if page.len() < LEASE_LIMIT_MAX {
+            break;
+        }
+        after = page.last().map(|last| last.id);
     }
 
     if axon.json { Ok(()) } else { Table::new(["ID", "TTL", "REMAINING", "KEYS"], rows).print() }
@@ -114,7 +117,8 @@ async fn keep_alive(axon: &Axon, id: LeaseId) -> Result {
     interrupt::set_state(format!("the lease ends within {}, unless it is renewed", seconds(ttl)));
 
     let leases = axon.store.leases();
-    let mut ticks = tokio::time::interval(ttl / 4);
+    let period = ttl / 4;
+    let mut ticks = tokio::time::interval_at((renewed + period).into(), period);
     loop {
         let begun = ticks.tick().await.into_std();
         match leases.keep_alive(id).await {

@@ -147,10 +147,10 @@ impl Side for Axon {
         let mut leases = BTreeSet::new();
         loop {
             let page = self.store.leases().list(leases.last().copied(), LEASE_LIMIT_MAX).await?;
-            if page.is_empty() {
+            leases.extend(page.iter().map(|status| status.id));
+            if page.len() < LEASE_LIMIT_MAX {
                 return Ok(leases);
             }
-            leases.extend(page.iter().map(|status| status.id));
         }
     }
 

@@ -186,8 +186,10 @@ pub(crate) async fn leases(call: Arc<Call>, _: Empty) -> Result<LeaseLeasesRespo
         let page = all.list(after, LEASE_LIMIT_MAX).await?;
         leases.extend(page.iter().map(|status| LeaseStatus { id: status.id.0.cast_signed() }));
 
-        let Some(last) = page.last() else { break };
-        after = Some(last.id);
+        if page.len() < LEASE_LIMIT_MAX {
+            break;
+        }
+        after = page.last().map(|last| last.id);
     }
 
     Ok(LeaseLeasesResponse { header: local_header(&call).await, leases })
