@@ -8,7 +8,7 @@ use crate::failure::{Exit, Failure, Result, malformed};
 use crate::values::{self, quoted};
 use crate::{interrupt, terminal};
 use axon_core::client::{Client, Connect};
-use axon_core::{ClusterId, Error, Store};
+use axon_core::{ClusterId, Error, ReadConsistency, Store};
 use clap::Args;
 use futures_util::future::join_all;
 use serde::Serialize;
@@ -55,6 +55,15 @@ pub struct Options {
     /// Repeat a write of unknown outcome, so that it is applied once
     #[arg(long, global = true, value_name = "KEY", hide = true)]
     idempotency_key: Option<String>,
+}
+
+/// The option of commands that only read.
+#[derive(Args)]
+#[command(about = None, long_about = None)]
+pub struct Consistency {
+    /// Read from one node, also without a quorum. It may lack the newest writes
+    #[arg(long)]
+    local: bool,
 }
 
 /// The cluster that a command is meant for.
@@ -110,7 +119,7 @@ impl Options {
         } else {
             given.iter().map(|address| stored.endpoint(address).cloned()).collect::<Option<_>>()?
         };
-        Some(Context { endpoints, ..stored.clone() })
+        Some(stored.with_only(endpoints))
     }
 
     /// Replaces the credentials of `context` by those of the flags and the environment.
@@ -129,7 +138,7 @@ impl Options {
 
     /// Prepares a connection to the cluster of `context`.
     pub fn request(&self, context: &Context) -> Result<Connect> {
-        let mut request = Store::connect(&context.endpoints).timeout(self.timeout);
+        let mut request = Store::connect(context.addresses()).timeout(self.timeout);
         if let Some(id) = &context.cluster_id {
             let invalid = |_| Exit::Failed.because("the context has an invalid cluster id");
             request = request.cluster_id(id.parse().map_err(invalid)?);
@@ -149,26 +158,63 @@ impl Options {
 
     /// Connects to the cluster that is [meant](Self::resolve).
     pub async fn connect(&self) -> Result<Axon> {
-        let Target { name, context } = self.resolve()?;
-        let client = self.request(&context)?.client().await?;
+        let target = self.resolve()?;
+        let client = self.reach(&target).await?;
+        Ok(self.axon(&target, client))
+    }
+
+    /// Connects for a command that only reads: with `--local`, to the first node that answers.
+    pub async fn connect_to_read(&self, consistency: &Consistency) -> Result<Axon> {
+        if !consistency.local {
+            return self.connect().await;
+        }
+
+        // No other node may answer a later request, or the warning would be wrong.
+        let target = self.resolve()?;
+        let node = self.reach(&target).await?.endpoint();
+        let request = self.request(&target.context.with_only(vec![node.clone()]))?;
+        let client = request.without_discovery().client().await?;
+        let store = client.store().with_consistency(ReadConsistency::Local);
+
+        let revision = store.snapshot().await?.revision();
+        terminal::say(format_args!(
+            "warning: reading only from {node}, which is at revision {revision}; it may lack newer \
+             writes"
+        ));
+        Ok(Axon { store, is_local: true, ..self.axon(&target, client) })
+    }
+
+    /// Connects to `target`, and lets its stored context learn the current members.
+    async fn reach(&self, target: &Target) -> Result<Client> {
+        let Target { name, context } = target;
+        let client = self.request(context)?.client().await?;
 
         // With a known cluster id, the client itself rejects the nodes of another cluster.
         if context.cluster_id.is_none() && context.endpoints.len() > 1 {
-            self.check_same_cluster(&context, client.cluster_id()).await?;
+            self.check_same_cluster(context, client.cluster_id()).await?;
         }
 
-        let label = match name {
+        // The command does not depend on this, and the file may be read-only.
+        if let Some(name) = name {
+            let _ = Contexts::learn(name, context, &client.members());
+        }
+        Ok(client)
+    }
+
+    fn axon(&self, target: &Target, client: Client) -> Axon {
+        let label = match &target.name {
             Some(name) => format!("context {name} ({})", client.endpoint()),
             None => client.endpoint(),
         };
-        Ok(Axon {
+        Axon {
             store: client.store(),
             client,
             label,
             command: self.command(),
             json: self.json,
+            is_local: false,
             idempotency_key: self.idempotency_key.clone(),
-        })
+        }
     }
 
     /// Fails if an endpoint of `context` is of another cluster than `cluster_id`. Otherwise the
@@ -176,7 +222,7 @@ impl Options {
     async fn check_same_cluster(&self, context: &Context, cluster_id: ClusterId) -> Result {
         let mut attempts = Vec::new();
         for endpoint in &context.endpoints {
-            let single = Context { endpoints: vec![endpoint.clone()], ..context.clone() };
+            let single = context.with_only(vec![endpoint.clone()]);
             let request = self.request(&single)?.cluster_id(cluster_id).timeout(CHECK_TIMEOUT);
             attempts.push(request.client());
         }
@@ -225,6 +271,8 @@ pub struct Axon {
     /// `axon` with the options that reach this cluster, for suggestions.
     pub command: String,
     pub json: bool,
+    /// Whether reads are of one node's own state.
+    is_local: bool,
     idempotency_key: Option<String>,
 }
 
@@ -237,6 +285,11 @@ pub async fn get<T: DeserializeOwned>(client: &Client, target: &str) -> Result<T
 impl Axon {
     pub async fn get<T: DeserializeOwned>(&self, target: &str) -> Result<T> {
         get(&self.client, target).await
+    }
+
+    /// Returns the parameter of a query that reads as [`store`](Self::store) does.
+    pub const fn consistency(&self) -> &'static str {
+        if self.is_local { "consistency=local" } else { "consistency=linearizable" }
     }
 
     /// Sends an administrative request.

@@ -2,16 +2,22 @@
 
 use crate::failure::{Exit, Failure, Result};
 use crate::terminal::NewFile;
+use rustix::process::geteuid;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::env::{home_dir, var_os};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 /// How to reach a cluster.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Context {
+    /// The addresses that the user has given. They stay, because one may be a load balancer.
     pub endpoints: Vec<String>,
+    /// The URLs of the other members, as the cluster has last reported them.
+    #[serde(default)]
+    pub members: Vec<String>,
     pub cluster_id: Option<String>,
     /// In PEM.
     pub ca: Option<String>,
@@ -21,13 +27,48 @@ pub struct Context {
 }
 
 impl Context {
-    /// Returns its endpoint for `address`, which may lack the scheme.
-    pub fn endpoint(&self, address: &str) -> Option<&String> {
-        self.endpoints.iter().find(|endpoint| {
-            let without_scheme = endpoint.rsplit("://").next();
-            *endpoint == address || without_scheme == Some(address)
-        })
+    /// Returns the given addresses, and then those of the other members.
+    pub fn addresses(&self) -> impl Iterator<Item = &String> {
+        self.endpoints.iter().chain(&self.members)
     }
+
+    /// Returns its own form of `address`, which may lack the scheme.
+    pub fn endpoint(&self, address: &str) -> Option<&String> {
+        self.addresses().find(|own| *own == address || without_scheme(own) == address)
+    }
+
+    /// Returns this context with only `endpoints` as its addresses.
+    pub fn with_only(&self, endpoints: Vec<String>) -> Self {
+        Self { endpoints, members: Vec::new(), ..self.clone() }
+    }
+
+    /// Replaces the members by the `reported` ones, unless there are none. Returns whether they
+    /// have changed.
+    ///
+    /// Former members are forgotten: their addresses may go to machines that must not get the
+    /// token.
+    pub fn set_members(&mut self, mut reported: Vec<String>) -> bool {
+        if reported.is_empty() {
+            return false;
+        }
+
+        reported.retain(|member| {
+            self.endpoints.iter().all(|given| without_scheme(given) != without_scheme(member))
+        });
+        let has_changed = self.members != reported;
+        self.members = reported;
+        has_changed
+    }
+
+    /// Reports whether both name the same cluster, and trust the same addresses and CA for it.
+    fn trusts_the_same(&self, other: &Self) -> bool {
+        let is_same_cluster = self.cluster_id.is_some() && self.cluster_id == other.cluster_id;
+        is_same_cluster && self.endpoints == other.endpoints && self.ca == other.ca
+    }
+}
+
+fn without_scheme(address: &str) -> &str {
+    address.split_once("://").map_or(address, |(_, rest)| rest)
 }
 
 /// The content of the file.
@@ -76,6 +117,9 @@ impl Contexts {
     pub fn update(change: impl FnOnce(&mut Self) -> Result) -> Result {
         let path = path()
             .ok_or_else(|| Exit::Failed.because("no home directory: set AXON_CONTEXTS_FILE"))?;
+
+        // If the file is a link, replace its target.
+        let path = path.canonicalize().unwrap_or(path);
         let _lock = lock_directory(&path).map_err(Failure::of_file(&path))?;
 
         let mut contexts = Self::load()?;
@@ -84,6 +128,30 @@ impl Contexts {
         let mut file = NewFile::create(&path)?;
         file.write(&serde_json::to_vec_pretty(&contexts).map_err(io::Error::from)?)?;
         file.finish()
+    }
+
+    /// Stores the `members` that the cluster has reported to a command that has `used` the context
+    /// `name`. Does nothing if flags have replaced its addresses or its CA.
+    pub fn learn(name: &str, used: &Context, members: &[String]) -> Result {
+        let apply = |all: &mut Self| {
+            let Some(stored) = all.contexts.get_mut(name) else { return false };
+            stored.trusts_the_same(used) && stored.set_members(members.to_vec())
+        };
+        if !apply(&mut Self::load()?) {
+            return Ok(());
+        }
+
+        // Under sudo, the new file would belong to root, and its user could no longer read it.
+        let owner = path().and_then(|path| path.metadata().ok()).map(|file| file.uid());
+        if owner != Some(geteuid().as_raw()) {
+            return Ok(());
+        }
+
+        // Another command may have changed the file meanwhile, so decide again under the lock.
+        Self::update(|all| {
+            apply(all);
+            Ok(())
+        })
     }
 
     pub fn get(&mut self, name: &str) -> Result<&mut Context> {

@@ -126,9 +126,11 @@ fn hint(error: &Error) -> Option<&'static str> {
             "sign in with `axon login --user NAME`, or pass a token with --token-file or AXON_TOKEN"
         }
         Error::Forbidden { .. } => "`axon whoami` shows your permissions",
-        Error::NoQuorum { .. } | Error::NoLeader { .. } | Error::NotReady { .. } => {
-            "`axon doctor` shows what is wrong with the cluster"
+        Error::NoQuorum { .. } | Error::NoLeader { .. } => {
+            "`axon doctor` shows what is wrong with the cluster; with --local, `get`, `ls`, \
+             `export` and `backup save` read from one node without a quorum"
         }
+        Error::NotReady { .. } => "`axon doctor` shows what is wrong with the cluster",
         Error::DiskFull => {
             "`axon du` shows what takes the space; `axon rm` works unless another program has filled the disks"
         }

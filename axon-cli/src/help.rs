@@ -1,18 +1,30 @@
-//! Makes the help of each command: a summary, examples, arguments, details.
+//! Makes the help of each command: a summary, examples, arguments, details. Adds the aliases.
 
-use crate::commands::Cli;
+use crate::commands::{Cli, GROUPS};
 use clap::{Command, CommandFactory};
+use std::fmt::Write;
 
 /// A paragraph for each command: its name and a colon on the first line, and then its examples.
 const EXAMPLES: &str = include_str!("examples.txt");
 
 /// Returns the parser of the command line.
 pub fn parser() -> Command {
-    let mut root = arrange(Cli::command().max_term_width(110), "axon");
+    let mut root = arrange(with_aliases(Cli::command()).max_term_width(110), "axon");
 
     // Building copies the global options to the subcommands, whose help should not repeat them.
     root.build();
     root.mut_subcommands(hide_global_options)
+}
+
+/// Lets `command` and its subcommands be called by the names that other tools have for them.
+fn with_aliases(command: Command) -> Command {
+    let aliases: &[&str] = match command.get_name() {
+        "ls" => &["list"],
+        "rm" => &["remove", "delete", "del"],
+        "remove" => &["rm", "delete", "del"],
+        _ => &[],
+    };
+    command.aliases(aliases).mut_subcommands(with_aliases)
 }
 
 fn hide_global_options(command: Command) -> Command {
@@ -31,8 +43,10 @@ fn arrange(mut command: Command, path: &str) -> Command {
     // They cannot contain braces.
     let heading = command.get_styles().get_header();
     let examples = format!("{heading}Examples:{heading:#}\n{}", examples.trim_end());
-    let template =
-        ["{about}", &examples, "{usage-heading} {usage}", "{all-args}{after-help}"].join("\n\n");
+    let arguments = if path == "axon" { grouped(&command) } else { "{all-args}".into() };
+    let template = format!(
+        "{{about}}\n\n{examples}\n\n{{usage-heading}} {{usage}}\n\n{arguments}{{after-help}}"
+    );
 
     // Only the first paragraph of the description stays at the top.
     let description = command.get_long_about().map(ToString::to_string).unwrap_or_default();
@@ -44,6 +58,27 @@ fn arrange(mut command: Command, path: &str) -> Command {
         let path = format!("{path} {}", subcommand.get_name());
         arrange(subcommand, &path)
     })
+}
+
+/// Returns the template for the commands and the options of `root`. clap has no groups of commands.
+fn grouped(root: &Command) -> String {
+    let heading = root.get_styles().get_header();
+    let literal = root.get_styles().get_literal();
+    let shown = || root.get_subcommands().filter(|command| !command.is_hide_set());
+    let width = shown().map(|command| command.get_name().len()).max().unwrap_or_default();
+
+    let mut text = String::new();
+    for command in shown() {
+        let name = command.get_name();
+        if let Some((title, _)) = GROUPS.iter().find(|(_, first)| *first == name) {
+            writeln!(text, "\n{heading}{title}:{heading:#}").expect("writing to a string succeeds");
+        }
+
+        let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+        writeln!(text, "  {literal}{name:width$}{literal:#}  {about}")
+            .expect("writing to a string succeeds");
+    }
+    format!("{}\n{heading}Options of all commands:{heading:#}\n{{options}}", text.trim_start())
 }
 
 fn examples_of(path: &str) -> Option<&'static str> {

@@ -11,7 +11,7 @@
 //! | `context` | the file of named clusters |
 //! | `connection` | which cluster is meant, and requests to it |
 //! | `commands` | the tree of commands; a file for each group has their arguments, help and code |
-//! | `help` | adds the examples of `examples.txt` to the help |
+//! | `help` | adds the examples of `examples.txt`, the groups of commands and the aliases |
 
 mod commands;
 mod connection;

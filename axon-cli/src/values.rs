@@ -1,8 +1,9 @@
 //! Keys, times and durations: as arguments, and as text.
 //!
-//! Times are read and printed in UTC, so that one that is pasted on another machine means the same.
+//! A time must have an offset, and is printed in UTC. So it means the same when it is pasted on
+//! another machine, and can be compared with the logs of the nodes.
 
-use axon_core::{Bytes, Error, Revision, Store};
+use axon_core::{Bytes, Error, KeyValue, KeyVersion, Revision, Store};
 use std::ffi::OsString;
 use std::fmt::{self, Display, Write};
 use std::ops::Deref;
@@ -111,7 +112,7 @@ pub fn timestamp(time: SystemTime) -> String {
     humantime::format_rfc3339_millis(time.clamp(UNIX_EPOCH, end_of_year_9999)).to_string()
 }
 
-/// Parses a time: how long ago, or in UTC.
+/// Parses a time: how long ago, or RFC 3339.
 pub fn time(text: &str) -> Result<SystemTime, String> {
     if text == "now" {
         return Ok(SystemTime::now());
@@ -124,8 +125,10 @@ pub fn time(text: &str) -> Result<SystemTime, String> {
         return Ok(SystemTime::now().checked_sub(ago).unwrap_or(UNIX_EPOCH));
     }
 
-    humantime::parse_rfc3339(text)
-        .map_err(|_| "expected a time such as 10m (ago) or 2030-01-31T14:05:00Z".into())
+    match chrono::DateTime::parse_from_rfc3339(text) {
+        Ok(time) => Ok(time.into()),
+        Err(_) => Err("expected a time such as 10m (ago) or 2030-01-31T14:05:00+01:00".into()),
+    }
 }
 
 /// Parses a duration of up to ten years.
@@ -152,9 +155,9 @@ impl FromStr for Moment {
         if let Ok(number) = text.parse() {
             return Ok(Self::Revision(Revision(number)));
         }
-        time(text)
-            .map(Self::Time)
-            .map_err(|_| "expected a revision, or a time such as 10m (ago) or 2030-01-31T14:05:00Z")
+        let expected =
+            "expected a revision, or a time such as 10m (ago) or 2030-01-31T14:05:00+01:00";
+        time(text).map(Self::Time).map_err(|_| expected)
     }
 }
 
@@ -174,4 +177,32 @@ pub async fn snapshot(store: &Store, at: Option<Moment>) -> Result<axon_core::Sn
         Some(moment) => store.snapshot_at(moment.revision(store).await?).await,
         None => store.snapshot().await,
     }
+}
+
+/// Returns `key` as it was `at` that moment, or as it is.
+pub async fn key_at(
+    store: &Store,
+    key: &Raw,
+    at: Option<Moment>,
+) -> Result<Option<KeyValue>, Error> {
+    if at.is_none() {
+        return store.get(key).await;
+    }
+
+    match snapshot(store, at).await {
+        Ok(snapshot) => snapshot.get(key).await,
+        Err(error) => Ok(oldest_version(store, key, error).await?.key_value),
+    }
+}
+
+/// Returns the oldest version of `key` if `error` says that its revision is compacted, and else
+/// fails with `error`.
+///
+/// Compaction keeps the version that was current then, so the history lists it. Its revision must
+/// work for this key, although the store cannot be read there.
+pub async fn oldest_version(store: &Store, key: &Raw, error: Error) -> Result<KeyVersion, Error> {
+    let Error::Compacted { requested, .. } = error else { return Err(error) };
+
+    let mut versions = store.snapshot().await?.history(key, Some(requested.next()), 1).await?;
+    versions.pop().filter(|version| version.revision == requested).ok_or(error)
 }

@@ -6,6 +6,7 @@ use axon_testkit::harness::lossy::LossyProxy;
 use axon_testkit::server::Server;
 use axon_testkit::until;
 use rustix::process::Signal;
+use std::time::Duration;
 
 /// A command, its exit code, and a part of what it prints. Each builds on those before.
 const SCRIPT: &[(&str, i32, &str)] = &[
@@ -30,7 +31,10 @@ const SCRIPT: &[(&str, i32, &str)] = &[
     ("axon undo 4 --yes", 4, "skip: changed at revision 5"),
     ("axon diff k --from 3", 0, "- v\n+ theirs"),
     ("axon add k 1", 4, "not a decimal"),
-    ("axon rm --prefix k t", 2, "cannot be used with"),
+    ("axon rm --prefix k t", 2, "takes one KEY"),
+    ("axon rm k --all", 2, "cannot be used with"),
+    ("axon rm --prefix --yes", 2, "required"),
+    ("axon rm k --dry-run && axon get k", 0, "would delete k in"),
     ("axon rm --prefix '' --yes", 2, "--all"),
     ("axon rm --prefix k", 2, "delete 1 key in context test"),
     ("axon rm t absent", 3, "deleted 1 key"),
@@ -44,10 +48,34 @@ const SCRIPT: &[(&str, i32, &str)] = &[
     ("axon mv --prefix a/ a/b/ -y", 2, "overlap"),
     ("axon mv --prefix a/ b/ -y 2> log; axon du", 0, "1300  b/"),
     (
-        "sed -n 's/^to undo: \\(.*\\)/\\1 -y/p' log | bash -e && axon export a/ | wc -l && axon ls b/",
+        "sed -n 's/^to undo: \\(.*\\)/\\1 -y/p' log | bash -e && axon export --prefix a/ | wc -l && axon ls b/",
         3,
         "1300\n",
     ),
+    ("axon del a/ -y", 3, "no key a/\nhint: --prefix takes"),
+    ("axon export a/", 3, "no key a/\nhint: --prefix takes"),
+    ("axon diff a/ --from 1", 3, "no key a/\nhint: --prefix takes"),
+    ("axon get a/130 --prefix | xargs", 0, "a/130 v a/1300 v\n"),
+    ("axon get --prefix b/", 3, "no keys begin with b/"),
+    ("axon export a/130 2>&- | wc -l", 0, "1\n"),
+    ("axon import all a/130 --dry-run", 0, "would store 1 key"),
+    ("axon import all --prefix a/130 --dry-run", 0, "would store 2 keys"),
+    ("axon undo --since 1h a/130 --partial --dry-run", 0, "would restore 1 key"),
+    ("axon undo 2 a/130 --until now --prefix --partial --dry-run", 0, "would restore 2 keys"),
+    ("axon undo --since 1h --prefix -y", 2, "needs a KEY"),
+    ("axon undo --since 1h '' -y", 2, "at least one byte"),
+    ("axon undo a/ --prefix", 2, "expected a revision"),
+    ("axon backup restore a/ --at 1 --archive-plaintext", 2, "--prefix"),
+    (
+        "axon quota set --prefix q/ --keys 1 && axon quota delete q/ && axon list a/ --prefix",
+        0,
+        "a/1",
+    ),
+    ("axon member list && axon member rm 1 --dry-run", 1, "is the last node"),
+    // The same time of day is in the future in the west, and in the past in the east.
+    ("axon get k --at $(date -u +%FT%T)-01:00", 0, "theirs"),
+    ("axon get k --at $(date -u +%FT%T)+01:00", 3, "no key k"),
+    ("axon get k --at $(date -u +%FT%T)", 2, "+01:00"),
     ("axon export | head -c 1", 0, "{"),
     ("axon backup save b && head -c -9 b | axon backup inspect -", 1, "truncated"),
     ("axon lock l -- sh -c 'exit 9'", 9, ""),
@@ -70,6 +98,77 @@ async fn commands_print_and_exit_as_documented() {
     let shell = Shell::new(server.address);
     for (line, code, part) in SCRIPT {
         shell.expect(line, *code, part).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_version_in_the_history_can_be_read() {
+    let server = Server::start().await;
+    let shell = Shell::new(server.address);
+    shell.expect("axon put k lost; axon put k kept; axon put other v; axon put k new", 0, "").await;
+    server.cluster.store().compact(Revision(4)).await.unwrap();
+
+    for (line, code, part) in [
+        ("axon history k -n 1", 0, "pass --at 3"),
+        ("axon get k --at 3", 0, "kept"),
+        ("axon history k --at 3", 0, "kept"),
+        ("axon diff k --from 3", 0, "- kept\n+ new"),
+        ("axon cp k k --at 3 && axon get k", 0, "kept"),
+        ("axon get k --at 2", 1, "compacted"),
+        ("axon get other --at 3", 1, "compacted"),
+    ] {
+        shell.expect(line, code, part).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_kept_lease_is_renewed_once_at_the_start() {
+    let server = Server::start().await;
+    let shell = Shell::new(server.address);
+    let id = server.cluster.store().leases().grant(None, Duration::from_hours(1)).await.unwrap();
+    let job = shell.start(&format!("axon lease keep {id}"));
+    job.until_printed("renewed").await;
+
+    // Another command takes longer than a second renewal would, and sends no batch.
+    shell.expect("axon whoami", 0, "").await;
+    let metrics = server.call("GET", "/metrics", "").await;
+    let batches = "axon_http_requests_total{method=\"POST\",route=\"/v1/batch\",status=\"200\"}";
+    let counted = metrics.text().lines().find_map(|line| line.strip_prefix(batches));
+    assert_eq!(counted, Some(" 1"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watch_runs_a_command_for_each_change() {
+    let server = Server::start().await;
+    let shell = Shell::new(server.address);
+    let store = server.cluster.store();
+    let binary: Vec<u8> = (0..=255).cycle().take(500_000).collect();
+    store.put("unrelated", "").await.unwrap();
+    store.as_user("ada").put("w/a\0b", binary.clone()).await.unwrap();
+    store.delete("w/a\0b").await.unwrap();
+    store.put("w/last", "").await.unwrap();
+
+    let watch = "exec axon watch w/ --prefix --from 1 --";
+    let script = r#"echo "$AXON_WATCH_REVISION $AXON_WATCH_EVENT $AXON_WATCH_USER"
+        printenv AXON_WATCH_KEY; cat >> values; test $AXON_WATCH_KEY != w/last || exit 9"#;
+    let printed = "3 put ada\nw/a\\0b\n4 delete \nw/a\\0b\n5 put \nw/last\n\
+        error: the command has failed for w/last (exit status: 9)\nnote: to resume, pass --from 5";
+    shell.expect(&format!("{watch} sh -c '{script}'"), 9, printed).await;
+    assert_eq!(std::fs::read(shell.directory.path().join("values")).unwrap(), binary);
+    shell.expect(&format!("{watch} missing"), 1, "missing: No such file").await;
+
+    // These commands do not read the value. The signal arrives during one, and between two.
+    let slow =
+        r#"sh -c 'trap "sleep 1; echo cleaned up; exit" TERM; (echo runs; exec sleep 600) & wait'"#;
+    for (command, started, end) in [
+        (slow, "runs", "cleaned up\nerror: interrupted\nnote: to resume, pass --from 3"),
+        ("printenv AXON_WATCH_KEY", "w/last", "interrupted"),
+    ] {
+        let job = shell.start(&format!("{watch} {command}"));
+        job.until_printed(started).await;
+        job.signal(Signal::TERM);
+        let (code, printed) = job.end().await;
+        assert!(code == 130 && printed.contains(end), "{code}: {printed}");
     }
 }
 
@@ -176,7 +275,7 @@ async fn no_value_controls_a_terminal() {
     let server = Server::start().await;
     let text = "\u{1b}]0;\u{7}\u{9b}\u{202e}";
     server.cluster.store().put(format!("k{text}"), text).await.unwrap();
-    let all = r#"key=$(axon ls); axon ls -l; axon ls --json; axon du; axon export; axon get "$key"; axon history "$key"; axon diff k --from 1"#;
+    let all = r#"key=$(axon ls); axon ls -l; axon ls --json; axon du; axon export; axon get "$key"; axon history "$key"; axon get k --prefix; axon diff k --prefix --from 1"#;
     let (code, printed) = Shell::new(server.address).start_in_terminal(all).end().await;
     assert!(code == 0 && !printed.contains(['\u{7}', '\u{9b}', '\u{202e}']), "{printed:?}");
 }

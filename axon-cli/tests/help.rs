@@ -13,9 +13,13 @@ use std::process::Command;
 pub const PASSWORD: &str = "correct horse battery";
 
 /// Examples that run until they are interrupted, and what they print before.
-const ENDLESS: [(&str, &str); 5] = [
+const ENDLESS: [(&str, &str); 6] = [
     ("axon watch app/color", "put app/color"),
     ("axon watch --prefix app/ --from 2 --json", "changes"),
+    (
+        r#"axon watch --prefix app/ --from 2 -- sh -c 'echo "$AXON_WATCH_KEY is now $(cat)"'"#,
+        "app/color is now x",
+    ),
     ("axon migrate prefix /service/ --etcd 127.0.0.1:2379", "until Ctrl-C"),
     ("axon lease keep 2a", "renewed"),
     ("axon events -n 5 --follow", "node"),
@@ -27,7 +31,13 @@ pub fn pages(command: &str) -> Vec<(String, String)> {
     let output =
         axon.arg("help").args(command.split(' ').skip(1)).env("COLUMNS", "110").output().unwrap();
     let help = String::from_utf8(output.stdout).unwrap();
-    let names = section(&help, "Commands:").filter_map(|line| line.split(' ').next());
+
+    // The groups of commands are between the usage and the first arguments or options.
+    let listed = help
+        .lines()
+        .skip_while(|line| !line.starts_with("Usage:"))
+        .take_while(|line| !line.starts_with("Arguments") && !line.starts_with("Options"));
+    let names = listed.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
     let below = names
         .filter(|name| !["", "help"].contains(name))
         .flat_map(|name| pages(&format!("{command} {name}")));

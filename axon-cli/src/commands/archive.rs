@@ -117,8 +117,10 @@ impl ArchiveStatus {
 #[derive(Args)]
 pub struct RestorePrefix {
     /// Restore the keys that began with this
-    #[arg(long)]
     prefix: Raw,
+    /// Required, because this command has no form for a single key
+    #[arg(long = "prefix", required = true)]
+    _is_prefix: bool,
     /// Store them under this prefix instead, where no key is deleted
     #[arg(long, value_name = "PREFIX")]
     to: Option<Raw>,

@@ -1,7 +1,7 @@
 //! `backup`.
 
 use super::archive::{ArchiveStatus, RestorePrefix};
-use crate::connection::{Axon, Options};
+use crate::connection::{Axon, Consistency, Options};
 use crate::failure::{Exit, Result};
 use crate::interrupt;
 use crate::terminal::{self, NewFile, cell};
@@ -28,6 +28,8 @@ pub enum Backup {
         /// Encrypt it with this key
         #[arg(long, value_name = "FILE")]
         archive_key_file: Option<PathBuf>,
+        #[command(flatten)]
+        consistency: Consistency,
     },
     /// Verify a backup, and show what it contains
     ///
@@ -46,12 +48,13 @@ impl Backup {
         match self {
             Self::Status(status) => status.run(&options.connect().await?).await,
             Self::Restore(restore) => restore.run(&options.connect().await?).await,
-            Self::Save { file, archive_key_file } => {
+            Self::Save { file, archive_key_file, consistency } => {
                 let key_file = archive_key_file.as_deref();
                 if key_file.is_some_and(|key_file| is_same_file(key_file, &file)) {
                     return Err(Exit::Usage.because("the backup would replace its own key"));
                 }
-                save(&options.connect().await?, &file, read_key(key_file)?).await
+                save(&options.connect_to_read(&consistency).await?, &file, read_key(key_file)?)
+                    .await
             }
             Self::Inspect { file, archive_key_file } => {
                 inspect(options, &file, read_key(archive_key_file.as_deref())?)
@@ -78,7 +81,7 @@ async fn save(axon: &Axon, path: &Path, key: Option<Key>) -> Result {
 
     let unknown_length = 0;
     let bar = terminal::bar(unknown_length, "{spinner} {bytes}, {bytes_per_sec}");
-    let mut parts = axon.client.download("/v1/backup").await?;
+    let mut parts = axon.client.download(&format!("/v1/backup?{}", axon.consistency())).await?;
     let mut encryptor = key.map(Encryptor::new);
     while let Some(mut part) = parts.try_next().await? {
         if let Some(encryptor) = &mut encryptor {

@@ -1,7 +1,6 @@
 //! What the commands on many keys share: a preview, and a [`Writer`] that changes any number of
 //! keys in transactions and keeps track of what was written.
 
-use super::list::none_below;
 use crate::connection::Axon;
 use crate::failure::{Exit, Failure, Result};
 use crate::values::{Raw, counted, quoted};
@@ -256,16 +255,16 @@ pub fn report_leased(keys: u64) {
     }
 }
 
-/// Shows the first keys of `query` with `describe`, and returns the number of all. Fails if there
-/// are none below `prefix`.
+/// Shows the first keys of `query` with `describe`, and returns the number of all. Fails with
+/// `absent` if there are none.
 pub async fn preview_query(
     query: Query,
-    prefix: &Raw,
+    absent: Failure,
     describe: impl Fn(&[u8]) -> String,
 ) -> Result<u64> {
     let count = query.clone().count().await?.count;
     if count == 0 {
-        return Err(none_below(prefix));
+        return Err(absent);
     }
 
     let first = query.keys_only().limit(PREVIEW_KEYS).page().await?.items;

@@ -1,11 +1,10 @@
 //! `login`, `logout` and `context`.
 
-use crate::connection::{Options, Target, get};
+use crate::connection::{Options, Target};
 use crate::context::{Context, Contexts};
 use crate::failure::{Exit, Result, malformed};
 use crate::terminal::{self, Table, cell};
 use axon_core::client::Client;
-use axon_core::wire::Endpoints;
 use axon_server::wire::access::NewToken;
 use clap::{Args, Subcommand};
 use serde_json::json;
@@ -13,15 +12,9 @@ use std::path::{Path, PathBuf};
 
 /// Adds the cluster's id to `context`, and the addresses of further members for when a node is
 /// down.
-async fn discover(client: &Client, context: &mut Context) -> Result {
-    let found: Endpoints = get(client, "/v1/endpoints").await?;
-    for member in found.members {
-        if context.endpoint(&member).is_none() {
-            context.endpoints.push(client.member(&member)?.endpoint());
-        }
-    }
-    context.cluster_id = Some(found.cluster_id);
-    Ok(())
+fn discover(client: &Client, context: &mut Context) {
+    context.cluster_id = Some(client.cluster_id().to_string());
+    context.set_members(client.members());
 }
 
 /// Sign in, and make the cluster the current context
@@ -54,7 +47,7 @@ impl Login {
             sign_in(&options, &mut context, user, self.password_file.as_deref()).await?;
         } else {
             let client = options.request(&context)?.client().await?;
-            discover(&client, &mut context).await?;
+            discover(&client, &mut context);
         }
 
         Contexts::update(|all| store_as_current(all, self.name.or(name_in_use), context))
@@ -81,7 +74,7 @@ async fn sign_in(
     let password = terminal::password(password_file, &format!("Password of {user}"))?;
     let credentials = json!({ "user": user, "password": password });
     let client = request.password(user, password).client().await?;
-    discover(&client, context).await?;
+    discover(&client, context);
 
     // The client keeps its own token private, so the context needs a session of its own.
     let answer = client.request("POST", "/v1/login", Some(&credentials)).await?;
@@ -145,6 +138,11 @@ pub async fn logout(options: &Options) -> Result {
 /// A context remembers the id of its cluster: commands fail if another one answers at its
 /// addresses. Contexts are in ~/.config/axon/contexts.json, or in the file that AXON_CONTEXTS_FILE
 /// names.
+///
+/// Besides the addresses that you gave it, a context has those of the current members, which each
+/// command updates. So it follows a cluster whose members are replaced one by one. It uses TLS for
+/// a member, unless that is on this machine and was reported without TLS. If none of its addresses
+/// works any more, run `axon login ADDRESS --context NAME`.
 #[derive(Subcommand)]
 pub enum Command {
     /// Connect to a cluster, and store it with --ca, --cert and --token-file
@@ -192,7 +190,7 @@ impl Command {
 async fn add(options: &Options, name: &str, endpoints: Vec<String>) -> Result {
     let mut context = options.with_credentials(Context { endpoints, ..Context::default() })?;
     let client = options.request(&context)?.client().await?;
-    discover(&client, &mut context).await?;
+    discover(&client, &mut context);
 
     Contexts::update(|all| {
         if all.contexts.contains_key(name) {
@@ -216,6 +214,7 @@ fn list(options: &Options) -> Result {
                 "name": name,
                 "current": is_current(name),
                 "endpoints": context.endpoints,
+                "members": context.members,
                 "cluster_id": context.cluster_id,
             }))?;
         }
@@ -224,7 +223,8 @@ fn list(options: &Options) -> Result {
 
     let rows = contexts.into_iter().map(|(name, context)| {
         let mark = if is_current(&name) { "*" } else { "" };
-        [mark.into(), name, cell(context.cluster_id), context.endpoints.join(",")]
+        let addresses: Vec<_> = context.addresses().map(String::as_str).collect();
+        [mark.into(), name, cell(context.cluster_id.as_ref()), addresses.join(",")]
     });
     Table::new(["", "NAME", "CLUSTER", "ENDPOINTS"], rows).print()
 }

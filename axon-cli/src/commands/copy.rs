@@ -1,7 +1,7 @@
 //! `rm`, `cp` and `mv`, on single keys and on whole prefixes.
 
 use super::bulk::{Writer, check_scope, preview_query, report_leased};
-use super::keys::absent;
+use super::scope::{absent_without_prefix, none_below};
 use crate::connection::{Axon, Consent};
 use crate::failure::{Exit, Result};
 use crate::values::{self, Moment, Raw, counted, escaped};
@@ -20,12 +20,12 @@ use std::ops::Bound;
 #[derive(Args)]
 pub struct Remove {
     /// The keys
-    #[arg(value_name = "KEY", required_unless_present_any = ["prefix", "all"], conflicts_with_all = ["prefix", "all", "dry_run"])]
+    #[arg(value_name = "KEY", required_unless_present = "all")]
     keys: Vec<Raw>,
-    /// Delete all keys with this prefix
+    /// Delete all keys that begin with KEY
     #[arg(long)]
-    prefix: Option<Raw>,
-    /// Delete all keys, if there is no prefix
+    prefix: bool,
+    /// Delete all keys, if there is no KEY or the prefix is empty
     #[arg(long)]
     all: bool,
     #[command(flatten)]
@@ -34,19 +34,27 @@ pub struct Remove {
 
 impl Remove {
     pub async fn run(self, axon: &Axon) -> Result {
-        if self.keys.is_empty() {
-            self.remove_prefix(axon).await
-        } else {
-            remove_keys(axon, self.keys).await
+        match &self.keys[..] {
+            [] => self.remove_prefix(axon, &Raw::default()).await,
+            [prefix] if self.prefix => self.remove_prefix(axon, prefix).await,
+            _ if self.prefix => Err(Exit::Usage.because("--prefix takes one KEY")),
+            _ if self.all => Err(Exit::Usage.because("--all cannot be used with single keys")),
+            // Single keys need no confirmation. In a dry run, `confirm` only prints the action.
+            keys if self.consent.dry_run => {
+                let names: Vec<_> = keys.iter().map(Raw::to_string).collect();
+                self.consent.confirm(axon, format_args!("delete {}", names.join(" "))).map(drop)
+            }
+            _ => remove_keys(axon, self.keys).await,
         }
     }
 
-    async fn remove_prefix(self, axon: &Axon) -> Result {
-        let prefix = self.prefix.unwrap_or_default();
-        check_scope(&prefix, self.all)?;
+    async fn remove_prefix(&self, axon: &Axon, prefix: &Raw) -> Result {
+        check_scope(prefix, self.all)?;
 
-        let query = axon.store.prefix(&prefix);
-        let count = preview_query(query.clone().read_only(), &prefix, |key| escaped(key)).await?;
+        let query = axon.store.prefix(prefix);
+        let count =
+            preview_query(query.clone().read_only(), none_below(prefix), |key| escaped(key))
+                .await?;
         if !self.consent.confirm(axon, format_args!("delete {}", counted(count, "key")))? {
             return Ok(());
         }
@@ -61,7 +69,7 @@ impl Remove {
         });
         match atomic.await? {
             Some(done) => report_deleted(axon, done.deleted, done.revision),
-            None => remove_in_steps(axon, KeyRange::prefix(&prefix), count).await,
+            None => remove_in_steps(axon, KeyRange::prefix(prefix), count).await,
         }
     }
 }
@@ -87,7 +95,7 @@ async fn remove_keys(axon: &Axon, mut keys: Vec<Raw>) -> Result {
         report_deleted(axon, deleted as u64, done.revision)?;
     }
     match missing.first() {
-        Some(key) => Err(absent(key)),
+        Some(key) => Err(absent_without_prefix(key)),
         None => Ok(()),
     }
 }
@@ -173,7 +181,7 @@ struct Transfer {
     source: Raw,
     /// Its new name
     destination: Raw,
-    /// Take all keys that begin with the source
+    /// Take all keys that begin with SOURCE
     #[arg(long)]
     prefix: bool,
     /// Allow an empty prefix
@@ -231,10 +239,8 @@ impl Transfer {
 
     async fn transfer_key(&self, axon: &Axon, mode: Mode, at: Option<Moment>) -> Result {
         let Self { source, destination, .. } = self;
-        let found = values::snapshot(&axon.store, at).await?.get(source).await?;
-        let Some(found) = found else {
-            return Err(absent(source).hint("--prefix takes all keys that begin with it"));
-        };
+        let found = values::key_at(&axon.store, source, at).await?;
+        let found = found.ok_or_else(|| absent_without_prefix(source))?;
 
         // A single key needs no confirmation. In a dry run, `confirm` only prints the action.
         if self.consent.dry_run {
@@ -262,7 +268,7 @@ impl Transfer {
         let query = values::snapshot(&axon.store, at).await?.prefix(source);
         let renamed = |key: &[u8]| Bytes::from([destination, &key[source.len()..]].concat());
         let describe = |key: &[u8]| format!("{} -> {}", escaped(key), escaped(renamed(key)));
-        let count = preview_query(query.clone(), source, describe).await?;
+        let count = preview_query(query.clone(), none_below(source), describe).await?;
         warn_of_existing(axon, destination).await;
 
         let action = format!("{} {}", mode.verb(), counted(count, "key"));

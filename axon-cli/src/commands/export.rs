@@ -1,12 +1,12 @@
 //! `export`: keys and values as lines of JSON.
 
 use super::bulk::preview_query;
-use super::list::none_below;
-use crate::connection::Axon;
+use super::scope::Scope;
+use crate::connection::{Axon, Consistency};
 use crate::failure::Result;
 use crate::interrupt;
 use crate::terminal::{self, NewFile};
-use crate::values::{self, Moment, Raw, counted, escaped};
+use crate::values::{self, Moment, counted, escaped};
 use axon_core::wire::kv;
 use clap::Args;
 use futures_util::TryStreamExt;
@@ -19,8 +19,8 @@ use std::path::{Path, PathBuf};
 /// no leases or users.
 #[derive(Args)]
 pub struct Export {
-    /// Export only the keys that begin with this
-    prefix: Option<Raw>,
+    #[command(flatten)]
+    scope: Scope,
     /// The file; - for standard output
     #[arg(short, long, value_name = "FILE", default_value = "-")]
     output: PathBuf,
@@ -30,23 +30,24 @@ pub struct Export {
     /// Only show what would be exported
     #[arg(long)]
     dry_run: bool,
+    #[command(flatten)]
+    pub consistency: Consistency,
 }
 
 impl Export {
-    pub async fn run(self, axon: &Axon) -> Result {
-        let prefix = self.prefix.unwrap_or_default();
+    pub async fn run(&self, axon: &Axon) -> Result {
         let snapshot = values::snapshot(&axon.store, self.at).await?;
-        let query = snapshot.prefix(&prefix);
+        let query = snapshot.range(self.scope.range()?);
 
         if self.dry_run {
-            let count = preview_query(query, &prefix, |key| escaped(key)).await?;
+            let count = preview_query(query, self.scope.absent(), |key| escaped(key)).await?;
             terminal::say(format_args!("would export {} of {}", counted(count, "key"), axon.label));
             return Ok(());
         }
 
         let count = query.clone().count().await?.count;
         if count == 0 {
-            return Err(none_below(&prefix));
+            return Err(self.scope.absent());
         }
         let mut file = NewFile::create(&self.output)?;
         interrupt::set_state(file.state_if_interrupted());

@@ -1,7 +1,7 @@
 //! `history`, `diff` and `undo`.
 
-use super::keys::absent;
-use crate::connection::{Axon, Consent};
+use super::scope::{Scope, absent, absent_without_prefix};
+use crate::connection::{Axon, Consent, Consistency};
 use crate::failure::{Exit, Result};
 use crate::interrupt;
 use crate::terminal::{self, Table, cell};
@@ -33,15 +33,18 @@ pub struct History {
     /// Begin with the version that was current at a revision or a time
     #[arg(long, value_name = "REV|TIME")]
     at: Option<Moment>,
+    #[command(flatten)]
+    pub consistency: Consistency,
 }
 
 impl History {
-    pub async fn run(self, axon: &Axon) -> Result {
-        let snapshot = values::snapshot(&axon.store, self.at).await?;
-
+    pub async fn run(&self, axon: &Axon) -> Result {
         // One more than the limit tells whether there are older versions.
         let limit = usize::from(self.limit);
-        let mut versions = snapshot.history(&self.key, None, limit + 1).await?;
+        let mut versions = match values::snapshot(&axon.store, self.at).await {
+            Ok(snapshot) => snapshot.history(&self.key, None, limit + 1).await?,
+            Err(error) => vec![values::oldest_version(&axon.store, &self.key, error).await?],
+        };
         if versions.is_empty() {
             return Err(absent(&self.key).hint("the history has no version of it"));
         }
@@ -79,23 +82,43 @@ fn version_row(version: KeyVersion) -> [String; 4] {
     [revision.to_string(), cell(time.map(timestamp)), cell(user), value]
 }
 
-/// Show how the keys of a prefix differ between two moments
+/// Show how a key or a prefix differs between two moments
 #[derive(Args)]
 pub struct Diff {
-    /// Compare the keys that begin with this
-    prefix: Raw,
+    /// The key
+    key: Raw,
+    /// Take all keys that begin with KEY
+    #[arg(long)]
+    prefix: bool,
     /// The earlier revision or time
     #[arg(long, value_name = "REV|TIME")]
     from: Moment,
     /// The later one. Default: now
     #[arg(long, value_name = "REV|TIME")]
     to: Option<Moment>,
+    #[command(flatten)]
+    pub consistency: Consistency,
 }
 
 impl Diff {
-    pub async fn run(self, axon: &Axon) -> Result {
+    pub async fn run(&self, axon: &Axon) -> Result {
+        if self.prefix { self.compare_prefix(axon).await } else { self.compare_key(axon).await }
+    }
+
+    async fn compare_key(&self, axon: &Axon) -> Result {
+        let from = values::key_at(&axon.store, &self.key, Some(self.from)).await?;
+        let to = values::key_at(&axon.store, &self.key, self.to).await?;
+        if from.is_none() && to.is_none() {
+            return Err(absent_without_prefix(&self.key));
+        }
+
+        let difference = Difference { from: from.as_ref(), to: to.as_ref() };
+        if difference.is_empty() { Ok(()) } else { difference.print(axon) }
+    }
+
+    async fn compare_prefix(&self, axon: &Axon) -> Result {
         let read =
-            async |at| values::snapshot(&axon.store, at).await?.prefix(&self.prefix).stream().await;
+            async |at| values::snapshot(&axon.store, at).await?.prefix(&self.key).stream().await;
         let mut earlier = read(Some(self.from)).await?;
         let mut later = read(self.to).await?;
 
@@ -203,12 +226,21 @@ fn print_changed_lines(old: &str, new: &str) -> Result {
 /// undoes a revision whole or not at all; it exits with 4 if it skips a key for these reasons. An
 /// undo is a change like any other, and can be undone.
 #[derive(Args)]
+#[command(
+    override_usage = "axon undo [OPTIONS] <REV> [KEY]\n       axon undo [OPTIONS] --since <TIME> [KEY]"
+)]
 pub struct UndoChanges {
     /// The revision, as `axon history` shows it
     #[arg(value_name = "REV", required_unless_present = "since")]
-    revision: Option<u64>,
+    first: Option<Raw>,
+    /// Select only the changes of this key
+    #[arg(value_name = "KEY", conflicts_with = "since")]
+    second: Option<Raw>,
+    /// Take all keys that begin with KEY
+    #[arg(long)]
+    prefix: bool,
     /// Select all changes since this time
-    #[arg(long, value_name = "TIME", conflicts_with = "revision", value_parser = values::time)]
+    #[arg(long, value_name = "TIME", value_parser = values::time)]
     since: Option<SystemTime>,
     /// Select the changes up to this revision or time
     #[arg(long, value_name = "REV|TIME")]
@@ -216,9 +248,6 @@ pub struct UndoChanges {
     /// Select only the changes of this user
     #[arg(long)]
     user: Option<String>,
-    /// Select only the changes of keys with this prefix
-    #[arg(long)]
-    prefix: Option<Raw>,
     /// Restore each key that can be restored, even if that undoes only a part of a revision
     ///
     /// A revision of more than 512 keys needs it, because it is restored in several steps.
@@ -252,12 +281,16 @@ impl UndoChanges {
 
     /// Returns the changes that the arguments select.
     async fn selection(&self, axon: &Axon) -> Result<Undo> {
-        let mut undo = match self.since {
-            Some(since) => Undo::since(since),
-            None => Undo::revision(Revision(self.revision.unwrap_or_default())),
+        // With `--since` there is no revision, so the key is the first argument.
+        let (mut undo, key) = match self.since {
+            Some(since) => (Undo::since(since), &self.first),
+            None => (Undo::revision(self.revision()?), &self.second),
         };
+        if self.prefix && key.is_none() {
+            return Err(Exit::Usage.because("--prefix needs a KEY"));
+        }
 
-        undo = undo.prefix(self.prefix.clone().unwrap_or_default());
+        undo = undo.range(Scope { key: key.clone(), prefix: self.prefix }.range()?);
         if let Some(user) = &self.user {
             undo = undo.user(user.clone());
         }
@@ -268,6 +301,13 @@ impl UndoChanges {
             undo = undo.partial();
         }
         Ok(undo)
+    }
+
+    fn revision(&self) -> Result<Revision> {
+        let text = escaped(self.first.as_deref().unwrap_or_default());
+        let invalid =
+            |_| Exit::Usage.because(format!("expected a revision or --since, not {text}"));
+        text.parse().map(Revision).map_err(invalid)
     }
 }
 

@@ -1,9 +1,10 @@
 //! `import`: sends the lines of an export to `POST /v1/import`, which decides what they mean.
 
 use super::bulk::{PREVIEW_KEYS, Writer, preview, report_leased};
+use super::scope::Scope;
 use crate::connection::{Axon, Consent};
 use crate::failure::{Exit, Failure, Result, malformed};
-use crate::values::{Raw, counted, encoded, escaped};
+use crate::values::{counted, escaped};
 use crate::{interrupt, terminal};
 use axon_core::limits::OPERATIONS_MAX;
 use axon_core::wire::NDJSON;
@@ -27,9 +28,8 @@ const LINE_BYTES_MAX: u64 = 128 << 20;
 pub struct Import {
     /// The file; - for standard input
     file: PathBuf,
-    /// Import only the keys that begin with this
-    #[arg(long)]
-    prefix: Option<Raw>,
+    #[command(flatten)]
+    scope: Scope,
     #[command(flatten)]
     consent: Consent,
 }
@@ -59,7 +59,7 @@ impl Import {
         let mut parts = Parts::new(file)?;
 
         while let Some(part) = parts.read_next().map_err(Failure::of_file(&self.file))? {
-            let target = format!("{}&dry_run=true", self.target(&part));
+            let target = format!("{}&dry_run=true", self.target(&part)?);
             let answer = send(axon, &target, part).await.map_err(|error| {
                 let failure = Failure::from(error).not_applied();
                 let message = format!("{}: {}", self.file.display(), failure.message);
@@ -81,7 +81,7 @@ impl Import {
             let last_line = part.first_line + part.lines as u64 - 1;
             let keys = format!("the keys of lines {} to {last_line}", part.first_line);
 
-            let target = self.target(&part);
+            let target = self.target(&part)?;
             let answer = writer.attempt(&keys, send(axon, &target, part)).await?;
             let done: Imported<'_> = serde_json::from_slice(&answer).map_err(malformed)?;
             if !done.keys.is_empty() {
@@ -92,9 +92,8 @@ impl Import {
     }
 
     /// Returns the path and the query of the request for `part`.
-    fn target(&self, part: &Part) -> String {
-        let prefix = encoded(self.prefix.as_deref().unwrap_or_default());
-        format!("/v1/import?prefix={prefix}&first_line={}", part.first_line)
+    fn target(&self, part: &Part) -> Result<String> {
+        Ok(format!("/v1/import?{}&first_line={}", self.scope.query()?, part.first_line))
     }
 
     /// Returns the input as a file that can be read twice. A pipe is copied to a temporary one.

@@ -1,13 +1,13 @@
-//! Commands on single keys: `get`, `put`, `edit`, `add`, `txn` and `watch`.
+//! `get`, `put`, `edit`, `add` and `txn`.
 
-use crate::connection::Axon;
-use crate::failure::{Exit, Failure, Result};
+use super::scope::{absent_without_prefix, none_below};
+use crate::connection::{Axon, Consistency};
+use crate::failure::{Exit, Result};
 use crate::values::{self, Moment, Raw, escaped};
 use crate::{interrupt, terminal};
-use axon_core::wire::{kv, txn, watch::EventLine};
+use axon_core::wire::{kv, txn};
 use axon_core::{
-    Bytes, Expect, KeyLease, KeyValue, LeaseId, Op, OpResult, Revision, Swap, WatchChange,
-    WatchEvent, Written,
+    Bytes, Expect, KeyLease, KeyValue, LeaseId, Op, OpResult, Revision, Swap, Written,
 };
 use clap::Args;
 use console::style;
@@ -16,35 +16,58 @@ use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-pub fn absent(key: &Raw) -> Failure {
-    Exit::Absent.because(format!("no key {key}"))
-}
-
-/// Print the value of a key
+/// Print the value of a key, or the keys and values of a prefix
 ///
-/// Into a pipe or a file, it writes the exact bytes.
+/// Into a pipe or a file, it writes the exact bytes. With --prefix, each key and each value is
+/// followed by a newline, and all are of one revision. If they may contain newlines, use --json.
 #[derive(Args)]
 pub struct Get {
     /// The key
     key: Raw,
+    /// Take all keys that begin with KEY
+    #[arg(long)]
+    prefix: bool,
     /// Read the value that it had at a revision or a time
     #[arg(long, value_name = "REV|TIME")]
     at: Option<Moment>,
+    #[command(flatten)]
+    pub consistency: Consistency,
 }
 
 impl Get {
-    pub async fn run(self, axon: &Axon) -> Result {
-        let found = match self.at {
-            None => axon.store.get(&self.key).await?,
-            at => values::snapshot(&axon.store, at).await?.get(&self.key).await?,
-        };
-        let found = found.ok_or_else(|| absent(&self.key))?;
+    pub async fn run(&self, axon: &Axon) -> Result {
+        if self.prefix {
+            return self.print_prefix(axon).await;
+        }
+
+        let found = values::key_at(&axon.store, &self.key, self.at).await?;
+        let found = found.ok_or_else(|| absent_without_prefix(&self.key))?;
 
         if axon.json {
             terminal::json(&kv::Envelope::new(&found))
         } else {
             terminal::value(&found.value)
         }
+    }
+
+    async fn print_prefix(&self, axon: &Axon) -> Result {
+        let snapshot = values::snapshot(&axon.store, self.at).await?;
+        let mut keys = snapshot.prefix(&self.key).stream().await?;
+
+        let mut is_empty = true;
+        while let Some(found) = keys.try_next().await? {
+            is_empty = false;
+            if axon.json {
+                terminal::json(&kv::Envelope::new(&found))?;
+            } else if terminal::is_terminal() {
+                terminal::line(style(escaped(&found.key)).bold())?;
+                terminal::value(&found.value)?;
+            } else {
+                terminal::write(&[&found.key[..], b"\n", &found.value, b"\n"].concat())?;
+            }
+        }
+
+        if is_empty { Err(none_below(&self.key)) } else { Ok(()) }
     }
 }
 
@@ -250,73 +273,4 @@ impl Transact {
         }
         Ok(())
     }
-}
-
-/// Print changes as they happen
-///
-/// It continues on another node if one fails, and misses nothing.
-#[derive(Args)]
-pub struct Watch {
-    /// The key
-    #[arg(required_unless_present = "prefix")]
-    key: Option<Raw>,
-    /// Watch all keys with this prefix
-    #[arg(long, conflicts_with = "key")]
-    prefix: Option<Raw>,
-    /// Begin with this revision, or with the changes after this time
-    #[arg(long, value_name = "REV|TIME")]
-    from: Option<Moment>,
-}
-
-impl Watch {
-    pub async fn run(self, axon: &Axon) -> Result {
-        let watch = match self.key {
-            Some(key) => axon.store.watch(key),
-            None => axon.store.prefix(self.prefix.unwrap_or_default()).watch(),
-        };
-        let mut next = match self.from {
-            Some(Moment::Revision(revision)) => revision,
-            from => values::snapshot(&axon.store, from).await?.revision().next(),
-        };
-        let mut watcher = watch.from(next).start().await?;
-
-        loop {
-            interrupt::set_state(format!("to resume, pass --from {next}"));
-            let Some(event) = watcher.try_next().await? else { return Ok(()) };
-
-            match &event {
-                WatchEvent::Progress(revision) => next = next.max(revision.next()),
-                WatchEvent::Resync { from, to } => {
-                    interrupt::set_state(format!("to skip them, pass --from {}", to.next()));
-                    return Err(Exit::Failed.because(format!(
-                        "revisions {from} to {to} were compacted before they were read, or are too \
-                         large"
-                    )));
-                }
-                WatchEvent::Batch { revision, changes, user, .. } => {
-                    if axon.json {
-                        terminal::json(&EventLine::from(&event))?;
-                    } else {
-                        for change in changes {
-                            print_change(*revision, user.as_deref(), change)?;
-                        }
-                    }
-                    next = revision.next();
-                }
-            }
-            terminal::flush()?;
-        }
-    }
-}
-
-fn print_change(revision: Revision, user: Option<&str>, change: &WatchChange) -> Result {
-    let user = escaped(user.unwrap_or("-"));
-    let key = escaped(change.key());
-    terminal::line(match change {
-        WatchChange::Put { key_value, .. } => {
-            let value = escaped(&key_value.value);
-            format!("{revision} {user} {} {key} {value}", style("put").green())
-        }
-        WatchChange::Delete { .. } => format!("{revision} {user} {} {key}", style("delete").red()),
-    })
 }

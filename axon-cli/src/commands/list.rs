@@ -1,7 +1,8 @@
 //! `ls` and `du`. They read pages without values, and hold one at a time.
 
-use crate::connection::Axon;
-use crate::failure::{Exit, Failure, Result, malformed};
+use super::scope::{ImpliedPrefix, none_below};
+use crate::connection::{Axon, Consistency};
+use crate::failure::{Result, malformed};
 use crate::terminal::{self, Table, cell};
 use crate::values::{Moment, Raw, counted, encoded, escaped, size};
 use axon_core::wire::kv::{Envelope, Folder, Page};
@@ -14,10 +15,6 @@ use std::collections::BinaryHeap;
 
 const PAGE_KEYS: usize = 2_000;
 
-pub fn none_below(prefix: &Raw) -> Failure {
-    Exit::Absent.because(format!("no keys begin with {prefix}"))
-}
-
 /// Calls `visit` with each page of `GET /v1/kv` for `prefix` and the further `parameters`.
 async fn for_each_page(
     axon: &Axon,
@@ -25,7 +22,9 @@ async fn for_each_page(
     parameters: &str,
     mut visit: impl FnMut(Page) -> Result,
 ) -> Result {
-    let target = format!("/v1/kv?prefix={}&limit={PAGE_KEYS}&{parameters}", encoded(prefix));
+    let consistency = axon.consistency();
+    let target =
+        format!("/v1/kv?prefix={}&limit={PAGE_KEYS}&{consistency}&{parameters}", encoded(prefix));
     let mut page: Page = axon.get(&target).await?;
 
     let is_empty = page.items.is_empty() && page.prefixes.as_ref().is_none_or(Vec::is_empty);
@@ -61,6 +60,8 @@ impl Listed {
 pub struct List {
     /// List only the keys that begin with this
     prefix: Option<Raw>,
+    #[command(flatten)]
+    _implied: ImpliedPrefix,
     /// Show sizes, revisions and leases
     #[arg(short)]
     long: bool,
@@ -70,6 +71,8 @@ pub struct List {
     /// List the keys that existed at a revision or a time
     #[arg(long, value_name = "REV|TIME")]
     at: Option<Moment>,
+    #[command(flatten)]
+    pub consistency: Consistency,
 }
 
 /// A line of a listing. Lines are ordered by name.
@@ -97,7 +100,7 @@ impl Line {
 }
 
 impl List {
-    pub async fn run(self, axon: &Axon) -> Result {
+    pub async fn run(&self, axon: &Axon) -> Result {
         let parameters = self.parameters(axon).await?;
         let prefix = self.prefix.clone().unwrap_or_default();
 
@@ -180,9 +183,13 @@ fn columns(size: &str, revision: &str, lease: &str) -> String {
 pub struct Usage {
     /// Count only the keys that begin with this
     prefix: Option<Raw>,
+    #[command(flatten)]
+    _implied: ImpliedPrefix,
     /// How many to show
     #[arg(short = 'n', long, value_name = "N", default_value_t = 20)]
     limit: u16,
+    #[command(flatten)]
+    pub consistency: Consistency,
 }
 
 /// A folder, or a key outside of any. Entries are ordered by size.
@@ -238,8 +245,8 @@ fn entry_name(key: &Bytes, prefix: &[u8]) -> Bytes {
 }
 
 impl Usage {
-    pub async fn run(self, axon: &Axon) -> Result {
-        let prefix = self.prefix.unwrap_or_default();
+    pub async fn run(&self, axon: &Axon) -> Result {
+        let prefix = self.prefix.clone().unwrap_or_default();
         let bar = terminal::progress(axon.store.prefix(&prefix).count().await?.count);
 
         let mut tally = Tally { limit: self.limit.into(), ..Tally::default() };

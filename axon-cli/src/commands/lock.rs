@@ -222,7 +222,7 @@ async fn announce_wait() -> Infallible {
 }
 
 /// Returns the result that gives this process the exit code of a job, as a shell would report it.
-fn exit_like(status: ExitStatus) -> Result {
+pub fn exit_like(status: ExitStatus) -> Result {
     let code = status.code().or(status.signal().map(|signal| 128 + signal));
     match code {
         Some(0) => Ok(()),

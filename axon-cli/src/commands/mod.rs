@@ -20,8 +20,10 @@ mod list;
 mod lock;
 mod migrate;
 mod quota;
+mod scope;
 mod top;
 mod upgrade;
+mod watch;
 
 use crate::connection::Options;
 use crate::failure::Result;
@@ -30,12 +32,19 @@ use clap::{Parser, Subcommand};
 
 /// Read, write and operate an Axon cluster
 ///
+/// An argument names one key, even if it ends with /. With --prefix, before or after it, it names
+/// all keys that begin with it. Only ls, du, quota and migrate prefix do not need the flag, because
+/// they take nothing but a prefix.
+///
+/// Every ls is also called list, and every rm or remove is also called delete or del.
+///
 /// The cluster is that of --endpoints or --context, else of AXON_ENDPOINTS or AXON_CONTEXT, else
 /// the current context, else 127.0.0.1:9000. The credentials of the current context go only to its
 /// own addresses. An address without a scheme uses TLS, unless it is on this machine and there is
 /// no CA.
 ///
-/// Times are now, durations ago, such as 10m, or in UTC, such as 2030-01-31T14:05:00Z.
+/// A time is now, a duration ago, such as 10m, or has an offset, such as 2030-01-31T14:05:00Z or
+/// 2030-01-31T15:05:00+01:00. Times are printed in UTC.
 ///
 /// Exit codes: 0 done; 1 failed; 2 usage; 3 absent; 4 a condition does not hold; 5 denied; 6
 /// cluster unavailable, not applied; 7 outcome unknown; 130 interrupted.
@@ -48,6 +57,17 @@ pub struct Cli {
     options: Options,
 }
 
+/// The heading of each group of commands in the help, and the name of its first command.
+pub const GROUPS: [(&str, &str); 7] = [
+    ("Keys", "get"),
+    ("History", "history"),
+    ("Locks and leases", "lock"),
+    ("Monitoring", "status"),
+    ("Administration", "member"),
+    ("Access control", "user"),
+    ("Sessions and setup", "login"),
+];
+
 #[derive(Subcommand)]
 enum Command {
     Get(keys::Get),
@@ -58,7 +78,7 @@ enum Command {
     Edit(keys::Edit),
     Cp(copy::Copy),
     Mv(copy::Move),
-    Watch(keys::Watch),
+    Watch(watch::Watch),
     Add(keys::Add),
     Txn(keys::Transact),
     Export(export::Export),
@@ -120,21 +140,29 @@ impl Cli {
         let connect = async || options.connect().await;
 
         match command {
-            Command::Get(args) => args.run(&connect().await?).await,
+            Command::Get(args) => {
+                args.run(&options.connect_to_read(&args.consistency).await?).await
+            }
             Command::Put(args) => args.run(&connect().await?).await,
             Command::Rm(args) => args.run(&connect().await?).await,
-            Command::Ls(args) => args.run(&connect().await?).await,
-            Command::Du(args) => args.run(&connect().await?).await,
+            Command::Ls(args) => args.run(&options.connect_to_read(&args.consistency).await?).await,
+            Command::Du(args) => args.run(&options.connect_to_read(&args.consistency).await?).await,
             Command::Edit(args) => args.run(&connect().await?).await,
             Command::Cp(args) => args.run(&connect().await?).await,
             Command::Mv(args) => args.run(&connect().await?).await,
             Command::Watch(args) => args.run(&connect().await?).await,
             Command::Add(args) => args.run(&connect().await?).await,
             Command::Txn(args) => args.run(&connect().await?).await,
-            Command::Export(args) => args.run(&connect().await?).await,
+            Command::Export(args) => {
+                args.run(&options.connect_to_read(&args.consistency).await?).await
+            }
             Command::Import(args) => args.run(&connect().await?).await,
-            Command::History(args) => args.run(&connect().await?).await,
-            Command::Diff(args) => args.run(&connect().await?).await,
+            Command::History(args) => {
+                args.run(&options.connect_to_read(&args.consistency).await?).await
+            }
+            Command::Diff(args) => {
+                args.run(&options.connect_to_read(&args.consistency).await?).await
+            }
             Command::Undo(args) => args.run(&connect().await?).await,
             Command::Lock(args) => args.run(&connect().await?).await,
             Command::Elect(args) => args.run(&connect().await?).await,

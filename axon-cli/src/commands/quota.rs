@@ -1,5 +1,6 @@
 //! `quota`.
 
+use super::scope::ImpliedPrefix;
 use crate::connection::Axon;
 use crate::failure::{Result, malformed};
 use crate::terminal::{self, Table, cell};
@@ -20,7 +21,9 @@ pub enum Quota {
     #[command(group(ArgGroup::new("limit").required(true).multiple(true)))]
     Set {
         #[command(flatten)]
-        scope: Scope,
+        subject: Subject,
+        #[command(flatten)]
+        _implied: ImpliedPrefix,
         /// The most bytes of keys and values
         #[arg(long, value_name = "SIZE", value_parser = values::bytes, group = "limit")]
         bytes: Option<u64>,
@@ -29,13 +32,18 @@ pub enum Quota {
         keys: Option<u64>,
     },
     /// Remove a quota
-    Rm(Scope),
+    Rm {
+        #[command(flatten)]
+        subject: Subject,
+        #[command(flatten)]
+        _implied: ImpliedPrefix,
+    },
 }
 
 #[derive(Args)]
 #[command(about = None, long_about = None)]
 #[group(required = true, multiple = false)]
-pub struct Scope {
+pub struct Subject {
     /// The prefix
     #[arg(value_parser = non_empty)]
     prefix: Option<Raw>,
@@ -52,7 +60,7 @@ fn non_empty(prefix: &str) -> Result<Raw, &'static str> {
     Ok(std::ffi::OsString::from(prefix).into())
 }
 
-impl Scope {
+impl Subject {
     fn target(&self) -> String {
         format!("/v1/quotas?prefix={}", encoded(self.prefix.as_deref().unwrap_or_default()))
     }
@@ -66,20 +74,20 @@ impl Quota {
     pub async fn run(self, axon: &Axon) -> Result {
         match self {
             Self::Ls => list(axon).await,
-            Self::Set { scope, bytes, keys } => {
+            Self::Set { subject, bytes, keys, .. } => {
                 let request = json!(QuotaRequest { bytes_max: bytes, keys_max: keys });
-                let answer = axon.send("PUT", &scope.target(), Some(&request)).await?;
+                let answer = axon.send("PUT", &subject.target(), Some(&request)).await?;
 
                 let bytes = bytes.map_or("any size".into(), size);
                 let keys = keys.map_or("any number of keys".into(), |keys| counted(keys, "key"));
                 axon.done(
                     &answer,
-                    format_args!("set the quota of {}: {bytes}, {keys}", scope.name()),
+                    format_args!("set the quota of {}: {bytes}, {keys}", subject.name()),
                 )
             }
-            Self::Rm(scope) => {
-                let answer = axon.send("DELETE", &scope.target(), None).await?;
-                axon.done(&answer, format_args!("removed the quota of {}", scope.name()))
+            Self::Rm { subject, .. } => {
+                let answer = axon.send("DELETE", &subject.target(), None).await?;
+                axon.done(&answer, format_args!("removed the quota of {}", subject.name()))
             }
         }
     }

@@ -9,6 +9,7 @@
 use super::etcd::{Etcd, Scan, is_compacted, prefix_request};
 use super::mirror::{Side, retry_transient};
 use crate::commands::bulk::Writer;
+use crate::commands::scope::ImpliedPrefix;
 use crate::connection::{Axon, Consent};
 use crate::failure::{Exit, Failure, Result};
 use crate::values::{Raw, counted, quoted};
@@ -33,6 +34,8 @@ pub struct Prefix {
     /// The prefix; '' for all keys. Axon's other keys are left alone
     #[arg(value_name = "PREFIX")]
     keys: Raw,
+    #[command(flatten)]
+    _implied: ImpliedPrefix,
     /// Exit after the first copy
     #[arg(long)]
     once: bool,

@@ -3,6 +3,7 @@
 
 use super::openapi::responses::{BODY, IDEMPOTENT, QUORUM, WRITE, problems};
 use super::params::Params;
+use super::range::RangeParams;
 use super::{Answer, Request, conditions, json, txn, with_revision};
 use crate::service::Call;
 use crate::wire::import::{Action, Imported, Line};
@@ -27,9 +28,9 @@ struct Query {
     /// Only checks the lines, and returns what would be written. Does not check quotas.
     #[param(required = false)]
     dry_run: bool,
-    /// Imports only the keys with this prefix.
-    #[param(value_type = Option<String>)]
-    prefix: Bytes,
+    /// The keys to import. Other lines are only checked.
+    #[param(ignore, value_type = String)]
+    keys: KeyRange,
     /// The number that errors give the first line of the body. Default 1.
     #[param(required = false)]
     first_line: u64,
@@ -39,11 +40,11 @@ impl Query {
     fn parse(request: &Request) -> Result<Self, Problem> {
         let mut params = Params::parse(request.uri().query())?;
         let dry_run = params.flag("dry_run")?;
-        let prefix = params.bytes("prefix")?.unwrap_or_default();
+        let keys = RangeParams::take(&mut params)?.range()?;
         let first_line = params.number("first_line")?.unwrap_or(1);
         params.finish()?;
 
-        Ok(Self { dry_run, prefix, first_line })
+        Ok(Self { dry_run, keys, first_line })
     }
 }
 
@@ -58,6 +59,7 @@ impl Query {
 #[utoipa::path(
     post, path = "/v1/import", tag = "data", operation_id = "import_keys",
     params(
+        RangeParams,
         Query,
         ("Idempotency-Key" = Option<String>, Header, description = "Repeated requests with the same key have no further effect. 1 to 128 printable ASCII characters."),
     ),
@@ -115,14 +117,14 @@ impl Entries {
             }
 
             let number = query.first_line.saturating_add(index as u64);
-            let added = entries.add(call, line.trim_ascii(), &query.prefix);
+            let added = entries.add(call, line.trim_ascii(), &query.keys);
             added.map_err(|problem| problem.in_line(number))?;
         }
         Ok(entries)
     }
 
-    /// Adds `line`, unless it is blank or its key does not have `prefix`.
-    fn add(&mut self, call: &Call, line: &[u8], prefix: &[u8]) -> Result<(), Problem> {
+    /// Adds `line`, unless it is blank or its key is not in `keys`.
+    fn add(&mut self, call: &Call, line: &[u8], keys: &KeyRange) -> Result<(), Problem> {
         if line.is_empty() {
             return Ok(());
         }
@@ -133,7 +135,7 @@ impl Entries {
         let value = decode("value", line.value.into(), line.encoding);
         let value = value.map_err(Problem::bad_request)?;
 
-        if !key.starts_with(prefix) {
+        if !keys.contains(&key) {
             return Ok(());
         }
         if line.lease.is_some() {
