@@ -264,7 +264,9 @@ async fn amend(call: &Call, amendment: Amendment, object: &str) -> Done {
 async fn edit(call: &Call, edit: Edit, object: &str) -> Done {
     call.set_audit_object(object);
     call.edit_access(edit).await.map_err(|problem| match problem.code() {
-        problem::Code::NotFound | problem::Code::BadRequest => refusal(problem.message()),
+        problem::Code::NotFound | problem::Code::AlreadyExists | problem::Code::BadRequest => {
+            refusal(problem.message())
+        }
         _ => problem.into(),
     })?;
     Ok(HeaderResponse { header: latest_header(call).await })
