@@ -49,6 +49,7 @@ export function aNode(but: Partial<Node> = {}): Node {
 export function aCluster(but: Partial<Cluster> = {}): Cluster {
 	return {
 		id: 'c0ffee',
+		name: '',
 		health: 'healthy',
 		sentence: 'Healthy. 3 of 3 voters online; the cluster survives 1 more failure.',
 		since: 1_000,
