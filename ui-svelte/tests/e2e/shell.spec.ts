@@ -2,6 +2,7 @@
 
 import type { Page } from '@playwright/test';
 import { expect, test } from './fixtures';
+import { prefetched } from './prefetch';
 
 const ROUTES: { path: string; title: RegExp }[] = [
 	{ path: '/', title: /^Overview/ },
@@ -164,6 +165,28 @@ test('the palette finds keys, and opens them @smoke', async ({ page, cluster }) 
 	await page.getByRole('option', { name: 'palette/one' }).click();
 	await expect(page).toHaveURL(/\/data\?.*key=palette%2Fone/);
 	await cluster.send('DELETE', '/v1/kv/palette%2Fone');
+});
+
+test('the API reference is loaded on demand, and shows request bodies @smoke', async ({
+	page,
+	cluster
+}) => {
+	const requested: string[] = [];
+	page.on('request', (request) => requested.push(request.url()));
+	await page.goto('/');
+	await prefetched(page);
+	expect(requested.filter((url) => url.includes('rapidoc'))).toEqual([]);
+
+	await page.getByRole('link', { name: 'API reference' }).first().click();
+	// The letters are shortcuts elsewhere.
+	await page.locator('rapi-doc').getByRole('textbox').pressSequentially('/v1/txn');
+	await page.keyboard.press('Enter');
+	await expect(page.getByText('/v1/leases', { exact: true })).toHaveCount(0);
+	await page.getByText('/v1/txn', { exact: true }).click();
+	await expect(
+		page.locator('api-request').getByText('The compares, all of which').first()
+	).toBeVisible();
+	expect(requested.filter((url) => !url.startsWith(cluster.url))).toEqual([]);
 });
 
 test('the skip link leads past the navigation', async ({ page }) => {

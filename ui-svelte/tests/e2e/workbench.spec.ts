@@ -349,15 +349,6 @@ test('an import shows what it would overwrite', async ({ page, cluster }) => {
 	await expect(dialog.getByRole('list', { name: 'Overwritten keys' })).toHaveText('import/other');
 });
 
-test('the API reference is a page', async ({ page }) => {
-	await page.goto('/');
-	await page.getByRole('link', { name: 'API reference' }).first().click();
-	await page.getByRole('searchbox', { name: 'Search endpoints' }).fill('put /v1/kv');
-	await page.getByText('Stores the body as the value.').click();
-	await expect(page.getByText(/curl -X PUT 'http:.*\/v1\/kv\/KEY'/)).toBeVisible();
-	await expect(page.getByRole('cell', { name: 'The key was created.' })).toBeVisible();
-});
-
 test.describe('a new cluster of one node', () => {
 	test.use({ clusterOptions: { nodes: 1 } });
 

@@ -73,7 +73,9 @@ export class Shortcuts {
 		const key = keyName(event);
 		const first = this.#first;
 		this.#first = null;
-		if (handlesKey(event.target, key)) return;
+		// For a field in a shadow tree, `event.target` is its host.
+		const [target = null] = event.composedPath();
+		if (handlesKey(target, key)) return;
 		if (!key.startsWith('Mod+')) {
 			if (isCharacter(key) && !prefs.shortcuts) return;
 			if (document.querySelector('dialog[open]')) return;

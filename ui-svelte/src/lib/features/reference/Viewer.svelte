@@ -1,0 +1,71 @@
+<script lang="ts">
+	// An OpenAPI document in RapiDoc, which must be loaded. It sends no requests: they would change
+	// the cluster without the confirmations of the other pages.
+	import type { RapiDocElement } from 'rapidoc';
+	import { theme } from '$lib/state/theme.svelte';
+
+	let { document }: { document: object } = $props();
+
+	function show(viewer: RapiDocElement) {
+		// In the markup, Svelte would set the property, which the viewer resets.
+		viewer.setAttribute('layout', 'column');
+		// The viewer changes the document as it resolves references.
+		void viewer.loadSpec(structuredClone(document));
+	}
+</script>
+
+<!-- Each HEAD repeats a GET, so they are left out. -->
+<div class="overflow-hidden card">
+	<rapi-doc
+		{@attach show}
+		render-style="view"
+		auto-height="true"
+		color-scheme={theme.dark ? 'dark' : 'light'}
+		radius="md"
+		default-schema-tab="schema"
+		schema-expand-level="2"
+		schema-description-expanded="true"
+		sort-endpoints-by="none"
+		match-type="regex"
+		match-paths="^(?!head )"
+		update-route="false"
+		allow-try="false"
+		allow-authentication="false"
+		allow-server-selection="false"
+		allow-spec-url-load="false"
+		allow-spec-file-load="false"
+		allow-advanced-search="false"
+	></rapi-doc>
+</div>
+
+<style>
+	rapi-doc {
+		--font-sans: inherit;
+		--font-mono: inherit;
+		--background: var(--surface);
+		--foreground: var(--text);
+		--muted-foreground: var(--text-2);
+		--border: var(--line);
+		--primary: var(--accent);
+		--primary-text: var(--accent);
+		--primary-foreground: var(--accent-ink);
+		--green: var(--ok);
+		--blue: var(--learn);
+		--purple: var(--accent);
+		--orange: var(--warn);
+		--red: var(--crit);
+		--h2-font-size: 1.125rem;
+		--h3-font-size: 1rem;
+		--h4-font-size: 0.875rem;
+	}
+
+	rapi-doc::part(section-header) {
+		padding-top: 1rem;
+	}
+
+	/* The page has its own heading and logo. */
+	rapi-doc::part(section-overview-title),
+	rapi-doc::part(section-logo) {
+		display: none;
+	}
+</style>
