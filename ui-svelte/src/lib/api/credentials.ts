@@ -8,7 +8,8 @@ import { resolve } from '$app/paths';
 /** The path of the API. The pages are at `/ui` below it, except those of the launcher, which are at the root. */
 export const ROOT = resolve('/').replace(/(\/ui)?\/$/, '');
 
-const NAME = `axon.token${ROOT}`;
+/** The name of the token in the browser's storage. */
+export const TOKEN_ENTRY = `axon.token${ROOT}`;
 
 /** The token if the browser denies its storage. */
 let unstored: string | null = null;
@@ -16,7 +17,7 @@ let unstored: string | null = null;
 export const token = {
 	get(): string | null {
 		try {
-			return sessionStorage.getItem(NAME) ?? localStorage.getItem(NAME);
+			return sessionStorage.getItem(TOKEN_ENTRY) ?? localStorage.getItem(TOKEN_ENTRY);
 		} catch {
 			return unstored;
 		}
@@ -27,7 +28,7 @@ export const token = {
 		this.clear();
 		unstored = value;
 		try {
-			(kind === 'session' ? localStorage : sessionStorage).setItem(NAME, value);
+			(kind === 'session' ? localStorage : sessionStorage).setItem(TOKEN_ENTRY, value);
 		} catch {
 			// It lasts as long as the page.
 		}
@@ -36,16 +37,20 @@ export const token = {
 	/** Whether it is the token of a session, which signing out revokes. Others are in use elsewhere. */
 	isSession(): boolean {
 		try {
-			return sessionStorage.getItem(NAME) === null && localStorage.getItem(NAME) !== null;
+			return (
+				sessionStorage.getItem(TOKEN_ENTRY) === null && localStorage.getItem(TOKEN_ENTRY) !== null
+			);
 		} catch {
 			return false;
 		}
 	},
 
-	clear(): void {
+	/** Forgets the token of this tab, and by default also the one that all tabs share. */
+	clear(tabs: 'all' | 'this' = 'all'): void {
 		unstored = null;
 		try {
-			for (const storage of [sessionStorage, localStorage]) storage.removeItem(NAME);
+			sessionStorage.removeItem(TOKEN_ENTRY);
+			if (tabs === 'all') localStorage.removeItem(TOKEN_ENTRY);
 		} catch {
 			// Nothing was stored.
 		}

@@ -1,14 +1,20 @@
-// The pinned prefixes of this browser.
+// The prefixes that the user has pinned in this browser.
 
 import { percentEncode } from '$lib/api/client';
-import { store, stored } from './stored';
+import { userData } from './user-data';
 
 const NAME = 'pins';
 const PINS_MAX = 20;
 
 class Pins {
 	/** Percent-encoded, in the order in which they were pinned. */
-	#all = $state.raw<readonly string[]>((stored(NAME) ?? '').split(' ').filter(Boolean));
+	#all = $state.raw<readonly string[]>([]);
+
+	constructor() {
+		void userData.opened.then(() => {
+			this.#all = (userData.get('localStorage', NAME) ?? '').split(' ').filter(Boolean);
+		});
+	}
 
 	get all(): readonly string[] {
 		return this.#all;
@@ -22,7 +28,7 @@ class Pins {
 		const encoded = percentEncode(prefix);
 		const others = this.#all.filter((pin) => pin !== encoded);
 		this.#all = this.has(prefix) ? others : [...others, encoded].slice(-PINS_MAX);
-		store(NAME, this.#all.join(' '));
+		userData.set('localStorage', NAME, this.#all.join(' '));
 	}
 }
 

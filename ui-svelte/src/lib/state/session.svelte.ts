@@ -2,10 +2,11 @@
 
 import type { Me, Permission } from '$lib/api/access';
 import { ApiError, messageOf, onDenied } from '$lib/api/client';
-import { token } from '$lib/api/credentials';
+import { token, TOKEN_ENTRY } from '$lib/api/credentials';
 import { login, logout, me } from '$lib/api/session';
 import { startsWith, type Bytes } from '$lib/keys/range';
 import { covers, keysOf, type Keys } from './permissions';
+import { userData } from './user-data';
 
 export const ALL_KEYS: Keys = { prefix: new Uint8Array() };
 
@@ -19,15 +20,34 @@ class Session {
 	error = $state<string | null>(null);
 	#loading: Promise<void> | null = null;
 
-	/** Loads the user, and again when a request is denied, until the returned function is called. */
+	/** Loads the user, and keeps that up to date until the returned function is called. */
 	start(): () => void {
 		void this.#load();
 		const retry = setInterval(() => this.error !== null && void this.#load(), RETRY_MS);
-		const stop = onDenied(() => void this.#load());
+		const stop = onDenied(() => this.refresh());
+
+		const onstorage = ({ key }: StorageEvent) => {
+			if (key === TOKEN_ENTRY || userData.isSignedOut()) this.refresh();
+		};
+		const onvisibility = () => document.hidden || this.refresh();
+		addEventListener('storage', onstorage);
+		document.addEventListener('visibilitychange', onvisibility);
+
 		return () => {
 			clearInterval(retry);
 			stop();
+			removeEventListener('storage', onstorage);
+			document.removeEventListener('visibilitychange', onvisibility);
 		};
+	}
+
+	/** Loads the user again, or follows another tab that has signed out. */
+	refresh(): void {
+		if (!userData.isSignedOut()) return void this.#load();
+
+		// The shared token may already be that of the next user.
+		token.clear('this');
+		this.#leave();
 	}
 
 	/** Whether the user has a permission; for `read` and `write`, for all of `keys`, or else for any key. */
@@ -81,6 +101,13 @@ class Session {
 		// Without a quorum the session cannot be revoked. Then this browser only forgets it.
 		if (token.isSession()) await logout().catch(() => undefined);
 		token.clear();
+		userData.signOut();
+		this.#leave();
+	}
+
+	/** Discards what the user has loaded and typed, so that the next one does not see it. */
+	#leave(): void {
+		userData.close();
 		location.reload();
 	}
 
@@ -89,8 +116,9 @@ class Session {
 	}
 
 	#accept(found: Me): void {
-		// Another user must not see what the page has loaded.
-		if (this.me !== null && this.me.user !== found.user) return location.reload();
+		if (this.me === null) userData.open(found.user);
+		else if (this.me.user !== found.user) return this.#leave();
+
 		if (JSON.stringify(found) !== JSON.stringify(this.me)) this.me = found;
 		[this.signInNeeded, this.error] = [false, null];
 	}
@@ -101,9 +129,13 @@ class Session {
 	}
 
 	async #read(): Promise<void> {
+		const sent = token.get();
 		try {
 			this.#accept(await me());
 		} catch (error) {
+			// A sign-in or a new password has replaced the token in the meantime.
+			if (token.get() !== sent) return this.#read();
+
 			if (error instanceof ApiError && error.status === 401) {
 				[this.signInNeeded, this.error] = [true, null];
 			} else if (this.me === null) this.error = messageOf(error);

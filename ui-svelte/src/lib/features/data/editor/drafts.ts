@@ -1,38 +1,40 @@
-/** Unsaved drafts by key. They are kept while another key or page is open, and when the page is reloaded. */
+/**
+ * Unsaved drafts by key. They are kept while another key or page is open, and when the page is
+ * reloaded, until the user signs out.
+ */
 import { SvelteMap } from 'svelte/reactivity';
+import { userData } from '$lib/state/user-data';
 import { Draft, type SavedDraft } from './draft.svelte';
 
-const NAME = 'axon.drafts';
+const NAME = 'drafts';
 
-export const drafts = new SvelteMap<string, Draft>(restored());
+export const drafts = new SvelteMap<string, Draft>();
 
-function restored(): [string, Draft][] {
-	try {
-		const saved = JSON.parse(sessionStorage.getItem(NAME) ?? '[]') as [string, SavedDraft][];
-		sessionStorage.removeItem(NAME);
-		return saved.map(([id, draft]) => [id, Draft.restore(draft)]);
-	} catch {
-		// A browser may deny the storage.
-		return [];
-	}
+function restoreDrafts(): void {
+	const stored = userData.get('sessionStorage', NAME);
+	if (stored === null) return;
+	userData.set('sessionStorage', NAME, '[]');
+
+	const saved = JSON.parse(stored) as [string, SavedDraft][];
+	for (const [id, draft] of saved) drafts.set(id, Draft.restore(draft));
 }
 
 /** Stores the drafts until the page is loaded again. Returns whether all of them are stored. */
-export function storeDrafts(): boolean {
+function storeDrafts(): boolean {
 	const changed = [...drafts].filter(([, draft]) => draft.changed);
-	try {
-		const saved = changed.map(([id, draft]) => [id, draft.saved()]);
-		if (saved.length > 0) sessionStorage.setItem(NAME, JSON.stringify(saved));
-		return changed.every(([, draft]) => draft.mode !== 'file');
-	} catch {
-		// Too large, or denied.
-		return changed.length === 0;
-	}
+	if (changed.length === 0) return true;
+
+	const saved = changed.map(([id, draft]) => [id, draft.saved()]);
+	const isStored = userData.set('sessionStorage', NAME, JSON.stringify(saved));
+	return isStored && changed.every(([, draft]) => draft.mode !== 'file');
 }
 
 /** Before the page is left: stores the drafts, or lets the browser ask if that is not possible. */
 function onbeforeunload(event: BeforeUnloadEvent): void {
-	if (!storeDrafts()) event.preventDefault();
+	if (userData.isOpen() && !storeDrafts()) event.preventDefault();
 }
 
-if (typeof window !== 'undefined') addEventListener('beforeunload', onbeforeunload);
+void userData.opened.then(() => {
+	addEventListener('beforeunload', onbeforeunload);
+	restoreDrafts();
+});
