@@ -6,7 +6,7 @@
 //!   files are revalidated.
 //! * Each response with a page has a new nonce in its scripts and its content security policy, so
 //!   that injected scripts do not run.
-//! * The pages work below any path: `index.html` is told its base when it is served.
+//! * The pages work below any path, also one that a proxy strips: all their URLs are relative.
 //! * A path never leaves the directory: only plain names are looked up.
 
 use axum::http::{HeaderMap, StatusCode, header};
@@ -28,6 +28,9 @@ To build it, install Node.js and run in the repository:
 Then build this program again.
 ";
 
+/// The most slashes in the name of a page.
+const PAGE_DEPTH_MAX: usize = 16;
+
 #[derive(RustEmbed)]
 #[folder = "../ui-svelte/build"]
 #[allow_missing = true]
@@ -39,6 +42,27 @@ pub enum Ui {
     BuiltIn,
     /// A directory, read for each request.
     Directory(PathBuf),
+}
+
+/// The program that serves the dashboard. The pages learn from it where the API is.
+#[derive(Clone, Copy, Debug)]
+pub enum Host {
+    /// The launcher, with the pages next to the API.
+    Launcher,
+    /// A node, with the pages at `/ui`.
+    Node,
+    /// A service that embeds a replica, with the pages at `/ui` below a path of its choice.
+    Service,
+}
+
+impl Host {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Launcher => "launcher",
+            Self::Node => "node",
+            Self::Service => "service",
+        }
+    }
 }
 
 /// The contents of a file.
@@ -63,8 +87,8 @@ impl Ui {
 
     /// Serves the file or page `name`. Returns `None` if there is no such file.
     ///
-    /// `base` is the path of the dashboard, without a trailing slash.
-    pub fn serve(&self, base: &str, name: &str, headers: &HeaderMap) -> Option<Response> {
+    /// `name` is the path of the request below that of the dashboard, not decoded.
+    pub fn serve(&self, host: Host, name: &str, headers: &HeaderMap) -> Option<Response> {
         // HTML is never served as a plain file, because it needs its base and a nonce.
         if extension(name) != "html"
             && let Some(response) = self.serve_file(name, headers)
@@ -75,8 +99,13 @@ impl Ui {
             return None;
         }
 
+        // A page repeats its depth in each of its URLs, so a long path would inflate the response.
+        if name.matches('/').count() > PAGE_DEPTH_MAX {
+            return None;
+        }
+
         match self.find("index.html") {
-            Some(index) => Some(page(&String::from_utf8_lossy(&index.bytes), base)),
+            Some(index) => Some(page(&String::from_utf8_lossy(&index.bytes), host, name)),
             None => Some(NOT_BUILT.into_response()),
         }
     }
@@ -181,14 +210,19 @@ fn is_cached(headers: &HeaderMap, etag: &str) -> bool {
     tags.is_some_and(|tags| tags.split(',').any(|tag| tag.trim() == etag))
 }
 
-/// Serves a page below `base`, with a nonce for its own scripts.
-fn page(text: &str, base: &str) -> Response {
+/// Serves the page `name`, with a nonce for its own scripts.
+fn page(text: &str, host: Host, name: &str) -> Response {
     let nonce = format!("{:032x}", rand::random::<u128>());
+
+    // Only the browser knows the whole path: a proxy may have stripped its start.
+    let root = format!("./{}", "../".repeat(name.matches('/').count()));
+    let base = format!("new URL(\"{root}\", location).pathname.slice(0, -1)");
 
     // SvelteKit writes the paths of files from the root, and reads its base from this field.
     let text = text
-        .replace("\"/", &format!("\"{base}/"))
-        .replace("base: \"\"", &format!("base: \"{base}\""))
+        .replace("\"/", &format!("\"{root}"))
+        .replace("base: \"\"", &format!("base: {base}"))
+        .replace("<html", &format!("<html data-host=\"{}\"", host.name()))
         .replace("<script", &format!("<script nonce=\"{nonce}\""));
 
     let policy = format!(
@@ -234,8 +268,9 @@ mod tests {
         for (name, value) in extra {
             headers.insert(*name, value.parse().unwrap());
         }
-        let mut response =
-            ui.serve("", &path[1..], &headers).unwrap_or(StatusCode::NOT_FOUND.into_response());
+        let mut response = ui
+            .serve(Host::Node, &path[1..], &headers)
+            .unwrap_or(StatusCode::NOT_FOUND.into_response());
         let body = std::mem::take(response.body_mut()).collect().await.unwrap().to_bytes();
         (response, String::from_utf8_lossy(&body).into_owned())
     }
@@ -285,6 +320,22 @@ mod tests {
         let nonce = policy.split("'nonce-").nth(1).unwrap().split('\'').next().unwrap();
         assert_eq!(body, format!("<script nonce=\"{nonce}\">go()</script>"));
         assert_ne!(ask(&ui, "/", &[]).await.1, body);
+    }
+
+    #[tokio::test]
+    async fn a_page_refers_to_files_relative_to_its_own_path() {
+        let (directory, ui) = built();
+        let index = r#"<html><link href="/theme.js">base: """#;
+        std::fs::write(directory.path().join("build/index.html"), index).unwrap();
+
+        for (path, root) in [("/", "./"), ("/data", "./"), ("/nodes/a%2Fb/logs", "./../../")] {
+            let expected = format!(
+                "<html data-host=\"node\"><link href=\"{root}theme.js\">\
+                 base: new URL(\"{root}\", location).pathname.slice(0, -1)"
+            );
+            assert_eq!(ask(&ui, path, &[]).await.1, expected);
+        }
+        assert_eq!(ask(&ui, &"/a".repeat(100), &[]).await.0.status(), 404);
     }
 
     #[tokio::test]

@@ -9,7 +9,7 @@ mod proxy;
 use crate::auth::guard;
 use crate::error::ControlError;
 use crate::launcher::Launcher;
-use axon_dashboard::ui::Ui;
+use axon_dashboard::ui::{Host, Ui};
 use axon_server::dashboard::{self, request::BODY_BYTES_MAX};
 use axon_server::wire::problem::{Code, Problem};
 use axum::extract::{DefaultBodyLimit, Request, State};
@@ -51,10 +51,8 @@ async fn page(State(ui): State<Arc<Ui>>, request: Request) -> Result<Response, P
         return Err(Problem::method_not_allowed("GET, HEAD"));
     }
 
-    // The launcher serves the dashboard at the root, so its base path is empty.
-    let base = "";
-    let name = path.trim_start_matches('/');
-    ui.serve(base, name, request.headers()).ok_or_else(dashboard::no_such_file)
+    let name = path.strip_prefix('/').unwrap_or(path);
+    ui.serve(Host::Launcher, name, request.headers()).ok_or_else(dashboard::no_such_file)
 }
 
 /// Runs `work` to its end, also when the client disconnects.

@@ -20,7 +20,7 @@ use crate::service::{Call, Question};
 use crate::wire::key;
 use crate::wire::problem::{Code, Problem};
 use axon_dashboard::Monitor;
-use axon_dashboard::ui::Ui;
+use axon_dashboard::ui::{Host, Ui};
 use axum::body::Body;
 use axum::extract::NestedPath;
 use axum::handler::Handler;
@@ -98,17 +98,23 @@ pub(super) async fn report(call: Arc<Call>, request: Request<RequestBody>) -> An
     Ok(call.ask_member(Some(&name), Question::Report(query)).await?.into_response())
 }
 
-/// Returns the path of the pages, which a host's router may have nested.
-fn base(request: &Request<RequestBody>) -> String {
+/// Returns the path at which a host's router has nested the routes; empty on a node.
+fn nested_path(request: &Request<RequestBody>) -> &str {
     let nested = request.extensions().get::<NestedPath>().map_or("", NestedPath::as_str);
-    format!("{}/ui", nested.trim_end_matches('/'))
+    nested.trim_end_matches('/')
 }
 
 /// Redirects to the first page.
 #[allow(clippy::unused_async, reason = "a handler")]
 pub(super) async fn redirect(call: Arc<Call>, request: Request<RequestBody>) -> Answer {
     monitor_of(&call)?;
-    Ok(Redirect::temporary(&format!("{}/", base(&request))).into_response())
+
+    // A relative target keeps the path that a proxy has stripped. But a host's router shows `/axon`
+    // and `/axon/` both as `/`, and no relative target is right for both.
+    let nested = nested_path(&request);
+    let is_ambiguous = !nested.is_empty() && request.uri().path() == "/";
+    let target = if is_ambiguous { format!("{nested}/ui/") } else { "ui/".to_owned() };
+    Ok(Redirect::temporary(&target).into_response())
 }
 
 /// Serves a page, or another file of the dashboard.
@@ -116,7 +122,8 @@ pub(super) async fn redirect(call: Arc<Call>, request: Request<RequestBody>) -> 
 pub(super) async fn page(call: Arc<Call>, request: Request<RequestBody>) -> Answer {
     monitor_of(&call)?;
     let name = call.route.parameters(request.uri().path()).next().unwrap_or_default();
-    Ui::BuiltIn.serve(&base(&request), name, request.headers()).ok_or_else(no_such_file)
+    let host = if nested_path(&request).is_empty() { Host::Node } else { Host::Service };
+    Ui::BuiltIn.serve(host, name, request.headers()).ok_or_else(no_such_file)
 }
 
 /// Returns the error for a file that the dashboard does not have.

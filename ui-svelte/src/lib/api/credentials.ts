@@ -5,8 +5,16 @@
 
 import { resolve } from '$app/paths';
 
-/** The path of the API. The pages are at `/ui` below it, except those of the launcher, which are at the root. */
-export const ROOT = resolve('/').replace(/(\/ui)?\/$/, '');
+type Host = 'launcher' | 'node' | 'service';
+
+/** The program that has served this page. Vite does not say: it forwards to a launcher. */
+export const HOST = (globalThis.document?.documentElement.dataset['host'] ?? 'launcher') as Host;
+
+/**
+ * The path of the API: empty, or that of a proxy or a service. The pages are at `/ui` below it,
+ * except those of the launcher.
+ */
+export const ROOT = resolve('/').replace(HOST === 'launcher' ? /\/$/ : /\/ui\/$/, '');
 
 /** The name of the token in the browser's storage. */
 export const TOKEN_ENTRY = `axon.token${ROOT}`;

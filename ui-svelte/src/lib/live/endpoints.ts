@@ -4,7 +4,7 @@ import { ROOT } from '../api/credentials';
 import type { Node } from '../api/types';
 import { live } from './cluster.svelte';
 
-/** Returns the URL of a node's API; null for an embedded replica, whose host chooses it. */
+/** Returns the URL of a node's API; null if a proxy or a service chooses it. */
 export function urlOf({ id, address }: Node): string | null {
 	if (id === live.servedBy) return location.origin + ROOT;
 	if (ROOT !== '' || address === '') return null;

@@ -11,7 +11,7 @@
 		type User
 	} from '$lib/api/access';
 	import { ApiError } from '$lib/api/client';
-	import { ROOT } from '$lib/api/credentials';
+	import { HOST } from '$lib/api/credentials';
 	import { session } from '$lib/state/session.svelte';
 	import Banner from '$lib/ui/Banner.svelte';
 	import Button from '$lib/ui/Button.svelte';
@@ -152,7 +152,7 @@
 			{/each}
 		</ul>
 	</Card>
-	{#if ROOT === ''}<Invitations />{/if}
+	{#if HOST !== 'service'}<Invitations />{/if}
 {/if}
 
 {#if self?.user}

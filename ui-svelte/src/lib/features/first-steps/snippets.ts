@@ -15,7 +15,9 @@ export const LANGUAGES: readonly { value: Language; label: string }[] = [
 /** Returns code that writes and reads a key through the nodes at `urls`, all of which serve both. */
 export function snippet(language: Language, urls: readonly [string, ...string[]]): string {
 	const [first, second = first] = urls;
-	const [tls, signedIn] = [first.startsWith('https:'), token.get() !== null];
+	// A proxy or a service has a certificate of its own.
+	const tls = first.startsWith('https:') && ROOT === '';
+	const signedIn = token.get() !== null;
 	const header = signedIn ? '.header("authorization", &bearer)' : '';
 	const lines = {
 		curl: [

@@ -1,6 +1,6 @@
 <!-- Shows how to add a node, or to start or restart `node`, where no launcher does. -->
 <script lang="ts">
-	import { ROOT } from '$lib/api/credentials';
+	import { HOST } from '$lib/api/credentials';
 	import type { Node } from '$lib/api/types';
 	import Invitations from '$lib/features/access/Invitations.svelte';
 	import { live } from '$lib/live/cluster.svelte';
@@ -19,7 +19,7 @@
 
 <Dialog open {title} description={live.cluster?.sentence} size="lg" {onclose}>
 	<div class="space-y-3">
-		{#if ROOT !== ''}
+		{#if HOST === 'service'}
 			<p>
 				The replicas are embedded in a service.
 				{node ? 'Restart that service' : 'Start another instance of it, and let its replica join'}.

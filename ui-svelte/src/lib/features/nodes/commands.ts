@@ -1,6 +1,6 @@
 // What an operator runs where no launcher does.
 
-import { ROOT } from '$lib/api/credentials';
+import { HOST } from '$lib/api/credentials';
 import type { Node } from '$lib/api/types';
 import { session } from '$lib/state/session.svelte';
 
@@ -22,7 +22,7 @@ export function restartCommand({ id, address, role, pid }: Node): string {
 
 /** Returns the command that shows the log of a node under systemd. Times are milliseconds since 1970. */
 export function logCommand(since: number | undefined, until: number | undefined): string {
-	const program = ROOT === '' ? '_COMM=axon-server' : '--unit SERVICE';
+	const program = HOST === 'service' ? '--unit SERVICE' : '_COMM=axon-server';
 	const at = (ms: number) => `@${Math.round(ms / 1_000)}`;
 	const from = since === undefined ? '--follow' : `--since ${at(since)}`;
 	return `journalctl ${program} ${from}${until === undefined ? '' : ` --until ${at(until)}`}`;

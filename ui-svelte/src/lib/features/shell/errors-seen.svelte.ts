@@ -1,9 +1,10 @@
 // The number of errors since the Events page was last opened.
 
 import type { Event } from '$lib/api/types';
+import { ROOT } from '$lib/api/credentials';
 import { store, stored } from '$lib/state/stored';
 
-const NAME = 'events-seen';
+const NAME = `events-seen${ROOT}`;
 
 /** Counts the errors in `events` that are newer than the event `seen`. */
 export function newErrors(events: readonly Event[], seen: number): number {
