@@ -11,7 +11,14 @@ export type Permission = {
 	end?: string;
 	key_encoding?: Encoding;
 };
-export type Me = { user: string | null; unrestricted: boolean; permissions: Permission[] };
+export type Me = {
+	user: string | null;
+	unrestricted: boolean;
+	/** Whether the cluster has users and checks their permissions. */
+	enforced: boolean;
+	permissions: Permission[];
+	cluster: { id: string; name: string | null };
+};
 export type User = { name: string; roles: string[]; has_password: boolean };
 export type Role = { name: string; permissions: Permission[] };
 export type Token = {
@@ -28,27 +35,54 @@ export type NewInvitation = NewToken & { id: string };
 
 const named = (kind: 'users' | 'roles', name: string) => `/v1/${kind}/${encodeURIComponent(name)}`;
 
+/** A write either creates a user or a role, or changes one. It never does the other instead. */
+export type Intent = 'create' | 'change';
+
+const CONDITIONS = { create: { 'if-none-match': '*' }, change: { 'if-match': '*' } };
+
 /** `enforced` is false while permissions are off, as before `etcdctl auth enable`. */
 export const listUsers = () => request<{ users: User[]; enforced?: boolean }>('GET', '/v1/users');
 
-export const putUser = (name: string, change: { password?: string; roles?: string[] }) =>
-	request<unknown>('PUT', named('users', name), { json: change });
+export const putUser = (
+	intent: Intent,
+	name: string,
+	change: { password?: string; roles?: string[] }
+) => request<unknown>('PUT', named('users', name), { json: change, headers: CONDITIONS[intent] });
+
+/** Ends all sessions of the user who is signed in, and returns a new one. */
+export const changePassword = (current: string, password: string) =>
+	request<NewToken>('PUT', '/v1/me/password', {
+		json: { current_password: current, password },
+		// A password may wait 15 s for its turn.
+		timeoutMs: 20_000
+	});
 
 export const deleteUser = (name: string) => request<unknown>('DELETE', named('users', name));
 
 export const listRoles = async () => (await request<{ roles: Role[] }>('GET', '/v1/roles')).roles;
 
-export const putRole = (name: string, permissions: Permission[]) =>
-	request<unknown>('PUT', named('roles', name), { json: { permissions } });
+export const putRole = (intent: Intent, name: string, permissions: Permission[]) =>
+	request<unknown>('PUT', named('roles', name), {
+		json: { permissions },
+		headers: CONDITIONS[intent]
+	});
 
 export const deleteRole = (name: string) => request<unknown>('DELETE', named('roles', name));
 
-/** The tokens of the user who is signed in. */
-export const listTokens = async () =>
-	(await request<{ tokens: Token[] }>('GET', '/v1/tokens')).tokens;
+/** The tokens of the user who is signed in, or those of all users. */
+export async function listTokens(whose: 'own' | 'all'): Promise<Token[]> {
+	const query = { user: whose === 'all' ? '*' : null };
+	return (await request<{ tokens: Token[] }>('GET', '/v1/tokens', { query })).tokens;
+}
 
 export const createToken = (name: string) =>
 	request<NewToken>('POST', '/v1/tokens', { json: { name } });
+
+/** Replaces a token. The previous one stays valid for an hour. */
+export const rotateToken = ({ user, name }: { user: string; name: string }, days?: number) =>
+	request<NewToken>('POST', '/v1/tokens', {
+		json: { user, name, rotate: true, expires_in_days: days }
+	});
 
 export const deleteToken = ({ user, name }: { user: string; name: string }) =>
 	request<unknown>('DELETE', `/v1/tokens/${encodeURIComponent(user)}/${encodeURIComponent(name)}`);

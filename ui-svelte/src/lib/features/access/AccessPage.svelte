@@ -1,7 +1,9 @@
-<!-- Access control: users, roles, and the tokens of the user who is signed in. -->
+<!-- Access control: users, roles, tokens, and the password of the user who is signed in. -->
 <script lang="ts">
+	import KeyRound from '@lucide/svelte/icons/key-round';
 	import Plus from '@lucide/svelte/icons/plus';
 	import Trash from '@lucide/svelte/icons/trash-2';
+	import { page } from '$app/state';
 	import {
 		deleteRole,
 		deleteUser,
@@ -21,10 +23,12 @@
 	import PageHeader from '$lib/ui/PageHeader.svelte';
 	import Pill from '$lib/ui/Pill.svelte';
 	import { toasts } from '$lib/ui/toasts.svelte';
+	import ChangePassword from './ChangePassword.svelte';
 	import EditRole from './EditRole.svelte';
 	import EditUser from './EditUser.svelte';
 	import Invitations from './Invitations.svelte';
 	import { isEditable, toLine } from './permissions';
+	import { tokens } from './token-list.svelte';
 	import Tokens from './Tokens.svelte';
 
 	let users = $state.raw<User[]>([]);
@@ -35,13 +39,22 @@
 	let user = $state.raw<User | null | undefined>();
 	let role = $state.raw<Role | null | undefined>();
 	let removed = $state.raw<{ kind: 'user' | 'role'; name: string } | null>(null);
+	let changingPassword = $state(false);
+	let isLoaded = $state(false);
+	let tokensCard = $state<HTMLElement>();
 
 	const self = $derived(session.me);
 	const administers = $derived(session.may('admin'));
 
 	$effect(() => void load());
 
+	// The lists above the tokens push them down as they load.
+	$effect(() => {
+		if (isLoaded && page.url.hash === '#tokens') tokensCard?.scrollIntoView();
+	});
+
 	async function load() {
+		const listingTokens = tokens.load();
 		try {
 			if (administers) {
 				const [listed, allRoles] = await Promise.all([listUsers(), listRoles()]);
@@ -54,6 +67,9 @@
 			if (!(failure instanceof ApiError)) throw failure;
 			error = failure.message;
 		}
+
+		await listingTokens;
+		isLoaded = true;
 	}
 
 	async function remove() {
@@ -75,6 +91,11 @@
 <PageHeader title="Access">
 	{#snippet sub()}
 		{#if self?.user}Signed in as {self.user}{:else}Users, roles and tokens{/if}
+	{/snippet}
+	{#snippet actions()}
+		{#if self?.user}
+			<Button icon={KeyRound} onclick={() => (changingPassword = true)}>Change password</Button>
+		{/if}
 	{/snippet}
 </PageHeader>
 
@@ -165,14 +186,17 @@
 			{/each}
 		</ul>
 	</Card>
-	<Tokens />
+{/if}
+{#if self?.user || users.length > 0}
+	<div id="tokens" bind:this={tokensCard}><Tokens /></div>
 {/if}
 
+{#if changingPassword}<ChangePassword onclose={() => (changingPassword = false)} />{/if}
 {#if user !== undefined}
-	<EditUser {user} {roles} onsaved={load} onclose={() => (user = undefined)} />
+	<EditUser {user} {roles} onchange={load} onclose={() => (user = undefined)} />
 {/if}
 {#if role !== undefined}
-	<EditRole {role} onsaved={load} onclose={() => (role = undefined)} />
+	<EditRole {role} onchange={load} onclose={() => (role = undefined)} />
 {/if}
 {#if removed}
 	<ConfirmType

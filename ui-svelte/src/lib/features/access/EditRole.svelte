@@ -2,8 +2,10 @@
 <script lang="ts">
 	import { putRole, type Role } from '$lib/api/access';
 	import { ApiError } from '$lib/api/client';
+	import { isUnknown } from '$lib/api/problem';
 	import Button from '$lib/ui/Button.svelte';
 	import Dialog from '$lib/ui/Dialog.svelte';
+	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
 	import Field from '$lib/ui/Field.svelte';
 	import Input from '$lib/ui/Input.svelte';
 	import { parseLines, toLine } from './permissions';
@@ -11,11 +13,12 @@
 	type Props = {
 		/** The role to change; null: a new one. */
 		role: Role | null;
-		onsaved: () => void;
+		/** Called when the list may be out of date. */
+		onchange: () => void;
 		onclose: () => void;
 	};
 
-	let { role, onsaved, onclose }: Props = $props();
+	let { role, onchange, onclose }: Props = $props();
 
 	const form = $props.id();
 	let open = $state(true);
@@ -25,7 +28,7 @@
 	// svelte-ignore state_referenced_locally
 	let lines = $state(role?.permissions.map(toLine).join('\n') ?? '');
 	let busy = $state(false);
-	let rejected = $state<string | null>(null);
+	let rejected = $state.raw<ApiError | null>(null);
 
 	const permissions = $derived(parseLines(lines));
 	const invalid = $derived(typeof permissions === 'string' ? permissions : null);
@@ -35,12 +38,14 @@
 		busy = true;
 		rejected = null;
 		try {
-			await putRole(name, permissions);
-			onsaved();
+			await putRole(role ? 'change' : 'create', name, permissions);
+			onchange();
 			open = false;
 		} catch (failure) {
 			if (!(failure instanceof ApiError)) throw failure;
-			rejected = failure.message;
+			rejected = failure;
+			// Somebody else may have added or removed it.
+			onchange();
 		} finally {
 			busy = false;
 		}
@@ -74,8 +79,12 @@
 				One per line: read config/ (a prefix), write =lock (one key), read (all keys), monitor,
 				operator, admin
 			</p>
-			<p class="mt-1 text-xs text-crit" aria-live="polite">{invalid ?? rejected ?? ''}</p>
+			<p class="mt-1 text-xs text-crit" aria-live="polite">{invalid ?? ''}</p>
 		</div>
+		{#if rejected}<ErrorBanner
+				error={rejected}
+				what="The role {isUnknown(rejected) ? 'may have been' : 'was not'} saved"
+			/>{/if}
 	</form>
 	{#snippet footer()}
 		<Button variant="ghost" onclick={() => (open = false)}>Cancel</Button>

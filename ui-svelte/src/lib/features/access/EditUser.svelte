@@ -2,9 +2,11 @@
 <script lang="ts">
 	import { putUser, type Role, type User } from '$lib/api/access';
 	import { ApiError } from '$lib/api/client';
+	import { isUnknown } from '$lib/api/problem';
 	import Button from '$lib/ui/Button.svelte';
 	import Checkbox from '$lib/ui/Checkbox.svelte';
 	import Dialog from '$lib/ui/Dialog.svelte';
+	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
 	import Field from '$lib/ui/Field.svelte';
 	import Input from '$lib/ui/Input.svelte';
 
@@ -12,11 +14,12 @@
 		/** The user to change; null: a new one. */
 		user: User | null;
 		roles: readonly Role[];
-		onsaved: () => void;
+		/** Called when the list may be out of date. */
+		onchange: () => void;
 		onclose: () => void;
 	};
 
-	let { user, roles, onsaved, onclose }: Props = $props();
+	let { user, roles, onchange, onclose }: Props = $props();
 
 	const form = $props.id();
 	let open = $state(true);
@@ -27,18 +30,21 @@
 	let chosen = $state<string[]>(user?.roles ?? []);
 	let password = $state('');
 	let busy = $state(false);
-	let error = $state<string | null>(null);
+	let error = $state.raw<ApiError | null>(null);
 
 	async function save() {
 		busy = true;
 		error = null;
 		try {
-			await putUser(name, { roles: chosen, ...(password === '' ? {} : { password }) });
-			onsaved();
+			const change = { roles: chosen, ...(password === '' ? {} : { password }) };
+			await putUser(user ? 'change' : 'create', name, change);
+			onchange();
 			open = false;
 		} catch (failure) {
 			if (!(failure instanceof ApiError)) throw failure;
-			error = failure.message;
+			error = failure;
+			// Somebody else may have added or removed it.
+			onchange();
 		} finally {
 			busy = false;
 		}
@@ -68,7 +74,6 @@
 			hint={user
 				? 'Leave empty to keep the password. A new one signs the user out.'
 				: 'At least 8 characters by default'}
-			{error}
 		>
 			<Input bind:value={password} type="password" autocomplete="new-password" />
 		</Field>
@@ -86,6 +91,10 @@
 				<p class="text-sm text-ink-2">There are no roles yet.</p>
 			{/each}
 		</fieldset>
+		{#if error}<ErrorBanner
+				{error}
+				what="The user {isUnknown(error) ? 'may have been' : 'was not'} saved"
+			/>{/if}
 	</form>
 	{#snippet footer()}
 		<Button variant="ghost" onclick={() => (open = false)}>Cancel</Button>

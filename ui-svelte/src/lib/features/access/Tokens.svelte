@@ -1,85 +1,145 @@
-<!-- The tokens of the user who is signed in. -->
+<!-- The tokens of the user who is signed in; for an administrator, those of all users. -->
 <script lang="ts">
+	import RotateCw from '@lucide/svelte/icons/rotate-cw';
 	import Trash from '@lucide/svelte/icons/trash-2';
-	import { createToken, deleteToken, listTokens, type Token } from '$lib/api/access';
-	import { ApiError } from '$lib/api/client';
+	import { createToken, deleteToken, rotateToken } from '$lib/api/access';
+	import { isUnknown, problemText } from '$lib/api/problem';
+	import { sentence } from '$lib/format/sentence';
 	import { dateTime } from '$lib/format/time';
+	import { clock } from '$lib/live/clock.svelte';
+	import { session } from '$lib/state/session.svelte';
 	import Banner from '$lib/ui/Banner.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Card from '$lib/ui/Card.svelte';
 	import Copy from '$lib/ui/Copy.svelte';
+	import Dialog from '$lib/ui/Dialog.svelte';
+	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
 	import IconButton from '$lib/ui/IconButton.svelte';
 	import Input from '$lib/ui/Input.svelte';
+	import Pill from '$lib/ui/Pill.svelte';
 	import { toasts } from '$lib/ui/toasts.svelte';
+	import { expiryWarning, idOf, lifetimeDays, type NamedToken } from './expiry';
+	import { tokens } from './token-list.svelte';
 
-	let tokens = $state.raw<Token[]>([]);
 	let name = $state('');
-	let created = $state<string | null>(null);
+	let created = $state.raw<{ name: string; token: string } | null>(null);
+	let confirming = $state(false);
+	let pending = $state.raw<{ action: 'Rotate' | 'Revoke'; token: NamedToken } | null>(null);
 
-	const named = $derived(
-		tokens.flatMap(({ name, ...token }) => (name === null ? [] : [{ name, ...token }]))
-	);
+	const administers = $derived(session.may('admin'));
+	const label = (token: NamedToken) => (administers ? idOf(token) : token.name);
 
-	$effect(() => void change(async () => {}));
-
-	async function change(run: () => Promise<unknown>) {
+	/** Runs a change. `verb` names it in an error. */
+	async function change(verb: string, run: () => Promise<unknown>) {
+		confirming = false;
 		try {
 			await run();
-			tokens = await listTokens();
-		} catch (failure) {
-			if (!(failure instanceof ApiError)) throw failure;
-			toasts.add({ tone: 'crit', title: 'The tokens were not changed', text: failure.message });
+		} catch (error) {
+			const what = `The token ${isUnknown(error) ? 'may have been' : 'was not'} ${verb}`;
+			toasts.add({ tone: 'crit', ...problemText(error, what) });
 		}
+		await tokens.load();
 	}
 
 	const create = () =>
-		change(async () => {
-			created = (await createToken(name)).token;
+		change('created', async () => {
+			created = { name, ...(await createToken(name)) };
 			name = '';
 		});
+
+	const rotate = (token: NamedToken) =>
+		change('rotated', async () => {
+			created = { name: label(token), ...(await rotateToken(token, lifetimeDays(token))) };
+		});
+
+	const revoke = (token: NamedToken) => change('revoked', () => deleteToken(token));
+
+	function ask(action: 'Rotate' | 'Revoke', token: NamedToken) {
+		pending = { action, token };
+		confirming = true;
+	}
 </script>
 
-<Card title="Your tokens" sub="For scripts and applications, with your permissions">
-	{#if created}
+<Card
+	title={administers ? 'Tokens' : 'Your tokens'}
+	sub="For scripts and applications, with the permissions of their user"
+>
+	{#if tokens.error !== null}
 		<div class="mb-3">
-			<Banner tone="info" title="Copy the token now: it is shown only once" inline>
-				<span class="num break-all">{created}</span>
-				{#snippet actions()}<Copy text={created ?? ''} label="Copy token" />{/snippet}
-			</Banner>
+			<ErrorBanner error={tokens.error} tone="warn" what="The tokens could not be loaded" />
 		</div>
 	{/if}
-	<ul class="divide-y divide-line">
-		{#each named as token (`${token.name} ${token.created}`)}
-			<li class="flex items-center gap-3 py-1.5 text-sm">
-				<span class="min-w-0 flex-1 truncate font-medium">{token.name}</span>
-				<span class="text-xs text-ink-3">
-					{token.used === null ? 'never used' : `used ${dateTime(token.used)}`}, expires
-					{dateTime(token.expires)}
-				</span>
+	{#if created}
+		{@const { name, token } = created}
+		<!-- After a rotation at the end of a long list, it would be out of sight. -->
+		{#key token}<div class="mb-3" {@attach (banner) => banner.scrollIntoView({ block: 'nearest' })}>
+				<Banner tone="info" title="Copy the token {name} now: it is shown only once" inline>
+					<span class="num break-all">{token}</span>
+					{#snippet actions()}<Copy text={token} label="Copy token" />{/snippet}
+				</Banner>
+			</div>{/key}
+	{/if}
+	<ul class="divide-y divide-line" aria-label="Tokens">
+		{#each tokens.all as token (idOf(token))}
+			{@const warning = expiryWarning(token, clock.now)}
+			<li class="flex items-center gap-1 py-1.5 text-sm">
+				<div class="flex min-w-0 flex-1 flex-wrap items-center gap-x-3 gap-y-1 pr-2">
+					<span class="font-medium wrap-anywhere">{label(token)}</span>
+					{#if warning !== null}<Pill tone="warn">{sentence(warning)}</Pill>{/if}
+					<span class="w-full text-xs text-ink-3 md:ml-auto md:w-auto">
+						{token.used === null ? 'Never used' : `Used ${dateTime(token.used)}`},
+						{token.expires === null ? 'never expires' : `valid until ${dateTime(token.expires)}`}
+					</span>
+				</div>
+				<IconButton
+					icon={RotateCw}
+					label="Rotate {label(token)}"
+					onclick={() => ask('Rotate', token)}
+				/>
 				<IconButton
 					icon={Trash}
-					label="Revoke {token.name}"
-					onclick={() => change(() => deleteToken(token))}
+					label="Revoke {label(token)}"
+					onclick={() => ask('Revoke', token)}
 				/>
 			</li>
+		{:else}
+			{#if tokens.error === null}<li class="text-sm text-ink-3">No tokens yet.</li>{/if}
 		{/each}
 	</ul>
-	<form
-		class="mt-3 flex flex-wrap gap-2"
-		onsubmit={(event) => {
-			event.preventDefault();
-			void create();
-		}}
-	>
-		<Input
-			bind:value={name}
-			class="flex-1"
-			aria-label="Name of the new token"
-			placeholder="Name, such as ci"
-			maxlength={64}
-			autocomplete="off"
-			required
-		/>
-		<Button type="submit">Create token</Button>
-	</form>
+	{#if session.me?.user}
+		<form
+			class="mt-3 flex flex-wrap gap-2"
+			onsubmit={(event) => {
+				event.preventDefault();
+				void create();
+			}}
+		>
+			<Input
+				bind:value={name}
+				class="flex-1"
+				aria-label="Name of the new token"
+				placeholder="Name, such as ci"
+				maxlength={64}
+				autocomplete="off"
+				required
+			/>
+			<Button type="submit">Create token</Button>
+		</form>
+	{/if}
 </Card>
+
+{#if pending !== null}
+	{@const { action, token } = pending}
+	{@const run = action === 'Rotate' ? rotate : revoke}
+	<Dialog bind:open={confirming} title="{action} the token {label(token)}?" size="sm">
+		<p class="text-ink-2">
+			{action === 'Rotate'
+				? 'You get a new token. The current one stays valid for at most an hour: give the new one to your programs before then.'
+				: 'Programs that use it are refused immediately.'}
+		</p>
+		{#snippet footer()}
+			<Button variant="ghost" onclick={() => (confirming = false)}>Cancel</Button>
+			<Button variant="danger" onclick={() => run(token)}>{action}</Button>
+		{/snippet}
+	</Dialog>
+{/if}

@@ -4,6 +4,7 @@
 	import { age } from '$lib/format/duration';
 	import { clock } from '$lib/live/clock.svelte';
 	import { live } from '$lib/live/cluster.svelte';
+	import { session } from '$lib/state/session.svelte';
 	import Banner from '$lib/ui/Banner.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Lazy from '$lib/ui/Lazy.svelte';
@@ -39,4 +40,7 @@
 	<Banner tone="warn" role="status" title="Electing a leader">
 		No leader for <span class="num">{age(leaderlessMs)}</span>. Writes wait until one is elected.
 	</Banner>
+{/if}
+{#if session.me?.enforced}
+	<Lazy load={() => import('../access/ExpiringTokens.svelte')} />
 {/if}

@@ -1,0 +1,41 @@
+// When named tokens expire. Pure functions.
+
+import type { Token } from '$lib/api/access';
+import { plural } from '$lib/format/count';
+
+export type NamedToken = Token & { name: string };
+
+const HOUR_MS = 3_600_000;
+const DAY_MS = 24 * HOUR_MS;
+const WARNING_MS = 14 * DAY_MS;
+
+export const idOf = ({ user, name }: NamedToken) => `${user}/${name}`;
+
+/** Returns the named tokens that no rotation has replaced. The next to expire is first. */
+export function currentTokens(tokens: readonly Token[]): NamedToken[] {
+	const named = tokens.filter((token): token is NamedToken => token.name !== null);
+	const oldestFirst = named.sort((a, b) => a.created - b.created);
+	const newest = new Map(oldestFirst.map((token) => [idOf(token), token]));
+
+	const end = ({ expires }: Token) => expires ?? Number.MAX_SAFE_INTEGER;
+	return [...newest.values()].sort((a, b) => end(a) - end(b));
+}
+
+/** Returns the number of days for which a token was issued; undefined if it never expires. */
+export function lifetimeDays({ created, expires }: Token): number | undefined {
+	return expires === null ? undefined : Math.max(1, Math.round((expires - created) / DAY_MS));
+}
+
+/** Returns `expires in 3 days` or `has expired`; null while it is too early to warn. */
+export function expiryWarning({ created, expires }: Token, now: number): string | null {
+	if (expires === null) return null;
+	const left = expires - now;
+
+	// A token for a week would otherwise warn from its first day.
+	if (left > Math.min(WARNING_MS, (expires - created) / 3)) return null;
+
+	if (left <= 0) return 'has expired';
+	if (left < HOUR_MS) return 'expires within an hour';
+	if (left < 2 * DAY_MS) return `expires in ${plural(Math.floor(left / HOUR_MS), 'hour')}`;
+	return `expires in ${plural(Math.floor(left / DAY_MS), 'day')}`;
+}
