@@ -66,7 +66,7 @@ test('a lost quorum alerts a webhook and a background tab, and is one incident',
 	await expect.poll(() => page.title()).toMatch(/^No quorum/);
 	await expect
 		.poll(() => notifications.jsonValue())
-		.toEqual([expect.stringContaining('Axon: Outage: ')]);
+		.toEqual([expect.stringContaining(': Outage: ')]);
 	await expect(cluster.put('rejected', 'x')).rejects.toThrow(/50[34]/);
 
 	// By now the tab has closed its stream, and still follows the cluster.

@@ -38,3 +38,20 @@ test('an operator changes settings, and confirms a shorter history', async ({
 	const changed = { value_bytes_max: 2 << 20, history_age_seconds: 2 * 86_400 };
 	expect(await stored()).toEqual({ ...before, ...changed });
 });
+
+test('the cluster is named at every width, and in the title @smoke', async ({ page, cluster }) => {
+	const name = page.getByTestId('cluster-name').filter({ visible: true });
+	await page.goto('/settings');
+	await expect(name).toHaveText((await cluster.shape()).id.slice(0, 8));
+
+	await page.getByLabel('Name').fill('production');
+	await page.getByRole('button', { name: 'Save' }).click();
+	await expect(page).toHaveTitle('Settings · production · Axon');
+	for (const width of [1440, 820, 320]) {
+		await page.setViewportSize({ width, height: 800 });
+		await expect(name).toHaveText('production');
+	}
+
+	await cluster.json('PATCH', '/v1/settings', { name: 'staging' });
+	await expect(name).toHaveText('staging');
+});

@@ -2,7 +2,7 @@
 
 import type { Me, Permission } from '$lib/api/access';
 import { ApiError, messageOf, onDenied } from '$lib/api/client';
-import { token, TOKEN_ENTRY } from '$lib/api/credentials';
+import { ROOT, token, TOKEN_ENTRY } from '$lib/api/credentials';
 import { login, logout, me } from '$lib/api/session';
 import { startsWith, type Bytes } from '$lib/keys/range';
 import { covers, keysOf, type Keys } from './permissions';
@@ -11,6 +11,8 @@ import { userData } from './user-data';
 export const ALL_KEYS: Keys = { prefix: new Uint8Array() };
 
 const RETRY_MS = 2_000;
+/** Enough to distinguish clusters. */
+const SHORT_ID_LENGTH = 8;
 
 class Session {
 	/** Null: not known yet. It stays when the session expires, and so does what the user has typed. */
@@ -41,13 +43,19 @@ class Session {
 		};
 	}
 
-	/** Loads the user again, or follows another tab that has signed out. */
+	/** Loads the user and the cluster's name again, or follows another tab that has signed out. */
 	refresh(): void {
 		if (!userData.isSignedOut()) return void this.#load();
 
 		// The shared token may already be that of the next user.
 		token.clear('this');
 		this.#leave();
+	}
+
+	/** The cluster's name, or else the start of its ID, or else the host. */
+	get clusterName(): string {
+		const cluster = this.me?.cluster;
+		return cluster?.name || cluster?.id.slice(0, SHORT_ID_LENGTH) || location.host + ROOT;
 	}
 
 	/** Whether the user has a permission; for `read` and `write`, for all of `keys`, or else for any key. */

@@ -1,2 +1,2 @@
-/** What the title of the window begins with, on every page. */
-export const windowTitle = $state({ prefix: '' });
+/** The page's part of the title of the window. */
+export const windowTitle = $state({ page: '' });

@@ -8,13 +8,24 @@
 		open: boolean;
 		title: string;
 		description?: string | undefined;
+		/** A line above the title, on phones only. */
+		phoneCaption?: string | undefined;
 		look: string;
 		children?: Snippet | undefined;
 		footer?: Snippet | undefined;
 		onclose?: (() => void) | undefined;
 	};
 
-	let { open = $bindable(), title, description, look, children, footer, onclose }: Props = $props();
+	let {
+		open = $bindable(),
+		title,
+		description,
+		phoneCaption,
+		look,
+		children,
+		footer,
+		onclose
+	}: Props = $props();
 
 	const id = $props.id();
 	let dialog: HTMLDialogElement;
@@ -61,6 +72,9 @@
 		<div class="flex max-h-[inherit] min-h-[inherit] flex-col">
 			<header class="flex items-start gap-3 px-5 pt-4">
 				<div class="min-w-0 flex-1">
+					{#if phoneCaption}
+						<p class="text-xs wrap-anywhere text-ink-3 sm:hidden">{phoneCaption}</p>
+					{/if}
 					<h2 id="{id}-title" class="line-clamp-3 text-lg font-semibold tracking-tight break-words">
 						{title}
 					</h2>

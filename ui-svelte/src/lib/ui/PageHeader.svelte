@@ -14,9 +14,11 @@
 	};
 
 	let { title, windowTitle = title, sub, actions, search = true }: Props = $props();
-</script>
 
-<svelte:head><title>{common.prefix}{windowTitle} · Axon</title></svelte:head>
+	$effect(() => {
+		common.page = windowTitle;
+	});
+</script>
 
 <header class="flex flex-wrap items-center gap-x-4 gap-y-3">
 	<div class="min-w-0 flex-1 basis-80">

@@ -19,7 +19,7 @@
 	const HEADER = /^\s*([^\s:]+):\s*(.*?)\s*$/;
 	const id = $props.id();
 
-	let hook = $state({ url: '', format: 'json' as WebhookFormat, name: '', headers: '' });
+	let hook = $state({ url: '', format: 'json' as WebhookFormat, headers: '' });
 	let loaded = $state(false);
 	let busy = $state(false);
 	let failure = $state.raw<{ error: unknown; what: string } | null>(null);
@@ -28,7 +28,7 @@
 		({ webhook }) => {
 			if (webhook !== null) {
 				const lines = Object.entries(webhook.headers).map((header) => header.join(': '));
-				hook = { ...webhook, name: webhook.cluster_name ?? '', headers: lines.join('\n') };
+				hook = { ...webhook, headers: lines.join('\n') };
 			}
 			loaded = true;
 		},
@@ -45,7 +45,7 @@
 	async function save(test: boolean) {
 		[busy, failure] = [true, null];
 		const headers = Object.fromEntries(lines.map((line) => HEADER.exec(line)?.slice(1) ?? []));
-		const webhook = { url, format: hook.format, headers, cluster_name: hook.name.trim() || null };
+		const webhook = { url, format: hook.format, headers };
 		let what = 'The settings were not saved';
 		try {
 			await putAlerts({ webhook: url === '' ? null : webhook });
@@ -73,7 +73,7 @@
 >
 	<Card title="Webhook" sub="Without a URL, no alerts are sent">
 		<div class="grid gap-3 sm:grid-cols-3">
-			<div class="sm:col-span-3">
+			<div class="sm:col-span-2">
 				<Field label="URL">
 					<Input
 						bind:value={hook.url}
@@ -85,11 +85,6 @@
 				</Field>
 			</div>
 			<Field label="Format"><Select options={FORMATS} bind:value={hook.format} /></Field>
-			<div class="sm:col-span-2">
-				<Field label="Cluster name" hint="Default: the start of the cluster’s ID">
-					<Input bind:value={hook.name} maxlength={64} placeholder="production" />
-				</Field>
-			</div>
 			<div class="sm:col-span-3">
 				<label for={id} class="mb-1 block text-sm font-medium">Headers, one per line</label>
 				<textarea

@@ -1,6 +1,7 @@
 <script lang="ts">
 	// Notifies the user of new incidents.
 	import { live } from '$lib/live/cluster.svelte';
+	import { session } from '$lib/state/session.svelte';
 	import { incidentTitle } from './incidents';
 
 	/** Incidents up to this one are known; null: the page has just been opened. */
@@ -12,9 +13,9 @@
 		if (live.cluster !== null) known = Math.max(known ?? 0, newest);
 		for (const incident of fresh) {
 			// All tabs see the incident; notifications with the same tag replace each other.
-			new Notification(`Axon: ${incidentTitle(incident)}`, {
+			new Notification(`${session.clusterName}: ${incidentTitle(incident)}`, {
 				body: incident.causes.join('. '),
-				tag: `axon-incident-${incident.id}`
+				tag: `axon-incident-${live.cluster?.id}-${incident.id}`
 			});
 		}
 	});

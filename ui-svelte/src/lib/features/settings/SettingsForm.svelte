@@ -63,6 +63,7 @@
 		confirming = false;
 		saved = await changeSettings(change);
 		form = toForm(saved);
+		session.refresh();
 		toasts.add({ tone: 'ok', title: 'Settings saved' });
 	}
 
@@ -100,7 +101,7 @@
 >
 	<Card title="Cluster">
 		<div class="space-y-3">
-			<Field label="Name" error={errors.name}>
+			<Field label="Name" hint="Shown on every page and in alerts" error={errors.name}>
 				<Input bind:value={form.name} {readonly} autocomplete="off" />
 			</Field>
 			<Checkbox

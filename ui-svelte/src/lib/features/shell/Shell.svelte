@@ -8,7 +8,6 @@
 	import ActionDialogs from '$lib/features/nodes/ActionDialogs.svelte';
 	import Announcements from './Announcements.svelte';
 	import { errorsSeen } from './errors-seen.svelte';
-	import { titlePrefix } from './health';
 	import { allowedPages, isAllowed, PAGES } from './pages';
 	import Sidebar from './Sidebar.svelte';
 	import TabBar from './TabBar.svelte';
@@ -20,7 +19,6 @@
 	import { session } from '$lib/state/session.svelte';
 	import { GLOBAL, shortcut, shortcuts } from '$lib/state/shortcuts.svelte';
 	import { theme } from '$lib/state/theme.svelte';
-	import { windowTitle } from '$lib/state/window-title.svelte';
 	import Empty from '$lib/ui/Empty.svelte';
 	import Lazy from '$lib/ui/Lazy.svelte';
 	import PageHeader from '$lib/ui/PageHeader.svelte';
@@ -34,6 +32,14 @@
 	const allowed = $derived(isAllowed(page.route.id));
 	const monitors = $derived(session.may('monitor'));
 
+	// The stream tells of a new name first, and of the ID once a node has joined.
+	const streamed = $derived(live.cluster && live.cluster.id + live.cluster.name);
+	$effect(() => {
+		if (streamed === null) return;
+		const known = untrack(() => session.me?.cluster);
+		if (known && streamed !== known.id + (known.name ?? '')) untrack(() => session.refresh());
+	});
+
 	$effect(() => (monitors ? untrack(() => live.start()) : undefined));
 	onMount(prefetch);
 
@@ -41,10 +47,6 @@
 	$effect(() => {
 		const [first] = allowedPages();
 		if (!allowed && page.route.id === '/' && first) void goto(first.href, { replaceState: true });
-	});
-
-	$effect(() => {
-		windowTitle.prefix = titlePrefix(live.cluster);
 	});
 
 	$effect(() => {

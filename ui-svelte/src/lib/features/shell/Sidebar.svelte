@@ -31,7 +31,7 @@
 			<span class="ml-auto num text-2xs text-ink-3">{live.version}</span>
 		{/if}
 	</a>
-	{#if session.may('monitor')}<div class="mt-5"><ClusterCard /></div>{/if}
+	<div class="mt-5"><ClusterCard /></div>
 	<nav class="mt-4 space-y-0.5" aria-label="Main">
 		{#each allowedPages() as { route, href, label, icon: Glyph } (href)}
 			{@const here = isWithin(route, page.route.id)}

@@ -36,8 +36,6 @@
 	}
 </script>
 
-<svelte:head><title>Sign in · Axon</title></svelte:head>
-
 <!-- It covers the page whose session has expired, with its open dialogs, and cannot be closed. -->
 <dialog
 	aria-label="Sign in"
@@ -50,7 +48,7 @@
 			<Logo />
 			<div class="min-w-0">
 				<h1 class="text-lg font-semibold tracking-tight">Sign in to Axon</h1>
-				<p class="truncate num text-xs text-ink-3">{location.host}</p>
+				<p class="num text-xs wrap-anywhere text-ink-3">{session.clusterName}</p>
 			</div>
 		</div>
 		{#if session.me !== null && !noQuorum}

@@ -10,7 +10,6 @@
 	import Moon from '@lucide/svelte/icons/moon';
 	import Search from '@lucide/svelte/icons/search';
 	import Sun from '@lucide/svelte/icons/sun';
-	import { live } from '$lib/live/cluster.svelte';
 	import { help } from '$lib/state/help.svelte';
 	import { palette } from '$lib/state/palette.svelte';
 	import { session } from '$lib/state/session.svelte';
@@ -18,12 +17,11 @@
 	import IconButton from '$lib/ui/IconButton.svelte';
 	import Menu from '$lib/ui/Menu.svelte';
 	import type { MenuItem } from '$lib/ui/types';
+	import ClusterName from './ClusterName.svelte';
 	import Connection from './Connection.svelte';
-	import { healthMark, shortId } from './health';
 	import Logo from './Logo.svelte';
 	import { allowedPages, TABS } from './pages';
 
-	const mark = $derived(healthMark(live.cluster));
 	const more: MenuItem[] = $derived([
 		...allowedPages()
 			.slice(TABS)
@@ -53,18 +51,8 @@
 	class="sticky top-0 z-10 flex items-center gap-2.5 border-b border-line bg-surface px-4 py-2 lg:hidden"
 >
 	<a href={resolve('/')} aria-label="Axon, first page" class="rounded-ctl"><Logo /></a>
-	<span class="flex min-w-0 items-center gap-1.5">
-		{#if live.cluster}
-			<span class="mark size-2 shrink-0 rounded-full {mark.dot}" aria-hidden="true"></span>
-			<span class="sr-only">{mark.word},</span>
-			<span class="truncate num text-xs text-ink-2">{shortId(live.cluster.id)}</span>
-		{:else}
-			<span class="truncate font-semibold">Axon</span>
-		{/if}
-	</span>
-	<span class="ml-auto"
-		>{#if session.may('monitor')}<Connection />{/if}</span
-	>
+	<ClusterName />
+	{#if session.may('monitor')}<Connection />{/if}
 	<span class="-mr-2 flex">
 		<IconButton icon={Search} label="Search" hint={false} onclick={() => (palette.open = true)} />
 		<Menu label="More" items={more}>

@@ -42,8 +42,3 @@ export function titlePrefix(cluster: Cluster | null): string {
 	const unhealthy = cluster?.health !== 'healthy' && level !== 'unknown';
 	return unhealthy ? `${word} · ` : '';
 }
-
-/** Returns the start of a cluster id, which is enough to distinguish clusters. */
-export function shortId(id: string): string {
-	return id.slice(0, 8);
-}
