@@ -1,11 +1,27 @@
-// Users: who has changed a key, and whether permissions are enforced.
+// Users, roles and tokens, and what ends when a user signs out.
 
 import { spawn } from 'node:child_process';
 import { join } from 'node:path';
-import { SERVER } from './cluster';
-import { enterValue } from './editor';
+import type { Page } from '@playwright/test';
+import type { Role, User } from '../../src/lib/api/access';
+import { SERVER, type Cluster } from './cluster';
+import { editor, enterValue } from './editor';
 import { expect, test, until } from './fixtures';
-import { PASSWORD, signIn } from './sign-in';
+import { enterPassword, PASSWORD, signIn, signInPage } from './sign-in';
+
+const DAY_MS = 86_400_000;
+
+const button = (page: Page, name: string) => page.getByRole('button', { name, exact: true }).last();
+
+/** Adds the administrator `ada`, and `grace`, who may only read and write. */
+async function addUsers(cluster: Cluster): Promise<void> {
+	const users = { ada: ['read', 'write', 'operator', 'admin'], grace: ['read', 'write'] };
+	for (const [name, allowed] of Object.entries(users)) {
+		const permissions = allowed.map((allow) => ({ allow }));
+		await cluster.json('PUT', `/v1/roles/${name}s`, { permissions });
+		await cluster.json('PUT', `/v1/users/${name}`, { password: PASSWORD, roles: [`${name}s`] });
+	}
+}
 
 test('users without enforced permissions are warned about', async ({ page }) => {
 	let enforced = false;
@@ -26,9 +42,7 @@ test.describe('with a user', () => {
 	test('versions and changes name who made them', async ({ page, cluster, checks }) => {
 		checks.expectStatus(401, /me$/);
 		const { revision } = await cluster.json<{ revision: number }>('PUT', '/v1/kv/config%2Fa', 1);
-		const permissions = ['read', 'write', 'operator', 'admin'].map((allow) => ({ allow }));
-		await cluster.json('PUT', '/v1/roles/all', { permissions });
-		await cluster.json('PUT', '/v1/users/ada', { password: PASSWORD, roles: ['all'] });
+		await addUsers(cluster);
 		await page.goto('/data?key=config%2Fa');
 		await signIn(page, 'ada');
 
@@ -42,6 +56,171 @@ test.describe('with a user', () => {
 		await page.goto(`/data?prefix=config%2F&at=${revision}`);
 		await page.getByRole('button', { name: 'Changes since' }).click();
 		await expect(page.getByRole('dialog').getByRole('cell', { name: 'ada' })).toBeVisible();
+	});
+
+	test('adding never overwrites, and editing never recreates @smoke', async ({
+		page,
+		cluster,
+		checks
+	}) => {
+		checks.expectStatus(401, /me$/);
+		for (const status of [404, 409]) checks.expectStatus(status, /^\/v1\/(users|roles|tokens)/);
+		await addUsers(cluster);
+		await page.goto('/access');
+		await signIn(page, 'ada');
+		const dialog = page.getByRole('dialog');
+
+		for (const [kind, name] of [
+			['user', 'grace'],
+			['role', 'graces']
+		] as const) {
+			const list = () => cluster.json<Record<string, (User | Role)[]>>('GET', `/v1/${kind}s`);
+			const before = await list();
+			await button(page, `Add ${kind}`).click();
+			await dialog.getByLabel('Name').fill(name);
+			await button(page, 'Save').click();
+			await expect(dialog.getByRole('alert')).toContainText('exists already');
+			expect(await list()).toEqual(before);
+			await button(page, 'Cancel').click();
+
+			await button(page, name).click();
+			await cluster.json('DELETE', `/v1/${kind}s/${name}`);
+			await button(page, 'Save').click();
+			await expect(dialog.getByRole('alert')).toContainText(`The ${kind} was not saved`);
+			expect((await list())[`${kind}s`]).toHaveLength(1);
+			await button(page, 'Cancel').click();
+			await expect(button(page, name)).toHaveCount(0);
+		}
+
+		await cluster.json('POST', '/v1/tokens', { user: 'ada', name: 'ci' });
+		await page.getByLabel('Name of the new token').fill('ci');
+		await button(page, 'Create token').click();
+		await expect(page.getByRole('alert')).toContainText('The token was not created');
+	});
+
+	test('a user without admin changes their password, and stays signed in @smoke', async ({
+		page,
+		context,
+		cluster,
+		checks
+	}) => {
+		checks.expectStatus(401, /me$/);
+		checks.expectStatus(403, /password$/);
+		await addUsers(cluster);
+		await cluster.json('PATCH', '/v1/settings', { name: 'shop' });
+		await page.goto('/access');
+		await expect(page).toHaveTitle(`Sign in · ${new URL(cluster.url).host} · Axon`);
+		await signIn(page, 'grace');
+		await expect(page).toHaveTitle('Access · shop · Axon');
+		const other = await context.newPage();
+		await other.goto('/settings');
+
+		const password = 'another long password';
+		await button(page, 'Change password').click();
+		await page.getByLabel('Current password').fill('a wrong password');
+		await page.getByLabel('New password', { exact: true }).fill(password);
+		await page.getByLabel('Repeat the new password').fill(password);
+		await button(page, 'Change password').click();
+		await expect(page.getByRole('alert')).toContainText('The password was not changed');
+		await page.getByLabel('Current password').fill(PASSWORD);
+		await button(page, 'Change password').click();
+		await expect(page.getByText('Password changed')).toBeVisible();
+
+		for (const tab of [page, other]) {
+			await tab.getByRole('link', { name: 'Data' }).click();
+			await expect(button(tab, 'New key')).toBeEnabled();
+			await expect(signInPage(tab)).toBeHidden();
+		}
+		await cluster.json('POST', '/v1/login', { user: 'grace', password });
+	});
+
+	test('a token warns its owner and administrators until it is rotated', async ({
+		page,
+		cluster,
+		checks
+	}) => {
+		checks.expectStatus(401, /me$/);
+		await addUsers(cluster);
+		await cluster.json('POST', '/v1/tokens', { user: 'grace', name: 'ci', expires_in_days: 30 });
+		// Without `monitor`, the page goes by the browser's clock.
+		await cluster.json('PUT', '/v1/roles/adas', { permissions: [{ allow: 'admin' }] });
+		await page.clock.setSystemTime(Date.now() + 24.5 * DAY_MS);
+		const warning = page.getByText('The token ci of grace expires in 5 days');
+
+		await page.goto('/settings');
+		await signIn(page, 'grace');
+		await expect(warning).toBeVisible();
+		await button(page, 'Dismiss').click();
+		await expect(warning).toBeHidden();
+		await page.getByRole('button', { name: /^Sign out/ }).click();
+
+		await signIn(page, 'ada');
+		await expect(warning).toBeVisible();
+		await page.getByRole('link', { name: 'Show tokens' }).click();
+		const listed = page.getByRole('list', { name: 'Tokens' }).getByRole('listitem');
+		await expect(listed).toBeInViewport();
+		await expect(listed).toContainText([/grace\/ci\s+Expires in 5 days/]);
+
+		await page.clock.setSystemTime(Date.now());
+		await button(page, 'Rotate grace/ci').click();
+		await button(page, 'Rotate').click();
+		await expect(page.getByText('Copy the token grace/ci now')).toBeVisible();
+		await expect(listed).toHaveCount(1);
+		// The previous token expires within an hour, and that is no reason to warn.
+		await expect(listed).not.toContainText('Expires');
+	});
+
+	test('drafts outlast a session, but neither a sign-out nor their user @smoke', async ({
+		page,
+		context,
+		cluster,
+		checks
+	}) => {
+		checks.expectStatus(401, /./);
+		await addUsers(cluster);
+		await cluster.put('a', 'stored');
+		const other = await context.newPage();
+		const tabs = [page, other];
+
+		const type = async () => {
+			for (const tab of tabs) {
+				await tab.goto('/data?key=a');
+				await button(tab, 'Edit').click();
+				await enterValue(tab, 'a secret');
+			}
+		};
+		const expectNoDrafts = async () => {
+			for (const tab of tabs) {
+				await expect(button(tab, 'Edit')).toBeVisible();
+				await expect(editor(tab)).toHaveCount(0);
+				expect(await tab.evaluate(() => JSON.stringify(sessionStorage))).not.toContain('secret');
+			}
+		};
+		// A new password ends the sessions of a user.
+		const expire = async () => {
+			await cluster.json('PUT', '/v1/users/grace', { password: PASSWORD });
+			await expect(async () => {
+				await page.reload();
+				await expect(signInPage(page)).toBeVisible({ timeout: 2_000 });
+			}).toPass();
+		};
+
+		await page.goto('/');
+		await signIn(page, 'grace');
+		await type();
+		await page.getByRole('button', { name: /^Sign out/ }).click();
+		await expect(signInPage(other)).toBeVisible();
+		await signIn(page, 'grace');
+		await expectNoDrafts();
+
+		await type();
+		await expire();
+		await signIn(page, 'grace');
+		for (const tab of tabs) await expect(editor(tab)).toHaveText('a secret');
+
+		await expire();
+		await enterPassword(page, 'ada');
+		await expectNoDrafts();
 	});
 });
 
