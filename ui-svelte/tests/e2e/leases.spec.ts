@@ -72,13 +72,6 @@ test('a key keeps its lease through every kind of write @smoke', async ({
 	await click('Restore version 1');
 	await has(1);
 
-	await menu(/Bulk edit/);
-	await page.getByRole('textbox', { name: 'Field' }).fill('n');
-	await page.getByRole('textbox', { name: 'New value' }).fill('3');
-	await click('Preview');
-	await click('Change 1 value');
-	await has(3);
-
 	await click('Import');
 	const buffer = Buffer.from(JSON.stringify({ key: 'leased/a', value: '{"n":4}' }));
 	await page.getByLabel('File to import').setInputFiles({ name: 'a.jsonl', mimeType: '', buffer });

@@ -1,4 +1,4 @@
-// Working with data: editing JSON, versions, the past, searching, and many values at once.
+// Working with data: editing JSON, versions, the past, and searching.
 
 import type { Page, Request } from '@playwright/test';
 import { detail, editor, enterValue, row } from './editor';
@@ -265,54 +265,6 @@ test('controls and wrapped JSON strings have the colours of the theme', async ({
 	await page.goto('/nodes');
 	await page.getByRole('button', { name: 'Add node' }).click();
 	await expect(page.getByLabel('Learner only')).toHaveCSS('appearance', 'none');
-});
-
-test('a field of all values is changed, after a preview', async ({ page, cluster }) => {
-	for (const n of [1, 2, 3]) await cluster.put(`field/${n}`, `{"limits":{"max":${n}},"n":${n}}`);
-	await cluster.put('field/text', 'no JSON');
-	await page.goto('/data?prefix=field%2F');
-	await menu(page, /Bulk edit/);
-	const dialog = page.getByRole('dialog', { name: 'Bulk edit a field' });
-	await dialog.getByRole('textbox', { name: 'Field' }).fill('limits.max');
-	await dialog.getByRole('textbox', { name: 'New value' }).fill('3');
-	await dialog.getByRole('button', { name: 'Preview' }).click();
-	await expect(dialog).toContainText('2 values would change, 1 already has this value');
-	await expect(dialog).toContainText('1 key without this field');
-	await dialog.getByRole('button', { name: 'Change 2 values' }).click();
-	await expect(dialog).toBeHidden();
-	expect(await cluster.get('field/1')).toBe('{"limits":{"max":3},"n":1}');
-	const { items } = await cluster.json<{ items: { mod_revision: number }[] }>(
-		'GET',
-		'/v1/kv?prefix=field/&limit=2'
-	);
-	expect(items[0]?.mod_revision).toBe(items[1]?.mod_revision);
-	await page.getByRole('button', { name: 'Undo' }).click();
-	await until('it is undone', async () => (await cluster.get('field/1'))?.includes('"max":1'));
-});
-
-test('a bulk edit changes a thousand values, except one that was modified since its preview', async ({
-	page,
-	cluster
-}) => {
-	for (let from = 0; from < 1_000; from += 100) {
-		const put = (_: unknown, at: number) => ({
-			put: { key: `many/${from + at}`, value: '{"n":1}' }
-		});
-		await cluster.json('POST', '/v1/txn', { success: Array.from({ length: 100 }, put) });
-	}
-	await page.goto('/data?prefix=many%2F');
-	await menu(page, /Bulk edit/);
-	await page.getByRole('textbox', { name: 'Field' }).fill('n');
-	await page.getByRole('textbox', { name: 'New value' }).fill('2');
-	await page.getByRole('button', { name: 'Preview' }).click();
-	await expect(page.getByText('1,000 values would change')).toBeVisible();
-	await cluster.put('many/500', '{"n":7}');
-	await page.getByRole('button', { name: 'Change 1,000 values' }).click();
-	await expect(page.getByRole('status').filter({ hasText: 'Changed 999' })).toContainText(
-		'1 skipped'
-	);
-	const values = await Promise.all([0, 500, 999].map((at) => cluster.get(`many/${at}`)));
-	expect(values).toEqual(['{"n":2}', '{"n":7}', '{"n":2}']);
 });
 
 test('a key of 4 KB leaves Edit within reach, and a binary value opens as hex', async ({

@@ -3,7 +3,6 @@
 	import type { Bytes } from '$lib/keys/range';
 	import DeletePrefixDialog from './bulk/DeletePrefixDialog.svelte';
 	import DeleteSelectionDialog from './bulk/DeleteSelectionDialog.svelte';
-	import EditFieldDialog from './bulk/EditFieldDialog.svelte';
 	import ExportDialog from './bulk/ExportDialog.svelte';
 	import ImportDialog from './bulk/ImportDialog.svelte';
 	import DeleteKeyDialog from './editor/DeleteKeyDialog.svelte';
@@ -60,7 +59,6 @@
 	const time = opened('time');
 	const changes = opened('changes');
 	const undo = opened('undo');
-	const editField = opened('edit_field');
 </script>
 
 <NewKeyDialog bind:open={fresh.get, fresh.set} {start} onsaved={on.onsaved} onshow={on.onshow} />
@@ -83,5 +81,4 @@
 <GoToDialog bind:open={goTo.get, goTo.set} {prefix} ongo={on.ongo} />
 <TimeDialog bind:open={time.get, time.set} ongo={on.onpast} />
 <ChangesDialog bind:open={changes.get, changes.set} {prefix} {since} onchanged={on.onchanged} />
-<EditFieldDialog bind:open={editField.get, editField.set} {prefix} ondone={on.onchanged} />
 <UndoDialog bind:open={undo.get, undo.set} {prefix} ondone={on.onchanged} />

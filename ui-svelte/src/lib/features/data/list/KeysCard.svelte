@@ -169,13 +169,8 @@
 			onselect: () => pins.toggle(prefix)
 		},
 		{
-			label: 'Bulk edit a field…',
-			separator: true,
-			disabledReason: prefixReason,
-			onselect: () => onask({ kind: 'edit_field' })
-		},
-		{
 			label: 'Undo changes…',
+			separator: true,
 			disabledReason: prefixReason,
 			onselect: () => onask({ kind: 'undo' })
 		},

@@ -7,5 +7,5 @@ export type DialogRequest =
 	| { kind: 'delete'; entry: Entry }
 	| { kind: 'delete_selection'; entries: readonly Entry[] }
 	| { kind: 'changes'; since: number }
-	| { kind: 'delete_prefix' | 'import' | 'export' | 'go_to' | 'time' | 'edit_field' | 'undo' }
+	| { kind: 'delete_prefix' | 'import' | 'export' | 'go_to' | 'time' | 'undo' }
 	| null;
