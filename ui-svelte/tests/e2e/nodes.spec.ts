@@ -378,14 +378,13 @@ test('a node is added, opened and restarted with the keyboard only', async ({ pa
 	await expect(dialog(page)).toHaveCount(0);
 	await cluster.ready(4);
 
-	const at = (await cluster.nodes()).findIndex(({ role }) => role !== 'leader') + 1;
-	for (let press = 0; press < at; press++) await page.keyboard.press('j');
-	const link = page
-		.locator('tbody[data-node]')
-		.nth(at - 1)
-		.locator('[data-row]');
+	const name = await cluster.follower();
+	const link = row(page, name).getByRole('link', { name, exact: true });
+	for (let press = 0; press < 40; press++) {
+		if (await link.evaluate((one) => one === document.activeElement)) break;
+		await page.keyboard.press('Tab');
+	}
 	await expect(link).toBeFocused();
-	const name = (await link.textContent()) ?? '';
 	await page.keyboard.press('Enter');
 	await expect(page.getByRole('heading', { level: 1 })).toHaveText(name);
 

@@ -47,14 +47,4 @@
 	{#if node.disk_low}<span class="ml-1 text-xs font-medium text-warn">low</span>{/if}
 {:else if column === 'uptime'}
 	{@render figure(uptime(node, clock.now), age, missing)}
-{:else if column === 'term'}
-	{@render figure(node.term, count, 'unknown')}
-{:else if column === 'sync'}
-	{@render figure(node.sync_p99_ms, duration, missing)}
-{:else if column === 'version'}
-	{#if node.version}<span class="num">{node.version}</span>{:else}<span class="text-ink-3"
-			>unknown</span
-		>{/if}
-{:else if column === 'pid'}
-	{@render figure(node.pid, String, '–')}
 {/if}

@@ -18,9 +18,6 @@
 
 	let { node, head, committed, window }: Props = $props();
 
-	const SHOWN = ['lag', 'heartbeat', 'cpu', 'memory', 'disk', 'uptime'];
-	const figures = COLUMNS.filter((column) => SHOWN.includes(column.id));
-
 	const notes = $derived(
 		notesOf(node, live.cluster, live.operations, (id) => live.nameOf(id), clock.now)
 	);
@@ -43,7 +40,7 @@
 		<LogLane {node} {head} {window} {committed} lastEnd={lastEnds.of(node.id)} />
 	</div>
 	<dl class="mt-2.5 grid grid-cols-3 gap-x-3 gap-y-1.5 text-xs">
-		{#each figures as column (column.id)}
+		{#each COLUMNS as column (column.id)}
 			<div class="min-w-0">
 				<dt class="text-ink-3">{column.label}</dt>
 				<dd class="font-medium"><Figure {node} column={column.id} /></dd>
