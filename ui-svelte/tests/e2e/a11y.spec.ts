@@ -12,8 +12,6 @@ const PAGES = [
 	'/nodes',
 	'/nodes/node1',
 	'/nodes/node1/logs',
-	'/nodes/node1/metrics',
-	'/nodes/node1/events',
 	'/nodes/node1/raft',
 	'/nodes/nobody',
 	'/data',

@@ -140,16 +140,6 @@ test('the list can be used with the keyboard', async ({ page, cluster }) => {
 	await expect(page.getByRole('dialog', { name: `Event ${newest?.id}` })).toBeVisible();
 });
 
-test("a node's tab has only the events of that node", async ({ page, cluster }) => {
-	await page.goto('/nodes/node1/events?kind=started');
-	const own = await list(cluster, 'kind=started&node=node1');
-	const all = await list(cluster, 'kind=started');
-	expect(all.length).toBeGreaterThan(own.length);
-	await expect(rows(page)).toHaveCount(own.length);
-	await expect(rows(page).filter({ hasText: 'node1 was started' })).toHaveCount(own.length);
-	await expect(page.getByLabel('Node', { exact: true })).toHaveCount(0);
-});
-
 test('the filters are in a sheet on a phone @phone', async ({ page }) => {
 	await page.goto('/events');
 	await page.getByRole('button', { name: 'Filters' }).click();

@@ -107,12 +107,13 @@ test('the lag, the time as leader and the length of an outage are correct after 
 	await cluster.act(restarted, 'stop');
 	await cluster.act(next, 'transfer');
 	await cluster.put('log/missed', 'x');
-	await page.goto(`/nodes/${restarted}/metrics`);
+	await page.goto('/metrics');
 	const chart = page.getByRole('figure').filter({ hasText: 'Replication lag' });
-	await expect(chart).toContainText(/(now|:) unknown/);
+	await expect(chart).toContainText(new RegExp(`${restarted}: (now )?unknown`));
 	await cluster.act(restarted, 'start');
-	await expect(chart).toContainText('now 0');
-	const highest = Number(/highest (\d+)/.exec((await chart.textContent()) ?? '')?.[1]);
+	await expect(chart).toContainText(`${restarted}: now 0`);
+	const summary = new RegExp(`${restarted}: .*?highest (\\d+)`);
+	const highest = Number(summary.exec((await chart.textContent()) ?? '')?.[1]);
 	expect(highest).toBeLessThan(kept);
 
 	const frozen = await followers(cluster);

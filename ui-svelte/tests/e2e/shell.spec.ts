@@ -9,8 +9,6 @@ const ROUTES: { path: string; title: RegExp }[] = [
 	{ path: '/nodes', title: /^Nodes/ },
 	{ path: '/nodes/node1', title: /node1/ },
 	{ path: '/nodes/node1/logs', title: /node1/ },
-	{ path: '/nodes/node1/metrics', title: /node1/ },
-	{ path: '/nodes/node1/events', title: /node1/ },
 	{ path: '/nodes/node1/raft', title: /node1/ },
 	{ path: '/data', title: /^Data/ },
 	{ path: '/data?prefix=config%2F&read=local', title: /^Data/ },

@@ -9,10 +9,10 @@ import { rangeMs } from './scale';
 /** The shortest period: ten samples. */
 const PERIOD_MS_MIN = 10_000;
 
-const hasPeriods = () => page.route.id?.endsWith('/metrics') === true;
+const hasPeriods = () => page.route.id === '/metrics';
 
 class Sync {
-	/** The absolute range in the URL. Only the pages of metrics have one: the Overview shows the present. */
+	/** The absolute range in the URL. Only Metrics has one: the Overview shows the present. */
 	readonly period: Period | null = $derived.by(() => {
 		const time = (name: string) => /^\d{1,14}$/.exec(page.url.searchParams.get(name) ?? '')?.[0];
 		const [from, to] = [Number(time('from')), Number(time('to'))];

@@ -12,12 +12,10 @@
 	interface Props {
 		filter: Filter;
 		onchange: (change: Partial<Filter>) => void;
-		/** Only events of this node are listed, so there is no node filter. */
-		node?: string | undefined;
 		/** Stacks the filters vertically, for a sheet. */
 		stacked?: boolean;
 	}
-	let { filter, onchange, node, stacked = false }: Props = $props();
+	let { filter, onchange, stacked = false }: Props = $props();
 
 	const ALL = '';
 	const severities = [
@@ -65,15 +63,13 @@
 		onchange={(event) =>
 			onchange({ severity: (event.currentTarget.value || null) as Severity | null })}
 	/>
-	{#if node === undefined}
-		<Select
-			label="Node"
-			class={box}
-			options={nodes}
-			value={filter.node ?? ALL}
-			onchange={(event) => onchange({ node: event.currentTarget.value || null })}
-		/>
-	{/if}
+	<Select
+		label="Node"
+		class={box}
+		options={nodes}
+		value={filter.node ?? ALL}
+		onchange={(event) => onchange({ node: event.currentTarget.value || null })}
+	/>
 	<Select
 		label="Time"
 		class={box}

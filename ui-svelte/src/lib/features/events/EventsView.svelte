@@ -1,5 +1,5 @@
 <script lang="ts">
-	// The events of all nodes or of one. The filter is in the URL, new events are added at the top, and
+	// The list of events. The filter is in the URL, new events are added at the top, and
 	// scrolling loads older ones.
 	import ArrowUp from '@lucide/svelte/icons/arrow-up';
 	import ListTree from '@lucide/svelte/icons/list-tree';
@@ -36,9 +36,6 @@
 		type Filter
 	} from './filter';
 
-	/** Only events about or by this node. */
-	let { node }: { node?: string | undefined } = $props();
-
 	const ROW = 48;
 	/** Beyond this scroll position new events are held back, so that the visible rows do not move. */
 	const TOP_PX = ROW / 2;
@@ -46,7 +43,7 @@
 	const params = $derived(page.url.searchParams);
 	let before: Filter = NO_FILTER;
 	const filter = $derived.by(() => {
-		const next = { ...parseFilter(params), ...(node === undefined ? {} : { node }) };
+		const next = parseFilter(params);
 		// The URL also has the open event; opening one must not reload the list.
 		return (before = sameFilter(before, next) ? before : next);
 	});
@@ -74,7 +71,7 @@
 	});
 
 	function show(next: Filter, event: number | null, replaceState: boolean) {
-		const query = filterParams(node === undefined ? next : { ...next, node: null });
+		const query = filterParams(next);
 		if (event !== null) query.set('event', String(event));
 		const address = query.size > 0 ? `?${query}` : page.url.pathname;
 		void goto(address, { replaceState, keepFocus: true, noScroll: true });
@@ -124,7 +121,7 @@
 	shortcut('j', 'Next event', () => list?.focusRow((active ?? -1) + 1));
 	shortcut('k', 'Previous event', () => list?.focusRow((active ?? 1) - 1));
 
-	const set = $derived(conditions(node === undefined ? filter : { ...filter, node: null }));
+	const set = $derived(conditions(filter));
 	const filtered = $derived(set > 0 || filter.q !== '');
 	const failed = $derived(feed?.state === 'failed' ? (feed.error?.message ?? '') : null);
 </script>
@@ -141,7 +138,7 @@
 		class="min-w-40 flex-1 sm:max-w-72"
 	/>
 	<div class="contents max-sm:hidden">
-		<EventFilters {filter} {node} onchange={change} />
+		<EventFilters {filter} onchange={change} />
 	</div>
 	<Button class="sm:hidden" icon={SlidersHorizontal} onclick={() => (filtering = true)}>
 		Filters{set > 0 ? ` (${set})` : ''}
@@ -168,9 +165,7 @@
 
 <Card flush class="relative">
 	<div
-		class={node === undefined
-			? 'h-[max(22rem,calc(100dvh-21rem-var(--banners)))] lg:h-[max(24rem,calc(100dvh-13rem-var(--banners)))]'
-			: 'h-[max(22rem,calc(100dvh-26rem-var(--banners)))] lg:h-[max(24rem,calc(100dvh-18.5rem-var(--banners)))]'}
+		class="h-[max(22rem,calc(100dvh-21rem-var(--banners)))] lg:h-[max(24rem,calc(100dvh-13rem-var(--banners)))]"
 		onscrollcapture={(event) => {
 			if (event.target instanceof Element) scrolled = event.target.scrollTop > TOP_PX;
 		}}
@@ -202,13 +197,13 @@
 				items={feed.events}
 				rowHeight={ROW}
 				key={(event) => event.id}
-				label={node === undefined ? 'Events' : `Events of ${node}`}
+				label="Events"
 				onEndReached={() => feed?.older()}
 				onopen={select}
 			>
 				{#snippet row(event)}
 					<div class="flex h-full items-center border-b border-line px-2">
-						<EventRow {event} node={node === undefined} onselect={select} />
+						<EventRow {event} onselect={select} />
 					</div>
 				{/snippet}
 			</VirtualList>
@@ -239,7 +234,7 @@
 </Card>
 
 <Sheet bind:open={filtering} title="Filters">
-	<EventFilters {filter} {node} onchange={change} stacked />
+	<EventFilters {filter} onchange={change} stacked />
 	{#snippet footer()}
 		<Button variant="primary" onclick={() => (filtering = false)}>Show events</Button>
 	{/snippet}

@@ -15,8 +15,6 @@
 	const tabs = $derived([
 		{ href: resolve(`/nodes/${id}`), label: 'Summary' },
 		{ href: resolve(`/nodes/${id}/logs`), label: 'Logs' },
-		{ href: resolve(`/nodes/${id}/metrics`), label: 'Metrics' },
-		{ href: resolve(`/nodes/${id}/events`), label: 'Events' },
 		{ href: resolve(`/nodes/${id}/raft`), label: 'Raft view' }
 	]);
 </script>
