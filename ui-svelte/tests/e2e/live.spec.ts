@@ -230,7 +230,8 @@ test.describe('failures', () => {
 			await expect(page.getByRole('heading', { level: 1, name })).toBeVisible();
 			await expect(page.getByText(/^Launcher not responding since \d/)).toBeVisible();
 		}
-		await page.getByRole('button', { name: 'Add node' }).click();
+		await page.keyboard.press('ControlOrMeta+k');
+		await page.getByRole('option', { name: 'Add node' }).click();
 		await expect(page.getByRole('dialog', { name: 'Add node' })).toBeVisible();
 		await page.keyboard.press('Escape');
 		await expect(row(page, 'node1')).toBeVisible();

@@ -50,13 +50,6 @@ test('shows a chart as a table', async ({ page }) => {
 	await expect(table).toHaveCount(0);
 });
 
-test('opens the dialog for adding a node', async ({ page }) => {
-	await page.goto('/');
-	await expect(health(page)).toContainText('Healthy');
-	await page.getByRole('button', { name: 'Add node' }).click();
-	await expect(page.getByRole('dialog', { name: 'Add node' })).toBeVisible();
-});
-
 test('shows the latest events, and links to the others', async ({ page, cluster }) => {
 	await page.goto('/');
 	const events = page.getByRole('region', { name: 'Events' });

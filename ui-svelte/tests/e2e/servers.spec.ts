@@ -127,8 +127,8 @@ test.describe('on three servers', () => {
 			await expect(page.getByRole('button', { name: /Add node|restart|backup/ })).toHaveCount(0);
 		}
 		await open(page, 'Nodes');
-		await button(page, 'Actions on n2').click();
-		await expect(page.getByRole('menuitem')).toHaveText(['Open', 'View logs']);
+		await expect(node(page, 'n2')).toBeVisible();
+		await expect(button(page, 'Actions on n2')).toHaveCount(0);
 	});
 
 	test('an operator promotes, transfers to and removes a member', async ({ page, servers }) => {
@@ -158,6 +158,10 @@ test.describe('on three servers', () => {
 		await button(page, 'Decommission n4').click();
 		await expect(node(page, 'n4')).toBeHidden({ timeout: 30_000 });
 		await servers.kill('n4');
+
+		await node(page, 'n2').getByRole('link', { name: 'n2' }).click();
+		const tabs = page.getByRole('navigation', { name: 'Node n2' }).getByRole('link');
+		await expect(tabs).toHaveText(['Summary', 'Raft view']);
 	});
 
 	test('an operator loses the leader, then the quorum, and reads the incident', async ({
@@ -230,9 +234,8 @@ test.describe('on three servers', () => {
 		await incident.getByRole('button', { name: 'Changed keys' }).click();
 		await expect(page.getByRole('row', { name: /etcd\/during Created .* ops/ })).toBeVisible();
 		await page.keyboard.press('Escape');
-		await incident.getByRole('link', { name: `Log of ${leader}` }).click();
-		await expect(page.getByText(/journalctl .*--since @\d+ --until @\d+/)).toBeVisible();
-		await page.goBack();
+		// Only a launcher has logs.
+		await expect(incident.getByRole('link')).toHaveText(['Charts']);
 
 		await incident.getByRole('link', { name: 'Charts' }).click();
 		const chart = page.getByRole('figure').first();

@@ -66,9 +66,7 @@
 		>
 	{:else if live.nodes.length === 0}
 		<Card>
-			<Empty icon={Server} title="No nodes yet" text="Add a node to create the cluster.">
-				<Button variant="primary" icon={Plus} onclick={openAddNode}>Add first node</Button>
-			</Empty>
+			<Empty icon={Server} title="No nodes yet" text="Add a node to create the cluster." />
 		</Card>
 	{:else}
 		<Card flush class="max-md:hidden">

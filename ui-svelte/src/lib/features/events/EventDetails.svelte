@@ -2,6 +2,7 @@
 	// All fields of an event, with links to related pages.
 	import { resolve } from '$app/paths';
 	import type { Event } from '$lib/api/types';
+	import { canOpenLog } from '$lib/features/logs/access';
 	import { dateTime } from '$lib/format/time';
 	import { live } from '$lib/live/cluster.svelte';
 	import Age from '$lib/ui/Age.svelte';
@@ -54,7 +55,9 @@
 		<dd class="flex flex-wrap gap-x-4 gap-y-1">
 			{#if known}
 				<a class="num {link}" href={resolve('/nodes/[id]', { id: event.node })}>{event.node}</a>
-				<a class={link} href={resolve('/nodes/[id]/logs', { id: event.node })}>Logs</a>
+				{#if canOpenLog(live.node(event.node))}
+					<a class={link} href={resolve('/nodes/[id]/logs', { id: event.node })}>Logs</a>
+				{/if}
 			{:else}
 				<span class="num">{event.node}</span>
 				<span class="text-ink-3">removed</span>

@@ -187,9 +187,7 @@
 				text={filtered
 					? 'No stored event matches. New matching events appear here.'
 					: 'Changes in the cluster and requested actions appear here.'}
-			>
-				{#if filtered}<Button onclick={() => change(NO_FILTER)}>Clear filter</Button>{/if}
-			</Empty>
+			/>
 		{:else}
 			<VirtualList
 				bind:this={list}

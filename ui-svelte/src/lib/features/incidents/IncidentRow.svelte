@@ -6,6 +6,7 @@
 	import { acknowledge } from '$lib/api/incidents';
 	import type { Event, Incident } from '$lib/api/types';
 	import EventRow from '$lib/features/events/EventRow.svelte';
+	import { canOpenLog } from '$lib/features/logs/access';
 	import { dateTime, moment } from '$lib/format/time';
 	import { clock } from '$lib/live/clock.svelte';
 	import { live } from '$lib/live/cluster.svelte';
@@ -31,7 +32,7 @@
 	const period = $derived(periodAround(incident, clock.now));
 	/** The nodes whose logs tell about it. */
 	const logged = $derived(
-		live.nodes.filter(({ id }) => incident.node === null || incident.node === id)
+		live.nodes.filter(canOpenLog).filter(({ id }) => incident.node === null || incident.node === id)
 	);
 	const resolved = $derived(incident.ended !== null);
 	const Mark = $derived(

@@ -42,9 +42,6 @@
 		{#if removed}
 			<Button href={resolve(`/events?node=${encodeURIComponent(name)}`)}>Events of {name}</Button>
 		{/if}
-		{#each live.nodes as node (node.id)}
-			<Button href={resolve(`/nodes/${node.id}`)}><span class="num">{node.id}</span></Button>
-		{/each}
 		<Button variant="primary" href={resolve('/nodes')}>All nodes</Button>
 	</Empty>
 </div>

@@ -72,10 +72,10 @@
 					onclick={() => void ask(action)}>{ACTION_LABEL[action]}</Button
 				>
 			{/each}
-			<NodeMenu {node} pages={false} />
+			<NodeMenu {node} except={mainActions} />
 		{/snippet}
 	</PageHeader>
 	{#if hasNotes(notes)}
-		<div class="card px-4 py-3"><NodeNotes {node} /></div>
+		<div class="card px-4 py-3"><NodeNotes {node} except={mainActions} /></div>
 	{/if}
 </div>

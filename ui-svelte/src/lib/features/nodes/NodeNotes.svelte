@@ -1,7 +1,9 @@
 <!-- Notes on a node: a diagnosis, a different view of the leader, and its running operation. -->
 <script lang="ts">
 	import { resolve } from '$app/paths';
+	import type { Action } from '$lib/api/nodes';
 	import type { Node } from '$lib/api/types';
+	import { canOpenLog } from '$lib/features/logs/access';
 	import { currentStep, operationTitle } from '$lib/features/operations/labels';
 	import { clock } from '$lib/live/clock.svelte';
 	import { live } from '$lib/live/cluster.svelte';
@@ -15,7 +17,13 @@
 	import { ACTION_LABEL } from './availability';
 	import { notesOf } from './notes';
 
-	let { node }: { node: Node } = $props();
+	type Props = {
+		node: Node;
+		/** Actions that have a button elsewhere. */
+		except?: readonly Action[] | undefined;
+	};
+
+	let { node, except = [] }: Props = $props();
 
 	const { diagnosis, differs, operation } = $derived(
 		notesOf(node, live.cluster, live.operations, live.nameOf.bind(live), clock.now)
@@ -48,11 +56,11 @@
 							role="region"
 							aria-label="Last log lines">{diagnosis.lines.join('\n')}</pre>
 					</details>
-				{:else}
+				{:else if canOpenLog(node)}
 					<a class="text-accent underline" href={resolve(`/nodes/${node.id}/logs`)}>Show log</a>
 				{/if}
 			</div>
-			{#if diagnosis.remedy && session.may('operator')}
+			{#if diagnosis.remedy && !except.includes(diagnosis.remedy) && session.may('operator')}
 				{@const { remedy } = diagnosis}
 				<Button
 					size="sm"

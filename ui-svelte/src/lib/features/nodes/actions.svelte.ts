@@ -83,9 +83,11 @@ export async function openAction(action: Action, name: string): Promise<void> {
 }
 
 /** Returns the items of a node's menu. Unavailable actions are disabled, with the reason. */
-export function nodeActions(node: Node): MenuItem[] {
+export function nodeActions(node: Node, except: readonly Action[] = []): MenuItem[] {
 	if (!session.may('operator')) return [];
-	return actionsOn(node).map((action) => ({
+
+	const actions = actionsOn(node).filter((action) => !except.includes(action));
+	return actions.map((action) => ({
 		label: ACTION_LABEL[action],
 		icon: ICON[action],
 		danger: action === 'decommission' || action === 'kill',

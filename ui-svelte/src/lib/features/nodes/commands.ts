@@ -1,6 +1,5 @@
 // What an operator runs where no launcher does.
 
-import { HOST } from '$lib/api/credentials';
 import type { Node } from '$lib/api/types';
 import { session } from '$lib/state/session.svelte';
 
@@ -18,12 +17,4 @@ export function joinCommand(nodes: readonly Node[], join: string): string {
 export function restartCommand({ id, address, role, pid }: Node): string {
 	const stop = role === null || pid === null ? '' : `kill ${pid}\n`;
 	return `${stop}axon-server run --name ${id} --data-dir DIR --listen ${address} ...`;
-}
-
-/** Returns the command that shows the log of a node under systemd. Times are milliseconds since 1970. */
-export function logCommand(since: number | undefined, until: number | undefined): string {
-	const program = HOST === 'service' ? '--unit SERVICE' : '_COMM=axon-server';
-	const at = (ms: number) => `@${Math.round(ms / 1_000)}`;
-	const from = since === undefined ? '--follow' : `--since ${at(since)}`;
-	return `journalctl ${program} ${from}${until === undefined ? '' : ` --until ${at(until)}`}`;
 }

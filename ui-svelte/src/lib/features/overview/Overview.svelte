@@ -64,9 +64,6 @@
 		{/snippet}
 		{#snippet actions()}
 			<RangeSwitch />
-			{#if session.may('operator')}<Button variant="primary" icon={Plus} onclick={openAddNode}
-					>Add node</Button
-				>{/if}
 		{/snippet}
 	</PageHeader>
 

@@ -1,6 +1,7 @@
 <script lang="ts">
 	import { resolve } from '$app/paths';
 	import { page } from '$app/state';
+	import { canOpenLog } from '$lib/features/logs/access';
 	import NodeHeader from '$lib/features/nodes/NodeHeader.svelte';
 	import NoSuchNode from '$lib/features/nodes/NoSuchNode.svelte';
 	import { live } from '$lib/live/cluster.svelte';
@@ -14,7 +15,7 @@
 	const node = $derived(live.node(id));
 	const tabs = $derived([
 		{ href: resolve(`/nodes/${id}`), label: 'Summary' },
-		{ href: resolve(`/nodes/${id}/logs`), label: 'Logs' },
+		...(canOpenLog(node) ? [{ href: resolve(`/nodes/${id}/logs`), label: 'Logs' }] : []),
 		{ href: resolve(`/nodes/${id}/raft`), label: 'Raft view' }
 	]);
 </script>

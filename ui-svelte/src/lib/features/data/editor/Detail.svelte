@@ -5,6 +5,7 @@
 	import Plus from '@lucide/svelte/icons/plus';
 	import Radio from '@lucide/svelte/icons/radio';
 	import SearchX from '@lucide/svelte/icons/search-x';
+	import Terminal from '@lucide/svelte/icons/terminal';
 	import Trash2 from '@lucide/svelte/icons/trash-2';
 	import X from '@lucide/svelte/icons/x';
 	import { bytes } from '$lib/format/bytes';
@@ -20,7 +21,6 @@
 	import Copy from '$lib/ui/Copy.svelte';
 	import Empty from '$lib/ui/Empty.svelte';
 	import IconButton from '$lib/ui/IconButton.svelte';
-	import Menu from '$lib/ui/Menu.svelte';
 	import { save } from '$lib/ui/save';
 	import Segmented from '$lib/ui/Segmented.svelte';
 	import Skeleton from '$lib/ui/Skeleton.svelte';
@@ -143,13 +143,7 @@
 						if (value !== null) save(new Blob([value.slice()]), fileName(open.key));
 					}}
 				/>
-				<Menu
-					label="More"
-					items={[
-						{ label: 'Copy as curl', onselect: copyCurl },
-						{ label: 'Reload', onselect: () => void open.load() }
-					]}
-				/>
+				<IconButton icon={Terminal} label="Copy as curl" onclick={copyCurl} />
 			</span>
 		</div>
 		<div class="min-h-24 flex-1 overflow-hidden">

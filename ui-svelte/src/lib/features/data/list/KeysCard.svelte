@@ -2,7 +2,6 @@
 	// The card with the key list: search, rows and position.
 	import { untrack, type Snippet } from 'svelte';
 	import Database from '@lucide/svelte/icons/database';
-	import Plus from '@lucide/svelte/icons/plus';
 	import Search from '@lucide/svelte/icons/search';
 	import TextSearch from '@lucide/svelte/icons/text-search';
 	import Trash2 from '@lucide/svelte/icons/trash-2';
@@ -21,7 +20,6 @@
 	import Kbd from '$lib/ui/Kbd.svelte';
 	import Menu from '$lib/ui/Menu.svelte';
 	import Skeleton from '$lib/ui/Skeleton.svelte';
-	import { toasts } from '$lib/ui/toasts.svelte';
 	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
 	import type { DialogRequest } from './dialog-request';
 	import type { Find } from './find.svelte';
@@ -136,15 +134,6 @@
 		}
 	}
 
-	async function copyLink() {
-		try {
-			await navigator.clipboard.writeText(location.href);
-			toasts.add({ tone: 'ok', title: 'Link copied' });
-		} catch {
-			toasts.add({ tone: 'crit', title: 'Could not copy', text: location.href });
-		}
-	}
-
 	function onkeydown(event: KeyboardEvent) {
 		if (event.key === 'ArrowDown') {
 			event.preventDefault();
@@ -162,7 +151,6 @@
 	);
 	const menu = $derived([
 		{ label: 'Go to key…', disabledReason: readReason, onselect: () => onask({ kind: 'go_to' }) },
-		{ label: 'Copy link to this view', onselect: () => void copyLink() },
 		{
 			label: pins.has(prefix) ? 'Unpin this prefix' : 'Pin this prefix',
 			disabledReason: prefix.length === 0 ? 'Choose a prefix first' : null,
@@ -277,14 +265,7 @@
 			<Empty
 				icon={Database}
 				title={prefix.length === 0 ? 'No keys yet' : `No keys under ${display(prefix).text}`}
-			>
-				<Button
-					variant="primary"
-					icon={Plus}
-					disabledReason={writeReason}
-					onclick={() => onask({ kind: 'new', start: prefix })}>New key</Button
-				>
-			</Empty>
+			/>
 		</div>
 	{:else}
 		<KeyTable

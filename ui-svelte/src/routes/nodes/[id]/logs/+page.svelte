@@ -3,10 +3,8 @@
 	import { page } from '$app/state';
 	import { parseFilter } from '$lib/features/events/filter';
 	import LogsView from '$lib/features/logs/LogsView.svelte';
-	import { logCommand } from '$lib/features/nodes/commands';
 	import { live } from '$lib/live/cluster.svelte';
 	import { session } from '$lib/state/session.svelte';
-	import Command from '$lib/ui/Command.svelte';
 	import Empty from '$lib/ui/Empty.svelte';
 
 	const id = $derived(page.params.id ?? '');
@@ -17,9 +15,7 @@
 
 {#if !live.node(id)?.managed}
 	<div class="card">
-		<Empty icon={ScrollText} title="The log of {id} is on its machine" text="Under systemd, run:">
-			<Command text={logCommand(since, until)} label="Copy command" />
-		</Empty>
+		<Empty icon={ScrollText} title="The log of {id} is on its machine" />
 	</div>
 {:else if session.may('operator')}
 	{#key id}<LogsView {id} {since} {until} />{/key}
