@@ -1,6 +1,6 @@
 // Working with data: editing JSON, versions, the past, and searching.
 
-import type { Page, Request } from '@playwright/test';
+import type { Locator, Page, Request } from '@playwright/test';
 import { detail, editor, enterValue, row } from './editor';
 import { expect, test, until, type Cluster } from './fixtures';
 import { prefetched } from './prefetch';
@@ -265,6 +265,38 @@ test('controls and wrapped JSON strings have the colours of the theme', async ({
 	await page.goto('/nodes');
 	await page.getByRole('button', { name: 'Add node' }).click();
 	await expect(page.getByLabel('Learner only')).toHaveCSS('appearance', 'none');
+});
+
+test('production and staging stay apart wherever their keys are shortened', async ({
+	page,
+	cluster
+}) => {
+	const rest = 'checkout-service/payment-provider/limits/max_items_per_order_and_customer';
+	const { revision } = await cluster.json<{ revision: number }>('GET', '/v1/revision');
+	const { id } = await cluster.json<{ id: string }>('POST', '/v1/leases', { ttl: 600 });
+	for (const stage of ['production', 'staging']) {
+		await cluster.json('PUT', `/v1/kv/apart/${stage}/${rest}?lease=${id}`, 1);
+	}
+	const expectApart = async (parent: Locator) => {
+		for (const start of ['pr', 'st']) {
+			const path = parent.locator(`[data-above*="/${start}"], [data-above^="${start}"]`).first();
+			await expect(path).toBeVisible();
+			const isClipped = await path.evaluate((one) => one.scrollWidth > one.clientWidth + 1);
+			expect(isClipped).toBe(false);
+		}
+	};
+
+	for (const width of [320, 820]) {
+		await page.setViewportSize({ width, height: 800 });
+		for (const path of ['/data?prefix=apart', `/data/watch?from=${revision + 1}`, '/leases']) {
+			await page.goto(path);
+			await expectApart(page.getByRole('main'));
+		}
+		await page.keyboard.press('ControlOrMeta+k');
+		await page.getByRole('combobox', { name: /^Search pages/ }).fill('apart/');
+		await expectApart(page.getByRole('listbox'));
+	}
+	await cluster.json('DELETE', `/v1/leases/${id}`);
 });
 
 test('a key of 4 KB leaves Edit within reach, and a binary value opens as hex', async ({

@@ -2,8 +2,8 @@
 import { bytes } from '$lib/format/bytes';
 import { count, plural } from '$lib/format/count';
 import { SIZE } from '$lib/format/exact';
-import { display } from '$lib/format/key';
 import { sentence } from '$lib/format/sentence';
+import { keyLabel } from '$lib/keys/shorten';
 import { decodeText } from './base64';
 import { ApiError } from './client';
 
@@ -50,7 +50,7 @@ function quotaText(details: ApiError['details'], limit: number): string {
 	const encoding = details['key_encoding'] === 'base64' ? 'base64' : undefined;
 	const prefix = decodeText(String(details['prefix'] ?? ''), encoding);
 
-	const scope = prefix.length === 0 ? 'The store' : `The prefix ${display(prefix).text}`;
+	const scope = prefix.length === 0 ? 'The store' : `The prefix ${keyLabel(prefix)}`;
 	const amount = details['what'] === 'keys' ? plural(limit, 'key') : SIZE.format(limit);
 	return `${scope} is limited to ${amount}. Delete keys, or ask an operator to raise the quota.`;
 }

@@ -1,10 +1,10 @@
 <script lang="ts">
-	// A key. Its parent path is dimmed. Where space is short, each part loses its middle, the path first: similar
-	// keys mostly differ at the end. On a phone the path has a line of its own.
-	import { keyParts } from './preview';
+	// A key, shortened to fit its line. Its parent path is dimmed.
+	import { keyParts, LABEL_CHARACTERS_MAX, nameBelow, shorten } from './shorten';
 
 	type Props = {
 		bytes: Uint8Array;
+		/** Whether it may take several lines. */
 		wrap?: boolean | undefined;
 		/** The prefix of the list, which need not be repeated. */
 		prefix?: Uint8Array | undefined;
@@ -12,30 +12,45 @@
 
 	let { bytes, wrap = false, prefix }: Props = $props();
 
-	/** The characters at the end of a part that are never truncated. */
-	const END = /.{0,8}$/su;
+	/** Layout rounds widths to fractions of a pixel. */
+	const ROUNDING_PX = 0.5;
 
-	const parts = $derived(keyParts(bytes, prefix));
+	let available = $state<DOMRectReadOnly>();
+	let needed = $state<DOMRectReadOnly>();
+
+	const name = $derived(nameBelow(bytes, prefix));
+	const short = $derived.by(() => {
+		if (wrap) return shorten(name, LABEL_CHARACTERS_MAX);
+		if (!available || !needed?.width) return name;
+
+		// The font has a fixed width.
+		const share = (available.width + ROUNDING_PX) / needed.width;
+		return shorten(name, Math.floor([...name].length * share));
+	});
+	const isShortened = $derived(short !== name);
+	const whole = $derived(keyParts(name));
+	const shown = $derived(keyParts(short));
 </script>
 
-{#snippet part(text: string, look: string)}
-	{@const at = Math.max(0, text.length - 16) + text.slice(-16).search(END)}
-	<span class="flex max-w-full min-w-0 overflow-hidden {look}"
-		><span class="truncate whitespace-pre">{text.slice(0, at)}</span><span class="shrink-0"
-			>{text.slice(at)}</span
-		></span
-	>
-{/snippet}
-
 {#if wrap}
-	<span class="num break-all"
-		><span class="font-normal text-ink-3">{parts.above}</span>{parts.own}</span
+	<span class="num break-all" title={isShortened ? name : undefined}
+		><span class="font-normal text-ink-3">{shown.above}</span>{shown.own}</span
 	>
 {:else}
-	<span class="flex min-w-0 num whitespace-pre max-sm:flex-col"
-		>{#if parts.above !== ''}{@render part(
-				parts.above,
-				'shrink-[100] text-ink-3'
-			)}{/if}{@render part(parts.own, 'font-medium')}</span
+	<!-- The whole name stays in the page, to be measured, found, copied and read aloud. -->
+	<span
+		class="relative block min-w-0 overflow-clip num whitespace-pre"
+		title={isShortened ? name : undefined}
+		bind:contentRect={available}
+		><span class="block w-max {isShortened ? 'opacity-0' : ''}" bind:contentRect={needed}
+			><span class="font-normal text-ink-3">{whole.above}</span><span class="font-medium"
+				>{whole.own}</span
+			></span
+		>{#if isShortened}<span
+				class="pointer-events-none absolute inset-0 font-medium before:font-normal before:text-ink-3 before:content-[attr(data-above)] after:content-[attr(data-own)]"
+				data-above={shown.above}
+				data-own={shown.own}
+				aria-hidden="true"
+			></span>{/if}</span
 	>
 {/if}

@@ -1,23 +1,9 @@
-/** Formats keys and values for one line. */
+/** Formats values for one line. */
 import type { Entry } from '$lib/api/kv';
 import { asText, display } from '$lib/format/key';
 import { hexDigits } from './hex';
 
 const HEX_BYTES = 12;
-
-/**
- * Splits a key at its last slash. With `prefix`, the part that all keys of the list have in common is left out:
- * everything up to the last slash of the prefix.
- */
-export function keyParts(key: Uint8Array, prefix?: Uint8Array): { above: string; own: string } {
-	const common = prefix === undefined ? '' : display(prefix).text.replace(/[^/]*$/, '');
-	const whole = display(key).text;
-	const text =
-		whole.length > common.length && whole.startsWith(common) ? whole.slice(common.length) : whole;
-	// A slash at the end belongs to the last part.
-	const at = text.slice(0, -1).lastIndexOf('/') + 1;
-	return { above: text.slice(0, at), own: text.slice(at) };
-}
 
 /** Bytes of a value that fit on one line. */
 const LINE_BYTES = 160;

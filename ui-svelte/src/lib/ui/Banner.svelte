@@ -38,7 +38,7 @@
 >
 	<Glyph class={`size-5 shrink-0 ${LOOK[tone].title}`} aria-hidden="true" />
 	<div class="min-w-0 flex-1 basis-56">
-		<p class={`font-semibold ${LOOK[tone].title}`}>{title}</p>
+		<p class={`font-semibold wrap-anywhere ${LOOK[tone].title}`}>{title}</p>
 		{#if children}<div class="text-sm text-ink-2">{@render children()}</div>{/if}
 	</div>
 	{#if actions}<div class="flex flex-wrap gap-2">{@render actions()}</div>{/if}

@@ -24,7 +24,7 @@
 		<div
 			class={`flex flex-wrap items-center gap-x-3 gap-y-1 ${flush ? 'px-4 pt-3.5 pb-2.5' : 'mb-2.5'}`}
 		>
-			{#if title}<h2 {id} class="font-medium">{title}</h2>{/if}
+			{#if title}<h2 {id} class="font-medium wrap-anywhere">{title}</h2>{/if}
 			{#if sub}<span class="text-xs text-ink-3">{sub}</span>{/if}
 			{#if actions}<div class="ml-auto flex items-center gap-2">{@render actions()}</div>{/if}
 		</div>

@@ -75,7 +75,7 @@
 					{#if phoneCaption}
 						<p class="text-xs wrap-anywhere text-ink-3 sm:hidden">{phoneCaption}</p>
 					{/if}
-					<h2 id="{id}-title" class="line-clamp-3 text-lg font-semibold tracking-tight break-words">
+					<h2 id="{id}-title" class="text-lg font-semibold tracking-tight break-words">
 						{title}
 					</h2>
 					{#if description}

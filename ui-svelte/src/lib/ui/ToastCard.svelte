@@ -35,7 +35,7 @@
 >
 	<Glyph class={`mt-0.5 size-4 shrink-0 ${COLOUR[toast.tone]}`} aria-hidden="true" />
 	<div class="min-w-0 flex-1">
-		<p class="line-clamp-3 pr-6 font-medium break-words">{toast.title}</p>
+		<p class="pr-6 font-medium break-words">{toast.title}</p>
 		{#if toast.text}<p class="mt-0.5 break-words text-ink-2">{toast.text}</p>{/if}
 		{#if toast.href || toast.action}
 			<div class="mt-2 flex flex-wrap gap-2">

@@ -13,6 +13,7 @@
 	import { display } from '$lib/format/key';
 	import { keyId, type Bytes } from '$lib/keys/range';
 	import { readOnlyReason } from '$lib/keys/read-only';
+	import { keyLabel } from '$lib/keys/shorten';
 	import { dataHref, parseViewState, watchHref, type ViewState } from '$lib/keys/url';
 	import { prefs } from '$lib/state/prefs.svelte';
 	import { ALL_KEYS, session } from '$lib/state/session.svelte';
@@ -178,7 +179,7 @@
 
 	async function saved(key: Bytes, revision: number) {
 		drafts.delete(keyId(key));
-		const title = `Saved ${display(key).text}`;
+		const title = `Saved ${keyLabel(key)}`;
 		toasts.add({ tone: 'ok', title, text: `Revision ${count(revision)}` });
 		if (openId === keyId(key)) void openKey?.load();
 		else void go({ key });
@@ -326,7 +327,7 @@
 		</Sheet>
 	{/if}
 	{#if openKey !== null && !detailFits.current}
-		<Sheet open title={display(openKey.key).text} onclose={close}>
+		<Sheet open title={keyLabel(openKey.key)} onclose={close}>
 			{#key openKey}{@render detail(openKey, true)}{/key}
 		</Sheet>
 	{/if}

@@ -19,23 +19,28 @@
 <!-- A scrollable region must be focusable. -->
 <!-- svelte-ignore a11y_no_noninteractive_tabindex -->
 <div role="region" aria-label="Leases" tabindex="0" class="relative overflow-x-auto">
-	<table class="w-full text-sm">
-		<thead class="text-xs text-ink-3">
+	<!-- On a phone, the keys of a lease have a line of their own. -->
+	<table class="w-full text-sm max-sm:block">
+		<thead class="text-xs text-ink-3 max-sm:sr-only">
 			<tr class="border-t border-line bg-inset/50">
 				<th scope="col" class="py-1.5 pr-3 pl-4 text-left font-medium">Lease</th>
 				<th scope="col" class="px-3 text-right font-medium">Remaining</th>
-				<th scope="col" class="px-3 text-right font-medium">TTL</th>
+				<th scope="col" class="px-3 text-right font-medium max-sm:hidden">TTL</th>
 				<th scope="col" class="px-3 text-left font-medium">Keys</th>
 				<th scope="col" class="px-3 pr-4"><span class="sr-only">Actions</span></th>
 			</tr>
 		</thead>
-		<tbody>
+		<tbody class="max-sm:block">
 			{#each leases as lease (lease.id)}
-				<tr class="h-10 border-t border-line">
+				<tr
+					class="grid-cols-[1fr_auto_auto] items-center border-t border-line max-sm:grid max-sm:pt-2 sm:h-10"
+				>
 					<th scope="row" class="pr-3 pl-4 text-left num font-normal">{lease.id}</th>
 					<td class="px-3 text-right num whitespace-nowrap">{duration(lease.remaining * 1000)}</td>
-					<td class="px-3 text-right num whitespace-nowrap">{duration(lease.ttl * 1000)}</td>
-					<td class="max-w-80 px-3 py-1.5">
+					<td class="px-3 text-right num whitespace-nowrap max-sm:hidden"
+						>{duration(lease.ttl * 1000)}</td
+					>
+					<td class="order-last col-span-3 min-w-0 px-4 py-1.5 sm:max-w-80 sm:px-3">
 						{#each lease.keys.slice(0, KEYS_MAX) as key (display(key).text)}
 							<a href={dataHref({ key })} class="block hover:underline"><KeyName bytes={key} /></a>
 						{:else}
@@ -45,7 +50,7 @@
 							<span class="text-xs text-ink-3">and more</span>
 						{/if}
 					</td>
-					<td class="px-3 pr-4 text-right">
+					<td class="pr-4 text-right sm:pl-3">
 						<Button
 							size="sm"
 							disabledReason={lease.keys.every((key) => session.may('write', { key }))

@@ -2,6 +2,7 @@
 
 import type { Lease, Candidate } from '$lib/api/leases';
 import { display } from '$lib/format/key';
+import { keyLabel } from '$lib/keys/shorten';
 
 export interface Queue {
 	name: Uint8Array;
@@ -23,7 +24,7 @@ export function losses(lease: Lease, queues: readonly Queue[]): string[] {
 	return queues.flatMap(({ name, candidates }) => {
 		const at = candidates.findIndex((candidate) => candidate.lease === lease.id);
 		if (at < 0) return [];
-		const shown = display(name).text;
+		const shown = keyLabel(name);
 		if (at > 0) return [`The lease leaves the queue for ${shown}.`];
 		const waiting = candidates.length - 1;
 		return waiting === 0

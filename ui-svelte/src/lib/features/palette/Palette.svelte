@@ -1,6 +1,7 @@
 <script lang="ts">
 	import { onMount } from 'svelte';
 	import Search from '@lucide/svelte/icons/search';
+	import KeyName from '$lib/keys/KeyName.svelte';
 	import { live } from '$lib/live/cluster.svelte';
 	import { palette } from '$lib/state/palette.svelte';
 	import Kbd from '$lib/ui/Kbd.svelte';
@@ -130,7 +131,9 @@
 					onclick={() => choose(command)}
 				>
 					<command.icon class="size-4 shrink-0 text-ink-3" aria-hidden="true" />
-					<span class="min-w-0 flex-1 truncate {command.mono ? 'num' : ''}">{command.label}</span>
+					{#if command.key}<KeyName bytes={command.key} />{:else}
+						<span class="min-w-0 flex-1 truncate {command.mono ? 'num' : ''}">{command.label}</span>
+					{/if}
 					{#if command.disabledReason}
 						<span class="max-w-[50%] truncate text-xs text-ink-3">{command.disabledReason}</span>
 					{:else if command.note}

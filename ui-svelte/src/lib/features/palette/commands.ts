@@ -23,6 +23,8 @@ export type Command = {
 	/** Shown beside the label. */
 	note?: string | undefined;
 	keys?: string | undefined;
+	/** The key that the label names. */
+	key?: Uint8Array | undefined;
 	mono?: boolean | undefined;
 	disabledReason?: string | null | undefined;
 	run: () => void;
@@ -94,7 +96,7 @@ export async function keysOf(query: string, signal: AbortSignal): Promise<Comman
 		group: 'Keys',
 		label: display(key).text,
 		icon: KeyRound,
-		mono: true,
+		key,
 		run: () => void goto(dataHref({ key }))
 	}));
 }

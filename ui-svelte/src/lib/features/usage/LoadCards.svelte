@@ -4,6 +4,8 @@
 	import { getUsage, type Usage } from '$lib/api/usage';
 	import { bytes } from '$lib/format/bytes';
 	import { rate } from '$lib/format/count';
+	import { toBytes } from '$lib/format/key';
+	import KeyName from '$lib/keys/KeyName.svelte';
 	import { live } from '$lib/live/cluster.svelte';
 	import Card from '$lib/ui/Card.svelte';
 	import { perSecond } from './sums';
@@ -58,9 +60,11 @@
 				<tbody>
 					{#each perSecond(nodes, kind).slice(0, SHOWN) as one (one.name)}
 						<tr class="h-9 border-t border-line num">
-							<th scope="row" class="truncate pl-4 text-left font-medium" title={one.name}
-								>{one.name || '(all keys)'}</th
-							>
+							<th scope="row" class="truncate pl-4 text-left font-medium" title={one.name}>
+								{#if kind === 'prefixes' && one.name !== ''}<KeyName
+										bytes={toBytes(one.name)}
+									/>{:else}{one.name || '(all keys)'}{/if}
+							</th>
 							<td class="text-right">{rate(one.requests)}</td>
 							<td class="text-right {one.errors > 0 ? 'text-crit' : ''}">{rate(one.errors)}</td>
 							<td class="pr-4 text-right"

@@ -3,9 +3,9 @@
 	import { getSpace } from '$lib/api/usage';
 	import { bytes } from '$lib/format/bytes';
 	import { count, plural } from '$lib/format/count';
-	import { display } from '$lib/format/key';
 	import KeyName from '$lib/keys/KeyName.svelte';
 	import { equal, keyId, type Bytes } from '$lib/keys/range';
+	import { keyLabel } from '$lib/keys/shorten';
 	import { dataHref, usageHref } from '$lib/keys/url';
 	import Button from '$lib/ui/Button.svelte';
 	import Card from '$lib/ui/Card.svelte';
@@ -42,7 +42,7 @@
 
 <Card
 	flush
-	title={prefix.length === 0 ? 'Space' : `Space under ${display(prefix).text}`}
+	title={prefix.length === 0 ? 'Space' : `Space under ${keyLabel(prefix)}`}
 	sub="{plural(space.keys, 'key')}, {bytes(space.bytes)}{counting
 		? ' so far'
 		: ''}, without history"

@@ -1,6 +1,6 @@
-import { display } from '$lib/format/key';
 import type { Bytes } from '$lib/keys/range';
+import { keyLabel } from '$lib/keys/shorten';
 
 /** Names the keys of a quota, within a sentence. */
 export const scopeOf = (prefix: Bytes) =>
-	prefix.length === 0 ? 'the whole store' : display(prefix).text;
+	prefix.length === 0 ? 'the whole store' : keyLabel(prefix);

@@ -23,7 +23,7 @@
 </script>
 
 <div
-	class="grid h-full grid-cols-[4.25rem_5.5rem_minmax(0,1fr)] items-center gap-x-3 border-b border-line/70 px-3 text-xs sm:grid-cols-[4.25rem_4.5rem_5.5rem_minmax(0,1.4fr)_minmax(0,1fr)_4rem]"
+	class="grid h-full grid-cols-[4.25rem_0.875rem_minmax(0,1fr)] items-center gap-x-3 border-b border-line/70 px-3 text-xs sm:grid-cols-[4.25rem_4.5rem_5.5rem_minmax(0,1.4fr)_minmax(0,1fr)_4rem]"
 >
 	<span class="num text-ink-3">{clockTime(row.at)}</span>
 	{#if row.kind === 'gap'}
@@ -35,7 +35,9 @@
 	{:else}
 		<span class="num text-ink-3 max-sm:hidden">{count(row.revision)}</span>
 		<span class={`flex items-center gap-1.5 ${look.tone}`}>
-			<look.icon class="size-3.5 shrink-0" aria-hidden="true" />{look.text}
+			<look.icon class="size-3.5 shrink-0" aria-hidden="true" /><span class="max-sm:sr-only"
+				>{look.text}</span
+			>
 		</span>
 		<a href={dataHref({ key: row.key })} class="min-w-0 hover:underline" tabindex="-1"
 			><KeyName bytes={row.key} /></a

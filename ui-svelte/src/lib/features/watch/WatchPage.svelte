@@ -10,6 +10,7 @@
 	import { page } from '$app/state';
 	import { count, plural, rate } from '$lib/format/count';
 	import { display, toBytes } from '$lib/format/key';
+	import KeyName from '$lib/keys/KeyName.svelte';
 	import { keyId } from '$lib/keys/range';
 	import { dataHref, parseViewState, watchHref } from '$lib/keys/url';
 	import { shortcut } from '$lib/state/shortcuts.svelte';
@@ -81,9 +82,11 @@
 <div class="flex flex-col gap-4 lg:h-[calc(100dvh-3.25rem-var(--banners))] lg:min-h-[30rem]">
 	<PageHeader title="Watch">
 		{#snippet sub()}
-			{view.prefix.length === 0 ? 'Changes to all keys' : 'Changes under'}
-			{#if view.prefix.length > 0}<span class="num">{display(view.prefix).text}</span>{/if}, as they
-			happen
+			{#if view.prefix.length === 0}
+				Changes to all keys, as they happen
+			{:else}
+				Changes under <KeyName bytes={view.prefix} wrap />, as they happen
+			{/if}
 		{/snippet}
 		{#snippet actions()}
 			<Button icon={Database} href={dataHref({ prefix: view.prefix })}>Keys</Button>

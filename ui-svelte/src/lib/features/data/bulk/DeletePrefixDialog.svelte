@@ -3,6 +3,7 @@
 	import { count, plural } from '$lib/format/count';
 	import { display } from '$lib/format/key';
 	import type { Bytes } from '$lib/keys/range';
+	import { keyLabel } from '$lib/keys/shorten';
 	import { live } from '$lib/live/cluster.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Dialog from '$lib/ui/Dialog.svelte';
@@ -46,7 +47,7 @@
 
 <Dialog
 	bind:open
-	title={prefix.length === 0 ? 'Delete every key?' : `Delete all keys under ${word}?`}
+	title={prefix.length === 0 ? 'Delete every key?' : `Delete all keys under ${keyLabel(prefix)}?`}
 	onclose={() => job?.steps.cancel()}
 >
 	{#if job !== null}

@@ -2,7 +2,7 @@
 	// Deletes the selected keys, each only if it has not changed since it was listed.
 	import type { Entry } from '$lib/api/kv';
 	import { plural } from '$lib/format/count';
-	import { display } from '$lib/format/key';
+	import KeyName from '$lib/keys/KeyName.svelte';
 	import { keyId } from '$lib/keys/range';
 	import { live } from '$lib/live/cluster.svelte';
 	import Button from '$lib/ui/Button.svelte';
@@ -47,7 +47,7 @@
 				</p>{/if}
 			<ul class="mt-2 num text-xs text-ink-2">
 				{#each chosen.slice(0, NAMED) as entry (keyId(entry.key))}
-					<li class="truncate">{display(entry.key).text}</li>
+					<li><KeyName bytes={entry.key} /></li>
 				{/each}
 				{#if chosen.length > NAMED}<li>… and {chosen.length - NAMED} more</li>{/if}
 			</ul>
@@ -67,7 +67,7 @@
 					</p>
 					<ul class="num text-xs text-ink-2">
 						{#each job.changed.slice(0, NAMED) as key (keyId(key))}
-							<li class="truncate">{display(key).text}</li>
+							<li><KeyName bytes={key} /></li>
 						{/each}
 					</ul>
 				{/if}

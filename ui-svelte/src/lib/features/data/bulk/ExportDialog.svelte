@@ -3,9 +3,9 @@
 	import type { Consistency } from '$lib/api/kv';
 	import { bytes } from '$lib/format/bytes';
 	import { plural } from '$lib/format/count';
-	import { display } from '$lib/format/key';
 	import { exportName } from '$lib/keys/download';
 	import type { Bytes } from '$lib/keys/range';
+	import { keyLabel } from '$lib/keys/shorten';
 	import Button from '$lib/ui/Button.svelte';
 	import Dialog from '$lib/ui/Dialog.svelte';
 	import { save } from '$lib/ui/save';
@@ -38,7 +38,7 @@
 	{#if job !== null}
 		<div class="space-y-4">
 			<p class="text-ink-2">
-				{prefix.length === 0 ? 'All keys' : `The keys under ${display(prefix).text}`} are exported to
+				{prefix.length === 0 ? 'All keys' : `The keys under ${keyLabel(prefix)}`} are exported to
 				<span class="num">{name}</span> as JSON Lines, from a single revision.
 				{#if job.count !== null}{plural(job.count, 'key')} to export.{/if}
 			</p>

@@ -83,7 +83,7 @@
 </script>
 
 <Dialog bind:open title="Delete this key?" size="sm">
-	<p class="line-clamp-4 font-medium"><KeyName bytes={entry.key} wrap /></p>
+	<p class="font-medium"><KeyName bytes={entry.key} wrap /></p>
 	<p class="mt-1 text-ink-2">
 		{bytes(entry.size)}, version {count(entry.version)}, revision
 		<span class="num">{count(entry.mod_revision)}</span>. The delete fails if the key has been

@@ -96,7 +96,7 @@
 	<div class={`border-b border-line ${props.bare ? 'pb-3' : 'p-4'}`}>
 		{#if !props.bare}
 			<div class="mb-3 flex items-start gap-1">
-				<h2 class="line-clamp-4 min-w-0 flex-1 text-sm font-semibold" title={name.text}>
+				<h2 class="min-w-0 flex-1 text-sm font-semibold">
 					<KeyName bytes={open.key} wrap />
 				</h2>
 				<Copy text={name.text} label="Copy key" />

@@ -3,8 +3,8 @@
 	import Timer from '@lucide/svelte/icons/timer';
 	import { getLease } from '$lib/api/leases';
 	import { age } from '$lib/format/duration';
-	import { display } from '$lib/format/key';
 	import type { Bytes } from '$lib/keys/range';
+	import { keyLabel } from '$lib/keys/shorten';
 	import { clock } from '$lib/live/clock.svelte';
 	import Banner from '$lib/ui/Banner.svelte';
 
@@ -45,8 +45,8 @@
 {#if queue}
 	<div class="mt-2">
 		<Banner tone="warn" inline title="Part of a lock or an election">
-			Its client holds or awaits <span class="num break-all">{display(queue).text}</span>. If the
-			key is deleted, the lock passes on while that client may still be working.
+			Its client holds or awaits <span class="num break-all">{keyLabel(queue)}</span>. If the key is
+			deleted, the lock passes on while that client may still be working.
 		</Banner>
 	</div>
 {/if}

@@ -3,9 +3,9 @@
 	import Clock from '@lucide/svelte/icons/history';
 	import { timeOf } from '$lib/api/revisions';
 	import { count } from '$lib/format/count';
-	import { display } from '$lib/format/key';
 	import { moment } from '$lib/format/time';
 	import type { Bytes } from '$lib/keys/range';
+	import { keyLabel } from '$lib/keys/shorten';
 	import { clock } from '$lib/live/clock.svelte';
 	import Banner from '$lib/ui/Banner.svelte';
 	import Button from '$lib/ui/Button.svelte';
@@ -24,7 +24,7 @@
 		});
 	});
 
-	const what = $derived(prefix.length === 0 ? 'All keys' : display(prefix).text);
+	const what = $derived(prefix.length === 0 ? 'All keys' : keyLabel(prefix));
 </script>
 
 <Banner

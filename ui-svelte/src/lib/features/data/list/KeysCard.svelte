@@ -8,8 +8,10 @@
 	import type { Entry } from '$lib/api/kv';
 	import { plural } from '$lib/format/count';
 	import { display, toBytes } from '$lib/format/key';
+	import KeyName from '$lib/keys/KeyName.svelte';
 	import { keyId, type Bytes } from '$lib/keys/range';
 	import { readOnlyReason } from '$lib/keys/read-only';
+	import { keyLabel } from '$lib/keys/shorten';
 	import { dataHref } from '$lib/keys/url';
 	import { pins } from '$lib/state/pins.svelte';
 	import { session } from '$lib/state/session.svelte';
@@ -231,8 +233,7 @@
 			<Empty icon={Database} title="You may read these keys">
 				{#each session.readable as keys, at (at)}
 					<Button href={dataHref(keys)}
-						><span class="max-w-64 truncate num"
-							>{display('key' in keys ? keys.key : keys.prefix).text}</span
+						><span class="max-w-64"><KeyName bytes={'key' in keys ? keys.key : keys.prefix} /></span
 						></Button
 					>
 				{/each}
@@ -264,7 +265,7 @@
 			{/if}
 			<Empty
 				icon={Database}
-				title={prefix.length === 0 ? 'No keys yet' : `No keys under ${display(prefix).text}`}
+				title={prefix.length === 0 ? 'No keys yet' : `No keys under ${keyLabel(prefix)}`}
 			/>
 		</div>
 	{:else}

@@ -3,7 +3,7 @@
 	import ArrowDownToLine from '@lucide/svelte/icons/arrow-down-to-line';
 	import ArrowUpToLine from '@lucide/svelte/icons/arrow-up-to-line';
 	import { count } from '$lib/format/count';
-	import { display } from '$lib/format/key';
+	import { nameBelow, shorten } from '$lib/keys/shorten';
 	import IconButton from '$lib/ui/IconButton.svelte';
 	import Kbd from '$lib/ui/Kbd.svelte';
 	import type { KeyList } from './list.svelte';
@@ -21,11 +21,7 @@
 	const NEAR_CHARACTERS = 24;
 
 	const first = $derived(list.rows[seen.from]);
-	const near = $derived.by(() => {
-		if (first === undefined) return '';
-		const { text } = display(first.key);
-		return text.length > NEAR_CHARACTERS ? `${text.slice(0, NEAR_CHARACTERS)}…` : text;
-	});
+	const near = $derived(first ? shorten(nameBelow(first.key, list.prefix), NEAR_CHARACTERS) : '');
 	const HINTS = [
 		['j', 'k', 'move'],
 		['Enter', 'open'],
@@ -48,7 +44,7 @@
 		{:else}
 			Rows near <b class="num font-medium break-all text-ink">{near}</b>
 		{/if}
-		{#if list.total.state === 'known'}
+		{#if list.total.state === 'known' && first !== undefined}
 			of <b class="num font-medium text-ink">{count(list.total.count)}</b>
 		{:else if list.total.state === 'counting' && first !== undefined}
 			of … (counting)

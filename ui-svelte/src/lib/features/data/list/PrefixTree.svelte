@@ -6,8 +6,9 @@
 	import FolderOpen from '@lucide/svelte/icons/folder-open';
 	import Pin from '@lucide/svelte/icons/pin';
 	import { count } from '$lib/format/count';
-	import { display } from '$lib/format/key';
+	import KeyName from '$lib/keys/KeyName.svelte';
 	import { keyId, type Bytes } from '$lib/keys/range';
+	import { keyLabel } from '$lib/keys/shorten';
 	import { parseViewState } from '$lib/keys/url';
 	import { pins } from '$lib/state/pins.svelte';
 	import { ALL_KEYS, session } from '$lib/state/session.svelte';
@@ -108,7 +109,7 @@
 					onclick={() => onchoose(pinned)}
 				>
 					<Pin class="size-3.5 shrink-0 text-ink-3" aria-hidden="true" />
-					<span class="min-w-0 truncate num">{display(pinned).text}</span>
+					<KeyName bytes={pinned} />
 				</button>
 			</li>
 		{/each}
@@ -158,9 +159,7 @@
 				class={`size-4 shrink-0 ${branch.open ? 'text-accent' : 'text-ink-3'}`}
 				aria-hidden="true"
 			/>
-			<span class="min-w-0 flex-1 truncate num text-xs whitespace-pre"
-				>{display(ownPart(branch)).text}</span
-			>
+			<span class="min-w-0 flex-1 text-xs"><KeyName bytes={ownPart(branch)} /></span>
 			{#if branch.child}
 				<span class="num text-2xs text-ink-3"
 					>{count(branch.child.count)}{branch.child.more ? '+' : ''}</span
@@ -177,7 +176,7 @@
 		{#if level.next !== null}
 			<p>
 				{count(level.seen)} keys and prefixes listed under
-				<span class="num">{level.id === '' ? 'the root' : display(level.prefix).text}</span>.
+				<span class="num break-all">{level.id === '' ? 'the root' : keyLabel(level.prefix)}</span>.
 			</p>
 		{/if}
 		<Button size="sm" variant="ghost" busy={level.loading} onclick={() => tree.more(level)}
