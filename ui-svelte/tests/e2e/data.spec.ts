@@ -70,8 +70,7 @@ test('a key is created, viewed, edited, deleted and restored @smoke', async ({ p
 	expect(await cluster.get('crud/a')).toBe('{"n":2}');
 });
 
-test('an undo does not overwrite a newer value', async ({ page, cluster, checks }) => {
-	checks.expectStatus(412, /^\/v1\/kv\//);
+test('an undo does not overwrite a newer value', async ({ page, cluster }) => {
 	await cluster.put('newer/a', 'old');
 	await page.goto('/data?prefix=newer%2F&key=newer%2Fa');
 	await detail(page).getByRole('button', { name: 'Delete' }).click();
@@ -79,7 +78,7 @@ test('an undo does not overwrite a newer value', async ({ page, cluster, checks 
 	await until('it is gone', async () => (await cluster.get('newer/a')) === null);
 	await cluster.put('newer/a', 'new');
 	await page.getByRole('button', { name: 'Undo' }).click();
-	await expect(page.getByText('was modified concurrently')).toBeVisible();
+	await expect(page.getByText('Skipped: changed again later')).toBeVisible();
 	expect(await cluster.get('newer/a')).toBe('new');
 });
 

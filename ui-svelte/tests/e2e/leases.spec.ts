@@ -39,6 +39,45 @@ test('a revoked lease passes its lock on @smoke', async ({ page, cluster }) => {
 	await expect(locks).toHaveCount(0);
 });
 
+test('an undo neither releases a lock nor takes it again', async ({ page, cluster }) => {
+	const { revision } = await cluster.json<{ revision: number }>('GET', '/v1/revision');
+	await cluster.put('held/before', 'x');
+	const { lease } = await cluster.json<Lock>('POST', '/v1/locks/held%2Fjob', { ttl: 600, wait: 0 });
+	const key = `held/job/${lease}`;
+
+	await page.goto(`/data?prefix=held%2F&at=${revision + 1}`);
+	await page.getByRole('button', { name: 'Changes since' }).click();
+	await page
+		.getByRole('list', { name: 'Changed keys' })
+		.getByRole('button', { name: 'Undo' })
+		.click();
+	await expect(page.getByRole('list', { name: 'Plan' })).toContainText('Skipped: part of a lock');
+	await expect(page.getByRole('button', { name: 'Restore 0 keys' })).toBeDisabled();
+	expect(await cluster.get(key)).not.toBeNull();
+
+	await page.goto(`/data?key=${encodeURIComponent(key)}`);
+	await detail(page).getByRole('button', { name: 'Delete' }).click();
+	await page.getByRole('button', { name: 'Delete key' }).click();
+	await page.getByRole('button', { name: 'Undo' }).click();
+	await expect(page.getByText('Skipped: part of a lock')).toBeVisible();
+	expect(await cluster.get(key)).toBeNull();
+	await cluster.json('DELETE', `/v1/leases/${lease}`);
+});
+
+test('a restored version has the lease that it had', async ({ page, cluster }) => {
+	const { id } = await cluster.json<{ id: string }>('POST', '/v1/leases', { ttl: 600 });
+	await cluster.json('PUT', `/v1/kv/expiring?lease=${id}`, 1);
+	await cluster.put('expiring', '2');
+	await page.goto('/data?key=expiring&view=history');
+
+	await page.getByRole('button', { name: 'Restore version 1' }).click();
+	await expect(page.getByTestId('lease')).toContainText(id);
+	await page.getByRole('button', { name: 'Restore version 2' }).click();
+	await expect(page.getByText('To version 2, which does not expire')).toBeVisible();
+	await expect(page.getByTestId('lease')).toHaveCount(0);
+	await cluster.json('DELETE', `/v1/leases/${id}`);
+});
+
 test('a key keeps its lease through every kind of write @smoke', async ({
 	page,
 	cluster,

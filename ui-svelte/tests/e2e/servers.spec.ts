@@ -232,7 +232,8 @@ test.describe('on three servers', () => {
 		await expect(incident).toContainText(/resolved after .*, \d+ requests? failed/);
 		await expect(incident).not.toContainText('Next:');
 		await incident.getByRole('button', { name: 'Changed keys' }).click();
-		await expect(page.getByRole('row', { name: /etcd\/during Created .* ops/ })).toBeVisible();
+		const changed = page.getByRole('list', { name: 'Changed keys' });
+		await expect(changed).toContainText(/etcd\/during\s*Created .* by ops/);
 		await page.keyboard.press('Escape');
 		// Only a launcher has logs.
 		await expect(incident.getByRole('link')).toHaveText(['Charts']);

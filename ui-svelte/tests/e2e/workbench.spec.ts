@@ -117,13 +117,45 @@ test('a prefix is shown as it was, with what has changed since, and a key is res
 	await page.getByRole('button', { name: 'Changes since' }).click();
 	const changes = page.getByRole('dialog', { name: 'Changes under past/' });
 	await expect(changes).toContainText('3 keys changed');
-	const gone = changes.getByRole('row').filter({ hasText: 'gone' });
+	const gone = changes.getByRole('listitem').filter({ hasText: 'gone' });
 	await expect(gone).toContainText('Deleted');
-	await gone.getByRole('button', { name: 'Restore' }).click();
+	await gone.getByRole('button', { name: 'Undo' }).click();
+	await page.getByRole('button', { name: 'Restore 1 key' }).click();
 	await until('it is back', async () => (await cluster.get('past/gone')) === 'x');
 	await changes.getByRole('button', { name: 'Close' }).click();
 	await page.getByRole('button', { name: 'Back to latest' }).click();
 	await expect(row(page, 'past/b')).toBeVisible();
+});
+
+test('the preview of an undo shows the values, and only a part of large and many ones', async ({
+	page,
+	cluster
+}) => {
+	const long = (end: string) => `${'a'.repeat(5_000)}${end}${'z'.repeat(500_000)}`;
+	await cluster.put('preview/binary', Uint8Array.of(0, 255));
+	await cluster.put('preview/large', long('=old'));
+	const success = [
+		{ delete: { key: 'preview/binary' } },
+		{ put: { key: 'preview/large', value: long('=new') } },
+		...Array.from({ length: 120 }, (_, n) => ({ put: { key: `preview/many/${n}`, value: 'x' } }))
+	];
+	const { revision } = await cluster.json<{ revision: number }>('POST', '/v1/txn', { success });
+
+	await page.goto('/data?prefix=preview%2F');
+	await menu(page, /Undo changes/);
+	await page.getByText('One revision').click();
+	await page.getByRole('textbox', { name: 'Revision' }).fill(String(revision));
+	await page.getByRole('button', { name: 'Preview' }).click();
+	const planned = page.getByRole('list', { name: 'Plan' }).getByRole('listitem');
+	const values = (at: number) => planned.nth(at).getByRole('definition');
+	await expect(values(0)).toHaveText(['does not exist', '0x00 ff']);
+	await expect(values(1)).toHaveText([/^…a{1,50}=newz{1,200}…$/, /^…a{1,50}=oldz{1,200}…$/]);
+	await expect(values(2)).toHaveText(['x', 'does not exist']);
+
+	await expect(planned).toHaveCount(10);
+	await expect(page.getByRole('dialog')).toContainText('and 112 more');
+	await page.getByRole('button', { name: 'Show more' }).click();
+	await expect(planned).toHaveCount(20);
 });
 
 test('key names are searched, and the view has a link', async ({ page, cluster }) => {

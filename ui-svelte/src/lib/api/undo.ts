@@ -4,7 +4,9 @@ import { request } from './client';
 import type { Encoding } from './types';
 
 /** The changes to undo: those of a revision, or since a time. */
-export type Selection = ({ revision: number } | { since: number; until?: number }) & {
+export type Selection = ({ revision: number } | { since: number }) & {
+	/** The last revision to undo. Default: `revision`, or else the latest. */
+	until?: number;
 	prefix: Uint8Array;
 	user?: string | undefined;
 	/** Whether it may undo only a part of a revision. */
@@ -23,10 +25,12 @@ export interface Undo {
 	skipped_count: number;
 	/** The first keys. Each gets the value and the lease that it had at the revision `to`. */
 	restore: (Key & { to: number; deletes: boolean })[];
-	skipped: (Key & {
-		reason: 'changed' | 'linked' | 'too_large' | 'lease_ended' | 'lock';
-		user?: string;
-	})[];
+	skipped: Skipped[];
+}
+
+export interface Skipped extends Key {
+	reason: 'changed' | 'linked' | 'too_large' | 'lease_ended' | 'lock';
+	user?: string;
 }
 
 const options = (selection: Selection) => ({

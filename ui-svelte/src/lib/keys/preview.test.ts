@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { toBytes } from '$lib/format/key';
-import { valuePreview } from './preview';
+import { differencePreview, valuePreview } from './preview';
 
 const entry = (value: Uint8Array, size = value.length) => ({
 	key: toBytes('k'),
@@ -23,4 +23,15 @@ describe('a row of the key list', () => {
 		expect(valuePreview(entry(toBytes(`x${'é'.repeat(99)}`)))).toBe(`x${'é'.repeat(79)}…`);
 		expect(valuePreview({ ...entry(toBytes('a')), value: null })).toBe('');
 	});
+});
+
+it('shows a long value from shortly before it differs from another', () => {
+	const preview = (one: string, other: string) =>
+		differencePreview(entry(toBytes(one)), entry(toBytes(other)));
+	const long = 'é'.repeat(200);
+	expect(preview('old', 'new')).toBe('old');
+	expect(preview(`${long}=old`, `${long}=new`)).toBe(`…${'é'.repeat(12)}=old`);
+	expect(preview(long, `${long}more`)).toBe(`…${'é'.repeat(12)}`);
+	expect(preview(long, long)).toBe(`${'é'.repeat(80)}…`);
+	expect(differencePreview(entry(toBytes('a')), null)).toBe('a');
 });

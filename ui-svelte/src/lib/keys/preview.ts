@@ -22,6 +22,29 @@ export function valuePreview(entry: Entry): string {
 	return `0x${hexDigits(value.subarray(0, HEX_BYTES))}${rest}`;
 }
 
+/** Bytes that a preview shows before the first difference of two values. */
+const CONTEXT_BYTES = 24;
+
+/** Returns a value like `valuePreview`, but from shortly before it differs from `other`. */
+export function differencePreview(entry: Entry, other: Entry | null): string {
+	const { value, size } = entry;
+	const compared = other?.value;
+	if (!value || !compared) return valuePreview(entry);
+
+	let same = 0;
+	while (same < value.length && value[same] === compared[same]) same += 1;
+
+	const isText = readable(value, value.length !== size) !== null;
+	const differs = same < Math.max(value.length, compared.length);
+	const isInView = same < (isText ? LINE_BYTES / 2 : HEX_BYTES);
+	if (!differs || isInView) return valuePreview(entry);
+
+	// Text starts at a character, not at one of its continuation bytes.
+	let from = isText ? same - CONTEXT_BYTES : same - 1;
+	while (isText && ((value[from] ?? 0) & 0xc0) === 0x80) from -= 1;
+	return `…${valuePreview({ ...entry, value: value.subarray(from), size: size && size - from })}`;
+}
+
 /** Control characters: a value that contains one is shown as hex. */
 // eslint-disable-next-line no-control-regex -- matching them is the purpose
 const CONTROL = /[\u0000-\u0008\u000e-\u001f]/;

@@ -4,15 +4,14 @@
 	import { isConflict, isUnknown } from '$lib/api/problem';
 	import { bytes } from '$lib/format/bytes';
 	import { count } from '$lib/format/count';
-	import { display } from '$lib/format/key';
 	import KeyName from '$lib/keys/KeyName.svelte';
 	import type { Bytes } from '$lib/keys/range';
 	import { readOnlyReason } from '$lib/keys/read-only';
+	import { keyLabel } from '$lib/keys/shorten';
 	import Button from '$lib/ui/Button.svelte';
 	import Dialog from '$lib/ui/Dialog.svelte';
-	import { toasts } from '$lib/ui/toasts.svelte';
 	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
-	import { restore, UNDO_MS } from '../history/restore';
+	import { offerUndo } from '../history/undo';
 	import KeyLease from './KeyLease.svelte';
 
 	type Props = {
@@ -44,23 +43,15 @@
 		checked = null;
 		const { key, mod_revision } = entry;
 		try {
-			// Read the value first: undo needs it.
-			const found = await getKey(key);
-			await deleteKey(key, { ifMatch: mod_revision, idempotencyKey });
+			const { revision } = await deleteKey(key, { ifMatch: mod_revision, idempotencyKey });
 			open = false;
 			ondeleted(key);
-			showToast(key, found?.entry.mod_revision === mod_revision ? found.entry : null);
+			offerUndo({ title: `Deleted ${keyLabel(key)}` }, { key, revision }, () => onrestored(key));
 		} catch (reason) {
 			error = reason;
 		} finally {
 			busy = false;
 		}
-	}
-
-	function showToast(key: Bytes, deleted: Entry | null) {
-		const run = () => void restore(key, deleted, null, 'its last value', () => onrestored(key));
-		const action = deleted === null ? undefined : { label: 'Undo', run };
-		toasts.add({ tone: 'ok', title: `Deleted ${display(key).text}`, timeoutMs: UNDO_MS, action });
 	}
 
 	/** Checks the outcome of a delete that had no response. */

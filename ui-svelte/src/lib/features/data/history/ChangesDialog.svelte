@@ -1,19 +1,25 @@
 <script lang="ts">
-	// What has changed under a prefix since a moment in the past: author, time, diff and restore.
+	// What has changed under a prefix since a moment in the past: author, time, diff and undo.
 	import { getKey } from '$lib/api/kv';
 	import { timeOf } from '$lib/api/revisions';
 	import { count, plural } from '$lib/format/count';
-	import { display } from '$lib/format/key';
 	import { moment } from '$lib/format/time';
+	import KeyName from '$lib/keys/KeyName.svelte';
 	import { keyId, type Bytes } from '$lib/keys/range';
 	import { readOnlyReason } from '$lib/keys/read-only';
+	import { keyLabel } from '$lib/keys/shorten';
 	import { clock } from '$lib/live/clock.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Dialog from '$lib/ui/Dialog.svelte';
 	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
 	import Diff, { type Named } from '../value/Diff.svelte';
-	import { ChangesSince, CHANGES_MAX, type ChangedKey } from './changes-since.svelte';
-	import { restore, type KeyState } from './restore';
+	import {
+		ChangesSince,
+		CHANGES_MAX,
+		type ChangedKey,
+		type VersionRef
+	} from './changes-since.svelte';
+	import UndoDialog from './UndoDialog.svelte';
 
 	type Props = {
 		open: boolean;
@@ -22,7 +28,7 @@
 		since: number;
 		/** The last revision to include. Default: the latest. */
 		until?: number;
-		/** Called after a key was restored. */
+		/** Called after an undo. */
 		onchanged: () => void;
 	};
 
@@ -36,6 +42,8 @@
 	let from = $state<number | null>(null);
 	let compared = $state.raw<{ row: ChangedKey; before: Named; after: Named } | null>(null);
 	let error = $state.raw<unknown>(null);
+	/** The changes whose undo is being planned. */
+	let undoing = $state.raw<{ prefix: Bytes; first: number; last: number } | null>(null);
 
 	$effect(() => {
 		void reads;
@@ -48,8 +56,6 @@
 	});
 
 	const rows = $derived(found?.rows ?? []);
-	/** Whether any change has a known author. */
-	const named = $derived(rows.some((row) => row.users.length > 0));
 
 	function what({ before, after, changes }: ChangedKey): string {
 		if (before === null) return after === null ? 'Created and deleted' : 'Created';
@@ -57,47 +63,36 @@
 		return changes === 1 ? 'Modified' : `Modified ${count(changes)} times`;
 	}
 
-	async function entryAt(key: Bytes, revision: number | undefined): Promise<KeyState> {
-		return revision === undefined ? null : ((await getKey(key, { revision }))?.entry ?? null);
+	async function valueAt(key: Bytes, version: VersionRef | null): Promise<Bytes> {
+		if (version === null) return EMPTY;
+		return (await getKey(key, { revision: version.revision }))?.entry.value ?? EMPTY;
 	}
 
-	/** Runs `work` with the values of a key before and after, and shows its error. */
-	async function attempt(
-		{ key, before, after }: ChangedKey,
-		work: (before: KeyState, after: KeyState) => unknown
-	) {
+	async function compare(row: ChangedKey) {
 		error = null;
 		try {
-			const values = [before, after].map((one) => entryAt(key, one?.revision));
-			const [old = null, now = null] = await Promise.all(values);
-			await work(old, now);
+			const values = [valueAt(row.key, row.before), valueAt(row.key, row.after)] as const;
+			const [before, after] = await Promise.all(values);
+			compared = {
+				row,
+				before: { name: 'the old value', value: before },
+				after: { name: 'the new value', value: after }
+			};
 		} catch (reason) {
 			error = reason;
 		}
 	}
 
-	const compare = (row: ChangedKey) =>
-		attempt(row, (before, after) => {
-			compared = {
-				row,
-				before: { name: 'the old value', value: before?.value ?? EMPTY },
-				after: { name: 'the new value', value: after?.value ?? EMPTY }
-			};
-		});
-
-	const restoreKey = (row: ChangedKey) =>
-		attempt(row, (before, after) => {
-			return restore(row.key, before, after, `revision ${count(since)}`, () => {
-				reads += 1;
-				onchanged();
-			});
-		});
+	function undone() {
+		reads += 1;
+		onchanged();
+	}
 </script>
 
 <Dialog
 	bind:open
 	size="xl"
-	title={prefix.length === 0 ? 'Changes to all keys' : `Changes under ${display(prefix).text}`}
+	title={prefix.length === 0 ? 'Changes to all keys' : `Changes under ${keyLabel(prefix)}`}
 	description={`Since ${from === null ? '' : `${moment(from, clock.now)}, `}revision ${count(since)}${Number.isFinite(until) ? `, up to revision ${count(until)}` : ''}`}
 >
 	{#if error !== null}
@@ -106,7 +101,7 @@
 	{#if compared !== null}
 		<div class="mb-3 flex items-center gap-3">
 			<Button size="sm" onclick={() => (compared = null)}>Back to the list</Button>
-			<h3 class="min-w-0 num font-medium break-all">{display(compared.row.key).text}</h3>
+			<h3 class="min-w-0 font-medium"><KeyName bytes={compared.row.key} wrap /></h3>
 		</div>
 		<Diff before={compared.before} after={compared.after} columns />
 	{:else if found === null || found.stage === 'reading'}
@@ -124,50 +119,43 @@
 				>
 			{/if}
 		</p>
-		<!-- A scrollable region must be focusable. -->
-		<!-- svelte-ignore a11y_no_noninteractive_tabindex -->
-		<div class="relative overflow-x-auto" role="region" aria-label="Changed keys" tabindex="0">
-			<table class="w-full text-sm">
-				<thead class="text-left text-xs text-ink-3">
-					<tr class="border-b border-line">
-						<th scope="col" class="py-1.5 font-medium">Key</th>
-						<th scope="col" class="px-3 font-medium">Change</th>
-						<th scope="col" class="px-3 font-medium">Last change</th>
-						{#if named}<th scope="col" class="px-3 font-medium">By</th>{/if}
-						<th scope="col"><span class="sr-only">Actions</span></th>
-					</tr>
-				</thead>
-				<tbody>
-					{#each rows.slice(0, SHOWN) as row (keyId(row.key))}
-						<tr class="border-b border-line/70">
-							<th scope="row" class="max-w-80 truncate py-1.5 text-left num text-xs font-medium"
-								>{display(row.key).text.slice(display(prefix).text.length) ||
-									display(row.key).text}</th
-							>
-							<td class="px-3 whitespace-nowrap {row.after === null ? 'text-crit' : ''}"
-								>{what(row)}</td
-							>
-							<td class="px-3 num text-xs whitespace-nowrap text-ink-2"
-								>{row.time === null
-									? `revision ${count(row.last)}`
-									: moment(row.time, clock.now)}</td
-							>
-							{#if named}<td class="px-3 text-ink-2">{row.users.join(', ') || 'unknown'}</td>{/if}
-							<td class="py-1 text-right whitespace-nowrap">
-								<Button size="sm" variant="ghost" onclick={() => void compare(row)}>Compare</Button>
-								<Button
-									size="sm"
-									disabledReason={readOnlyReason({ key: row.key })}
-									onclick={() => void restoreKey(row)}>Restore</Button
-								>
-							</td>
-						</tr>
-					{/each}
-				</tbody>
-			</table>
-		</div>
+		<ul class="divide-y divide-line border-y border-line" aria-label="Changed keys">
+			{#each rows.slice(0, SHOWN) as row (keyId(row.key))}
+				<li class="flex flex-wrap items-center gap-x-3 py-1.5 text-xs">
+					<span class="min-w-0 basis-full lg:flex-1"><KeyName bytes={row.key} {prefix} /></span>
+					<span class="min-w-0 flex-1 text-ink-2 lg:w-80 lg:flex-none">
+						<span class="font-medium {row.after === null ? 'text-crit' : 'text-ink'}"
+							>{what(row)}</span
+						>
+						<span class="num"
+							>{row.time === null
+								? `revision ${count(row.last)}`
+								: moment(row.time, clock.now)}</span
+						>
+						{#if row.users.length > 0}by {row.users.join(', ')}{/if}
+					</span>
+					<span class="flex gap-1">
+						<Button size="sm" variant="ghost" onclick={() => void compare(row)}>Compare</Button>
+						<Button
+							size="sm"
+							disabledReason={readOnlyReason({ prefix: row.key })}
+							onclick={() => (undoing = { prefix: row.key, first: row.first, last: row.last })}
+							>Undo…</Button
+						>
+					</span>
+				</li>
+			{/each}
+		</ul>
 		{#if rows.length > SHOWN}
 			<p class="mt-2 text-xs text-ink-3">… and {count(rows.length - SHOWN)} more.</p>
 		{/if}
 	{/if}
 </Dialog>
+{#if undoing !== null}
+	<UndoDialog
+		bind:open={() => true, () => (undoing = null)}
+		prefix={undoing.prefix}
+		revisions={undoing}
+		ondone={undone}
+	/>
+{/if}

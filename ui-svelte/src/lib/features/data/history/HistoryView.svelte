@@ -44,7 +44,8 @@
 
 	const revisionOf = (version: Version) =>
 		version.deleted ? version.mod_revision : version.entry.mod_revision;
-	const latest = $derived(versions[0]);
+	/** The latest version; null: the key is deleted, and only an undo brings it back. */
+	const current = $derived(versions[0]?.deleted === false ? versions[0].entry : null);
 	/** Whether nothing is older than the oldest listed version. */
 	const isFirst = $derived.by(() => {
 		const oldest = versions.at(-1);
@@ -120,9 +121,8 @@
 
 	function restoreKey(revision: number) {
 		void attempt(revision, async () => {
-			if (latest === undefined) return;
-			const [old, now] = await Promise.all([entryAt(revision), entryAt(revisionOf(latest))]);
-			await restore(key, old, now, nameOf(revision), onchanged);
+			const old = await entryAt(revision);
+			if (old !== null && current !== null) await restore(old, current, onchanged);
 		});
 	}
 </script>
@@ -183,7 +183,7 @@
 								{#if version.user}by <span class="text-ink-2">{version.user}</span>{/if}
 							</span>
 						</button>
-						{#if at > 0 && !version.deleted}
+						{#if at > 0 && !version.deleted && current !== null}
 							<IconButton
 								icon={Undo2}
 								label={`Restore ${nameOf(revision)}`}

@@ -1,13 +1,12 @@
 <script lang="ts">
 	// Undoes the changes of a revision or since a time, under a prefix or by a user. Shows the plan first.
 	import { untrack } from 'svelte';
-	import { decodeText } from '$lib/api/base64';
 	import { applyUndo, planUndo, type Selection, type Undo } from '$lib/api/undo';
 	import { count, plural } from '$lib/format/count';
-	import { display } from '$lib/format/key';
 	import { fromField, toField, zoneName } from '$lib/format/time';
 	import type { Bytes } from '$lib/keys/range';
 	import { readOnlyReason } from '$lib/keys/read-only';
+	import { keyLabel } from '$lib/keys/shorten';
 	import { clock } from '$lib/live/clock.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Checkbox from '$lib/ui/Checkbox.svelte';
@@ -17,22 +16,22 @@
 	import Input from '$lib/ui/Input.svelte';
 	import Segmented from '$lib/ui/Segmented.svelte';
 	import { toasts } from '$lib/ui/toasts.svelte';
+	import UndoPlan from './UndoPlan.svelte';
 
-	type Props = { open: boolean; prefix: Bytes; ondone: () => void };
+	type Props = {
+		open: boolean;
+		prefix: Bytes;
+		/** The first and the last revision to undo. Default: the user selects the changes. */
+		revisions?: { first: number; last: number } | undefined;
+		ondone: () => void;
+	};
 
-	let { open = $bindable(), prefix, ondone }: Props = $props();
+	let { open = $bindable(), prefix, revisions, ondone }: Props = $props();
 
 	const BY = [
 		{ value: 'time', label: 'Since a time' },
 		{ value: 'revision', label: 'One revision' }
 	] as const;
-	const SKIPPED = {
-		changed: 'changed again later',
-		linked: 'changed together with such a key',
-		too_large: 'its revision is too large for one step',
-		lease_ended: 'its lease has ended',
-		lock: 'part of a lock'
-	};
 	const form = $props.id();
 
 	let by = $state<'time' | 'revision'>('time');
@@ -48,28 +47,21 @@
 		partial = false;
 		failure = null;
 	});
+	$effect(() => {
+		if (revisions && selection) untrack(preview);
+	});
 
 	const selection = $derived.by((): Selection | null => {
-		const [since, common] = [
-			fromField(typed.time),
-			{ prefix, user: typed.user.trim() || undefined, partial }
-		];
+		if (revisions) return { prefix, partial, revision: revisions.first, until: revisions.last };
+
+		const since = fromField(typed.time);
+		const common = { prefix, user: typed.user.trim() || undefined, partial };
 		if (by === 'time') return since === null ? null : { ...common, since };
 		const digits = typed.revision.replace(/[\s,]/g, '');
 		return /^[1-9]\d{0,14}$/.test(digits) ? { ...common, revision: Number(digits) } : null;
 	});
 	/** A plan holds only for what is in the fields. */
 	const plan = $derived(planned?.selection === selection ? planned?.plan : undefined);
-	const rows = $derived([
-		...(plan?.restore ?? []).map((one) => ({
-			...one,
-			text: one.deletes ? 'Deleted' : `Back to revision ${count(one.to)}`
-		})),
-		...(plan?.skipped ?? []).map((one) => ({
-			...one,
-			text: `Skipped: ${SKIPPED[one.reason]}${one.user ? ` by ${one.user}` : ''}`
-		}))
-	]);
 
 	async function attempt(what: string, work: (selection: Selection) => Promise<void>) {
 		if (selection === null) return;
@@ -78,8 +70,8 @@
 		busy = false;
 	}
 
-	function preview(event: SubmitEvent) {
-		event.preventDefault();
+	function preview(event?: SubmitEvent) {
+		event?.preventDefault();
 		void attempt('The undo could not be planned', async (selection) => {
 			planned = { selection, plan: await planUndo(selection) };
 		});
@@ -98,46 +90,41 @@
 <Dialog
 	bind:open
 	size="lg"
-	title={prefix.length === 0 ? 'Undo changes' : `Undo changes under ${display(prefix).text}`}
+	title={prefix.length === 0 ? 'Undo changes' : `Undo changes under ${keyLabel(prefix)}`}
 	description="Keys get back their values and leases. A revision is skipped if one of its keys was changed again later."
 >
 	<form id={form} class="space-y-4" onsubmit={preview}>
-		<Segmented label="Changes to undo" options={BY} bind:value={by} />
-		<div class="grid gap-3 sm:grid-cols-2">
-			{#if by === 'time'}
-				<Field label="Since" hint={zoneName()}>
-					<Input type="datetime-local" step="1" mono bind:value={typed.time} />
+		{#if revisions}
+			{@const { first, last } = revisions}
+			<p>
+				{first === last
+					? `Revision ${count(first)}`
+					: `Revisions ${count(first)} to ${count(last)}`}
+			</p>
+		{:else}
+			<Segmented label="Changes to undo" options={BY} bind:value={by} />
+			<div class="grid gap-3 sm:grid-cols-2">
+				{#if by === 'time'}
+					<Field label="Since" hint={zoneName()}>
+						<Input type="datetime-local" step="1" mono bind:value={typed.time} />
+					</Field>
+				{:else}
+					<Field label="Revision"
+						><Input mono inputmode="numeric" bind:value={typed.revision} /></Field
+					>
+				{/if}
+				<Field label="User" hint="Empty: all users">
+					<Input bind:value={typed.user} autocomplete="off" autocapitalize="off" />
 				</Field>
-			{:else}
-				<Field label="Revision"
-					><Input mono inputmode="numeric" bind:value={typed.revision} /></Field
-				>
-			{/if}
-			<Field label="User" hint="Empty: all users">
-				<Input bind:value={typed.user} autocomplete="off" autocapitalize="off" />
-			</Field>
-		</div>
+			</div>
+		{/if}
 		<Checkbox
 			label="Restore what is possible, even if that undoes only a part of a revision"
 			bind:checked={partial}
 		/>
 		{#if failure}<ErrorBanner {...failure} />{/if}
 		{#if plan}
-			{@const more = plan.restore_count + plan.skipped_count - rows.length}
-			<p role="status">
-				{plural(plan.restore_count, 'key')} would be restored, {count(plan.skipped_count)} skipped.
-			</p>
-			<ul class="divide-y divide-line text-xs" aria-label="Plan">
-				{#each rows as { key, key_encoding, text }, at (at)}
-					<li class="flex gap-3 py-1">
-						<span class="min-w-0 flex-1 truncate num"
-							>{display(decodeText(key, key_encoding)).text}</span
-						>
-						<span class="text-ink-2">{text}</span>
-					</li>
-				{/each}
-				{#if more > 0}<li class="py-1 text-ink-3">… and {count(more)} more</li>{/if}
-			</ul>
+			{#key plan}<UndoPlan {plan} />{/key}
 		{/if}
 	</form>
 	{#snippet footer()}

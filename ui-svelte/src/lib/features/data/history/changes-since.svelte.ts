@@ -20,6 +20,8 @@ export interface ChangedKey {
 	readonly after: VersionRef | null;
 	/** How often it was changed. */
 	readonly changes: number;
+	/** The revision of the first change. */
+	readonly first: number;
 	/** The revision of the last change. */
 	readonly last: number;
 	/** Its time, if known. */
@@ -47,6 +49,7 @@ export function added(
 		before: row === undefined ? change.previous && refOf(change.previous) : row.before,
 		after: change.type === 'put' ? refOf(change.entry) : null,
 		changes: (row?.changes ?? 0) + 1,
+		first: row?.first ?? revision,
 		last: revision,
 		time,
 		users: user === null || users.includes(user) ? users : [...users, user]

@@ -26,6 +26,7 @@ it('keeps the state before the first change and after the last', () => {
 		before: { revision: 4, version: 2 },
 		after: { revision: 9, version: 4 },
 		changes: 2,
+		first: 7,
 		last: 9,
 		time: null,
 		users: ['ada']

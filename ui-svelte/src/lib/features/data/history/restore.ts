@@ -1,33 +1,16 @@
-/** Sets a key to an earlier version by compare-and-swap, with undo. */
+/** Restores a version of a key as `axon cp KEY KEY --at REV` does: with the lease that it had. */
 import { ApiError } from '$lib/api/client';
-import { deleteKey, newIdempotencyKey, putKey, type Entry } from '$lib/api/kv';
+import { newIdempotencyKey, putKey, type Entry, type PutOptions } from '$lib/api/kv';
 import { isConflict, isUnknown, problemText } from '$lib/api/problem';
-import { display } from '$lib/format/key';
-import type { Bytes } from '$lib/keys/range';
+import { count } from '$lib/format/count';
+import { keyLabel } from '$lib/keys/shorten';
 import { toasts } from '$lib/ui/toasts.svelte';
+import { offerUndo } from './undo';
 
-/** A version of a key with its whole value; null: the key is absent. */
-export type KeyState = Pick<Entry, 'value' | 'mod_revision' | 'lease'> | null;
-
-export const UNDO_MS = 10_000;
-
-/**
- * Sets the key to `old` if `now` is still its state, and returns the new state. A key that exists keeps its
- * lease. A deleted one gets back the lease that it had, so that it does not outlive its owner.
- */
-async function set(key: Bytes, old: KeyState, now: KeyState): Promise<KeyState> {
-	const idempotencyKey = newIdempotencyKey();
-	if (old === null) {
-		if (now !== null) await deleteKey(key, { ifMatch: now.mod_revision, idempotencyKey });
-		return null;
-	}
-	const condition =
-		now === null
-			? { ifNoneMatch: '*' as const, lease: old.lease ?? undefined }
-			: { ifMatch: now.mod_revision };
-	const value = old.value ?? new Uint8Array();
-	const { revision } = await putKey(key, value, { ...condition, idempotencyKey });
-	return { value, mod_revision: revision, lease: (now ?? old).lease };
+function leaseOptions(old: Entry, now: Entry): PutOptions {
+	// Unlike attaching a lease, keeping it needs no permission to use it.
+	if (old.lease === now.lease) return {};
+	return old.lease === null ? { ttl: 0 } : { lease: old.lease };
 }
 
 function failure(error: unknown): string {
@@ -36,32 +19,26 @@ function failure(error: unknown): string {
 		return 'Outcome unknown: the key may have been restored. Check the key before you retry.';
 	}
 	if (error instanceof ApiError && error.code === 'lease_not_found') {
-		return 'The lease of the key has ended. Create the key again if it should exist without it.';
+		return 'The lease of that version has ended. Edit the key to give it the old value.';
 	}
 	return problemText(error, '').text;
 }
 
-/** Restores an earlier version and shows the result, with an undo. `what`: `version 3`. */
-export async function restore(
-	key: Bytes,
-	old: KeyState,
-	now: KeyState,
-	what: string,
-	onchanged: () => void
-): Promise<void> {
-	const name = display(key).text;
+/** Restores the version `old` if `now` is still the latest, and shows the result. */
+export async function restore(old: Entry, now: Entry, onchanged: () => void): Promise<void> {
+	const { key } = old;
+	const name = keyLabel(key);
+	const options = {
+		...leaseOptions(old, now),
+		ifMatch: now.mod_revision,
+		idempotencyKey: newIdempotencyKey()
+	};
+
 	try {
-		const restored = await set(key, old, now);
-		toasts.add({
-			tone: 'ok',
-			title: `Restored ${name}`,
-			text: `To ${what}`,
-			timeoutMs: UNDO_MS,
-			action: {
-				label: 'Undo',
-				run: () => void restore(key, now, restored, 'the previous value', onchanged)
-			}
-		});
+		const { revision } = await putKey(key, old.value ?? new Uint8Array(), options);
+		const losesLease = old.lease === null && now.lease !== null;
+		const text = `To version ${count(old.version)}${losesLease ? ', which does not expire' : ''}`;
+		offerUndo({ title: `Restored ${name}`, text }, { key, revision }, onchanged);
 		onchanged();
 	} catch (error) {
 		toasts.add({ tone: 'crit', title: `${name} was not restored`, text: failure(error) });

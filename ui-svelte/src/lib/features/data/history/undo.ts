@@ -1,0 +1,53 @@
+/** Reports a write with a button that undoes it. The server decides what an undo may change. */
+import { problemText } from '$lib/api/problem';
+import { applyUndo, type Skipped } from '$lib/api/undo';
+import type { Bytes } from '$lib/keys/range';
+import { readOnlyReason } from '$lib/keys/read-only';
+import { keyLabel } from '$lib/keys/shorten';
+import { toasts, type Toast } from '$lib/ui/toasts.svelte';
+
+const UNDO_MS = 10_000;
+
+const SKIPPED = {
+	changed: 'changed again later',
+	linked: 'changed together with a key that was changed again',
+	too_large: 'its revision is too large for one step',
+	lease_ended: 'its lease has ended',
+	lock: 'part of a lock'
+};
+
+/** The write of a single key. */
+interface Write {
+	key: Bytes;
+	revision: number;
+}
+
+/** Says why an undo leaves a key as it is. */
+export function skipText({ reason, user }: Skipped): string {
+	return `Skipped: ${SKIPPED[reason]}${user ? ` by ${user}` : ''}`;
+}
+
+/** Shows the toast of a write. `onundone` is called after its undo. */
+export function offerUndo(toast: Omit<Toast, 'tone'>, write: Write, onundone: () => void): void {
+	// An undo selects by prefix, so a permission for just this key is not enough.
+	const isAllowed = readOnlyReason({ prefix: write.key }) === null;
+	const action = isAllowed ? { label: 'Undo', run: () => void undo(write, onundone) } : undefined;
+	toasts.add({ ...toast, tone: 'ok', timeoutMs: UNDO_MS, action });
+}
+
+async function undo({ key, revision }: Write, onundone: () => void): Promise<void> {
+	const name = keyLabel(key);
+	try {
+		const [skipped] = (await applyUndo({ revision, prefix: key, partial: false })).skipped;
+		if (skipped) {
+			toasts.add({ tone: 'crit', title: `${name} was not restored`, text: skipText(skipped) });
+			return;
+		}
+
+		toasts.add({ tone: 'ok', title: `Restored ${name}` });
+		onundone();
+	} catch (error) {
+		const action = { label: 'Retry', run: () => void undo({ key, revision }, onundone) };
+		toasts.add({ tone: 'crit', ...problemText(error, `The undo of ${name} failed`), action });
+	}
+}
