@@ -272,28 +272,39 @@ test.describe('@deep', () => {
 	});
 });
 
-test('all keys with a prefix are deleted, and no others', async ({ page, cluster }) => {
-	test.setTimeout(120_000);
-	await fill(cluster, 'doomed/', 0, 10_000);
-	await fill(cluster, 'doomed-other/', 0, 300);
-	await cluster.put('doomed0', 'after');
-	await page.goto('/data?prefix=doomed%2F');
-	await page.getByRole('button', { name: 'Key list actions' }).click();
-	await page.getByRole('menuitem', { name: /Delete all/ }).click();
-	const dialog = page.getByRole('dialog');
-	await expect(dialog).toContainText('10,000 keys will be deleted');
-	const remove = dialog.getByRole('button', { name: 'Delete 10,000 keys' });
-	await expect(remove).toHaveAttribute('aria-disabled', 'true');
-	await dialog.getByLabel('Type doomed/ to confirm').fill('doomed/');
-	await remove.click();
-	await expect(dialog.getByRole('progressbar')).toBeVisible();
-	await expect(dialog.getByText('Deleted 10,000 keys.')).toBeVisible({ timeout: 60_000 });
-	await dialog.getByRole('button', { name: 'Close' }).last().click();
-	await expect(page.getByText('No keys under doomed/')).toBeVisible();
-	expect(await countOf(cluster, 'doomed/')).toBe(0);
-	expect(await countOf(cluster, 'doomed-other/')).toBe(300);
-	expect(await cluster.get('doomed0')).toBe('after');
-});
+// Many long keys are too much for one revision.
+for (const { how, prefix, result } of [
+	{ how: 'atomically', prefix: 'doomed/', result: /Deleted 10,000 keys at revision \d/ },
+	{ how: 'in steps', prefix: 'doomed/'.padEnd(1_000, 'x'), result: 'Deleted 10,000 keys.' }
+]) {
+	test(`all keys with a prefix are deleted ${how}, and no others`, async ({
+		page,
+		cluster,
+		checks
+	}) => {
+		test.setTimeout(120_000);
+		checks.expectStatus(413, /^\/v1\/kv$/);
+		await fill(cluster, prefix, 0, 10_000);
+		await fill(cluster, 'doomed-other/', 0, 300);
+		await cluster.put('doomed0', 'after');
+		await page.goto('/data?prefix=doomed%2F');
+		await page.getByRole('button', { name: 'Key list actions' }).click();
+		await page.getByRole('menuitem', { name: /Delete all/ }).click();
+		const dialog = page.getByRole('dialog');
+		await expect(dialog).toContainText('10,000 keys will be deleted');
+		const remove = dialog.getByRole('button', { name: 'Delete 10,000 keys' });
+		await expect(remove).toHaveAttribute('aria-disabled', 'true');
+		await dialog.getByLabel('Type doomed/ to confirm').fill('doomed/');
+		await remove.click();
+		await expect(dialog.getByRole('progressbar')).toBeVisible();
+		await expect(dialog.getByText(result)).toBeVisible({ timeout: 60_000 });
+		await dialog.getByRole('button', { name: 'Close' }).last().click();
+		await expect(page.getByText('No keys under doomed/')).toBeVisible();
+		expect(await countOf(cluster, 'doomed/')).toBe(0);
+		expect(await countOf(cluster, 'doomed-other/')).toBe(300);
+		expect(await cluster.get('doomed0')).toBe('after');
+	});
+}
 
 test('keys are exported and imported, and invalid lines are reported', async ({
 	page,

@@ -312,6 +312,15 @@ export async function deleteKey(
 	return request('DELETE', keyPath(key), { headers: conditions(options) });
 }
 
+/** Deletes the keys with a prefix under one revision. Too many keys are `too_large`. */
+export function deletePrefix(
+	prefix: Uint8Array,
+	options: Pick<PutOptions, 'idempotencyKey'> = {}
+): Promise<Delete> {
+	const query = prefix.length === 0 ? { confirm: 'all' } : { prefix };
+	return request('DELETE', KV, { query, headers: conditions(options) });
+}
+
 /** Deletes the keys from `start` up to, not including, `end`. Many or large keys take several revisions. */
 export function deleteRange(
 	{ start, end }: Required<Pick<Range, 'start' | 'end'>>,

@@ -1,5 +1,5 @@
 <script lang="ts">
-	// Deletes all keys with a prefix in batches, after they were counted and the prefix was typed to confirm.
+	// Deletes all keys with a prefix, after they were counted and the prefix was typed to confirm.
 	import { count, plural } from '$lib/format/count';
 	import { display } from '$lib/format/key';
 	import type { Bytes } from '$lib/keys/range';
@@ -67,8 +67,8 @@
 						Counting keys…
 					{:else}
 						<b class="num font-semibold">{plural(job.count, 'key')}</b>
-						{prefix.length === 0 ? 'in the whole store' : ''} will be deleted in batches of 1,000. Other
-						keys are not affected. Locks and elections among them are released.
+						{prefix.length === 0 ? 'in the whole store' : ''} will be deleted. Other keys are not affected.
+						Locks and elections among them are released.
 					{/if}
 				</p>
 				<Field label={`Type ${word} to confirm`}>
@@ -90,7 +90,9 @@
 				/>
 				{#if stage === 'done'}
 					<p role="status">
-						Deleted {plural(job.deleted, 'key')}.
+						Deleted {plural(job.deleted, 'key')}{job.deletedAt === null
+							? ''
+							: ` at revision ${count(job.deletedAt)}`}.
 						{#if job.left !== null && job.left > 0}
 							{plural(job.left, 'key')} with this prefix {job.left === 1 ? 'was' : 'were'} created during
 							the delete.

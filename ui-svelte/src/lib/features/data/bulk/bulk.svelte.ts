@@ -3,6 +3,7 @@ import { ApiError } from '$lib/api/client';
 import {
 	countKeys,
 	deleteKey,
+	deletePrefix,
 	deleteRange,
 	getPage,
 	keyFields,
@@ -103,7 +104,7 @@ function isTemporary(error: unknown): error is ApiError {
 	);
 }
 
-/** Deletes all keys with a prefix, as of the revision at which they were counted. */
+/** Deletes all keys with a prefix, as `axon rm` does: atomically, or else in steps. */
 export class PrefixDelete {
 	readonly steps = new Steps();
 	/** The number of keys; null: not counted yet. */
@@ -112,6 +113,8 @@ export class PrefixDelete {
 	/** The number of keys that remain at the end; null: unknown. */
 	left = $state<number | null>(null);
 	deleted = $state(0);
+	/** The revision of an atomic delete. */
+	deletedAt = $state<number | null>(null);
 	#revision: number | null = null;
 
 	constructor(readonly prefix: Bytes) {}
@@ -128,24 +131,43 @@ export class PrefixDelete {
 
 	run(): Promise<void> {
 		return this.steps.run(async () => {
-			let cursor: string | undefined;
-			do {
-				const { prefix } = this;
-				const revision = this.#revision ?? undefined;
-				const query = { prefix, revision, cursor, limit: STEP_KEYS, keysOnly: true };
-				const page = await getPage(query);
-				const [first, last] = [page.items[0], page.items.at(-1)];
-				if (first && last) {
-					const range = { start: first.key, end: successor(last.key) };
-					const done = await this.steps.step((idempotencyKey) =>
-						deleteRange(range, { idempotencyKey })
-					);
-					this.deleted += done?.deleted ?? 0;
-				}
-				cursor = page.next ?? undefined;
-			} while (cursor !== undefined && !this.steps.cancelled);
+			try {
+				await this.#deleteAtomically();
+			} catch (error) {
+				const needsSteps =
+					error instanceof ApiError && ['too_large', 'disk_full'].includes(error.code);
+				if (!needsSteps) throw error;
+				await this.#deleteInSteps();
+			}
 			this.left = (await countKeys({ prefix: this.prefix })).count;
 		});
+	}
+
+	async #deleteAtomically(): Promise<void> {
+		const done = await this.steps.step((idempotencyKey) =>
+			deletePrefix(this.prefix, { idempotencyKey })
+		);
+		this.deleted = done?.deleted ?? 0;
+		this.deletedAt = done?.revision ?? null;
+	}
+
+	async #deleteInSteps(): Promise<void> {
+		const { prefix } = this;
+		const revision = this.#revision ?? undefined;
+		let cursor: string | undefined;
+		do {
+			const page = await getPage({ prefix, revision, cursor, limit: STEP_KEYS, keysOnly: true });
+			const first = page.items[0];
+			const last = page.items.at(-1);
+			if (first && last) {
+				const range = { start: first.key, end: successor(last.key) };
+				const done = await this.steps.step((idempotencyKey) =>
+					deleteRange(range, { idempotencyKey })
+				);
+				this.deleted += done?.deleted ?? 0;
+			}
+			cursor = page.next ?? undefined;
+		} while (cursor !== undefined && !this.steps.cancelled);
 	}
 }
 
