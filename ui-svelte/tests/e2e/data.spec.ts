@@ -306,9 +306,10 @@ for (const { how, prefix, result } of [
 	});
 }
 
-test('keys are exported and imported, and invalid lines are reported', async ({
+test('keys are exported and imported, and an invalid line is reported', async ({
 	page,
-	cluster
+	cluster,
+	checks
 }) => {
 	await fill(cluster, 'lines/', 0, 500);
 	await cluster.send('PUT', '/v1/kv/lines%2F%FF', Uint8Array.of(0, 255));
@@ -326,16 +327,20 @@ test('keys are exported and imported, and invalid lines are reported', async ({
 	await cluster.json('DELETE', '/v1/kv?prefix=lines/');
 	await page.getByRole('button', { name: 'Import' }).click();
 	const importing = page.getByRole('dialog', { name: 'Import keys' });
-	const lines = `{"key":"lines/x"\n${text}\n{"value":"no key"}\n`;
-	await importing.getByLabel('File to import').setInputFiles({
-		name: 'lines.jsonl',
-		mimeType: 'application/x-ndjson',
-		buffer: Buffer.from(lines)
-	});
-	await expect(importing).toContainText('501 keys to import');
-	await expect(importing).toContainText('2 lines cannot be imported');
-	await expect(importing).toContainText('Line 1 is not valid JSON.');
-	await expect(importing).toContainText('Line 504 has no “key”.');
+	const choose = (lines: string) =>
+		importing.getByLabel('File to import').setInputFiles({
+			name: 'lines.jsonl',
+			mimeType: 'application/x-ndjson',
+			buffer: Buffer.from(lines)
+		});
+	checks.expectStatus(400, /^\/v1\/import$/);
+	await choose(`${text}${text}{"value":"no key"}\n`);
+	await expect(importing.getByRole('alert')).toContainText('Line 1003: missing field `key`');
+	await expect(importing.getByRole('button', { name: 'Import', exact: true })).toBeDisabled();
+	expect(await countOf(cluster, 'lines/')).toBe(0);
+
+	// Blank lines spread the keys over two requests.
+	await choose('\n'.repeat(100) + text);
 	await importing.getByRole('button', { name: 'Import 501 keys' }).click();
 	await expect(importing.getByText('Imported 501 keys.')).toBeVisible();
 	await expect(importing.getByRole('progressbar')).toHaveCSS('appearance', 'none');

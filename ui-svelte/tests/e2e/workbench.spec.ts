@@ -354,14 +354,14 @@ test('an import shows what it would overwrite', async ({ page, cluster }) => {
 	const lines = ['same', 'other', 'new'].map((key) => {
 		return JSON.stringify({ key: `import/${key}`, value: key === 'other' ? '2' : '1' });
 	});
+	lines.push(JSON.stringify({ key: 'import/leased', value: '1', lease: '00000000000000ab' }));
 	await dialog.getByLabel('File to import').setInputFiles({
 		name: 'lines.jsonl',
 		mimeType: 'application/x-ndjson',
 		buffer: Buffer.from(lines.join('\n'))
 	});
-	await expect(dialog).toContainText(
-		'1 existing value would be overwritten, 1 is unchanged, 1 is new'
-	);
+	await expect(dialog).toContainText('1 key would be created, 1 overwritten, 1 unchanged.');
+	await expect(dialog).toContainText('1 key with a lease would be left out.');
 	await expect(dialog.getByRole('list', { name: 'Overwritten keys' })).toHaveText('import/other');
 });
 

@@ -408,7 +408,7 @@ export function keyFields(key: Uint8Array): KeyFields {
 	return encoding ? { key: text, key_encoding: encoding } : { key: text };
 }
 
-export function valueFields(value: Uint8Array): ValueFields {
+function valueFields(value: Uint8Array): ValueFields {
 	const { text, encoding } = encodeText(value);
 	return encoding ? { value: text, encoding } : { value: text };
 }

@@ -23,6 +23,8 @@ describe('problemText', () => {
 		expect(problemText(large, 'Not saved').text).toBe(
 			'The value has 2,000,000 bytes, over the limit of 1,048,576 bytes (1.0 MB).'
 		);
+		const line = error('too_large', 'x', { what: 'key', limit: 4_096, line: 7 });
+		expect(problemText(line, 'Not imported').text).toContain('The key in line 7 is over the limit');
 		const body = error('too_large', 'x', { what: 'body', limit: 1_048_576 });
 		expect(problemText(body, 'Not saved').text).toContain(
 			'The body is over the limit of 1,048,576 bytes'

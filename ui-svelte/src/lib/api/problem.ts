@@ -39,9 +39,11 @@ export function problemText(error: unknown, what: string): ProblemText {
 	}
 	const got = number(details['got']);
 	const size = got === null ? 'is over' : `has ${count(got)} bytes, over`;
+	const line = number(details['line']);
+	const where = line === null ? '' : ` in line ${line}`;
 	return {
 		title,
-		text: `The ${thing} ${size} the limit of ${count(limit)} bytes (${bytes(limit)}).`
+		text: `The ${thing}${where} ${size} the limit of ${count(limit)} bytes (${bytes(limit)}).`
 	};
 }
 

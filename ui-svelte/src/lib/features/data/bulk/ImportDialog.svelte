@@ -1,23 +1,18 @@
 <script lang="ts">
-	// Imports a file of JSON lines: checks all lines first, then writes them.
+	// Imports a file of JSON lines: shows the server's dry run first, then writes them.
 	import Upload from '@lucide/svelte/icons/upload';
 	import { bytes } from '$lib/format/bytes';
 	import { count, plural } from '$lib/format/count';
-	import { display } from '$lib/format/key';
-	import { keyId } from '$lib/keys/range';
+	import KeyName from '$lib/keys/KeyName.svelte';
 	import { live } from '$lib/live/cluster.svelte';
-	import Banner from '$lib/ui/Banner.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Dialog from '$lib/ui/Dialog.svelte';
-	import { Import } from './bulk.svelte';
-	import { BATCH_KEYS } from './jsonl';
+	import { Import } from './import.svelte';
 	import StepsView from './StepsView.svelte';
 
 	type Props = { open: boolean; ondone: () => void };
 
 	let { open = $bindable(), ondone }: Props = $props();
-
-	const LISTED_MAX = 20;
 
 	let job = $state.raw<Import | null>(null);
 	let input = $state<HTMLInputElement>();
@@ -26,21 +21,23 @@
 		if (open) job = null;
 	});
 
-	const stage = $derived(job?.steps.stage ?? 'ready');
-	const finished = $derived(job?.scanned === true && job.steps.finished);
+	const isChecked = $derived(job?.plan.steps.stage === 'done');
+	const stage = $derived(job?.result.steps.stage ?? 'ready');
+	const finished = $derived(job?.result.steps.finished ?? false);
 	const busy = $derived(stage === 'running' || stage === 'stuck');
 	const reason = $derived.by(() => {
 		if (live.canWrite.reason !== null) return live.canWrite.reason;
 		if (job === null) return 'Choose a file first';
-		if (!job.scanned) return 'The file is still being validated';
-		return job.entries === 0 ? 'The file contains no keys to import' : null;
+		if (!isChecked) return 'The file has not passed the check';
+		return job.plan.written === 0 ? 'Nothing would change' : null;
 	});
 
 	function take(files: FileList | null) {
 		const file = files?.[0];
 		if (!file) return;
+		job?.cancel();
 		job = new Import(file);
-		void job.scan();
+		void job.check();
 	}
 
 	async function run() {
@@ -49,7 +46,7 @@
 	}
 </script>
 
-<Dialog bind:open title="Import keys" onclose={() => job?.steps.cancel()}>
+<Dialog bind:open title="Import keys" onclose={() => job?.cancel()}>
 	<div class="space-y-4">
 		<p class="text-ink-2">
 			A JSON Lines file in the export format: <code class="num text-xs"
@@ -84,70 +81,45 @@
 			{/if}
 		</div>
 		{#if job !== null}
-			{#if !job.scanned}
+			{@const { plan, result, file } = job}
+			{#if !isChecked}
 				<StepsView
-					steps={job.steps}
-					label="Bytes validated"
-					done={job.readBytes}
-					total={job.file.size}
-					failure="The file could not be read"
+					steps={plan.steps}
+					label="Bytes checked"
+					done={plan.bytes}
+					total={file.size}
+					failure="Nothing was imported"
 				/>
-			{:else}
+			{:else if stage === 'ready'}
 				<p role="status">
-					{plural(job.entries, 'key')} to import, in batches of up to {count(BATCH_KEYS)}.
+					{plural(plan.created, 'key')} would be created,
+					<b class={plan.overwritten > 0 ? 'font-semibold text-warn' : 'font-normal'}
+						>{count(plan.overwritten)} overwritten</b
+					>, {count(plan.unchanged)} unchanged.
+					{#if plan.leased > 0}{plural(plan.leased, 'key')} with a lease would be left out.{/if}
 				</p>
-				{#if job.existing !== null && stage === 'ready'}
-					{@const { compared, overwritten, same } = job.existing}
-					<div role="status" class="text-ink-2">
-						{compared < job.entries ? `Of the first ${count(compared)} keys, ` : ''}<b
-							class={overwritten.length > 0 ? 'font-semibold text-warn' : 'font-normal'}
-							>{plural(overwritten.length, 'existing value')} would be overwritten</b
-						>, {count(same)}
-						{same === 1 ? 'is' : 'are'} unchanged, {count(compared - overwritten.length - same)}
-						{compared - overwritten.length - same === 1 ? 'is' : 'are'} new.
-						{#if overwritten.length > 0}
-							<ul class="mt-1 max-h-32 overflow-y-auto num text-xs" aria-label="Overwritten keys">
-								{#each overwritten.slice(0, LISTED_MAX) as key (keyId(key))}
-									<li class="truncate">{display(key).text}</li>
-								{/each}
-								{#if overwritten.length > LISTED_MAX}
-									<li>… and {count(overwritten.length - LISTED_MAX)} more</li>
-								{/if}
-							</ul>
-						{/if}
-					</div>
+				{#if plan.overwritten > 0}
+					{@const more = plan.overwritten - plan.overwrittenKeys.length}
+					<p class="mb-1 text-xs text-ink-2" aria-hidden="true">Overwritten keys:</p>
+					<ul class="text-xs" aria-label="Overwritten keys">
+						{#each plan.overwrittenKeys as key (key)}<li><KeyName bytes={key} /></li>{/each}
+						{#if more > 0}<li class="text-ink-3">… and {count(more)} more</li>{/if}
+					</ul>
 				{/if}
-				{#if job.invalidCount > 0}
-					<Banner
-						tone="warn"
-						inline
-						title={`${plural(job.invalidCount, 'line')} cannot be imported and will be skipped`}
-					>
-						<ul class="mt-1 max-h-40 overflow-y-auto text-xs" aria-label="Skipped lines">
-							{#each job.invalid.slice(0, LISTED_MAX) as { line, reason: why } (line)}
-								<li>Line <span class="num">{count(line)}</span> {why}.</li>
-							{/each}
-							{#if job.invalidCount > LISTED_MAX}
-								<li>… and {count(job.invalidCount - LISTED_MAX)} more.</li>
-							{/if}
-						</ul>
-					</Banner>
-				{/if}
-				{#if stage !== 'ready'}
-					<StepsView
-						steps={job.steps}
-						label="Keys imported"
-						done={job.written}
-						total={job.entries}
-						failure={`The import stopped at line ${count(job.line)}`}
-					/>
-					{#if finished}
-						<p role="status">
-							Imported {plural(job.written, 'key')}{job.written < job.entries
-								? `; the lines from ${count(job.line)} on were not imported`
-								: ''}.
-						</p>
-					{/if}
+			{:else}
+				<StepsView
+					steps={result.steps}
+					label="Keys imported"
+					done={result.written}
+					total={plan.written}
+					failure="The import stopped"
+				/>
+				{#if finished}
+					<p role="status">
+						Imported {plural(result.written, 'key')}.
+						{#if result.bytes < file.size}The lines from {count(result.line)} on remain. To import them,
+							import the file again.{/if}
+					</p>
 				{/if}
 			{/if}
 		{/if}
@@ -156,11 +128,11 @@
 		{#if finished}
 			<Button variant="primary" onclick={() => (open = false)}>Close</Button>
 		{:else if busy}
-			<Button onclick={() => job?.steps.cancel()}>Cancel</Button>
+			<Button onclick={() => job?.cancel()}>Cancel</Button>
 		{:else}
 			<Button variant="ghost" onclick={() => (open = false)}>Cancel</Button>
 			<Button variant="primary" disabledReason={reason} onclick={run}
-				>Import {job?.entries ? plural(job.entries, 'key') : ''}</Button
+				>Import {isChecked ? plural(job?.plan.written ?? 0, 'key') : ''}</Button
 			>
 		{/if}
 	{/snippet}

@@ -6,15 +6,11 @@ import {
 	deletePrefix,
 	deleteRange,
 	getPage,
-	keyFields,
 	newIdempotencyKey,
-	txn,
-	valueFields,
 	type Entry
 } from '$lib/api/kv';
 import { isConflict, isUnknown } from '$lib/api/problem';
 import { successor, type Bytes } from '$lib/keys/range';
-import { Batcher, Lines, parseLine, type ImportEntry } from './jsonl';
 
 /** Keys that one step deletes, at one revision. */
 const STEP_KEYS = 1_000;
@@ -197,151 +193,4 @@ export class SelectionDelete {
 			}
 		});
 	}
-}
-
-export interface InvalidLine {
-	readonly line: number;
-	readonly reason: string;
-}
-
-/** The most invalid lines that are listed; the others are only counted. */
-const INVALID_LINES_MAX = 100;
-
-/** The keys of an import that are compared with the stored ones, and how many at a time. */
-const COMPARED_MAX = 1_024;
-const COMPARED_AT_ONCE = 32;
-
-/** What an import would do to the keys that exist. */
-export interface Existing {
-	/** The number of keys that were compared. */
-	readonly compared: number;
-	/** Those that would be overwritten with another value. */
-	readonly overwritten: readonly Bytes[];
-	/** The number of those that already have the value. */
-	readonly same: number;
-}
-
-/** Compares the first entries of an import with the stored values. */
-async function compareExisting(entries: readonly ImportEntry[]): Promise<Existing> {
-	const overwritten: Bytes[] = [];
-	let same = 0;
-	for (let from = 0; from < entries.length; from += COMPARED_AT_ONCE) {
-		const some = entries.slice(from, from + COMPARED_AT_ONCE);
-		const success = some.map(({ key }) => ({ get: keyFields(key) }));
-		const { results } = await txn({ compare: [], success });
-		some.forEach(({ key, value }, at) => {
-			const result = results[at];
-			const kv = result && 'get' in result ? result.get.kv : null;
-			if (kv === null) return;
-			const stored = valueFields(value);
-			if (kv.value === stored.value && kv.encoding === stored.encoding) same += 1;
-			else overwritten.push(key);
-		});
-	}
-	return { compared: entries.length, overwritten, same };
-}
-
-/** Imports a file of JSON lines in transactions. */
-export class Import {
-	readonly steps = new Steps();
-	/** Bytes of the file that this pass has read. */
-	readBytes = $state(0);
-	entries = $state(0);
-	written = $state(0);
-	invalidCount = $state(0);
-	invalid = $state.raw<readonly InvalidLine[]>([]);
-	/** The first line of the current transaction. */
-	line = $state(0);
-	scanned = $state(false);
-	/** The effect on existing keys; null: unknown. */
-	existing = $state.raw<Existing | null>(null);
-
-	constructor(readonly file: File) {}
-
-	/** Checks the file without writing anything. */
-	async scan(): Promise<void> {
-		const first: ImportEntry[] = [];
-		await this.steps.run(async () => {
-			await this.#lines((text, number) => {
-				const line = parseLine(text);
-				if (line.kind === 'entry') {
-					this.entries += 1;
-					if (first.length < COMPARED_MAX) first.push(line.entry);
-				}
-				if (line.kind !== 'invalid') return;
-				this.invalidCount += 1;
-				if (this.invalid.length < INVALID_LINES_MAX) {
-					this.invalid = [...this.invalid, { line: number, reason: line.reason }];
-				}
-			});
-			// Without a quorum the keys cannot be compared, and not be imported either.
-			this.existing = await compareExisting(first).catch(() => null);
-			this.scanned = !this.steps.cancelled;
-		});
-		if (this.steps.stage === 'done') this.steps.stage = 'ready';
-	}
-
-	run(): Promise<void> {
-		return this.steps.run(async () => {
-			const batcher = new Batcher();
-			this.line = 1;
-			await this.#lines(async (text, number) => {
-				const line = parseLine(text);
-				if (line.kind !== 'entry') return;
-				const batch = batcher.add(line.entry);
-				if (batch === null) return;
-				await this.#write(batch);
-				this.line = number;
-			});
-			if (!this.steps.cancelled) await this.#write(batcher.take());
-		});
-	}
-
-	async #write(batch: readonly ImportEntry[]): Promise<void> {
-		if (batch.length === 0) return;
-		const success = batch.map(({ key, value }) => ({
-			put: { ...keyFields(key), ...valueFields(value), lease: 'keep' }
-		}));
-		const done = await this.steps.step((idempotencyKey) =>
-			txn({ compare: [], success }, { idempotencyKey })
-		);
-		if (done !== null) this.written += batch.length;
-	}
-
-	async #lines(take: (text: string, number: number) => Promise<void> | void): Promise<void> {
-		this.readBytes = 0;
-		const lines = new Lines();
-		let number = 0;
-		const reader = this.file
-			.stream()
-			.pipeThrough(counting((bytes) => (this.readBytes += bytes)))
-			// Invalid UTF-8 must fail: replacement characters would change the data.
-			.pipeThrough(new TextDecoderStream('utf-8', { fatal: true }))
-			.getReader();
-		try {
-			for (;;) {
-				const { done, value } = await reader.read();
-				for (const text of done ? lines.end() : lines.add(value)) {
-					if (this.steps.cancelled) return;
-					number += 1;
-					await take(text, number);
-				}
-				if (done) return;
-			}
-		} finally {
-			await reader.cancel().catch(() => {});
-		}
-	}
-}
-
-/** Returns a pass-through stream that reports the number of bytes. */
-export function counting(
-	report: (bytes: number) => void
-): TransformStream<Uint8Array<ArrayBuffer>, Uint8Array<ArrayBuffer>> {
-	return new TransformStream({
-		transform(part, controller) {
-			report(part.length);
-			controller.enqueue(part);
-		}
-	});
 }

@@ -9,7 +9,7 @@
 import { keyLines, parseKeyLine, type Consistency, type Entry } from '$lib/api/kv';
 import { display } from '$lib/format/key';
 import type { Bytes } from '$lib/keys/range';
-import { Lines } from '../bulk/jsonl';
+import { Lines } from './lines';
 
 export const MATCHES_MAX = 500;
 
