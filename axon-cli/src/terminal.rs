@@ -195,6 +195,15 @@ pub fn password(file: Option<&Path>, question: &str) -> Result<String> {
     answer
 }
 
+/// Asks twice for a new password of `user`.
+pub fn new_password(user: &str) -> Result<String> {
+    let new = password(None, &format!("New password of {user}"))?;
+    if new != password(None, "Repeat the password")? {
+        return Err(Exit::Failed.because("the passwords differ; nothing was changed"));
+    }
+    Ok(new)
+}
+
 /// Reads the first line of a file.
 pub fn secret(path: &Path) -> Result<String> {
     let first = String::from_utf8_lossy(&read(path)?).lines().next().map(ToOwned::to_owned);

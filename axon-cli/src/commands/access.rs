@@ -176,8 +176,10 @@ impl UserSettings {
 
         // A missing password leaves the old one, and null removes it.
         let mut body = json!({ "roles": self.roles });
-        if self.password || self.password_file.is_some() {
-            body["password"] = self.read_password()?.into();
+        if self.password {
+            body["password"] = terminal::new_password(name)?.into();
+        } else if let Some(file) = &self.password_file {
+            body["password"] = terminal::secret(file)?.into();
         } else if self.no_password {
             body["password"] = Value::Null;
         }
@@ -188,17 +190,6 @@ impl UserSettings {
             Intent::Change => "changed",
         };
         axon.done(&answer, format_args!("{verb} user {name}"))
-    }
-
-    /// Reads the new password from its file, or asks for it twice.
-    fn read_password(&self) -> Result<String> {
-        let question = format!("New password of {}", self.name);
-        let password = terminal::password(self.password_file.as_deref(), &question)?;
-
-        if self.password && password != terminal::password(None, "Repeat the password")? {
-            return Err(Exit::Failed.because("the passwords differ; nothing was changed"));
-        }
-        Ok(password)
     }
 }
 

@@ -3,12 +3,14 @@
 use crate::connection::{Options, Target};
 use crate::context::{Context, Contexts};
 use crate::failure::{Exit, Result, malformed};
+use crate::interrupt;
 use crate::terminal::{self, Table, cell};
+use axon_core::Bytes;
 use axon_core::client::Client;
 use axon_server::wire::access::NewToken;
 use clap::{Args, Subcommand};
 use serde_json::json;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// Adds the cluster's id to `context`, and the addresses of further members for when a node is
 /// down.
@@ -31,6 +33,9 @@ pub struct Login {
     /// Read the password from a file instead of asking; - for standard input
     #[arg(long, value_name = "FILE", requires = "user")]
     password_file: Option<PathBuf>,
+    /// Also ask for a new password, and set it. That ends your other sessions
+    #[arg(long, requires = "user", conflicts_with = "password_file")]
+    change_password: bool,
     /// The name of the context. Default: the one that the cluster has, or its address
     #[arg(long)]
     name: Option<String>,
@@ -38,13 +43,13 @@ pub struct Login {
 
 impl Login {
     pub async fn run(self, mut options: Options) -> Result {
-        if let Some(url) = self.url {
-            options.endpoints = vec![url];
+        if let Some(url) = &self.url {
+            options.endpoints = vec![url.clone()];
         }
         let Target { name: name_in_use, mut context } = options.resolve()?;
 
         if let Some(user) = &self.user {
-            sign_in(&options, &mut context, user, self.password_file.as_deref()).await?;
+            self.sign_in(&options, &mut context, user).await?;
         } else {
             let client = options.request(&context)?.client().await?;
             discover(&client, &mut context);
@@ -52,38 +57,51 @@ impl Login {
 
         Contexts::update(|all| store_as_current(all, self.name.or(name_in_use), context))
     }
+
+    /// Signs in with a password, and puts the token of the new session into `context`.
+    async fn sign_in(&self, options: &Options, context: &mut Context, user: &str) -> Result {
+        context.token = None;
+        let request = options.request(context)?;
+
+        // A wrong address must fail before anybody types a password.
+        if let Err(error) = request.clone().client().await
+            && error.kind() != axon_core::ErrorKind::Denied
+        {
+            return Err(error.into());
+        }
+
+        let question = format!("Password of {user}");
+        let password = terminal::password(self.password_file.as_deref(), &question)?;
+        let client = request.password(user, &password).client().await?;
+        discover(&client, context);
+
+        // The client keeps its own token private, so the context needs a session of its own.
+        let answer = if self.change_password {
+            change_password(&client, user, &password).await?
+        } else {
+            begin_session(&client, user, &password).await?
+        };
+        let session: NewToken = serde_json::from_slice(&answer).map_err(malformed)?;
+        context.token = Some(session.token);
+        Ok(())
+    }
 }
 
-/// Signs in with a password, and puts the token of the new session into `context`.
-async fn sign_in(
-    options: &Options,
-    context: &mut Context,
-    user: &str,
-    password_file: Option<&Path>,
-) -> Result {
-    context.token = None;
-    let request = options.request(context)?;
-
-    // A wrong address must fail before anybody types a password.
-    if let Err(error) = request.clone().client().await
-        && error.kind() != axon_core::ErrorKind::Denied
-    {
-        return Err(error.into());
-    }
-
-    let password = terminal::password(password_file, &format!("Password of {user}"))?;
+/// Begins a session of `user`, and returns the response with its token.
+async fn begin_session(client: &Client, user: &str, password: &str) -> Result<Bytes> {
     let credentials = json!({ "user": user, "password": password });
-    let client = request.password(user, password).client().await?;
-    discover(&client, context);
-
-    // The client keeps its own token private, so the context needs a session of its own.
     let answer = client.request("POST", "/v1/login", Some(&credentials)).await?;
-    let session: NewToken = serde_json::from_slice(&answer).map_err(malformed)?;
-    context.token = Some(session.token);
 
     // End the second session, which the client has opened for itself if the cluster asked for one.
     let _ = client.request("POST", "/v1/logout", None).await;
-    Ok(())
+    Ok(answer)
+}
+
+/// Asks for a new password, and sets it. Returns the response with the only session that remains.
+async fn change_password(client: &Client, user: &str, current: &str) -> Result<Bytes> {
+    let body = json!({ "current_password": current, "password": terminal::new_password(user)? });
+    let changing = client.request("PUT", "/v1/me/password", Some(&body));
+    interrupt::writing("the password may have been changed: try the new one", changing).await
 }
 
 /// Stores `context` and makes it the current one. Without a `name`, it replaces a context of the
@@ -125,7 +143,7 @@ pub async fn logout(options: &Options) -> Result {
     let end_session = async { request.client().await?.request("POST", "/v1/logout", None).await };
     match end_session.await {
         Err(error) if error.is_retryable() => {
-            crate::interrupt::set_state("the session stays valid until it expires");
+            interrupt::set_state("the session stays valid until it expires");
             Err(error.into())
         }
         // Other errors are expected: only sessions can be ended, and only once.
