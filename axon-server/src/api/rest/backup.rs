@@ -53,6 +53,9 @@ pub(crate) async fn backup(call: Arc<Call>, request: Request) -> Answer {
         Some(Consistency::Linearizable) | None => call.cluster.backup().await?,
     };
 
+    // The replica may have caught up only now, and learnt that the caller has lost a permission.
+    call.recheck_permissions()?;
+
     let revision = backup.revision();
     let disposition = format!("attachment; filename=\"{}-{revision}.axon\"", backup.cluster_id());
     let disposition =
