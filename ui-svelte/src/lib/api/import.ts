@@ -24,7 +24,7 @@ export interface Imported {
 	/** The number of lines that are left out because they have a lease. */
 	leased: number;
 	/** The keys that are written. */
-	keys: { key: string; key_encoding?: Encoding; action: 'create' | 'overwrite' }[];
+	keys: { key: string; key_encoding?: Encoding; action: 'create' | 'overwrite' | 'unchanged' }[];
 }
 
 const HEADERS = { 'content-type': 'application/x-ndjson' };

@@ -22,8 +22,9 @@ class Pass {
 	/** The first of the overwritten keys. */
 	overwrittenKeys = $state.raw<readonly Bytes[]>([]);
 
+	/** The server writes unchanged keys too. */
 	get written(): number {
-		return this.created + this.overwritten;
+		return this.created + this.overwritten + this.unchanged;
 	}
 
 	/** Sends the file. `send` returns null if the user has given up on a request. */
