@@ -82,6 +82,22 @@ test('an undo does not overwrite a newer value', async ({ page, cluster }) => {
 	expect(await cluster.get('newer/a')).toBe('new');
 });
 
+test('the undo of a key leaves longer keys alone', async ({ page, cluster }) => {
+	await cluster.put('alone/1', 'old');
+	await cluster.put('alone/10', 'old');
+	const { revision } = await cluster.json<{ revision: number }>('GET', '/v1/revision');
+	await cluster.json('DELETE', '/v1/kv?prefix=alone/');
+
+	await page.goto(`/data?prefix=alone%2F&at=${revision}`);
+	await page.getByRole('button', { name: 'Changes since' }).click();
+	const changed = page.getByRole('list', { name: 'Changed keys' });
+	await changed.getByRole('button', { name: 'Undo' }).first().click();
+	await page.getByRole('button', { name: 'Restore 1 key' }).click();
+
+	await until('it is back', async () => (await cluster.get('alone/1')) === 'old');
+	expect(await cluster.get('alone/10')).toBeNull();
+});
+
 test.describe('a conflict', () => {
 	test.beforeEach(async ({ checks }) => checks.expectStatus(412, /^\/v1\/kv\//));
 

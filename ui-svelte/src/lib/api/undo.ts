@@ -1,5 +1,6 @@
 // Undo: a plan, and the same request to apply it.
 
+import { successor } from '../keys/range';
 import { request } from './client';
 import type { Encoding } from './types';
 
@@ -7,7 +8,7 @@ import type { Encoding } from './types';
 export type Selection = ({ revision: number } | { since: number }) & {
 	/** The last revision to undo. Default: `revision`, or else the latest. */
 	until?: number;
-	prefix: Uint8Array;
+	keys: { key: Uint8Array } | { prefix: Uint8Array };
 	user?: string | undefined;
 	/** Whether it may undo only a part of a revision. */
 	partial: boolean;
@@ -33,10 +34,10 @@ export interface Skipped extends Key {
 	user?: string;
 }
 
-const options = (selection: Selection) => ({
-	query: { ...selection, limit: 100 },
-	timeoutMs: 60_000
-});
+function options({ keys, ...changes }: Selection) {
+	const range = 'key' in keys ? { start: keys.key, end: successor(keys.key) } : keys;
+	return { query: { ...changes, ...range, limit: 100 }, timeoutMs: 60_000 };
+}
 
 export const planUndo = (selection: Selection) =>
 	request<Undo>('GET', '/v1/undo', options(selection));

@@ -81,4 +81,4 @@
 <GoToDialog bind:open={goTo.get, goTo.set} {prefix} ongo={on.ongo} />
 <TimeDialog bind:open={time.get, time.set} ongo={on.onpast} />
 <ChangesDialog bind:open={changes.get, changes.set} {prefix} {since} onchanged={on.onchanged} />
-<UndoDialog bind:open={undo.get, undo.set} {prefix} ondone={on.onchanged} />
+<UndoDialog bind:open={undo.get, undo.set} keys={{ prefix }} ondone={on.onchanged} />

@@ -42,8 +42,8 @@
 	let from = $state<number | null>(null);
 	let compared = $state.raw<{ row: ChangedKey; before: Named; after: Named } | null>(null);
 	let error = $state.raw<unknown>(null);
-	/** The changes whose undo is being planned. */
-	let undoing = $state.raw<{ prefix: Bytes; first: number; last: number } | null>(null);
+	/** The key whose undo is being planned. */
+	let undoing = $state.raw<ChangedKey | null>(null);
 
 	$effect(() => {
 		void reads;
@@ -138,8 +138,8 @@
 						<Button size="sm" variant="ghost" onclick={() => void compare(row)}>Compare</Button>
 						<Button
 							size="sm"
-							disabledReason={readOnlyReason({ prefix: row.key })}
-							onclick={() => (undoing = { prefix: row.key, first: row.first, last: row.last })}
+							disabledReason={readOnlyReason({ key: row.key })}
+							onclick={() => (undoing = row)}
 							>Undo…</Button
 						>
 					</span>
@@ -154,7 +154,7 @@
 {#if undoing !== null}
 	<UndoDialog
 		bind:open={() => true, () => (undoing = null)}
-		prefix={undoing.prefix}
+		keys={{ key: undoing.key }}
 		revisions={undoing}
 		ondone={undone}
 	/>

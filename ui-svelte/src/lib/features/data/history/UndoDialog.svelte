@@ -1,10 +1,9 @@
 <script lang="ts">
-	// Undoes the changes of a revision or since a time, under a prefix or by a user. Shows the plan first.
+	// Undoes the changes of a revision or since a time, of a key or a prefix. Shows the plan first.
 	import { untrack } from 'svelte';
 	import { applyUndo, planUndo, type Selection, type Undo } from '$lib/api/undo';
 	import { count, plural } from '$lib/format/count';
 	import { fromField, toField, zoneName } from '$lib/format/time';
-	import type { Bytes } from '$lib/keys/range';
 	import { readOnlyReason } from '$lib/keys/read-only';
 	import { keyLabel } from '$lib/keys/shorten';
 	import { clock } from '$lib/live/clock.svelte';
@@ -20,13 +19,13 @@
 
 	type Props = {
 		open: boolean;
-		prefix: Bytes;
+		keys: Selection['keys'];
 		/** The first and the last revision to undo. Default: the user selects the changes. */
 		revisions?: { first: number; last: number } | undefined;
 		ondone: () => void;
 	};
 
-	let { open = $bindable(), prefix, revisions, ondone }: Props = $props();
+	let { open = $bindable(), keys, revisions, ondone }: Props = $props();
 
 	const BY = [
 		{ value: 'time', label: 'Since a time' },
@@ -51,11 +50,17 @@
 		if (revisions && selection) untrack(preview);
 	});
 
+	const title = $derived.by(() => {
+		if ('key' in keys) return `Undo changes of ${keyLabel(keys.key)}`;
+		if (keys.prefix.length === 0) return 'Undo changes';
+		return `Undo changes under ${keyLabel(keys.prefix)}`;
+	});
+
 	const selection = $derived.by((): Selection | null => {
-		if (revisions) return { prefix, partial, revision: revisions.first, until: revisions.last };
+		if (revisions) return { keys, partial, revision: revisions.first, until: revisions.last };
 
 		const since = fromField(typed.time);
-		const common = { prefix, user: typed.user.trim() || undefined, partial };
+		const common = { keys, user: typed.user.trim() || undefined, partial };
 		if (by === 'time') return since === null ? null : { ...common, since };
 		const digits = typed.revision.replace(/[\s,]/g, '');
 		return /^[1-9]\d{0,14}$/.test(digits) ? { ...common, revision: Number(digits) } : null;
@@ -90,7 +95,7 @@
 <Dialog
 	bind:open
 	size="lg"
-	title={prefix.length === 0 ? 'Undo changes' : `Undo changes under ${keyLabel(prefix)}`}
+	{title}
 	description="Keys get back their values and leases. A revision is skipped if one of its keys was changed again later."
 >
 	<form id={form} class="space-y-4" onsubmit={preview}>
@@ -135,7 +140,7 @@
 				{busy}
 				disabledReason={plan.restore_count === 0
 					? 'Nothing would change'
-					: readOnlyReason({ prefix })}
+					: readOnlyReason(keys)}
 				onclick={() => void apply(plan.revision)}
 				>Restore {plural(plan.restore_count, 'key')}</Button
 			>

@@ -2,7 +2,6 @@
 import { problemText } from '$lib/api/problem';
 import { applyUndo, type Skipped } from '$lib/api/undo';
 import type { Bytes } from '$lib/keys/range';
-import { readOnlyReason } from '$lib/keys/read-only';
 import { keyLabel } from '$lib/keys/shorten';
 import { toasts, type Toast } from '$lib/ui/toasts.svelte';
 
@@ -29,16 +28,14 @@ export function skipText({ reason, user }: Skipped): string {
 
 /** Shows the toast of a write. `onundone` is called after its undo. */
 export function offerUndo(toast: Omit<Toast, 'tone'>, write: Write, onundone: () => void): void {
-	// An undo selects by prefix, so a permission for just this key is not enough.
-	const isAllowed = readOnlyReason({ prefix: write.key }) === null;
-	const action = isAllowed ? { label: 'Undo', run: () => void undo(write, onundone) } : undefined;
+	const action = { label: 'Undo', run: () => void undo(write, onundone) };
 	toasts.add({ ...toast, tone: 'ok', timeoutMs: UNDO_MS, action });
 }
 
 async function undo({ key, revision }: Write, onundone: () => void): Promise<void> {
 	const name = keyLabel(key);
 	try {
-		const [skipped] = (await applyUndo({ revision, prefix: key, partial: false })).skipped;
+		const [skipped] = (await applyUndo({ revision, keys: { key }, partial: false })).skipped;
 		if (skipped) {
 			toasts.add({ tone: 'crit', title: `${name} was not restored`, text: skipText(skipped) });
 			return;
