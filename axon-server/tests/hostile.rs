@@ -162,6 +162,26 @@ async fn rejects_deeply_nested_and_oversized_bodies() {
 }
 
 #[tokio::test]
+async fn an_error_does_not_repeat_a_large_request() {
+    let server = Server::start().await;
+    let large = "\u{7f}".repeat(100_000);
+
+    for (method, path, body) in [
+        ("POST", "/v1/txn", r#"{"compare":"LARGE"}"#),
+        ("POST", "/v1/txn", r#"{"LARGE":1}"#),
+        ("POST", "/v1/batch", r#"{"op":"LARGE"}"#),
+        ("POST", "/v1/import", r#"{"key":"k","value":"v","encoding":"LARGE"}"#),
+        ("PUT", "/v1/users/ada", r#"{"roles":"LARGE"}"#),
+        ("PUT", "/kv/k", r#"{"value":"v","LARGE":1}"#),
+        ("POST", "/v3/kv/range", r#"{"key":"aw==","limit":"LARGE"}"#),
+        ("POST", "/v3/kv/txn", r#"{"compare":"LARGE"}"#),
+    ] {
+        let answer = server.call(method, path, &body.replace("LARGE", &large)).await;
+        assert!(answer.body.len() < 5_000, "{path} {body}: {} bytes", answer.body.len());
+    }
+}
+
+#[tokio::test]
 async fn pipelined_requests_are_answered_in_order() {
     let server = Server::start().await;
     let mut client = server.connect().await;

@@ -4,7 +4,7 @@
 use super::kv::{self, Envelope};
 use super::problem::ProblemDocument;
 use super::strict::{Convert, Strict, bounded_list};
-use super::text::{Encoding, Text, decode, encode};
+use super::text::{Encoding, Text, abridged, decode, encode};
 use super::txn::{KeyRequest, OpRequest, PutOp, PutOpRequest, RangeRequest, TxnAnswer, TxnRequest};
 use crate::error::Error;
 use crate::store::{
@@ -77,7 +77,7 @@ impl Call {
     /// Parses a line.
     pub fn parse(line: &[u8]) -> Result<Self, String> {
         let parsed = serde_json::from_slice::<Strict<CallRequest>>(line);
-        parsed.map(|Strict(call)| call).map_err(|error| error.to_string())
+        parsed.map(|Strict(call)| call).map_err(abridged)
     }
 
     /// Encodes it as a line, without the newline.

@@ -8,7 +8,7 @@
 use super::kv::{Envelope, key_lease};
 use super::range::{self, bounds, exclusive_end};
 use super::strict::{Convert, Strict, bounded_list};
-use super::text::{EncodedBounds, Encoding, decode, encode, encode_bounds};
+use super::text::{EncodedBounds, Encoding, abridged, decode, encode, encode_bounds};
 use crate::store::{OpResult, TxnResult};
 use crate::txn::{Compare, KeyLease, Op, Relation, Target, Txn};
 use crate::types::{KeyRange, LeaseId, Revision};
@@ -40,8 +40,8 @@ pub fn parse(body: &[u8]) -> Result<Txn, Fault> {
     let mut json = serde_json::Deserializer::from_slice(body);
     let parsed: Result<Strict<TxnRequest>, _> = serde_path_to_error::deserialize(&mut json);
     let Strict(txn) = parsed.map_err(|error| Fault {
-        place: error.path().to_string(),
-        reason: error.inner().to_string(),
+        place: abridged(error.path()),
+        reason: abridged(error.inner()),
         in_compare: error.inner().is_data() && is_in_compare(error.path()),
     })?;
 

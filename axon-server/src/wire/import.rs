@@ -1,6 +1,7 @@
 //! The lines of an import, and its response.
 
 use super::text::{Encoding, Text};
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -20,11 +21,14 @@ pub struct Line {
     /// The lease that the key had. A line with one is left out.
     pub lease: Option<String>,
     /// Ignored.
-    pub create_revision: Option<u64>,
+    #[schema(value_type = Option<u64>)]
+    pub create_revision: Option<IgnoredAny>,
     /// Ignored.
-    pub mod_revision: Option<u64>,
+    #[schema(value_type = Option<u64>)]
+    pub mod_revision: Option<IgnoredAny>,
     /// Ignored.
-    pub version: Option<u64>,
+    #[schema(value_type = Option<u64>)]
+    pub version: Option<IgnoredAny>,
 }
 
 /// What an import has done, or would do. The keys are compared just before they are written.

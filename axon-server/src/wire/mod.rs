@@ -69,7 +69,8 @@ pub(crate) fn parse_object<'a, T: Deserialize<'a>>(
     if !body.trim_ascii_start().starts_with(b"{") {
         return Err(format!("the body must be {expected}: not a JSON object"));
     }
-    serde_json::from_slice(body).map_err(|error| format!("the body must be {expected}: {error}"))
+    serde_json::from_slice(body)
+        .map_err(|error| format!("the body must be {expected}: {}", text::abridged(error)))
 }
 
 /// Estimates the number of values in a JSON document, without parsing it. Once parsed, a small

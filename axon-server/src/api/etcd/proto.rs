@@ -110,7 +110,7 @@ pub(super) fn from_json<T: Record>(text: &[u8]) -> Result<T, String> {
     let value @ Value::Object(_) = normalize(parsed) else {
         return Err("expected an object".into());
     };
-    serde_path_to_error::deserialize(value).map_err(|error| error.to_string())
+    serde_path_to_error::deserialize(value).map_err(crate::wire::text::abridged)
 }
 
 /// Removes the members that are `null`, and converts the other names to those of the fields.

@@ -8,7 +8,7 @@ use super::{Answer, Request, conditions, json, txn, with_revision};
 use crate::service::Call;
 use crate::wire::import::{Action, Imported, Line};
 use crate::wire::problem::{Code, Problem};
-use crate::wire::text::decode;
+use crate::wire::text::{abridged, decode};
 use axon_core::access::Permission;
 use axon_core::limits::OPERATIONS_MAX;
 use axon_core::serve::LocalSnapshot;
@@ -156,7 +156,7 @@ fn parse_line(line: &[u8]) -> Result<Line, String> {
     }
 
     // Each line is parsed alone, so serde's own line number is always 1.
-    serde_json::from_slice(line).map_err(|error| error.to_string().replace("line 1 ", ""))
+    serde_json::from_slice(line).map_err(|error| abridged(error).replace("line 1 ", ""))
 }
 
 /// Returns the permissions for `values`. An import reveals whether a key has a value, so it reads.
