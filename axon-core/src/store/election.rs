@@ -71,7 +71,8 @@ impl Election {
     /// address.
     ///
     /// A campaign can be [repeated](Store::lock#repeating-a-request) like a lock. Only the attempt
-    /// that creates the candidate stores its value.
+    /// that creates the candidate stores its value. A change of that value counts as another
+    /// attempt, so [resign](Leadership::resign) instead of dropping such a leadership.
     ///
     /// Cancel safe: dropping the future withdraws the candidate.
     ///

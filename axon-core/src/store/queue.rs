@@ -160,7 +160,9 @@ impl QueueRequest {
         wait: Option<Duration>,
     ) -> Result<Place, Error> {
         let runtime = self.store.runtime().clone();
-        runtime.run(self.enter_and_wait(value, wait)).await
+
+        // Boxed, because the future is large, and would be a part of the caller's.
+        runtime.run(Box::pin(self.enter_and_wait(value, wait))).await
     }
 
     async fn enter_and_wait(self, value: Bytes, wait: Option<Duration>) -> Result<Place, Error> {
