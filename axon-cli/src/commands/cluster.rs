@@ -267,9 +267,10 @@ impl MemberEvent {
 
 /// Add, remove and replace members
 ///
-/// To replace a dead member: `axon member remove NAME`, then `axon member invite`, which prints how
-/// to start the new node. Change one member at a time, and wait until `axon status` shows the new
-/// one as a voter.
+/// To replace a dead member, start an empty node with its name and flags, and with --join and
+/// --replace. For a node without the secret, run `axon member remove NAME`, and then `axon member
+/// invite`, which prints how to start it. Change one member at a time, and wait until `axon status`
+/// shows the new one as a voter.
 #[derive(Subcommand)]
 pub enum Member {
     /// List the members

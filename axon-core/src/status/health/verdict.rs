@@ -98,8 +98,8 @@ const RULES: &[(FindingKind, Check)] = &[
             severity: Warning,
             alert_after_seconds: 10,
             meaning: "No other member reaches this one.",
-            remedy: "start NAME, or check its network; if it is lost, run `axon member remove \
-                     NAME`, and join a new node with the same --secret-file and --archive",
+            remedy: "start NAME, or check its network; if it is lost and the others have a quorum, \
+                     start an empty node with its name and flags, and with --join and --replace",
         },
         Check::EachMember(member_unreachable),
     ),
