@@ -266,6 +266,9 @@ fn signal_job(group: i32, marker: &str, signal: Signal) {
     let group = Pid::from_raw(group);
     if let Some(group) = group {
         let _ = kill_process_group(group, signal);
+
+        // A job that has tried to read the terminal is stopped, and would not handle the signal.
+        let _ = kill_process_group(group, Signal::CONT);
     }
 
     // SIGKILL must reach everything. A process may start another one during a scan, and shows no

@@ -11,7 +11,7 @@ use axon_core::{Bytes, Revision, WatchChange, WatchEvent, Watcher};
 use clap::Args;
 use console::style;
 use futures_util::TryStreamExt;
-use rustix::process::{Pid, kill_process_group};
+use rustix::process::{Pid, Signal, kill_process_group};
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::Path;
@@ -26,6 +26,7 @@ use tokio::process::{Child, Command};
 /// The command runs for one change at a time, in order. It gets the exact value on standard input,
 /// which is empty for a delete, and these variables: AXON_WATCH_KEY, with \0 for a NUL byte;
 /// AXON_WATCH_EVENT, put or delete; AXON_WATCH_REVISION; and AXON_WATCH_USER, empty if unknown.
+/// It cannot read from the terminal.
 ///
 /// If the command fails, the watch ends with its exit code. A signal is passed on to the command,
 /// and ends the watch when the command has exited. Either way, axon prints the --from that resumes
@@ -168,6 +169,9 @@ impl Handler {
                 biased;
                 signal = self.taken_over.signals.next() => {
                     let _ = kill_process_group(group, signal);
+
+                    // A command that has tried to read the terminal is stopped, and would not exit.
+                    let _ = kill_process_group(group, Signal::CONT);
                     is_interrupted = true;
                 }
                 status = child.wait() => break status?,
