@@ -5,12 +5,11 @@ use crate::context::{Context, Contexts};
 use crate::failure::{Exit, Result, malformed};
 use crate::interrupt;
 use crate::terminal::{self, Table, cell};
-use axon_core::Bytes;
 use axon_core::client::Client;
 use axon_server::wire::access::NewToken;
 use clap::{Args, Subcommand};
 use serde_json::json;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Adds the cluster's id to `context`, and the addresses of further members for when a node is
 /// down.
@@ -43,65 +42,84 @@ pub struct Login {
 
 impl Login {
     pub async fn run(self, mut options: Options) -> Result {
-        if let Some(url) = &self.url {
-            options.endpoints = vec![url.clone()];
+        if let Some(url) = self.url {
+            options.endpoints = vec![url];
         }
         let Target { name: name_in_use, mut context } = options.resolve()?;
 
-        if let Some(user) = &self.user {
-            self.sign_in(&options, &mut context, user).await?;
-        } else {
+        let name = self.name.or(name_in_use);
+
+        let Some(user) = &self.user else {
             let client = options.request(&context)?.client().await?;
             discover(&client, &mut context);
-        }
-
-        Contexts::update(|all| store_as_current(all, self.name.or(name_in_use), context))
-    }
-
-    /// Signs in with a password, and puts the token of the new session into `context`.
-    async fn sign_in(&self, options: &Options, context: &mut Context, user: &str) -> Result {
-        context.token = None;
-        let request = options.request(context)?;
-
-        // A wrong address must fail before anybody types a password.
-        if let Err(error) = request.clone().client().await
-            && error.kind() != axon_core::ErrorKind::Denied
-        {
-            return Err(error.into());
-        }
-
-        let question = format!("Password of {user}");
-        let password = terminal::password(self.password_file.as_deref(), &question)?;
-        let client = request.password(user, &password).client().await?;
-        discover(&client, context);
-
-        // The client keeps its own token private, so the context needs a session of its own.
-        let answer = if self.change_password {
-            change_password(&client, user, &password).await?
-        } else {
-            begin_session(&client, user, &password).await?
+            return Contexts::update(|all| store_as_current(all, name, context));
         };
-        let session: NewToken = serde_json::from_slice(&answer).map_err(malformed)?;
-        context.token = Some(session.token);
+
+        let password = sign_in(&options, &mut context, user, self.password_file.as_deref()).await?;
+        Contexts::update(|all| store_as_current(all, name, context.clone()))?;
+
+        if self.change_password {
+            change_password(&options, &context, user, &password).await?;
+        }
         Ok(())
     }
 }
 
-/// Begins a session of `user`, and returns the response with its token.
-async fn begin_session(client: &Client, user: &str, password: &str) -> Result<Bytes> {
+/// Signs in with a password, which it returns. Puts the token of the new session into `context`.
+async fn sign_in(
+    options: &Options,
+    context: &mut Context,
+    user: &str,
+    password_file: Option<&Path>,
+) -> Result<String> {
+    context.token = None;
+    let request = options.request(context)?;
+
+    // A wrong address must fail before anybody types a password.
+    if let Err(error) = request.clone().client().await
+        && error.kind() != axon_core::ErrorKind::Denied
+    {
+        return Err(error.into());
+    }
+
+    let password = terminal::password(password_file, &format!("Password of {user}"))?;
     let credentials = json!({ "user": user, "password": password });
+    let client = request.password(user, &password).client().await?;
+    discover(&client, context);
+
+    // The client keeps its own token private, so the context needs a session of its own.
     let answer = client.request("POST", "/v1/login", Some(&credentials)).await?;
+    let session: NewToken = serde_json::from_slice(&answer).map_err(malformed)?;
+    context.token = Some(session.token);
 
     // End the second session, which the client has opened for itself if the cluster asked for one.
     let _ = client.request("POST", "/v1/logout", None).await;
-    Ok(answer)
+    Ok(password)
 }
 
-/// Asks for a new password, and sets it. Returns the response with the only session that remains.
-async fn change_password(client: &Client, user: &str, current: &str) -> Result<Bytes> {
+/// Asks for a new password of `user`, who is `signed_in`, and sets it. That ends the session, so
+/// its context gets the next one.
+async fn change_password(
+    options: &Options,
+    signed_in: &Context,
+    user: &str,
+    current: &str,
+) -> Result {
+    let client = options.request(signed_in)?.client().await?;
     let body = json!({ "current_password": current, "password": terminal::new_password(user)? });
+
     let changing = client.request("PUT", "/v1/me/password", Some(&body));
-    interrupt::writing("the password may have been changed: try the new one", changing).await
+    let answer = interrupt::writing("the password may have been changed", changing).await?;
+    terminal::say(format_args!("changed the password of {user}"));
+
+    let session: NewToken = serde_json::from_slice(&answer).map_err(malformed)?;
+    Contexts::update(|all| {
+        let stored = all.contexts.values_mut().find(|stored| stored.token == signed_in.token);
+        if let Some(stored) = stored {
+            stored.token = Some(session.token);
+        }
+        Ok(())
+    })
 }
 
 /// Stores `context` and makes it the current one. Without a `name`, it replaces a context of the
@@ -158,9 +176,9 @@ pub async fn logout(options: &Options) -> Result {
 /// names.
 ///
 /// Besides the addresses that you gave it, a context has those of the current members, which each
-/// command updates. So it follows a cluster whose members are replaced one by one. It uses TLS for
-/// a member, unless that is on this machine and was reported without TLS. If none of its addresses
-/// works any more, run `axon login ADDRESS --context NAME`.
+/// command without -e updates. So it follows a cluster whose members are replaced one by one. It
+/// uses TLS for a member, unless that is on this machine and was reported without TLS. If none of
+/// its addresses works any more, run `axon login ADDRESS --context NAME`.
 #[derive(Subcommand)]
 pub enum Command {
     /// Connect to a cluster, and store it with --ca, --cert and --token-file
