@@ -6,6 +6,7 @@ use crate::terminal::{self, Table, cell};
 use crate::values::{encoded, escaped, timestamp};
 use axon_core::access::Intent;
 use axon_core::wire::kv::time;
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use std::path::PathBuf;
@@ -215,11 +216,17 @@ pub struct Permissions {
     /// The role
     name: String,
     /// Allow reading the keys with this prefix; may be repeated
-    #[arg(long, value_name = "PREFIX", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    #[arg(long, value_name = "PREFIX", value_parser = NonEmptyStringValueParser::new())]
     read: Vec<String>,
     /// Allow changing the keys with this prefix; may be repeated
-    #[arg(long, value_name = "PREFIX", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    #[arg(long, value_name = "PREFIX", value_parser = NonEmptyStringValueParser::new())]
     write: Vec<String>,
+    /// Allow reading this key alone; may be repeated
+    #[arg(long, value_name = "KEY", value_parser = NonEmptyStringValueParser::new())]
+    read_key: Vec<String>,
+    /// Allow changing this key alone; may be repeated
+    #[arg(long, value_name = "KEY", value_parser = NonEmptyStringValueParser::new())]
+    write_key: Vec<String>,
     /// Allow reading or writing all keys, seeing the status (monitor), changing members (operator),
     /// or managing users (admin)
     #[arg(long, value_name = "WHAT,...", value_delimiter = ',', value_parser = ["read", "write", "monitor", "operator", "admin"])]
@@ -243,18 +250,32 @@ fn role_row(role: &Value) -> [String; 2] {
 
 impl Permissions {
     async fn store(self, axon: &Axon, intent: Intent) -> Result {
-        let Self { name, read, write, allow } = self;
-
-        let reads = read.iter().map(|prefix| json!({ "allow": "read", "prefix": prefix }));
-        let writes = write.iter().map(|prefix| json!({ "allow": "write", "prefix": prefix }));
-        let others = allow.iter().map(|allow| json!({ "allow": allow }));
-        let permissions: Value = reads.chain(writes).chain(others).collect();
+        let name = &self.name;
+        let permissions = self.to_json();
 
         let body = json!({ "permissions": permissions });
-        let answer = Collection::ROLES.put(axon, &name, intent, &body).await?;
+        let answer = Collection::ROLES.put(axon, name, intent, &body).await?;
 
         let allowed = joined(&permissions, describe_permission);
         axon.done(&answer, format_args!("role {name} allows: {allowed}"))
+    }
+
+    /// Returns the permissions as the API takes them.
+    fn to_json(&self) -> Value {
+        let mut permissions = Vec::new();
+        for (allow, prefixes, keys) in
+            [("read", &self.read, &self.read_key), ("write", &self.write, &self.write_key)]
+        {
+            for prefix in prefixes {
+                permissions.push(json!({ "allow": allow, "prefix": prefix }));
+            }
+            for key in keys {
+                permissions.push(json!({ "allow": allow, "key": key }));
+            }
+        }
+
+        permissions.extend(self.allow.iter().map(|allow| json!({ "allow": allow })));
+        permissions.into()
     }
 }
 
