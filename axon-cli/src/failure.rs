@@ -120,7 +120,7 @@ fn hint(error: &Error) -> Option<&'static str> {
     Some(match error {
         Error::Unreachable { stage, reason, .. } => connection_hint(*stage, reason),
         Error::OtherCluster { .. } => {
-            "check the address; if the cluster was replaced on purpose, `axon context rm NAME` forgets the old one"
+            "check the address; after a restore or a recovery, `axon context rm` the context and `axon context add` it again"
         }
         Error::Unauthenticated { .. } => {
             "sign in with `axon login --user NAME`, or pass a token with --token-file or AXON_TOKEN"

@@ -32,6 +32,7 @@ const SCRIPT: &[(&str, i32, &str)] = &[
     ("axon diff k --from 3", 0, "- v\n+ theirs"),
     ("axon add k 1", 4, "not a decimal"),
     ("axon rm --prefix k t", 2, "takes one KEY"),
+    ("axon rm --prefix --all --yes", 2, "takes one KEY"),
     ("axon rm k --all", 2, "cannot be used with"),
     ("axon rm --prefix --yes", 2, "required"),
     ("axon rm k --dry-run && axon get k", 0, "would delete k in"),
@@ -53,11 +54,11 @@ const SCRIPT: &[(&str, i32, &str)] = &[
         "1300\n",
     ),
     ("axon del a/ -y", 3, "no key a/\nhint: --prefix takes"),
-    ("axon export a/", 3, "no key a/\nhint: --prefix takes"),
+    ("axon export a/130", 2, "--prefix"),
     ("axon diff a/ --from 1", 3, "no key a/\nhint: --prefix takes"),
     ("axon get a/130 --prefix | xargs", 0, "a/130 v a/1300 v\n"),
     ("axon get --prefix b/", 3, "no keys begin with b/"),
-    ("axon export a/130 2>&- | wc -l", 0, "1\n"),
+    ("axon get a/130 --json | axon import - --dry-run", 0, "would store 1 key"),
     ("axon import all a/130 --dry-run", 0, "would store 1 key"),
     ("axon import all --prefix a/130 --dry-run", 0, "would store 2 keys"),
     ("axon undo --since 1h a/130 --partial --dry-run", 0, "would restore 1 key"),
@@ -162,6 +163,7 @@ async fn a_watch_runs_a_command_for_each_change() {
         r#"sh -c 'trap "sleep 1; echo cleaned up; exit" TERM; (echo runs; exec sleep 600) & wait'"#;
     for (command, started, end) in [
         (slow, "runs", "cleaned up\nerror: interrupted\nnote: to resume, pass --from 3"),
+        ("sh -c 'echo stops; kill -STOP $$'", "stops", "interrupted"),
         ("printenv AXON_WATCH_KEY", "w/last", "interrupted"),
     ] {
         let job = shell.start(&format!("{watch} {command}"));

@@ -7,7 +7,7 @@ use crate::connection::{Axon, Consent};
 use crate::failure::{Exit, Failure, Result};
 use crate::values::{Raw, counted, duration, escaped, timestamp};
 use crate::{interrupt, terminal};
-use axon_core::archive::{ArchivedStore, RestorePoint, Selection};
+use axon_core::archive::{ArchiveError, ArchivedStore, RestorePoint, Selection};
 use axon_core::status::{self, ArchiveWindow};
 use axon_core::{
     Bytes, ClusterId, Compare, KeyLease, KeyRange, KeyValue, Relation, Revision, Snapshot,
@@ -139,7 +139,7 @@ pub struct RestorePrefix {
     /// The archive is not encrypted
     #[arg(long)]
     archive_plaintext: bool,
-    /// Take the keys from another cluster in the archive, such as the one before a full restore
+    /// Take the keys from another cluster in the archive, such as the one before a restore or a recovery
     #[arg(long, value_name = "ID")]
     from_cluster: Option<ClusterId>,
     #[command(flatten)]
@@ -253,7 +253,16 @@ impl RestorePrefix {
         let cluster_id = self.from_cluster.unwrap_or(axon.client.cluster_id());
         let selection = Selection { cluster_id: Some(cluster_id), at: self.at };
         let read = archive.read(selection, scratch, progress_bar()).await;
-        read.map_err(|error| Exit::Failed.because(explain(&error)))
+
+        read.map_err(|error| {
+            let failure = Exit::Failed.because(explain(&error));
+            if matches!(error, ArchiveError::OutsideWindow(_)) && self.from_cluster.is_none() {
+                return failure.hint(
+                    "for a moment before a restore or a recovery, add --from-cluster OLD_ID",
+                );
+            }
+            failure
+        })
     }
 
     /// Compares the keys of `now` with the archived ones, and shows how they differ.

@@ -35,9 +35,9 @@ pub struct Remove {
 impl Remove {
     pub async fn run(self, axon: &Axon) -> Result {
         match &self.keys[..] {
-            [] => self.remove_prefix(axon, &Raw::default()).await,
             [prefix] if self.prefix => self.remove_prefix(axon, prefix).await,
             _ if self.prefix => Err(Exit::Usage.because("--prefix takes one KEY")),
+            [] => self.remove_prefix(axon, &Raw::default()).await,
             _ if self.all => Err(Exit::Usage.because("--all cannot be used with single keys")),
             // Single keys need no confirmation. In a dry run, `confirm` only prints the action.
             keys if self.consent.dry_run => {

@@ -16,8 +16,10 @@ use std::path::{Path, PathBuf};
 /// Write keys and values to a file
 ///
 /// The file has a JSON object for each key on a line, all of one revision. Unlike a backup, it has
-/// no leases or users.
+/// no leases or users. For a single key, `axon get KEY --json` prints such a line.
 #[derive(Args)]
+// A job that has forgotten the flag would save one key, and nobody would notice.
+#[command(mut_arg("key", |key| key.requires("prefix").help("The prefix. Default: all keys")))]
 pub struct Export {
     #[command(flatten)]
     scope: Scope,

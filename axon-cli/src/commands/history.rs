@@ -358,7 +358,7 @@ fn print_plan(plan: &UndoPlan, limit: usize) -> Result {
         let action = if restore.deletes {
             "delete".into()
         } else {
-            format!("restore to revision {}", restore.to)
+            format!("restore as of revision {}", restore.to)
         };
         [escaped(&restore.key), action]
     });

@@ -24,6 +24,7 @@ const LINE_BYTES_MAX: u64 = 128 << 20;
 ///
 /// The whole file is checked before anything is written. A line needs only "key" and "value".
 /// Existing keys are overwritten, and keep their leases. Keys that had a lease are left out.
+/// You need permission to read the keys, too.
 #[derive(Args)]
 pub struct Import {
     /// The file; - for standard input

@@ -32,8 +32,8 @@ use clap::{Parser, Subcommand};
 
 /// Read, write and operate an Axon cluster
 ///
-/// An argument names one key, even if it ends with /. With --prefix, before or after it, it names
-/// all keys that begin with it. Only ls, du, quota and migrate prefix do not need the flag, because
+/// An argument names one key, even if it ends with /. With the switch --prefix, it names all
+/// keys that begin with it. Only ls, du, quota and migrate prefix do not need the flag, because
 /// they take nothing but a prefix.
 ///
 /// Every ls is also called list, and every rm or remove is also called delete or del.

@@ -38,12 +38,11 @@ impl Scope {
         }
     }
 
-    /// Returns the failure for a scope without keys.
+    /// Returns the failure for a prefix, or a store, without keys.
     pub fn absent(&self) -> Failure {
         match &self.key {
             None => Exit::Absent.because("the store has no keys"),
-            Some(prefix) if self.prefix => none_below(prefix),
-            Some(key) => absent_without_prefix(key),
+            Some(prefix) => none_below(prefix),
         }
     }
 }
