@@ -36,13 +36,15 @@ def send(method, path, headers, data=None, read=lambda response: response):
         except HTTPError as error:
             if error.code not in (429, 503, 504):
                 raise Problem(json.load(error)) from None
-        except (OSError, HTTPException):
-            pass  # The node is down, or the response was lost.
+            cause = error
+        except (OSError, HTTPException) as error:
+            # The node is down, its certificate is not trusted, or the response was lost.
+            cause = error
 
         nodes.rotate(-1)
         time.sleep(0.2)
 
-    raise TimeoutError("no node is available; a write may have been applied")
+    raise TimeoutError("no node is available; a write may have been applied") from cause
 
 
 def call(method, path, body=None, idempotency_key=None):

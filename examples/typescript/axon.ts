@@ -43,6 +43,7 @@ export async function call<T>(
 	}
 
 	const deadline = Date.now() + 60_000;
+	let cause: unknown;
 	while (Date.now() < deadline) {
 		try {
 			const signal = AbortSignal.timeout(15_000);
@@ -50,14 +51,17 @@ export async function call<T>(
 			const document = await response.json();
 			if (response.ok) return document;
 			if (![429, 503, 504].includes(response.status)) throw new Problem(document);
+			cause = document;
 		} catch (error) {
-			// Anything else means that the node is down, or that the response was lost.
 			if (error instanceof Problem) throw error;
+
+			// The node is down, its certificate is not trusted, or the response was lost.
+			cause = error;
 		}
 
 		nextNode();
 		await sleep(200);
 	}
 
-	throw new Error('no node is available; a write may have been applied');
+	throw new Error('no node is available; a write may have been applied', { cause });
 }
