@@ -246,7 +246,7 @@ async fn users_change_their_own_password_if_they_know_it() {
 async fn two_tokens_are_valid_during_rotation() {
     let guarded = Guarded::start().await;
     let post = async |body: &str| guarded.call("reader", "POST", "/v1/tokens", body).await;
-    let new = r#"{"name":"ci"}"#;
+    let new = r#"{"name":"ci","expires_in_days":2}"#;
     let rotated = r#"{"name":"ci","rotate":true}"#;
     post(rotated).await.assert_problem(404, "not_found");
 
@@ -267,6 +267,12 @@ async fn two_tokens_are_valid_during_rotation() {
     let names: Vec<&Value> =
         listed["tokens"].as_array().unwrap().iter().map(|token| &token["name"]).collect();
     assert_eq!(names, [&Value::Null, &json!("ci"), &json!("ci")]);
+
+    let lifetime =
+        |token: &Value| token["expires"].as_u64().unwrap() - token["created"].as_u64().unwrap();
+    let longest = listed["tokens"].as_array().unwrap().iter().map(lifetime).max();
+    assert_eq!(longest, Some(2 * 24 * 3_600_000), "a rotation keeps the lifetime");
+
     let removed = guarded.call("reader", "DELETE", "/v1/tokens/reader/ci", "").await;
     assert_eq!(removed.status, 200);
     let mut client = guarded.server.client();

@@ -311,9 +311,9 @@ pub struct TokenName {
 pub struct NewToken {
     #[command(flatten)]
     token: TokenName,
-    /// After how many days it expires
-    #[arg(long, value_name = "N", default_value_t = 90)]
-    days: u16,
+    /// After how many days it expires. Default: 90, or as many as the token that it replaces
+    #[arg(long, value_name = "N")]
+    days: Option<u16>,
 }
 
 impl Token {

@@ -206,7 +206,8 @@ pub struct TokenRequest {
     /// Replaces the token with this name, which stays valid for another hour.
     #[serde(default)]
     pub rotate: bool,
-    /// After how many days it expires: 1 to 3650, default 90.
+    /// After how many days it expires: 1 to 3650. Default: 90, or as many as the token that it
+    /// replaces.
     #[schema(minimum = 1, maximum = 3650)]
     pub expires_in_days: Option<u64>,
 }

@@ -14,7 +14,7 @@ use crate::wire::access::{
 };
 use crate::wire::problem::{Code, Problem};
 use crate::wire::{self, Success, key};
-use axon_core::access::{Access, Edit, Intent, PasswordChange, Permission};
+use axon_core::access::{Access, Edit, Intent, PasswordChange, Permission, Token, reason};
 use serde::de::DeserializeOwned;
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -178,7 +178,11 @@ pub(crate) async fn create_token(call: Arc<Call>, request: Request) -> Answer {
     let request: TokenRequest = receive(&call, request, r#"{"name":"..."}"#).await?;
     let user = user_or_self(&call, request.user).await?;
 
-    let days = request.expires_in_days.unwrap_or(TOKEN_DAYS_DEFAULT);
+    let days = match request.expires_in_days {
+        Some(days) => days,
+        None if request.rotate => days_of_token(&call, &user, &request.name).await?,
+        None => TOKEN_DAYS_DEFAULT,
+    };
     if !(1..=TOKEN_DAYS_MAX).contains(&days) {
         let reason = format!("`expires_in_days` must be a number from 1 to {TOKEN_DAYS_MAX}");
         return Err(Problem::bad_request(reason));
@@ -188,6 +192,17 @@ pub(crate) async fn create_token(call: Arc<Call>, request: Request) -> Answer {
     let intent = if request.rotate { Intent::Change } else { Intent::Create };
     let token = call.create_token(user, request.name, days * DAY_SECONDS, intent).await?;
     Ok(json(&token))
+}
+
+/// Returns for how many days the latest token `name` of `user` was created.
+async fn days_of_token(call: &Call, user: &str, name: &str) -> Result<u64, Problem> {
+    let access = latest_access(call).await?;
+    let is_meant = |token: &&Token| token.user == user && token.name.as_deref() == Some(name);
+
+    // A token that was replaced expires early, so the latest one expires last.
+    let latest = access.tokens.values().filter(is_meant).max_by_key(|token| token.expires);
+    let token = latest.ok_or_else(|| Problem::new(Code::NotFound, reason::NO_TOKEN))?;
+    Ok(token.expires.saturating_sub(token.created).div_ceil(DAY_SECONDS))
 }
 
 /// Removes the tokens with a name.

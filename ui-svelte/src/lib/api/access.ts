@@ -78,11 +78,9 @@ export async function listTokens(whose: 'own' | 'all'): Promise<Token[]> {
 export const createToken = (name: string) =>
 	request<NewToken>('POST', '/v1/tokens', { json: { name } });
 
-/** Replaces a token. The previous one stays valid for an hour. */
-export const rotateToken = ({ user, name }: { user: string; name: string }, days?: number) =>
-	request<NewToken>('POST', '/v1/tokens', {
-		json: { user, name, rotate: true, expires_in_days: days }
-	});
+/** Replaces a token by one for as many days. The previous one stays valid for an hour. */
+export const rotateToken = ({ user, name }: { user: string; name: string }) =>
+	request<NewToken>('POST', '/v1/tokens', { json: { user, name, rotate: true } });
 
 export const deleteToken = ({ user, name }: { user: string; name: string }) =>
 	request<unknown>('DELETE', `/v1/tokens/${encodeURIComponent(user)}/${encodeURIComponent(name)}`);

@@ -18,7 +18,7 @@
 	import Input from '$lib/ui/Input.svelte';
 	import Pill from '$lib/ui/Pill.svelte';
 	import { toasts } from '$lib/ui/toasts.svelte';
-	import { expiryWarning, idOf, lifetimeDays, type NamedToken } from './expiry';
+	import { expiryWarning, idOf, type NamedToken } from './expiry';
 	import { tokens } from './token-list.svelte';
 
 	let name = $state('');
@@ -49,7 +49,7 @@
 
 	const rotate = (token: NamedToken) =>
 		change('rotated', async () => {
-			created = { name: label(token), ...(await rotateToken(token, lifetimeDays(token))) };
+			created = { name: label(token), ...(await rotateToken(token)) };
 		});
 
 	const revoke = (token: NamedToken) => change('revoked', () => deleteToken(token));

@@ -21,11 +21,6 @@ export function currentTokens(tokens: readonly Token[]): NamedToken[] {
 	return [...newest.values()].sort((a, b) => end(a) - end(b));
 }
 
-/** Returns the number of days for which a token was issued; undefined if it never expires. */
-export function lifetimeDays({ created, expires }: Token): number | undefined {
-	return expires === null ? undefined : Math.max(1, Math.round((expires - created) / DAY_MS));
-}
-
 /** Returns `expires in 3 days` or `has expired`; null while it is too early to warn. */
 export function expiryWarning({ created, expires }: Token, now: number): string | null {
 	if (expires === null) return null;
