@@ -266,7 +266,11 @@ impl UndoChanges {
             print_plan(&plan, limit)?;
         }
 
-        let action = format!("restore {}", counted(plan.restore.len() as u64, "key"));
+        let keys = counted(plan.restore.len() as u64, "key");
+        let action = match plan.restore.iter().filter(|restore| restore.deletes).count() {
+            0 => format!("restore {keys}"),
+            deletes => format!("restore {keys}, which deletes {deletes},"),
+        };
         if plan.restore.is_empty() {
             terminal::say("nothing to restore");
         } else if self.consent.confirm(axon, action)? {

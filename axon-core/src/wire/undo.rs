@@ -15,6 +15,8 @@ pub struct Undo<'a> {
     revision: u64,
     /// The number of keys to restore.
     restore_count: usize,
+    /// How many of those were absent then, and are deleted.
+    delete_count: usize,
     /// The number of keys that are not restored.
     skipped_count: usize,
     /// The first keys to restore.
@@ -78,6 +80,7 @@ impl<'a> Undo<'a> {
         Self {
             revision: plan.revision.0,
             restore_count: plan.restore.len(),
+            delete_count: plan.restore.iter().filter(|restore| restore.deletes).count(),
             skipped_count: plan.skipped.len(),
             restore: plan.restore.iter().take(limit).map(RestoredKey::from).collect(),
             skipped: plan.skipped.iter().take(limit).map(SkippedKey::from).collect(),

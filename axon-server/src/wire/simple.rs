@@ -9,7 +9,7 @@ use utoipa::ToSchema;
 /// The body of `PUT /kv/{key}`. Unknown members are ignored.
 #[derive(Debug, Deserialize, ToSchema)]
 pub struct PutRequest<'a> {
-    /// The value. It borrows from the body unless it contains escapes.
+    /// The value.
     #[serde(borrow)]
     pub value: Cow<'a, str>,
 }

@@ -43,7 +43,7 @@ async fn an_undo_applies_what_was_planned() {
             .assert_problem(400, "bad_request");
     }
     let done = json!({
-        "revision": 5, "restore_count": 1, "skipped_count": 1,
+        "revision": 5, "restore_count": 1, "delete_count": 1, "skipped_count": 1,
         "restore": [{"key": "a", "to": 1, "deletes": true, "bytes": 1, "group": 0}],
         "skipped": [{"key": "b", "reason": "changed", "mod_revision": 4}],
     });

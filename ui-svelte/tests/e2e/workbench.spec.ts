@@ -152,6 +152,7 @@ test('the preview of an undo shows the values, and only a part of large and many
 	await expect(values(1)).toHaveText([/^…a{1,50}=newz{1,200}…$/, /^…a{1,50}=oldz{1,200}…$/]);
 	await expect(values(2)).toHaveText(['x', 'does not exist']);
 
+	await expect(page.getByRole('button', { name: 'Restore 2 and delete 120 keys' })).toBeVisible();
 	await expect(planned).toHaveCount(10);
 	await expect(page.getByRole('dialog')).toContainText('and 112 more');
 	await page.getByRole('button', { name: 'Show more' }).click();

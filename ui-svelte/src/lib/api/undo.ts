@@ -23,6 +23,8 @@ export interface Undo {
 	/** The revision at which it was planned; after it is applied, that of the store. */
 	revision: number;
 	restore_count: number;
+	/** The number of keys to restore that were absent, and are deleted. */
+	delete_count: number;
 	skipped_count: number;
 	/** The first keys. Each gets the value and the lease that it had at the revision `to`. */
 	restore: (Key & { to: number; deletes: boolean })[];

@@ -139,8 +139,7 @@
 						<Button
 							size="sm"
 							disabledReason={readOnlyReason({ key: row.key })}
-							onclick={() => (undoing = row)}
-							>Undo…</Button
+							onclick={() => (undoing = row)}>Undo…</Button
 						>
 					</span>
 				</li>

@@ -15,6 +15,7 @@
 	import Input from '$lib/ui/Input.svelte';
 	import Segmented from '$lib/ui/Segmented.svelte';
 	import { toasts } from '$lib/ui/toasts.svelte';
+	import { actionText } from './undo';
 	import UndoPlan from './UndoPlan.svelte';
 
 	type Props = {
@@ -87,7 +88,11 @@
 			const done = await applyUndo('since' in selection ? { ...selection, until } : selection);
 			open = false;
 			const text = `${count(done.skipped_count)} skipped. Revision ${count(done.revision)}`;
-			toasts.add({ tone: 'ok', title: `Restored ${plural(done.restore_count, 'key')}`, text });
+			toasts.add({
+				tone: 'ok',
+				title: `Undid the changes of ${plural(done.restore_count, 'key')}`,
+				text
+			});
 			ondone();
 		});
 </script>
@@ -138,11 +143,8 @@
 			<Button
 				variant="danger"
 				{busy}
-				disabledReason={plan.restore_count === 0
-					? 'Nothing would change'
-					: readOnlyReason(keys)}
-				onclick={() => void apply(plan.revision)}
-				>Restore {plural(plan.restore_count, 'key')}</Button
+				disabledReason={plan.restore_count === 0 ? 'Nothing would change' : readOnlyReason(keys)}
+				onclick={() => void apply(plan.revision)}>{actionText(plan)}</Button
 			>
 		{:else}
 			<Button

@@ -32,7 +32,8 @@
 {/snippet}
 
 <p role="status">
-	{plural(plan.restore_count, 'key')} would be restored, {count(plan.skipped_count)} skipped.
+	{plural(plan.restore_count - plan.delete_count, 'key')} would be restored,
+	{count(plan.delete_count)} deleted, {count(plan.skipped_count)} skipped.
 </p>
 <ul class="divide-y divide-line text-xs" aria-label="Plan">
 	{#each skipped as one (one)}
@@ -46,7 +47,7 @@
 			{#if one.deletes}
 				{@render head(key, 'Delete', 'text-crit')}
 			{:else}
-				{@render head(key, `Back to revision ${count(one.to)}`, 'text-ink-2')}
+				{@render head(key, `As of revision ${count(one.to)}`, 'text-ink-2')}
 			{/if}
 			<UndoValues {key} from={plan.revision} to={one.to} />
 		</li>

@@ -1,6 +1,7 @@
 /** Reports a write with a button that undoes it. The server decides what an undo may change. */
 import { problemText } from '$lib/api/problem';
-import { applyUndo, type Skipped } from '$lib/api/undo';
+import { applyUndo, type Skipped, type Undo } from '$lib/api/undo';
+import { count, plural } from '$lib/format/count';
 import type { Bytes } from '$lib/keys/range';
 import { keyLabel } from '$lib/keys/shorten';
 import { toasts, type Toast } from '$lib/ui/toasts.svelte';
@@ -24,6 +25,14 @@ interface Write {
 /** Says why an undo leaves a key as it is. */
 export function skipText({ reason, user }: Skipped): string {
 	return `Skipped: ${SKIPPED[reason]}${user ? ` by ${user}` : ''}`;
+}
+
+/** Names what applying a plan does: `Restore 3 keys`, `Delete 2 keys`, or both. */
+export function actionText({ restore_count, delete_count }: Undo): string {
+	const restored = restore_count - delete_count;
+	if (delete_count === 0) return `Restore ${plural(restored, 'key')}`;
+	if (restored === 0) return `Delete ${plural(delete_count, 'key')}`;
+	return `Restore ${count(restored)} and delete ${plural(delete_count, 'key')}`;
 }
 
 /** Shows the toast of a write. `onundone` is called after its undo. */
