@@ -55,7 +55,7 @@ test.describe('with a user', () => {
 
 		await page.goto(`/data?prefix=config%2F&at=${revision}`);
 		await page.getByRole('button', { name: 'Changes since' }).click();
-		await expect(page.getByRole('dialog').getByRole('cell', { name: 'ada' })).toBeVisible();
+		await expect(page.getByRole('dialog').getByRole('listitem')).toContainText('by ada');
 	});
 
 	test('adding never overwrites, and editing never recreates @smoke', async ({
@@ -84,6 +84,7 @@ test.describe('with a user', () => {
 			await button(page, 'Cancel').click();
 
 			await button(page, name).click();
+			await expect(dialog).toBeVisible();
 			await cluster.json('DELETE', `/v1/${kind}s/${name}`);
 			await button(page, 'Save').click();
 			await expect(dialog.getByRole('alert')).toContainText(`The ${kind} was not saved`);
@@ -96,6 +97,30 @@ test.describe('with a user', () => {
 		await page.getByLabel('Name of the new token').fill('ci');
 		await button(page, 'Create token').click();
 		await expect(page.getByRole('alert')).toContainText('The token was not created');
+	});
+
+	test('an edit does not bring back what was revoked meanwhile', async ({
+		page,
+		cluster,
+		checks
+	}) => {
+		checks.expectStatus(401, /me$/);
+		await addUsers(cluster);
+		await page.goto('/access');
+		await signIn(page, 'ada');
+		const dialog = page.getByRole('dialog');
+
+		await button(page, 'grace').click();
+		await dialog.getByLabel('New password').fill(PASSWORD);
+		await cluster.json('PUT', '/v1/users/grace', { roles: [] });
+		await button(page, 'Save').click();
+		await expect(dialog).toBeHidden();
+		const { users } = await cluster.json<{ users: User[] }>('GET', '/v1/users');
+		expect(users.find(({ name }) => name === 'grace')?.roles).toEqual([]);
+
+		await cluster.json('PUT', '/v1/roles/graces', { permissions: [{ allow: 'monitor' }] });
+		await button(page, 'graces').click();
+		await expect(dialog.getByLabel('Permissions')).toHaveValue('monitor');
 	});
 
 	test('a user without admin changes their password, and stays signed in @smoke', async ({

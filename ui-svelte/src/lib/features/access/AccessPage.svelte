@@ -72,6 +72,17 @@
 		isLoaded = true;
 	}
 
+	// A dialog starts from what is stored now. An old list would bring back what was revoked since.
+	async function editUser(name: string) {
+		await load();
+		user = users.find((one) => one.name === name);
+	}
+
+	async function editRole(name: string) {
+		await load();
+		role = roles.find((one) => one.name === name && one.permissions.every(isEditable));
+	}
+
 	async function remove() {
 		if (removed === null) return;
 		const { kind, name } = removed;
@@ -120,17 +131,17 @@
 			>{/snippet}
 		<ul class="divide-y divide-line">
 			{#each users as one (one.name)}
-				<li class="flex flex-wrap items-center gap-2 py-1.5 text-sm">
-					<button
-						type="button"
-						class="min-w-40 text-left font-medium hover:underline"
-						onclick={() => (user = one)}
-					>
-						{one.name}
-					</button>
-					<span class="flex flex-1 flex-wrap gap-1">
+				<li class="flex items-center gap-2 py-1.5 text-sm">
+					<div class="flex min-w-0 flex-1 flex-wrap items-center gap-x-2 gap-y-1">
+						<button
+							type="button"
+							class="min-w-40 text-left font-medium wrap-anywhere hover:underline"
+							onclick={() => editUser(one.name)}
+						>
+							{one.name}
+						</button>
 						{#each one.roles as name (name)}<Pill tone="peer">{name}</Pill>{/each}
-					</span>
+					</div>
 					<IconButton
 						icon={Trash}
 						label="Remove {one.name}"
@@ -147,21 +158,23 @@
 			>{/snippet}
 		<ul class="divide-y divide-line">
 			{#each roles as one (one.name)}
-				<li class="flex flex-wrap items-center gap-2 py-1.5 text-sm">
-					{#if one.permissions.every(isEditable)}
-						<button
-							type="button"
-							class="min-w-40 text-left font-medium hover:underline"
-							onclick={() => (role = one)}
-						>
-							{one.name}
-						</button>
-					{:else}
-						<span class="min-w-40 font-medium">{one.name}</span>
-					{/if}
-					<span class="min-w-0 flex-1 num text-xs break-all text-ink-2">
-						{one.permissions.map(toLine).join(', ')}
-					</span>
+				<li class="flex items-center gap-2 py-1.5 text-sm">
+					<div class="min-w-0 flex-1 items-center gap-2 sm:flex">
+						{#if one.permissions.every(isEditable)}
+							<button
+								type="button"
+								class="min-w-40 text-left font-medium wrap-anywhere hover:underline"
+								onclick={() => editRole(one.name)}
+							>
+								{one.name}
+							</button>
+						{:else}
+							<span class="min-w-40 font-medium wrap-anywhere">{one.name}</span>
+						{/if}
+						<p class="min-w-0 flex-1 num text-xs wrap-anywhere text-ink-2">
+							{one.permissions.map(toLine).join(', ')}
+						</p>
+					</div>
 					<IconButton
 						icon={Trash}
 						label="Remove {one.name}"

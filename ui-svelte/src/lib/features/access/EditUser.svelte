@@ -32,12 +32,17 @@
 	let busy = $state(false);
 	let error = $state.raw<ApiError | null>(null);
 
+	const hasNewRoles = $derived(chosen.toSorted().join() !== user?.roles.toSorted().join());
+
 	async function save() {
 		busy = true;
 		error = null;
 		try {
-			const change = { roles: chosen, ...(password === '' ? {} : { password }) };
-			await putUser(user ? 'change' : 'create', name, change);
+			// Only what was edited is sent: somebody else may have changed the rest meanwhile.
+			await putUser(user ? 'change' : 'create', name, {
+				...(hasNewRoles ? { roles: chosen } : {}),
+				...(password === '' ? {} : { password })
+			});
 			onchange();
 			open = false;
 		} catch (failure) {
