@@ -70,9 +70,14 @@ test('a restored version has the lease that it had', async ({ page, cluster }) =
 	await cluster.put('expiring', '2');
 	await page.goto('/data?key=expiring&view=history');
 
+	const confirm = page.getByRole('button', { name: 'Restore value and lease' });
 	await page.getByRole('button', { name: 'Restore version 1' }).click();
+	await expect(page.getByRole('dialog')).toContainText('will be deleted when that lease ends');
+	await confirm.click();
 	await expect(page.getByTestId('lease')).toContainText(id);
+
 	await page.getByRole('button', { name: 'Restore version 2' }).click();
+	await confirm.click();
 	await expect(page.getByText('To version 2, which does not expire')).toBeVisible();
 	await expect(page.getByTestId('lease')).toHaveCount(0);
 	await cluster.json('DELETE', `/v1/leases/${id}`);

@@ -2,7 +2,7 @@
 	// The versions of a key: their authors and times, a diff of any two, and restore.
 	import GitCompare from '@lucide/svelte/icons/git-compare-arrows';
 	import Undo2 from '@lucide/svelte/icons/undo-2';
-	import { getKey, history, type Consistency, type Version } from '$lib/api/kv';
+	import { getKey, history, type Consistency, type Entry, type Version } from '$lib/api/kv';
 	import { bytes } from '$lib/format/bytes';
 	import { count } from '$lib/format/count';
 	import { moment } from '$lib/format/time';
@@ -41,6 +41,8 @@
 	let chosen = $state.raw<readonly number[]>([]);
 	let compared = $state.raw<{ before: Named; after: Named } | null>(null);
 	let busy = $state<number | null>(null);
+	/** The version to restore, while the user confirms that this changes the lease of the key. */
+	let confirming = $state.raw<{ old: Entry; now: Entry } | null>(null);
 
 	const revisionOf = (version: Version) =>
 		version.deleted ? version.mod_revision : version.entry.mod_revision;
@@ -122,8 +124,16 @@
 	function restoreKey(revision: number) {
 		void attempt(revision, async () => {
 			const old = await entryAt(revision);
-			if (old !== null && current !== null) await restore(old, current, onchanged);
+			if (old === null || current === null) return;
+
+			if (old.lease === current.lease) await restore(old, current, onchanged);
+			else confirming = { old, now: current };
 		});
+	}
+
+	function confirm() {
+		if (confirming !== null) void restore(confirming.old, confirming.now, onchanged);
+		confirming = null;
 	}
 </script>
 
@@ -233,5 +243,25 @@
 		onclose={() => (compared = null)}
 	>
 		<Diff before={compared.before} after={compared.after} columns />
+	</Dialog>
+{/if}
+{#if confirming !== null}
+	{@const { version, lease } = confirming.old}
+	<Dialog
+		open
+		title="Restore version {count(version)}?"
+		size="sm"
+		onclose={() => (confirming = null)}
+	>
+		<p class="text-ink-2">
+			{lease === null
+				? 'That version had no lease, so the key will no longer expire.'
+				: `That version had the lease ${lease}. The key will be deleted when that lease ends.`}
+			To change only the value, edit the key instead.
+		</p>
+		{#snippet footer()}
+			<Button variant="ghost" onclick={() => (confirming = null)}>Cancel</Button>
+			<Button variant="danger" onclick={confirm}>Restore value and lease</Button>
+		{/snippet}
 	</Dialog>
 {/if}

@@ -10,6 +10,8 @@ import { offerUndo } from './undo';
 function leaseOptions(old: Entry, now: Entry): PutOptions {
 	// Unlike attaching a lease, keeping it needs no permission to use it.
 	if (old.lease === now.lease) return {};
+
+	// A time to live of 0 detaches the key from its lease.
 	return old.lease === null ? { ttl: 0 } : { lease: old.lease };
 }
 
