@@ -322,6 +322,34 @@ for (const { how, prefix, result } of [
 	});
 }
 
+test('a delete in steps spares a key that is created meanwhile', async ({
+	page,
+	cluster,
+	checks
+}) => {
+	test.setTimeout(120_000);
+	checks.expectStatus(413, /^\/v1\/kv$/);
+	const prefix = 'spared/'.padEnd(2_000, 'x');
+	await fill(cluster, prefix, 0, 5_000);
+	const { items } = await cluster.json<{ items: { key: string }[] }>(
+		'GET',
+		'/v1/kv?prefix=spared/&limit=2'
+	);
+	const between = `${items[0]?.key}-new`;
+
+	await page.goto('/data?prefix=spared%2F');
+	await page.getByRole('button', { name: 'Key list actions' }).click();
+	await page.getByRole('menuitem', { name: /Delete all/ }).click();
+	const dialog = page.getByRole('dialog');
+	await dialog.getByLabel('Type spared/ to confirm').fill('spared/');
+	await expect(dialog).toContainText('5,000 keys will be deleted');
+	await cluster.put(between, 'new');
+	await dialog.getByRole('button', { name: 'Delete 5,000 keys' }).click();
+
+	await expect(dialog.getByText('Deleted 5,000 keys.')).toBeVisible({ timeout: 60_000 });
+	expect(await cluster.get(between)).toBe('new');
+});
+
 test('keys are exported and imported, and an invalid line is reported', async ({
 	page,
 	cluster,

@@ -321,17 +321,6 @@ export function deletePrefix(
 	return request('DELETE', KV, { query, headers: conditions(options) });
 }
 
-/** Deletes the keys from `start` up to, not including, `end`. Many or large keys take several revisions. */
-export function deleteRange(
-	{ start, end }: Required<Pick<Range, 'start' | 'end'>>,
-	options: Pick<PutOptions, 'idempotencyKey'> = {}
-): Promise<Delete> {
-	return request('DELETE', KV, {
-		query: { start, end, in_steps: true },
-		headers: conditions(options)
-	});
-}
-
 export interface HistoryPage {
 	/** Newest first. */
 	versions: Version[];

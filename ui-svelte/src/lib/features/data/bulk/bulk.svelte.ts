@@ -4,16 +4,17 @@ import {
 	countKeys,
 	deleteKey,
 	deletePrefix,
-	deleteRange,
 	getPage,
+	keyFields,
 	newIdempotencyKey,
+	txn,
 	type Entry
 } from '$lib/api/kv';
 import { isConflict, isUnknown } from '$lib/api/problem';
-import { successor, type Bytes } from '$lib/keys/range';
+import { prefixEnd, successor, type Bytes } from '$lib/keys/range';
 
-/** Keys that one step deletes, at one revision. */
-const STEP_KEYS = 1_000;
+/** Keys that one step deletes: the most operations of a transaction. */
+const STEP_KEYS = 512;
 /** How often a step is retried after a temporary rejection. */
 const RETRIES_MAX = 10;
 
@@ -147,23 +148,33 @@ export class PrefixDelete {
 		this.deletedAt = done?.revision ?? null;
 	}
 
+	/** Deletes the keys that were counted. Those that were created since stay. */
 	async #deleteInSteps(): Promise<void> {
-		const { prefix } = this;
-		const revision = this.#revision ?? undefined;
-		let cursor: string | undefined;
-		do {
-			const page = await getPage({ prefix, revision, cursor, limit: STEP_KEYS, keysOnly: true });
-			const first = page.items[0];
+		const end = prefixEnd(this.prefix) ?? undefined;
+		let start = this.prefix;
+
+		// Each page is read at the latest revision. A cursor would fail once its own is compacted.
+		while (!this.steps.cancelled) {
+			const page = await getPage({ start, end, limit: STEP_KEYS, keysOnly: true });
+			const counted = (this.#revision ??= page.revision);
+			await this.#deleteKeys(page.items.filter((entry) => entry.create_revision <= counted));
+
 			const last = page.items.at(-1);
-			if (first && last) {
-				const range = { start: first.key, end: successor(last.key) };
-				const done = await this.steps.step((idempotencyKey) =>
-					deleteRange(range, { idempotencyKey })
-				);
-				this.deleted += done?.deleted ?? 0;
-			}
-			cursor = page.next ?? undefined;
-		} while (cursor !== undefined && !this.steps.cancelled);
+			if (last === undefined || page.next === null) return;
+			start = successor(last.key);
+		}
+	}
+
+	async #deleteKeys(entries: readonly Entry[]): Promise<void> {
+		if (entries.length === 0) return;
+
+		const success = entries.map(({ key }) => ({ delete: keyFields(key) }));
+		const done = await this.steps.step((idempotencyKey) =>
+			txn({ compare: [], success }, { idempotencyKey })
+		);
+		for (const result of done?.results ?? []) {
+			if ('delete' in result) this.deleted += result.delete.deleted;
+		}
 	}
 }
 
