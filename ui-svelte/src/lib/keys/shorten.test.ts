@@ -7,6 +7,11 @@ describe('a shortened key', () => {
 		['config/production/db/url', 24, 'config/production/db/url'],
 		['config/production/db/url', 20, 'config/pro…on/db/url'],
 		['config/production/checkout/limits/max_items', 20, 'co…g/pr…n/…/max_…ems'],
+		[
+			'config/production-eu-west/checkout-service/feature-flags/new-basket',
+			46,
+			'config/production-eu-west/ch…e/fe…s/new-basket'
+		],
 		['a-name-without-a-slash-0042', 11, 'a-nam…-0042'],
 		['🦀🦀🦀🦀🦀🦀', 3, '🦀…🦀']
 	])('%s in %i columns is %s', (key, columns, short) => {

@@ -1,7 +1,7 @@
 // How a key is shortened: by `KeyName` to fit its space, and by `keyLabel` within a sentence.
 //
 // Keys may differ in any segment, as `config/production/db/url` and `config/staging/db/url` do. So
-// the longest segments lose their middles first, and whole segments go only after that.
+// segments lose their middles first, the leading ones last, and whole segments go only after that.
 
 import { display } from '$lib/format/key';
 
@@ -12,6 +12,8 @@ export const LABEL_CHARACTERS_MAX = 80;
 const SEGMENT_MIN = 5;
 /** The segments at the start that are never left out. They usually name the owner of the key. */
 const LEADING_SEGMENTS = 2;
+/** Beyond this many characters, a leading segment is shortened like any other. */
+const LEADING_MAX = 32;
 const OMITTED = ['…', '/'];
 
 /** The characters of a segment, with its slash. */
@@ -29,18 +31,24 @@ export function shorten(text: string, columns: number): string {
 	const all = text.split(/(?<=\/)/).map((segment) => [...segment]);
 	const segments = withoutSurplus(all, columns);
 
-	// The segments grow in turns, so the short ones are whole and the long ones share the rest.
-	// The last one is the key's own name, and has two turns.
 	const sized = segments.map((segment) => ({ segment, width: 0 }));
-	const turns = [...sized, ...sized.slice(-1)];
 	let free = columns;
-	for (let round = 0; round < columns; round += 1) {
-		for (const one of turns) {
-			if (free === 0 || one.width === one.segment.length) continue;
-			one.width += 1;
-			free -= 1;
+
+	/** Shares the free columns evenly among `some` segments, until each is whole or has `limit`. */
+	function widen(some: typeof sized, limit: number): void {
+		for (let width = 1; width <= limit; width += 1) {
+			for (const one of some) {
+				if (free === 0 || one.width >= Math.min(width, one.segment.length)) continue;
+				one.width += 1;
+				free -= 1;
+			}
 		}
 	}
+
+	widen(sized, SEGMENT_MIN);
+	widen(sized.slice(-1), 2 * SEGMENT_MIN);
+	widen(sized.slice(0, LEADING_SEGMENTS), LEADING_MAX);
+	widen(sized, columns);
 	return sized.map(({ segment, width }) => withoutMiddle(segment, width)).join('');
 }
 
