@@ -9,8 +9,17 @@
 	function show(viewer: RapiDocElement) {
 		// In the markup, Svelte would set the property, which the viewer resets.
 		viewer.setAttribute('layout', 'column');
-		// The viewer changes the document as it resolves references.
-		void viewer.loadSpec(structuredClone(document));
+		// The viewer changes the document as it resolves references, so it gets a copy.
+		void viewer.loadSpec(JSON.parse(JSON.stringify(document), withNamedExample) as object);
+	}
+
+	/** The viewer wraps a lone `example` of a body in another object, but shows `examples` as they are. */
+	function withNamedExample(name: string, value: unknown): unknown {
+		const isBody = name.startsWith('application/') && typeof value === 'object';
+		if (!isBody || value === null || !('example' in value)) return value;
+
+		const { example, ...rest } = value;
+		return { ...rest, examples: { Example: { value: example } } };
 	}
 </script>
 
