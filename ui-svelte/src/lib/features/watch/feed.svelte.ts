@@ -93,10 +93,10 @@ export class Feed {
 		const { prefix } = this;
 		const from = this.#last === null ? undefined : this.#last + 1;
 		return watch(
-			{ prefix, from },
+			{ prefix, from, time: true },
 			{
 				onopen: () => (this.state = { phase: 'live' }),
-				onchange: (revision, changes) => this.#changed(revision, changes),
+				onchange: (revision, changes, _user, time) => this.#changed(revision, changes, time),
 				onprogress: (revision) => {
 					this.#last = revision;
 					this.progress = revision;
@@ -113,11 +113,11 @@ export class Feed {
 		);
 	}
 
-	#changed(revision: number, changes: readonly Change[]): void {
+	#changed(revision: number, changes: readonly Change[], time: number | null): void {
 		this.#last = revision;
 		this.progress = revision;
 		this.#rate.add(changes.length, clock.now);
-		const at = clock.now;
+		const at = time ?? clock.now;
 		this.#add(
 			changes.map((change): FeedRow => {
 				const id = this.#id();
