@@ -327,7 +327,8 @@
 		</Sheet>
 	{/if}
 	{#if openKey !== null && !detailFits.current}
-		<Sheet open title={keyLabel(openKey.key)} onclose={close}>
+		<!-- The sheet also closes when the window grows. Then the key stays open, beside the list. -->
+		<Sheet open title={keyLabel(openKey.key)} onclose={() => detailFits.current || close()}>
 			{#key openKey}{@render detail(openKey, true)}{/key}
 		</Sheet>
 	{/if}

@@ -24,7 +24,7 @@
 	});
 </script>
 
-<div class="whitespace-nowrap">
+<div class="sm:whitespace-nowrap">
 	{#if candidate.value.length > 0}
 		<span class="num">{display(candidate.value.subarray(0, 60)).text}</span>
 	{/if}

@@ -14,7 +14,7 @@
 	{/if}
 	<span class="sr-only">Cluster</span>
 	<!-- It wraps: names often differ only at their end. -->
-	<span class="line-clamp-3 leading-4 font-medium wrap-anywhere" data-testid="cluster-name">
+	<span class="leading-4 font-medium wrap-anywhere" data-testid="cluster-name">
 		{session.clusterName}
 	</span>
 </span>

@@ -15,6 +15,7 @@
 	import KeyName from '$lib/keys/KeyName.svelte';
 	import { readOnlyReason } from '$lib/keys/read-only';
 	import { watchHref } from '$lib/keys/url';
+	import { session } from '$lib/state/session.svelte';
 	import Banner from '$lib/ui/Banner.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import { copyText } from '$lib/ui/clipboard';
@@ -191,7 +192,9 @@
 				disabledReason={writeReason}
 				onclick={props.onedit}>Edit</Button
 			>
-			<Button icon={Radio} href={watchHref(open.key)}>Watch</Button>
+			{#if session.may('read', { prefix: open.key })}
+				<Button icon={Radio} href={watchHref(open.key)}>Watch</Button>
+			{/if}
 			<Button
 				class="ml-auto"
 				variant="danger"
@@ -205,7 +208,11 @@
 			{#each [1, 2, 3, 4, 5] as n (n)}<Skeleton class="h-4 w-full" />{/each}
 		</div>
 	{:else if open.error === null}
-		<Empty icon={SearchX} title="Key not found" text="The key may have been deleted.">
+		<Empty
+			icon={SearchX}
+			title="Key not found"
+			text="If it was deleted, Undo changes in the menu of the list brings it back."
+		>
 			<Button icon={Plus} disabledReason={writeReason} onclick={props.oncreate}>Create key</Button>
 			<Button onclick={() => open.load()}>Reload</Button>
 		</Empty>

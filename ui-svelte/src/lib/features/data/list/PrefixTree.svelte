@@ -122,7 +122,7 @@
 		{#each [1, 2, 3, 4] as n (n)}<Skeleton class="h-4 w-full" />{/each}
 	</div>
 {:else if branches.length === 0 && tree.root.next === null}
-	<p class="px-2 py-1 text-xs text-ink-3">No key contains “{tree.delimiter}”.</p>
+	<p class="px-2 py-1 text-xs text-ink-3">No prefixes to show.</p>
 {/if}
 <ul
 	bind:this={list}
