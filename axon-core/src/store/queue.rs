@@ -160,9 +160,7 @@ impl QueueRequest {
         wait: Option<Duration>,
     ) -> Result<Place, Error> {
         let runtime = self.store.runtime().clone();
-
-        // Boxed, because the future is large, and would be a part of the caller's.
-        runtime.run(Box::pin(self.enter_and_wait(value, wait))).await
+        runtime.run(self.enter_and_wait(value, wait)).await
     }
 
     async fn enter_and_wait(self, value: Bytes, wait: Option<Duration>) -> Result<Place, Error> {
@@ -420,9 +418,9 @@ impl Place {
     }
 
     /// Gives the first place to the next waiter.
-    pub(super) async fn release(mut self) -> Result<(), Error> {
+    pub(super) fn release(mut self) -> impl Future<Output = Result<(), Error>> {
         self.take_ownership();
-        self.leave().await
+        self.leave()
     }
 
     /// Leaves the queue.
