@@ -96,7 +96,13 @@
 </script>
 
 {#snippet effect()}
-	<LiveDryRun bind:dry ask={(signal) => dryRun(node, action, signal)} {after} {moves} />
+	<LiveDryRun
+		bind:dry
+		ask={(signal) => dryRun(node, action, signal)}
+		{after}
+		{moves}
+		paused={busy || !open}
+	/>
 {/snippet}
 
 {#if action === 'decommission'}

@@ -14,9 +14,11 @@
 		dry: DryRun | null;
 		after?: string | undefined;
 		moves?: string | undefined;
+		/** Keeps the last result. The action itself changes the cluster, and may remove the node. */
+		paused?: boolean;
 	};
 
-	let { ask, dry = $bindable(), after, moves }: Props = $props();
+	let { ask, dry = $bindable(), after, moves, paused = false }: Props = $props();
 
 	/** A rejection may end without a change that the page sees, so it is checked again. */
 	const RECHECK_MS = 1_000;
@@ -33,6 +35,8 @@
 	});
 
 	$effect(() => {
+		if (paused) return;
+
 		void [clusterState, tries];
 		const request = new AbortController();
 		let recheck: ReturnType<typeof setTimeout> | undefined;
