@@ -1,7 +1,7 @@
 // Tests against a real launcher and real nodes.
 //
 // The tests of a worker share one `cluster`. A test that breaks it must get its own with
-// `test.use({ clusterOptions: { own: true } })`. A shared cluster that is not intact after a test is replaced.
+// `test.use({ clusterOptions: { own: true } })`. A shared cluster that is not intact before a test is replaced.
 
 import { test as base, type BrowserContext, type BrowserContextOptions } from '@playwright/test';
 import { Checks } from './checks';
@@ -48,6 +48,13 @@ export const test = base.extend<TestFixtures, WorkerFixtures>({
 	cluster: [
 		async ({ clusterOptions, shared }, use, testInfo) => {
 			const own = isOwn(clusterOptions);
+
+			// An earlier test may have damaged it, or the machine has stalled since.
+			if (!own && shared.cluster !== null && !(await shared.cluster.isIntact())) {
+				await shared.cluster.end();
+				shared.cluster = null;
+			}
+
 			const cluster = own
 				? await Cluster.start(clusterOptions)
 				: (shared.cluster ??= await Cluster.start());
@@ -59,10 +66,7 @@ export const test = base.extend<TestFixtures, WorkerFixtures>({
 					await testInfo.attach('logs', { body: cluster.logs(10_000), contentType: 'text/plain' });
 				}
 			} finally {
-				if (own || !(await cluster.isIntact())) {
-					if (!own) shared.cluster = null;
-					await cluster.end();
-				}
+				if (own) await cluster.end();
 			}
 		},
 		{ timeout: 120_000 }
