@@ -70,7 +70,7 @@ impl Election {
     /// Waits until this process leads. Everybody who observes the election gets `value`, such as an
     /// address.
     ///
-    /// A campaign can be [repeated](Store::lock#repeating-a-request) like a lock. Only the attempt
+    /// A campaign can be [repeated](Store::lock) like a lock. Only the attempt
     /// that creates the candidate stores its value. A change of that value counts as another
     /// attempt, so [resign](Leadership::resign) instead of dropping such a leadership.
     ///

@@ -174,7 +174,7 @@ impl Store {
     /// all keys exceed the setting `idempotency_bytes` (by default about a million short keys).
     /// After that a key can be used again. A write that is rejected, or whose condition is false,
     /// does not use up its key. A key also identifies the attempts of a
-    /// [lock](Self::lock#repeating-a-request) or a campaign. Undo ignores it.
+    /// [lock](Self::lock) or a campaign. Undo ignores it.
     ///
     /// The retries that [`Store`] makes within one call are always safe, and need no key.
     ///
