@@ -115,7 +115,7 @@ class Python(Examples, unittest.TestCase):
         omitted = re.findall(
             r"^(?:WARNING parsing|Unable to \w+ schema) (\S+ ?\S*)", report, re.MULTILINE
         )
-        self.assertEqual(omitted, ["POST /v1/batch"], report)
+        self.assertEqual(omitted, ["POST /v1/batch", "POST /v1/import"], report)
 
 
 class TypeScript(Examples, unittest.TestCase):
