@@ -8,6 +8,7 @@ use crate::raft::peers::message::{Reply, Request};
 use crate::raft::replica::Replica;
 use crate::runtime;
 use crate::status::UpgradeStatus;
+use crate::store::ReadConsistency;
 use crate::tasks::announce;
 use crate::types::{LogIndex, NodeId};
 use std::time::Duration;
@@ -232,14 +233,7 @@ impl Cluster {
     /// # Ok(()) }
     /// ```
     pub async fn backup(&self) -> Result<Backup, Error> {
-        let replica = self.inner.replica()?;
-        let timeout = self.inner.config.request_timeout;
-        let runtime = self.inner.runtime.clone();
-        let beginning = async move {
-            let source = replica.snapshot(timeout).await?;
-            Ok::<_, Error>(Backup::new(&replica, source, runtime))
-        };
-        self.inner.run(beginning).await
+        self.begin_backup(ReadConsistency::Linearizable).await
     }
 
     /// Starts a [backup](Self::backup) of what this replica has applied. It needs no quorum, and
@@ -250,11 +244,19 @@ impl Cluster {
     /// # Errors
     /// [`Error::NotReady`] while the replica is joining, and errors of the disk.
     pub async fn local_backup(&self) -> Result<Backup, Error> {
+        self.begin_backup(ReadConsistency::Local).await
+    }
+
+    async fn begin_backup(&self, consistency: ReadConsistency) -> Result<Backup, Error> {
         let replica = self.inner.replica()?;
         let timeout = self.inner.config.request_timeout;
         let runtime = self.inner.runtime.clone();
+
         let beginning = async move {
-            let source = replica.local_snapshot(timeout).await?;
+            let source = match consistency {
+                ReadConsistency::Local => replica.local_snapshot(timeout).await?,
+                _ => replica.snapshot(timeout).await?,
+            };
             Ok::<_, Error>(Backup::new(&replica, source, runtime))
         };
         self.inner.run(beginning).await
