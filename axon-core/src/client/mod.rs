@@ -147,9 +147,9 @@ impl Client {
     ) -> Result<Bytes, Error> {
         let mut request = Request::new(method, target, body)?;
         for (name, value) in headers {
-            let (Ok(name), Ok(value)) = (name.parse::<HeaderName>(), value.parse()) else {
-                return Err(invalid("headers", format!("{name:?} is not a valid header")));
-            };
+            let malformed = || invalid("headers", format!("{name:?} is not a valid header"));
+            let name: HeaderName = name.parse().map_err(|_| malformed())?;
+            let value = value.parse().map_err(|_| malformed())?;
             request.headers.insert(name, value);
         }
 
