@@ -67,10 +67,6 @@ impl Selection {
         Ok(Self { revision, since, until, keys, user, partial, limit })
     }
 
-    fn range(&self) -> KeyRange {
-        self.keys.clone()
-    }
-
     fn undo(self) -> Result<Undo, Problem> {
         let mut undo = match (self.revision, self.since) {
             (Some(revision), None) => Undo::revision(revision),
@@ -103,7 +99,7 @@ impl Selection {
 )]
 pub(crate) async fn plan(call: Arc<Call>, request: Request) -> Answer {
     let selection = Selection::parse(&request)?;
-    call.authorize_read(selection.range()).await?;
+    call.authorize_read(selection.keys.clone()).await?;
 
     let limit = selection.limit;
     let plan = make_plan(&call, selection).await?;
@@ -128,7 +124,7 @@ pub(crate) async fn plan(call: Arc<Call>, request: Request) -> Answer {
 pub(crate) async fn apply(call: Arc<Call>, request: Request) -> Answer {
     let selection = Selection::parse(&request)?;
     conditions::reject_conditions(request.headers())?;
-    call.authorize(&[Read(selection.range()), Write(selection.range())]).await?;
+    call.authorize(&[Read(selection.keys.clone()), Write(selection.keys.clone())]).await?;
 
     // Without an end, the selection would include changes that were made after the client saw the
     // plan.
