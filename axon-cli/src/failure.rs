@@ -137,9 +137,7 @@ fn hint(error: &Error) -> Option<&'static str> {
         Error::Migrating => "`axon migrate status` shows how far the migration has come",
         Error::QuotaExceeded { .. } => "`axon quota ls` shows the usage, and `axon rm` still works",
         Error::Timeout { .. } => "`axon doctor` looks for the cause; --timeout allows more time",
-        Error::Compacted { .. } => {
-            "the history does not reach back that far; `axon backup restore` reads the archive"
-        }
+        Error::Compacted { .. } => "`axon backup restore` reads older revisions from the archive",
         Error::Indeterminate { cause } | Error::PartlyApplied { cause, .. } => return hint(cause),
         _ => return None,
     })

@@ -4,8 +4,8 @@
 //!
 //! | module | |
 //! |---|---|
-//! | `values` | keys, times and durations as arguments, and as text |
 //! | `failure` | errors with their next step and exit code |
+//! | `values` | keys, times and durations as arguments, and as text |
 //! | `interrupt` | signals, and the report of what a command has changed so far |
 //! | `terminal` | output, tables, progress bars and prompts |
 //! | `context` | the file of named clusters |

@@ -3,7 +3,8 @@
 //! A time must have an offset, and is printed in UTC. So it means the same when it is pasted on
 //! another machine, and can be compared with the logs of the nodes.
 
-use axon_core::{Bytes, Error, KeyValue, KeyVersion, Revision, Store};
+use crate::failure::Failure;
+use axon_core::{Bytes, Error, KeyValue, KeyVersion, Revision, Snapshot, Store};
 use std::ffi::OsString;
 use std::fmt::{self, Display, Write};
 use std::ops::Deref;
@@ -163,19 +164,28 @@ impl FromStr for Moment {
 
 impl Moment {
     /// Returns the revision that was current then.
-    pub async fn revision(self, store: &Store) -> Result<Revision, Error> {
-        match self {
-            Self::Revision(revision) => Ok(revision),
-            Self::Time(time) => store.revision_at(time).await,
+    pub async fn revision(self, store: &Store) -> Result<Revision, Failure> {
+        let time = match self {
+            Self::Revision(revision) => return Ok(revision),
+            Self::Time(time) => time,
+        };
+
+        match store.revision_at(time).await {
+            // The revision in this error is a guess, and means nothing to the user.
+            Err(error @ Error::Compacted { .. }) => Err(Failure {
+                message: "the history begins after that time".into(),
+                ..error.into()
+            }),
+            found => Ok(found?),
         }
     }
 }
 
 /// Returns the store as it was `at` that moment, or as it is.
-pub async fn snapshot(store: &Store, at: Option<Moment>) -> Result<axon_core::Snapshot, Error> {
+pub async fn snapshot(store: &Store, at: Option<Moment>) -> Result<Snapshot, Failure> {
     match at {
-        Some(moment) => store.snapshot_at(moment.revision(store).await?).await,
-        None => store.snapshot().await,
+        Some(moment) => Ok(store.snapshot_at(moment.revision(store).await?).await?),
+        None => Ok(store.snapshot().await?),
     }
 }
 
@@ -184,14 +194,30 @@ pub async fn key_at(
     store: &Store,
     key: &Raw,
     at: Option<Moment>,
-) -> Result<Option<KeyValue>, Error> {
-    if at.is_none() {
-        return store.get(key).await;
-    }
+) -> Result<Option<KeyValue>, Failure> {
+    let Some(moment) = at else { return Ok(store.get(key).await?) };
 
-    match snapshot(store, at).await {
-        Ok(snapshot) => snapshot.get(key).await,
+    match store.snapshot_at(moment.revision(store).await?).await {
+        Ok(snapshot) => Ok(snapshot.get(key).await?),
         Err(error) => Ok(oldest_version(store, key, error).await?.key_value),
+    }
+}
+
+/// Returns the last `limit` versions that `key` had `at` that moment, or has now, newest first.
+pub async fn versions_at(
+    store: &Store,
+    key: &Raw,
+    at: Option<Moment>,
+    limit: usize,
+) -> Result<Vec<KeyVersion>, Failure> {
+    let snapshot = match at {
+        Some(moment) => store.snapshot_at(moment.revision(store).await?).await,
+        None => store.snapshot().await,
+    };
+
+    match snapshot {
+        Ok(snapshot) => Ok(snapshot.history(key, None, limit).await?),
+        Err(error) => Ok(vec![oldest_version(store, key, error).await?]),
     }
 }
 
@@ -200,7 +226,7 @@ pub async fn key_at(
 ///
 /// Compaction keeps the version that was current then, so the history lists it. Its revision must
 /// work for this key, although the store cannot be read there.
-pub async fn oldest_version(store: &Store, key: &Raw, error: Error) -> Result<KeyVersion, Error> {
+async fn oldest_version(store: &Store, key: &Raw, error: Error) -> Result<KeyVersion, Error> {
     let Error::Compacted { requested, .. } = error else { return Err(error) };
 
     let mut versions = store.snapshot().await?.history(key, Some(requested.next()), 1).await?;

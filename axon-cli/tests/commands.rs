@@ -117,6 +117,8 @@ async fn every_version_in_the_history_can_be_read() {
         ("axon cp k k --at 3 && axon get k", 0, "kept"),
         ("axon get k --at 2", 1, "compacted"),
         ("axon get other --at 3", 1, "compacted"),
+        ("axon get k --at 1h", 1, "the history begins after that time"),
+        ("axon history k --at 1h", 1, "the history begins after that time"),
     ] {
         shell.expect(line, code, part).await;
     }

@@ -22,7 +22,7 @@ const LAYERS: [(&str, &str); 5] = [
         "wire files availability report events health plan metrics incidents history webhook ring monitor ui",
     ),
     ("axon-server", "wire net auth service api etcd_snapshot embed cli"),
-    ("axon-cli", "values failure interrupt terminal context connection commands help"),
+    ("axon-cli", "failure values interrupt terminal context connection commands help"),
     (
         "axon-launcher",
         "error data_dir args operations supervisor source actions auth launcher http",

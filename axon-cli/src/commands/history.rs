@@ -41,10 +41,7 @@ impl History {
     pub async fn run(&self, axon: &Axon) -> Result {
         // One more than the limit tells whether there are older versions.
         let limit = usize::from(self.limit);
-        let mut versions = match values::snapshot(&axon.store, self.at).await {
-            Ok(snapshot) => snapshot.history(&self.key, None, limit + 1).await?,
-            Err(error) => vec![values::oldest_version(&axon.store, &self.key, error).await?],
-        };
+        let mut versions = values::versions_at(&axon.store, &self.key, self.at, limit + 1).await?;
         if versions.is_empty() {
             return Err(absent(&self.key).hint("the history has no version of it"));
         }
@@ -117,10 +114,10 @@ impl Diff {
     }
 
     async fn compare_prefix(&self, axon: &Axon) -> Result {
-        let read =
-            async |at| values::snapshot(&axon.store, at).await?.prefix(&self.key).stream().await;
-        let mut earlier = read(Some(self.from)).await?;
-        let mut later = read(self.to).await?;
+        let from = values::snapshot(&axon.store, Some(self.from)).await?;
+        let to = values::snapshot(&axon.store, self.to).await?;
+        let mut earlier = from.prefix(&self.key).stream().await?;
+        let mut later = to.prefix(&self.key).stream().await?;
 
         // Both sides are in key order, so each round takes the smallest key from either or both.
         let mut next_earlier = earlier.try_next().await?;
