@@ -155,56 +155,67 @@ pub(crate) fn evaluate(
     Ok(Precondition::Met)
 }
 
+/// The one condition that a write may have.
+enum WriteCondition {
+    Absent,
+    Present,
+    /// `If-Match` with these tags.
+    Tagged(Vec<Tag>),
+}
+
+impl WriteCondition {
+    fn parse(headers: &HeaderMap) -> Result<Option<Self>, Problem> {
+        let expected = Tags::parse(headers, &IF_MATCH)?;
+        let unexpected = Tags::parse(headers, &IF_NONE_MATCH)?;
+
+        match (expected, unexpected) {
+            (None, None) => Ok(None),
+            (Some(Tags::Any), None) => Ok(Some(Self::Present)),
+            (Some(Tags::Listed(tags)), None) => Ok(Some(Self::Tagged(tags))),
+            (None, Some(Tags::Any)) => Ok(Some(Self::Absent)),
+            (None, Some(Tags::Listed(_))) => Err(invalid(&IF_NONE_MATCH, "must be `*` on a write")),
+            (Some(_), Some(_)) => {
+                Err(invalid(&IF_NONE_MATCH, "cannot be combined with `If-Match`"))
+            }
+        }
+    }
+}
+
 /// Returns the condition of a write of `key`, if it has one.
 pub(crate) fn compare_of_write(
     headers: &HeaderMap,
     key: &Bytes,
 ) -> Result<Option<Compare>, Problem> {
-    let expected = Tags::parse(headers, &IF_MATCH)?;
-    let unexpected = Tags::parse(headers, &IF_NONE_MATCH)?;
+    let Some(condition) = WriteCondition::parse(headers)? else { return Ok(None) };
 
-    match (expected, unexpected) {
-        (None, None) => Ok(None),
-        (Some(_), Some(_)) => Err(invalid(&IF_NONE_MATCH, "cannot be combined with `If-Match`")),
-        (None, Some(Tags::Any)) => Ok(Some(Compare::absent(key.clone()))),
-        (None, Some(Tags::Listed(_))) => {
-            Err(invalid(&IF_NONE_MATCH, "must be `*` on a write: the key must be absent"))
+    let compare = match condition {
+        WriteCondition::Absent => Compare::absent(key.clone()),
+        WriteCondition::Present => Compare::present(key.clone()),
+        WriteCondition::Tagged(tags) => {
+            let reason =
+                "must be `*` or one entity tag on a write: a quoted revision, as in `ETag`";
+            let revision = revision(&tags).ok_or_else(|| invalid(&IF_MATCH, reason))?;
+            Compare::mod_revision(key.clone(), Relation::Equal, revision)
         }
-        (Some(Tags::Any), None) => Ok(Some(Compare::present(key.clone()))),
-        (Some(Tags::Listed(tags)), None) => {
-            let revision = match &tags[..] {
-                [Tag { is_weak: false, opaque }] => revision(opaque),
-                _ => None,
-            };
-            let revision = revision.ok_or_else(|| {
-                invalid(
-                    &IF_MATCH,
-                    "must be `*` or one entity tag on a write: a quoted revision, as in `ETag`",
-                )
-            })?;
-            Ok(Some(Compare::mod_revision(key.clone(), Relation::Equal, revision)))
-        }
-    }
+    };
+    Ok(Some(compare))
 }
 
 /// Returns what the write of a user or a role is restricted to, if anything. These have no entity
 /// tags, so only `*` can match.
 pub(crate) fn intent(headers: &HeaderMap) -> Result<Option<Intent>, Problem> {
-    let expected = Tags::parse(headers, &IF_MATCH)?;
-    let unexpected = Tags::parse(headers, &IF_NONE_MATCH)?;
-
-    match (expected, unexpected) {
-        (None, None) => Ok(None),
-        (Some(_), Some(_)) => Err(invalid(&IF_NONE_MATCH, "cannot be combined with `If-Match`")),
-        (Some(Tags::Any), None) => Ok(Some(Intent::Change)),
-        (None, Some(Tags::Any)) => Ok(Some(Intent::Create)),
-        (Some(Tags::Listed(_)), None) => Err(invalid(&IF_MATCH, "must be `*` on this route")),
-        (None, Some(Tags::Listed(_))) => Err(invalid(&IF_NONE_MATCH, "must be `*` on this route")),
+    match WriteCondition::parse(headers)? {
+        None => Ok(None),
+        Some(WriteCondition::Absent) => Ok(Some(Intent::Create)),
+        Some(WriteCondition::Present) => Ok(Some(Intent::Change)),
+        Some(WriteCondition::Tagged(_)) => Err(invalid(&IF_MATCH, "must be `*` on this route")),
     }
 }
 
-/// Parses an entity tag that [`etag`] can return.
-fn revision(opaque: &[u8]) -> Option<Revision> {
+/// Returns the revision in `tags`, if they are a single tag that [`etag`] can return.
+fn revision(tags: &[Tag]) -> Option<Revision> {
+    let [Tag { is_weak: false, opaque }] = tags else { return None };
+
     // This also rejects 0, which a compare would take for an absent key.
     if opaque.starts_with(b"0") {
         return None;
