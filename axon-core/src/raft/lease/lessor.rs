@@ -77,10 +77,12 @@ pub(crate) async fn run(
     mut calls: mpsc::Receiver<LeaseCall>,
 ) {
     loop {
-        if leader_client.is_leader()
-            && let Ok(Some(mut lessor)) = Lessor::start(&leader_client, &reader).await
-        {
-            let _ = lessor.serve(&mut ticks, &mut calls).await;
+        if leader_client.is_leader() {
+            if let Ok(Some(mut lessor)) = Lessor::start(&leader_client, &reader).await {
+                let _ = lessor.serve(&mut ticks, &mut calls).await;
+            }
+
+            // A start that has failed may have begun to follow them, too.
             reader.unfollow_leases();
         }
 
