@@ -329,6 +329,7 @@ impl Backend for Local {
     }
 
     async fn compact(&self, options: ReadOptions, revision: Revision) -> Result<()> {
+        let deadline = Deadline::after(options.timeout);
         let view = self.snapshot(options).await?.view()?;
         let newest = view.revision();
         let oldest = view.compacted_revision();
@@ -342,7 +343,7 @@ impl Backend for Local {
         }
 
         let compact = Compact { upto: revision, is_requested: true };
-        match self.propose(compact.into(), options.timeout).await? {
+        match self.propose(compact.into(), deadline.left()).await? {
             Outcome::Compacted(_) => Ok(()),
             other => Err(unexpected(&other)),
         }

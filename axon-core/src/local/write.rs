@@ -121,7 +121,7 @@ impl Local {
             // `DiskFull` would claim that the write is not applied, but an earlier call with the
             // same idempotency key may have applied it.
             (Err(Error::DiskFull), Some(lookup)) => {
-                let earlier = Box::pin(self.earlier_outcome(lookup, timeout)).await?;
+                let earlier = Box::pin(self.earlier_outcome(lookup, deadline.left())).await?;
                 earlier.ok_or(Error::DiskFull)?
             }
             (outcome, _) => outcome?,
@@ -132,6 +132,7 @@ impl Local {
                 Box::pin(self.wait_for_turn(&turn, deadline)).await?;
                 Ok(WriteResult::Turn)
             }
+            // This gets the full timeout again, because a result that is lost cannot be read later.
             (Outcome::Txn(outcome), FollowUp::CompleteTxn(txn)) => {
                 let result = Box::pin(self.complete_txn(txn, outcome, timeout)).await?;
                 Ok(WriteResult::Txn(result))
@@ -294,16 +295,15 @@ impl Local {
         let session = self.handle.session();
         let deadline = Deadline::after(timeout);
         let _in_flight = session.admit(timeout).await?;
-        let timeout = deadline.left();
 
         // An expired session is replaced, once.
         for _ in 0..2 {
             let sequence_numbers = 1;
-            let open = || open_session(replica, timeout);
-            let ticket = session.ticket(sequence_numbers, timeout, open).await?;
+            let open = || open_session(replica, deadline);
+            let ticket = session.ticket(sequence_numbers, deadline.left(), open).await?;
             command.request = Some(ticket.id);
 
-            match replica.propose_admitted(command, Some(permit.clone()), timeout).await {
+            match replica.propose_admitted(command, Some(permit.clone()), deadline.left()).await {
                 // The command was sent once and not applied, so a new id cannot duplicate it.
                 Ok(Outcome::Expired) => session.forget(ticket.id.session),
                 // The proposer has retried, and an earlier attempt may have been applied.
@@ -372,14 +372,14 @@ impl LocalSnapshot {
 }
 
 /// Opens a new session for the writes of this replica.
-async fn open_session(replica: &Replica, timeout: Duration) -> Result<SessionId, Error> {
+async fn open_session(replica: &Replica, deadline: Deadline) -> Result<SessionId, Error> {
     // Seed the cluster's settings if nobody has yet. Every write needs a session, so no write
     // comes before them.
     if replica.reader().settings().is_none() {
-        replica.bootstrap(timeout).await?;
+        replica.bootstrap(deadline.left()).await?;
     }
 
-    match replica.propose(&LoggedCommand::repeatable(OpenSession), timeout).await? {
+    match replica.propose(&LoggedCommand::repeatable(OpenSession), deadline.left()).await? {
         Outcome::SessionOpened(session) => Ok(session),
         other => Err(unexpected(&other)),
     }
