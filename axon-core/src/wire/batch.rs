@@ -1,10 +1,11 @@
 //! The lines of `POST /v1/batch`: a [`Call`] in the request, and an [`Answer`] to it in the
 //! response.
 
+use super::json::parse_object;
 use super::kv::{self, Envelope};
 use super::problem::ProblemDocument;
 use super::strict::{Convert, Strict, bounded_list};
-use super::text::{Encoding, Text, abridged, decode, encode};
+use super::text::{Encoding, Text, decode, encode};
 use super::txn::{KeyRequest, OpRequest, PutOp, PutOpRequest, RangeRequest, TxnAnswer, TxnRequest};
 use crate::error::Error;
 use crate::store::{
@@ -76,8 +77,8 @@ impl Call {
 
     /// Parses a line.
     pub fn parse(line: &[u8]) -> Result<Self, String> {
-        let parsed = serde_json::from_slice::<Strict<CallRequest>>(line);
-        parsed.map(|Strict(call)| call).map_err(abridged)
+        let Strict(call) = parse_object::<Strict<CallRequest>>(line)?;
+        Ok(call)
     }
 
     /// Encodes it as a line, without the newline.

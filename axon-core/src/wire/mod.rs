@@ -9,6 +9,7 @@
 
 pub mod batch;
 pub mod counters;
+pub mod json;
 pub mod kv;
 pub mod lease;
 pub mod problem;

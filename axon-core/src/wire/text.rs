@@ -9,7 +9,6 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::borrow::Cow;
-use std::fmt;
 use utoipa::ToSchema;
 
 /// Escapes of this size are always tolerated, so that short texts stay readable.
@@ -125,31 +124,6 @@ pub(super) fn encode_bounds(start: &[u8], end: &[u8]) -> EncodedBounds {
             encoding: Some(Encoding::Base64),
         },
     }
-}
-
-/// Returns `message` with its long parts cut in the middle, and never copies them whole. The error
-/// of a parser quotes the value that it has rejected, which may be as large as the request.
-pub fn abridged(message: impl fmt::Display) -> String {
-    /// How many bytes of a long part stay, at each end.
-    const END_BYTES: usize = 150;
-
-    struct Abridged(String);
-
-    impl fmt::Write for Abridged {
-        fn write_str(&mut self, part: &str) -> fmt::Result {
-            if part.len() <= 3 * END_BYTES {
-                return self.0.write_str(part);
-            }
-
-            let start = &part[..part.floor_char_boundary(END_BYTES)];
-            let end = &part[part.ceil_char_boundary(part.len() - END_BYTES)..];
-            write!(self.0, "{start}...{end}")
-        }
-    }
-
-    let mut abridged = Abridged(String::new());
-    fmt::write(&mut abridged, format_args!("{message}")).expect("writing to a string succeeds");
-    abridged.0
 }
 
 /// Decodes the JSON string `text` of the member `member`.

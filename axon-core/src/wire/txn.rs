@@ -5,10 +5,11 @@
 //! item more than a transaction may have, which is enough for the store to reject it. So a body of
 //! brackets does not need a hundred times its size in memory.
 
+use super::json::{Abridging, describe};
 use super::kv::{Envelope, key_lease};
 use super::range::{self, bounds, exclusive_end};
 use super::strict::{Convert, Strict, bounded_list};
-use super::text::{EncodedBounds, Encoding, abridged, decode, encode, encode_bounds};
+use super::text::{EncodedBounds, Encoding, decode, encode, encode_bounds};
 use crate::store::{OpResult, TxnResult};
 use crate::txn::{Compare, KeyLease, Op, Relation, Target, Txn};
 use crate::types::{KeyRange, LeaseId, Revision};
@@ -38,10 +39,11 @@ pub struct Fault {
 /// The first error in the body.
 pub fn parse(body: &[u8]) -> Result<Txn, Fault> {
     let mut json = serde_json::Deserializer::from_slice(body);
-    let parsed: Result<Strict<TxnRequest>, _> = serde_path_to_error::deserialize(&mut json);
+    let parsed: Result<Strict<TxnRequest>, _> =
+        serde_path_to_error::deserialize(Abridging(&mut json));
     let Strict(txn) = parsed.map_err(|error| Fault {
-        place: abridged(error.path()),
-        reason: abridged(error.inner()),
+        place: describe(error.path()),
+        reason: describe(error.inner()),
         in_compare: error.inner().is_data() && is_in_compare(error.path()),
     })?;
 

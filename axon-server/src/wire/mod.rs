@@ -27,7 +27,7 @@ pub mod usage;
 
 pub use address::{Advertise, HostPort, parse_host};
 pub use axon_core::wire::problem::{NOT_APPLIED, ProblemDocument};
-pub use axon_core::wire::{batch, counters, kv, text, txn, undo, watch};
+pub use axon_core::wire::{batch, counters, json, kv, text, txn, undo, watch};
 pub use cluster::{
     Check, EtcdHealth, Health, Members, NodeStatus, TransferRequest, Upgrade, Version, cluster_id,
 };
@@ -65,12 +65,7 @@ pub(crate) fn parse_object<'a, T: Deserialize<'a>>(
     body: &'a [u8],
     expected: &str,
 ) -> Result<T, String> {
-    // Serde also accepts an array for a struct, but the API does not.
-    if !body.trim_ascii_start().starts_with(b"{") {
-        return Err(format!("the body must be {expected}: not a JSON object"));
-    }
-    serde_json::from_slice(body)
-        .map_err(|error| format!("the body must be {expected}: {}", text::abridged(error)))
+    json::parse_object(body).map_err(|error| format!("the body must be {expected}: {error}"))
 }
 
 /// Estimates the number of values in a JSON document, without parsing it. Once parsed, a small

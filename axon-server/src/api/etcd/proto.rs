@@ -5,6 +5,7 @@
 //! values are omitted. Requests may also use numbers, and base64 that is URL-safe or unpadded.
 //! Unknown fields are ignored.
 
+use crate::wire::json::{Abridging, abridged, describe};
 use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
@@ -110,7 +111,7 @@ pub(super) fn from_json<T: Record>(text: &[u8]) -> Result<T, String> {
     let value @ Value::Object(_) = normalize(parsed) else {
         return Err("expected an object".into());
     };
-    serde_path_to_error::deserialize(value).map_err(crate::wire::text::abridged)
+    serde_path_to_error::deserialize(Abridging(value)).map_err(describe)
 }
 
 /// Removes the members that are `null`, and converts the other names to those of the fields.
@@ -149,9 +150,8 @@ pub(super) fn number<'de, T: std::str::FromStr + Copy, D: Deserializer<'de>>(
     from: D,
     names: &[(T, &str)],
 ) -> Result<T, D::Error> {
-    let value = Value::deserialize(from)?;
-    let text = match &value {
-        Value::String(text) => text.clone(),
+    let text = match Value::deserialize(from)? {
+        Value::String(text) => text,
         // This writes `1e1` and `10.0` as `10`.
         Value::Number(number) if number.is_f64() => number.as_f64().unwrap_or_default().to_string(),
         other => other.to_string(),
@@ -160,7 +160,7 @@ pub(super) fn number<'de, T: std::str::FromStr + Copy, D: Deserializer<'de>>(
     if let Some((number, _)) = names.iter().find(|(_, name)| *name == text) {
         return Ok(*number);
     }
-    text.parse().map_err(|_| D::Error::custom(format!("unexpected {value}")))
+    text.parse().map_err(|_| D::Error::custom(format!("unexpected `{}`", abridged(&text))))
 }
 
 /// A 64-bit number, as a string.

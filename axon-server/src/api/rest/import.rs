@@ -7,8 +7,9 @@ use super::range::RangeParams;
 use super::{Answer, Request, conditions, json, txn, with_revision};
 use crate::service::Call;
 use crate::wire::import::{Action, Imported, Line};
+use crate::wire::json::parse_object;
 use crate::wire::problem::{Code, Problem};
-use crate::wire::text::{abridged, decode};
+use crate::wire::text::decode;
 use axon_core::access::Permission;
 use axon_core::limits::OPERATIONS_MAX;
 use axon_core::serve::LocalSnapshot;
@@ -150,13 +151,8 @@ impl Entries {
 }
 
 fn parse_line(line: &[u8]) -> Result<Line, String> {
-    // Serde also accepts an array for a struct, but the API does not.
-    if !line.starts_with(b"{") {
-        return Err("not a JSON object".into());
-    }
-
     // Each line is parsed alone, so serde's own line number is always 1.
-    serde_json::from_slice(line).map_err(|error| abridged(error).replace("line 1 ", ""))
+    parse_object(line).map_err(|error| error.replace("line 1 ", ""))
 }
 
 /// Returns the permissions for `values`. An import reveals whether a key has a value, so it reads.
