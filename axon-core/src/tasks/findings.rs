@@ -28,6 +28,8 @@ const REPEATED_COUNT: usize = 3;
 const REPEATED_WITHIN: Duration = Duration::from_mins(1);
 /// Unused bytes in the state file that are not worth a finding on a full disk.
 const UNUSED_BYTES_MAX: u64 = 128 << 20;
+/// On a small disk, that limit is one part in this many of the disk.
+const UNUSED_DIVISOR: u64 = 8;
 /// The free space that is ample on a disk of any size, beside that for a copy of the state.
 const AMPLE_BYTES: u64 = 1 << 30;
 /// The offset from the median of the members' clocks that is a finding.
@@ -481,8 +483,9 @@ fn membership_differs(facts: &Facts<'_>) -> Option<String> {
 fn disk_too_small(facts: &Facts<'_>) -> Option<String> {
     let replica = facts.replica;
     let unused_bytes = replica.checkpointer().reusable_bytes();
-    let cannot_shrink =
-        replica.admission().policy().own.is_low() && unused_bytes > UNUSED_BYTES_MAX;
+    let cannot_shrink = replica.disk_status().is_some_and(|disk| {
+        disk.low && unused_bytes > UNUSED_BYTES_MAX.min(disk.total / UNUSED_DIVISOR)
+    });
 
     if let Some(bytes) = replica.refused_snapshot_bytes() {
         Some(format!("is behind, and has no space for a snapshot of {} MiB", bytes >> 20))
