@@ -147,8 +147,13 @@ fn failed_seeds(reports: &[Report]) -> Vec<u64> {
 
 /// Runs the requested seeds, and checks that none has a violation.
 fn check_all(description: &str, default_count: u64, run: fn(u64) -> Report) -> Vec<Report> {
+    check_seeds(description, &requested_seeds(default_count), run)
+}
+
+/// Runs `seeds`, and checks that none has a violation.
+fn check_seeds(description: &str, seeds: &[u64], run: fn(u64) -> Report) -> Vec<Report> {
     let started = Instant::now();
-    let reports = run_all(&requested_seeds(default_count), run);
+    let reports = run_all(seeds, run);
     let violations = failed_seeds(&reports);
 
     println!(
@@ -213,7 +218,11 @@ fn bank_transfers_keep_the_sum_and_are_applied_once() {
 #[test]
 #[ignore = "slow"]
 fn full_disks_always_end_writable_after_a_delete() {
-    check_all("with small disks", 1, run::run_with_small_disks);
+    // Filling disks takes several times as long as any other run, so this has a fifth of the seeds.
+    let mut seeds = requested_seeds(1);
+    seeds.truncate(seeds.len().div_ceil(5));
+
+    check_seeds("with small disks", &seeds, run::run_with_small_disks);
 }
 
 #[test]
