@@ -69,6 +69,13 @@ test('a lost quorum alerts a webhook and a background tab, and is one incident',
 		.toEqual([expect.stringContaining(': Outage: ')]);
 	await expect(cluster.put('rejected', 'x')).rejects.toThrow(/50[34]/);
 
+	// A list that cannot be read must not look empty.
+	const access = await (await openContext()).newPage();
+	await access.goto('/access');
+	await expect(access.getByText('The users could not be loaded')).toBeVisible();
+	await expect(access.getByText(/No (users|roles) yet/)).toHaveCount(0);
+	await access.close();
+
 	// By now the tab has closed its stream, and still follows the cluster.
 	await page.clock.fastForward(MINUTE);
 	for (const name of stopped) await cluster.act(name, 'start');

@@ -45,6 +45,8 @@
 
 	const self = $derived(session.me);
 	const administers = $derived(session.may('admin'));
+	/** Whether an empty list means that there is nothing. */
+	const isKnown = $derived(isLoaded && error === null);
 
 	$effect(() => void load());
 
@@ -115,7 +117,7 @@
 {/if}
 
 {#if administers}
-	{#if users.length === 0 && error === null}
+	{#if users.length === 0 && isKnown}
 		<Banner tone="info" title="The cluster has no users" inline>
 			Every {client} has full access. Add a role with the permissions admin and operator, then a user
 			with that role and a password. From then on, every client must sign in.
@@ -149,7 +151,7 @@
 					/>
 				</li>
 			{:else}
-				<li class="text-sm text-ink-3">No users yet.</li>
+				{#if isKnown}<li class="text-sm text-ink-3">No users yet.</li>{/if}
 			{/each}
 		</ul>
 	</Card>
@@ -182,7 +184,7 @@
 					/>
 				</li>
 			{:else}
-				<li class="text-sm text-ink-3">No roles yet.</li>
+				{#if isKnown}<li class="text-sm text-ink-3">No roles yet.</li>{/if}
 			{/each}
 		</ul>
 	</Card>

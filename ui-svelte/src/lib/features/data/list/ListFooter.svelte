@@ -48,7 +48,7 @@
 			of <b class="num font-medium text-ink">{count(list.total.count)}</b>
 		{:else if list.total.state === 'counting' && first !== undefined}
 			of … (counting)
-		{:else if list.total.state === 'unknown'}
+		{:else if list.total.state === 'unknown' && first !== undefined}
 			of unknown
 		{/if}
 	</p>
