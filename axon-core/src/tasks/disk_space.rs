@@ -49,6 +49,10 @@ const ABSENCE_GRACE: Duration = Duration::from_mins(10);
 /// A peer's state counts as smaller if it is below this replica's by more than one part in this
 /// many. Without a margin, any write that frees a few bytes would make a full replica replicate.
 const SMALLER_DIVISOR: u64 = 32;
+/// Unused bytes in the state file that are normal even on a full disk.
+const UNUSED_BYTES_MAX: u64 = 128 << 20;
+/// On a small disk, that limit is the size of the disk divided by this.
+const UNUSED_DIVISOR: u64 = 8;
 
 /// The thresholds of free space for a disk of one size. Each includes the reserve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -228,6 +232,16 @@ pub(crate) async fn watch(replica: Arc<Replica>, reserve: Option<Reserve>, confi
             ticks.next().await;
         }
     }
+}
+
+/// Returns the unused bytes in the state file, if the disk is low and they take a large part of it.
+/// The file has then had no space to shrink.
+pub(super) fn unreclaimed_bytes(replica: &Replica) -> Option<u64> {
+    let disk = replica.disk_status()?;
+    let unused_bytes = replica.checkpointer().reusable_bytes();
+
+    let normal_bytes = UNUSED_BYTES_MAX.min(disk.total / UNUSED_DIVISOR);
+    (disk.low && unused_bytes > normal_bytes).then_some(unused_bytes)
 }
 
 fn record_change(events: &Events, space: DiskSpace, own: Headroom) {

@@ -4,6 +4,7 @@
 //! A finding is reported once it has lasted for [`REPORTED_AFTER`], so that a start or a join
 //! causes none. The task also logs when any finding about the cluster begins and ends.
 
+use super::disk_space::unreclaimed_bytes;
 use crate::config::{Config, Origin, Promotion};
 use crate::error::quota_name;
 use crate::raft::engine::members::MemberEntry;
@@ -26,10 +27,6 @@ const REPORTED_AFTER: Duration = Duration::from_millis(1_500);
 /// Number of elections, or of restarts of one member, within [`REPEATED_WITHIN`] that is a finding.
 const REPEATED_COUNT: usize = 3;
 const REPEATED_WITHIN: Duration = Duration::from_mins(1);
-/// Unused bytes in the state file that are not worth a finding on a full disk.
-const UNUSED_BYTES_MAX: u64 = 128 << 20;
-/// On a small disk, that limit is one part in this many of the disk.
-const UNUSED_DIVISOR: u64 = 8;
 /// The free space that is ample on a disk of any size, beside that for a copy of the state.
 const AMPLE_BYTES: u64 = 1 << 30;
 /// The offset from the median of the members' clocks that is a finding.
@@ -482,16 +479,12 @@ fn membership_differs(facts: &Facts<'_>) -> Option<String> {
 
 fn disk_too_small(facts: &Facts<'_>) -> Option<String> {
     let replica = facts.replica;
-    let unused_bytes = replica.checkpointer().reusable_bytes();
-    let cannot_shrink = replica.disk_status().is_some_and(|disk| {
-        disk.low && unused_bytes > UNUSED_BYTES_MAX.min(disk.total / UNUSED_DIVISOR)
-    });
 
     if let Some(bytes) = replica.refused_snapshot_bytes() {
         Some(format!("is behind, and has no space for a snapshot of {} MiB", bytes >> 20))
     } else if replica.checkpointer().is_postponed() {
         Some("has no space for its next checkpoint".into())
-    } else if cannot_shrink {
+    } else if let Some(unused_bytes) = unreclaimed_bytes(replica) {
         let unused_mib = unused_bytes >> 20;
         Some(format!(
             "has no space for a copy of its state file, of which {unused_mib} MiB are unused"
