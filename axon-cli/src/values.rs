@@ -165,20 +165,20 @@ impl FromStr for Moment {
 impl Moment {
     /// Returns the revision that was current then.
     pub async fn revision(self, store: &Store) -> Result<Revision, Failure> {
-        let time = match self {
-            Self::Revision(revision) => return Ok(revision),
-            Self::Time(time) => time,
-        };
-
-        match store.revision_at(time).await {
-            // The revision in this error is a guess, and means nothing to the user.
-            Err(error @ Error::Compacted { .. }) => Err(Failure {
-                message: "the history begins after that time".into(),
-                ..error.into()
-            }),
-            found => Ok(found?),
+        match self {
+            Self::Revision(revision) => Ok(revision),
+            Self::Time(time) => store.revision_at(time).await.map_err(failure_at_time),
         }
     }
+}
+
+/// Returns the failure of a call that was given a time. If that time is compacted, the revision in
+/// the `error` is a guess: it means nothing to the user, and must not be read instead.
+pub fn failure_at_time(error: Error) -> Failure {
+    if matches!(error, Error::Compacted { .. }) {
+        return Failure { message: "the history begins after that time".into(), ..error.into() };
+    }
+    error.into()
 }
 
 /// Returns the store as it was `at` that moment, or as it is.

@@ -119,6 +119,7 @@ async fn every_version_in_the_history_can_be_read() {
         ("axon get other --at 3", 1, "compacted"),
         ("axon get k --at 1h", 1, "the history begins after that time"),
         ("axon history k --at 1h", 1, "the history begins after that time"),
+        ("axon undo k --since 1h", 1, "the history begins after that time"),
     ] {
         shell.expect(line, code, part).await;
     }

@@ -257,7 +257,10 @@ pub struct UndoChanges {
 impl UndoChanges {
     pub async fn run(self, axon: &Axon) -> Result {
         let selection = self.selection(axon).await?;
-        let mut plan = axon.store.undo(selection).await?;
+        let mut plan = match axon.store.undo(selection).await {
+            Err(error) if self.since.is_some() => return Err(values::failure_at_time(error)),
+            plan => plan?,
+        };
         if !axon.json {
             let limit = if self.consent.dry_run { usize::MAX } else { PLAN_KEYS };
             print_plan(&plan, limit)?;
