@@ -7,7 +7,8 @@
 //! - A command must succeed, and `curl` must get no HTTP error unless the output shown begins with it.
 //! - If the last line shown is `# ...`, the command is a stream. It is stopped once it has printed the other lines.
 //! - A command that ends with `&` is a server. It must become ready, and runs until the next heading.
-//! - `kill -9 %N` kills the Nth server since the last heading, as in an interactive shell.
+//! - `kill -9 %N` kills the Nth server since the last heading, and `kill -9 $!` the last one, as in an
+//!   interactive shell.
 //! - A `js` block that begins with `// NAME.mjs` is saved under that name.
 
 use crate::support::{Site, server};
@@ -161,6 +162,8 @@ async fn check(text: &str) {
                 servers.push(serve(directory, command).await);
             } else if let Some(job) = example.command.strip_prefix("kill -9 %") {
                 servers[job.parse::<usize>().unwrap() - 1].kill().await.unwrap();
+            } else if example.command == "kill -9 $!" {
+                servers.last_mut().unwrap().kill().await.unwrap();
             } else if example.shown.last().is_some_and(|line| line == "...") {
                 let shown = &example.shown[..example.shown.len() - 1];
                 follow(directory, &example.command, shown).await;
