@@ -148,7 +148,7 @@ impl std::str::FromStr for LeaseId {
         let is_hex = text.bytes().all(|byte| byte.is_ascii_hexdigit());
         match u64::from_str_radix(text, 16) {
             Ok(number) if is_hex && number > 0 => Ok(Self(number)),
-            _ => Err(format!("a lease id has up to 16 hexadecimal digits, not {text:?}")),
+            _ => Err("a lease id has up to 16 hexadecimal digits".into()),
         }
     }
 }

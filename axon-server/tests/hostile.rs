@@ -1,6 +1,7 @@
 //! Tests hostile and broken clients: each gets a complete 4xx response, slow ones are disconnected,
 //! and the server continues to serve others.
 
+use axon_core::LeaseId;
 use axon_core::config::Secret;
 use axon_server::Options;
 use axon_server::net::Timeouts;
@@ -171,6 +172,7 @@ async fn an_error_does_not_repeat_a_large_request() {
         ("POST", "/v1/txn", r#"{"LARGE":1}"#),
         ("POST", "/v1/batch", r#"{"op":"LARGE"}"#),
         ("POST", "/v1/import", r#"{"key":"k","value":"v","encoding":"LARGE"}"#),
+        ("POST", "/v1/migration/finish", r#"{"revision":1,"users":{},"roles":{"LARGE":[]}}"#),
         ("PUT", "/v1/users/ada", r#"{"roles":"LARGE"}"#),
         ("PUT", "/kv/k", r#"{"value":"v","LARGE":1}"#),
         ("POST", "/v3/kv/range", r#"{"key":"aw==","limit":"LARGE"}"#),
@@ -179,6 +181,9 @@ async fn an_error_does_not_repeat_a_large_request() {
         let answer = server.call(method, path, &body.replace("LARGE", &large)).await;
         assert!(answer.body.len() < 5_000, "{path} {body}: {} bytes", answer.body.len());
     }
+
+    // A transaction would abridge this error, but only after it has taken the memory.
+    assert!(large.parse::<LeaseId>().unwrap_err().len() < 100);
 }
 
 #[tokio::test]

@@ -2,7 +2,8 @@
 //!
 //! serde's errors quote the string that they reject, with escapes, so a body of one long string
 //! would make an error of six times its size. [`Abridging`] prevents that: only a type that asks
-//! for a string gets to see a long one.
+//! for a string gets to see a long one. Code that parses such a string further must not quote it
+//! whole either.
 
 use serde::Deserialize;
 use serde::de::value::{MapAccessDeserializer, StrDeserializer};
@@ -53,10 +54,11 @@ pub fn abridged(text: &str) -> Cow<'_, str> {
 #[derive(Debug)]
 pub struct Abridging<T>(pub T);
 
-/// Implements methods of a deserializer whose visitors expect no string, or only a name.
+/// Implements methods of a deserializer whose visitors have no use for a long string.
 ///
-/// serde_json checks the type of a value itself, unless it is asked for any type.
-macro_rules! expect_no_string {
+/// They ask for any type. If `serde_json` were asked for a certain one, it would reject a string
+/// itself, and quote it.
+macro_rules! abridge_strings {
     ($($method:ident($($unused:ty),*))*) => {$(
         fn $method<V: Visitor<'de>>(self, $(_: $unused,)* visitor: V) -> Result<V::Value, D::Error> {
             self.0.deserialize_any(Guard { visitor, strings: Strings::Abridged })
@@ -65,7 +67,7 @@ macro_rules! expect_no_string {
 }
 
 /// Implements methods of a deserializer whose visitors may take a string of any length.
-macro_rules! allow_strings {
+macro_rules! keep_strings {
     ($($method:ident($($argument:ident: $type:ty),*))*) => {$(
         fn $method<V: Visitor<'de>>(
             self,
@@ -80,7 +82,7 @@ macro_rules! allow_strings {
 impl<'de, D: Deserializer<'de>> Deserializer<'de> for Abridging<D> {
     type Error = D::Error;
 
-    expect_no_string! {
+    abridge_strings! {
         deserialize_bool() deserialize_char() deserialize_f32() deserialize_f64()
         deserialize_i8() deserialize_i16() deserialize_i32() deserialize_i64()
         deserialize_u8() deserialize_u16() deserialize_u32() deserialize_u64()
@@ -89,7 +91,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Abridging<D> {
         deserialize_map() deserialize_struct(&'static str, &'static [&'static str])
     }
 
-    allow_strings! {
+    keep_strings! {
         deserialize_str() deserialize_string() deserialize_bytes() deserialize_byte_buf()
         deserialize_any() deserialize_ignored_any() deserialize_option()
         deserialize_newtype_struct(name: &'static str)
@@ -101,7 +103,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Abridging<D> {
         _: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, D::Error> {
-        self.deserialize_map(Variant(visitor))
+        self.0.deserialize_any(Guard { visitor: Variant(visitor), strings: Strings::Abridged })
     }
 }
 

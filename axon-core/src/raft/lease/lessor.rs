@@ -82,7 +82,7 @@ pub(crate) async fn run(
                 let _ = lessor.serve(&mut ticks, &mut calls).await;
             }
 
-            // A start that has failed may have begun to follow them, too.
+            // A failed start may follow the leases, too.
             reader.unfollow_leases();
         }
 

@@ -160,7 +160,7 @@ pub(super) fn number<'de, T: std::str::FromStr + Copy, D: Deserializer<'de>>(
     if let Some((number, _)) = names.iter().find(|(_, name)| *name == text) {
         return Ok(*number);
     }
-    text.parse().map_err(|_| D::Error::custom(format!("unexpected `{}`", abridged(&text))))
+    text.parse().map_err(|_| D::Error::custom(format!("unexpected {:?}", abridged(&text))))
 }
 
 /// A 64-bit number, as a string.

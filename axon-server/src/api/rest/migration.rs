@@ -96,7 +96,7 @@ where
             return Err(format!("a step has at most {VALUES_MAX} JSON values"));
         }
         let expected = "a step";
-        wire::parse_object::<Document>(body, expected)?.try_into()
+        wire::parse_object::<Document>(body, expected)?.try_into().map_err(wire::json::describe)
     };
 
     let step = receive_json(call, request, body_limit(call), parse).await?;
