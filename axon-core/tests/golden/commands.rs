@@ -379,7 +379,8 @@ fn view(world: &World, words: &Words<'_>) -> String {
         "health" => {
             let health = world.replica(words.number(1)).cluster.health().unwrap();
             let findings = health.findings.iter().map(|one| format!("{}: {}", one.kind, one.text));
-            [health.summary.clone()].into_iter().chain(findings).collect::<Vec<_>>().join("\n")
+            let lines: Vec<_> = [health.summary.clone()].into_iter().chain(findings).collect();
+            mask_milliseconds(&lines.join("\n"))
         }
         "history" => {
             let lines = words.replicas(1, world).into_iter().map(|replica| {
@@ -420,4 +421,17 @@ fn member(member: &MemberStatus) -> String {
         known.peer_address,
         member.membership.as_str()
     )
+}
+
+/// Replaces each number of milliseconds in `text` by `N`, because it depends on the seed.
+fn mask_milliseconds(text: &str) -> String {
+    let mut masked = String::new();
+    let mut rest = text;
+
+    while let Some((before, after)) = rest.split_once(" ms") {
+        masked += before.trim_end_matches(|letter: char| letter.is_ascii_digit());
+        masked += "N ms";
+        rest = after;
+    }
+    masked + rest
 }
