@@ -1,8 +1,7 @@
 //! The users and roles that a migration brings from another store.
 
-use super::{
-    Access, Applied, Edit, Item, NAME_BYTES_MAX, PasswordChange, Permission, check_counts,
-};
+use super::{Access, Applied, Edit, Item, PasswordChange, Permission, check_counts};
+use crate::error::abridge::abridged;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,18 +33,19 @@ impl Accounts {
             let password = PasswordChange::Replace(password.clone());
             let edit = Edit::SetUser { name: name.clone(), password, roles: Some(roles.clone()) };
             if let Err(reason) = edit.check() {
-                problems.push(format!("user {}: {reason}", quoted(name)));
+                problems.push(format!("user {:?}: {reason}", abridged(name)));
             }
 
             if let Some(role) = roles.iter().find(|role| !self.roles.contains_key(*role)) {
-                problems.push(format!("user {}: there is no role {}", quoted(name), quoted(role)));
+                let role = abridged(role);
+                problems.push(format!("user {:?}: there is no role {role:?}", abridged(name)));
             }
         }
 
         for (name, permissions) in &self.roles {
             let edit = Edit::SetRole { name: name.clone(), permissions: permissions.clone() };
             if let Err(reason) = edit.check() {
-                problems.push(format!("role {}: {reason}", quoted(name)));
+                problems.push(format!("role {:?}: {reason}", abridged(name)));
             }
         }
 
@@ -54,13 +54,6 @@ impl Accounts {
         }
         problems
     }
-}
-
-/// Quotes `name` for an error. An invalid name may have any length, so it is truncated.
-fn quoted(name: &str) -> String {
-    let start = &name[..name.floor_char_boundary(NAME_BYTES_MAX)];
-    let ellipsis = if start.len() < name.len() { "..." } else { "" };
-    format!("{start:?}{ellipsis}")
 }
 
 impl Access {

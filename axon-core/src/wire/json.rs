@@ -8,11 +8,9 @@
 use serde::Deserialize;
 use serde::de::value::{MapAccessDeserializer, StrDeserializer};
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
-use std::borrow::Cow;
 use std::fmt;
 
-/// How many bytes of a long text stay, at each end.
-const END_BYTES: usize = 150;
+pub use crate::error::abridge::abridged;
 
 /// Parses `document`, which must be a JSON object.
 ///
@@ -33,18 +31,6 @@ pub fn parse_object<'a, T: Deserialize<'a>>(document: &'a [u8]) -> Result<T, Str
 /// Returns the message of `error`, which may quote a part of a request, in a bounded length.
 pub fn describe(error: impl fmt::Display) -> String {
     abridged(&error.to_string()).into_owned()
-}
-
-/// Returns `text`, without its middle if it is long.
-#[must_use]
-pub fn abridged(text: &str) -> Cow<'_, str> {
-    if text.len() <= 3 * END_BYTES {
-        return text.into();
-    }
-
-    let start = &text[..text.floor_char_boundary(END_BYTES)];
-    let end = &text[text.ceil_char_boundary(text.len() - END_BYTES)..];
-    format!("{start}...{end}").into()
 }
 
 /// Wraps a deserializer of JSON, so that names and unexpected strings are [`abridged`] before an

@@ -5,6 +5,8 @@
 //! * [`StorageError`] and [`TransportError`] are returned by plug-ins.
 //! * [`ConfigError`] names the invalid setting.
 
+pub(crate) mod abridge;
+
 use crate::types::{LeaseId, NodeId, Revision};
 use bytes::Bytes;
 use std::borrow::Cow;
