@@ -141,8 +141,10 @@ test('20,000 lines are kept, and the page stays usable at 2,000 lines per second
 	cluster
 }) => {
 	test.setTimeout(180_000);
+	// Earlier tests share this log, and only its last lines are visible.
+	write(cluster, 'node1', ['before the flood']);
 	await page.goto('/nodes/node1/logs');
-	await expect(log(page)).toContainText('serving');
+	await expect(log(page)).toContainText('before the flood');
 	// Record the time between frames.
 	await page.evaluate(() => {
 		const frames: number[] = [];
