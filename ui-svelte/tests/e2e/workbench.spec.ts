@@ -215,11 +215,15 @@ test('typing in the search of 100,000 keys paints within 50 ms @deep', async ({
 	const search = await openSearch(page, cluster, 100_000);
 	const times = await page.evaluateHandle(() => {
 		const times: number[] = [];
-		const record = (event: Event) =>
-			requestAnimationFrame(() =>
-				setTimeout(() => times.push(performance.now() - event.timeStamp))
-			);
-		document.addEventListener('input', record, true);
+
+		// The time stamp of `keydown` includes the wait for a busy page; that of `input` does not.
+		document.addEventListener('keydown', (event) => {
+			const record = () => times.push(performance.now() - event.timeStamp);
+			// This task runs right after the frame. A timer would also wait for the queued tasks of
+			// the search, when the letter is already painted.
+			requestAnimationFrame(() => void scheduler.postTask(record, { priority: 'user-blocking' }));
+		});
+
 		return times;
 	});
 	// Each letter starts a search; the next one is typed while it runs.
