@@ -18,6 +18,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
+use tokio::time::interval;
 
 const LEASE_TTL: Duration = Duration::from_hours(1);
 
@@ -434,6 +435,31 @@ async fn a_member_that_hangs_costs_no_lease() {
     let hanging = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let members = format!("{},{}", hanging.local_addr().unwrap(), stores.etcd.address);
     stores.expect(&format!("switch --yes --etcd {members}"), 0, "switched at revision 2").await;
+}
+
+/// etcd answers the keepalive of an expired lease only after it has removed it, which it does twice
+/// a second. By then the next ones have expired.
+#[tokio::test]
+#[ignore = "needs etcd"]
+async fn leases_that_expire_during_the_switch_cost_no_other_lease() {
+    let stores = Stores::start(&[]).await;
+    let _copy = stores.follow("copy").await;
+
+    // When the last of these is granted, they begin to expire, one after the other.
+    let mut ticks = interval(Duration::from_millis(10));
+    for id in 1..=1_500 {
+        ticks.tick().await;
+        stores.call("lease/grant", json!({"ID": id, "TTL": 15})).await;
+    }
+
+    // A client takes a lock just before it is stopped.
+    let api = format!("curl --fail {}/v3", stores.etcd.address);
+    let grant = json!({"ID": 2_000, "TTL": 8});
+    let put = json!({"key": encoded("lock"), "lease": 2_000});
+    let script = format!("{api}/lease/grant -d '{grant}'; {api}/kv/put -d '{put}'");
+    std::fs::write(stores.shell.directory.path().join("lock.sh"), script).unwrap();
+
+    stores.expect("switch --stop-clients 'sh lock.sh'", 0, "switched at revision 2").await;
 }
 
 #[tokio::test]

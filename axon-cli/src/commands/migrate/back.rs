@@ -80,8 +80,9 @@ async fn stay_writer(etcd: &Etcd) -> Result {
     loop {
         sleep(LEASE_INTERVAL).await;
 
-        // A TTL of zero means that the lease has expired, as it does while etcd is unreachable.
-        if etcd.keep_alive(&[WRITER_LEASE]).await? == [Duration::ZERO] {
+        // The lease expires while etcd is unreachable.
+        let renewed = etcd.keep_alive(&BTreeSet::from([WRITER_LEASE])).await?;
+        if renewed.is_empty() {
             become_writer(etcd).await?;
         }
     }
@@ -102,10 +103,9 @@ async fn keep_leases_alive(etcd: &Etcd) -> Result {
         let now = Instant::now();
         renewals.retain(|lease, due| leases.contains(lease) && *due > now);
 
-        let due: Vec<_> =
-            leases.into_iter().filter(|lease| !renewals.contains_key(lease)).collect();
-        for (lease, ttl) in due.iter().zip(etcd.keep_alive(&due).await?) {
-            renewals.insert(*lease, now + ttl / 10);
+        leases.retain(|lease| !renewals.contains_key(lease));
+        for (lease, ttl) in etcd.keep_alive(&leases).await? {
+            renewals.insert(lease, now + ttl / 10);
         }
         sleep(LEASE_INTERVAL).await;
     }

@@ -1,6 +1,7 @@
 //! The calls of etcd that a migration needs, in Axon's types.
 
 use super::client::{Client, Requests, Responses, message_contains};
+use super::mirror::{LEASE_CALLS, Ttls};
 use crate::failure::Result;
 use axon_core::migration::Change;
 use axon_core::{Bytes, KeyRange, KeyValue, LeaseId, Revision};
@@ -11,6 +12,7 @@ use axon_server::etcd::{
     RangeRequest, RangeResponse, ResponseHeader, SnapshotResponse, TxnRequest, TxnResponse,
     WatchCreateRequest, WatchRequest, WatchResponse,
 };
+use futures_util::{StreamExt, TryStreamExt, stream};
 use prost::Message;
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Bound;
@@ -29,7 +31,7 @@ const PAGE_KEYS_MAX: i64 = 2_048;
 const PAGE_BYTES: usize = 4 << 20;
 
 /// The leases that one stream keeps alive.
-const KEEP_ALIVE_LEASES: usize = 1_000;
+const KEEP_ALIVE_LEASES: usize = 32;
 /// How long a member may take to keep a lease alive. For one that has just expired, it first waits
 /// half a second until that is removed.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -194,24 +196,37 @@ impl Etcd {
         }
     }
 
-    /// Gives `leases` their full time, and returns that of each: zero if it does not exist.
-    pub async fn keep_alive(&self, leases: &[LeaseId]) -> Result<Vec<Duration>, Status> {
-        let ttl =
-            |response: LeaseKeepAliveResponse| Duration::from_secs(response.ttl.max(0) as u64);
-        let mut ttls = Vec::with_capacity(leases.len());
+    /// Gives `leases` their full time, and returns that of each one that exists.
+    pub async fn keep_alive(&self, leases: &BTreeSet<LeaseId>) -> Result<Ttls, Status> {
+        // A lease that has just expired blocks its stream until etcd removes it, and those behind
+        // it may expire meanwhile. So the streams are short, and run concurrently. etcd assigns
+        // ascending ids, so in descending order the expired leases tend to come last.
+        let newest_first: Vec<_> = leases.iter().rev().copied().collect();
 
-        for leases in leases.chunks(KEEP_ALIVE_LEASES) {
-            let requests = leases.iter().map(|lease| LeaseRequest { id: lease.0.cast_signed() });
-            let (first, mut responses) = self
-                .0
-                .open_stream("Lease/LeaseKeepAlive", requests.collect(), Requests::StayOpen)
-                .await?;
-            ttls.push(ttl(first));
+        let streams = stream::iter(newest_first.chunks(KEEP_ALIVE_LEASES));
+        let renewals = streams.map(|leases| self.keep_alive_on_one_stream(leases));
+        renewals.buffer_unordered(LEASE_CALLS).try_concat().await
+    }
 
-            for _ in 1..leases.len() {
-                let response = timeout(KEEP_ALIVE_TIMEOUT, responses.next_or_fail()).await;
-                let timed_out = |_| Status::deadline_exceeded("keepalive timed out");
-                ttls.push(ttl(response.map_err(timed_out)??));
+    async fn keep_alive_on_one_stream(&self, leases: &[LeaseId]) -> Result<Ttls, Status> {
+        let requests = leases.iter().map(|lease| LeaseRequest { id: lease.0.cast_signed() });
+        let (first, mut rest) = self
+            .0
+            .open_stream("Lease/LeaseKeepAlive", requests.collect(), Requests::StayOpen)
+            .await?;
+
+        let mut responses: Vec<LeaseKeepAliveResponse> = vec![first];
+        while responses.len() < leases.len() {
+            let Ok(response) = timeout(KEEP_ALIVE_TIMEOUT, rest.next_or_fail()).await else {
+                return Err(Status::deadline_exceeded("keepalive timed out"));
+            };
+            responses.push(response?);
+        }
+
+        let mut ttls = Ttls::new();
+        for (lease, response) in leases.iter().zip(responses) {
+            if response.ttl > 0 {
+                ttls.insert(*lease, Duration::from_secs(response.ttl.cast_unsigned()));
             }
         }
         Ok(ttls)

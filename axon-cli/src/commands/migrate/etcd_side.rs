@@ -84,9 +84,8 @@ impl Side for Etcd {
     }
 
     async fn renew_leases(&self) -> Result<Ttls> {
-        let leases = Vec::from_iter(self.leases().await?);
-        let ttls = self.keep_alive(&leases).await?;
-        Ok(leases.into_iter().zip(ttls).filter(|(_, ttl)| !ttl.is_zero()).collect())
+        let leases = self.leases().await?;
+        Ok(self.keep_alive(&leases).await?)
     }
 
     async fn apply(&self, source: &impl Side, _: Revision, changes: Vec<Change>) -> Result {
