@@ -90,7 +90,7 @@ impl Side for Etcd {
 
     async fn apply(&self, source: &impl Side, _: Revision, changes: Vec<Change>) -> Result {
         for revision in changes.chunk_by(|one, other| one.revision() == other.revision()) {
-            self.make_revision(source, revision).await?;
+            self.make_revision(source, revision, &changes).await?;
         }
         Ok(())
     }
@@ -118,8 +118,13 @@ impl Side for Etcd {
 }
 
 impl Etcd {
-    /// Makes the revision that has `changes`, which must be the next one.
-    async fn make_revision(&self, source: &impl Side, changes: &[Change]) -> Result {
+    /// Makes the revision that has `changes`, which must be the next one. It is part of `batch`.
+    async fn make_revision(
+        &self,
+        source: &impl Side,
+        changes: &[Change],
+        batch: &[Change],
+    ) -> Result {
         let revision = changes[0].revision();
 
         // If the revision has more keys than the compares guard, they would miss a foreign write to
@@ -129,9 +134,10 @@ impl Etcd {
         }
 
         // Leases are copied only periodically, so a key may name one that etcd does not have yet.
+        // The rest of the batch probably names more, and etcd syncs concurrent grants together.
         let mut result = self.txn(transaction(changes)).await;
         if result.as_ref().is_err_and(|status| message_contains(status, "lease not found")) {
-            self.grant_leases_of(source, changes).await?;
+            self.grant_leases_of(source, batch).await?;
             result = self.txn(transaction(changes)).await;
         }
 
@@ -154,15 +160,17 @@ impl Etcd {
 
     /// Creates the leases that the keys of `changes` are attached to.
     async fn grant_leases_of(&self, source: &impl Side, changes: &[Change]) -> Result {
-        let leases = changes.iter().filter_map(|change| change.stored()?.lease);
+        let leases: BTreeSet<_> =
+            changes.iter().filter_map(|change| change.stored()?.lease).collect();
 
-        for lease in leases.collect::<BTreeSet<_>>() {
+        let grant = async |lease| {
             // If the lease has ended in the source, its TTL is unknown, and a placeholder will do:
             // a later revision removes its keys.
             let ttl = source.ttl(lease).await?.unwrap_or(Duration::from_millis(UNKNOWN_TTL_MILLIS));
             self.grant(lease, ttl).await?;
-        }
-        Ok(())
+            Ok(())
+        };
+        stream::iter(leases).map(Ok).try_for_each_concurrent(LEASE_CALLS, grant).await
     }
 
     /// Makes a revision that is too large for a transaction, as one delete of a range. That works
