@@ -447,19 +447,22 @@ async fn leases_that_expire_during_the_switch_cost_no_other_lease() {
 
     // When the last of these is granted, they begin to expire, one after the other.
     let mut ticks = interval(Duration::from_millis(10));
-    for id in 1..=1_500 {
+    for id in (2..=3_000).step_by(2) {
         ticks.tick().await;
         stores.call("lease/grant", json!({"ID": id, "TTL": 15})).await;
     }
 
-    // A client takes a lock just before it is stopped.
+    // Clients take locks just before they are stopped, with ids before, among and after the others.
     let api = format!("curl --fail {}/v3", stores.etcd.address);
-    let grant = json!({"ID": 2_000, "TTL": 8});
-    let put = json!({"key": encoded("lock"), "lease": 2_000});
-    let script = format!("{api}/lease/grant -d '{grant}'; {api}/kv/put -d '{put}'");
+    let take_lock = |id| {
+        let grant = json!({"ID": id, "TTL": 8});
+        let put = json!({"key": encoded(format!("lock{id}")), "lease": id});
+        format!("{api}/lease/grant -d '{grant}'; {api}/kv/put -d '{put}'")
+    };
+    let script = [1, 1_501, 3_001].map(take_lock).join("\n");
     std::fs::write(stores.shell.directory.path().join("lock.sh"), script).unwrap();
 
-    stores.expect("switch --stop-clients 'sh lock.sh'", 0, "switched at revision 2").await;
+    stores.expect("switch --stop-clients 'sh lock.sh'", 0, "switched at revision 4").await;
 }
 
 #[tokio::test]

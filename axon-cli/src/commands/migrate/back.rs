@@ -80,9 +80,9 @@ async fn stay_writer(etcd: &Etcd) -> Result {
     loop {
         sleep(LEASE_INTERVAL).await;
 
-        // The lease expires while etcd is unreachable.
+        // The lease may have expired while etcd was unreachable.
         let renewed = etcd.keep_alive(&BTreeSet::from([WRITER_LEASE])).await?;
-        if renewed.is_empty() {
+        if !renewed.contains_key(&WRITER_LEASE) {
             become_writer(etcd).await?;
         }
     }
@@ -103,8 +103,8 @@ async fn keep_leases_alive(etcd: &Etcd) -> Result {
         let now = Instant::now();
         renewals.retain(|lease, due| leases.contains(lease) && *due > now);
 
-        leases.retain(|lease| !renewals.contains_key(lease));
-        for (lease, ttl) in etcd.keep_alive(&leases).await? {
+        let due = leases.into_iter().filter(|lease| !renewals.contains_key(lease)).collect();
+        for (lease, ttl) in etcd.keep_alive(&due).await? {
             renewals.insert(lease, now + ttl / 10);
         }
         sleep(LEASE_INTERVAL).await;

@@ -199,11 +199,12 @@ impl Etcd {
     /// Gives `leases` their full time, and returns that of each one that exists.
     pub async fn keep_alive(&self, leases: &BTreeSet<LeaseId>) -> Result<Ttls, Status> {
         // A lease that has just expired blocks its stream until etcd removes it, and those behind
-        // it may expire meanwhile. So the streams are short, and run concurrently. etcd assigns
-        // ascending ids, so in descending order the expired leases tend to come last.
-        let newest_first: Vec<_> = leases.iter().rev().copied().collect();
+        // it may expire meanwhile. So the streams are short, and run concurrently. Each member of
+        // etcd assigns ascending ids, so in descending order a stream tends to wait only once: the
+        // leases behind an expired one are older, and are removed with it.
+        let descending: Vec<_> = leases.iter().rev().copied().collect();
 
-        let streams = stream::iter(newest_first.chunks(KEEP_ALIVE_LEASES));
+        let streams = stream::iter(descending.chunks(KEEP_ALIVE_LEASES));
         let renewals = streams.map(|leases| self.keep_alive_on_one_stream(leases));
         renewals.buffer_unordered(LEASE_CALLS).try_concat().await
     }

@@ -88,9 +88,9 @@ impl Side for Etcd {
         Ok(self.keep_alive(&leases).await?)
     }
 
-    async fn apply(&self, source: &impl Side, _: Revision, changes: Vec<Change>) -> Result {
-        for revision in changes.chunk_by(|one, other| one.revision() == other.revision()) {
-            self.make_revision(source, revision, &changes).await?;
+    async fn apply(&self, source: &impl Side, _: Revision, batch: Vec<Change>) -> Result {
+        for changes in batch.chunk_by(|one, other| one.revision() == other.revision()) {
+            self.make_revision(source, changes, &batch).await?;
         }
         Ok(())
     }
@@ -134,7 +134,8 @@ impl Etcd {
         }
 
         // Leases are copied only periodically, so a key may name one that etcd does not have yet.
-        // The rest of the batch probably names more, and etcd syncs concurrent grants together.
+        // The batch probably names more, so grant all of its leases: etcd syncs concurrent grants
+        // together, and skipping those that exist would take a list of all leases each time.
         let mut result = self.txn(transaction(changes)).await;
         if result.as_ref().is_err_and(|status| message_contains(status, "lease not found")) {
             self.grant_leases_of(source, batch).await?;
