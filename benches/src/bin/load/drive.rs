@@ -36,6 +36,9 @@ const BATCH_BYTES: usize = 1 << 20;
 /// How many of these transactions are in flight.
 const BATCHES_IN_FLIGHT: usize = 8;
 
+/// How long to wait after filling a store, so that Axon has written its checkpoint.
+pub const SETTLING: Duration = Duration::from_secs(10);
+
 /// Clients share tallies, because ten thousand histograms would take a gigabyte.
 const TALLIES: usize = 32;
 

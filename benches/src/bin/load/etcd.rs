@@ -6,15 +6,17 @@ use crate::grpc::{Channel, Requests, Responses};
 use crate::revisions::Revisions;
 use crate::work::{PREFIX, PREFIX_END, Request, Work};
 use axon_server::etcd::{
-    CompactionRequest, Compare, CompareResult, CompareTarget, LeaseGrantRequest, LeaseRequest,
-    PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest, TxnResponse,
-    WatchCreateRequest, WatchRequest,
+    CompactionRequest, Compare, CompareResult, CompareTarget, DeleteRangeRequest,
+    LeaseGrantRequest, LeaseRequest, PutRequest, RangeRequest, RangeResponse, RequestOp,
+    TxnRequest, TxnResponse, WatchCreateRequest, WatchRequest,
 };
 use bytes::Bytes;
 use hyper::http::uri::PathAndQuery;
+use std::ops::Range;
 
 const PUT: PathAndQuery = PathAndQuery::from_static("/etcdserverpb.KV/Put");
 const RANGE: PathAndQuery = PathAndQuery::from_static("/etcdserverpb.KV/Range");
+const DELETE: PathAndQuery = PathAndQuery::from_static("/etcdserverpb.KV/DeleteRange");
 const TXN: PathAndQuery = PathAndQuery::from_static("/etcdserverpb.KV/Txn");
 const COMPACT: PathAndQuery = PathAndQuery::from_static("/etcdserverpb.KV/Compact");
 const WATCH: PathAndQuery = PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
@@ -39,17 +41,17 @@ impl Etcd {
                     serializable: local,
                     ..RangeRequest::default()
                 };
-                let found: RangeResponse = self.0.unary(RANGE, message).await?;
+                let found = self.range(message).await?;
                 check_value(found.kvs.first().map(|pair| pair.value.len()), value_bytes)
             }
             Request::List(keys) => {
                 let (key, range_end) = (PREFIX.into(), PREFIX_END.into());
                 let message = RangeRequest { key, range_end, ..RangeRequest::default() };
-                let found: RangeResponse = self.0.unary(RANGE, message).await?;
+                let found = self.range(message).await?;
                 check_count(found.kvs.len(), keys)
             }
             Request::Page { first, keys } => {
-                let found: RangeResponse = self.0.unary(RANGE, page(first, keys)).await?;
+                let found = self.range(page(first, keys)).await?;
                 check_count(found.kvs.len(), keys)
             }
             Request::CompareAndPut { number, value, revisions } => {
@@ -57,6 +59,21 @@ impl Etcd {
                 Box::pin(self.compare_and_put(number, value, &revisions)).await
             }
         }
+    }
+
+    /// Reads a key or a range.
+    pub async fn range(&self, request: RangeRequest) -> Check<RangeResponse> {
+        self.0.unary(RANGE, request).await
+    }
+
+    /// Reads a key or a range as the only operation of a transaction.
+    pub async fn range_in_txn(&self, request: RangeRequest) -> Check<RangeResponse> {
+        let read = RequestOp { request_range: Some(request), ..RequestOp::default() };
+        let txn = TxnRequest { success: vec![read], ..TxnRequest::default() };
+        let mut response: TxnResponse = self.0.unary(TXN, txn).await?;
+
+        let found = response.responses.pop().and_then(|op| op.response_range);
+        Ok(found.ok_or("no range in the response")?)
     }
 
     /// Updates a key as Kubernetes does: a conflict returns the key, and the update is repeated.
@@ -82,7 +99,7 @@ impl Etcd {
         for first in (0..keys).step_by(REVISIONS_PAGE_KEYS as usize) {
             let page_keys = REVISIONS_PAGE_KEYS.min(keys - first);
             let request = RangeRequest { keys_only: true, ..page(first, page_keys) };
-            let found: RangeResponse = self.0.unary(RANGE, request).await?;
+            let found = self.range(request).await?;
 
             check_count(found.kvs.len(), page_keys)?;
             revisions.extend(found.kvs.iter().map(|pair| pair.mod_revision));
@@ -93,7 +110,7 @@ impl Etcd {
     /// Returns the revision of the store, by a linearizable read.
     pub async fn revision(&self) -> Check<i64> {
         let request = RangeRequest { key: PREFIX.into(), ..RangeRequest::default() };
-        let found: RangeResponse = self.0.unary(RANGE, request).await?;
+        let found = self.range(request).await?;
         Ok(found.header.ok_or("no header")?.revision)
     }
 
@@ -129,6 +146,13 @@ impl Etcd {
         self.0.unary(TXN, TxnRequest { success: success.collect(), ..TxnRequest::default() }).await
     }
 
+    /// Deletes the keys with these numbers.
+    pub async fn delete(&self, numbers: Range<u64>) -> Check {
+        let key = Work::key(numbers.start).into();
+        let range_end = Work::key(numbers.end).into();
+        self.0.unary(DELETE, DeleteRangeRequest { key, range_end, prev_kv: false }).await
+    }
+
     /// Creates a lease that lasts `ttl` seconds.
     pub async fn grant(&self, id: i64, ttl: i64) -> Check {
         self.0.unary(GRANT, LeaseGrantRequest { ttl, id }).await
@@ -161,7 +185,7 @@ impl Etcd {
 
 /// Returns the request for so many keys from key `first`. As in Kubernetes' lists, the range goes on
 /// to the end of the prefix, and a server counts all of its keys.
-fn page(first: u64, keys: u64) -> RangeRequest {
+pub fn page(first: u64, keys: u64) -> RangeRequest {
     RangeRequest {
         key: Work::key(first).into(),
         range_end: PREFIX_END.into(),

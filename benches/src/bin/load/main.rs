@@ -1,9 +1,10 @@
 //! A load generator that compares Axon with etcd; `docs/performance.md` describes its use.
 //!
-//! `load` alone compares both under several [`workloads`]. `load clients` compares kinds and numbers
-//! of clients ([`compare`]), `load lists` large lists, and `load size` large stores. `load scale`
-//! measures Axon with more keys, clients or replicas; `load tail` measures puts during checkpoints,
-//! snapshots and restarts. They share the loop of requests ([`drive`]) and the tables ([`report`]).
+//! `load` alone compares both under several [`workloads`]. `load clients` compares kinds and
+//! numbers of clients ([`compare`]), `load requests` expensive reads, `load lists` large lists, and
+//! `load size` large stores. `load scale` measures Axon with more keys, clients or replicas;
+//! `load tail` measures puts during checkpoints, snapshots and restarts. They share the loop of
+//! requests ([`drive`]) and the tables ([`report`]).
 
 mod client;
 mod compare;
@@ -15,6 +16,7 @@ mod http;
 mod lists;
 mod plot;
 mod report;
+mod requests;
 mod revisions;
 mod scale;
 mod size;
@@ -48,6 +50,8 @@ enum Command {
     Scale(scale::Args),
     /// Measure puts at a steady rate during checkpoints, compaction, snapshots and restarts
     Tail(tail::Args),
+    /// Compare the CPU time that Axon and etcd take for single expensive reads
+    Requests(requests::Args),
     /// Compare Axon and etcd while many clients list a large range
     Lists(lists::Args),
     /// Compare Axon and etcd with a large store: latency, memory, restart, join, backup and restore
@@ -65,6 +69,7 @@ async fn main() -> ExitCode {
         Some(Command::Clients(args)) => compare::run(args).await,
         Some(Command::Scale(args)) => scale::run(args).await,
         Some(Command::Tail(args)) => tail::run(args).await,
+        Some(Command::Requests(args)) => requests::run(args).await,
         Some(Command::Lists(args)) => lists::run(args).await,
         Some(Command::Size(args)) => size::run(args).await,
         Some(Command::Worker(worker)) => worker.run().await,

@@ -1,17 +1,14 @@
 //! `load size`: fills three nodes in the order of the keys, and measures what grows with the store.
 
-use crate::drive::{Load, fill_in_batches};
-use crate::etcd::Etcd;
+use crate::drive::{Load, SETTLING, fill_in_batches};
 use crate::etcd_cluster::{EtcdCluster, LARGE_QUOTA, program};
-use crate::grpc::Channel;
-use crate::lists::Target;
 use crate::report::{Figures, Output};
-use crate::system::{Api, System};
+use crate::system::{Api, System, Target};
 use crate::work::{Op, Work, name};
 use crate::{Check, seconds};
 use axon_testkit::harness::cluster::{Cluster, NODES, Setup};
 use axon_testkit::harness::process::Process;
-use axon_testkit::harness::{WAIT_MAX, binary, command, proc};
+use axon_testkit::harness::{binary, command, proc};
 use axon_testkit::try_until;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -19,7 +16,6 @@ use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 const CLIENTS: usize = 64;
-const SETTLING: Duration = Duration::from_secs(10);
 const JOIN_MAX: Duration = Duration::from_mins(30);
 
 #[derive(Debug, clap::Args)]
@@ -69,13 +65,12 @@ async fn timed(name: &str, step: impl Future<Output = Check>) -> Check<(String, 
 
 async fn measure(nodes: &mut Nodes, work: &Work, args: &Args, figures: &mut Figures) -> Check {
     let system = System::new(Api::Etcd { nodes: nodes.addresses(), connections: None });
-    let find_leader = || try_until("there is a leader", WAIT_MAX, async || system.leader().await);
-    let connect = |at: usize| Etcd(Channel::new(system.addresses()[at]));
     let serves = async |at| {
-        let get = async || connect(at).send(work.get(0, false)).await.map(Some);
+        let get = async || system.connect(at).send(work.get(0, false)).await.map(Some);
         try_until("the node serves a linearizable get", JOIN_MAX, get).await
     };
-    let filler = connect(find_leader().await?);
+
+    let filler = system.connect(system.until_leader().await?);
     figures.push(timed("fill", fill_in_batches(&filler, work)).await?);
     for at in 0..NODES {
         serves(at).await?;
@@ -85,11 +80,13 @@ async fn measure(nodes: &mut Nodes, work: &Work, args: &Args, figures: &mut Figu
     let load = Load::start(system.clients(CLIENTS, 0), work, Op::Mixed, Some(args.rate));
     let (elapsed, ()) = load.measure(sleep(args.seconds)).await;
     figures.extend(load.end().await?.figures(elapsed));
-    let leader = find_leader().await?;
-    let (pid, follower) = (nodes.process(leader)?.id(), (leader + 1) % NODES);
+
+    let leader = system.until_leader().await?;
+    let pid = nodes.process(leader)?.id();
     figures.push(("memory MiB".into(), proc::memory_mib(pid.ok_or("the leader has exited")?)?));
     figures.push(("disk MiB".into(), proc::disk_mib(&nodes.directory(leader))));
 
+    let follower = (leader + 1) % NODES;
     nodes.process(follower)?.kill();
     nodes.start_node(follower)?;
     figures.push(timed("restart", serves(follower)).await?);
@@ -102,9 +99,9 @@ async fn measure(nodes: &mut Nodes, work: &Work, args: &Args, figures: &mut Figu
     figures.push(timed("join", serves(follower)).await?);
 
     // The backup and the restored store each take the disk space of a node.
-    let (file, directory) = (nodes.destroy(follower)?, nodes.directory(leader));
+    let file = nodes.destroy(follower)?;
     figures.push(timed("backup", async { nodes.backup(leader, &file) }).await?);
-    nodes.destroy(leader)?;
+    let directory = nodes.destroy(leader)?;
     figures.push(timed("restore", async { nodes.restore(&file, &directory) }).await?);
     Ok(())
 }

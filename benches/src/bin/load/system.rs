@@ -3,25 +3,43 @@
 use crate::Check;
 use crate::client::{Client, Embedded};
 use crate::etcd::Etcd;
-use crate::etcd_cluster::EtcdCluster;
+use crate::etcd_cluster::{EtcdCluster, LARGE_QUOTA};
 use crate::grpc::Channel;
 use crate::http::Http;
 use axon_benches::Replicas;
 use axon_core::Store;
 use axon_core::config::Secret;
 use axon_server::net::tls::client_config;
-use axon_testkit::ensure;
 use axon_testkit::harness::cluster::{Cluster, Setup, write_secret};
 use axon_testkit::harness::http::{self, Answer, Call};
 use axon_testkit::harness::node::Node;
 use axon_testkit::harness::process::Process;
-use axon_testkit::harness::{binary, proc};
+use axon_testkit::harness::{WAIT_MAX, binary, proc};
+use axon_testkit::{ensure, try_until};
+use clap::ValueEnum;
 use hyper::Method;
 use std::any::Any;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use tokio_rustls::TlsConnector;
+
+/// A store that is measured through etcd's API.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Target {
+    Axon,
+    Etcd,
+}
+
+impl Target {
+    /// Starts three nodes with their data under `parent`.
+    pub async fn start(self, parent: &Path) -> Check<System> {
+        match self {
+            Self::Axon => Ok(System::axon(None, parent, &[]).await?.over_grpc(None)),
+            Self::Etcd => System::etcd(parent, &[LARGE_QUOTA.into()], None).await,
+        }
+    }
+}
 
 /// How clients reach the nodes.
 pub enum Api {
@@ -160,6 +178,11 @@ impl System {
         }
     }
 
+    /// Returns a gRPC client of one node, with a connection of its own.
+    pub fn connect(&self, node: usize) -> Etcd {
+        Etcd(Channel::new(self.addresses()[node]))
+    }
+
     async fn metrics(&self, node: SocketAddr) -> Check<Answer> {
         let mut call = Call::new(Method::GET, "/metrics");
         if let Api::Axon { authorization: Some(authorization), .. } = &self.api {
@@ -183,6 +206,11 @@ impl System {
             }
         }
         Ok(None)
+    }
+
+    /// Waits until there is a leader, and returns it.
+    pub async fn until_leader(&self) -> Check<usize> {
+        try_until("there is a leader", WAIT_MAX, async || self.leader().await).await
     }
 
     /// Returns the syncs of all logs; NaN if a node does not count them.

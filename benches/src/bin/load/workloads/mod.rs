@@ -10,16 +10,12 @@ mod run;
 
 use self::run::Run;
 use crate::drive::{self, fill_in_batches};
-use crate::etcd::Etcd;
-use crate::etcd_cluster::{self, LARGE_QUOTA};
-use crate::grpc::Channel;
-use crate::lists::Target;
+use crate::etcd_cluster;
 use crate::report::{Output, Results};
-use crate::system::System;
+use crate::system::{System, Target};
 use crate::work::{Op, Work, name};
 use crate::{Check, seconds};
-use axon_testkit::harness::{WAIT_MAX, command, proc};
-use axon_testkit::try_until;
+use axon_testkit::harness::{command, proc};
 use clap::ValueEnum;
 use std::num::{NonZeroU64, NonZeroUsize};
 use std::path::Path;
@@ -163,15 +159,12 @@ async fn measure(
     target: Target,
     results: &mut Results,
 ) -> Check {
-    let mut system = match target {
-        Target::Axon => System::axon(None, directory, &[]).await?,
-        Target::Etcd => System::etcd(directory, &[LARGE_QUOTA.into()], None).await?,
-    };
+    let mut system = target.start(directory).await?;
 
     let keys = args.keys.map_or(workload.keys(), NonZeroU64::get);
     let mut work = Work::new(keys, workload.value_bytes(), PUT_PERCENT);
     let begun = Instant::now();
-    fill_in_batches(&connect(&system, find_leader(&system).await?), &work).await?;
+    fill_in_batches(&system.connect(system.until_leader().await?), &work).await?;
     println!("{} stored {keys} keys in {:.1?}", name(&target), begun.elapsed());
 
     for operation in &args.op {
@@ -184,7 +177,7 @@ async fn measure(
             let op = Op::from(*operation);
             work.seed += 1;
             if op == Op::CompareAndPut {
-                work.revisions = connect(&system, 0).revisions(keys).await?;
+                work.revisions = system.connect(0).revisions(keys).await?;
             }
             settle(&system, args.settle_seconds).await?;
 
@@ -208,13 +201,4 @@ async fn settle(system: &System, limit: Duration) -> Check {
 
     // The device would count earlier writes when the kernel flushes them.
     command("sync", &[])
-}
-
-async fn find_leader(system: &System) -> Check<usize> {
-    try_until("there is a leader", WAIT_MAX, async || system.leader().await).await
-}
-
-/// Returns a client of one node, with a connection of its own.
-fn connect(system: &System, node: usize) -> Etcd {
-    Etcd(Channel::new(system.addresses()[node]))
 }

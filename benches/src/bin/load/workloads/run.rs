@@ -2,8 +2,8 @@
 //!
 //! A run has no warm-up, so that it counts every failure.
 
+use super::Args;
 use super::background::{Compactor, Watcher};
-use super::{Args, connect, find_leader};
 use crate::Check;
 use crate::drive::Load;
 use crate::report::Figures;
@@ -34,16 +34,16 @@ impl Run<'_> {
     /// Runs the clients, and returns a row of the table.
     pub async fn measure(&self) -> Check<Figures> {
         // The first client, the watcher and the compactor call the leader of either target.
-        let leader = find_leader(self.system).await?;
+        let leader = self.system.until_leader().await?;
         let clients = self.system.clients(self.args.clients.get(), leader);
         let mut watcher = None;
         if self.op == Op::CompareAndPut {
-            watcher = Some(Watcher::start(connect(self.system, leader)).await?);
+            watcher = Some(Watcher::start(self.system.connect(leader)).await?);
         }
 
         self.system.reset_peak_memory()?;
         let before = self.usage()?;
-        let compactor = Compactor::start(connect(self.system, leader), self.args.compact_seconds);
+        let compactor = Compactor::start(self.system.connect(leader), self.args.compact_seconds);
         let load = Load::start(clients, self.work, self.op, None);
         let (elapsed, ()) = load.measure(tokio::time::sleep(self.args.seconds)).await;
         let after = self.usage()?;

@@ -1,0 +1,160 @@
+//! `load requests`: the CPU time of single reads that Axon's design makes expensive.
+//!
+//! Each read and target has a new cluster. One client repeats the read on the leader. The CPU time
+//! is that of all three nodes, and includes what they take at rest.
+
+use crate::Check;
+use crate::client::{DEADLINE, check_count};
+use crate::drive::{SETTLING, fill_in_batches};
+use crate::etcd::{Etcd, page};
+use crate::report::{Figures, Output};
+use crate::system::{System, Target};
+use crate::work::{Work, name};
+use axon_server::etcd::{RangeRequest, SortOrder, SortTarget};
+use clap::ValueEnum;
+use std::time::{Duration, Instant};
+use tokio::time::{sleep, timeout};
+
+const SMALL_VALUE_BYTES: usize = 256;
+const LARGE_VALUE_BYTES: usize = 4096;
+
+const PAGE_KEYS: u64 = 500;
+const SORTED_KEYS: u64 = 20_000;
+const OVERWRITES: usize = 7;
+const DELETED_KEYS: u64 = 60_000;
+/// The keys of one delete, within Axon's limit for a write.
+const DELETE_STEP_KEYS: u64 = 10_000;
+
+/// How long a read is repeated. It ends before the checkpoint that Axon writes 5 s after a change.
+const MEASURED_TIME: Duration = Duration::from_secs(2);
+
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// The reads to measure
+    #[arg(long, value_enum, value_delimiter = ',', default_values_t = Read::value_variants().to_vec())]
+    only: Vec<Read>,
+    /// What to measure; the ratios are those of the first to the second
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "axon,etcd")]
+    targets: Vec<Target>,
+    #[command(flatten)]
+    output: Output,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Read {
+    /// A page of 500 values of 4 KiB
+    LargePage,
+    /// 500 keys at an old revision, each overwritten 7 times since
+    OldRevision,
+    /// 20,000 values of 4 KiB, sorted by value
+    Sorted,
+    /// A transaction of one get
+    Txn,
+    /// The first key after 60,000 that were just deleted
+    AfterDeletes,
+}
+
+pub async fn run(args: &Args) -> Check {
+    let report = args.output.report(true, async |directory, results| {
+        for read in &args.only {
+            for target in &args.targets {
+                let system = target.start(directory).await?;
+                let figures = measure(&system, *read)
+                    .await
+                    .map_err(|error| format!("{} {}: {error}", name(read), name(target)))?;
+
+                results.add("read", &name(read), &name(target), figures);
+            }
+        }
+        Ok(())
+    });
+    report.await
+}
+
+/// Repeats a read for [`MEASURED_TIME`], and returns its mean costs.
+async fn measure(system: &System, read: Read) -> Check<Figures> {
+    let client = system.connect(system.until_leader().await?);
+    let request = read.prepare(&client).await?;
+    sleep(SETTLING).await;
+
+    // Deleted keys are expensive only until the next checkpoint.
+    if read == Read::AfterDeletes {
+        for first in (0..DELETED_KEYS).step_by(DELETE_STEP_KEYS as usize) {
+            client.delete(first..first + DELETE_STEP_KEYS).await?;
+        }
+    }
+
+    // A linearizable read waits until its node has applied all writes.
+    for node in 0..system.nodes() {
+        system.connect(node).revision().await?;
+    }
+
+    let [cpu_us_before, _] = system.cpu_us()?;
+    let begun = Instant::now();
+    let mut reads = 0;
+    while begun.elapsed() < MEASURED_TIME {
+        timeout(DEADLINE, read.send(&client, &request)).await.map_err(|_| "deadline")??;
+        reads += 1;
+    }
+    let elapsed = begun.elapsed();
+    let [cpu_us_after, _] = system.cpu_us()?;
+
+    let reads = f64::from(reads);
+    Ok(vec![
+        ("reads".into(), reads),
+        ("CPU ms".into(), (cpu_us_after - cpu_us_before) / 1e3 / reads),
+        ("latency ms".into(), elapsed.as_secs_f64() * 1e3 / reads),
+    ])
+}
+
+impl Read {
+    /// Writes the keys that this read needs, and returns its request. The limit of the request is
+    /// the number of keys to expect.
+    async fn prepare(self, client: &Etcd) -> Check<RangeRequest> {
+        let fill = async |keys, value_bytes| {
+            fill_in_batches(client, &Work::new(keys, value_bytes, 0)).await
+        };
+
+        match self {
+            Self::LargePage => {
+                fill(PAGE_KEYS, LARGE_VALUE_BYTES).await?;
+                Ok(page(0, PAGE_KEYS))
+            }
+            Self::OldRevision => {
+                fill(PAGE_KEYS, SMALL_VALUE_BYTES).await?;
+                let revision = client.revision().await?;
+
+                for _ in 0..OVERWRITES {
+                    fill(PAGE_KEYS, SMALL_VALUE_BYTES).await?;
+                }
+                Ok(RangeRequest { revision, ..page(0, PAGE_KEYS) })
+            }
+            Self::Sorted => {
+                fill(SORTED_KEYS, LARGE_VALUE_BYTES).await?;
+                Ok(RangeRequest {
+                    sort_order: SortOrder::ASCEND,
+                    sort_target: SortTarget::VALUE,
+                    ..page(0, SORTED_KEYS)
+                })
+            }
+            Self::Txn => {
+                fill(1, SMALL_VALUE_BYTES).await?;
+                Ok(RangeRequest { key: Work::key(0).into(), limit: 1, ..RangeRequest::default() })
+            }
+            Self::AfterDeletes => {
+                fill(DELETED_KEYS + 1, SMALL_VALUE_BYTES).await?;
+                Ok(page(0, 1))
+            }
+        }
+    }
+
+    /// Sends the request, and checks that it returns as many keys as its limit.
+    async fn send(self, client: &Etcd, request: &RangeRequest) -> Check {
+        let found = if self == Self::Txn {
+            client.range_in_txn(request.clone()).await?
+        } else {
+            client.range(request.clone()).await?
+        };
+        check_count(found.kvs.len(), request.limit.cast_unsigned())
+    }
+}
