@@ -12,14 +12,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 
-/// The most requests in flight, and the widest span of their numbers: the window of outcomes that
-/// the state machine stores for a session.
-const IN_FLIGHT_MAX: usize = SessionId::WINDOW as usize;
-/// The `retry_after` for further callers.
+/// The `retry_after` for a caller that finds too many requests in flight.
 const OVERLOAD_RETRY: Duration = Duration::from_millis(50);
 
 /// The session of all writes of one replica, or of one client.
 pub(crate) struct Session {
+    /// The most requests in flight, and the widest span of their numbers: the window of outcomes
+    /// that the state machine stores. A client cannot derive it from its id, which is an alias.
+    window: u64,
     shared: Arc<SharedNumbers>,
     /// One permit for each request in flight or waiting for a number.
     permits: InFlight,
@@ -76,13 +76,6 @@ impl Drop for Ticket {
     }
 }
 
-impl Default for Session {
-    fn default() -> Self {
-        let permits = InFlight::new(IN_FLIGHT_MAX);
-        Self { shared: Arc::default(), permits, opening: tokio::sync::Mutex::default() }
-    }
-}
-
 /// A limit on the number of writes in flight. Further ones wait in line.
 pub(crate) struct InFlight(Semaphore);
 
@@ -108,6 +101,16 @@ impl InFlight {
 }
 
 impl Session {
+    /// Returns a session that opens with its first request.
+    pub(crate) fn new(window: u64) -> Self {
+        Self {
+            window,
+            shared: Arc::default(),
+            permits: InFlight::new(window as usize),
+            opening: tokio::sync::Mutex::default(),
+        }
+    }
+
     /// See [`InFlight::admit`].
     pub(crate) async fn admit(&self, timeout: Duration) -> Result<SemaphorePermit<'_>, Error> {
         self.permits.admit(timeout).await
@@ -161,7 +164,7 @@ impl Session {
         let sequence = numbers.last + 1;
         let last = numbers.last + count;
         let lowest_unacknowledged = numbers.in_flight.first().copied().unwrap_or(sequence);
-        if last - lowest_unacknowledged >= session.window() {
+        if last - lowest_unacknowledged >= self.window {
             return TicketResult::WindowFull;
         }
 
@@ -190,7 +193,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_full_window_waits_for_its_oldest_request() {
-        let session = Session::default();
+        // A client's id is any number, so it may look like that of a replica.
+        let window = SessionId::CLIENT_WINDOW;
+        let session = Session::new(window);
         lock(&session.shared.numbers).session = Some(SessionId(1));
         let take = || match session.take(1) {
             TicketResult::Taken(ticket) => Some(ticket),
@@ -198,7 +203,7 @@ mod tests {
         };
 
         let late = take().unwrap();
-        for _ in 1..IN_FLIGHT_MAX {
+        for _ in 1..window {
             assert_eq!(take().unwrap().id.lowest_unacknowledged, late.id.sequence);
         }
         assert!(matches!(session.take(1), TicketResult::WindowFull));
@@ -207,6 +212,6 @@ mod tests {
         assert!(advanced.as_mut().now_or_never().is_none());
         drop(late);
         advanced.now_or_never().expect("the waiting requests are notified");
-        assert_eq!(take().unwrap().id.sequence, IN_FLIGHT_MAX as u64 + 1);
+        assert_eq!(take().unwrap().id.sequence, window + 1);
     }
 }

@@ -73,12 +73,6 @@ impl SessionId {
     /// writes may rewrite the row that has them all, which must cost no more than a small write.
     pub const CLIENT_WINDOW: u64 = 1_024;
 
-    /// Returns [`WINDOW`](Self::WINDOW) or [`CLIENT_WINDOW`](Self::CLIENT_WINDOW).
-    #[must_use]
-    pub const fn window(self) -> u64 {
-        if self.is_of_client() { Self::CLIENT_WINDOW } else { Self::WINDOW }
-    }
-
     /// Returns the id of a client's session, made from the upper 62 of the `bits`. No session of a
     /// replica has such an id.
     #[must_use]
@@ -87,6 +81,7 @@ impl SessionId {
     }
 
     /// Reports whether [`of_client`](Self::of_client) has made this id: its top bits are `01`.
+    #[cfg(feature = "replica")]
     pub(crate) const fn is_of_client(self) -> bool {
         self.0 >> 62 == 1
     }

@@ -68,7 +68,8 @@ impl fmt::Debug for Remote {
 
 impl Remote {
     pub(super) fn new(runtime: TaskRuntime, nodes: Arc<Nodes>) -> Self {
-        Self { nodes, session: Session::default(), contention: Contention::default(), runtime }
+        let session = Session::new(SessionId::CLIENT_WINDOW);
+        Self { nodes, session, contention: Contention::default(), runtime }
     }
 
     /// Records that the client has seen `revision`, and returns it.

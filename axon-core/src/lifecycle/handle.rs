@@ -89,7 +89,7 @@ impl Handle {
 
             let handle = Self {
                 config: Arc::new(config),
-                session: Session::default(),
+                session: Session::new(SessionId::WINDOW),
                 limiter: Limiter::new(),
                 scans: ScanPool::new(SCAN_THREADS),
                 lookups: ScanPool::new(LOOKUP_THREADS),

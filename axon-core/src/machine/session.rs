@@ -6,8 +6,8 @@
 //!   exception is a request that exceeded its allowance, and is retried with a higher one.
 //! * A request below the window, or of an unknown session, gets [`Outcome::Expired`] and is not
 //!   applied. Whether it was applied before is no longer known.
-//! * A window spans at most [`SessionId::window`] sequence numbers, and at most [`SESSIONS_MAX`]
-//!   sessions of replicas are open.
+//! * A window spans at most [`window`] sequence numbers, and at most [`SESSIONS_MAX`] sessions of
+//!   replicas are open.
 //! * A session that was idle for [`IDLE_MAX`] may expire, the longest idle first. Expiry depends on
 //!   the log alone, so it is the same on every replica.
 //! * Clients of servers are not trusted to acknowledge outcomes. So their sessions are bounded by
@@ -72,6 +72,11 @@ struct StoredOutcome {
 
 /// Sessions with the time of their last request, the longest idle first.
 type ByIdleness = BTreeSet<(ClusterTime, SessionId)>;
+
+/// Returns the widest span of sequence numbers whose outcomes a session stores.
+const fn window(id: SessionId) -> u64 {
+    if id.is_of_client() { SessionId::CLIENT_WINDOW } else { SessionId::WINDOW }
+}
 
 /// Estimates the memory of an outcome, in units of a small one. A transaction weighs the number of
 /// its operations, and an exceeded quota more if its prefix is long.
@@ -181,7 +186,7 @@ impl Sessions {
 
             // A client that keeps to the window loses nothing here. Any other gets `Expired` for a
             // request that drops out: an unknown outcome is correct, applying it twice is not.
-            let window = id.window();
+            let window = window(id);
             session.raise_floor(sequence.saturating_sub(window - 1));
 
             // For a client, the window also bounds the weight of the outcomes.
