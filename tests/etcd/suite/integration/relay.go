@@ -19,6 +19,8 @@ type relay struct {
 
 	accepted sync.Map // The open connections, as keys.
 	silenced atomic.Pointer[filter]
+
+	goroutines sync.WaitGroup
 }
 
 // A filter selects accepted connections.
@@ -28,15 +30,15 @@ func newRelay(target string) *relay {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	check(err)
 	r := &relay{listener: listener, target: target}
-	go func() {
+	r.goroutines.Go(func() {
 		for {
 			conn, err := listener.Accept()
 			if err != nil {
 				return
 			}
-			go r.serve(conn)
+			r.goroutines.Go(func() { r.serve(conn) })
 		}
-	}()
+	})
 	return r
 }
 
@@ -50,7 +52,7 @@ func (r *relay) serve(in net.Conn) {
 	defer r.accepted.Delete(in)
 
 	if out, err := net.Dial("tcp", r.target); err == nil {
-		go r.forward(in, out, in)
+		r.goroutines.Go(func() { r.forward(in, out, in) })
 		r.forward(in, in, out)
 	}
 }
@@ -85,9 +87,11 @@ func (r *relay) reset() {
 	r.silenced.Store(nil)
 }
 
+// close ends the relay of a stopped node. It waits for the goroutines, or etcd's tests would report a leak.
 func (r *relay) close() {
 	r.listener.Close()
 	r.reset()
+	r.goroutines.Wait()
 }
 
 func all(net.Conn) bool { return true }
