@@ -52,9 +52,11 @@ pub(super) fn recover(
 ) -> Result<RecoveredLog> {
     let LogFiles { chain, mut spares, mut leftovers } = find_files(disk, directory)?;
 
+    // Segments of one size share a buffer: faulting in a new one takes longer than the read.
+    let mut bytes = Vec::new();
     let mut replay = Replay::default();
     for id in chain {
-        let (segment, bytes) = Segment::load(disk, directory, log_id, id)?;
+        let segment = Segment::load(disk, directory, log_id, id, &mut bytes)?;
         replay.read_segment(segment, &bytes)?;
     }
     let end = replay.end.take().ok_or_else(|| missing_log(directory))?;

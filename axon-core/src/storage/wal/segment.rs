@@ -122,21 +122,22 @@ impl Segment {
         Ok(file.map(|file| Self { id, path, file, capacity, seed }))
     }
 
-    /// Opens a segment and reads its whole file. Changes nothing.
+    /// Opens a segment and replaces `bytes` with its whole file. Changes nothing on disk.
     pub(super) fn load(
         disk: &dyn Disk,
         directory: &Path,
         log_id: u128,
         id: u64,
-    ) -> Result<(Self, Vec<u8>)> {
+        bytes: &mut Vec<u8>,
+    ) -> Result<Self> {
         let path = FileName::Live(id).path(directory);
         let file =
             disk.open(&path, IfMissing::Fail).map_err(StorageError::wrap("cannot read", &path))?;
-        let bytes = read_whole(&*file).map_err(StorageError::wrap("cannot read", &path))?;
+        read_whole(&*file, bytes).map_err(StorageError::wrap("cannot read", &path))?;
 
-        let capacity = check_head(&path, &bytes, log_id, id)?;
+        let capacity = check_head(&path, bytes, log_id, id)?;
         let seed = record::seed(log_id, id);
-        Ok((Self { id, path, file, capacity, seed }, bytes))
+        Ok(Self { id, path, file, capacity, seed })
     }
 
     /// Reports whether a mark fits at `offset`.
@@ -190,11 +191,12 @@ fn prepare_file(
     Ok(Some(file))
 }
 
-fn read_whole(file: &dyn DiskFile) -> io::Result<Vec<u8>> {
+fn read_whole(file: &dyn DiskFile, bytes: &mut Vec<u8>) -> io::Result<()> {
     let len = usize::try_from(file.len()?).unwrap_or(usize::MAX);
-    let mut bytes = vec![0; len];
-    file.read_at(&mut bytes, 0)?;
-    Ok(bytes)
+    if bytes.len() != len {
+        *bytes = vec![0; len];
+    }
+    file.read_at(bytes, 0)
 }
 
 fn corrupt(path: &Path, offset: u64, reason: &str) -> StorageError {
