@@ -153,7 +153,8 @@ pub struct LogMetrics {
 ///
 /// * Calls take effect and complete in the order in which they are made. When one completes with
 ///   `Ok`, it and everything before it is durable.
-/// * No call blocks on the disk, except [`read`](Self::read) and [`close`](Self::close).
+/// * No call blocks on the disk, except [`read`](Self::read), [`sizes`](Self::sizes) and
+///   [`close`](Self::close).
 /// * After the first failure, every call fails with the same error. A sync is never retried.
 /// * After a crash, the log has the effect of every call that completed with `Ok`, and possibly of
 ///   a prefix of the others.
@@ -184,6 +185,19 @@ pub trait LogStore: Send + Sync + 'static {
     /// # Errors
     /// If the disk fails, or the data is corrupt.
     fn read(&self, range: Range<LogIndex>, bytes_max: usize) -> Result<Vec<LogRecord>>;
+
+    /// Returns the index and the payload size, in bytes, of each record that [`read`](Self::read)
+    /// returns for the same arguments.
+    ///
+    /// A replica asks for the sizes of its whole log when it starts. The default reads the
+    /// records; override it if the sizes are known without reading.
+    ///
+    /// # Errors
+    /// As for `read`.
+    fn sizes(&self, range: Range<LogIndex>, bytes_max: usize) -> Result<Vec<(LogIndex, usize)>> {
+        let records = self.read(range, bytes_max)?;
+        Ok(records.iter().map(|record| (record.index, record.payload.len())).collect())
+    }
 
     /// Returns the first failure, even that of a write that no call waited for. The replica halts
     /// with it.

@@ -87,8 +87,14 @@ impl Caller<'_> {
         self.read(0, u64::MAX, usize::MAX)
     }
 
+    /// Reads records, and checks their sizes. Nothing may be written meanwhile.
     fn read(&self, from: u64, to: u64, bytes_max: usize) -> Vec<LogRecord> {
-        self.0.read(LogIndex(from)..LogIndex(to), bytes_max).expect("a read succeeds")
+        let range = LogIndex(from)..LogIndex(to);
+        let records = self.0.read(range.clone(), bytes_max).expect("a read succeeds");
+
+        let sizes = records.iter().map(|record| (record.index, record.payload.len())).collect();
+        assert_eq!(self.0.sizes(range, bytes_max), Ok(sizes), "the sizes are those of the records");
+        records
     }
 }
 
@@ -296,7 +302,8 @@ fn reads_beside_writes(log: &Arc<dyn LogStore>) {
         // The reader runs until `finish` is dropped, which a panic of the writer also does.
         scope.spawn(move || {
             while let Err(mpsc::TryRecvError::Empty) = finished.try_recv() {
-                let all = Caller(&**log).all();
+                let range = LogIndex(0)..LogIndex(u64::MAX);
+                let all = log.read(range, usize::MAX).expect("a read succeeds");
                 let first = all.first().map_or(0, |first| first.index.0);
                 for (index, found) in (first..).zip(&all) {
                     assert_eq!(*found, expected(index), "a read returns only what was appended");

@@ -9,7 +9,7 @@ use axon_core::internals::transport::memory::{Cut, Faults, MemNetwork, MemTransp
 use axon_core::testing::FaultyDisk;
 use axon_core::transport::{Channel, Lane, Transport, TransportError};
 use axon_core::{Builder, Cluster, LogIndex};
-use axon_testkit::{replicas, until};
+use axon_testkit::{DEADLINE, replicas, until};
 use bytes::Bytes;
 use futures_util::{SinkExt, StreamExt};
 use std::path::Path;
@@ -49,6 +49,48 @@ fn a_log_over_its_retention_is_purged_at_checkpoints_but_triggers_none() {
         assert!(purged > LogIndex(200) && purged <= checkpoint, "purged up to {purged}");
         fill().await;
         assert_eq!(replica.metrics().checkpoint_micros.count(), 1, "only the requested checkpoint");
+    });
+}
+
+#[test]
+fn the_retention_holds_across_restarts() {
+    const RETENTION_BYTES: usize = 4 << 20;
+    const RETAINED_VALUES: usize = RETENTION_BYTES / VALUE_BYTES;
+
+    axon_testkit::simulate(1, async {
+        let disk = Arc::new(FaultyDisk::new());
+        let directory = tempfile::tempdir().unwrap();
+        let describe = || {
+            Cluster::builder()
+                .name("node1")
+                .transport(Arc::new(MemNetwork::new().transport("n1")))
+                .data_dir(directory.path())
+                .storage(Arc::new(DiskEngine::on(disk.clone(), 1 << 20)))
+                .settings(|config| config.log_retention_bytes = RETENTION_BYTES as u64)
+        };
+        describe().create_cluster().await.unwrap();
+
+        // The replica never runs long enough to write as much as it retains.
+        let mut value_indexes = Vec::new();
+        let mut purged = LogIndex(0);
+        for _ in 0..5 {
+            let replica = simulation::on_node(1, describe().start()).await.unwrap();
+            replica.wait_ready(DEADLINE).await.unwrap();
+
+            for _ in 0..RETAINED_VALUES / 2 {
+                replica.store().put("key", vec![7; VALUE_BYTES]).await.unwrap();
+                value_indexes.push(replica.status().unwrap().last_log_index);
+            }
+
+            tokio::time::sleep(Duration::from_secs(15)).await;
+            purged = replica.status().unwrap().purged_index;
+            replica.shutdown().await.unwrap();
+        }
+
+        // The headers of the entries count, too, and the log is purged in steps of a mebibyte.
+        let expected = RETAINED_VALUES - 1..=RETAINED_VALUES + (1 << 20) / VALUE_BYTES;
+        let retained = value_indexes.iter().filter(|index| **index > purged).count();
+        assert!(expected.contains(&retained), "the log has {retained} values");
     });
 }
 

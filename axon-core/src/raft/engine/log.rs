@@ -16,6 +16,7 @@
 
 use super::encoding::{EncodedLogId, EncodedVote};
 use super::entry;
+use super::log_size::LogSize;
 use super::types::{Entry, LogId, TypeConfig, Vote};
 use crate::error::StorageError;
 use crate::mvcc::StateReader;
@@ -32,9 +33,6 @@ use std::io;
 use std::ops::{Bound, Range, RangeBounds};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::{oneshot, watch};
-
-/// The size at which a [`Run`] is complete.
-const RUN_BYTES: u64 = 1 << 20;
 
 /// The log of one replica. Cheap to clone; clones share everything.
 #[derive(Clone)]
@@ -65,14 +63,7 @@ struct LogTail {
     /// The number of truncations so far. An append that completes after a later truncation says
     /// nothing about the entries that now have its indexes.
     truncations: u64,
-    /// The approximate size of the log by index, oldest first.
-    runs: VecDeque<Run>,
-}
-
-/// Consecutive entries whose sizes are counted together.
-struct Run {
-    last_index: u64,
-    bytes: u64,
+    size: LogSize,
 }
 
 struct CachedEntry {
@@ -95,7 +86,7 @@ impl Log {
             None => purged,
         };
 
-        let mut tail = LogTail {
+        let tail = LogTail {
             vote: opened.vote.as_deref().map(decode_vote).transpose()?,
             committed: opened.committed.as_deref().map(decode_log_id).transpose()?,
             durable: last.as_ref().map_or(0, |last| last.index),
@@ -104,11 +95,8 @@ impl Log {
             cache: VecDeque::new(),
             cache_bytes: 0,
             truncations: 0,
-            runs: VecDeque::new(),
+            size: LogSize::of(&*store)?,
         };
-
-        // The sizes of the stored entries are unknown, so all of them count as one run.
-        tail.count_bytes(tail.durable, store.metrics().disk_bytes);
         durable.send_replace(LogIndex(tail.durable));
 
         let shared = LogShared { store, tail: Mutex::new(tail), durable, state, cache_bytes_max };
@@ -139,19 +127,7 @@ impl Log {
     /// Returns the highest index whose purge leaves about `bytes` of log, or 0 if the log is no
     /// larger. The caller must also stay within the last checkpoint.
     pub(crate) fn purgeable(&self, bytes: u64) -> u64 {
-        let tail = self.tail();
-        let total: u64 = tail.runs.iter().map(|run| run.bytes).sum();
-
-        let mut excess = total.saturating_sub(bytes);
-        let mut upto = 0;
-        for run in &tail.runs {
-            if excess < run.bytes {
-                break;
-            }
-            excess -= run.bytes;
-            upto = run.last_index;
-        }
-        upto
+        self.tail().size.purgeable(bytes)
     }
 
     /// Reads the first entries of `range`, which must be applied. Returns none if the first entry
@@ -247,20 +223,12 @@ impl LogTail {
         self.last.map_or(0, |last| last.index)
     }
 
-    /// Adds the `bytes` of new entries, which end at `last_index`, to the size of the log.
-    fn count_bytes(&mut self, last_index: u64, bytes: u64) {
-        match self.runs.back_mut() {
-            Some(run) if run.bytes < RUN_BYTES => {
-                run.last_index = last_index;
-                run.bytes += bytes;
-            }
-            _ => self.runs.push_back(Run { last_index, bytes }),
-        }
-    }
-
     fn push(&mut self, entry: Entry) {
-        let bytes = entry::encoded_len(&entry) + size_of::<CachedEntry>();
+        let encoded_bytes = entry::encoded_len(&entry);
+        self.size.append(entry.log_id.index, encoded_bytes as u64);
         self.last = Some(entry.log_id);
+
+        let bytes = encoded_bytes + size_of::<CachedEntry>();
         self.cache_bytes += bytes;
         self.cache.push_back(CachedEntry { entry, bytes });
     }
@@ -311,6 +279,7 @@ impl LogTail {
         // entries ends at the last purged one.
         self.last = self.last.min(last).max(self.purged);
         self.durable = self.durable.min(self.last_index());
+        self.size.truncate_after(self.last_index());
         self.truncations += 1;
     }
 
@@ -325,9 +294,7 @@ impl LogTail {
             self.cache_bytes -= oldest.bytes;
             self.cache.pop_front();
         }
-        while self.runs.front().is_some_and(|run| run.last_index <= upto.index) {
-            self.runs.pop_front();
-        }
+        self.size.purge(upto.index);
         self.purged = Some(upto);
 
         // A purge beyond the end follows the installation of a snapshot, whose checkpoint is
@@ -436,18 +403,14 @@ impl RaftLogStorage<TypeConfig> for Log {
     {
         // Cache the entries first: replication reads them while the store is still writing.
         let mut records = Vec::new();
-        let mut size = 0;
         let mut tail = self.tail();
         for entry in entries {
-            let record = encode_record(&entry);
-            size += record.payload.len();
-            records.push(record);
+            records.push(encode_record(&entry));
             tail.push(entry);
         }
 
         let last = tail.last_index();
         let truncations = tail.truncations;
-        tail.count_bytes(last, size as u64);
         drop(tail);
 
         let log = self.clone();

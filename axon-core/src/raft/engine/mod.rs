@@ -5,6 +5,7 @@ pub(crate) mod clock;
 pub(crate) mod encoding;
 pub(crate) mod entry;
 pub(crate) mod log;
+mod log_size;
 pub(crate) mod members;
 pub(crate) mod offline;
 pub(crate) mod plausible;

@@ -285,6 +285,11 @@ impl LogStore for Wal {
         reader::read(&self.shared.common, &(range.start.0..range.end.0), bytes_max)
     }
 
+    fn sizes(&self, range: Range<LogIndex>, bytes_max: usize) -> Result<Vec<(LogIndex, usize)>> {
+        self.shared.common.failure()?;
+        Ok(reader::sizes(&self.shared.common, &(range.start.0..range.end.0), bytes_max))
+    }
+
     fn failure(&self) -> Option<StorageError> {
         self.shared.common.failure().err()
     }

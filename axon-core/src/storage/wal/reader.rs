@@ -39,6 +39,23 @@ pub(super) fn read(
     }
 }
 
+/// Implements [`LogStore::sizes`](crate::storage::LogStore::sizes) from the index alone.
+pub(super) fn sizes(
+    common: &Common,
+    range: &Range<u64>,
+    bytes_max: usize,
+) -> Vec<(LogIndex, usize)> {
+    let runs = read_lock(&common.index).locate(range, bytes_max);
+
+    let mut sizes = Vec::new();
+    for run in runs {
+        for (index, location) in (run.first..).zip(run.locations) {
+            sizes.push((LogIndex(index), record::entry_payload_bytes(location.bytes as usize)));
+        }
+    }
+    sizes
+}
+
 /// Reads the entries of `run` into `records`, in chunks of up to [`READ_BYTES_MAX`].
 fn read_run(run: &Run, records: &mut Vec<LogRecord>) -> Result<()> {
     let mut index = run.first;
