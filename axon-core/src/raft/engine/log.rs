@@ -72,7 +72,7 @@ struct CachedEntry {
 }
 
 impl Log {
-    /// Opens the log in `store`. The checkpoint of `state` limits purges.
+    /// Opens the log in `store`. The checkpoint of `state` limits purges. Blocks on the disk.
     pub(crate) fn open(
         store: Arc<dyn LogStore>,
         state: StateReader,

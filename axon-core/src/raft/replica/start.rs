@@ -90,7 +90,14 @@ async fn start_core(
 ) -> Result<Core, Error> {
     let Parts { myself, storage, transport, config, .. } = parts;
     let reader = state.reader();
-    let log = Log::open(storage.log.clone(), reader.clone(), durable, config.log_cache_bytes)?;
+
+    let open_log = {
+        let store = storage.log.clone();
+        let reader = reader.clone();
+        let cache_bytes = config.log_cache_bytes;
+        move || Log::open(store, reader, durable, cache_bytes)
+    };
+    let log = runtime::blocking(open_log).await?;
     check_state_reaches_log(&log, &reader)?;
 
     let clock = Arc::new(ClusterClock::new(reader.metadata().clock.millis()));
