@@ -1,25 +1,27 @@
 //! The size of the log by index, which turns a limit in bytes into an index to purge up to.
 //!
-//! Entries are counted in *runs* of about a mebibyte, so a large log needs little memory here. A
-//! run counts in full until all its entries are removed.
+//! Entries are counted in *chunks* of about a mebibyte, so a large log needs little memory here. A
+//! chunk counts in full until all its entries are removed.
 
 use crate::error::StorageError;
 use crate::storage::LogStore;
 use crate::types::LogIndex;
 use std::collections::VecDeque;
 
-/// The size at which a [`Run`] is complete.
-const RUN_BYTES: u64 = 1 << 20;
+/// The size at which a [`Chunk`] is complete.
+const CHUNK_BYTES: u64 = 1 << 20;
+/// How much of the log is measured with one call, for which a store may have to read it.
+const BATCH_BYTES: usize = 1 << 20;
 
 /// The approximate size of the encoded entries of a log.
 #[derive(Default)]
 pub(super) struct LogSize {
     /// Oldest first.
-    runs: VecDeque<Run>,
+    chunks: VecDeque<Chunk>,
 }
 
 /// Consecutive entries whose sizes are counted together.
-struct Run {
+struct Chunk {
     first_index: u64,
     last_index: u64,
     bytes: u64,
@@ -32,7 +34,7 @@ impl LogSize {
         let mut next = LogIndex(0);
 
         loop {
-            let batch = store.sizes(next..LogIndex(u64::MAX), RUN_BYTES as usize)?;
+            let batch = store.sizes(next..LogIndex(u64::MAX), BATCH_BYTES)?;
             if batch.is_empty() {
                 return Ok(size);
             }
@@ -46,40 +48,40 @@ impl LogSize {
 
     /// Counts the next entry.
     pub(super) fn append(&mut self, index: u64, bytes: u64) {
-        match self.runs.back_mut() {
-            Some(run) if run.bytes < RUN_BYTES => {
-                run.last_index = index;
-                run.bytes += bytes;
+        match self.chunks.back_mut() {
+            Some(chunk) if chunk.bytes < CHUNK_BYTES => {
+                chunk.last_index = index;
+                chunk.bytes += bytes;
             }
-            _ => self.runs.push_back(Run { first_index: index, last_index: index, bytes }),
+            _ => self.chunks.push_back(Chunk { first_index: index, last_index: index, bytes }),
         }
     }
 
     /// Forgets the entries after `last`.
     pub(super) fn truncate_after(&mut self, last: u64) {
-        self.runs.retain(|run| run.first_index <= last);
-        if let Some(newest) = self.runs.back_mut() {
+        self.chunks.retain(|chunk| chunk.first_index <= last);
+        if let Some(newest) = self.chunks.back_mut() {
             newest.last_index = newest.last_index.min(last);
         }
     }
 
     /// Forgets the entries up to and including `upto`.
     pub(super) fn purge(&mut self, upto: u64) {
-        self.runs.retain(|run| run.last_index > upto);
+        self.chunks.retain(|chunk| chunk.last_index > upto);
     }
 
-    /// See [`Log::purgeable`](super::log::Log::purgeable).
+    /// Returns the highest end of a chunk that at least `bytes` follow, or 0 if there is none.
     pub(super) fn purgeable(&self, bytes: u64) -> u64 {
-        let total: u64 = self.runs.iter().map(|run| run.bytes).sum();
+        let total: u64 = self.chunks.iter().map(|chunk| chunk.bytes).sum();
 
         let mut excess = total.saturating_sub(bytes);
         let mut upto = 0;
-        for run in &self.runs {
-            if excess < run.bytes {
+        for chunk in &self.chunks {
+            if excess < chunk.bytes {
                 break;
             }
-            excess -= run.bytes;
-            upto = run.last_index;
+            excess -= chunk.bytes;
+            upto = chunk.last_index;
         }
         upto
     }
@@ -93,14 +95,14 @@ mod tests {
     fn truncated_entries_do_not_count_toward_the_retention() {
         let mut size = LogSize::default();
         for index in 1..=20 {
-            size.append(index, RUN_BYTES / 2);
+            size.append(index, CHUNK_BYTES / 2);
         }
-        assert_eq!(size.purgeable(2 * RUN_BYTES), 16);
+        assert_eq!(size.purgeable(2 * CHUNK_BYTES), 16);
 
         size.truncate_after(6);
-        assert_eq!(size.purgeable(2 * RUN_BYTES), 2);
+        assert_eq!(size.purgeable(2 * CHUNK_BYTES), 2);
 
-        // A run that is truncated in its middle ends where the log does.
+        // A chunk that is truncated in its middle ends where the log does.
         size.truncate_after(5);
         assert_eq!(size.purgeable(0), 5);
     }
