@@ -310,6 +310,7 @@ impl Lifecycle {
                 ..config.initial_settings()
             },
             host: self.host.clone(),
+            has_archive: plugins.has_archive(),
         };
         let (replica, changes) = raft::start(parts).await?;
 

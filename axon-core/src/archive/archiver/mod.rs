@@ -24,7 +24,7 @@ use crate::config::Config;
 use crate::raft::replica::Replica;
 use crate::runtime::{self, lock};
 use crate::storage::StorageEngine;
-use crate::types::{LogIndex, NodeId};
+use crate::types::NodeId;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -37,9 +37,6 @@ pub(crate) fn start(
     config: Arc<Config>,
     scratch_engine: impl FnOnce(&Config) -> Arc<dyn StorageEngine>,
 ) {
-    // Keep the whole log until the archive has been read.
-    replica.archiving().state().needed = Some(LogIndex(0));
-
     let archiver = Arc::new(Archiver {
         replica: replica.clone(),
         folder: Folder { archive, cluster_id: replica.peers().myself().cluster_id },

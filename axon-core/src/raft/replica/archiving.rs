@@ -16,7 +16,6 @@ use tokio::sync::watch;
 /// How long a replica that stops waits for its last upload.
 const LAST_UPLOAD_DEADLINE: Duration = Duration::from_secs(2);
 
-#[derive(Default)]
 pub(crate) struct Archiving {
     state: Mutex<ArchivingState>,
     stopping: watch::Sender<bool>,
@@ -43,6 +42,13 @@ pub(crate) struct ArchiveProblems {
 }
 
 impl Archiving {
+    pub(super) fn new(has_archive: bool) -> Self {
+        // Keep the whole log until the archive has been read.
+        let needed = has_archive.then_some(LogIndex(0));
+        let state = ArchivingState { needed, ..ArchivingState::default() };
+        Self { state: Mutex::new(state), stopping: watch::Sender::new(false) }
+    }
+
     pub(crate) fn state(&self) -> MutexGuard<'_, ArchivingState> {
         lock(&self.state)
     }

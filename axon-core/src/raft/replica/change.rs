@@ -239,6 +239,7 @@ pub(in crate::raft) mod tests {
         let parts = Parts {
             initial_settings: crate::settings::Settings::default(),
             host: crate::raft::peers::host::Host::default(),
+            has_archive: false,
             own_entry: member("one"),
             myself: Myself {
                 cluster_id: ClusterId(1),

@@ -54,6 +54,8 @@ pub(crate) struct Parts {
     /// The settings of the cluster, if this replica creates it.
     pub(crate) initial_settings: Settings,
     pub(crate) host: Host,
+    /// Whether an archiver is going to upload the log.
+    pub(crate) has_archive: bool,
 }
 
 /// Starts a replica from its storage. Also returns the queue of changes of membership, which
@@ -130,7 +132,16 @@ async fn assemble(
     let checkpointer = state.checkpointer();
     let Core { raft, log, peers, clock, events, snapshots } =
         Box::pin(start_core(&parts, state, durable)).await?;
-    let Parts { myself, own_entry, storage, transport, config, initial_settings, host } = parts;
+    let Parts {
+        myself,
+        own_entry,
+        storage,
+        transport,
+        config,
+        initial_settings,
+        host,
+        has_archive,
+    } = parts;
     let starts_alone = election::is_only_voter(&raft, myself.id).await?;
 
     // The paths of writes, linearizable reads and keepalives.
@@ -162,7 +173,7 @@ async fn assemble(
         claims: Claims::default(),
         host,
         state_health: StateHealth::default(),
-        archiving: Archiving::default(),
+        archiving: Archiving::new(has_archive),
         refused_snapshot: Mutex::default(),
         findings: Mutex::default(),
         alerts: Mutex::default(),
