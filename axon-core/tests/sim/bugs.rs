@@ -65,7 +65,7 @@ pub const BUGS: [Bug; 24] = [
         edits: &[
             Edit {
                 file: "raft/engine/log.rs",
-                code: "tail.count_bytes(last, size as u64);",
+                code: "let mut records = Vec::new();",
                 with: "$CODE
                     let callback = if $BUG { callback.io_completed(Ok(())); None } else { Some(callback) };",
             },
