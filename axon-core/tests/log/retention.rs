@@ -224,10 +224,15 @@ async fn outrun_one(disk: &FaultyDisk, directory: &Path, history: History) -> Ve
     };
     let replicas = replicas::start(3, describe).await;
     for _ in 0..240 {
-        replicas[0].store().put("key", vec![7; VALUE_BYTES]).await.unwrap();
-        tokio::time::sleep(Duration::from_millis(125)).await;
+        put_and_pause(&replicas[0]).await;
     }
     replicas
+}
+
+/// Writes one value, at twice the rate of a [`slow`] link.
+async fn put_and_pause(leader: &Cluster) {
+    leader.store().put("key", vec![7; VALUE_BYTES]).await.unwrap();
+    tokio::time::sleep(Duration::from_millis(125)).await;
 }
 
 #[test]
@@ -255,8 +260,17 @@ fn a_slow_follower_gets_a_snapshot_if_that_is_smaller_than_the_log() {
     axon_testkit::simulate(1, async {
         let (disk, directory) = (FaultyDisk::new(), tempfile::tempdir().unwrap());
         let replicas = outrun_one(&disk, directory.path(), History::LatestOnly).await;
-        let status = replicas[0].status().unwrap();
-        assert!(status.last_log_index.0 - status.purged_index.0 < 120, "{status:?}");
+
+        // A purge waits for the appends in flight to the follower, so the log grows and shrinks in
+        // turns. If it were kept for the follower, it would only grow.
+        let mut lengths = Vec::new();
+        for _ in 0..120 {
+            put_and_pause(&replicas[0]).await;
+            let status = replicas[0].status().unwrap();
+            lengths.push(status.last_log_index.0 - status.purged_index.0);
+        }
+
+        assert!(lengths.iter().any(|length| *length < 80), "{lengths:?}");
         assert!(replicas[0].metrics().snapshot_sends.micros.count() > 0);
     });
 }
