@@ -17,6 +17,7 @@ use tokio::time::sleep;
 
 const CLIENTS: usize = 64;
 const JOIN_MAX: Duration = Duration::from_mins(30);
+const JOIN_PUTS_PER_SECOND: f64 = 10.0;
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -95,8 +96,12 @@ async fn measure(nodes: &mut Nodes, work: &Work, args: &Args, figures: &mut Figu
         cluster.replace_member(follower).await?;
     }
     nodes.destroy(follower)?;
+
+    // A new member of etcd 3.7 may not serve until an entry follows its snapshot.
+    let writer = Load::start(system.clients(1, leader), work, Op::Put, Some(JOIN_PUTS_PER_SECOND));
     nodes.start_node(follower)?;
     figures.push(timed("join", serves(follower)).await?);
+    writer.end().await?;
 
     // The backup and the restored store each take the disk space of a node.
     let file = nodes.destroy(follower)?;
