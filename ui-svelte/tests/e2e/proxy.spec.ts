@@ -89,6 +89,7 @@ for (const host of ['launcher', 'node']) {
 		await expect(page.getByTestId('feed-state')).toHaveText('Live');
 		await cluster.put('a//b', 'watched');
 		await page.locator('a[href$="key=a%2F%2Fb"]').click();
+		await expect(page).toHaveURL(/key=a%2F%2Fb/);
 		await page.reload();
 		await expect(detail(page)).toContainText('watched');
 
