@@ -3,6 +3,9 @@
 import type { Settings } from '../../src/lib/api/settings';
 import { expect, test } from './fixtures';
 
+/** Long enough for the stream to overtake the response. */
+const SLOW_RESPONSE_MS = 2_000;
+
 test.use({ clusterOptions: { nodes: 1 } });
 
 test('an operator changes settings, and confirms a shorter history', async ({
@@ -54,4 +57,18 @@ test('the cluster is named at every width, and in the title @smoke', async ({ pa
 
 	await cluster.json('PATCH', '/v1/settings', { name: 'staging' });
 	await expect(name).toHaveText('staging');
+
+	// The name changes again while a response with the previous one is on its way.
+	await page.route(
+		'**/v1/me',
+		async (route) => {
+			const response = await route.fetch();
+			await cluster.json('PATCH', '/v1/settings', { name: 'second' });
+			await page.waitForTimeout(SLOW_RESPONSE_MS);
+			await route.fulfill({ response });
+		},
+		{ times: 1 }
+	);
+	await cluster.json('PATCH', '/v1/settings', { name: 'first' });
+	await expect(name).toHaveText('second');
 });

@@ -21,6 +21,8 @@ class Session {
 	/** Why the user is not known yet. */
 	error = $state<string | null>(null);
 	#loading: Promise<void> | null = null;
+	/** Whether a load was requested after the last request was sent, whose response may be too old. */
+	#isOutdated = false;
 
 	/** Loads the user, and keeps that up to date until the returned function is called. */
 	start(): () => void {
@@ -132,12 +134,15 @@ class Session {
 	}
 
 	async #load(): Promise<void> {
+		this.#isOutdated = true;
 		this.#loading ??= this.#read().finally(() => (this.#loading = null));
 		return this.#loading;
 	}
 
 	async #read(): Promise<void> {
 		const sent = token.get();
+		this.#isOutdated = false;
+
 		try {
 			this.#accept(await me());
 		} catch (error) {
@@ -147,7 +152,12 @@ class Session {
 			if (error instanceof ApiError && error.status === 401) {
 				[this.signInNeeded, this.error] = [true, null];
 			} else if (this.me === null) this.error = messageOf(error);
+
+			// A denied request itself asks for a load, so repeating it would never end.
+			return;
 		}
+
+		if (this.#isOutdated) await this.#read();
 	}
 }
 
