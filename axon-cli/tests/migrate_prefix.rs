@@ -109,7 +109,7 @@ async fn copies_the_keys_of_etcd() {
 #[tokio::test]
 async fn an_unreachable_cluster_is_an_error() {
     let to = Server::start().await;
-    let unused = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+    let unused = axon_testkit::ports::address();
     Shell::new(to.address)
         .expect(&format!("axon migrate copy --etcd {unused}"), 6, "etcd: Connection refused")
         .await;

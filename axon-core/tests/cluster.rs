@@ -315,7 +315,7 @@ async fn a_member_that_moved_is_found_at_its_new_address() {
         member.unwrap().peer_address
     };
     let old = address(&cluster[0]);
-    // Occupies the port, so that the replica cannot get it again.
+    // Something else takes the old port, and never answers.
     moving.shutdown().await.unwrap();
     drop(moving);
     let _taken = until("the port is free", async || std::net::TcpListener::bind(&old).ok()).await;

@@ -173,7 +173,7 @@ async fn members_that_all_moved_find_each_other_without_a_leader() {
         replica.shutdown().await.unwrap();
     }
     drop(cluster);
-    // Occupies the old ports, so that the replicas cannot get them again.
+    // Something else takes the old ports, and never answers.
     let mut held = Vec::new();
     for address in old.values() {
         held.push(until("the port is free", async || TcpListener::bind(address).ok()).await);

@@ -273,9 +273,7 @@ async fn a_shutdown_that_is_given_up_still_ends() {
 async fn a_dropped_replica_can_be_started_again_immediately() {
     count_panics();
     let dir = tempfile::tempdir().unwrap();
-    let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = port.local_addr().unwrap().to_string();
-    drop(port);
+    let address = axon_testkit::ports::address().to_string();
     let builder = Cluster::builder().data_dir(dir.path()).listen(&address);
     builder.clone().create_cluster().await.unwrap();
     for round in 1..=20 {

@@ -5,18 +5,16 @@ use axon_core::storage::StorageError;
 use axon_core::{Builder, Cluster, ClusterId, Error};
 use axon_testkit::bucket::FaultyBucket;
 use axon_testkit::replicas::{self, until_all_vote};
-use axon_testkit::until;
+use axon_testkit::{ports, until};
 use std::fs;
-use std::net::TcpListener;
 use std::path::Path;
 use std::time::Duration;
 
 const DEADLINE: Duration = Duration::from_mins(1);
 
-/// Returns unused addresses.
+/// Returns addresses that stay reserved while their replicas are down.
 fn addresses<const N: usize>() -> [String; N] {
-    let listeners = [(); N].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-    listeners.map(|listener| listener.local_addr().unwrap().to_string())
+    std::array::from_fn(|_| ports::address().to_string())
 }
 
 fn replica(root: &Path, name: &str, address: &str) -> Builder {

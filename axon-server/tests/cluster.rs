@@ -2,8 +2,8 @@
 
 use axon_testkit::harness::cluster::write_secret;
 use axon_testkit::harness::node::Node;
-use axon_testkit::harness::ports;
 use axon_testkit::harness::running::{run_to_end, server};
+use axon_testkit::ports;
 use axon_testkit::server::WAIT_MAX;
 use axon_testkit::within;
 use rustix::process::Signal;

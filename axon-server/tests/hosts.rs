@@ -2,8 +2,8 @@
 
 use axon_testkit::harness::cluster::write_secret;
 use axon_testkit::harness::http::{Answer, Call, Client, Connection, send_blocking};
-use axon_testkit::harness::ports;
 use axon_testkit::harness::running::{Running, program, run_to_end, wait};
+use axon_testkit::ports;
 use axon_testkit::server::WAIT_MAX;
 use axon_testkit::within;
 use rustix::process::{Pid, Signal, geteuid, kill_process};

@@ -6,8 +6,9 @@
 #[path = "../feature_flags.rs"]
 mod service;
 
+use axon_testkit::ports;
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
@@ -74,11 +75,7 @@ impl Service {
 #[test]
 fn three_processes_share_their_flags_and_stop_cleanly() {
     let root = tempfile::tempdir().unwrap();
-    let ports: Vec<TcpListener> =
-        (0..6).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-    let addresses: Vec<String> =
-        ports.iter().map(|port| port.local_addr().unwrap().to_string()).collect();
-    drop(ports);
+    let addresses: Vec<String> = (0..6).map(|_| ports::address().to_string()).collect();
 
     let (http, members) = addresses.split_at(3);
     let start = |number: usize| Service::start(number, root.path(), &http[number], members);

@@ -39,9 +39,8 @@ impl Cluster {
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
     /// # let one = tempfile::tempdir().expect("a directory");
     /// # let two = tempfile::tempdir().expect("a directory");
-    /// # let free = || std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
-    /// # let ports = [free(), free()].map(|port| port.local_addr().expect("an address"));
-    /// # let [a, b] = &ports.map(|address| address.to_string());
+    /// # let a = &axon_testkit::ports::address().to_string();
+    /// # let b = &axon_testkit::ports::address().to_string();
     /// use axon_core::Cluster;
     /// use std::time::Duration;
     ///

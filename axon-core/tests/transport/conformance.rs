@@ -17,7 +17,8 @@ use tokio::time::{Instant, timeout};
 const DEADLINE: Duration = Duration::from_secs(30);
 
 async fn tcp() -> TcpTransport {
-    TcpTransport::bind("127.0.0.1:0", None).await.unwrap()
+    let address = axon_testkit::ports::address().to_string();
+    TcpTransport::bind(&address, None).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

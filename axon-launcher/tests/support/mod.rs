@@ -2,10 +2,9 @@
 
 use axon_server::wire::Members;
 use axon_testkit::harness::http::{Answer, Call, Http};
-use axon_testkit::harness::ports;
 use axon_testkit::harness::process::Process;
 pub use axon_testkit::harness::running::server;
-use axon_testkit::until;
+use axon_testkit::{ports, until};
 use hyper::Method;
 use rustix::process::Signal;
 use serde_json::Value;

@@ -14,7 +14,7 @@ use tokio::io::AsyncReadExt;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failed_connection_names_its_stage() {
     let server = Server::start().await;
-    let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let closed = axon_testkit::ports::address();
     for (endpoint, expected) in [
         ("nowhere.invalid".to_owned(), Stage::Dns),
         (closed.to_string(), Stage::Tcp),

@@ -1,6 +1,7 @@
 //! What Axon's own tests and benchmarks share.
 //!
 //! * [`until`]: waits for a condition;
+//! * [`ports`]: ports that no other test takes;
 //! * [`replicas`]: a cluster in this process;
 //! * [`history`]: the linearizability checker.
 //!
@@ -23,6 +24,7 @@ pub mod gateway;
 #[cfg(feature = "server")]
 pub mod harness;
 pub mod history;
+pub mod ports;
 pub mod replicas;
 #[cfg(feature = "server")]
 pub mod server;

@@ -6,8 +6,7 @@
 //!
 //! Replicas are numbered from 1, and replica `number` is at index `number - 1`.
 
-use crate::fill;
-use crate::{DEADLINE, until};
+use crate::{DEADLINE, fill, ports, until};
 use axon_core::config::Origin;
 use axon_core::internals::runtime::simulation;
 use axon_core::internals::transport::memory::MemNetwork;
@@ -18,12 +17,12 @@ use axon_core::{Builder, Cluster, Config, Error};
 use std::path::Path;
 use std::sync::Arc;
 
-/// Returns the settings of a replica with a directory under `root`, on any TCP port.
+/// Returns the settings of a replica with a directory under `root`, on a newly reserved port.
 pub fn config(root: &Path, name: &str, origin: Origin) -> Config {
     fill!(Config {
         name: name.into(),
         data_dir: Some(root.join(name)),
-        listen: Some("127.0.0.1:0".into()),
+        listen: Some(ports::address().to_string()),
         origin
     })
 }

@@ -127,7 +127,8 @@ fn connect_in_memory(in_flight_max: usize) -> Connected {
 }
 
 async fn tcp() -> Arc<dyn Transport> {
-    Arc::new(TcpTransport::bind("127.0.0.1:0", None).await.unwrap())
+    let address = axon_testkit::ports::address().to_string();
+    Arc::new(TcpTransport::bind(&address, None).await.unwrap())
 }
 
 fn body(text: impl Into<String>) -> Bytes {

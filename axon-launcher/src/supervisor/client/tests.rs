@@ -108,9 +108,7 @@ async fn dropping_the_answer_closes_the_connection() {
 
 #[tokio::test]
 async fn without_a_listener_the_request_is_not_sent() {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let port = listener.local_addr().unwrap().port();
-    drop(listener);
+    let port = axon_testkit::ports::address().port();
     let fault =
         client().forward(port, &Client::Owner, None, request(Body::from("x"))).await.unwrap_err();
     assert!(matches!(fault, ForwardError::Unreachable(_)), "{fault:?}");

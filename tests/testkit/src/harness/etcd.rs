@@ -1,8 +1,7 @@
 //! A real etcd.
 
-use super::ports;
 use super::process::Process;
-use crate::until;
+use crate::{ports, until};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
@@ -25,7 +24,7 @@ impl Etcd {
     /// Starts etcd with additional flags. With `--cert-file` it serves only TLS.
     pub async fn start_with(flags: &[&str]) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let address = SocketAddr::from(([127, 0, 0, 1], ports::find(1).unwrap()));
+        let address = ports::address();
         let has_tls = flags.iter().any(|flag| flag.starts_with("--cert-file"));
         let scheme = if has_tls { "https" } else { "http" };
 

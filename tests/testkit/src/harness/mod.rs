@@ -4,7 +4,7 @@
 //!
 //! 1. [`process`]: any child process;
 //! 2. [`running`]: a process of `axon-server`;
-//! 3. [`node`]: a server that keeps its [`ports`] and its directory across restarts;
+//! 3. [`node`]: a server that keeps its ports and its directory across restarts;
 //! 4. [`cluster`]: three nodes that have formed a cluster.
 //!
 //! Around them are:
@@ -26,7 +26,6 @@ pub mod lossy;
 pub mod mount;
 pub mod network;
 pub mod node;
-pub mod ports;
 pub mod proc;
 pub mod process;
 pub mod relay;

@@ -1,8 +1,11 @@
-//! Free ports for nodes.
+//! Ports that stay reserved while nothing listens on them.
+//!
+//! Port 0 suits only a listener whose address is not used after it closes: the system may assign a
+//! released port to any other socket. A test that restarts a node, needs its address in advance, or
+//! expects a refused connection takes its port from here.
 
-use super::Check;
 use rand::RngExt;
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 
 /// The distance between the API ports of two nodes. A node's peer port follows its API port.
 pub const STEP: u16 = 10;
@@ -10,11 +13,16 @@ pub const STEP: u16 = 10;
 /// The number of random ranges that are tried.
 const ATTEMPTS_MAX: usize = 200;
 
+/// Returns a loopback address that is reserved until this process exits.
+pub fn address() -> SocketAddr {
+    SocketAddr::from(([127, 0, 0, 1], find(1).unwrap()))
+}
+
 /// Finds a range of free ports for `nodes` nodes, and returns its first port.
 ///
 /// The range lies below the ports that the system assigns to outgoing connections, so that none of
 /// those can take a port later.
-pub fn find(nodes: usize) -> Check<u16> {
+pub fn find(nodes: usize) -> Result<u16, String> {
     let nodes = nodes as u16;
     for _ in 0..ATTEMPTS_MAX {
         let base = rand::rng().random_range(1_100..3_200 - nodes) * STEP;
