@@ -7,8 +7,7 @@
 //! Run it with `cargo run --example embedded [directory]`.
 
 use axon_core::{Cluster, Error};
-use axon_examples::wait_for_voters;
-use std::net::TcpListener;
+use axon_examples::{free_addresses, wait_for_voters};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::timeout;
@@ -22,8 +21,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let root = std::env::args().nth(1).map_or_else(|| scratch.path().to_owned(), PathBuf::from);
 
     // Every replica gets the addresses of all. On separate machines they are known in advance.
-    let free = || TcpListener::bind("127.0.0.1:0")?.local_addr();
-    let members = [free()?, free()?, free()?].map(|address| address.to_string());
+    let members = free_addresses()?;
     let (one, two, three) = tokio::try_join!(
         start(&root, "one", &members[0], &members),
         start(&root, "two", &members[1], &members),

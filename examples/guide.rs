@@ -6,7 +6,6 @@ use axon_core::{
     Undo, WatchChange, WatchEvent,
 };
 use futures_util::StreamExt;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -41,8 +40,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
 
 async fn start_three(root: &Path) -> Result<[Cluster; 3], Error> {
     // In production each replica is on its own machine, with a known address.
-    let free = || TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr());
-    let [a, b, c] = [free(), free(), free()].map(|free| free.expect("a free port").to_string());
+    let [a, b, c] = axon_examples::free_addresses().expect("three free ports");
     let members = [&a, &b, &c];
 
     let (one, two, three) = tokio::try_join!(

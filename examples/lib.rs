@@ -29,14 +29,26 @@ impl Drop for Process {
     }
 }
 
+/// Returns three different loopback addresses on which nothing listens.
+///
+/// # Errors
+/// If no port is free.
+pub fn free_addresses() -> io::Result<[String; 3]> {
+    // All are bound at once, because the system may assign a released port again.
+    let bind = || TcpListener::bind("127.0.0.1:0");
+    let [one, two, three] = [bind()?, bind()?, bind()?];
+
+    let addresses = [one.local_addr()?, two.local_addr()?, three.local_addr()?];
+    Ok(addresses.map(|address| address.to_string()))
+}
+
 /// Starts three processes of this example, with their data under `root`. Returns them and their
 /// output.
 ///
 /// # Errors
 /// If a process cannot be started.
 pub fn start_processes(root: &Path) -> io::Result<(Vec<Process>, Lines)> {
-    let free = || TcpListener::bind("127.0.0.1:0")?.local_addr();
-    let members = [free()?, free()?, free()?].map(|address| address.to_string());
+    let members = free_addresses()?;
     let (sender, lines) = mpsc::channel();
 
     let mut processes = Vec::new();
