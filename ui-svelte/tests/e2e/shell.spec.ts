@@ -187,6 +187,13 @@ test('the API reference is loaded on demand, and shows request bodies @smoke', a
 	expect(requested.filter((url) => !url.startsWith(cluster.url))).toEqual([]);
 });
 
+test('the API reference asks for no file, since it sends no requests', async ({ page }) => {
+	await page.goto('/reference');
+	await page.getByText('/v1/kv/{key}', { exact: true }).nth(1).click();
+	await expect(page.getByText('The value; may be empty.')).toBeVisible();
+	await expect(page.locator('input[type=file]')).toBeHidden();
+});
+
 test('the skip link leads past the navigation', async ({ page }) => {
 	await page.goto('/');
 	await expect(heading(page)).toBeVisible();

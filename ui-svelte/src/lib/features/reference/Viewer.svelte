@@ -72,6 +72,11 @@
 		padding-top: 1rem;
 	}
 
+	/* The viewer offers to choose a binary body even though it sends no requests. */
+	rapi-doc::part(file-input) {
+		display: none;
+	}
+
 	/* The page has its own heading and logo. */
 	rapi-doc::part(section-overview-title),
 	rapi-doc::part(section-logo) {
