@@ -1,7 +1,9 @@
 // The watch page.
 
 import type { Page } from '@playwright/test';
+import { detail } from './editor';
 import { expect, test } from './fixtures';
+import { PASSWORD, signIn } from './sign-in';
 
 const state = (page: Page) => page.getByTestId('feed-state');
 const rows = (page: Page) => page.getByTestId('rows');
@@ -109,5 +111,37 @@ test.describe('after a lost connection', () => {
 		await expect(state(page)).toHaveText('Live', { timeout: 30_000 });
 		await expect(rows(page)).toHaveText('3 rows');
 		await expect(shown(page).last()).toContainText('3');
+	});
+});
+
+test.describe('a user who may read a single key', () => {
+	test.use({ clusterOptions: { nodes: 1, token: 'a-token-of-enough-letters' } });
+
+	test('watches that key', async ({ page, cluster, checks }) => {
+		checks.expectStatus(401, /me$/);
+		await cluster.json('PUT', '/v1/roles/admins', { permissions: [{ allow: 'admin' }] });
+		await cluster.json('PUT', '/v1/users/grace', { password: PASSWORD, roles: ['admins'] });
+		await cluster.json('PUT', '/v1/roles/flag', { permissions: [{ allow: 'read', key: 'flag' }] });
+		await cluster.json('PUT', '/v1/users/ada', { password: PASSWORD, roles: ['flag'] });
+		const { revision } = await cluster.json<{ revision: number }>('PUT', '/v1/kv/flag', 1);
+		await page.goto('/data');
+		await signIn(page, 'ada');
+
+		const ofKey = detail(page).getByRole('link', { name: 'Watch' });
+		await expect(ofKey).toBeVisible();
+		await ofKey.click();
+		await expect(state(page)).toHaveText('Live');
+		await cluster.put('flags', 'another key');
+		await cluster.put('flag', 'enabled');
+		await expect(shown(page)).toHaveText([/enabled/]);
+
+		await page.getByLabel('From revision').fill(String(revision));
+		await page.keyboard.press('Enter');
+		await expect(rows(page)).toHaveText('2 rows');
+
+		// The button of the list has no readable prefix to watch.
+		await page.getByRole('link', { name: 'Keys', exact: true }).click();
+		await page.getByRole('link', { name: 'Watch' }).first().click();
+		await expect(state(page)).toHaveText('Live');
 	});
 });

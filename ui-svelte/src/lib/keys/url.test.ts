@@ -23,8 +23,8 @@ describe('the URL of the data page', () => {
 	it('leaves out defaults', () => {
 		expect(dataHref({})).toBe('/data');
 		expect(dataHref({ prefix: toBytes('a/'), key: null })).toBe('/data?prefix=a%2F');
-		expect(watchHref(toBytes('a/'))).toBe('/data/watch?prefix=a%2F');
-		expect(watchHref(new Uint8Array())).toBe('/data/watch');
+		expect(watchHref({ prefix: toBytes('a/') })).toBe('/data/watch?prefix=a%2F');
+		expect(watchHref({ prefix: new Uint8Array() })).toBe('/data/watch');
 	});
 
 	it('accepts other encodings, and ignores invalid parts', () => {

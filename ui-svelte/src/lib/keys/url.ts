@@ -6,6 +6,7 @@ import { resolve } from '$app/paths';
 import { percentEncode } from '$lib/api/client';
 import type { Consistency } from '$lib/api/kv';
 import { toBytes } from '$lib/format/key';
+import type { Keys } from '$lib/state/permissions';
 import type { Bytes } from './range';
 
 export interface ViewState {
@@ -76,8 +77,8 @@ export function dataHref(state: Partial<ViewState>): string {
 	return `${resolve('/data')}${search({ prefix, key, read, at: at === null ? null : String(at), find: text, view })}`;
 }
 
-export function watchHref(prefix: Uint8Array): string {
-	return `${resolve('/data/watch')}${search({ prefix })}`;
+export function watchHref(keys: Keys): string {
+	return `${resolve('/data/watch')}${search(keys)}`;
 }
 
 export function usageHref(prefix: Uint8Array): string {

@@ -77,6 +77,12 @@
 			list.error === null &&
 			list.rows.length === 0
 	);
+	/** What Watch opens: the listed keys, or else the first ones that the user may read. */
+	const watched = $derived.by(() => {
+		const [prefix] = session.readableIn(view.prefix);
+		if (prefix !== undefined) return { prefix };
+		return session.readable[0] ?? { prefix: view.prefix };
+	});
 
 	function go(change: Partial<ViewState>, replaceState = false): Promise<void> {
 		const href = dataHref({ ...view, ...change });
@@ -263,9 +269,7 @@
 		{#snippet actions()}
 			<Segmented label="Read consistency" options={READS} bind:value={() => read, switchRead} />
 			<Button icon={Clock} onclick={() => (request = { kind: 'time' })}>Time travel</Button>
-			<Button icon={Radio} href={watchHref(session.readableIn(view.prefix)[0] ?? view.prefix)}
-				>Watch</Button
-			>
+			<Button icon={Radio} href={watchHref(watched)}>Watch</Button>
 			<Button
 				icon={Upload}
 				disabledReason={writeReason}

@@ -11,8 +11,8 @@
 	import { count, plural, rate } from '$lib/format/count';
 	import { display, toBytes } from '$lib/format/key';
 	import KeyName from '$lib/keys/KeyName.svelte';
-	import { keyId } from '$lib/keys/range';
 	import { dataHref, parseViewState, watchHref } from '$lib/keys/url';
+	import type { Keys } from '$lib/state/permissions';
 	import { shortcut } from '$lib/state/shortcuts.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Empty from '$lib/ui/Empty.svelte';
@@ -28,27 +28,30 @@
 	const ROW_PX = 36;
 
 	const view = $derived(parseViewState(page.url.search));
-	const prefixId = $derived(keyId(view.prefix));
+	const keys = $derived(view.key === null ? { prefix: view.prefix } : { key: view.key });
+	const name = $derived(display(view.key ?? view.prefix).text);
+	/** Unlike `keys`, this changes only when other keys are watched. */
+	const keysId = $derived(watchHref(keys));
 	/** The first revision to show, from the URL. */
 	const from = $derived.by(() => {
 		const found = Number(page.url.searchParams.get('from') ?? Number.NaN);
 		return Number.isSafeInteger(found) && found > 0 ? found : null;
 	});
 
-	let feed = $state.raw(new Feed(new Uint8Array(), null));
-	let typedPrefix = $state('');
+	let feed = $state.raw(new Feed({ prefix: new Uint8Array() }, null));
+	let typedName = $state('');
 	let typedFrom = $state('');
 	let filter = $state('');
 	let list = $state<VirtualList<FeedRow>>();
 	let following = $state(true);
 
 	$effect(() => {
-		void prefixId;
+		void keysId;
 		const begin = from;
-		const fresh = untrack(() => new Feed(view.prefix, begin));
+		const fresh = untrack(() => new Feed(keys, begin));
 		feed = fresh;
 		untrack(() => {
-			typedPrefix = display(view.prefix).text;
+			typedName = name;
 			typedFrom = begin === null ? '' : String(begin);
 		});
 		return fresh.start();
@@ -63,10 +66,16 @@
 				)
 	);
 
+	function typedKeys(): Keys {
+		// A binary name cannot be typed: keep the one from the URL.
+		if (typedName === name) return keys;
+
+		const typed = toBytes(typedName);
+		return view.key === null ? { prefix: typed } : { key: typed };
+	}
+
 	function submit() {
-		// A binary prefix cannot be typed: keep the one from the URL.
-		const same = typedPrefix === display(view.prefix).text;
-		const href = watchHref(same ? view.prefix : toBytes(typedPrefix));
+		const href = watchHref(typedKeys());
 		const begin = /^[1-9]\d*$/.test(typedFrom) ? typedFrom : null;
 		const query = begin === null ? '' : `${href.includes('?') ? '&' : '?'}from=${begin}`;
 		void goto(`${href}${query}`, { keepFocus: true, noScroll: true });
@@ -82,14 +91,16 @@
 <div class="flex flex-col gap-4 lg:h-[calc(100dvh-3.25rem-var(--banners))] lg:min-h-[30rem]">
 	<PageHeader title="Watch">
 		{#snippet sub()}
-			{#if view.prefix.length === 0}
+			{#if view.key !== null}
+				Changes to <KeyName bytes={view.key} wrap />, as they happen
+			{:else if view.prefix.length === 0}
 				Changes to all keys, as they happen
 			{:else}
 				Changes under <KeyName bytes={view.prefix} wrap />, as they happen
 			{/if}
 		{/snippet}
 		{#snippet actions()}
-			<Button icon={Database} href={dataHref({ prefix: view.prefix })}>Keys</Button>
+			<Button icon={Database} href={dataHref(keys)}>Keys</Button>
 			<Button
 				variant={feed.paused ? 'primary' : 'secondary'}
 				icon={feed.paused ? Play : Pause}
@@ -109,9 +120,9 @@
 			}}
 		>
 			<label class="min-w-40 flex-1 text-xs text-ink-3"
-				>Prefix
+				>{view.key === null ? 'Prefix' : 'Key'}
 				<Input
-					bind:value={typedPrefix}
+					bind:value={typedName}
 					mono
 					placeholder="All keys"
 					autocomplete="off"

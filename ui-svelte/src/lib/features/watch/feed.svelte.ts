@@ -1,5 +1,5 @@
 /**
- * The live changes under a prefix.
+ * The live changes of a key, or under a prefix.
  *
  * * Rows are in revision order. At most `ROWS_MAX` are kept, and the dropped ones are counted.
  * * Changes that the server could not deliver are shown as a gap.
@@ -10,6 +10,7 @@ import type { ApiError } from '$lib/api/client';
 import { watch, type Change, type Closable, type Entry } from '$lib/api/kv';
 import { clock } from '$lib/live/clock.svelte';
 import { whileVisible } from '$lib/live/visible';
+import type { Keys } from '$lib/state/permissions';
 import { Rate, Rows } from './rows';
 
 export type FeedRow =
@@ -45,7 +46,7 @@ export class Feed {
 	#painting: ReturnType<typeof setTimeout> | undefined;
 
 	constructor(
-		readonly prefix: Uint8Array,
+		readonly keys: Keys,
 		/** The first revision; null: only new changes. */
 		readonly from: number | null
 	) {
@@ -90,10 +91,9 @@ export class Feed {
 
 	#open(): Closable {
 		this.state = { phase: 'connecting' };
-		const { prefix } = this;
 		const from = this.#last === null ? undefined : this.#last + 1;
 		return watch(
-			{ prefix, from, time: true },
+			{ ...this.keys, from, time: true },
 			{
 				onopen: () => (this.state = { phase: 'live' }),
 				onchange: (revision, changes, _user, time) => this.#changed(revision, changes, time),

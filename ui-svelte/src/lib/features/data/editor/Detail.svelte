@@ -15,7 +15,6 @@
 	import KeyName from '$lib/keys/KeyName.svelte';
 	import { readOnlyReason } from '$lib/keys/read-only';
 	import { watchHref } from '$lib/keys/url';
-	import { session } from '$lib/state/session.svelte';
 	import Banner from '$lib/ui/Banner.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import { copyText } from '$lib/ui/clipboard';
@@ -192,9 +191,7 @@
 				disabledReason={writeReason}
 				onclick={props.onedit}>Edit</Button
 			>
-			{#if session.may('read', { prefix: open.key })}
-				<Button icon={Radio} href={watchHref(open.key)}>Watch</Button>
-			{/if}
+			<Button icon={Radio} href={watchHref({ key: open.key })}>Watch</Button>
 			<Button
 				class="ml-auto"
 				variant="danger"
