@@ -310,7 +310,6 @@ impl Lifecycle {
                 ..config.initial_settings()
             },
             host: self.host.clone(),
-            has_archive: plugins.has_archive(),
         };
         let (replica, changes) = raft::start(parts).await?;
 

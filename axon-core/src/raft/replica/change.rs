@@ -239,7 +239,6 @@ pub(in crate::raft) mod tests {
         let parts = Parts {
             initial_settings: crate::settings::Settings::default(),
             host: crate::raft::peers::host::Host::default(),
-            has_archive: false,
             own_entry: member("one"),
             myself: Myself {
                 cluster_id: ClusterId(1),

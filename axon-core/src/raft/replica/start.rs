@@ -54,8 +54,6 @@ pub(crate) struct Parts {
     /// The settings of the cluster, if this replica creates it.
     pub(crate) initial_settings: Settings,
     pub(crate) host: Host,
-    /// Whether an archiver is going to upload the log.
-    pub(crate) has_archive: bool,
 }
 
 /// Starts a replica from its storage. Also returns the queue of changes of membership, which
@@ -132,17 +130,9 @@ async fn assemble(
     let checkpointer = state.checkpointer();
     let Core { raft, log, peers, clock, events, snapshots } =
         Box::pin(start_core(&parts, state, durable)).await?;
-    let Parts {
-        myself,
-        own_entry,
-        storage,
-        transport,
-        config,
-        initial_settings,
-        host,
-        has_archive,
-    } = parts;
+    let Parts { myself, own_entry, storage, transport, config, initial_settings, host } = parts;
     let starts_alone = election::is_only_voter(&raft, myself.id).await?;
+    let archiving = Archiving::new(initial_settings.archive_expected);
 
     // The paths of writes, linearizable reads and keepalives.
     let leader_client =
@@ -173,7 +163,7 @@ async fn assemble(
         claims: Claims::default(),
         host,
         state_health: StateHealth::default(),
-        archiving: Archiving::new(has_archive),
+        archiving,
         refused_snapshot: Mutex::default(),
         findings: Mutex::default(),
         alerts: Mutex::default(),
