@@ -5,7 +5,7 @@ use crate::Run;
 use axon_testkit::ensure;
 use axon_testkit::harness::cluster::{Cluster, NODES, Setup};
 use axon_testkit::harness::load::{Latencies, Load};
-use axon_testkit::harness::proc::{disk_mib, memory_mib, state_mib};
+use axon_testkit::harness::proc::{disk_mib, memory_mib, open_files_without_clients, state_mib};
 use axon_testkit::harness::{Check, v1};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -22,7 +22,8 @@ const ALL_RUN: Duration = Duration::from_secs(30);
 const SAMPLE_EVERY: Duration = Duration::from_secs(1);
 /// How much more memory the last quarter may take than the third.
 const GROWTH_MIB_MAX: f64 = 24.0;
-const OPEN_FILES_MAX: usize = 256;
+/// Without the connections of the load, which opens one for each put that is due during a stall.
+const OPEN_FILES_MAX: usize = 128;
 /// Retained, active and prepared segments, and entries that wait for a checkpoint.
 const LOG_MIB_MAX: f64 = 512.0;
 
@@ -101,11 +102,10 @@ fn load(cluster: &Cluster, latencies: Arc<Mutex<Latencies>>) -> Load {
 fn sample(cluster: &mut Cluster) -> Check<Sample> {
     let node = &mut cluster.nodes[0];
     let pid = node.pid().ok_or("node1 has exited")?;
-    let files = std::fs::read_dir(format!("/proc/{pid}/fd"));
-    let files = files.map_err(|error| format!("/proc/{pid}/fd: {error}"))?;
+
     Ok(Sample {
         memory_mib: memory_mib(pid)?,
-        open_files: files.count(),
+        open_files: open_files_without_clients(pid, node.port)?,
         log_mib: disk_mib(&node.directory.join("log")),
         state_mib: state_mib(&node.directory),
     })

@@ -2,9 +2,10 @@
 
 use super::Check;
 use crate::ensure;
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// `TMPFS_MAGIC` of statfs(2).
@@ -58,6 +59,43 @@ fn status_mib(pid: u32, label: &str) -> Check<f64> {
 fn memory_of(status: &str, label: &str) -> Option<f64> {
     let line = status.lines().find_map(|line| line.strip_prefix(label))?;
     Some(line.trim().strip_suffix("kB")?.trim().parse::<f64>().ok()? / 1024.0)
+}
+
+/// Counts the open files of a process, without the connections that clients hold to its IPv4
+/// `port`. A connection that only the client has closed counts.
+pub fn open_files_without_clients(pid: u32, port: u16) -> Check<usize> {
+    // Clients connect and disconnect during the count, so list them before and after it.
+    let mut clients = client_sockets(pid, port)?;
+    let path = format!("/proc/{pid}/fd");
+    let descriptors = fs::read_dir(&path).map_err(|error| format!("{path}: {error}"))?;
+    let files: Vec<_> = descriptors.flatten().flat_map(|fd| fs::read_link(fd.path())).collect();
+    clients.extend(client_sockets(pid, port)?);
+
+    Ok(files.iter().filter(|file| !clients.contains(*file)).count())
+}
+
+/// Returns the established connections to the local `port`, as `/proc/PID/fd` names them.
+fn client_sockets(pid: u32, port: u16) -> Check<BTreeSet<PathBuf>> {
+    let path = format!("/proc/{pid}/net/tcp");
+    let table = fs::read_to_string(&path).map_err(|error| format!("{path}: {error}"))?;
+    Ok(client_sockets_of(&table, port))
+}
+
+/// Parses the table of the kernel's `Documentation/networking/proc_net_tcp.rst`.
+fn client_sockets_of(table: &str, port: u16) -> BTreeSet<PathBuf> {
+    const ESTABLISHED: &str = "01";
+    let port = format!(":{port:04X}");
+
+    let mut sockets = BTreeSet::new();
+    for line in table.lines() {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        if let [_, local, _, ESTABLISHED, _, _, _, _, _, inode, ..] = fields[..]
+            && local.ends_with(&port)
+        {
+            sockets.insert(format!("socket:[{inode}]").into());
+        }
+    }
+    sockets
 }
 
 /// Returns the bytes that all processes have written to the block device that holds `path`, if it
@@ -135,6 +173,16 @@ mod tests {
     fn memory_is_in_mib() {
         assert_eq!(memory_of("Name:\taxon\nVmRSS:\t    2048 kB\n", "VmRSS:"), Some(2.0));
         assert_eq!(memory_of("Name:\taxon\n", "VmRSS:"), None);
+    }
+
+    #[test]
+    fn only_established_connections_to_the_port_are_clients() {
+        let table = "sl local_address rem_address st
+            0: 0100007F:2328 00000000:0000 0A 0:0 0:0 0 0 0 11 1
+            1: 0100007F:2328 0100007F:9C40 01 0:0 0:0 0 0 0 12 1
+            2: 0100007F:2328 0100007F:9C41 08 0:0 0:0 0 0 0 13 1
+            3: 0100007F:9C40 0100007F:2328 01 0:0 0:0 0 0 0 14 1";
+        assert_eq!(client_sockets_of(table, 9000), ["socket:[12]".into()].into());
     }
 
     #[test]
