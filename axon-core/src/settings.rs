@@ -7,6 +7,7 @@
 //! seeds those of a new cluster.
 
 use self::Allowed::{AtLeast, Between};
+use crate::access::{Fingerprint, Intent};
 use crate::error::ConfigError;
 use crate::sizes::KEY_BYTES_MAX;
 use crate::types::Limits;
@@ -127,6 +128,14 @@ pub enum Change {
     },
     /// Removes the quota of a prefix, if it has one.
     RemoveQuota(Bytes),
+    /// Refuses all changes with a [`reason`](crate::access::reason), unless the quota of a prefix
+    /// is as `intent` expects. Put it before the change of that quota.
+    CheckQuota {
+        /// The prefix; empty for the whole store.
+        prefix: Bytes,
+        /// What the change of the quota is meant to do.
+        intent: Intent,
+    },
 }
 
 /// The limits for the keys with a prefix. History does not count.
@@ -140,6 +149,14 @@ pub struct Quota {
     pub bytes: Option<u64>,
     /// The most keys; `None` for no limit.
     pub keys: Option<u64>,
+}
+
+impl Fingerprint {
+    /// Returns the fingerprint of a quota's limits.
+    #[must_use]
+    pub fn of_quota(quota: &Quota) -> Self {
+        Self::of(quota)
+    }
 }
 
 /// A quota with its usage.

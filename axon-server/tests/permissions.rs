@@ -198,26 +198,55 @@ async fn the_first_user_ends_open_access() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn adding_a_user_or_a_role_never_changes_one_and_changing_never_adds_one() {
+async fn a_write_of_a_user_a_role_or_a_quota_obeys_its_condition() {
     let guarded = Guarded::start().await;
     let token = format!("Bearer {}", guarded.token("root"));
+    let operator = r#"{"permissions":[{"allow":"admin"},{"allow":"operator"}]}"#;
+    assert_eq!(guarded.call("root", "PUT", "/v1/roles/root", operator).await.status, 200);
 
-    for (kind, body) in [("users", r#"{"roles":[]}"#), ("roles", r#"{"permissions":[]}"#)] {
-        let put = async |name: &str, header: &str, tags: &str| {
-            let path = format!("/v1/{kind}/{name}");
-            let headers = [("authorization", token.as_str()), (header, tags)];
-            guarded.server.client().call_with("PUT", &path, &headers, body.as_bytes()).await
+    let users = [r#"{"roles":[]}"#, r#"{"roles":["reader"]}"#];
+    let roles = [r#"{"permissions":[]}"#, r#"{"permissions":[{"allow":"read"}]}"#];
+    let quotas = [r#"{"keys_max":1}"#, r#"{"bytes_max":1}"#];
+
+    for (kind, path, [old, new]) in [
+        ("users", "/v1/users/new", users),
+        ("roles", "/v1/roles/new", roles),
+        ("quotas", "/v1/quotas?prefix=new", quotas),
+    ] {
+        let send = async |method: &str, condition: (&str, &str), body: &str| {
+            let headers = [("authorization", token.as_str()), condition];
+            guarded.server.client().call_with(method, path, &headers, body.as_bytes()).await
+        };
+        // "new" is the first name in each list.
+        let etag = async || {
+            let list = guarded.call("root", "GET", &format!("/v1/{kind}"), "").await.json();
+            list[kind][0]["etag"].as_str().expect("it is listed with a tag").to_owned()
+        };
+        let race = async |condition: (&str, &str), body: &str| {
+            let put = || send("PUT", condition, body);
+            let (one, other) = tokio::join!(put(), put());
+            [one.status.min(other.status), one.status.max(other.status)]
         };
 
-        put("reader", "if-none-match", "*").await.assert_problem(409, "already_exists");
-        put("reader", "if-match", "\"1\"").await.assert_problem(400, "bad_request");
-        assert_eq!(guarded.call("reader", "GET", "/v1/kv?prefix=a/", "").await.status, 200);
+        // Changing never adds, and adding never changes.
+        send("PUT", ("if-match", "*"), old).await.assert_problem(404, "not_found");
+        assert_eq!(race(("if-none-match", "*"), old).await, [200, 409], "{kind}");
+        let first = etag().await;
+        send("PUT", ("if-none-match", "*"), new).await.assert_problem(409, "already_exists");
+        assert_eq!(etag().await, first);
 
-        put("new", "if-match", "*").await.assert_problem(404, "not_found");
-        let (one, other) =
-            tokio::join!(put("new", "if-none-match", "*"), put("new", "if-none-match", "*"));
-        assert_eq!([one.status.min(other.status), one.status.max(other.status)], [200, 409]);
-        assert_eq!(put("new", "if-match", "*").await.status, 200);
+        // Of two writers who have read the same, only one succeeds.
+        let stale = ("if-match", first.as_str());
+        assert_eq!(race(stale, new).await, [200, 412], "{kind}");
+        let second = etag().await;
+        send("PUT", stale, old).await.assert_problem(412, "precondition_failed");
+        send("DELETE", stale, "").await.assert_problem(412, "precondition_failed");
+        send("PUT", ("if-match", "\"x\""), old).await.assert_problem(400, "bad_request");
+        assert_eq!(etag().await, second);
+
+        assert_eq!(send("PUT", ("if-match", "*"), new).await.status, 200);
+        assert_eq!(send("DELETE", ("if-match", &second), "").await.status, 200);
+        send("PUT", ("if-match", &second), new).await.assert_problem(404, "not_found");
     }
 }
 

@@ -4,7 +4,6 @@ use crate::connection::Axon;
 use crate::failure::{Exit, Failure, Result};
 use crate::terminal::{self, Table, cell};
 use crate::values::{encoded, escaped, timestamp};
-use axon_core::access::Intent;
 use axon_core::wire::kv::time;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
@@ -83,11 +82,11 @@ impl Collection {
     }
 
     /// Creates or changes the user or the role `name`.
-    async fn put(&self, axon: &Axon, name: &str, intent: Intent, body: &Value) -> Result<Value> {
+    async fn put(&self, axon: &Axon, name: &str, verb: Verb, body: &Value) -> Result<Value> {
         let target = format!("/v1/{}s/{}", self.kind, encoded(name));
-        let condition = match intent {
-            Intent::Create => ("if-none-match", "*"),
-            Intent::Change => ("if-match", "*"),
+        let condition = match verb {
+            Verb::Add => ("if-none-match", "*"),
+            Verb::Set => ("if-match", "*"),
         };
 
         let answer = axon.send_with("PUT", &target, &[condition], Some(body)).await;
@@ -109,6 +108,13 @@ impl Collection {
         let answer = axon.send("DELETE", &format!("/v1/{kind}s/{}", encoded(name)), None).await?;
         axon.done(&answer, format_args!("removed {kind} {name}"))
     }
+}
+
+/// Which subcommand writes: `add` never changes what exists, and `set` never creates.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Verb {
+    Add,
+    Set,
 }
 
 /// Manage users
@@ -154,8 +160,8 @@ impl User {
             Self::Ls => {
                 Collection::USERS.print(axon, ["NAME", "PASSWORD", "ROLES"], user_row).await
             }
-            Self::Add(settings) => settings.store(axon, Intent::Create).await,
-            Self::Set(settings) => settings.store(axon, Intent::Change).await,
+            Self::Add(settings) => settings.store(axon, Verb::Add).await,
+            Self::Set(settings) => settings.store(axon, Verb::Set).await,
             Self::Rm { name } => Collection::USERS.remove(axon, &name).await,
         }
     }
@@ -167,7 +173,7 @@ fn user_row(user: &Value) -> [String; 3] {
 }
 
 impl UserSettings {
-    async fn store(mut self, axon: &Axon, intent: Intent) -> Result {
+    async fn store(mut self, axon: &Axon, verb: Verb) -> Result {
         let name = &self.name;
 
         // `--roles ''` removes all roles.
@@ -185,12 +191,12 @@ impl UserSettings {
             body["password"] = Value::Null;
         }
 
-        let answer = Collection::USERS.put(axon, name, intent, &body).await?;
-        let verb = match intent {
-            Intent::Create => "created",
-            Intent::Change => "changed",
+        let answer = Collection::USERS.put(axon, name, verb, &body).await?;
+        let outcome = match verb {
+            Verb::Add => "created",
+            Verb::Set => "changed",
         };
-        axon.done(&answer, format_args!("{verb} user {name}"))
+        axon.done(&answer, format_args!("{outcome} user {name}"))
     }
 }
 
@@ -237,8 +243,8 @@ impl Role {
     pub async fn run(self, axon: &Axon) -> Result {
         match self {
             Self::Ls => Collection::ROLES.print(axon, ["NAME", "PERMISSIONS"], role_row).await,
-            Self::Add(permissions) => permissions.store(axon, Intent::Create).await,
-            Self::Set(permissions) => permissions.store(axon, Intent::Change).await,
+            Self::Add(permissions) => permissions.store(axon, Verb::Add).await,
+            Self::Set(permissions) => permissions.store(axon, Verb::Set).await,
             Self::Rm { name } => Collection::ROLES.remove(axon, &name).await,
         }
     }
@@ -249,12 +255,12 @@ fn role_row(role: &Value) -> [String; 2] {
 }
 
 impl Permissions {
-    async fn store(self, axon: &Axon, intent: Intent) -> Result {
+    async fn store(self, axon: &Axon, verb: Verb) -> Result {
         let name = &self.name;
         let permissions = self.to_json();
 
         let body = json!({ "permissions": permissions });
-        let answer = Collection::ROLES.put(axon, name, intent, &body).await?;
+        let answer = Collection::ROLES.put(axon, name, verb, &body).await?;
 
         let allowed = joined(&permissions, describe_permission);
         axon.done(&answer, format_args!("role {name} allows: {allowed}"))
@@ -323,8 +329,8 @@ impl Token {
                 let headings = ["USER", "NAME", "EXPIRES", "USED"];
                 Collection::tokens(user.as_deref()).print(axon, headings, token_row).await
             }
-            Self::Add(token) => token.create(axon, Intent::Create).await,
-            Self::Set(token) => token.create(axon, Intent::Change).await,
+            Self::Add(token) => token.create(axon, Verb::Add).await,
+            Self::Set(token) => token.create(axon, Verb::Set).await,
             Self::Rm(token) => token.revoke(axon).await,
         }
     }
@@ -337,9 +343,9 @@ fn token_row(token: &Value) -> [String; 4] {
 }
 
 impl NewToken {
-    async fn create(self, axon: &Axon, intent: Intent) -> Result {
+    async fn create(self, axon: &Axon, verb: Verb) -> Result {
         let TokenName { name, user } = self.token;
-        let rotate = intent == Intent::Change;
+        let rotate = verb == Verb::Set;
         let body =
             json!({ "user": user, "name": name, "rotate": rotate, "expires_in_days": self.days });
 

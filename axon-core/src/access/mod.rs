@@ -17,6 +17,7 @@
 mod accounts;
 mod amendment;
 mod author;
+mod intent;
 mod invitations;
 mod needed;
 mod permission;
@@ -26,6 +27,7 @@ pub use accounts::{Account, Accounts};
 pub use amendment::Amendment;
 pub(crate) use author::Denial;
 pub use author::{Author, Authorization};
+pub use intent::{Fingerprint, Intent};
 pub use invitations::{
     INVITATION_LIFETIME, INVITATIONS_MAX, InvitationId, InvitationRecord, OpenInvitation,
 };
@@ -68,12 +70,18 @@ pub mod reason {
     pub const NO_ROLE: &str = "there is no such role";
     /// The token does not exist.
     pub const NO_TOKEN: &str = "there is no such token";
+    /// The quota does not exist.
+    pub const NO_QUOTA: &str = "this prefix has no quota";
     /// The name of a new user is taken.
     pub const USER_EXISTS: &str = "the user exists already";
     /// The name of a new role is taken.
     pub const ROLE_EXISTS: &str = "the role exists already";
     /// The user has a token with the name of the new one.
     pub const TOKEN_EXISTS: &str = "the token exists already";
+    /// The prefix of a new quota has one.
+    pub const QUOTA_EXISTS: &str = "this prefix has a quota already";
+    /// The user, the role or the quota does not have the expected fingerprint.
+    pub const CHANGED: &str = "another change was made in the meantime";
     /// The role to revoke was not granted.
     pub const ROLE_NOT_GRANTED: &str = "the user does not have the role";
     /// The permission to revoke was not granted.
@@ -195,19 +203,10 @@ pub enum Edit {
     Only {
         /// What the edit is meant to do.
         intent: Intent,
-        /// A `SetUser`, a `SetRole` or an `AddToken` with a name.
+        /// An edit that sets or removes a user or a role, or an `AddToken` with a name.
         #[serde(deserialize_with = "crate::runtime::codec::nested")]
         edit: Box<Edit>,
     },
-}
-
-/// What an edit of a user, a role or a named token is meant to do: see [`Edit::Only`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Intent {
-    /// To create it, under a name that is not in use.
-    Create,
-    /// To change or replace the one that has this name.
-    Change,
 }
 
 /// Identifies a part of [`Access`] that is stored in a row of its own. An edit returns the items
@@ -289,16 +288,18 @@ impl Access {
     /// Checks that `edit` would do what `intent` says.
     fn check_intent(&self, intent: Intent, edit: &Edit) -> Result<(), &'static str> {
         match edit {
-            Edit::SetUser { name, .. } => {
-                intent.check(self.users.contains_key(name), reason::USER_EXISTS, reason::NO_USER)
+            Edit::SetUser { name, .. } | Edit::RemoveUser(name) => {
+                let current = self.users.get(name).map(Fingerprint::of_user);
+                intent.check(current, reason::USER_EXISTS, reason::NO_USER)
             }
-            Edit::SetRole { name, .. } => {
-                intent.check(self.roles.contains_key(name), reason::ROLE_EXISTS, reason::NO_ROLE)
+            Edit::SetRole { name, .. } | Edit::RemoveRole(name) => {
+                let current = self.roles.get(name).map(|role| Fingerprint::of_role(role));
+                intent.check(current, reason::ROLE_EXISTS, reason::NO_ROLE)
             }
             Edit::AddToken(NewToken { user, name: name @ Some(_), .. }) => {
                 let mut tokens = self.tokens.values();
-                let exists = tokens.any(|token| token.user == *user && token.name == *name);
-                intent.check(exists, reason::TOKEN_EXISTS, reason::NO_TOKEN)
+                let current = tokens.find(|token| token.user == *user && token.name == *name);
+                intent.check(current.map(Fingerprint::of), reason::TOKEN_EXISTS, reason::NO_TOKEN)
             }
             _ => Err("only an edit of a user, a role or a named token can have an intent"),
         }
@@ -370,22 +371,6 @@ impl Access {
         }
         items.push(Item::Role(role));
         Ok(items)
-    }
-}
-
-impl Intent {
-    /// Checks the intent against whether the name `exists`. Fails with one of the two reasons.
-    fn check(
-        self,
-        exists: bool,
-        if_taken: &'static str,
-        if_absent: &'static str,
-    ) -> Result<(), &'static str> {
-        match self {
-            Self::Create if exists => Err(if_taken),
-            Self::Change if !exists => Err(if_absent),
-            _ => Ok(()),
-        }
     }
 }
 

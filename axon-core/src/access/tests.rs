@@ -320,3 +320,18 @@ proptest! {
         }
     }
 }
+
+/// Replicas that computed different fingerprints would apply the same log differently.
+#[test]
+fn fingerprints_keep_their_values() {
+    let access = administered();
+    let fingerprints = [
+        Fingerprint::of_user(&access.users["root"]),
+        Fingerprint::of_role(&[Permission::Read(KeyRange::prefix("a/")), Permission::Admin]),
+        Fingerprint::of_quota(&crate::settings::Quota { bytes: Some(5), keys: None }),
+    ];
+
+    let expected =
+        [3_096_805_628_118_015_051, 18_015_359_613_236_453_938, 2_157_905_606_728_623_243];
+    assert_eq!(fingerprints, expected.map(Fingerprint));
+}

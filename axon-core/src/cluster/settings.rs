@@ -40,7 +40,8 @@ impl Cluster {
     /// Not cancel safe: if the future is dropped, the changes may still be applied.
     ///
     /// # Errors
-    /// [`Error::Refused`] with the invalid setting; and as [`Store::put`](crate::Store::put).
+    /// [`Error::Refused`] with the invalid setting or the failed check; and as
+    /// [`Store::put`](crate::Store::put).
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {

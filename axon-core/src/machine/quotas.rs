@@ -79,6 +79,11 @@ impl Quotas {
         self.by_prefix.len()
     }
 
+    /// Returns the quota of exactly this prefix, if it has one.
+    pub(super) fn get(&self, prefix: &[u8]) -> Option<&Quota> {
+        self.by_prefix.get(prefix).map(|account| &account.quota)
+    }
+
     /// Returns each quota with its usage, in the order of their prefixes.
     pub fn statuses(&self) -> impl Iterator<Item = QuotaStatus> {
         self.by_prefix.iter().map(|(prefix, account)| QuotaStatus {

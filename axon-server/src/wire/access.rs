@@ -1,9 +1,9 @@
 //! Users, roles and tokens. Times are in Unix milliseconds.
 
 use super::text::{Encoding, decode};
-use crate::wire::key;
+use crate::wire::{etag, key};
 use axon_core::KeyRange;
-use axon_core::access::{self, Permission, TokenDigest};
+use axon_core::access::{self, Fingerprint, Permission, TokenDigest};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -260,6 +260,8 @@ pub struct User<'a> {
     roles: &'a BTreeSet<String>,
     /// Whether the user has a password.
     has_password: bool,
+    /// The value for `If-Match`, with its quotes. It depends on `roles` and `has_password`.
+    etag: String,
 }
 
 impl<'a> Users<'a> {
@@ -270,6 +272,7 @@ impl<'a> Users<'a> {
             name,
             roles: &user.roles,
             has_password: user.password.is_some(),
+            etag: etag(Fingerprint::of_user(user)),
         });
         Self { users: users.collect(), enforced: access.is_enforced() }
     }
@@ -289,6 +292,8 @@ pub struct Role<'a> {
     name: &'a str,
     /// Its permissions.
     permissions: Vec<PermissionDocument<'static>>,
+    /// The value for `If-Match`, with its quotes.
+    etag: String,
 }
 
 impl<'a> Roles<'a> {
@@ -298,6 +303,7 @@ impl<'a> Roles<'a> {
         let roles = access.roles.iter().map(|(name, permissions)| Role {
             name,
             permissions: permissions.iter().map(PermissionDocument::new).collect(),
+            etag: etag(Fingerprint::of_role(permissions)),
         });
         Self { roles: roles.collect() }
     }

@@ -38,6 +38,7 @@ pub use join::{
 };
 pub use simple::{Pair, PutRequest, Success};
 
+use axon_core::access::Fingerprint;
 use bytes::Bytes;
 use problem::{Code, Problem};
 use serde::{Deserialize, Serialize};
@@ -58,6 +59,11 @@ pub fn encode(value: &impl Serialize) -> Bytes {
 /// Appends `value` to `buffer` as JSON.
 pub fn append(buffer: &mut Vec<u8>, value: &impl Serialize) {
     serde_json::to_writer(buffer, value).expect("the types of this module are valid JSON");
+}
+
+/// Returns the entity tag of a user, a role or a quota, as `If-Match` takes it.
+fn etag(fingerprint: Fingerprint) -> String {
+    format!("\"{}\"", fingerprint.0)
 }
 
 /// Parses a body, which must be a JSON object. `expected` shows its shape in the error message.

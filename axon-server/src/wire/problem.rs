@@ -89,7 +89,7 @@ codes! {
     LeaseNotFound = NOT_FOUND, "lease_not_found", "Lease not found";
     /// The id of the new lease is in use. Choose another id, or let the cluster choose.
     LeaseExists = CONFLICT, "lease_exists", "Lease exists";
-    /// A user, a role or a token has this name. Choose another name, or change the existing one.
+    /// The user, role, token or quota exists. Choose another name, or change the existing one.
     AlreadyExists = CONFLICT, "already_exists", "Already exists";
     /// Somebody else holds the lock, or leads. Try again later, or pass a longer `wait`.
     Held = CONFLICT, "held", "Held by another client";
@@ -103,7 +103,7 @@ codes! {
     Overflow = CONFLICT, "overflow", "Overflow";
     /// The requested history was compacted. Read the current state, and continue from its revision.
     Compacted = GONE, "compacted", "Compacted";
-    /// The key does not have the expected revision. Read it again, and decide anew.
+    /// The key, user, role or quota is not as the request expects. Read it again, and decide anew.
     PreconditionFailed = PRECONDITION_FAILED, "precondition_failed", "Precondition failed";
     /// The body, a key, a value or a list is too large, or a write costs too much. Split it.
     TooLarge = PAYLOAD_TOO_LARGE, "too_large", "Too large";

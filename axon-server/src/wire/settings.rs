@@ -1,6 +1,8 @@
 //! The settings and the quotas of the cluster.
 
+use super::etag;
 use super::text::{Encoding, Text};
+use axon_core::access::Fingerprint;
 use axon_core::settings::{self, Change, QuotaStatus};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -118,6 +120,8 @@ pub struct Quota<'a> {
     /// Whether the keys that are older than the quota are still being counted, so that the usage is
     /// too low.
     pub counting: bool,
+    /// The value for `If-Match`, with its quotes. It depends on the limits, not on the usage.
+    pub etag: String,
 }
 
 impl<'a> From<&'a QuotaStatus> for Quota<'a> {
@@ -133,6 +137,7 @@ impl<'a> From<&'a QuotaStatus> for Quota<'a> {
             share: status.share(),
             nearly_full: status.is_nearly_full(),
             counting: status.is_counting,
+            etag: etag(Fingerprint::of_quota(&status.quota)),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Changes the settings and the quotas of the cluster.
 
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse};
+use crate::access::{Fingerprint, reason};
 use crate::error::check_len;
 use crate::machine::abort::Result;
 use crate::machine::{Context, settings};
@@ -9,7 +10,7 @@ use crate::txn::at_most;
 use crate::types::Limits;
 use serde::{Deserialize, Serialize};
 
-/// Applies all changes, or none if the result is invalid. It makes no revision.
+/// Applies all changes, or none if a check fails or the result is invalid. It makes no revision.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeSettings {
     /// The changes, in order.
@@ -28,7 +29,9 @@ impl ReplicatedCommand for ChangeSettings {
         for change in &self.changes {
             match change {
                 Change::Name(name) => check_len("name", name.len(), NAME_BYTES_MAX)?,
-                Change::SetQuota { prefix, .. } | Change::RemoveQuota(prefix) => {
+                Change::SetQuota { prefix, .. }
+                | Change::RemoveQuota(prefix)
+                | Change::CheckQuota { prefix, .. } => {
                     check_len("prefix", prefix.len(), PREFIX_BYTES_MAX)?;
                 }
                 _ => {}
@@ -54,6 +57,13 @@ impl ReplicatedCommand for ChangeSettings {
                 Change::ArchiveExpected(is_expected) => changed.archive_expected = is_expected,
                 Change::SetQuota { prefix, quota } => quotas.set(&prefix, quota),
                 Change::RemoveQuota(prefix) => quotas.remove(&prefix),
+                Change::CheckQuota { prefix, intent } => {
+                    let current = quotas.get(&prefix).map(Fingerprint::of_quota);
+                    let checked = intent.check(current, reason::QUOTA_EXISTS, reason::NO_QUOTA);
+                    if let Err(reason) = checked {
+                        return Ok(Outcome::Refused(reason.into()).into());
+                    }
+                }
             }
         }
 

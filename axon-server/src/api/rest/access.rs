@@ -4,7 +4,7 @@
 //! mistake. In etcd's API that is a separate step.
 
 use super::conditions;
-use super::openapi::responses::{QUORUM, REPLICA, WRITE, problems};
+use super::openapi::responses::{INTENT, QUORUM, REPLICA, WRITE, problems};
 use super::params::Params;
 use super::{Answer, Request, json, path_parameter, receive_json, require_json};
 use crate::service::Call;
@@ -32,6 +32,7 @@ problems! {
     ListProblems = REPLICA, QUORUM;
     EditProblems = [Code::NotFound, Code::TooLarge, Code::UnsupportedMediaType], WRITE, QUORUM;
     PutProblems = [Code::AlreadyExists, Code::NotFound, Code::TooLarge, Code::UnsupportedMediaType], WRITE, QUORUM;
+    ConditionalProblems = [Code::TooLarge, Code::UnsupportedMediaType], INTENT, WRITE, QUORUM;
     LoginProblems = [Code::TooLarge, Code::UnsupportedMediaType], WRITE, QUORUM;
 }
 
@@ -54,10 +55,10 @@ pub(crate) async fn users(call: Arc<Call>, _: Request) -> Answer {
     params(
         ("name" = String, Path, description = "Up to 64 letters, digits, `-`, `_`, `.` and `@`."),
         ("If-None-Match" = Option<String>, Header, description = "`*`: fails with `already_exists` if the user exists."),
-        ("If-Match" = Option<String>, Header, description = "`*`: fails with `not_found` unless the user exists."),
+        ("If-Match" = Option<String>, Header, description = "The `etag` that the user must have, or `*` if it must exist."),
     ),
     request_body = UserRequest,
-    responses((status = 200, description = "The user exists.", body = Success), PutProblems),
+    responses((status = 200, description = "The user exists.", body = Success), ConditionalProblems),
 )]
 pub(crate) async fn put_user(call: Arc<Call>, request: Request) -> Answer {
     let name = path_name(&call, &request)?;
@@ -81,12 +82,16 @@ pub(crate) async fn put_user(call: Arc<Call>, request: Request) -> Answer {
 /// checked.
 #[utoipa::path(
     delete, path = "/v1/users/{name}", tag = "access", operation_id = "delete_user",
-    params(("name" = String, Path, description = "The name of the user.")),
-    responses((status = 200, description = "The user is removed.", body = Success), EditProblems),
+    params(
+        ("name" = String, Path, description = "The name of the user."),
+        ("If-Match" = Option<String>, Header, description = "The `etag` that the user must have, or `*` if it must exist."),
+    ),
+    responses((status = 200, description = "The user is removed.", body = Success), ConditionalProblems),
 )]
 pub(crate) async fn delete_user(call: Arc<Call>, request: Request) -> Answer {
     let name = path_name(&call, &request)?;
-    apply(&call, Edit::RemoveUser(name)).await
+    let intent = conditions::intent(request.headers())?;
+    apply_with(&call, intent, Edit::RemoveUser(name)).await
 }
 
 /// Lists the roles with their permissions.
@@ -104,10 +109,10 @@ pub(crate) async fn roles(call: Arc<Call>, _: Request) -> Answer {
     params(
         ("name" = String, Path, description = "Up to 64 letters, digits, `-`, `_`, `.` and `@`."),
         ("If-None-Match" = Option<String>, Header, description = "`*`: fails with `already_exists` if the role exists."),
-        ("If-Match" = Option<String>, Header, description = "`*`: fails with `not_found` unless the role exists."),
+        ("If-Match" = Option<String>, Header, description = "The `etag` that the role must have, or `*` if it must exist."),
     ),
     request_body = RoleRequest<'_>,
-    responses((status = 200, description = "The role exists.", body = Success), PutProblems),
+    responses((status = 200, description = "The role exists.", body = Success), ConditionalProblems),
 )]
 pub(crate) async fn put_role(call: Arc<Call>, request: Request) -> Answer {
     let name = path_name(&call, &request)?;
@@ -133,12 +138,16 @@ pub(crate) async fn put_role(call: Arc<Call>, request: Request) -> Answer {
 /// Removes a role, also from its users.
 #[utoipa::path(
     delete, path = "/v1/roles/{name}", tag = "access", operation_id = "delete_role",
-    params(("name" = String, Path, description = "The name of the role.")),
-    responses((status = 200, description = "The role is removed.", body = Success), EditProblems),
+    params(
+        ("name" = String, Path, description = "The name of the role."),
+        ("If-Match" = Option<String>, Header, description = "The `etag` that the role must have, or `*` if it must exist."),
+    ),
+    responses((status = 200, description = "The role is removed.", body = Success), ConditionalProblems),
 )]
 pub(crate) async fn delete_role(call: Arc<Call>, request: Request) -> Answer {
     let name = path_name(&call, &request)?;
-    apply(&call, Edit::RemoveRole(name)).await
+    let intent = conditions::intent(request.headers())?;
+    apply_with(&call, intent, Edit::RemoveRole(name)).await
 }
 
 /// Lists the tokens of the caller. An administrator can list those of others.

@@ -1,7 +1,8 @@
 //! Request headers that change the response: entity tags, `Idempotency-Key` and `Accept`.
 //!
 //! The entity tag of a key is the revision of its last change, in quotes. It is the same in every
-//! media type, so a tag from one representation works in a write of the other.
+//! media type, so a tag from one representation works in a write of the other. That of a user,
+//! a role or a quota is its fingerprint.
 //!
 //! Reads support all conditions of RFC 9110. A write compares one revision of one key, so it
 //! supports `If-Match` with one tag or `*`, and `If-None-Match: *`. Any other condition is
@@ -9,7 +10,7 @@
 
 use super::params::parse_digits;
 use crate::wire::problem::Problem;
-use axon_core::access::Intent;
+use axon_core::access::{Fingerprint, Intent};
 use axon_core::limits::IDEMPOTENCY_KEY_BYTES_MAX;
 use axon_core::{Compare, Relation, Revision, Store};
 use axum::http::header::{ACCEPT, IF_MATCH, IF_NONE_MATCH};
@@ -194,33 +195,36 @@ pub(crate) fn compare_of_write(
         WriteCondition::Tagged(tags) => {
             let reason =
                 "must be `*` or one entity tag on a write: a quoted revision, as in `ETag`";
-            let revision = revision(&tags).ok_or_else(|| invalid(&IF_MATCH, reason))?;
-            Compare::mod_revision(key.clone(), Relation::Equal, revision)
+            let revision = number(&tags).ok_or_else(|| invalid(&IF_MATCH, reason))?;
+            Compare::mod_revision(key.clone(), Relation::Equal, Revision(revision))
         }
     };
     Ok(Some(compare))
 }
 
-/// Returns what the write of a user or a role is restricted to, if anything. These have no entity
-/// tags, so only `*` can match.
+/// Returns what the write of a user, a role or a quota is restricted to, if anything.
 pub(crate) fn intent(headers: &HeaderMap) -> Result<Option<Intent>, Problem> {
     match WriteCondition::parse(headers)? {
         None => Ok(None),
         Some(WriteCondition::Absent) => Ok(Some(Intent::Create)),
         Some(WriteCondition::Present) => Ok(Some(Intent::Change)),
-        Some(WriteCondition::Tagged(_)) => Err(invalid(&IF_MATCH, "must be `*` on this route")),
+        Some(WriteCondition::Tagged(tags)) => {
+            let reason = "must be `*` or one entity tag: the `etag` in the list, with its quotes";
+            let fingerprint = number(&tags).ok_or_else(|| invalid(&IF_MATCH, reason))?;
+            Ok(Some(Intent::ChangeFrom(Fingerprint(fingerprint))))
+        }
     }
 }
 
-/// Returns the revision in `tags`, if they are a single tag that [`etag`] can return.
-fn revision(tags: &[Tag]) -> Option<Revision> {
+/// Returns the number in `tags`, if they are a single tag of the form that this server returns.
+fn number(tags: &[Tag]) -> Option<u64> {
     let [Tag { is_weak: false, opaque }] = tags else { return None };
 
     // This also rejects 0, which a compare would take for an absent key.
     if opaque.starts_with(b"0") {
         return None;
     }
-    parse_digits(opaque).map(Revision)
+    parse_digits(opaque)
 }
 
 /// Rejects conditions on a route that does not support them.

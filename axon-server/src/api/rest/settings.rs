@@ -1,6 +1,7 @@
 //! The settings and the quotas of the cluster.
 
-use super::openapi::responses::{BODY, QUORUM, REPLICA, WRITE, problems};
+use super::conditions;
+use super::openapi::responses::{BODY, INTENT, QUORUM, REPLICA, WRITE, problems};
 use super::params::{Params, invalid};
 use super::{Answer, Request, json, receive_json};
 use crate::service::Call;
@@ -8,7 +9,7 @@ use crate::wire::problem::{Code, Problem};
 use crate::wire::settings::{QuotaRequest, Quotas, Settings, SettingsChange};
 use crate::wire::{self, Success};
 use axon_core::KeyRange;
-use axon_core::access::Permission;
+use axon_core::access::{Intent, Permission};
 use axon_core::settings::{Change, Quota, QuotaStatus};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -18,7 +19,8 @@ const BODY_BYTES_MAX: usize = 4 << 10;
 problems! {
     ReadProblems = REPLICA;
     ChangeProblems = BODY, WRITE, QUORUM;
-    RemoveProblems = [Code::NotFound, Code::TooLarge], WRITE, QUORUM;
+    PutProblems = BODY, INTENT, WRITE, QUORUM;
+    RemoveProblems = [Code::TooLarge], INTENT, WRITE, QUORUM;
 }
 
 /// Returns the settings of the cluster. Without a quorum, returns those that this node knows.
@@ -77,26 +79,40 @@ pub(crate) async fn quotas(call: Arc<Call>, _: Request) -> Answer {
 /// always pass. The quota may be lower than what is stored already.
 #[utoipa::path(
     put, path = "/v1/quotas", tag = "cluster", operation_id = "put_quota",
-    params(("prefix" = String, Query, description = "The prefix; empty for the whole store.", example = "shop/")),
+    params(
+        ("prefix" = String, Query, description = "The prefix; empty for the whole store.", example = "shop/"),
+        ("If-None-Match" = Option<String>, Header, description = "`*`: fails with `already_exists` if the quota exists."),
+        ("If-Match" = Option<String>, Header, description = "The `etag` that the quota must have, or `*` if it must exist."),
+    ),
     request_body(content = QuotaRequest, example = json!({"bytes_max": 1_073_741_824})),
-    responses((status = 200, description = "The quota exists.", body = Success), ChangeProblems),
+    responses((status = 200, description = "The quota exists.", body = Success), PutProblems),
 )]
 pub(crate) async fn put_quota(call: Arc<Call>, request: Request) -> Answer {
     let prefix = prefix(&request)?;
+    let intent = conditions::intent(request.headers())?;
     let expected = r#"{"bytes_max":1000,"keys_max":10}"#;
     let parse = |body: &[u8]| wire::parse_object(body, expected);
     let limits: QuotaRequest = receive_json(&call, request, BODY_BYTES_MAX, parse).await?;
     call.set_audit_object(format!("prefix={} {}", prefix.escape_ascii(), describe(&limits)));
 
+    let mut changes = Vec::new();
+    if let Some(intent) = intent {
+        changes.push(Change::CheckQuota { prefix: prefix.clone(), intent });
+    }
     let quota = Quota { bytes: limits.bytes_max, keys: limits.keys_max };
-    call.change_settings(vec![Change::SetQuota { prefix, quota }]).await?;
+    changes.push(Change::SetQuota { prefix, quota });
+
+    call.change_settings(changes).await?;
     Ok(json(&Success::PLAIN))
 }
 
 /// Removes the quota of a prefix.
 #[utoipa::path(
     delete, path = "/v1/quotas", tag = "cluster", operation_id = "delete_quota",
-    params(("prefix" = String, Query, description = "The prefix; empty for the whole store.", example = "shop/")),
+    params(
+        ("prefix" = String, Query, description = "The prefix; empty for the whole store.", example = "shop/"),
+        ("If-Match" = Option<String>, Header, description = "The `etag` that the quota must have, or `*` if it must exist."),
+    ),
     responses((status = 200, description = "The quota is removed.", body = Success), RemoveProblems),
 )]
 pub(crate) async fn delete_quota(call: Arc<Call>, request: Request) -> Answer {
@@ -104,12 +120,10 @@ pub(crate) async fn delete_quota(call: Arc<Call>, request: Request) -> Answer {
     call.set_audit_object(format!("prefix={}", prefix.escape_ascii()));
 
     // An unknown prefix is an error, or a mistyped one would leave its quota in place, unnoticed.
-    call.read_barrier().await?;
-    if !call.cluster.quotas()?.iter().any(|status| status.prefix == prefix) {
-        return Err(Problem::new(Code::NotFound, "this prefix has no quota"));
-    }
+    let intent = conditions::intent(request.headers())?.unwrap_or(Intent::Change);
+    let check = Change::CheckQuota { prefix: prefix.clone(), intent };
 
-    call.change_settings(vec![Change::RemoveQuota(prefix)]).await?;
+    call.change_settings(vec![check, Change::RemoveQuota(prefix)]).await?;
     Ok(json(&Success::PLAIN))
 }
 

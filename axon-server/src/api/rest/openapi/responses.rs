@@ -55,6 +55,9 @@ pub(crate) const WRITE: &[Code] = &[
 /// Errors of requests with an idempotency key.
 pub(crate) const IDEMPOTENT: &[Code] = &[Code::IdempotencyMismatch];
 
+/// Errors of a conditional write of a user, a role or a quota.
+pub(crate) const INTENT: &[Code] = &[Code::AlreadyExists, Code::NotFound, Code::PreconditionFailed];
+
 /// Declares types that stand for the error responses of an operation.
 ///
 /// Each line is `Name = codes, ...;`, where `codes` is an array of [`Code`]s or a list of this

@@ -1,0 +1,67 @@
+//! Conditions for a change of a user, a role, a token or a quota.
+//!
+//! They are checked when the change is applied, so no other change can come between.
+
+use super::{Permission, User, reason};
+use crate::runtime::codec;
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+/// What a change is meant to do: see [`Edit::Only`](super::Edit::Only) and
+/// [`Change::CheckQuota`](crate::settings::Change::CheckQuota).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Intent {
+    /// To create something, under a name that is not in use.
+    Create,
+    /// To change or remove what has this name.
+    Change,
+    /// Like `Change`, but only if it is still as the caller has read it. Otherwise the change fails
+    /// with [`reason::CHANGED`].
+    ChangeFrom(Fingerprint),
+}
+
+/// A hash of the content of a user, a role or a quota, which have no revisions.
+///
+/// Equal content has the same fingerprint on every replica, and after a restore.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fingerprint(pub u64);
+
+impl Intent {
+    /// Checks the intent against the `current` content, which is `None` if the name is not in use.
+    /// Fails with one of the two reasons, or with [`reason::CHANGED`].
+    pub(crate) fn check(
+        self,
+        current: Option<Fingerprint>,
+        if_taken: &'static str,
+        if_absent: &'static str,
+    ) -> Result<(), &'static str> {
+        match (self, current) {
+            (Self::Create, Some(_)) => Err(if_taken),
+            (Self::Change | Self::ChangeFrom(_), None) => Err(if_absent),
+            (Self::ChangeFrom(read), Some(current)) if read != current => Err(reason::CHANGED),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Fingerprint {
+    /// Returns the fingerprint of a role with these permissions.
+    #[must_use]
+    pub fn of_role(permissions: &[Permission]) -> Self {
+        Self::of(&permissions)
+    }
+
+    /// Returns the fingerprint of a user's roles, and of whether the user has a password. It
+    /// reveals nothing about the password, and signing in or out does not change it.
+    #[must_use]
+    pub fn of_user(user: &User) -> Self {
+        Self::of(&(&user.roles, user.password.is_some()))
+    }
+
+    /// Replicas compare fingerprints while they apply the log, so this is part of its format.
+    pub(crate) fn of(content: &impl Serialize) -> Self {
+        let mut encoded = Vec::new();
+        codec::encode_into(content, &mut encoded);
+        Self(xxh3_64(&encoded))
+    }
+}
