@@ -7,7 +7,8 @@ import { PASSWORD, signIn } from './sign-in';
 test.describe('an operator', () => {
 	test.use({ clusterOptions: { nodes: 1 } });
 
-	test('adds, changes and removes a quota', async ({ page, cluster }) => {
+	test('adds, changes and removes a quota', async ({ page, cluster, checks }) => {
+		for (const status of [409, 412]) checks.expectStatus(status, /quotas/);
 		for (const name of ['a', 'b', 'c', 'd']) await cluster.put(`shop/${name}`, '1');
 		await page.goto('/usage');
 		const card = page.getByRole('region', { name: 'Quotas' });
@@ -25,7 +26,7 @@ test.describe('an operator', () => {
 		await expect(card).toContainText('Nearly full');
 
 		await add('6');
-		await expect(dialog).toContainText('There is a quota for shop/ already');
+		await expect(dialog).toContainText('This prefix has a quota already');
 		await dialog.getByRole('button', { name: 'Cancel' }).click();
 
 		await card.getByRole('button', { name: 'Edit the quota of shop/' }).click();
@@ -34,6 +35,13 @@ test.describe('an operator', () => {
 		await dialog.getByRole('button', { name: 'Save' }).click();
 		await expect(card).toContainText('28 B of 1,048,577 B, 4 of 100 keys');
 		await expect(card).not.toContainText('Nearly full');
+
+		await card.getByRole('button', { name: 'Edit the quota of shop/' }).click();
+		await cluster.json('PUT', '/v1/quotas?prefix=shop/', { keys_max: 50 });
+		await dialog.getByRole('button', { name: 'Save' }).click();
+		await expect(dialog).toContainText('The quota has changed since you opened it');
+		await dialog.getByRole('button', { name: 'Cancel' }).click();
+		await expect(card).toContainText('4 of 50 keys');
 
 		await card.getByRole('button', { name: 'Remove the quota of shop/' }).click();
 		await dialog.getByRole('button', { name: 'Remove quota' }).click();

@@ -1,6 +1,7 @@
 // Users, roles and tokens of the cluster. Times are in milliseconds since 1970.
 
 import { request } from './client';
+import { condition, type Replaced } from './condition';
 import type { Encoding } from './types';
 
 export type Permission = {
@@ -19,8 +20,8 @@ export type Me = {
 	permissions: Permission[];
 	cluster: { id: string; name: string | null };
 };
-export type User = { name: string; roles: string[]; has_password: boolean };
-export type Role = { name: string; permissions: Permission[] };
+export type User = { name: string; roles: string[]; has_password: boolean; etag: string };
+export type Role = { name: string; permissions: Permission[]; etag: string };
 export type Token = {
 	user: string;
 	name: string | null;
@@ -35,19 +36,14 @@ export type NewInvitation = NewToken & { id: string };
 
 const named = (kind: 'users' | 'roles', name: string) => `/v1/${kind}/${encodeURIComponent(name)}`;
 
-/** A write either creates a user or a role, or changes one. It never does the other instead. */
-export type Intent = 'create' | 'change';
-
-const CONDITIONS = { create: { 'if-none-match': '*' }, change: { 'if-match': '*' } };
-
 /** `enforced` is false while permissions are off, as before `etcdctl auth enable`. */
 export const listUsers = () => request<{ users: User[]; enforced?: boolean }>('GET', '/v1/users');
 
 export const putUser = (
-	intent: Intent,
+	replaced: Replaced,
 	name: string,
 	change: { password?: string; roles?: string[] }
-) => request<unknown>('PUT', named('users', name), { json: change, headers: CONDITIONS[intent] });
+) => request<unknown>('PUT', named('users', name), { json: change, headers: condition(replaced) });
 
 /** Ends all sessions of the user who is signed in, and returns a new one. */
 export const changePassword = (current: string, password: string) =>
@@ -61,10 +57,10 @@ export const deleteUser = (name: string) => request<unknown>('DELETE', named('us
 
 export const listRoles = async () => (await request<{ roles: Role[] }>('GET', '/v1/roles')).roles;
 
-export const putRole = (intent: Intent, name: string, permissions: Permission[]) =>
+export const putRole = (replaced: Replaced, name: string, permissions: Permission[]) =>
 	request<unknown>('PUT', named('roles', name), {
 		json: { permissions },
-		headers: CONDITIONS[intent]
+		headers: condition(replaced)
 	});
 
 export const deleteRole = (name: string) => request<unknown>('DELETE', named('roles', name));

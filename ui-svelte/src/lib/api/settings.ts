@@ -2,6 +2,7 @@
 
 import { decodeText } from './base64';
 import { request } from './client';
+import { condition, type Replaced } from './condition';
 import type { Encoding } from './types';
 
 export interface Settings {
@@ -37,6 +38,7 @@ export interface Quota extends QuotaLimits {
 	nearly_full: boolean;
 	/** Existing keys are still being counted, so the usage is too low. */
 	counting: boolean;
+	etag: string;
 }
 
 interface WireQuota extends Omit<Quota, 'prefix'> {
@@ -54,8 +56,12 @@ export async function listQuotas(signal?: AbortSignal): Promise<Quota[]> {
 }
 
 /** Creates or replaces the quota of a prefix. */
-export const putQuota = (prefix: Uint8Array, limits: QuotaLimits) =>
-	request<unknown>('PUT', '/v1/quotas', { query: { prefix }, json: limits });
+export const putQuota = (replaced: Replaced, prefix: Uint8Array, limits: QuotaLimits) =>
+	request<unknown>('PUT', '/v1/quotas', {
+		query: { prefix },
+		json: limits,
+		headers: condition(replaced)
+	});
 
 export const deleteQuota = (prefix: Uint8Array) =>
 	request<unknown>('DELETE', '/v1/quotas', { query: { prefix } });

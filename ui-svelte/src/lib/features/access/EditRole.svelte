@@ -2,12 +2,11 @@
 <script lang="ts">
 	import { putRole, type Role } from '$lib/api/access';
 	import { ApiError } from '$lib/api/client';
-	import { isUnknown } from '$lib/api/problem';
 	import Button from '$lib/ui/Button.svelte';
 	import Dialog from '$lib/ui/Dialog.svelte';
-	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
 	import Field from '$lib/ui/Field.svelte';
 	import Input from '$lib/ui/Input.svelte';
+	import NotSaved from '$lib/ui/NotSaved.svelte';
 	import { parseLines, toLine } from './permissions';
 
 	type Props = {
@@ -38,13 +37,13 @@
 		busy = true;
 		rejected = null;
 		try {
-			await putRole(role ? 'change' : 'create', name, permissions);
+			await putRole(role, name, permissions);
 			onchange();
 			open = false;
 		} catch (failure) {
 			if (!(failure instanceof ApiError)) throw failure;
 			rejected = failure;
-			// Somebody else may have added or removed it.
+			// Somebody else may have added, changed or removed it.
 			onchange();
 		} finally {
 			busy = false;
@@ -81,10 +80,7 @@
 			</p>
 			<p class="mt-1 text-xs text-crit" aria-live="polite">{invalid ?? ''}</p>
 		</div>
-		{#if rejected}<ErrorBanner
-				error={rejected}
-				what="The role {isUnknown(rejected) ? 'may have been' : 'was not'} saved"
-			/>{/if}
+		{#if rejected}<NotSaved error={rejected} kind="role" />{/if}
 	</form>
 	{#snippet footer()}
 		<Button variant="ghost" onclick={() => (open = false)}>Cancel</Button>

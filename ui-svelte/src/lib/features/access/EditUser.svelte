@@ -2,13 +2,13 @@
 <script lang="ts">
 	import { putUser, type Role, type User } from '$lib/api/access';
 	import { ApiError } from '$lib/api/client';
-	import { isUnknown } from '$lib/api/problem';
+	import { ANY } from '$lib/api/condition';
 	import Button from '$lib/ui/Button.svelte';
 	import Checkbox from '$lib/ui/Checkbox.svelte';
 	import Dialog from '$lib/ui/Dialog.svelte';
-	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
 	import Field from '$lib/ui/Field.svelte';
 	import Input from '$lib/ui/Input.svelte';
+	import NotSaved from '$lib/ui/NotSaved.svelte';
 
 	type Props = {
 		/** The user to change; null: a new one. */
@@ -39,7 +39,7 @@
 		error = null;
 		try {
 			// Only what was edited is sent: somebody else may have changed the rest meanwhile.
-			await putUser(user ? 'change' : 'create', name, {
+			await putUser(hasNewRoles ? user : ANY, name, {
 				...(hasNewRoles ? { roles: chosen } : {}),
 				...(password === '' ? {} : { password })
 			});
@@ -48,7 +48,7 @@
 		} catch (failure) {
 			if (!(failure instanceof ApiError)) throw failure;
 			error = failure;
-			// Somebody else may have added or removed it.
+			// Somebody else may have added, changed or removed it.
 			onchange();
 		} finally {
 			busy = false;
@@ -96,10 +96,7 @@
 				<p class="text-sm text-ink-2">There are no roles yet.</p>
 			{/each}
 		</fieldset>
-		{#if error}<ErrorBanner
-				{error}
-				what="The user {isUnknown(error) ? 'may have been' : 'was not'} saved"
-			/>{/if}
+		{#if error}<NotSaved {error} kind="user" />{/if}
 	</form>
 	{#snippet footer()}
 		<Button variant="ghost" onclick={() => (open = false)}>Cancel</Button>

@@ -1,27 +1,26 @@
 <!-- Creates or changes a quota. -->
 <script lang="ts">
-	import { isUnknown } from '$lib/api/problem';
-	import { listQuotas, putQuota, type Quota } from '$lib/api/settings';
+	import { putQuota, type Quota } from '$lib/api/settings';
 	import { COUNT, SIZE, type Notation } from '$lib/format/exact';
 	import { toBytes } from '$lib/format/key';
-	import { equal } from '$lib/keys/range';
 	import { live } from '$lib/live/cluster.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Checkbox from '$lib/ui/Checkbox.svelte';
 	import Dialog from '$lib/ui/Dialog.svelte';
-	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
 	import Field from '$lib/ui/Field.svelte';
 	import Input from '$lib/ui/Input.svelte';
+	import NotSaved from '$lib/ui/NotSaved.svelte';
 	import { scopeOf } from './quotas';
 
 	type Props = {
 		/** The quota to change; null: a new one. */
 		quota: Quota | null;
-		onsaved: () => void;
+		/** Called when the list may be out of date. */
+		onchange: () => void;
 		onclose: () => void;
 	};
 
-	let { quota, onsaved, onclose }: Props = $props();
+	let { quota, onchange, onclose }: Props = $props();
 
 	const form = $props.id();
 	let open = $state(true);
@@ -34,12 +33,9 @@
 	let typedKeys = $state(limitText(quota?.keys_max ?? null, COUNT));
 	let busy = $state(false);
 	let errors = $state.raw<{ size?: string | null; keys?: string | null }>({});
-	/** The prefix that was to be added, but has a quota already. */
-	let taken = $state.raw<Uint8Array | null>(null);
 	let failure = $state.raw<unknown>(null);
 
 	const prefix = $derived(quota?.prefix ?? toBytes(isWholeStore ? '' : typedPrefix));
-	const isTaken = $derived(taken !== null && equal(taken, prefix));
 	const reason = $derived.by(() => {
 		const needsPrefix = quota === null && !isWholeStore;
 		if (needsPrefix && typedPrefix === '') return 'Enter a prefix';
@@ -60,21 +56,16 @@
 		failure = null;
 		if (errors.size || errors.keys) return;
 
-		const target = prefix;
 		const limits = { bytes_max: SIZE.parse(typedSize), keys_max: COUNT.parse(typedKeys) };
 		busy = true;
 		try {
-			// The server would replace an existing quota.
-			if (quota === null && (await listQuotas()).some((other) => equal(other.prefix, target))) {
-				taken = target;
-				return;
-			}
-
-			await putQuota(target, limits);
-			onsaved();
+			await putQuota(quota, prefix, limits);
+			onchange();
 			open = false;
 		} catch (error) {
 			failure = error;
+			// Somebody else may have added, changed or removed it.
+			onchange();
 		} finally {
 			busy = false;
 		}
@@ -97,10 +88,7 @@
 	>
 		{#if quota === null}
 			<div class="space-y-2">
-				<Field
-					label="Prefix"
-					error={isTaken ? `There is a quota for ${scopeOf(prefix)} already. Edit that one.` : null}
-				>
+				<Field label="Prefix">
 					<Input
 						bind:value={typedPrefix}
 						mono
@@ -127,12 +115,7 @@
 				/>
 			</Field>
 		</div>
-		{#if failure !== null}
-			<ErrorBanner
-				error={failure}
-				what={isUnknown(failure) ? 'The quota may have been saved' : 'Not saved'}
-			/>
-		{/if}
+		{#if failure !== null}<NotSaved error={failure} kind="quota" />{/if}
 	</form>
 	{#snippet footer()}
 		<Button variant="ghost" onclick={() => (open = false)}>Cancel</Button>

@@ -77,7 +77,7 @@
 </Card>
 
 {#if edited !== undefined}
-	<EditQuota quota={edited} onsaved={load} onclose={() => (edited = undefined)} />
+	<EditQuota quota={edited} onchange={load} onclose={() => (edited = undefined)} />
 {/if}
 {#if removed !== null}
 	<RemoveQuota prefix={removed.prefix} onremoved={load} onclose={() => (removed = null)} />

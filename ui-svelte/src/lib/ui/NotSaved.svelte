@@ -1,0 +1,16 @@
+<script lang="ts">
+	// Why the dialog of a user, a role or a quota could not save.
+	import { isConflict, isUnknown } from '$lib/api/problem';
+	import Banner from './Banner.svelte';
+	import ErrorBanner from './ErrorBanner.svelte';
+
+	let { error, kind }: { error: unknown; kind: 'user' | 'role' | 'quota' } = $props();
+</script>
+
+{#if isConflict(error)}
+	<Banner tone="crit" title="The {kind} has changed since you opened it" role="alert" inline>
+		Nothing was overwritten. Cancel, and open the {kind} again to edit the current version.
+	</Banner>
+{:else}
+	<ErrorBanner {error} what="The {kind} {isUnknown(error) ? 'may have been' : 'was not'} saved" />
+{/if}
