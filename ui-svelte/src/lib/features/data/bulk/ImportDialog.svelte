@@ -29,7 +29,7 @@
 		if (live.canWrite.reason !== null) return live.canWrite.reason;
 		if (job === null) return 'Choose a file first';
 		if (!isChecked) return 'The file has not passed the check';
-		return job.plan.written === job.plan.unchanged ? 'Nothing would change' : null;
+		return null;
 	});
 
 	function take(files: FileList | null) {
