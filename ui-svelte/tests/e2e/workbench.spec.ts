@@ -336,6 +336,26 @@ test('production and staging stay apart wherever their keys are shortened', asyn
 	await cluster.json('DELETE', `/v1/leases/${id}`);
 });
 
+test('keys that differ inside a long segment stay apart', async ({ page, cluster }) => {
+	const { revision } = await cluster.json<{ revision: number }>('GET', '/v1/revision');
+	for (const region of ['eu', 'us']) {
+		await cluster.put(
+			`region/production-${region}-west/checkout-service/feature-flags/new-basket`,
+			'1'
+		);
+	}
+
+	await page.setViewportSize({ width: 390, height: 800 });
+	for (const path of ['?prefix=region', '?find=-west', `/watch?from=${revision + 1}`]) {
+		await page.goto(`/data${path}`);
+		const names = page.getByRole('main').locator('[data-above]');
+		await expect(names.first()).toHaveAttribute('data-above', /-eu-/);
+		await expect(names.last()).toHaveAttribute('data-above', /-us-/);
+		const isClipped = await names.last().evaluate((one) => one.scrollHeight > one.clientHeight + 1);
+		expect(isClipped).toBe(false);
+	}
+});
+
 test('a key of 4 KB leaves Edit within reach, and a binary value opens as hex', async ({
 	page,
 	cluster

@@ -42,7 +42,9 @@
 					>
 					<td class="order-last col-span-3 min-w-0 px-4 py-1.5 sm:max-w-80 sm:px-3">
 						{#each lease.keys.slice(0, KEYS_MAX) as key (display(key).text)}
-							<a href={dataHref({ key })} class="block hover:underline"><KeyName bytes={key} /></a>
+							<a href={dataHref({ key })} class="block hover:underline"
+								><KeyName bytes={key} lines={2} /></a
+							>
 						{:else}
 							<span class="text-ink-3">none</span>
 						{/each}

@@ -29,7 +29,7 @@
 				{@const [holder, ...waiters] = candidates}
 				<tr class="h-10 border-t border-line">
 					<th scope="row" class="max-w-60 pr-3 pl-4 text-left font-normal"
-						><KeyName bytes={name} /></th
+						><KeyName bytes={name} lines={2} /></th
 					>
 					<td class="px-3"
 						>{#if holder}{#key holder.token}<Candidate

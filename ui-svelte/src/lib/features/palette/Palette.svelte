@@ -131,7 +131,7 @@
 					onclick={() => choose(command)}
 				>
 					<command.icon class="size-4 shrink-0 text-ink-3" aria-hidden="true" />
-					{#if command.key}<KeyName bytes={command.key} />{:else}
+					{#if command.key}<KeyName bytes={command.key} lines={2} />{:else}
 						<span class="min-w-0 flex-1 truncate {command.mono ? 'num' : ''}">{command.label}</span>
 					{/if}
 					{#if command.disabledReason}

@@ -40,7 +40,7 @@
 			>
 		</span>
 		<a href={dataHref({ key: row.key })} class="min-w-0 hover:underline" tabindex="-1"
-			><KeyName bytes={row.key} /></a
+			><KeyName bytes={row.key} lines={2} /></a
 		>
 		<span class="truncate num whitespace-pre text-ink-2 max-sm:hidden"
 			>{row.kind === 'put' ? valuePreview(row.entry) : ''}</span

@@ -122,7 +122,9 @@
 		<ul class="divide-y divide-line border-y border-line" aria-label="Changed keys">
 			{#each rows.slice(0, SHOWN) as row (keyId(row.key))}
 				<li class="flex flex-wrap items-center gap-x-3 py-1.5 text-xs">
-					<span class="min-w-0 basis-full lg:flex-1"><KeyName bytes={row.key} {prefix} /></span>
+					<span class="min-w-0 basis-full lg:flex-1"
+						><KeyName bytes={row.key} {prefix} lines={2} /></span
+					>
 					<span class="min-w-0 flex-1 text-ink-2 lg:w-80 lg:flex-none">
 						<span class="font-medium {row.after === null ? 'text-crit' : 'text-ink'}"
 							>{what(row)}</span

@@ -26,7 +26,7 @@
 
 {#snippet head(key: Bytes, text: string, look: string)}
 	<div class="flex flex-wrap justify-between gap-x-3">
-		<KeyName bytes={key} />
+		<KeyName bytes={key} lines={2} />
 		<span class={look}>{text}</span>
 	</div>
 {/snippet}

@@ -62,7 +62,7 @@
 					class={`flex h-full cursor-pointer items-center border-b border-line/70 px-3 text-xs ${keyId(entry.key) === openId ? 'bg-accent-soft/60' : 'hover:bg-hover/60'}`}
 					onclick={() => onopen(entry)}
 				>
-					<KeyName bytes={entry.key} />
+					<KeyName bytes={entry.key} lines={2} />
 				</div>
 			{/snippet}
 		</VirtualList>
