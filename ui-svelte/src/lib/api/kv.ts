@@ -378,13 +378,15 @@ export type TxnOp =
 	| { get: KeyFields }
 	| { put: KeyFields & ValueFields & { lease?: string } }
 	| { delete: KeyFields }
-	| { delete_range: { prefix: string; key_encoding?: 'base64' } };
+	| { delete_range: { prefix: string; key_encoding?: 'base64' } }
+	| { txn: TxnBody };
 
 export type TxnResult =
 	| { get: { kv: KeyValue | null } }
 	| { put: { mod_revision: number; version: number } }
 	| { delete: { deleted: number } }
-	| { delete_range: { deleted: number } };
+	| { delete_range: { deleted: number } }
+	| { txn: { succeeded: boolean; results: TxnResult[] } };
 
 export interface TxnResponse {
 	succeeded: boolean;

@@ -1,13 +1,13 @@
 <script lang="ts">
 	// Deletes the selected keys, each only if it has not changed since it was listed.
 	import type { Entry } from '$lib/api/kv';
-	import { plural } from '$lib/format/count';
+	import { count, plural } from '$lib/format/count';
 	import KeyName from '$lib/keys/KeyName.svelte';
 	import { keyId } from '$lib/keys/range';
 	import { live } from '$lib/live/cluster.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Dialog from '$lib/ui/Dialog.svelte';
-	import { SelectionDelete } from './bulk.svelte';
+	import { SelectionDelete, STEP_KEYS } from './selection-delete.svelte';
 	import StepsView from './StepsView.svelte';
 
 	type Props = { open: boolean; entries: readonly Entry[]; ondone: () => void };
@@ -27,6 +27,14 @@
 	const chosen = $derived(job?.entries ?? []);
 	const locks = $derived(chosen.filter(({ queue }) => queue).length);
 
+	/** Names the revisions that an undo needs. */
+	function atRevisions(revisions: readonly number[]): string {
+		if (revisions.length === 0) return '';
+
+		const list = new Intl.ListFormat('en').format(revisions.map((revision) => count(revision)));
+		return ` at ${revisions.length === 1 ? 'revision' : 'revisions'} ${list}`;
+	}
+
 	async function run() {
 		await job?.run();
 		ondone();
@@ -40,14 +48,17 @@
 >
 	{#if job !== null}
 		{#if stage === 'ready'}
-			<p>Keys modified since they were listed are skipped.</p>
+			<p>
+				Keys modified since they were listed are skipped.
+				{#if chosen.length > STEP_KEYS}Each batch of {STEP_KEYS} keys is a separate revision.{/if}
+			</p>
 			{#if locks > 0}<p class="mt-2 font-medium text-warn">
 					{plural(locks, 'key')} of locks or elections: a lock would pass on while its holder may still
 					be working.
 				</p>{/if}
-			<ul class="mt-2 num text-xs text-ink-2">
+			<ul class="mt-2 space-y-1 num text-xs text-ink-2">
 				{#each chosen.slice(0, NAMED) as entry (keyId(entry.key))}
-					<li><KeyName bytes={entry.key} /></li>
+					<li><KeyName bytes={entry.key} lines={2} /></li>
 				{/each}
 				{#if chosen.length > NAMED}<li>… and {chosen.length - NAMED} more</li>{/if}
 			</ul>
@@ -60,14 +71,16 @@
 				failure="Not all keys were deleted"
 			/>
 			{#if finished}
-				<p class="mt-3" role="status">Deleted {plural(job.deleted, 'key')}.</p>
+				<p class="mt-3" role="status">
+					Deleted {plural(job.deleted, 'key')}{atRevisions(job.revisions)}.
+				</p>
 				{#if job.changed.length > 0}
 					<p class="mt-1 text-warn">
 						{plural(job.changed.length, 'key')} skipped because of concurrent changes:
 					</p>
-					<ul class="num text-xs text-ink-2">
+					<ul class="space-y-1 num text-xs text-ink-2">
 						{#each job.changed.slice(0, NAMED) as key (keyId(key))}
-							<li><KeyName bytes={key} /></li>
+							<li><KeyName bytes={key} lines={2} /></li>
 						{/each}
 					</ul>
 				{/if}

@@ -2,7 +2,6 @@
 import { ApiError } from '$lib/api/client';
 import {
 	countKeys,
-	deleteKey,
 	deletePrefix,
 	getPage,
 	keyFields,
@@ -10,7 +9,7 @@ import {
 	txn,
 	type Entry
 } from '$lib/api/kv';
-import { isConflict, isUnknown } from '$lib/api/problem';
+import { isUnknown } from '$lib/api/problem';
 import { prefixEnd, successor, type Bytes } from '$lib/keys/range';
 
 /** Keys that one step deletes: the most operations of a transaction. */
@@ -175,33 +174,5 @@ export class PrefixDelete {
 		for (const result of done?.results ?? []) {
 			if ('delete' in result) this.deleted += result.delete.deleted;
 		}
-	}
-}
-
-/** Deletes selected keys, each only if it has not changed since it was listed. */
-export class SelectionDelete {
-	readonly steps = new Steps();
-	deleted = $state(0);
-	/** Keys that others have changed or deleted since. */
-	changed = $state.raw<readonly Bytes[]>([]);
-
-	constructor(readonly entries: readonly Entry[]) {}
-
-	run(): Promise<void> {
-		return this.steps.run(async () => {
-			for (const entry of this.entries) {
-				if (this.steps.cancelled) return;
-				try {
-					const done = await this.steps.step((idempotencyKey) =>
-						deleteKey(entry.key, { ifMatch: entry.mod_revision, idempotencyKey })
-					);
-					this.deleted += done?.deleted ?? 0;
-				} catch (error) {
-					if (!isConflict(error)) throw error;
-					this.changed = [...this.changed, entry.key];
-				}
-				this.steps.done += 1;
-			}
-		});
 	}
 }
