@@ -61,6 +61,9 @@ test('an undo neither releases a lock nor takes it again', async ({ page, cluste
 	await page.getByRole('button', { name: 'Undo' }).click();
 	await expect(page.getByText('Skipped: part of a lock')).toBeVisible();
 	expect(await cluster.get(key)).toBeNull();
+
+	await page.goto(`/data?key=${encodeURIComponent(key)}`);
+	await expect(page.getByRole('button', { name: 'Restore version 1' })).toBeDisabled();
 	await cluster.json('DELETE', `/v1/leases/${lease}`);
 });
 

@@ -8,7 +8,7 @@
 	import Upload from '@lucide/svelte/icons/upload';
 	import { goto } from '$app/navigation';
 	import { page } from '$app/state';
-	import type { Consistency, Entry } from '$lib/api/kv';
+	import { history, type Consistency, type Entry } from '$lib/api/kv';
 	import { count } from '$lib/format/count';
 	import { display } from '$lib/format/key';
 	import { keyId, type Bytes } from '$lib/keys/range';
@@ -152,13 +152,22 @@
 		void go({ prefix, key: null, find: null });
 	}
 
-	/** Searches immediately, and opens the key if the text is an exact key. */
+	/** Whether the history has a version of `key`. The list reports a failure to read. */
+	async function hasVersions(key: Bytes): Promise<boolean> {
+		if (key.length === 0 || !session.may('read', { key })) return false;
+
+		const found = await history(key, { limit: 1, consistency: read }).catch(() => null);
+		return found !== null && found.versions.length > 0;
+	}
+
+	/** Searches immediately, and opens the key if the text is an exact key, even a deleted one. */
 	async function searchNow(prefix: Bytes) {
 		await list.open(prefix, read);
 		// Among the keys with a prefix, the prefix itself sorts first.
 		const first = list.rows[0];
 		const exact = first !== undefined && keyId(first.key) === keyId(prefix);
-		await go({ prefix, key: exact ? prefix : null }, true);
+		const isKey = exact || (await hasVersions(prefix));
+		await go({ prefix, key: isKey ? prefix : null }, true);
 	}
 
 	async function refresh() {
@@ -246,7 +255,7 @@
 		{draft}
 		{bare}
 		history={view.history}
-		onhistory={(history) => void go({ history }, true)}
+		onhistory={(shown) => void go({ history: shown }, true)}
 		onclose={close}
 		onedit={edit}
 		onsaved={(revision) => saved(open.key, revision)}

@@ -4,7 +4,6 @@
 	import Pencil from '@lucide/svelte/icons/pencil';
 	import Plus from '@lucide/svelte/icons/plus';
 	import Radio from '@lucide/svelte/icons/radio';
-	import SearchX from '@lucide/svelte/icons/search-x';
 	import Terminal from '@lucide/svelte/icons/terminal';
 	import Trash2 from '@lucide/svelte/icons/trash-2';
 	import X from '@lucide/svelte/icons/x';
@@ -19,7 +18,6 @@
 	import Button from '$lib/ui/Button.svelte';
 	import { copyText } from '$lib/ui/clipboard';
 	import Copy from '$lib/ui/Copy.svelte';
-	import Empty from '$lib/ui/Empty.svelte';
 	import IconButton from '$lib/ui/IconButton.svelte';
 	import { save } from '$lib/ui/save';
 	import Segmented from '$lib/ui/Segmented.svelte';
@@ -55,6 +53,7 @@
 
 	const open = $derived(props.open);
 	const opened = $derived(open.opened);
+	const isAbsent = $derived(opened === null && !open.loading && open.error === null);
 	const name = $derived(display(open.key));
 	const writeReason = $derived(readOnlyReason({ key: open.key }, open.past));
 	const text = $derived(opened === null ? null : asText(opened.value));
@@ -92,6 +91,12 @@
 	}
 </script>
 
+{#snippet versions()}
+	{#await import('../history/HistoryView.svelte') then { default: HistoryView }}
+		<HistoryView key={open.key} read={open.read} onchanged={props.onchanged} />
+	{/await}
+{/snippet}
+
 <div class={`flex min-h-0 flex-col ${props.bare ? 'h-[calc(100dvh-6.5rem)]' : 'h-full'}`}>
 	<div class={`border-b border-line ${props.bare ? 'pb-3' : 'p-4'}`}>
 		{#if !props.bare}
@@ -109,6 +114,7 @@
 			</p>
 		{/if}
 		<DetailHead {open} />
+		{#if isAbsent}<p class="text-sm text-ink-2">Key not found</p>{/if}
 	</div>
 	{#if open.error !== null}
 		<div class="p-3">
@@ -148,13 +154,7 @@
 		</div>
 		<div class="min-h-24 flex-1 overflow-hidden">
 			{#if form === 'history'}
-				{#await import('../history/HistoryView.svelte') then { default: HistoryView }}
-					{#key opened.entry.mod_revision}<HistoryView
-							key={open.key}
-							read={open.read}
-							onchanged={props.onchanged}
-						/>{/key}
-				{/await}
+				{#key opened.entry.mod_revision}{@render versions()}{/key}
 			{:else}
 				<ValueView value={opened.value} {form} />
 			{/if}
@@ -204,15 +204,12 @@
 		<div class="space-y-2 p-4">
 			{#each [1, 2, 3, 4, 5] as n (n)}<Skeleton class="h-4 w-full" />{/each}
 		</div>
-	{:else if open.error === null}
-		<Empty
-			icon={SearchX}
-			title="Key not found"
-			text="If it was deleted, Undo changes in the menu of the list brings it back."
-		>
+	{:else if isAbsent}
+		<div class="min-h-24 flex-1 overflow-hidden">{@render versions()}</div>
+		<div class="flex shrink-0 items-center gap-2 border-t border-line p-3">
 			<Button icon={Plus} disabledReason={writeReason} onclick={props.oncreate}>Create key</Button>
 			<Button onclick={() => open.load()}>Reload</Button>
-		</Empty>
+		</div>
 	{/if}
 	<p class="sr-only" aria-live="polite">
 		{#if opened !== null}Version {count(opened.entry.version)} is shown{/if}

@@ -42,11 +42,11 @@
 	let compared = $state.raw<{ before: Named; after: Named } | null>(null);
 	let busy = $state<number | null>(null);
 	/** The version to restore, while the user confirms that this changes the lease of the key. */
-	let confirming = $state.raw<{ old: Entry; now: Entry } | null>(null);
+	let confirming = $state.raw<{ old: Entry; now: Entry | null } | null>(null);
 
 	const revisionOf = (version: Version) =>
 		version.deleted ? version.mod_revision : version.entry.mod_revision;
-	/** The latest version; null: the key is deleted, and only an undo brings it back. */
+	/** The latest version; null: the key is deleted. */
 	const current = $derived(versions[0]?.deleted === false ? versions[0].entry : null);
 	/** Whether nothing is older than the oldest listed version. */
 	const isFirst = $derived.by(() => {
@@ -121,12 +121,20 @@
 		});
 	}
 
+	/** Says why a version cannot be restored; null: it can. */
+	function restoreReason({ queue }: Entry): string | null {
+		// The key would join the queue again, for a client that no longer waits.
+		if (queue && current === null) return 'The key was part of a lock or an election';
+
+		return readOnlyReason({ key }) ?? (busy === null ? null : 'Please wait');
+	}
+
 	function restoreKey(revision: number) {
 		void attempt(revision, async () => {
 			const old = await entryAt(revision);
-			if (old === null || current === null) return;
+			if (old === null) return;
 
-			if (old.lease === current.lease) await restore(old, current, onchanged);
+			if (old.lease === (current?.lease ?? null)) await restore(old, current, onchanged);
 			else confirming = { old, now: current };
 		});
 	}
@@ -138,7 +146,10 @@
 </script>
 
 <div class="flex h-full min-h-0 flex-col">
-	<div class="flex items-center gap-2 border-b border-line px-3 py-1.5 text-xs text-ink-3">
+	<div
+		hidden={!loading && versions.length === 0}
+		class="flex items-center gap-2 border-b border-line px-3 py-1.5 text-xs text-ink-3"
+	>
 		<span class="flex-1"
 			>{chosen.length === 2 ? 'Two versions selected' : 'Select two versions to compare'}</span
 		>
@@ -193,11 +204,11 @@
 								{#if version.user}by <span class="text-ink-2">{version.user}</span>{/if}
 							</span>
 						</button>
-						{#if at > 0 && !version.deleted && current !== null}
+						{#if at > 0 && !version.deleted}
 							<IconButton
 								icon={Undo2}
 								label={`Restore ${nameOf(revision)}`}
-								disabledReason={readOnlyReason({ key }) ?? (busy === null ? null : 'Please wait')}
+								disabledReason={restoreReason(version.entry)}
 								onclick={() => restoreKey(revision)}
 							/>
 						{:else}
@@ -227,8 +238,10 @@
 			<div class="p-3">
 				<Button size="sm" onclick={() => load(next)}>Load older versions</Button>
 			</div>
-		{:else if versions.length === 0}
-			<p class="px-3 py-2 text-2xs text-ink-3">No versions.</p>
+		{:else if error === null && versions.length === 0}
+			<p class="px-3 py-2 text-2xs text-ink-3">
+				No versions: the key never existed, or its history has been compacted.
+			</p>
 		{:else if error === null && !isFirst}
 			<p class="px-3 py-2 text-2xs text-ink-3">Older versions have been compacted.</p>
 		{/if}
@@ -257,7 +270,7 @@
 			{lease === null
 				? 'That version had no lease, so the key will no longer expire.'
 				: `That version had the lease ${lease}. The key will be deleted when that lease ends.`}
-			To change only the value, edit the key instead.
+			To get only the value back, {confirming.now ? 'edit' : 'create'} the key instead.
 		</p>
 		{#snippet footer()}
 			<Button variant="ghost" onclick={() => (confirming = null)}>Cancel</Button>
