@@ -205,6 +205,32 @@ async fn on_a_small_disk(root: &Path) -> Cluster {
 }
 
 #[test]
+fn attempts_that_a_full_disk_rejects_do_not_keep_a_lock_held() {
+    simulate(1, async {
+        let root = tempfile::tempdir().unwrap();
+        let cluster = on_a_small_disk(root.path()).await;
+        let store = cluster.store();
+        let once = store.with_idempotency_key("once").unwrap();
+        let ttl = Duration::from_secs(30);
+        let first = once.lock("lock").ttl(ttl).await.unwrap();
+
+        let mut stored = 0;
+        while store.put(format!("key/{stored}"), vec![0; 500_000]).await.is_ok() {
+            stored += 1;
+        }
+
+        // The client never got the first response, and keeps asking.
+        let _ = first.detach();
+        assert_eq!(once.lock("lock").ttl(ttl).await.err(), Some(Error::DiskFull));
+        for _ in 0..6 {
+            tokio::time::sleep(ttl / 3).await;
+            assert!(once.lock("lock").ttl(ttl).await.is_err());
+        }
+        assert_eq!(store.lock_queue("lock").await.unwrap(), []);
+    });
+}
+
+#[test]
 fn a_full_store_can_be_emptied_and_then_takes_writes_again() {
     for ttl in [None, Some(Duration::from_mins(5))] {
         simulate(1, async {

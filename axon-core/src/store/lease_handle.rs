@@ -95,15 +95,12 @@ impl Store {
     /// Returns the lease of all calls with the idempotency key of this store, which the first of
     /// them creates. Each handle keeps it alive, and none revokes it on drop.
     ///
-    /// # Errors
-    /// [`Error::LeaseNotFound`] if that lease has ended; and as [`lease`](Self::lease).
+    /// An earlier call may have left little of its time, or none. So the handle's expiry holds only
+    /// once [`Lease::renew`] has succeeded.
     pub(super) async fn joint_lease(&self, ttl: Duration) -> Result<Lease, Error> {
         let id = self.leases().grant(None, ttl).await?;
-
-        // An earlier call may have left little of its time.
-        let requested_at = self.runtime().poll(runtime::now);
-        self.leases().keep_alive(id).await?;
-        Ok(self.keep(id, ttl, requested_at, Keeping::Joint))
+        let now = self.runtime().poll(runtime::now);
+        Ok(self.keep(id, ttl, now, Keeping::Joint))
     }
 
     /// Returns a handle that keeps the lease `id` alive, which lasts `ttl` from `renewed_at`.
@@ -203,6 +200,12 @@ impl Lease {
     /// after this handle is lost.
     pub(super) fn has_other_keepers(&self) -> bool {
         self.0.keeping != Keeping::Own
+    }
+
+    /// Gives the lease its full time to live now.
+    pub(super) async fn renew(&self) -> Result<(), Error> {
+        self.0.store.leases().keep_alive(self.id()).await?;
+        Ok(())
     }
 
     /// Stops keeping the lease alive, so that all clones are lost.

@@ -168,7 +168,16 @@ impl QueueRequest {
         let sharing = self.sharing();
         let mut place = self.enter(value, sharing).await?;
 
-        match place.wait_until_first(deadline).await {
+        let waiting = async {
+            // Only an attempt that has entered renews the joint lease. Otherwise rejected ones, as
+            // on a full disk, would keep a lock held whose token no client knows.
+            if sharing == Sharing::Repeatable {
+                place.lease.renew().await?;
+            }
+            place.wait_until_first(deadline).await
+        };
+
+        match waiting.await {
             Ok(()) => {
                 // The caller of another attempt may have this token too, and rely on it.
                 if sharing != Sharing::Repeatable {
