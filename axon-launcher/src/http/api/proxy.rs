@@ -14,6 +14,7 @@ use crate::data_dir::manifest::NodeName;
 use crate::supervisor::client::{Client, ForwardError};
 use crate::supervisor::node::NodeHandle;
 use crate::supervisor::{Nodes, Supervisor};
+use axon_core::wire::CLUSTER_ID;
 use axon_server::routes_at;
 use axon_server::wire::event_source;
 use axon_server::wire::problem::{Code, Problem};
@@ -26,7 +27,7 @@ use axum::routing::any;
 use axum::{Extension, Router};
 
 /// The request headers that are forwarded.
-const HEADERS: [HeaderName; 10] = [
+const HEADERS: [HeaderName; 11] = [
     header::IF_MATCH,
     header::IF_NONE_MATCH,
     header::ACCEPT,
@@ -35,6 +36,7 @@ const HEADERS: [HeaderName; 10] = [
     // The node rejects encoded and partial bodies by these.
     header::CONTENT_ENCODING,
     header::CONTENT_RANGE,
+    HeaderName::from_static(CLUSTER_ID),
     HeaderName::from_static("idempotency-key"),
     HeaderName::from_static("last-event-id"),
     HeaderName::from_static("x-request-id"),
@@ -186,6 +188,13 @@ mod tests {
         let known = known_headers(&headers);
         let names: Vec<&str> = known.keys().map(HeaderName::as_str).collect();
         assert_eq!(names, ["if-match", "x-request-id"]);
+    }
+
+    #[test]
+    fn the_expected_cluster_is_forwarded() {
+        let mut headers = HeaderMap::new();
+        headers.insert("x-axon-cluster-id", "1".parse().unwrap());
+        assert_eq!(known_headers(&headers), headers);
     }
 
     #[test]
