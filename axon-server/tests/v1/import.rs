@@ -37,7 +37,10 @@ async fn an_import_keeps_leases_and_does_what_its_dry_run_says() {
     };
     expected["revision"] = json!(4);
     assert_eq!(import().await.json(), expected);
-    assert_eq!(import().await.json()["revision"], 4, "a repeated request writes nothing");
+    assert_eq!(import().await.json(), expected, "a repeated request gets the first answer");
+
+    store.compact(axon_core::Revision(4)).await.unwrap();
+    assert_eq!(import().await.json()["revision"], 4, "it needs no history to write nothing");
 
     let after = store.get("a/leased").await.unwrap().unwrap();
     assert_eq!(after.value, "new");

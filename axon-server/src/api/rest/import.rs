@@ -13,7 +13,7 @@ use crate::wire::text::decode;
 use axon_core::access::Permission;
 use axon_core::limits::OPERATIONS_MAX;
 use axon_core::serve::LocalSnapshot;
-use axon_core::{Error, KeyLease, KeyRange, Op};
+use axon_core::{Error, KeyLease, KeyRange, Op, Revision};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -74,7 +74,6 @@ impl Query {
 )]
 pub(crate) async fn import(call: Arc<Call>, request: Request) -> Answer {
     let query = Query::parse(&request)?;
-    conditions::reject_conditions(request.headers())?;
     let store = conditions::idempotent(&call.store, request.headers())?;
 
     let received = call.receive(request.into_body(), txn::body_limit(&call)).await?;
@@ -83,16 +82,25 @@ pub(crate) async fn import(call: Arc<Call>, request: Request) -> Answer {
 
     call.reserve_page().await?;
     let snapshot = call.latest_snapshot().await?;
-    let mut revision = snapshot.revision();
-    let compared = values.clone();
-    let actions = call.cluster.scan(move || compare(&snapshot, compared)).await?;
+    let compared_at = snapshot.revision();
+    let mut actions = plan(&call, snapshot, &values).await?;
     call.recheck_permissions()?;
 
     // Unchanged keys are written too. A repeated request must be the same write, whatever is stored
     // by then, or its idempotency key would not match.
+    let mut revision = compared_at;
     if !query.dry_run && !values.is_empty() {
-        let put = |(key, value): (Bytes, Bytes)| Op::put_leased(key, value, KeyLease::Keep);
-        revision = store.txn().then(values.into_iter().map(put)).commit().await?.revision;
+        let puts =
+            values.iter().map(|(key, value)| Op::put_leased(key, value.clone(), KeyLease::Keep));
+        revision = store.txn().then(puts).commit().await?.revision;
+
+        // A repeated request reports what the first one did. If that can no longer be read, the
+        // import has still succeeded.
+        let is_repeated = revision <= compared_at;
+        if is_repeated && let Ok(before) = call.cluster.snapshot_at(Revision(revision.0 - 1)).await
+        {
+            actions = plan(&call, before, &values).await.unwrap_or(actions);
+        }
     }
     Ok(with_revision(revision, json(&Imported::new(revision.0, &actions, leased))))
 }
@@ -163,6 +171,16 @@ fn needed_permissions(values: &BTreeMap<Bytes, Bytes>) -> Vec<Permission> {
         needed.push(Permission::Read(KeyRange::key(key)));
     }
     needed
+}
+
+/// Runs [`compare`] on a thread that may block.
+async fn plan(
+    call: &Call,
+    snapshot: LocalSnapshot,
+    values: &BTreeMap<Bytes, Bytes>,
+) -> Result<Vec<(Bytes, Action)>, Error> {
+    let values = values.clone();
+    call.cluster.scan(move || compare(&snapshot, values)).await
 }
 
 /// Returns each key of `values` with what storing its value would do. May block on the disk.
