@@ -16,6 +16,7 @@ use super::{etcd, rest};
 use crate::service::{Access, Class, Handler, Route, Rules};
 use axum::http::Method;
 use futures_util::FutureExt;
+use std::future::ready;
 use utoipa::{OpenApi, openapi};
 
 /// Returns the [`Rules`] at the end of a line. `None.or(Some(action))` is how the macro writes an
@@ -37,6 +38,9 @@ macro_rules! rest {
             #[openapi(paths(rest::$module::$handler))]
             struct Description;
             described(Description::openapi(), rules!($($rule),+), |call, request| {
+                if let Err(problem) = rest::declared::check(call.route, &request) {
+                    return ready(rest::respond(Err(problem))).boxed();
+                }
                 rest::$module::$handler(call, request).map(rest::respond).boxed()
             })
         }),*]

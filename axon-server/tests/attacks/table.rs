@@ -3,7 +3,7 @@
 use super::Site;
 use axon_server::{Access, Class, Route, routes, routes_at};
 use axon_testkit::harness::http::Client;
-use axon_testkit::server::WAIT_MAX;
+use axon_testkit::server::{Server, WAIT_MAX};
 use axon_testkit::within;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -136,6 +136,35 @@ async fn a_ready_node_allows_exactly_what_the_roles_say() {
             401,
             "{client} has signed out"
         );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_write_ignores_a_condition_or_a_parameter() {
+    let server = Server::start().await;
+
+    for line in lines().iter().filter(|line| line.route.method != "GET") {
+        let send = async |target: &str, headers: &[(&str, &str)]| {
+            let method = line.route.method.as_str();
+            let body = line.body.as_bytes();
+            let answer = server.client().call_with(method, target, headers, body).await;
+            assert_eq!(answer.status, 400, "{line:?}: {answer:?}");
+            answer.json()["details"].clone()
+        };
+
+        // Whether or not a route has conditions, it cannot evaluate these.
+        let is_v1 = line.target.starts_with("/v1/");
+        if is_v1 || line.target.starts_with("/kv/") {
+            for header in ["If-Match", "If-None-Match"] {
+                assert_eq!(send(line.target, &[(header, "x")]).await["header"], header, "{line:?}");
+            }
+        }
+
+        if is_v1 {
+            let separator = if line.target.contains('?') { '&' } else { '?' };
+            let target = format!("{}{separator}unknown=1", line.target);
+            assert_eq!(send(&target, &[]).await["parameter"], "unknown", "{line:?}");
+        }
     }
 }
 

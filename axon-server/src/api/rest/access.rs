@@ -31,7 +31,7 @@ problems! {
     AccessProblems = REPLICA;
     ListProblems = REPLICA, QUORUM;
     EditProblems = [Code::NotFound, Code::TooLarge, Code::UnsupportedMediaType], WRITE, QUORUM;
-    PutProblems = [Code::AlreadyExists, Code::NotFound, Code::TooLarge, Code::UnsupportedMediaType], WRITE, QUORUM;
+    TokenProblems = [Code::AlreadyExists, Code::NotFound, Code::TooLarge, Code::UnsupportedMediaType], WRITE, QUORUM;
     ConditionalProblems = [Code::TooLarge, Code::UnsupportedMediaType], INTENT, WRITE, QUORUM;
     LoginProblems = [Code::TooLarge, Code::UnsupportedMediaType], WRITE, QUORUM;
 }
@@ -55,7 +55,7 @@ pub(crate) async fn users(call: Arc<Call>, _: Request) -> Answer {
     params(
         ("name" = String, Path, description = "Up to 64 letters, digits, `-`, `_`, `.` and `@`."),
         ("If-None-Match" = Option<String>, Header, description = "`*`: fails with `already_exists` if the user exists."),
-        ("If-Match" = Option<String>, Header, description = "The `etag` that the user must have, or `*` if it must exist."),
+        ("If-Match" = Option<String>, Header, description = "The `etag` that the user must have, or `*` for any. Fails with `not_found` if there is none."),
     ),
     request_body = UserRequest,
     responses((status = 200, description = "The user exists.", body = Success), ConditionalProblems),
@@ -84,7 +84,7 @@ pub(crate) async fn put_user(call: Arc<Call>, request: Request) -> Answer {
     delete, path = "/v1/users/{name}", tag = "access", operation_id = "delete_user",
     params(
         ("name" = String, Path, description = "The name of the user."),
-        ("If-Match" = Option<String>, Header, description = "The `etag` that the user must have, or `*` if it must exist."),
+        ("If-Match" = Option<String>, Header, description = "The `etag` that the user must have, or `*` for any. Fails with `not_found` if there is none."),
     ),
     responses((status = 200, description = "The user is removed.", body = Success), ConditionalProblems),
 )]
@@ -109,7 +109,7 @@ pub(crate) async fn roles(call: Arc<Call>, _: Request) -> Answer {
     params(
         ("name" = String, Path, description = "Up to 64 letters, digits, `-`, `_`, `.` and `@`."),
         ("If-None-Match" = Option<String>, Header, description = "`*`: fails with `already_exists` if the role exists."),
-        ("If-Match" = Option<String>, Header, description = "The `etag` that the role must have, or `*` if it must exist."),
+        ("If-Match" = Option<String>, Header, description = "The `etag` that the role must have, or `*` for any. Fails with `not_found` if there is none."),
     ),
     request_body = RoleRequest<'_>,
     responses((status = 200, description = "The role exists.", body = Success), ConditionalProblems),
@@ -140,7 +140,7 @@ pub(crate) async fn put_role(call: Arc<Call>, request: Request) -> Answer {
     delete, path = "/v1/roles/{name}", tag = "access", operation_id = "delete_role",
     params(
         ("name" = String, Path, description = "The name of the role."),
-        ("If-Match" = Option<String>, Header, description = "The `etag` that the role must have, or `*` if it must exist."),
+        ("If-Match" = Option<String>, Header, description = "The `etag` that the role must have, or `*` for any. Fails with `not_found` if there is none."),
     ),
     responses((status = 200, description = "The role is removed.", body = Success), ConditionalProblems),
 )]
@@ -181,7 +181,7 @@ pub(crate) async fn tokens(call: Arc<Call>, request: Request) -> Answer {
 #[utoipa::path(
     post, path = "/v1/tokens", tag = "access", operation_id = "create_token",
     request_body = TokenRequest,
-    responses((status = 200, description = "The token.", body = NewToken), PutProblems),
+    responses((status = 200, description = "The token.", body = NewToken), TokenProblems),
 )]
 pub(crate) async fn create_token(call: Arc<Call>, request: Request) -> Answer {
     let request: TokenRequest = receive(&call, request, r#"{"name":"..."}"#).await?;

@@ -11,7 +11,6 @@
 //!   user can name the session of another.
 
 use super::openapi::responses::{BODY, QUORUM, REPLICA, WRITE, problems};
-use super::params::Params;
 use super::{Answer, NDJSON, Request, SMALL_VALUE_BYTES_MAX, conditions, json, txn, typed};
 use crate::net::{Client, Permit, receive};
 use crate::service::{BatchedCall, Call, Class};
@@ -101,8 +100,6 @@ fn session_id(call: &Call, number: u64) -> SessionId {
     ),
 )]
 pub(crate) async fn batch(call: Arc<Call>, request: Request) -> Answer {
-    Params::parse(request.uri().query())?.finish()?;
-    conditions::reject_conditions(request.headers())?;
     let error = "a batch takes no `Idempotency-Key`: give each write its `idempotency`";
     conditions::reject_idempotency_key(request.headers(), error)?;
 

@@ -227,16 +227,6 @@ fn number(tags: &[Tag]) -> Option<u64> {
     parse_digits(opaque)
 }
 
-/// Rejects conditions on a route that does not support them.
-pub(crate) fn reject_conditions(headers: &HeaderMap) -> Result<(), Problem> {
-    match [IF_MATCH, IF_NONE_MATCH].iter().find(|name| headers.contains_key(*name)) {
-        None => Ok(()),
-        Some(name) => {
-            Err(invalid(name, "is not supported on this route: use a compare in POST /v1/txn"))
-        }
-    }
-}
-
 /// Rejects `Idempotency-Key` on a route that does not support it. `error` says what to do instead.
 pub(crate) fn reject_idempotency_key(
     headers: &HeaderMap,
@@ -372,9 +362,6 @@ mod tests {
         assert_eq!(write(&[(IF_NONE_MATCH, "\"17\"")]), None);
         assert_eq!(write(&[(IF_MATCH, "*"), (IF_NONE_MATCH, "*")]), None);
         assert_eq!(write(&[(IF_MATCH, "\"1\""), (IF_MATCH, "\"2\"")]), None);
-
-        assert!(reject_conditions(&headers(&[(IF_MATCH, "*")])).is_err());
-        assert!(reject_conditions(&headers(&[])).is_ok());
     }
 
     #[test]

@@ -103,7 +103,6 @@ fn error_event(problem: &Problem) -> Vec<u8> {
 )]
 pub(crate) async fn campaign(call: Arc<Call>, request: Request) -> Answer {
     let name = queue_name(&call, &request)?;
-    Params::parse(request.uri().query())?.finish()?;
     call.authorize(&[Permission::write_queue(&name)]).await?;
 
     let store = conditions::idempotent(&call.store, request.headers())?;

@@ -6,7 +6,7 @@
 
 use super::chunks::{Chunks, Encoder, Order};
 use super::conditions;
-use super::openapi::responses::{BODY, QUORUM, REPLICA, WRITE, problems};
+use super::openapi::responses::{BODY, IDEMPOTENT, QUORUM, REPLICA, WRITE, problems};
 use super::{
     APPLIED_INDEX, Answer, Request, encode_key_value, json, json_value_limit, path_key,
     path_parameter, require_json, with_revision,
@@ -28,8 +28,8 @@ const SKIPPED: HeaderName = HeaderName::from_static("x-axon-skipped");
 
 problems! {
     GetProblems = [Code::NotFound, Code::NotAcceptable, Code::TooLarge], QUORUM;
-    PutProblems = BODY, WRITE, QUORUM;
-    DeleteProblems = [Code::TooLarge], WRITE, QUORUM;
+    PutProblems = BODY, IDEMPOTENT, WRITE, QUORUM;
+    DeleteProblems = [Code::TooLarge], IDEMPOTENT, WRITE, QUORUM;
     AllProblems = [Code::Overloaded], REPLICA;
 }
 
@@ -82,7 +82,10 @@ fn as_text(key_value: &KeyValue) -> Option<wire::Pair<'_>> {
 /// Acknowledged once a majority has it on disk. The value may be empty.
 #[utoipa::path(
     put, path = "/kv/{*key}", tag = "simple",
-    params(("key" = String, Path, min_length = 1, description = "Text; may contain slashes.")),
+    params(
+        ("key" = String, Path, min_length = 1, description = "Text; may contain slashes."),
+        ("Idempotency-Key" = Option<String>, Header, description = "Repeated requests with the same key have no further effect. 1 to 128 printable ASCII characters."),
+    ),
     request_body(content = wire::PutRequest<'_>, example = json!({"value": "hello"})),
     responses(
         (status = 200, description = "The value is stored.", body = wire::Success,
@@ -113,7 +116,10 @@ pub(crate) async fn put_text(call: Arc<Call>, request: Request) -> Answer {
 /// Deletes a key, if it exists.
 #[utoipa::path(
     delete, path = "/kv/{*key}", tag = "simple",
-    params(("key" = String, Path, min_length = 1, description = "Text; may contain slashes.")),
+    params(
+        ("key" = String, Path, min_length = 1, description = "Text; may contain slashes."),
+        ("Idempotency-Key" = Option<String>, Header, description = "Repeated requests with the same key have no further effect. 1 to 128 printable ASCII characters."),
+    ),
     responses(
         (status = 200, description = "The key no longer exists.", body = wire::Success,
             headers(("X-Axon-Revision" = u64, description = "The revision of the store after the delete."))),

@@ -58,7 +58,6 @@ pub(crate) async fn get(call: Arc<Call>, request: Request) -> Answer {
 )]
 pub(crate) async fn acquire(call: Arc<Call>, request: Request) -> Answer {
     let name = queue_name(&call, &request)?;
-    Params::parse(request.uri().query())?.finish()?;
     call.authorize(&[Permission::write_queue(&name)]).await?;
 
     let store = conditions::idempotent(&call.store, request.headers())?;

@@ -14,6 +14,7 @@ pub(crate) mod batch;
 mod chunks;
 pub(crate) mod cluster;
 mod conditions;
+pub(super) mod declared;
 pub(crate) mod election;
 pub(crate) mod events;
 mod freshness;

@@ -360,7 +360,6 @@ pub(crate) async fn delete(call: Arc<Call>, request: Request) -> Answer {
     let in_steps = params.flag("in_steps")?;
     params.finish()?;
 
-    conditions::reject_conditions(request.headers())?;
     let store = conditions::idempotent(&call.store, request.headers())?;
     let range = keys.range()?;
     check_confirmation(&range, confirm)?;

@@ -82,7 +82,7 @@ pub(crate) async fn quotas(call: Arc<Call>, _: Request) -> Answer {
     params(
         ("prefix" = String, Query, description = "The prefix; empty for the whole store.", example = "shop/"),
         ("If-None-Match" = Option<String>, Header, description = "`*`: fails with `already_exists` if the quota exists."),
-        ("If-Match" = Option<String>, Header, description = "The `etag` that the quota must have, or `*` if it must exist."),
+        ("If-Match" = Option<String>, Header, description = "The `etag` that the quota must have, or `*` for any. Fails with `not_found` if there is none."),
     ),
     request_body(content = QuotaRequest, example = json!({"bytes_max": 1_073_741_824})),
     responses((status = 200, description = "The quota exists.", body = Success), PutProblems),
@@ -111,7 +111,7 @@ pub(crate) async fn put_quota(call: Arc<Call>, request: Request) -> Answer {
     delete, path = "/v1/quotas", tag = "cluster", operation_id = "delete_quota",
     params(
         ("prefix" = String, Query, description = "The prefix; empty for the whole store.", example = "shop/"),
-        ("If-Match" = Option<String>, Header, description = "The `etag` that the quota must have, or `*` if it must exist."),
+        ("If-Match" = Option<String>, Header, description = "The `etag` that the quota must have, or `*` for any. Fails with `not_found` if there is none."),
     ),
     responses((status = 200, description = "The quota is removed.", body = Success), RemoveProblems),
 )]

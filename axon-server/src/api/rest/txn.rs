@@ -2,7 +2,6 @@
 
 use super::conditions;
 use super::openapi::responses::{BODY, IDEMPOTENT, QUORUM, WRITE, problems};
-use super::params::Params;
 use super::{Answer, Request, json, require_json, with_revision};
 use crate::service::Call;
 use crate::wire::problem::{Code, Problem};
@@ -35,9 +34,7 @@ problems! {
     ),
 )]
 pub(crate) async fn transact(call: Arc<Call>, request: Request) -> Answer {
-    Params::parse(request.uri().query())?.finish()?;
     require_json(request.headers())?;
-    conditions::reject_conditions(request.headers())?;
     let store = conditions::idempotent(&call.store, request.headers())?;
 
     let received = call.receive(request.into_body(), body_limit(&call)).await?;

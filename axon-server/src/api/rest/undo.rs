@@ -123,7 +123,6 @@ pub(crate) async fn plan(call: Arc<Call>, request: Request) -> Answer {
 )]
 pub(crate) async fn apply(call: Arc<Call>, request: Request) -> Answer {
     let selection = Selection::parse(&request)?;
-    conditions::reject_conditions(request.headers())?;
     call.authorize(&[Read(selection.keys.clone()), Write(selection.keys.clone())]).await?;
 
     // Without an end, the selection would include changes that were made after the client saw the

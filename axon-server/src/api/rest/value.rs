@@ -216,7 +216,6 @@ async fn put_if(
 )]
 pub(crate) async fn delete(call: Arc<Call>, request: Request) -> Answer {
     let key = Bytes::from(path_key(&call, &request)?.into_owned());
-    Params::parse(request.uri().query())?.finish()?;
     let condition = conditions::compare_of_write(request.headers(), &key)?;
     authorize_change(&call, &key, condition.as_ref()).await?;
 
@@ -257,7 +256,6 @@ pub(crate) async fn add(call: Arc<Call>, request: Request) -> Answer {
     params.finish()?;
 
     let amount = amount.ok_or_else(|| invalid("amount", "is missing"))?;
-    conditions::reject_conditions(request.headers())?;
     call.authorize_write(KeyRange::key(&key)).await?;
     call.authorize_read(KeyRange::key(&key)).await?;
 
