@@ -205,11 +205,13 @@ async fn a_write_of_a_user_a_role_or_a_quota_obeys_its_condition() {
     assert_eq!(guarded.call("root", "PUT", "/v1/roles/root", operator).await.status, 200);
 
     let users = [r#"{"roles":[]}"#, r#"{"roles":["reader"]}"#];
+    let passwords = [r#"{"password":"the first one"}"#, r#"{"password":"the second one"}"#];
     let roles = [r#"{"permissions":[]}"#, r#"{"permissions":[{"allow":"read"}]}"#];
     let quotas = [r#"{"keys_max":1}"#, r#"{"bytes_max":1}"#];
 
     for (kind, path, [old, new]) in [
         ("users", "/v1/users/new", users),
+        ("users", "/v1/users/new", passwords),
         ("roles", "/v1/roles/new", roles),
         ("quotas", "/v1/quotas?prefix=new", quotas),
     ] {
@@ -245,8 +247,9 @@ async fn a_write_of_a_user_a_role_or_a_quota_obeys_its_condition() {
         assert_eq!(etag().await, second);
 
         assert_eq!(send("PUT", ("if-match", "*"), new).await.status, 200);
-        assert_eq!(send("DELETE", ("if-match", &second), "").await.status, 200);
+        assert_eq!(send("DELETE", ("if-match", &etag().await), "").await.status, 200);
         send("PUT", ("if-match", &second), new).await.assert_problem(404, "not_found");
+        send("DELETE", ("if-none-match", "*"), "").await.assert_problem(400, "bad_request");
     }
 }
 

@@ -51,11 +51,10 @@ impl Fingerprint {
         Self::of(&permissions)
     }
 
-    /// Returns the fingerprint of a user's roles, and of whether the user has a password. It
-    /// reveals nothing about the password, and signing in or out does not change it.
+    /// Returns the fingerprint of a user's roles and password hash. Signing out does not change it.
     #[must_use]
     pub fn of_user(user: &User) -> Self {
-        Self::of(&(&user.roles, user.password.is_some()))
+        Self::of(&(&user.roles, &user.password))
     }
 
     /// Replicas compare fingerprints while they apply the log, so this is part of its format.

@@ -298,8 +298,11 @@ impl Access {
             }
             Edit::AddToken(NewToken { user, name: name @ Some(_), .. }) => {
                 let mut tokens = self.tokens.values();
-                let current = tokens.find(|token| token.user == *user && token.name == *name);
-                intent.check(current.map(Fingerprint::of), reason::TOKEN_EXISTS, reason::NO_TOKEN)
+                let exists = tokens.any(|token| token.user == *user && token.name == *name);
+
+                // Nobody reads a token to edit it, so its name stands for its content.
+                let current = exists.then(|| Fingerprint::of(name));
+                intent.check(current, reason::TOKEN_EXISTS, reason::NO_TOKEN)
             }
             _ => Err("only an edit of a user, a role or a named token can have an intent"),
         }

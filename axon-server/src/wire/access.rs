@@ -260,7 +260,7 @@ pub struct User<'a> {
     roles: &'a BTreeSet<String>,
     /// Whether the user has a password.
     has_password: bool,
-    /// The value for `If-Match`, with its quotes. It depends on `roles` and `has_password`.
+    /// The value for `If-Match`, with its quotes. It changes with the roles and the password.
     etag: String,
 }
 

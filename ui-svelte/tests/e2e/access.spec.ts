@@ -113,8 +113,10 @@ test.describe('with a user', () => {
 		await button(page, 'grace').click();
 		await dialog.getByLabel('New password').fill(PASSWORD);
 		await cluster.json('PUT', '/v1/users/grace', { roles: [] });
+		checks.expectStatus(412, /^\/v1\/(users|roles)/);
 		await button(page, 'Save').click();
-		await expect(dialog).toBeHidden();
+		await expect(dialog).toContainText('The user has changed since you opened it');
+		await button(page, 'Cancel').click();
 		const { users } = await cluster.json<{ users: User[] }>('GET', '/v1/users');
 		expect(users.find(({ name }) => name === 'grace')?.roles).toEqual([]);
 
@@ -122,21 +124,12 @@ test.describe('with a user', () => {
 		await button(page, 'graces').click();
 		await expect(dialog.getByLabel('Permissions')).toHaveValue('monitor');
 
-		checks.expectStatus(412, /^\/v1\/(users|roles)/);
 		await cluster.json('PUT', '/v1/roles/graces', { permissions: [] });
 		await button(page, 'Save').click();
 		await expect(dialog).toContainText('The role has changed since you opened it');
 		await button(page, 'Cancel').click();
 		await button(page, 'graces').click();
 		await expect(dialog.getByLabel('Permissions')).toHaveValue('');
-		await button(page, 'Cancel').click();
-
-		await cluster.json('PUT', '/v1/users/grace', { roles: ['graces'] });
-		await button(page, 'grace').click();
-		await dialog.getByRole('checkbox', { checked: false }).click();
-		await cluster.json('PUT', '/v1/users/grace', { roles: [] });
-		await button(page, 'Save').click();
-		await expect(dialog).toContainText('The user has changed since you opened it');
 	});
 
 	test('a user without admin changes their password, and stays signed in @smoke', async ({

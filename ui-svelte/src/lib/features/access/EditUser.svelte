@@ -2,7 +2,6 @@
 <script lang="ts">
 	import { putUser, type Role, type User } from '$lib/api/access';
 	import { ApiError } from '$lib/api/client';
-	import { ANY } from '$lib/api/condition';
 	import Button from '$lib/ui/Button.svelte';
 	import Checkbox from '$lib/ui/Checkbox.svelte';
 	import Dialog from '$lib/ui/Dialog.svelte';
@@ -32,17 +31,11 @@
 	let busy = $state(false);
 	let error = $state.raw<ApiError | null>(null);
 
-	const hasNewRoles = $derived(chosen.toSorted().join() !== user?.roles.toSorted().join());
-
 	async function save() {
 		busy = true;
 		error = null;
 		try {
-			// Only what was edited is sent: somebody else may have changed the rest meanwhile.
-			await putUser(hasNewRoles ? user : ANY, name, {
-				...(hasNewRoles ? { roles: chosen } : {}),
-				...(password === '' ? {} : { password })
-			});
+			await putUser(user, name, { roles: chosen, ...(password === '' ? {} : { password }) });
 			onchange();
 			open = false;
 		} catch (failure) {
