@@ -28,6 +28,20 @@ test('a deleted key is opened by its name, and a version is restored', async ({
 	await restore(page).click();
 	await expect(row(page, 'gone/a')).toBeVisible();
 	expect(await cluster.get('gone/a')).toBe('first');
+
+	await page.getByRole('button', { name: 'Undo', exact: true }).click();
+	await expect(page.getByText('Deleted gone/a')).toBeVisible();
+	expect(await cluster.get('gone/a')).toBeNull();
+});
+
+test('a key that did not exist yet is not restored from the past', async ({ page, cluster }) => {
+	const { revision } = await cluster.json<{ revision: number }>('GET', '/v1/revision');
+	await cluster.put('later', 'first');
+	await cluster.put('later', 'live');
+
+	await page.goto(`/data?key=later&at=${revision}`);
+	await expect(restore(page)).toBeDisabled();
+	await expect(detail(page)).toContainText('The key did not exist at this revision');
 });
 
 test('a restore does not overwrite a key that was created again', async ({
@@ -45,6 +59,7 @@ test('a restore does not overwrite a key that was created again', async ({
 	await restore(page).click();
 	await expect(page.getByText('again was not restored')).toBeVisible();
 	expect(await cluster.get('again')).toBe('new');
+	await expect(detail(page)).not.toContainText('Key not found');
 });
 
 test('an expired key does not come back without its lease', async ({ page, cluster, checks }) => {

@@ -93,7 +93,7 @@
 
 {#snippet versions()}
 	{#await import('../history/HistoryView.svelte') then { default: HistoryView }}
-		<HistoryView key={open.key} read={open.read} onchanged={props.onchanged} />
+		<HistoryView key={open.key} read={open.read} {writeReason} onchanged={props.onchanged} />
 	{/await}
 {/snippet}
 
@@ -114,7 +114,9 @@
 			</p>
 		{/if}
 		<DetailHead {open} />
-		{#if isAbsent}<p class="text-sm text-ink-2">Key not found</p>{/if}
+		{#if isAbsent}<p class="text-sm text-ink-2">
+				{open.past === null ? 'Key not found' : 'The key did not exist at this revision'}
+			</p>{/if}
 	</div>
 	{#if open.error !== null}
 		<div class="p-3">

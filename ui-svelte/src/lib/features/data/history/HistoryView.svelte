@@ -7,7 +7,6 @@
 	import { count } from '$lib/format/count';
 	import { moment } from '$lib/format/time';
 	import type { Bytes } from '$lib/keys/range';
-	import { readOnlyReason } from '$lib/keys/read-only';
 	import { clock } from '$lib/live/clock.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Dialog from '$lib/ui/Dialog.svelte';
@@ -21,11 +20,13 @@
 	type Props = {
 		key: Bytes;
 		read: Consistency;
-		/** Called after a version was restored. */
+		/** Why the key cannot be changed; null: it can. */
+		writeReason: string | null;
+		/** Called when the key may have changed. */
 		onchanged: () => void;
 	};
 
-	let { key, read, onchanged }: Props = $props();
+	let { key, read, writeReason, onchanged }: Props = $props();
 
 	const VERSIONS = 50;
 	const EMPTY = new Uint8Array();
@@ -126,7 +127,7 @@
 		// The key would join the queue again, for a client that no longer waits.
 		if (queue && current === null) return 'The key was part of a lock or an election';
 
-		return readOnlyReason({ key }) ?? (busy === null ? null : 'Please wait');
+		return writeReason ?? (busy === null ? null : 'Please wait');
 	}
 
 	function restoreKey(revision: number) {

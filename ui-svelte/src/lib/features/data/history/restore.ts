@@ -44,5 +44,6 @@ export async function restore(old: Entry, now: Entry | null, onchanged: () => vo
 		onchanged();
 	} catch (error) {
 		toasts.add({ tone: 'crit', title: `${name} was not restored`, text: failure(error) });
+		if (isConflict(error)) onchanged();
 	}
 }

@@ -44,13 +44,15 @@ export function offerUndo(toast: Omit<Toast, 'tone'>, write: Write, onundone: ()
 async function undo({ key, revision }: Write, onundone: () => void): Promise<void> {
 	const name = keyLabel(key);
 	try {
-		const [skipped] = (await applyUndo({ revision, keys: { key }, partial: false })).skipped;
+		const undone = await applyUndo({ revision, keys: { key }, partial: false });
+		const [skipped] = undone.skipped;
 		if (skipped) {
 			toasts.add({ tone: 'crit', title: `${name} was not restored`, text: skipText(skipped) });
 			return;
 		}
 
-		toasts.add({ tone: 'ok', title: `Restored ${name}` });
+		const verb = undone.delete_count > 0 ? 'Deleted' : 'Restored';
+		toasts.add({ tone: 'ok', title: `${verb} ${name}` });
 		onundone();
 	} catch (error) {
 		const action = { label: 'Retry', run: () => void undo({ key, revision }, onundone) };
