@@ -2,6 +2,7 @@
 
 import type { Page } from '@playwright/test';
 import { expect, test, until, type Cluster } from './fixtures';
+import { PASSWORD, signIn } from './sign-in';
 
 const button = (page: Page, name: string) => page.getByRole('button', { name, exact: true }).last();
 
@@ -60,4 +61,41 @@ test('a large selection of long keys takes a revision for every 128 keys', async
 	await button(page, 'Delete 130 keys').click();
 	await expect(page.getByText('Deleted 130 keys')).toBeVisible();
 	expect(await revisionOf(cluster)).toBe(before + 2);
+});
+
+test('a batch without a response is still reported after Cancel', async ({
+	page,
+	cluster,
+	checks
+}) => {
+	checks.expectDown();
+	await select(page, cluster, 'unanswered/', 3);
+	await page.route('**/v1/txn', async (route) => {
+		await route.fetch();
+		await route.abort('connectionreset');
+	});
+
+	await button(page, 'Delete 3 keys').click();
+	await expect(button(page, 'Retry')).toBeVisible();
+	await button(page, 'Cancel').click();
+	await expect(button(page, 'Retry')).toBeHidden();
+	await expect(page.getByRole('dialog')).toContainText('the last batch may have been applied');
+});
+
+test.describe('with users', () => {
+	test.use({ clusterOptions: { nodes: 1, token: 'a-token-of-enough-letters' } });
+
+	test('a forbidden key is named before anything is deleted', async ({ page, cluster, checks }) => {
+		checks.expectStatus(401, /me$/);
+		const permissions = [{ allow: 'admin' }, { allow: 'read' }, { allow: 'write', key: 'mixed/0' }];
+		await cluster.json('PUT', '/v1/roles/some', { permissions });
+		await cluster.json('PUT', '/v1/users/ada', { password: PASSWORD, roles: ['some'] });
+		await page.goto('/data');
+		await signIn(page, 'ada');
+		await expect(page.getByLabel('Prefix or exact key')).toBeVisible();
+
+		await select(page, cluster, 'mixed/', 2);
+		await expect(button(page, 'Delete 2 keys')).toBeDisabled();
+		await expect(page.getByRole('dialog')).toContainText('You may not delete mixed/1');
+	});
 });

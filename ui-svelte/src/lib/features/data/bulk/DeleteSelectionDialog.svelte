@@ -3,8 +3,10 @@
 	import type { Entry } from '$lib/api/kv';
 	import { count, plural } from '$lib/format/count';
 	import KeyName from '$lib/keys/KeyName.svelte';
-	import { keyId } from '$lib/keys/range';
+	import { keyId, type Bytes } from '$lib/keys/range';
+	import { keyLabel } from '$lib/keys/shorten';
 	import { live } from '$lib/live/cluster.svelte';
+	import { session } from '$lib/state/session.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Dialog from '$lib/ui/Dialog.svelte';
 	import { SelectionDelete, STEP_KEYS } from './selection-delete.svelte';
@@ -26,6 +28,11 @@
 	const finished = $derived(job?.steps.finished ?? false);
 	const chosen = $derived(job?.entries ?? []);
 	const locks = $derived(chosen.filter(({ queue }) => queue).length);
+	/** The server would reject only the batch of such a key, after it has applied those before. */
+	const forbidden = $derived.by(() => {
+		const entry = chosen.find(({ key }) => !session.may('write', { key }));
+		return entry ? `You may not delete ${keyLabel(entry.key)}` : null;
+	});
 
 	/** Names the revisions that an undo needs. */
 	function atRevisions(revisions: readonly number[]): string {
@@ -40,6 +47,15 @@
 		ondone();
 	}
 </script>
+
+{#snippet names(keys: readonly Bytes[])}
+	<ul class="mt-2 space-y-1 num text-xs text-ink-2">
+		{#each keys.slice(0, NAMED) as key (keyId(key))}
+			<li><KeyName bytes={key} lines={2} /></li>
+		{/each}
+		{#if keys.length > NAMED}<li>… and {keys.length - NAMED} more</li>{/if}
+	</ul>
+{/snippet}
 
 <Dialog
 	bind:open
@@ -56,12 +72,8 @@
 					{plural(locks, 'key')} of locks or elections: a lock would pass on while its holder may still
 					be working.
 				</p>{/if}
-			<ul class="mt-2 space-y-1 num text-xs text-ink-2">
-				{#each chosen.slice(0, NAMED) as entry (keyId(entry.key))}
-					<li><KeyName bytes={entry.key} lines={2} /></li>
-				{/each}
-				{#if chosen.length > NAMED}<li>… and {chosen.length - NAMED} more</li>{/if}
-			</ul>
+			{@render names(chosen.map(({ key }) => key))}
+			{#if forbidden}<p class="mt-2 text-crit">{forbidden}.</p>{/if}
 		{:else}
 			<StepsView
 				steps={job.steps}
@@ -78,11 +90,7 @@
 					<p class="mt-1 text-warn">
 						{plural(job.changed.length, 'key')} skipped because of concurrent changes:
 					</p>
-					<ul class="space-y-1 num text-xs text-ink-2">
-						{#each job.changed.slice(0, NAMED) as key (keyId(key))}
-							<li><KeyName bytes={key} lines={2} /></li>
-						{/each}
-					</ul>
+					{@render names(job.changed)}
 				{/if}
 			{/if}
 		{/if}
@@ -92,7 +100,7 @@
 			<Button variant="primary" onclick={() => (open = false)}>Close</Button>
 		{:else if stage === 'ready'}
 			<Button variant="ghost" onclick={() => (open = false)}>Cancel</Button>
-			<Button variant="danger" disabledReason={live.canWrite.reason} onclick={run}
+			<Button variant="danger" disabledReason={forbidden ?? live.canWrite.reason} onclick={run}
 				>Delete {plural(chosen.length, 'key')}</Button
 			>
 		{:else}

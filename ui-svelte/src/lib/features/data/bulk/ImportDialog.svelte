@@ -29,7 +29,7 @@
 		if (live.canWrite.reason !== null) return live.canWrite.reason;
 		if (job === null) return 'Choose a file first';
 		if (!isChecked) return 'The file has not passed the check';
-		return null;
+		return job.plan.written === 0 ? 'The file has no key to import' : null;
 	});
 
 	function take(files: FileList | null) {
@@ -97,12 +97,15 @@
 						>{count(plan.overwritten)} overwritten</b
 					>, {count(plan.unchanged)} unchanged.
 					{#if plan.leased > 0}{plural(plan.leased, 'key')} with a lease would be left out.{/if}
+					{#if plan.unchanged > 0}Unchanged keys get a new version too.{/if}
 				</p>
 				{#if plan.overwritten > 0}
 					{@const more = plan.overwritten - plan.overwrittenKeys.length}
 					<p class="mb-1 text-xs text-ink-2" aria-hidden="true">Overwritten keys:</p>
 					<ul class="text-xs" aria-label="Overwritten keys">
-						{#each plan.overwrittenKeys as key (key)}<li><KeyName bytes={key} /></li>{/each}
+						{#each plan.overwrittenKeys as key (key)}<li>
+								<KeyName bytes={key} lines={2} />
+							</li>{/each}
 						{#if more > 0}<li class="text-ink-3">… and {count(more)} more</li>{/if}
 					</ul>
 				{/if}

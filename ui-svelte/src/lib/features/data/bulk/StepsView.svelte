@@ -48,6 +48,10 @@
 	{:else if steps.stage === 'failed'}
 		<ErrorBanner error={steps.error} what={failure} />
 	{:else if steps.stage === 'cancelled'}
-		<p class="text-warn" role="status">Cancelled. Completed batches are not undone.</p>
+		<p class="text-warn" role="status">
+			Cancelled. Completed batches are not undone.
+			{#if steps.error !== null}Although it is not counted, the last batch may have been applied
+				too.{/if}
+		</p>
 	{/if}
 </div>

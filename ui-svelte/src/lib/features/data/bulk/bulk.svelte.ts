@@ -22,6 +22,7 @@ export type Stage = 'ready' | 'running' | 'stuck' | 'done' | 'cancelled' | 'fail
 /** Runs the steps. After a step without a response it waits until the user retries it or cancels. */
 export class Steps {
 	stage = $state<Stage>('ready');
+	/** Why it failed or is stuck. If the user gives up on a step, this stays. */
 	error = $state.raw<unknown>(null);
 	done = $state(0);
 	#cancelled = false;
@@ -84,7 +85,7 @@ export class Steps {
 		this.stage = 'stuck';
 		const retry = await new Promise<boolean>((resolve) => (this.#decide = resolve));
 		this.#decide = null;
-		this.error = null;
+		if (retry) this.error = null;
 		this.stage = 'running';
 		return retry;
 	}
