@@ -145,3 +145,14 @@ test.describe('a user who may read a single key', () => {
 		await expect(state(page)).toHaveText('Live');
 	});
 });
+
+test('on a narrow screen, a long feed scrolls in its card', async ({ page, cluster }) => {
+	await page.setViewportSize({ width: 390, height: 800 });
+	await page.goto('/data/watch?prefix=narrow%2F');
+	await expect(state(page)).toHaveText('Live');
+
+	for (let n = 0; n < 60; n += 1) await cluster.put(`narrow/${n}`, '');
+	await expect(rows(page)).toHaveText('60 rows');
+	const card = await page.getByRole('region', { name: 'Changes' }).boundingBox();
+	expect(card?.height).toBeLessThan(800);
+});

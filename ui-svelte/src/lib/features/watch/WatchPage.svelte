@@ -109,7 +109,7 @@
 		{/snippet}
 	</PageHeader>
 	<section
-		class="flex h-[70dvh] min-h-0 flex-1 flex-col overflow-hidden card lg:h-auto"
+		class="flex h-[70dvh] min-h-0 flex-col overflow-hidden card lg:h-auto lg:flex-1"
 		aria-label="Changes"
 	>
 		<form
