@@ -110,12 +110,17 @@ test.describe('with a user', () => {
 		await signIn(page, 'ada');
 		const dialog = page.getByRole('dialog');
 
+		// So many roles that the dialog scrolls.
+		for (let n = 0; n < 30; n += 1)
+			await cluster.json('PUT', `/v1/roles/r${n}`, { permissions: [] });
+
 		await button(page, 'grace').click();
 		await dialog.getByLabel('New password').fill(PASSWORD);
 		await cluster.json('PUT', '/v1/users/grace', { roles: [] });
 		checks.expectStatus(412, /^\/v1\/(users|roles)/);
 		await button(page, 'Save').click();
 		await expect(dialog).toContainText('The user has changed since you opened it');
+		await expect(dialog.getByRole('alert')).toBeInViewport();
 		await button(page, 'Cancel').click();
 		const { users } = await cluster.json<{ users: User[] }>('GET', '/v1/users');
 		expect(users.find(({ name }) => name === 'grace')?.roles).toEqual([]);

@@ -31,6 +31,9 @@
 	let busy = $state(false);
 	let error = $state.raw<ApiError | null>(null);
 
+	/** A chosen role that was removed meanwhile keeps its checkbox, so that it can be cleared. */
+	const offered = $derived(new Set([...roles.map((role) => role.name), ...chosen]));
+
 	async function save() {
 		busy = true;
 		error = null;
@@ -77,12 +80,12 @@
 		</Field>
 		<fieldset class="space-y-2">
 			<legend class="mb-1 text-sm font-medium">Roles</legend>
-			{#each roles as role (role.name)}
+			{#each offered as role (role)}
 				<div>
 					<Checkbox
-						label={role.name}
-						checked={chosen.includes(role.name)}
-						onchange={(event) => choose(role.name, event.currentTarget.checked)}
+						label={role}
+						checked={chosen.includes(role)}
+						onchange={(event) => choose(role, event.currentTarget.checked)}
 					/>
 				</div>
 			{:else}
