@@ -24,7 +24,13 @@ impl Call {
     pub(crate) async fn change_settings(&self, changes: Vec<Change>) -> Result<(), Problem> {
         let authorization = self.caller.authorization(&self.cluster, self.caller.used());
         let result = self.cluster.change_settings_as(authorization, changes).await;
-        result.map_err(|error| self.problem_of_change(error))
+
+        if let Err(Error::Refused { reason }) = &result
+            && let Some(code) = code_of(reason)
+        {
+            return Err(Problem::new(code, reason.clone()));
+        }
+        result.map_err(|error| self.audit_refusal(error.into()))
     }
 
     /// Applies a step of a migration in the name of the caller.
@@ -42,28 +48,14 @@ impl Call {
     /// Applies `edit` in the name of `author`. If core refuses it, the message of the problem is
     /// the [`reason`].
     async fn edit_access_as(&self, author: Author, edit: Edit) -> Result<(), Problem> {
-        let result = self.cluster.edit_access_as(author, edit).await;
-        result.map_err(|error| self.problem_of_change(error))
-    }
-
-    /// Converts the error of a change of settings or of access. A [`reason`] gets its own code.
-    fn problem_of_change(&self, error: Error) -> Problem {
-        let Error::Refused { reason } = error else { return self.audit_refusal(error.into()) };
-
-        let code = match &*reason {
-            reason::NO_USER | reason::NO_ROLE | reason::NO_TOKEN | reason::NO_QUOTA => {
-                Code::NotFound
-            }
-            reason::USER_EXISTS
-            | reason::ROLE_EXISTS
-            | reason::TOKEN_EXISTS
-            | reason::QUOTA_EXISTS => Code::AlreadyExists,
-            reason::CHANGED => Code::PreconditionFailed,
-            reason::NOT_AUTHORIZED | reason::SELF_RENEWAL => Code::Forbidden,
-            reason::INVITATION_USED => Code::Conflict,
-            _ => Code::BadRequest,
+        let reason = match self.cluster.edit_access_as(author, edit).await {
+            Ok(()) => return Ok(()),
+            Err(Error::Refused { reason }) => reason,
+            Err(error) => return Err(error.into()),
         };
-        self.audit_refusal(Problem::new(code, reason))
+
+        let code = code_of(&reason).unwrap_or(Code::BadRequest);
+        Err(self.audit_refusal(Problem::new(code, reason)))
     }
 
     /// Creates or replaces the token `name` of `user`, which is valid for `seconds`.
@@ -217,4 +209,19 @@ fn generate_token(
     let stored = NewToken { digest, user, name, created, seconds };
     let issued = wire::access::NewToken { token, expires: (created + seconds) * 1000 };
     (stored, issued)
+}
+
+/// Returns the code of a [`reason`] that clients must be able to distinguish.
+fn code_of(reason: &str) -> Option<Code> {
+    let code = match reason {
+        reason::NO_USER | reason::NO_ROLE | reason::NO_TOKEN | reason::NO_QUOTA => Code::NotFound,
+        reason::USER_EXISTS | reason::ROLE_EXISTS | reason::TOKEN_EXISTS | reason::QUOTA_EXISTS => {
+            Code::AlreadyExists
+        }
+        reason::CHANGED => Code::PreconditionFailed,
+        reason::NOT_AUTHORIZED | reason::SELF_RENEWAL => Code::Forbidden,
+        reason::INVITATION_USED => Code::Conflict,
+        _ => return None,
+    };
+    Some(code)
 }

@@ -8,7 +8,7 @@ const SLOW_RESPONSE_MS = 2_000;
 
 test.use({ clusterOptions: { nodes: 1 } });
 
-test('an operator changes settings, and confirms a shorter history', async ({
+test('an operator changes settings, and confirms a shorter history @smoke', async ({
 	page,
 	cluster,
 	checks
