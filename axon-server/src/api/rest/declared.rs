@@ -26,10 +26,12 @@ pub(crate) fn check(route: &Route, request: &Request) -> Result<(), Problem> {
         }
     }
 
+    let Some(query) = request.uri().query() else { return Ok(()) };
+
     // A handler that has parameters rejects the unknown ones itself. `/kv` ignores its query.
     let has_query = parameters(route).any(|parameter| parameter.parameter_in == ParameterIn::Query);
     if !has_query && route.label.starts_with("/v1/") {
-        Params::parse(request.uri().query())?.finish()?;
+        Params::parse(Some(query))?.finish()?;
     }
     Ok(())
 }
