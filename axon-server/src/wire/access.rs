@@ -272,7 +272,7 @@ impl<'a> Users<'a> {
             name,
             roles: &user.roles,
             has_password: user.password.is_some(),
-            etag: etag(Fingerprint::of_user(user)),
+            etag: etag(Fingerprint::of_user(user).0),
         });
         Self { users: users.collect(), enforced: access.is_enforced() }
     }
@@ -303,7 +303,7 @@ impl<'a> Roles<'a> {
         let roles = access.roles.iter().map(|(name, permissions)| Role {
             name,
             permissions: permissions.iter().map(PermissionDocument::new).collect(),
-            etag: etag(Fingerprint::of_role(permissions)),
+            etag: etag(Fingerprint::of_role(permissions).0),
         });
         Self { roles: roles.collect() }
     }

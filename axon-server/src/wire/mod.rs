@@ -38,7 +38,6 @@ pub use join::{
 };
 pub use simple::{Pair, PutRequest, Success};
 
-use axon_core::access::Fingerprint;
 use bytes::Bytes;
 use problem::{Code, Problem};
 use serde::{Deserialize, Serialize};
@@ -61,9 +60,9 @@ pub fn append(buffer: &mut Vec<u8>, value: &impl Serialize) {
     serde_json::to_writer(buffer, value).expect("the types of this module are valid JSON");
 }
 
-/// Returns the entity tag of a user, a role or a quota, as `If-Match` takes it.
-fn etag(fingerprint: Fingerprint) -> String {
-    format!("\"{}\"", fingerprint.0)
+/// Returns the entity tag of a revision or a fingerprint, as `If-Match` takes it.
+pub(crate) fn etag(number: u64) -> String {
+    format!("\"{number}\"")
 }
 
 /// Parses a body, which must be a JSON object. `expected` shows its shape in the error message.

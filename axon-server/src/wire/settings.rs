@@ -137,7 +137,7 @@ impl<'a> From<&'a QuotaStatus> for Quota<'a> {
             share: status.share(),
             nearly_full: status.is_nearly_full(),
             counting: status.is_counting,
-            etag: etag(Fingerprint::of_quota(&status.quota)),
+            etag: etag(Fingerprint::of_quota(&status.quota).0),
         }
     }
 }

@@ -9,6 +9,7 @@
 //! rejected: ignoring it would do a write that the client wanted to prevent.
 
 use super::params::parse_digits;
+use crate::wire;
 use crate::wire::problem::Problem;
 use axon_core::access::{Fingerprint, Intent};
 use axon_core::limits::IDEMPOTENCY_KEY_BYTES_MAX;
@@ -22,7 +23,7 @@ const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 /// Returns the entity tag of a key that was last changed by `revision`.
 pub(crate) fn etag(revision: Revision) -> HeaderValue {
-    HeaderValue::try_from(format!("\"{revision}\"")).expect("digits in quotes are a valid header")
+    HeaderValue::try_from(wire::etag(revision.0)).expect("digits in quotes are a valid header")
 }
 
 /// The value of `If-Match` or `If-None-Match`.
