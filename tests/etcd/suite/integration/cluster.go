@@ -248,8 +248,8 @@ func (m *Member) InjectPartition(t testing.TB, others ...*Member) {
 func (m *Member) GRPCAddr() string    { return m.scheme + m.clients.address() }
 func (m *Member) WaitOK(t testing.TB) { m.waitFor("/readyz") }
 func (m *Member) DropConnections()    { m.clients.reset() }
-func (m *Member) PauseConnections()   { m.clients.paused.Lock() }
-func (m *Member) UnpauseConnections() { m.clients.paused.Unlock() }
+func (m *Member) PauseConnections()   { m.clients.pause() }
+func (m *Member) UnpauseConnections() { m.clients.unpause() }
 func (m *Member) Blackhole()          { m.clients.silence(all) }
 func (m *Member) Unblackhole()        { m.clients.reset() }
 

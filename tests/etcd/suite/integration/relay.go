@@ -15,7 +15,9 @@ import (
 type relay struct {
 	listener net.Listener
 	target   string
-	paused   sync.RWMutex // Locked while new connections must wait.
+
+	gate   sync.RWMutex // Locked while new connections must wait.
+	paused atomic.Bool  // Whether gate is locked.
 
 	accepted sync.Map // The open connections, as keys.
 	silenced atomic.Pointer[filter]
@@ -46,9 +48,9 @@ func (r *relay) address() string { return r.listener.Addr().String() }
 
 func (r *relay) serve(in net.Conn) {
 	defer in.Close()
-	r.paused.RLock()
+	r.gate.RLock()
 	r.accepted.Store(in, nil)
-	r.paused.RUnlock()
+	r.gate.RUnlock()
 	defer r.accepted.Delete(in)
 
 	if out, err := net.Dial("tcp", r.target); err == nil {
@@ -75,6 +77,19 @@ func (r *relay) forward(in, from, to net.Conn) {
 	}
 }
 
+// pause makes new connections wait.
+func (r *relay) pause() {
+	r.gate.Lock()
+	r.paused.Store(true)
+}
+
+// unpause ends the pause, if there is one.
+func (r *relay) unpause() {
+	if r.paused.Swap(false) {
+		r.gate.Unlock()
+	}
+}
+
 // silence discards the traffic of the current and future connections that f selects.
 func (r *relay) silence(f filter) { r.silenced.Store(&f) }
 
@@ -90,6 +105,7 @@ func (r *relay) reset() {
 // close ends the relay of a stopped node. It waits for the goroutines, or etcd's tests would report a leak.
 func (r *relay) close() {
 	r.listener.Close()
+	r.unpause()
 	r.reset()
 	r.goroutines.Wait()
 }
