@@ -97,7 +97,7 @@ mutants: tools ## Plant known bugs in a copy of the source, and check that the s
 torture: export AXON_FLIP_STEP ?= 97
 torture: export AXON_POWER_CUT_SEEDS ?= 6
 torture: ## Cut the power at every disk operation, and damage every file (AXON_FLIP_STEP=1 AXON_POWER_CUT_SEEDS=60: all)
-	AXON_DEEP=1 cargo test --test integration -- log::corruption:: log::power_cuts:: state::
+	AXON_DEEP=1 scripts/test.sh --test integration -- log::corruption:: log::power_cuts:: state::
 
 faults: release-harness ## Run the fault tests on real processes (ARGS="processes --seconds 600"; ARGS=--help)
 	@scripts/need.sh ip=iproute2 iptables strace faketime nginx=nginx-light haproxy prometheus curl etcdctl=etcd-client || $(SKIP)
@@ -118,7 +118,7 @@ s3: release-harness ## Test the archive on a real S3 server; installs SeaweedFS 
 
 etcd-diff: export AXON_ETCD_SEQUENCES ?= 10000
 etcd-diff: release $(TARGET)/etcd/etcd ## Compare Axon's responses with those of etcd 3.7; needs Go (AXON_ETCD_SEQUENCES=10000 AXON_ETCD_SEED=1)
-	PATH="$(TARGET)/etcd:$$PATH" AXON_SERVER_BIN=$(TARGET)/release/axon-server cargo test --test etcd -- --ignored --nocapture differential::
+	PATH="$(TARGET)/etcd:$$PATH" AXON_SERVER_BIN=$(TARGET)/release/axon-server scripts/test.sh --test etcd -- --ignored --nocapture differential::
 
 etcd-suite: release etcd-clients ## Run etcd's own client tests against Axon (ARGS=TestWatch)
 	tests/etcd/suite/run.sh $(TARGET)/release/axon-server $(TARGET)/etcd-suite $(ARGS)
@@ -252,8 +252,8 @@ slow-tests: test-programs release
 	tests/etcd/clients/build-rust.sh $(TARGET)/etcd-clients
 	scripts/test-ignored.sh slow
 	AXON_DEEP=1 scripts/test.sh --tests
-	PROPTEST_CASES=20000 cargo test --lib -- any_
-	AXON_TEST_ALONE=1 AXON_SERVER_BIN=$(TARGET)/release/axon-server cargo test --test integration -- all_attacks_at_once
+	PROPTEST_CASES=20000 scripts/test.sh --lib -- any_
+	AXON_TEST_ALONE=1 AXON_SERVER_BIN=$(TARGET)/release/axon-server scripts/test.sh --test integration -- all_attacks_at_once
 
 browser-tests: test-programs examples release browser
 	$(NPM) test:e2e
