@@ -10,8 +10,12 @@ use crate::sizes::RETURNED_BYTES_MAX;
 use crate::store::{Deadline, ReadConsistency, ReadOptions, WriteRequest, WriteResult};
 use crate::txn::{Op, Txn};
 use crate::types::{KeyValue, Limits, Revision, SessionId, key_bytes};
+use bytes::Bytes;
 use std::net::IpAddr;
 use std::time::Duration;
+
+/// How long an estimate waits for the disk. A write that is forwarded does not need this disk.
+const ESTIMATE_TIMEOUT: Duration = Duration::from_millis(100);
 
 impl Cluster {
     /// Returns how long a call may take by default.
@@ -166,11 +170,42 @@ impl Cluster {
         check_bound_len(bytes, &self.highest_limits())
     }
 
-    /// Returns how many bytes of values `txn` can return at most.
-    #[must_use]
-    pub fn returned_bytes_max(&self, txn: &Txn) -> usize {
-        let value_bytes = self.highest_limits().value_bytes_max;
-        gets_max(txn).saturating_mul(value_bytes).min(RETURNED_BYTES_MAX)
+    /// Estimates how many bytes of values `txn` returns, from the values that its keys have on this
+    /// replica now. If their sizes cannot be read quickly, returns the most that it can return.
+    ///
+    /// Cancel safe.
+    pub async fn estimate_returned_bytes(&self, txn: &Txn) -> usize {
+        let mut keys = Vec::new();
+        collect_gets(txn, &mut keys);
+        if keys.is_empty() {
+            return 0;
+        }
+
+        let bytes_max = keys.len().saturating_mul(self.highest_limits().value_bytes_max);
+        let bytes = Box::pin(self.inner.runtime.run(self.value_bytes(keys))).await;
+        bytes.unwrap_or(bytes_max).min(RETURNED_BYTES_MAX)
+    }
+
+    /// Returns the total size of the current values of `keys`.
+    async fn value_bytes(&self, keys: Vec<Bytes>) -> Result<usize, Error> {
+        let consistency = ReadConsistency::Local;
+        let options = ReadOptions { consistency, at: None, timeout: ESTIMATE_TIMEOUT };
+        let snapshot = self.local.snapshot(options).await?;
+
+        let mut bytes = 0;
+        let mut uncached = Vec::new();
+        for key in keys {
+            match snapshot.cached(&key) {
+                Some(found) => bytes += found?.map_or(0, |found| found.value.len()),
+                None => uncached.push(key),
+            }
+        }
+
+        if !uncached.is_empty() {
+            let read = move || uncached.iter().map(|key| snapshot.value_size(key)).sum();
+            bytes += self.local.lookup::<usize>(Deadline::after(ESTIMATE_TIMEOUT), read).await?;
+        }
+        Ok(bytes)
     }
 
     /// Applies one write, if `authorization` holds at its place in the log. If it has an id, it is
@@ -190,13 +225,13 @@ impl Cluster {
     }
 }
 
-/// Returns how many values `txn` can return at most, whichever branches it takes.
-fn gets_max(txn: &Txn) -> usize {
-    let of_op = |op: &Op| match op {
-        Op::Get { .. } => 1,
-        Op::Txn(inner) => gets_max(inner),
-        _ => 0,
-    };
-    let of_branch = |ops: &[Op]| ops.iter().map(of_op).sum::<usize>();
-    of_branch(&txn.then).max(of_branch(&txn.or_else))
+/// Appends the keys that `txn` reads in any of its branches.
+fn collect_gets(txn: &Txn, keys: &mut Vec<Bytes>) {
+    for op in txn.then.iter().chain(&txn.or_else) {
+        match op {
+            Op::Get { key } => keys.push(key.clone()),
+            Op::Txn(inner) => collect_gets(inner, keys),
+            _ => {}
+        }
+    }
 }

@@ -171,6 +171,12 @@ impl LocalSnapshot {
         Some(found.map_err(Error::from))
     }
 
+    /// Reads the length of the value of `key`, or 0 if there is none. May block on the disk.
+    pub(crate) fn value_size(&self, key: &Bytes) -> Result<usize, Error> {
+        let version = self.view()?.version_at(key, self.at)?;
+        Ok(version.map_or(0, |version| version.value.size()))
+    }
+
     /// Reads the first key-values of `range`. May block on the disk.
     ///
     /// For the next page, exclude the last key and those before it from the range. An empty page is

@@ -133,7 +133,7 @@ impl Guard {
             users: Arc::new(Users::new(supervisor, allows_anonymous)),
             monitor,
             audit: Audit::default(),
-            responses: Budget::new(RESPONSE_BYTES_MAX),
+            responses: Budget::new("response_bytes", RESPONSE_BYTES_MAX),
         }
     }
 

@@ -72,8 +72,8 @@ impl Connections {
 
         // One client may have all connections, until another one needs some.
         Self {
-            strangers: Budget::with_share(strangers, strangers),
-            admitted: Budget::with_share(admitted, admitted),
+            strangers: Budget::preemptive("stranger_connections", strangers, strangers),
+            admitted: Budget::preemptive("connections", admitted, admitted),
         }
     }
 
@@ -185,7 +185,7 @@ impl Connection {
     /// Counts the connection as one of `client`, unless it was admitted before.
     ///
     /// # Errors
-    /// The maximum number of connections is open, and nobody has more of them than `client`.
+    /// The maximum number of connections is open, and nobody has over twice as many as `client`.
     pub fn admit(&self, client: &Client) -> Result<(), Problem> {
         if self.is_admitted() {
             return Ok(());

@@ -1,96 +1,56 @@
 //! Shares a limited resource, such as memory or connections, fairly between clients.
 //!
-//! * One client gets at most its share of a [`Budget`], and is refused beyond it.
-//! * When the budget is used up, a client is not refused while another one holds more. Instead the
-//!   oldest connection of the heaviest client is *evicted*, that is, closed. This is "longest queue
-//!   drop": Suter et al., *Design Considerations for Supporting TCP with Per-flow Queueing*, 1998.
-//! * What cannot be refused, such as the response to a write, is charged anyway, and evicts
-//!   connections in the same way.
-//! * A permit that waits for memory holds none meanwhile.
+//! A [`Budget`] of memory makes clients wait, or refuses their requests:
 //!
-//! Eviction was chosen over fixed shares: one client alone can use most of a node, and yet no
-//! client can keep another one out, however long it holds on to what it has.
+//! * A client's *share* is three times what stays free. So one client alone gets three quarters,
+//!   busy clients converge on equal parts, and something is left for the next one. This is the
+//!   dynamic threshold of Choudhury and Hahne, *Dynamic Queue Length Thresholds for Shared-Memory
+//!   Packet Switches*, 1998.
+//! * A *light* client, which holds next to nothing, is always within its share. If the budget is
+//!   used up, light clients are served in the order of their arrival.
+//! * A permit that waits for memory holds none meanwhile.
+//! * What cannot be refused, such as the response to a write, is charged anyway.
+//!
+//! It *evicts*, that is, closes connections in only two cases, and logs them:
+//!
+//! * The first client in the queue has waited for [`STALL_TIMEOUT`]. This closes the connections
+//!   that have left a response unread for all that time.
+//! * What could not be refused has exceeded the budget by half. This closes connections of the
+//!   heaviest client, and so bounds the memory.
+//!
+//! Waiting does not help with connections, which clients keep for as long as they like, or against
+//! unauthenticated clients. Their budgets are [preemptive](Budget::preemptive).
 
+mod ledger;
+
+pub(super) use ledger::Closer;
+pub(crate) use ledger::network;
+pub use ledger::{Account, Client};
+
+use super::throttle::Throttle;
 use super::turns::Turns;
 use bytes::Bytes;
+use ledger::Ledger;
 use parking_lot::Mutex;
-use std::cmp::Reverse;
-use std::collections::HashMap;
-use std::net::{IpAddr, Ipv6Addr};
-use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 use tokio::sync::Notify;
-use tokio::time::Instant;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
 
 /// The memory that a queued frame takes besides its data.
 const FRAME_OVERHEAD_BYTES: usize = 256;
 /// The threshold with which any client can be evicted, however little it holds.
 const ANY_CLIENT: usize = 0;
-
-/// Who gets a share of a budget.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Client {
-    /// A user, from any address.
-    User(Arc<str>),
-    /// Everybody else at a [`network`] address.
-    Address(IpAddr),
-}
-
-impl Client {
-    /// Returns the client at `address`.
-    #[must_use]
-    pub fn at(address: IpAddr) -> Self {
-        Self::Address(network(address))
-    }
-}
-
-/// Returns the address that stands for all addresses of one client: the IPv4 address itself, or
-/// the /64 prefix of an IPv6 address.
-pub(crate) fn network(address: IpAddr) -> IpAddr {
-    match address.to_canonical() {
-        IpAddr::V6(address) => {
-            IpAddr::V6(Ipv6Addr::from_bits(address.to_bits() & !u128::from(u64::MAX)))
-        }
-        address @ IpAddr::V4(_) => address,
-    }
-}
-
-/// The signal with which a budget closes a connection.
-#[derive(Debug, Default)]
-pub(super) struct Closer {
-    is_closed: AtomicBool,
-    notify: Notify,
-}
-
-impl Closer {
-    fn close(&self) {
-        self.is_closed.store(true, Ordering::Relaxed);
-        self.notify.notify_one();
-    }
-
-    /// Waits until the connection must close.
-    pub(super) async fn closed(&self) {
-        self.notify.notified().await;
-    }
-}
-
-/// A client on one of its connections.
-#[derive(Debug, Clone)]
-pub struct Account {
-    pub(super) client: Client,
-    pub(super) closer: Arc<Closer>,
-}
-
-/// Identifies a connection by the address of its [`Closer`], which its [`Holding`] keeps alive.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-struct ConnectionId(usize);
-
-impl Account {
-    fn connection(&self) -> ConnectionId {
-        ConnectionId(Arc::as_ptr(&self.closer).addr())
-    }
-}
+/// A client may hold this many times what stays free.
+const SHARE_FACTOR: usize = 3;
+/// A light client holds less than the capacity divided by this.
+const LIGHT_DIVISOR: usize = 64;
+/// A small amount is less than the capacity divided by this.
+const SMALL_DIVISOR: usize = 256;
+/// How long unread responses may hold up the queue.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An amount that clients share. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -98,123 +58,79 @@ pub struct Budget(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
+    /// The label in metrics and logs.
+    name: &'static str,
     capacity: usize,
     /// The most that one client gets, unless it is forced.
-    share: usize,
+    share_max: usize,
+    policy: Policy,
     ledger: Mutex<Ledger>,
-    /// Queues the waiting requests of each client, so that only its first waits for `released`.
+    /// Queues the waiting requests of each client, so that only its first competes with others.
     turns: Turns<Client>,
+    /// Queues the clients that are within their share, while the budget is used up.
+    queue: tokio::sync::Mutex<()>,
     released: Notify,
+    evictions: AtomicU64,
+    eviction_log: Throttle<()>,
 }
 
-/// Who holds how much of a budget.
-#[derive(Debug, Default)]
-struct Ledger {
-    used: usize,
-    evictions: u64,
-    clients: HashMap<Client, Holdings>,
+/// How a budget that is used up treats a further client.
+#[derive(Debug, Clone, Copy)]
+enum Policy {
+    Queue,
+    Preempt,
 }
 
-/// What a client holds, in total and on each connection.
-#[derive(Debug, Default)]
-struct Holdings {
-    amount: usize,
-    connections: HashMap<ConnectionId, Holding>,
+/// Where a request stands in the queue of its budget.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Position {
+    First,
+    Outside,
 }
 
-/// What a client holds on one connection.
-#[derive(Debug)]
-struct Holding {
-    amount: usize,
-    /// Since when the amount is not zero.
-    since: Instant,
-    closer: Arc<Closer>,
-}
-
-/// The connection to evict next.
-struct Victim {
-    account: Account,
-    since: Instant,
-}
-
-impl Ledger {
-    fn held_by(&self, client: &Client) -> usize {
-        self.clients.get(client).map_or(0, |holdings| holdings.amount)
-    }
-
-    fn add(&mut self, account: &Account, amount: usize) {
-        let holdings = self.clients.entry(account.client.clone()).or_default();
-        let holding = holdings.connections.entry(account.connection()).or_insert_with(|| Holding {
-            amount: 0,
-            since: Instant::now(),
-            closer: account.closer.clone(),
-        });
-
-        holding.amount += amount;
-        holdings.amount += amount;
-        self.used += amount;
-    }
-
-    /// Releases up to `amount`. An evicted connection has nothing left to release.
-    fn release(&mut self, account: &Account, amount: usize) {
-        let Some(holdings) = self.clients.get_mut(&account.client) else { return };
-        let Some(holding) = holdings.connections.get_mut(&account.connection()) else { return };
-
-        let amount = amount.min(holding.amount);
-        holding.amount -= amount;
-        holdings.amount -= amount;
-        self.used -= amount;
-
-        if holding.amount == 0 {
-            holdings.connections.remove(&account.connection());
-        }
-        if holdings.amount == 0 {
-            self.clients.remove(&account.client);
-        }
-    }
-
-    /// Returns the oldest connection of the heaviest client, if that holds more than `threshold`.
-    fn victim(&self, threshold: usize) -> Option<Victim> {
-        let heavier = self.clients.iter().filter(|(_, holdings)| holdings.amount > threshold);
-        let candidates = heavier.flat_map(|(client, holdings)| {
-            holdings.connections.values().map(move |holding| (client, holdings.amount, holding))
-        });
-        let (client, _, holding) =
-            candidates.max_by_key(|(_, total, holding)| (*total, Reverse(holding.since)))?;
-
-        let account = Account { client: client.clone(), closer: holding.closer.clone() };
-        Some(Victim { account, since: holding.since })
-    }
-
-    /// Evicts connections until at most `used_max` is in use, but only those of clients that hold
-    /// more than `threshold`. Returns whether that was enough.
-    fn evict(&mut self, used_max: usize, threshold: usize) -> bool {
-        while self.used > used_max {
-            let Some(Victim { account, .. }) = self.victim(threshold) else { return false };
-            account.closer.close();
-            self.release(&account, usize::MAX);
-            self.evictions += 1;
-        }
-        true
-    }
+/// Why a permit cannot grow.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Shortage {
+    /// The client has its share, or its connection was evicted.
+    Share,
+    /// The budget is used up.
+    Capacity,
 }
 
 impl Budget {
-    /// Creates a budget of `capacity`, of which one client gets three quarters. If it could take
-    /// all, it would lose a connection whenever another client needs a little.
+    /// Creates a budget of `capacity` bytes. `name` identifies it in metrics and logs.
     #[must_use]
-    pub fn new(capacity: usize) -> Self {
-        Self::with_share(capacity, capacity / 4 * 3)
+    pub fn new(name: &'static str, capacity: usize) -> Self {
+        let share_max = capacity / (SHARE_FACTOR + 1) * SHARE_FACTOR;
+        Self::with_policy(name, capacity, share_max, Policy::Queue)
     }
 
-    pub(super) fn with_share(capacity: usize, share: usize) -> Self {
+    /// Creates a budget of which one client gets up to `share_max`. When it is used up, a client
+    /// evicts a connection of the heaviest one, if that holds more than twice as much.
+    ///
+    /// This is "longest queue drop": Suter et al., *Design Considerations for Supporting TCP with
+    /// Per-flow Queueing*, 1998. The margin keeps similar clients from evicting each other.
+    pub(crate) fn preemptive(name: &'static str, capacity: usize, share_max: usize) -> Self {
+        Self::with_policy(name, capacity, share_max, Policy::Preempt)
+    }
+
+    fn with_policy(name: &'static str, capacity: usize, share_max: usize, policy: Policy) -> Self {
         Self(Arc::new(Shared {
+            name,
             capacity,
-            share,
-            ledger: Mutex::default(),
+            share_max,
+            policy,
+            ledger: Mutex::new(Ledger::new(share_max)),
             turns: Turns::default(),
+            queue: tokio::sync::Mutex::default(),
             released: Notify::new(),
+            evictions: AtomicU64::new(0),
+            eviction_log: Throttle::default(),
         }))
+    }
+
+    pub(crate) fn name(&self) -> &'static str {
+        self.0.name
     }
 
     pub(crate) fn capacity(&self) -> usize {
@@ -223,19 +139,19 @@ impl Budget {
 
     /// Returns the amount in use.
     pub(crate) fn used(&self) -> usize {
-        self.0.ledger.lock().used
+        self.0.ledger.lock().used()
     }
 
     /// Returns how many connections were closed to make room.
     pub(crate) fn evictions(&self) -> u64 {
-        self.0.ledger.lock().evictions
+        self.0.evictions.load(Ordering::Relaxed)
     }
 
     /// Returns since when the connection that would be evicted next holds its part, or `None` if
     /// the budget is not used up.
     pub(super) fn next_victim_since(&self) -> Option<Instant> {
         let ledger = self.0.ledger.lock();
-        if ledger.used < self.0.capacity {
+        if ledger.used() < self.0.capacity {
             return None;
         }
         ledger.victim(ANY_CLIENT).map(|victim| victim.since)
@@ -248,6 +164,91 @@ impl Budget {
     }
 }
 
+impl Shared {
+    /// Charges `growth` to `account`, if the policy allows that now.
+    fn grant(&self, account: &Account, growth: usize, position: Position) -> Result<(), Shortage> {
+        let mut ledger = self.ledger.lock();
+        let held = ledger.held_by(&account.client);
+        let is_light = held <= self.capacity / LIGHT_DIVISOR;
+
+        // The few bytes of a light client do not count, or it could never get the largest share.
+        let wanted = if is_light { growth } else { held + growth };
+        if wanted > self.share_max || account.closer.is_closed() {
+            return Err(Shortage::Share);
+        }
+
+        let used = ledger.used_within_shares() + growth;
+        let has_room = match self.policy {
+            Policy::Preempt => {
+                self.make_room(&mut ledger, self.capacity - growth, 2 * (held + growth))
+            }
+            // Short requests and health checks must work while others have used the budget up.
+            Policy::Queue if is_light && growth < self.capacity / SMALL_DIVISOR => {
+                used <= self.capacity + self.capacity / 4
+            }
+            Policy::Queue => {
+                let share = SHARE_FACTOR * self.capacity.saturating_sub(used);
+                if !is_light && wanted > share {
+                    return Err(Shortage::Share);
+                }
+                let is_next = position == Position::First || self.queue.try_lock().is_ok();
+                is_next && used <= self.capacity
+            }
+        };
+        if !has_room {
+            return Err(Shortage::Capacity);
+        }
+
+        self.charge(&mut ledger, account, growth);
+        Ok(())
+    }
+
+    /// Charges `growth` to `account`, and enforces the hard limit of the budget.
+    fn charge(&self, ledger: &mut Ledger, account: &Account, growth: usize) {
+        let used_max = match self.policy {
+            Policy::Queue => self.capacity + self.capacity / 2,
+            Policy::Preempt => self.capacity,
+        };
+        ledger.add(account, growth);
+        self.make_room(ledger, used_max, ANY_CLIENT);
+    }
+
+    /// Evicts connections until at most `used_max` is in use, but only those of clients that hold
+    /// more than `threshold`. Returns whether that was enough.
+    fn make_room(&self, ledger: &mut Ledger, used_max: usize, threshold: usize) -> bool {
+        while ledger.used() > used_max {
+            let Some(victim) = ledger.victim(threshold) else { return false };
+            self.evict(ledger, &victim.account, "the client holds the largest part");
+        }
+        true
+    }
+
+    fn evict_stalled(&self) {
+        let mut ledger = self.ledger.lock();
+        for account in ledger.stalled(STALL_TIMEOUT) {
+            self.evict(&mut ledger, &account, "the client does not read its responses");
+        }
+    }
+
+    fn evict(&self, ledger: &mut Ledger, account: &Account, reason: &str) {
+        if let Some(omitted) = self.eviction_log.admit(()) {
+            tracing::warn!(
+                budget = self.name,
+                client = %account.client,
+                held = ledger.held_by(&account.client),
+                reason,
+                omitted,
+                "closed a connection because a budget is exhausted"
+            );
+        }
+
+        account.closer.close();
+        ledger.release(account, usize::MAX);
+        self.evictions.fetch_add(1, Ordering::Relaxed);
+        self.released.notify_waiters();
+    }
+}
+
 /// A part of a budget; released when dropped.
 #[derive(Debug)]
 pub struct Permit {
@@ -257,64 +258,88 @@ pub struct Permit {
 }
 
 impl Permit {
-    /// Changes the permit's amount, and returns whether it could.
+    /// Changes the permit's amount without waiting, and returns whether it could.
     ///
     /// Growing fails beyond the client's share, on an evicted connection, and if the budget is used
-    /// up and no other client holds more than this one would.
+    /// up.
     #[must_use]
     pub(crate) fn try_resize(&mut self, amount: usize) -> bool {
+        self.resize(amount, Position::Outside).is_ok()
+    }
+
+    fn resize(&mut self, amount: usize, position: Position) -> Result<(), Shortage> {
         if amount <= self.amount {
             self.shrink_to(amount);
-            return true;
+            return Ok(());
         }
 
-        let Shared { capacity, share, ledger, .. } = &*self.budget.0;
-        let growth = amount - self.amount;
-        let mut ledger = ledger.lock();
-
-        let client_total = ledger.held_by(&self.account.client) + growth;
-        if client_total > *share || self.is_closed() {
-            return false;
-        }
-
-        // Make room, but only at the cost of clients that hold more than this one then will.
-        let used_max = capacity - growth;
-        if !ledger.evict(used_max, client_total) {
-            return false;
-        }
-
-        ledger.add(&self.account, growth);
+        self.budget.0.grant(&self.account, amount - self.amount, position)?;
         self.amount = amount;
-        true
+        Ok(())
     }
 
     pub(crate) const fn amount(&self) -> usize {
         self.amount
     }
 
-    /// Waits until the permit holds `amount`, or the client's whole share if that is less. Cancel
-    /// safe.
+    /// Waits until the permit holds `amount`, or the largest share if that is less.
+    ///
+    /// Cancel safe.
     pub(crate) async fn acquire(&mut self, amount: usize) {
         // Otherwise two permits that hold a client's share between them could both wait for more,
         // forever.
         self.shrink_to(0);
 
         let budget = self.budget.0.clone();
-        let amount = amount.min(budget.share);
+        let amount = amount.min(budget.share_max);
         let _turn = budget.turns.take(self.account.client.clone()).await;
 
+        // A client that has its share waits outside the queue, where it holds up nobody.
+        while self.resize_after(Shortage::Share, amount, Position::Outside).await.is_err() {
+            // It queues in a task, because a response that is not read is not polled either.
+            // Dropping the set aborts the task.
+            let mut task = JoinSet::new();
+            task.spawn(self.budget.permit(self.account.clone()).queue_for(amount));
+            if let Some(Ok(permit)) = task.join_next().await {
+                *self = permit;
+            }
+        }
+    }
+
+    /// Passes through the queue once. Returns the permit, which holds `amount` or is still empty.
+    async fn queue_for(mut self, amount: usize) -> Self {
+        let budget = self.budget.0.clone();
+        let _first = budget.queue.lock().await;
+
+        let waiting = self.resize_after(Shortage::Capacity, amount, Position::First);
+        if timeout(STALL_TIMEOUT, waiting).await.is_err() {
+            budget.evict_stalled();
+            let _ = self.resize(amount, Position::First);
+        }
+        self
+    }
+
+    /// Resizes the permit once `shortage` is over. Fails if there is another shortage.
+    async fn resize_after(
+        &mut self,
+        shortage: Shortage,
+        amount: usize,
+        position: Position,
+    ) -> Result<(), Shortage> {
+        let budget = self.budget.0.clone();
         loop {
             // Created before the attempt, so that a release right after it is not missed.
-            let released = pin!(budget.released.notified());
-            if self.try_resize(amount) {
-                return;
+            let released = budget.released.notified();
+            let resized = self.resize(amount, position);
+            if resized != Err(shortage) {
+                return resized;
             }
             released.await;
         }
     }
 
-    /// Changes the permit's amount regardless of the client's share. If that exceeds the budget,
-    /// connections are evicted, possibly this one.
+    /// Changes the permit's amount regardless of the client's share. Beyond the hard limit of the
+    /// budget, connections are evicted, possibly this one.
     pub(crate) fn force(&mut self, amount: usize) {
         if amount <= self.amount {
             self.shrink_to(amount);
@@ -322,20 +347,21 @@ impl Permit {
         }
 
         let mut ledger = self.budget.0.ledger.lock();
-        if self.is_closed() {
+        if self.account.closer.is_closed() {
             return;
         }
 
-        ledger.add(&self.account, amount - self.amount);
+        self.budget.0.charge(&mut ledger, &self.account, amount - self.amount);
         self.amount = amount;
-        ledger.evict(self.budget.0.capacity, ANY_CLIENT);
     }
 
-    /// Charges `bytes` until the last slice of them is dropped, even inside a library's buffer.
+    /// Charges `bytes` of a response until the last slice of them is dropped, even inside a
+    /// library's buffer. Until then they count as unread.
     #[must_use]
     pub fn attach(mut self, bytes: Bytes) -> Bytes {
         self.force(bytes.len() + FRAME_OVERHEAD_BYTES);
-        Bytes::from_owner(ChargedBytes { bytes, _permit: self })
+        let number = self.account.closer.add_unread();
+        Bytes::from_owner(UnreadFrame { bytes, number, permit: self })
     }
 
     /// Releases what the permit holds beyond `amount`.
@@ -346,10 +372,6 @@ impl Permit {
             self.budget.0.released.notify_waiters();
         }
     }
-
-    fn is_closed(&self) -> bool {
-        self.account.closer.is_closed.load(Ordering::Relaxed)
-    }
 }
 
 impl Drop for Permit {
@@ -358,88 +380,24 @@ impl Drop for Permit {
     }
 }
 
-/// Bytes that keep their permit until they are dropped.
-struct ChargedBytes {
+/// Bytes of a response, which keep their permit until they are dropped.
+struct UnreadFrame {
     bytes: Bytes,
-    _permit: Permit,
+    number: u64,
+    permit: Permit,
 }
 
-impl AsRef<[u8]> for ChargedBytes {
+impl AsRef<[u8]> for UnreadFrame {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
 }
 
-#[cfg(test)]
-pub(super) mod tests {
-    use super::*;
-    use futures_util::FutureExt;
-    use std::time::Duration;
-
-    /// Returns an empty permit on a new connection of `user`.
-    pub(in crate::net) fn permit(budget: &Budget, user: &str) -> Permit {
-        budget.permit(Account { client: Client::User(user.into()), closer: Arc::default() })
-    }
-
-    async fn take(budget: &Budget, user: &str, amount: usize) -> Option<Permit> {
-        tokio::time::advance(Duration::from_millis(1)).await;
-        let mut permit = permit(budget, user);
-        permit.try_resize(amount).then_some(permit)
-    }
-
-    fn closed<const N: usize>(permits: &[Option<Permit>; N]) -> [bool; N] {
-        permits.each_ref().map(|permit| permit.as_ref().is_some_and(Permit::is_closed))
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn nobody_keeps_out_a_client_that_holds_less() {
-        let budget = Budget::new(100);
-        let greedy = [take(&budget, "a", 40).await, take(&budget, "a", 35).await];
-        assert!(take(&budget, "a", 1).await.is_none(), "it has its share");
-
-        let modest = [take(&budget, "b", 25).await];
-        assert_eq!(closed(&greedy), [false; 2]);
-
-        let late = [take(&budget, "c", 40).await];
-        assert_eq!((closed(&greedy), closed(&modest)), ([true, false], [false]));
-        assert!(take(&budget, "a", 10).await.is_none(), "nobody holds more than it would");
-        assert_eq!(((budget.used(), budget.evictions()), closed(&late)), ((100, 1), [false]));
-        drop((greedy, modest, late));
-        assert_eq!(budget.used(), 0);
-        assert!(budget.0.ledger.lock().clients.is_empty());
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn bytes_are_charged_until_their_last_part_is_dropped() {
-        let budget = Budget::new(4_000);
-        let greedy = [take(&budget, "a", 3_000).await];
-        let part = permit(&budget, "b").attach(vec![0; 1_000].into()).slice(..1);
-        assert_eq!((budget.used(), closed(&greedy)), (1_256, [true]));
-        drop(part);
-        assert_eq!(budget.used(), 0);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn requests_wait_for_their_own_client_only() {
-        let budget = Budget::new(100);
-        let held = take(&budget, "a", 70).await;
-        let mut first = permit(&budget, "a");
-        let mut second = permit(&budget, "a");
-
-        let mut first = pin!(first.acquire(50));
-        let mut second = pin!(second.acquire(1));
-        assert!((&mut first).now_or_never().is_none() && (&mut second).now_or_never().is_none());
-        assert!(permit(&budget, "b").acquire(10).now_or_never().is_some());
-
-        drop(held);
-        tokio::join!(first, second);
-    }
-
-    #[test]
-    fn an_ipv6_network_counts_as_one_address() {
-        let network = |text: &str| text.parse().map(network);
-        assert_eq!(network("2001:db8::1"), network("2001:db8::ffff:1"));
-        assert_ne!(network("2001:db8:0:1::1"), network("2001:db8::1"));
-        assert_eq!(network("::ffff:10.0.0.1"), network("10.0.0.1"));
+impl Drop for UnreadFrame {
+    fn drop(&mut self) {
+        self.permit.account.closer.remove_unread(self.number);
     }
 }
+
+#[cfg(test)]
+pub(super) mod tests;

@@ -130,7 +130,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_body_is_assembled_from_its_frames() {
-        let budget = Budget::new(100);
+        let budget = Budget::new("test", 100);
         let received =
             receive(frames(&["ab", "", "cd", "e"]), 5, permit(&budget, "a")).await.unwrap();
         assert_eq!(received.bytes(), b"abcde");
@@ -142,7 +142,7 @@ mod tests {
 
     #[tokio::test]
     async fn rejects_a_body_over_the_limit_with_or_without_a_length() {
-        let budget = Budget::new(100);
+        let budget = Budget::new("test", 100);
         let announced = receive(Full::new(Bytes::from("abcdef")), 5, permit(&budget, "a")).await;
         let streamed = receive(frames(&["abc", "def"]), 5, permit(&budget, "a")).await;
         assert_eq!(announced.unwrap_err().code(), Code::TooLarge);
@@ -152,7 +152,7 @@ mod tests {
 
     #[tokio::test]
     async fn rejects_bodies_over_the_budget_until_others_are_dropped() {
-        let budget = Budget::new(4);
+        let budget = Budget::new("test", 4);
         let first = receive(frames(&["abc"]), 5, permit(&budget, "a")).await.unwrap();
         let second = receive(frames(&["def"]), 5, permit(&budget, "a")).await;
         assert_eq!(second.unwrap_err().code(), Code::Overloaded);

@@ -6,8 +6,8 @@
 //!
 //! * It evicts a stream of a client that has at least two more than its own client. So nobody can
 //!   keep others from their first stream, however it reads and however often it reconnects. A
-//!   stream that can wait evicts in this way only after [`EVICTION_DELAY`], and only if its client
-//!   has no other stream.
+//!   stream that can wait evicts in this way only after [`EVICTION_DELAY`], only if its client has
+//!   no other stream, and only a stream that has made no progress for as long.
 //! * Or it evicts a stream below [`BYTES_PER_SECOND_MIN`], unless that is in its first minute or
 //!   its client has fewer streams.
 
@@ -48,12 +48,17 @@ struct Progress {
     client: Client,
     since: Instant,
     bytes: AtomicU64,
+    advanced_at: Mutex<Instant>,
 }
 
 impl Progress {
     /// Returns the average rate in bytes a second.
     fn rate(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed) / self.since.elapsed().as_secs().max(1)
+    }
+
+    fn is_stalled(&self) -> bool {
+        self.advanced_at.lock().elapsed() >= EVICTION_DELAY
     }
 
     fn is_slow(&self) -> bool {
@@ -65,7 +70,7 @@ impl Progress {
 #[derive(Debug, Clone, Copy)]
 enum Rebalance {
     Always,
-    IfFirstStream,
+    IfStalled,
     Never,
 }
 
@@ -95,7 +100,7 @@ impl StreamPermits {
         loop {
             let released = self.0.released.notified();
             let has_waited = begun.elapsed() >= EVICTION_DELAY;
-            let rebalance = if has_waited { Rebalance::IfFirstStream } else { Rebalance::Never };
+            let rebalance = if has_waited { Rebalance::IfStalled } else { Rebalance::Never };
             if let Some(permit) = self.take(client, rebalance) {
                 return permit;
             }
@@ -111,6 +116,7 @@ impl StreamPermits {
             client: client.clone(),
             since: Instant::now(),
             bytes: AtomicU64::new(0),
+            advanced_at: Mutex::new(Instant::now()),
         });
 
         let mut streams = self.streams();
@@ -138,13 +144,13 @@ fn choose_victim(
 ) -> Option<usize> {
     let count = |client: &Client| streams.iter().filter(|stream| stream.client == *client).count();
     let own = count(client);
-    let may_rebalance = match rebalance {
-        Rebalance::Always => true,
-        Rebalance::IfFirstStream => own == 0,
-        Rebalance::Never => false,
-    };
 
     let may_evict = |stream: &Progress| {
+        let may_rebalance = match rebalance {
+            Rebalance::Always => true,
+            Rebalance::IfStalled => own == 0 && stream.is_stalled(),
+            Rebalance::Never => false,
+        };
         let theirs = count(&stream.client);
         let has_too_many = may_rebalance && theirs > own + 1;
         let is_too_slow = theirs >= own && stream.is_slow();
@@ -160,11 +166,13 @@ impl StreamPermit {
     /// Counts bytes produced for the client; fails if another stream has taken the permit.
     pub(crate) fn record(&self, bytes: usize) -> Result<(), Error> {
         self.progress.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+        *self.progress.advanced_at.lock() = Instant::now();
         if self.permits.streams().iter().any(|stream| Arc::ptr_eq(stream, &self.progress)) {
             return Ok(());
         }
 
-        tracing::warn!("evicted a slow backup or download: other clients are waiting");
+        let client = &self.progress.client;
+        tracing::warn!(%client, "evicted a slow backup or download: other clients are waiting");
         Err(Error::Overloaded { retry_after: PROTECTED_FOR })
     }
 }
@@ -208,6 +216,22 @@ mod tests {
         }
         drop(streams);
         assert_eq!(permits.streams().len(), new.len());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_waiting_stream_evicts_none_that_is_being_read() {
+        let permits = StreamPermits::new(2);
+        let running = [permits.wait(&client(1)).await, permits.wait(&client(1)).await];
+        let other = client(2);
+        let mut waiting = std::pin::pin!(permits.wait(&other));
+
+        for _ in 0..20 {
+            assert!(timeout(Duration::from_secs(1), &mut waiting).await.is_err());
+            for stream in &running {
+                stream.record(1 << 20).unwrap();
+            }
+        }
+        timeout(3 * EVICTION_DELAY, waiting).await.expect("the others have stopped reading");
     }
 
     #[tokio::test(start_paused = true)]

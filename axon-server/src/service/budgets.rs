@@ -153,7 +153,7 @@ impl Call {
     }
 
     /// Reserves `bytes` to build the response in, replacing any earlier reservation. Waits while
-    /// the client's other requests use up its share.
+    /// the client's share or the whole budget is used up.
     ///
     /// What the response does not need is released when the handler returns.
     pub(crate) async fn reserve(&self, bytes: usize) -> Result<(), Problem> {
@@ -169,17 +169,14 @@ impl Call {
         self.reserve(PAGE_BYTES_MAX).await
     }
 
-    /// Reserves memory for the response to `txn`: for the values that it may return, and
-    /// `range_bytes` for ranges that are read besides.
-    pub(crate) async fn reserve_txn_response(
-        &self,
-        txn: &Txn,
-        range_bytes: usize,
-    ) -> Result<(), Problem> {
-        match self.cluster.returned_bytes_max(txn) + range_bytes {
-            0 => Ok(()),
-            bytes => self.reserve(bytes).await,
-        }
+    /// Returns how much to reserve for the values that `txn` returns, or `None` if they are small.
+    ///
+    /// The values may grow before `txn` is applied. Its response is charged in full all the same.
+    pub(crate) async fn txn_reservation(&self, txn: &Txn) -> Option<usize> {
+        let bytes = self.cluster.estimate_returned_bytes(txn).await;
+
+        // A value takes up to twice its size in JSON.
+        (bytes > SMALL_RESPONSE_BYTES).then_some(2 * bytes)
     }
 
     /// Like [`reserve`](Self::reserve), for one of several parts of a response. Each part has a
@@ -191,13 +188,12 @@ impl Call {
         Ok(permit)
     }
 
-    /// Reserves `bytes` for a response that is already built, without waiting. Returns whether the
-    /// response may be sent.
+    /// Reserves `bytes` for data that is already in memory, without waiting. Returns whether the
+    /// response may be sent; it is then not refused, even if it is larger once it is encoded.
     pub(crate) fn try_reserve(&self, bytes: usize) -> bool {
-        if bytes <= SMALL_RESPONSE_BYTES {
-            return true;
-        }
-        self.state().reserved.get_or_insert_with(|| self.response_permit()).try_resize(bytes)
+        let mut state = self.state();
+        let reserved = state.reserved.get_or_insert_with(|| self.response_permit());
+        bytes <= SMALL_RESPONSE_BYTES || reserved.try_resize(bytes)
     }
 
     /// Waits for a permit to send a download: a response that is read from a snapshot while it is
@@ -259,5 +255,5 @@ impl WatchBudget for ClientShare {
 }
 
 pub(super) fn too_many_responses() -> Problem {
-    Problem::overloaded("this client has too many large responses in flight; retry shortly")
+    Problem::overloaded("too many large responses are in flight; retry shortly")
 }

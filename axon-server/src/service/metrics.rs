@@ -265,13 +265,13 @@ impl Page {
         self.gauge("axon_http_connections", "Open client connections.", open as f64);
 
         let budgets = [
-            ("connections", &connections.admitted),
-            ("stranger_connections", &connections.strangers),
-            ("request_bytes", &memory.requests),
-            ("response_bytes", &memory.responses),
-            ("event_bytes", &memory.events),
-            ("stream_bytes", &memory.streams),
-            ("stranger_bytes", &memory.strangers),
+            &connections.admitted,
+            &connections.strangers,
+            &memory.requests,
+            &memory.responses,
+            &memory.events,
+            &memory.streams,
+            &memory.strangers,
         ];
         let figures: [(_, _, Figure); 3] = [
             (
@@ -290,8 +290,8 @@ impl Page {
         ];
 
         for (name, help, figure) in figures {
-            for (label, budget) in budgets {
-                let labels = vec![("budget", label.into())];
+            for budget in budgets {
+                let labels = vec![("budget", budget.name().into())];
                 self.add(Measurement { name, help, labels, value: figure(budget) });
             }
         }

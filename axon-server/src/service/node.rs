@@ -23,6 +23,8 @@ use tokio::time::Instant;
 
 /// The memory for everything that strangers send and get.
 const STRANGERS_BYTES: usize = 16 << 20;
+/// The most that the strangers at one address get of it.
+const STRANGER_SHARE_BYTES: usize = STRANGERS_BYTES / 4 * 3;
 /// The largest budget for requests, responses or events. More would only make queues longer.
 const IN_FLIGHT_BYTES_MAX: usize = 256 << 20;
 /// The most backups and hashes of the whole store at once.
@@ -93,11 +95,11 @@ impl Memory {
     fn new(client_memory_bytes: usize) -> Self {
         let quarter = client_memory_bytes / 4;
         Self {
-            strangers: Budget::new(STRANGERS_BYTES),
-            requests: Budget::new(quarter.min(IN_FLIGHT_BYTES_MAX)),
-            responses: Budget::new((quarter / 2).min(IN_FLIGHT_BYTES_MAX)),
-            events: Budget::new((quarter / 2).min(IN_FLIGHT_BYTES_MAX)),
-            streams: Budget::new(quarter),
+            strangers: Budget::preemptive("stranger_bytes", STRANGERS_BYTES, STRANGER_SHARE_BYTES),
+            requests: Budget::new("request_bytes", quarter.min(IN_FLIGHT_BYTES_MAX)),
+            responses: Budget::new("response_bytes", (quarter / 2).min(IN_FLIGHT_BYTES_MAX)),
+            events: Budget::new("event_bytes", (quarter / 2).min(IN_FLIGHT_BYTES_MAX)),
+            streams: Budget::new("stream_bytes", quarter),
         }
     }
 }

@@ -18,7 +18,8 @@ pub struct Options {
     /// many files, some of which are reserved for the replica.
     pub connections_max: NonZeroUsize,
     /// The memory that clients can make the node hold, in bytes: a quarter each for requests, for
-    /// responses and events, for streams, and for connections. Default 2 GiB.
+    /// responses and events, for streams, and for connections. Data that cannot be refused may
+    /// exceed its part by half. Default 2 GiB.
     pub client_memory_bytes: usize,
     /// The node's own token, which allows everything. Without this token and without users,
     /// everybody may do everything. Default none.

@@ -1,6 +1,7 @@
 //! What strangers and users try against real nodes.
 
 mod budgets;
+mod crowds;
 mod dashboard;
 mod leaks;
 mod neighbours;

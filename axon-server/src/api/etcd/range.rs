@@ -33,9 +33,11 @@ pub(crate) async fn range(call: Arc<Call>, request: RangeRequest) -> Result<Repl
 
 async fn list_range(call: &Call, request: &RangeRequest) -> Result<Reply, Status> {
     call.cluster.check_bound_len(request.bound_bytes())?;
+
+    // The snapshot may have to wait for the leader, so it is taken before any memory is held.
+    let RangeSnapshot { snapshot, newest } = snapshot(call, request).await?;
     call.reserve_page().await?;
 
-    let RangeSnapshot { snapshot, newest } = snapshot(call, request).await?;
     let held_bytes = 0;
     let mut lister = Lister::new(call, held_bytes);
     request.list(&mut lister, snapshot.into(), header(call, newest)).await

@@ -77,8 +77,14 @@ async fn commit<'a>(call: &'a Call, request: &TxnRequest) -> Result<Committed<'a
 
     let mut memory = call.body_permit();
     receive::charge(&mut memory, plan.entries * ENTRY_BYTES)?;
-    let range_bytes = if plan.reads_ranges { PAGE_BYTES_MAX } else { 0 };
-    call.reserve_txn_response(&txn, range_bytes).await?;
+
+    // Large values and the page for ranges are reserved together, because a request must not wait
+    // for memory while it holds some.
+    let reservation = call.txn_reservation(&txn).await;
+    if let Some(value_bytes) = reservation {
+        let range_bytes = if plan.reads_ranges { PAGE_BYTES_MAX } else { 0 };
+        call.reserve(value_bytes + range_bytes).await?;
+    }
 
     // A revision that cannot be read fails the request before anything is applied.
     let mut snapshots = BTreeMap::new();
@@ -103,17 +109,25 @@ async fn commit<'a>(call: &'a Call, request: &TxnRequest) -> Result<Committed<'a
         }
     }
 
-    let responder = Responder {
+    let value_bytes = count_bytes(&done.results);
+    let mut responder = Responder {
         format: Format::of(call),
-        lister: Lister::new(call, count_bytes(&done.results)),
+        lister: Lister::new(call, value_bytes),
         snapshots,
         before,
         after,
         changed: Vec::new(),
         changes_left: changes,
         full_header: None,
-        _memory: memory,
+        memory,
     };
+
+    // Without large values, the page is reserved only now, so that it is not held while the
+    // transaction is replicated. During this wait, the values count as a part of the request.
+    if plan.reads_ranges && reservation.is_none() {
+        responder.memory.force(responder.memory.amount() + value_bytes);
+        call.reserve_page().await.map_err(|problem| responder.failed(problem.into()))?;
+    }
     Ok(Committed { responder, succeeded: done.succeeded, results: done.results.into_iter() })
 }
 
@@ -339,7 +353,8 @@ struct Responder<'a> {
     changes_left: usize,
     /// The header of an operation that was requested by itself, and not in a transaction.
     full_header: Option<ResponseHeader>,
-    _memory: Permit,
+    /// The memory of the request.
+    memory: Permit,
 }
 
 impl Responder<'_> {

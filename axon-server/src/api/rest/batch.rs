@@ -493,17 +493,14 @@ impl Batch {
             call.authorize_revoke(lease).await?;
         }
 
-        let returned_bytes = match &request.write {
-            Write::Txn(txn) => {
-                txn.check()?;
-                call.cluster.returned_bytes_max(txn)
-            }
-            _ => 0,
-        };
-        let memory = match returned_bytes {
-            0 => None,
-            bytes => Some(call.reserve_part(bytes).await?),
-        };
+        let mut memory = None;
+        if let Write::Txn(txn) = &request.write {
+            txn.check()?;
+            memory = Some(match call.txn_reservation(txn).await {
+                Some(bytes) => call.reserve_part(bytes).await?,
+                None => call.response_permit(),
+            });
+        }
 
         // The timeout counts from the start of the batch, and the call may have waited for memory.
         let waited = request.timeout;

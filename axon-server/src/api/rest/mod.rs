@@ -55,7 +55,7 @@ use std::borrow::Cow;
 const APPLIED_INDEX: HeaderName = HeaderName::from_static("x-axon-applied-index");
 const REVISION: HeaderName = HeaderName::from_static("x-axon-revision");
 
-/// The largest value that is encoded on the thread of its request, without a reservation of memory.
+/// The largest value that is encoded on the thread of its request.
 const SMALL_VALUE_BYTES_MAX: usize = 64 << 10;
 
 pub(super) const API: Api = Api { has_grpc: false, refuse: |_, problem| respond(Err(problem)) };
@@ -109,14 +109,15 @@ fn path_key<'a>(call: &Call, request: &'a Request) -> Result<Cow<'a, [u8]>, Prob
 /// Responds with `key_value`, which was read from `snapshot`, as `encode` writes it.
 ///
 /// Encoding a large value in JSON takes long, so that is treated like a page: it needs a
-/// reservation, and runs on a thread that may block.
+/// reservation, and runs on a thread that may block. So is a value that has to wait for memory.
 async fn encode_key_value(
     call: &Call,
     snapshot: LocalSnapshot,
     key_value: KeyValue,
     encode: fn(&KeyValue) -> Response<Body>,
 ) -> Answer {
-    if key_value.value.len() <= SMALL_VALUE_BYTES_MAX {
+    let bytes = key_value.value.len();
+    if bytes <= SMALL_VALUE_BYTES_MAX && call.try_reserve(bytes) {
         return Ok(encode(&key_value));
     }
 

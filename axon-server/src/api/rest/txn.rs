@@ -43,9 +43,9 @@ pub(crate) async fn transact(call: Arc<Call>, request: Request) -> Answer {
 
     call.authorize(&txn.needed_permissions()).await?;
 
-    // Unlike those of etcd, these transactions read only single keys.
-    let range_bytes = 0;
-    call.reserve_txn_response(&txn, range_bytes).await?;
+    if let Some(bytes) = call.txn_reservation(&txn).await {
+        call.reserve(bytes).await?;
+    }
 
     let transaction = store.txn().when(txn.when).then(txn.then).or_else(txn.or_else);
     let result = transaction.commit().await?;

@@ -80,8 +80,10 @@ pub(crate) async fn get(call: Arc<Call>, request: Request) -> Answer {
         (Precondition::Met, Some(key_value)) => {
             if conditions::accepts(request.headers(), "application/json", RAW) {
                 encode_key_value(&call, snapshot, key_value, envelope).await?
+            } else if call.try_reserve(key_value.value.len()) {
+                raw(&key_value)
             } else {
-                raw(key_value.value)
+                encode_key_value(&call, snapshot, key_value, raw).await?
             }
         }
     };
@@ -100,8 +102,8 @@ fn envelope(key_value: &KeyValue) -> Response<Body> {
     json(&kv::Envelope::new(key_value))
 }
 
-fn raw(value: Bytes) -> Response<Body> {
-    let mut response = typed(RAW, Body::from(value));
+fn raw(key_value: &KeyValue) -> Response<Body> {
+    let mut response = typed(RAW, Body::from(key_value.value.clone()));
     // A browser must not treat a value as a page with scripts.
     response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     response
