@@ -10,6 +10,7 @@ use crate::auth::caller::Authenticator;
 use crate::auth::passwords::Passwords;
 use crate::net::stream_permits::StreamPermits;
 use crate::net::{Budget, Connections, Throttle};
+use crate::wire::change_cache::ChangeCache;
 use axon_core::access::Authorization;
 use axon_core::serve::LocalSnapshot;
 use axon_core::{Cluster, ClusterId, Error, NodeId, ReadConsistency, Revision, Store};
@@ -54,6 +55,7 @@ pub(crate) struct Node {
     pub(super) downloads: StreamPermits,
     /// For [`continue_scan`](Self::continue_scan).
     range_threads: Semaphore,
+    pub(crate) change_cache: ChangeCache,
     pub(crate) passwords: Passwords,
     pub(crate) metrics: Metrics,
     pub(crate) usage: Usage,
@@ -156,6 +158,7 @@ impl Node {
             backups: StreamPermits::new(BACKUPS_MAX),
             downloads: StreamPermits::new(downloads_max),
             range_threads: Semaphore::new(cores.min(RANGE_THREADS_MAX)),
+            change_cache: ChangeCache::default(),
             passwords: Passwords::default(),
             metrics: Metrics::new(),
             usage: Usage::default(),

@@ -12,6 +12,7 @@
 
 pub mod access;
 mod address;
+pub(crate) mod change_cache;
 pub mod cluster;
 pub mod event_source;
 pub mod events;

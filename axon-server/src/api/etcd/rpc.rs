@@ -37,6 +37,8 @@ const LEADER_INTERVAL: Duration = Duration::from_secs(1);
 const LEADERLESS_CHECKS: u32 = 4;
 /// The size after which no further message of a stream is added to a frame.
 const FRAME_BYTES: usize = 16 << 10;
+/// The largest message of a stream that is encoded in JSON on a thread of the runtime.
+const INLINE_JSON_BYTES_MAX: usize = 64 << 10;
 /// A large message of a stream is sent in parts of this size, so that the budget of responses is
 /// charged for one part at a time. A watch has already reserved the whole message, in the budget of
 /// events.
@@ -110,7 +112,7 @@ where
         return format.fail(&status);
     }
 
-    let data = encode(open(call.clone(), requests), format);
+    let data = encode(open(call.clone(), requests), call.clone());
     let data = {
         let call = call.clone();
         data.map_err(move |status| end_status(&call, status, requires_leader))
@@ -140,14 +142,14 @@ async fn leader_lost(call: Arc<Call>, requires_leader: bool) {
 }
 
 /// Encodes `messages` into pieces of a good size for a frame.
-fn encode<A: Record>(
+fn encode<A: Record + 'static>(
     messages: impl Stream<Item = Result<A, Status>>,
-    format: Format,
+    call: Arc<Call>,
 ) -> impl Stream<Item = Result<Bytes, Status>> {
     let messages = Box::pin(messages.peekable());
-    let data = stream::unfold(messages, move |mut messages| async move {
-        let data = next_data(messages.as_mut(), format).await?;
-        Some((data, messages))
+    let data = stream::unfold((messages, call), |(mut messages, call)| async move {
+        let data = next_data(messages.as_mut(), &call).await?;
+        Some((data, (messages, call)))
     });
 
     // Split large pieces. An error passes through as it is.
@@ -190,15 +192,25 @@ pub(crate) fn refuse(
 
 /// Waits for a message, and encodes it together with those that are ready after it: each frame
 /// costs more than a small message.
-async fn next_data<A: Record>(
+async fn next_data<A: Record + 'static>(
     mut messages: Pin<&mut stream::Peekable<impl Stream<Item = Result<A, Status>>>>,
-    format: Format,
+    call: &Call,
 ) -> Option<Result<Bytes, Status>> {
-    let mut data = Vec::new();
-    match messages.next().await? {
-        Ok(first) => format.write_item(&first, &mut data),
+    let format = Format::of(call);
+    let first = match messages.next().await? {
+        Ok(first) => first,
         Err(status) => return Some(Err(status)),
-    }
+    };
+
+    // Many watchers that encode a large change in JSON would keep the runtime from serving writes.
+    // Protocol buffers only copy it.
+    let is_costly = format == Format::Json && first.encoded_len() > INLINE_JSON_BYTES_MAX;
+    let write = move || {
+        let mut data = Vec::new();
+        format.write_item(&first, &mut data);
+        data
+    };
+    let mut data = if is_costly { Box::pin(call.continue_scan(write)).await } else { write() };
 
     // Not in JSON, because some clients of the gateway expect one message in each chunk. An error
     // stays in the stream for the next call.

@@ -6,6 +6,7 @@
 //!
 //! * A client that does not read costs one chunk ([`CHUNK_BYTES`] and one change) and the
 //!   connection's buffer, until the stall timeout disconnects it. Core tracks how far it is behind.
+//! * A large change is encoded once for all its watchers, which send the same buffer.
 //! * A client that resumes after the `id` of the last complete event misses nothing and sees
 //!   nothing twice. The initial state has no ids: if it is interrupted, it starts again.
 //! * Invalid requests and compacted history are answered with an error status. A later error is an
@@ -22,6 +23,7 @@ use super::range::RangeParams;
 use super::{Answer, NDJSON, Request, typed, with_revision};
 use crate::service::Call;
 use crate::wire;
+use crate::wire::change_cache::ChangeCache;
 use crate::wire::event_source::EVENT_STREAM;
 use crate::wire::problem::{Code, Problem};
 use crate::wire::watch::{Change, EventLine, ServerSentEvent};
@@ -29,6 +31,7 @@ use axon_core::{Error, KeyRange, Revision, WatchChange, WatchEvent};
 use axum::body::Body;
 use axum::http::header::VARY;
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
+use bytes::Bytes;
 use futures_util::{FutureExt, Stream, StreamExt, TryStreamExt, stream};
 use std::convert::Infallible;
 use std::io::Write;
@@ -113,6 +116,7 @@ pub(crate) async fn watch(call: Arc<Call>, request: Request) -> Answer {
     let revision = call.local_snapshot().await?.revision();
 
     let mut feed = Feed::new(call.clone().guard_stream(watcher), format);
+    feed.cache = call.change_cache.clone();
     feed.is_initial_state = params.initial;
     feed.names_users = params.user;
     feed.shows_times = params.time;
@@ -243,6 +247,9 @@ impl WatchParams {
 struct Feed<S> {
     events: S,
     format: Format,
+    cache: ChangeCache,
+    /// A large change, which follows the current chunk as a chunk of its own to avoid a copy.
+    large_change: Option<Bytes>,
     /// Whether the events still belong to the initial state, which has no ids.
     is_initial_state: bool,
     /// Whether events name the user who made the changes.
@@ -271,6 +278,8 @@ where
         Self {
             events,
             format,
+            cache: ChangeCache::default(),
+            large_change: None,
             is_initial_state: false,
             names_users: false,
             shows_times: false,
@@ -279,7 +288,7 @@ where
         }
     }
 
-    fn into_chunks(self) -> impl Stream<Item = Result<Vec<u8>, Infallible>> {
+    fn into_chunks(self) -> impl Stream<Item = Result<Bytes, Infallible>> {
         stream::unfold(self, async |mut feed| {
             let chunk = feed.next_chunk().await;
             if chunk.is_empty() { None } else { Some((Ok(chunk), feed)) }
@@ -288,9 +297,9 @@ where
 
     /// Waits for an event, and writes it together with the events that are ready by then. Returns
     /// an empty chunk at the end of the stream.
-    async fn next_chunk(&mut self) -> Vec<u8> {
+    async fn next_chunk(&mut self) -> Bytes {
         let mut chunk = Vec::new();
-        while chunk.len() < CHUNK_BYTES && !self.has_ended {
+        while chunk.len() < CHUNK_BYTES && self.large_change.is_none() && !self.has_ended {
             if self.open_event.is_some() {
                 self.write_changes(&mut chunk);
                 continue;
@@ -303,7 +312,7 @@ where
                     event = self.events.next() => event,
                     // NDJSON has no comments: its progress events keep it alive.
                     () = sleep(KEEP_ALIVE), if self.format == Format::ServerSentEvents => {
-                        return KEEP_ALIVE_COMMENT.to_vec();
+                        return KEEP_ALIVE_COMMENT.into();
                     }
                 }
             } else {
@@ -317,7 +326,8 @@ where
                 Err(problem) => self.write_error(&problem, &mut chunk),
             }
         }
-        chunk
+
+        if chunk.is_empty() { self.large_change.take().unwrap_or_default() } else { chunk.into() }
     }
 
     /// Writes `event`. The changes of a revision are left to
@@ -359,7 +369,8 @@ where
         }
     }
 
-    /// Writes changes of the open event, until the chunk is full or the event is complete.
+    /// Writes changes of the open event, until the chunk is full, a change is large or the event is
+    /// complete.
     fn write_changes(&mut self, chunk: &mut Vec<u8>) {
         let Some(open) = &mut self.open_event else { return };
         while chunk.len() < CHUNK_BYTES
@@ -369,7 +380,17 @@ where
                 chunk.push(b',');
             }
             open.needs_comma = true;
-            wire::append(chunk, &Change::from(&change));
+
+            // The initial state is read for this watcher alone.
+            let shared = if self.is_initial_state { None } else { self.cache.encode(&change) };
+            match shared {
+                None => wire::append(chunk, &Change::from(&change)),
+                Some(json) if json.len() <= CHUNK_BYTES => chunk.extend_from_slice(&json),
+                Some(json) => {
+                    self.large_change = Some(json);
+                    return;
+                }
+            }
         }
 
         if open.changes.len() == 0 {

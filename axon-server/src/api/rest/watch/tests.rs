@@ -4,7 +4,6 @@
 
 use super::*;
 use axon_core::KeyValue;
-use bytes::Bytes;
 use futures_util::stream;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -148,7 +147,7 @@ async fn a_silent_stream_sends_keep_alive_comments() {
     let mut chunks = Box::pin(feed.into_chunks());
     let started = tokio::time::Instant::now();
     for beat in 1..4 {
-        assert_eq!(chunks.next().await.unwrap().unwrap(), b":\n\n");
+        assert_eq!(chunks.next().await.unwrap().unwrap(), ":\n\n");
         assert_eq!(started.elapsed(), KEEP_ALIVE * beat);
     }
 }
@@ -210,7 +209,7 @@ async fn a_change_names_its_user_on_request() {
     let events = stream::iter(vec![batch(18, vec![put("a", "1", 18)])]);
     let mut feed = Feed::new(events, Format::NdJson);
     feed.names_users = true;
-    let line = String::from_utf8(feed.next_chunk().await).unwrap();
+    let line = String::from_utf8(feed.next_chunk().await.into()).unwrap();
     assert!(
         line.starts_with(r#"{"type":"change","revision":18,"user":"ada","changes":["#),
         "{line}"
