@@ -1,7 +1,12 @@
 //! The meaning of calls, over the JSON gateway.
 
-use super::{Gateway, encoded, keys};
+use super::{Gateway, call, encoded, keys};
+use axon_core::internals::transport::memory::{Faults, MemNetwork};
+use axon_server::Options;
+use axon_testkit::replicas;
+use axon_testkit::server::Server;
 use serde_json::{Value, json};
+use std::time::Duration;
 
 #[track_caller]
 fn fails(answer: &Value, code: u64, message: &str) {
@@ -288,4 +293,22 @@ async fn servers_describe_themselves() {
     assert_eq!(hash, etcd.call("maintenance/hashkv", one).await["hash"]);
     let version = etcd.server.call("GET", "/version", "").await.json();
     assert_eq!(version["etcdserver"], status["version"]);
+}
+
+#[tokio::test]
+async fn a_lagging_follower_reports_no_revision_before_the_one_that_it_reads() {
+    let network = MemNetwork::new();
+    let replicas = replicas::start(3, |number| replicas::in_memory(&network, number)).await;
+    let leader = replicas::leader(&replicas).await;
+    let follower = (leader + 1) % replicas.len();
+    let server = Server::of(replicas[follower].clone(), Options::default()).await;
+
+    let delay = Duration::from_millis(200);
+    let slow = Faults { delay_min: delay, delay_max: delay, ..Faults::default() };
+    network.set_faults(&format!("n{}", leader + 1), &format!("n{}", follower + 1), slow);
+    let revision = replicas[leader].store().put("a", "1").await.unwrap().revision;
+
+    let request = json!({"key": encoded("a"), "revision": revision.0, "serializable": true});
+    let response = call(&mut server.client(), "kv/range", &request).await;
+    assert_eq!(response["header"]["revision"], revision.to_string(), "{response}");
 }

@@ -59,10 +59,13 @@ pub(super) async fn snapshot(call: &Call, request: &RangeRequest) -> Result<Rang
     } else {
         call.latest_snapshot().await?
     };
-    let newest = snapshot.revision();
+    let mut newest = snapshot.revision();
 
     if let Some(revision) = convert::requested_revision(request.revision) {
         snapshot = Box::pin(call.cluster.snapshot_at(revision)).await?;
+
+        // A follower may have had to catch up with that revision.
+        newest = newest.max(revision);
     }
     Ok(RangeSnapshot { snapshot, newest })
 }
