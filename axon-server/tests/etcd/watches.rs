@@ -1,6 +1,7 @@
 //! Watches, over the JSON gateway.
 
 use super::{Gateway, encoded};
+use axon_core::KeyRange;
 use axon_core::config::History;
 use axon_server::Options;
 use axon_testkit::harness::http::Events;
@@ -164,4 +165,25 @@ async fn the_gateway_reads_names_of_filters_unknown_fields_and_any_base64() {
 
     let event = next(&mut stream).await["events"][0].take();
     assert_eq!((&event["kv"]["value"], &event["kv"]["version"]), (&json!("Mg=="), &json!("1")));
+}
+
+#[tokio::test]
+async fn a_watch_resumes_after_a_revision_that_is_too_large_to_send() {
+    let mut etcd = Gateway::start().await;
+    let store = etcd.server.cluster.store();
+    for number in 0..45 {
+        store.put(format!("a/{number}"), vec![0; 1_500_000]).await.unwrap();
+    }
+    let deleted = store.delete_range(KeyRange::prefix("a/")).await.unwrap().revision;
+    etcd.put("a/next", "1").await;
+
+    let mut request = json!({"key": encoded("a/"), "range_end": encoded("a0"), "prev_kv": true});
+    request["start_revision"] = deleted.0.into();
+    let (_, mut stream) = watch(&etcd, request.clone()).await;
+    let canceled = next(&mut stream).await;
+    assert_eq!(canceled["canceled"], true);
+
+    request["start_revision"] = canceled["compact_revision"].clone();
+    let (_, mut stream) = watch(&etcd, request).await;
+    assert_eq!(next(&mut stream).await["events"][0]["kv"]["key"], encoded("a/next"));
 }

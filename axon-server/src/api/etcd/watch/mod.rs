@@ -179,9 +179,10 @@ impl Session {
                     return;
                 }
                 Step::Event(id, Ok(WatchEvent::Progress(at))) => return self.on_progress(id, at),
-                // Core has skipped changes, which etcd's clients know only as a compaction.
-                Step::Event(id, Ok(WatchEvent::Resync { to, .. })) => {
-                    return self.cancel(id, to, revision(to));
+                // Core has skipped changes, which etcd's clients know only as a compaction. A watch
+                // can start at a compacted revision, but not at a single one that is too large.
+                Step::Event(id, Ok(WatchEvent::Resync { from, to })) => {
+                    return self.cancel(id, to, revision(to.max(from.next())));
                 }
                 Step::Event(id, Ok(WatchEvent::Batch { revision, changes, .. })) => {
                     bytes += changes.iter().map(WatchChange::size).sum::<usize>();
