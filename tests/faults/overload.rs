@@ -1,14 +1,17 @@
-//! Ten times more clients than the cluster can serve. Its memory stays bounded, it answers only 2xx, 429
-//! or 503, and it serves as before within seconds after the overload.
+//! Ten times more clients than the cluster can serve, from several addresses. Its memory stays
+//! bounded, it answers every request with 2xx, 429 or 503, and it serves as before within seconds
+//! after the overload.
 
 use crate::Run;
 use axon_testkit::ensure;
 use axon_testkit::harness::cluster::{Cluster, NODES, Setup};
-use axon_testkit::harness::http::Http;
+use axon_testkit::harness::http::{Call, Http};
 use axon_testkit::harness::load::Latencies;
 use axon_testkit::harness::proc::memory_mib;
 use axon_testkit::harness::{Check, v1};
 use axon_testkit::try_until;
+use hyper::Method;
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -19,6 +22,8 @@ use tokio::task::JoinSet;
 /// Clients that use the whole capacity, and those of the overload.
 const CAPACITY: usize = 128;
 const OVERLOAD: usize = 10 * CAPACITY;
+/// The number of source addresses. It is not a multiple of [`NODES`], so each node sees all of them.
+const ADDRESSES: usize = 4;
 const VALUE_BYTES: usize = 4 << 10;
 /// How long capacity is measured.
 const MEASURED: Duration = Duration::from_secs(5);
@@ -65,10 +70,11 @@ async fn overload(cluster: &mut Cluster, time: Duration) -> Check<String> {
     let back = over.elapsed().as_secs_f64();
     ensure!(over.elapsed() <= RECOVERY_MAX, "it served as before only after {back:.1} s");
     let missing = answers.missing.load(Ordering::Relaxed);
+    ensure!(missing == 0, "{missing} requests got no answer");
     let hashes = cluster.until_equal().await?;
     Ok(format!(
         "{CAPACITY} clients: {at_capacity:.0} puts/s of {} KiB; {OVERLOAD} clients for {:.0} s: {:.0} \
-         puts/s, answers {statuses:?}, {missing} without an answer; {memory:.0} MiB at most; serving as \
+         puts/s, answers {statuses:?}; {memory:.0} MiB at most; serving as \
          before after {back:.2} s (p99 {:.1} ms); {hashes}",
         VALUE_BYTES >> 10,
         time.as_secs_f64(),
@@ -84,8 +90,9 @@ async fn put_all(cluster: &mut Cluster, clients: usize, time: Duration) -> Check
     let mut tasks = JoinSet::new();
     for client in 0..clients {
         let node = cluster.addresses()[client % NODES];
-        let (http, stop) = (cluster.http.clone(), Arc::clone(&stop));
-        tasks.spawn(put_until(client, http, node, stop, Arc::clone(&answers)));
+        let source = [127, 0, 0, 1 + (client % ADDRESSES) as u8];
+        let http = Http::bound_to(Some(source.into()));
+        tasks.spawn(put_until(client, http, node, Arc::clone(&stop), Arc::clone(&answers)));
     }
     let (begun, mut memory) = (Instant::now(), 0.0_f64);
     while begun.elapsed() < time {
@@ -110,10 +117,20 @@ async fn put_until(
     stop: Arc<AtomicBool>,
     answers: Arc<Answers>,
 ) {
-    let value = vec![b'v'; VALUE_BYTES];
+    let value = "v".repeat(VALUE_BYTES);
     let mut number = 0;
     while !stop.load(Ordering::Relaxed) {
-        let put = v1::put(&format!("load/{client}/{}", number % 16), value.clone());
+        // Every other put is a transaction that may return a value, like an update of Kubernetes.
+        let key = format!("load/{client}/{}", number % 16);
+        let put = if number % 2 == 0 {
+            v1::put(&key, value.clone())
+        } else {
+            let txn = json!({
+                "success": [{"put": {"key": key, "value": value}}],
+                "failure": [{"get": {"key": key}}],
+            });
+            Call::new(Method::POST, "/v1/txn").body(txn.to_string())
+        };
         number += 1;
         match http.send(node, put).await {
             Ok(answer) => {

@@ -14,9 +14,10 @@ use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
+use rustls::ClientConfig;
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::LazyLock;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -27,20 +28,9 @@ const DUMP_WAIT_MAX: Duration = Duration::from_mins(2);
 /// The secret of clusters whose nodes listen on a network.
 pub const SECRET: &str = "86a3f7d0c1e95b24d1e0937ab5c2f846";
 
-/// Opens connections, and trusts the CA of [`SECRET`]. All clients share it, so that the CA is
-/// derived only once.
-static CONNECTOR: LazyLock<HttpsConnector<HttpConnector>> = LazyLock::new(|| {
-    let mut tcp = HttpConnector::new();
-    tcp.set_nodelay(true);
-    tcp.enforce_http(false);
-
-    let secret = Secret::new(SECRET).expect("the secret is random enough");
-    HttpsConnectorBuilder::new()
-        .with_tls_config(client_config(&secret))
-        .https_or_http()
-        .enable_http1()
-        .wrap_connector(tcp)
-});
+/// Trusts the CA of [`SECRET`]. All clients share it, so that the CA is derived only once.
+static TLS: LazyLock<ClientConfig> =
+    LazyLock::new(|| client_config(&Secret::new(SECRET).expect("the secret is random enough")));
 
 /// An HTTP/1.1 client that keeps its connections alive. Clones share their connections.
 #[derive(Clone)]
@@ -52,12 +42,26 @@ pub struct Http {
 
 impl Default for Http {
     fn default() -> Self {
-        let client = Client::builder(TokioExecutor::new()).build(CONNECTOR.clone());
-        Self { client, token: None }
+        Self::bound_to(None)
     }
 }
 
 impl Http {
+    /// Returns a client that connects from `source`. A node tells clients apart by that address.
+    pub fn bound_to(source: Option<IpAddr>) -> Self {
+        let mut tcp = HttpConnector::new();
+        tcp.set_nodelay(true);
+        tcp.enforce_http(false);
+        tcp.set_local_address(source);
+
+        let connector = HttpsConnectorBuilder::new()
+            .with_tls_config(TLS.clone())
+            .https_or_http()
+            .enable_http1()
+            .wrap_connector(tcp);
+        Self { client: Client::builder(TokioExecutor::new()).build(connector), token: None }
+    }
+
     /// Sends a request and returns the response with its body unread.
     pub async fn open(&self, node: SocketAddr, call: Call) -> Result<Response<Incoming>, NoAnswer> {
         let what = describe(node, &call);
