@@ -8,7 +8,7 @@ use axon_core::status::{EventKind, Status};
 use axon_core::testing::{Fault, FaultyDisk};
 use axon_core::{Builder, Cluster, Error, ErrorOutcome, LogIndex, ReadConsistency, Revision};
 use axon_testkit::bucket::FaultyBucket;
-use axon_testkit::{replicas, simulate, until};
+use axon_testkit::{DEADLINE, replicas, simulate, until};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -519,7 +519,7 @@ async fn an_idle_replica_halts_when_its_log_fails() {
     node.disk.fail_write(2, Fault::Io);
     // The replica may halt before it answers.
     let _ = node.put("k").await;
-    let cause = tokio::time::timeout(Duration::from_secs(5), node.cluster.stopped()).await.unwrap();
+    let cause = tokio::time::timeout(DEADLINE, node.cluster.stopped()).await.unwrap();
     assert!(matches!(&cause, Error::Halted { cause } if cause.contains(".wal")), "{cause}");
     assert!(matches!(node.cluster.readiness(), Err(Error::Halted { .. })));
 }

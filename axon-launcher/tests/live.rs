@@ -93,7 +93,7 @@ async fn a_stream_shows_a_crash_and_a_restart_and_can_be_resumed() {
     let mut seen = Vec::new();
     while !(seen.iter().any(crashed) && seen.iter().any(down) && seen.iter().any(degraded)) {
         seen.push(feed.event().await.unwrap());
-        assert!(begun.elapsed() < Duration::from_secs(3), "{seen:?}");
+        assert!(begun.elapsed() < SOON, "{seen:?}");
     }
     let cluster = seen.iter().find(|m| degraded(m)).unwrap();
     assert_eq!(

@@ -168,7 +168,7 @@ impl Cluster {
 fn three_processes_form_a_cluster_that_replicates_writes() {
     let started = Instant::now();
     let cluster = Cluster::start();
-    within(Duration::from_secs(5), "all nodes know the leader", || cluster.leader());
+    within(WAIT_MAX, "all nodes know the leader", || cluster.leader());
     eprintln!("all nodes knew the leader {:?} after the start", started.elapsed());
     cluster.settle();
     for (number, node) in cluster.nodes.iter().enumerate() {
@@ -286,9 +286,7 @@ fn lose_and_restore_the_quorum(survivor_leads: bool) {
 
     cluster.nodes[victims[0]].run();
     let back = [survivor, victims[0]].map(|place| &cluster.nodes[place]);
-    within(Duration::from_secs(5), "a quorum of two nodes", || {
-        back[0].put("k", "after").then_some(())
-    });
+    within(WAIT_MAX, "a quorum of two nodes", || back[0].put("k", "after").then_some(()));
     for node in back {
         // The failed writes may have been applied, but this one came last.
         assert_eq!(node.get("k").as_deref(), Some("after"));

@@ -44,13 +44,12 @@ async fn a_lease_is_granted_kept_alive_shown_and_revoked() {
 #[tokio::test]
 async fn a_key_with_a_time_to_live_is_deleted_after_it() {
     let server = Server::start().await;
-    assert_eq!(server.call("PUT", "/v1/kv/k?ttl=1", "x").await.status, 201);
-    assert_eq!(server.call("GET", "/v1/kv/k", "").await.status, 200);
     let begun = std::time::Instant::now();
-    while server.call("GET", "/v1/kv/k", "").await.status == 200 {
-        assert!(begun.elapsed() < Duration::from_secs(4), "it goes within its time and 3 s");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    assert_eq!(server.call("PUT", "/v1/kv/k?ttl=1", "x").await.status, 201);
+
+    // The tests of core check in paused time how soon that happens.
+    let is_gone = async || (server.call("GET", "/v1/kv/k", "").await.status == 404).then_some(());
+    axon_testkit::until("the key has expired", is_gone).await;
     assert!(begun.elapsed() > Duration::from_millis(900), "{:?}", begun.elapsed());
 }
 

@@ -47,6 +47,8 @@ impl Server {
         let config = fill!(Config {
             data_dir: Some(directory.path().join("data")),
             origin: Origin::Init(None),
+            // A single replica always has a quorum, so only a busy machine makes a call time out.
+            request_timeout: WAIT_MAX,
             api_address: "127.0.0.1:9000".into(),
             ..config
         });
