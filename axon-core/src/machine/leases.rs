@@ -3,8 +3,8 @@
 //! * The state has the time to live of each lease, and its keys. The leader decides when a lease
 //!   expires (`raft/lease/lessor.rs`), and proposes that as a command.
 //! * A key has at most one lease, and that lease exists.
-//! * A lease belongs to the user who has created it. Each user has a limit, and the leader ends the
-//!   leases of a user who is removed.
+//! * A lease belongs to the user who has created it. Each user has a limit. As in etcd, removing a
+//!   user does not end its leases.
 //! * A user may attach keys to a lease, or revoke it, as its owner or with the permission to write
 //!   all its keys. That is checked at apply, because the id may have been granted again meanwhile.
 //! * Leases from a migration have no owner. Any user may use one while it has no keys.

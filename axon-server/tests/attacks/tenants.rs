@@ -44,19 +44,18 @@ async fn a_repeated_write_gets_its_first_answer_after_its_lease_has_ended() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_leases_of_a_user_end_with_it() {
+async fn the_leases_of_a_removed_user_last_until_they_expire() {
     let site = Site::start(&[]).await;
-    for (user, key) in [("writer", "a/1"), ("other", "b/1")] {
-        let lease = site.grant(user).await;
-        site.ok(user, "PUT", &format!("/v1/kv/{key}?lease={lease}"), &json!(1)).await;
-    }
+    let lease = site.grant("other").await;
+    site.ok("other", "PUT", &format!("/v1/kv/b/long?lease={lease}"), &json!(1)).await;
+    site.ok("other", "PUT", "/v1/kv/b/short?ttl=1", &json!(1)).await;
 
     site.ok("root", "DELETE", "/v1/users/other", &Value::Null).await;
-    until("its key is gone", async || {
-        (site.call("root", "GET", "/v1/kv/b/1", "").await.status == 404).then_some(())
+    until("the short lease has expired", async || {
+        (site.call("root", "GET", "/v1/kv/b/short", "").await.status == 404).then_some(())
     })
     .await;
-    site.ok("root", "GET", "/v1/kv/a/1", &Value::Null).await;
+    site.ok("root", "GET", "/v1/kv/b/long", &Value::Null).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -17,13 +17,11 @@
 //! Besides:
 //!
 //! * Time is measured by [`LeaseClock`], which stands still while the process is suspended.
-//! * The leases of a removed user end at once, unless no user is left.
 //! * No lease ends during a migration. Afterwards a new lessor starts.
 //! * Many leases that end together are removed in steps, with other writes in between.
 
 use super::client::LeaseCall;
 use super::deadlines::{LeaseClock, LeaseDeadlines};
-use crate::access::Access;
 use crate::error::Error;
 use crate::machine::commands::{CheckpointLeases, Command, ExpireLeases, LoggedCommand};
 use crate::machine::leases::{self, LeaseRow};
@@ -103,8 +101,6 @@ struct Lessor<'a> {
     term: u64,
     clock: LeaseClock,
     deadlines: LeaseDeadlines,
-    /// The users as of the last step.
-    access: Arc<Access>,
     /// Whether a migration was in progress when this lessor started. If so, no lease ends.
     is_paused: bool,
     /// When the next checkpoint is due.
@@ -135,12 +131,7 @@ impl<'a> Lessor<'a> {
         // The view has the leases so far. `adopt_changes` gets every change after it.
         let view = reader.follow_leases();
         let is_paused = view.metadata().is_migrating();
-
-        // Read the users after the view. In the other order, the view could have a lease of a user
-        // who was added in between. That user would look removed, and lose the lease.
-        let access = reader.access();
-        let users = access.clone();
-        let deadlines = runtime::blocking(move || read_leases(&view, &users)).await?;
+        let deadlines = runtime::blocking(move || read_leases(&view)).await?;
 
         let clock = LeaseClock::start();
         // Time that a test has skipped so far was counted by the previous leader.
@@ -152,7 +143,6 @@ impl<'a> Lessor<'a> {
             term,
             clock,
             deadlines,
-            access,
             is_paused,
             checkpoint_at: FIRST_CHECKPOINT_MILLIS,
             answer_at: runtime::now(),
@@ -190,7 +180,6 @@ impl<'a> Lessor<'a> {
         if !self.leads_a_quorum() {
             return Err(TermEnded);
         }
-        self.adopt_users()?;
         self.adopt_changes()?;
 
         // Keepalives wait during these writes, so each is limited to one command.
@@ -276,18 +265,6 @@ impl<'a> Lessor<'a> {
     /// on. Otherwise it would expire leases whose holders had no way to keep them alive.
     fn leads_a_quorum(&self) -> bool {
         self.leader_client.is_leader() && self.leader_client.peers.is_acknowledged()
-    }
-
-    /// Adopts the current users. Fails if one was removed: the next lessor reads all leases again,
-    /// and ends those of that user.
-    fn adopt_users(&mut self) -> Result<(), TermEnded> {
-        let before = std::mem::replace(&mut self.access, self.reader.access());
-        if Arc::ptr_eq(&before, &self.access) {
-            return Ok(());
-        }
-
-        let is_any_removed = before.users.keys().any(|name| !self.access.users.contains_key(name));
-        if is_any_removed { Err(TermEnded) } else { Ok(()) }
     }
 
     /// Returns the time until the next step is due; `None` without leases.
@@ -409,17 +386,8 @@ impl<'a> Lessor<'a> {
     }
 }
 
-/// Gives each lease its time in the log, counted from the start of a [`LeaseClock`]. One whose
-/// owner was removed gets none.
-fn read_leases(view: &View, access: &Access) -> storage::Result<LeaseDeadlines> {
-    // The last user keeps its leases: removing it switches permissions off, so its services go on.
-    let is_removed = |owner: &[u8]| {
-        let is_user = str::from_utf8(owner).is_ok_and(|name| access.users.contains_key(name));
-        // The owner is empty if no user created the lease, and `SHARED` if a migration did.
-        let had_user = !owner.is_empty() && owner != leases::SHARED;
-        had_user && !is_user && !access.users.is_empty()
-    };
-
+/// Gives each lease its time in the log, counted from the start of a [`LeaseClock`].
+fn read_leases(view: &View) -> storage::Result<LeaseDeadlines> {
     let mut deadlines = LeaseDeadlines::with_capacity(view.metadata().leases as usize);
 
     // The rows of leases share their table with those of sessions.
@@ -427,12 +395,7 @@ fn read_leases(view: &View, access: &Access) -> storage::Result<LeaseDeadlines> 
     for row in view.rows(Space::Sessions, Bound::Included(&start), Bound::Excluded(&end))? {
         let (key, row) = row?;
         let Some(lease) = leases::lease_of(&key) else { continue };
-
-        let mut row = LeaseRow::decode(&row)?;
-        if is_removed(&row.owner) {
-            row.remaining_millis = 0;
-        }
-        deadlines.inherit(lease, row);
+        deadlines.inherit(lease, LeaseRow::decode(&row)?);
     }
     Ok(deadlines)
 }

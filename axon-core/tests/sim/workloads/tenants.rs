@@ -3,7 +3,7 @@
 //!
 //! * What the quiet user repeats under its idempotency key is applied once, despite the flood.
 //! * It can write only where its role allows.
-//! * Once it is removed, it can write nothing, and its lease ends.
+//! * Once it is removed, it can write nothing, but its lease stays.
 //!
 //! A *late attempt* is one that has failed or timed out for its client, and is still applied after
 //! the client has moved on.
@@ -12,7 +12,7 @@ use crate::simulation::Simulation;
 use axon_core::access::{Author, Authorization, Edit, PasswordChange, Permission, reason};
 use axon_core::internals::Rng;
 use axon_core::settings::Change;
-use axon_core::{Cluster, Error, KeyLease, KeyRange, Op, OpResult, Store};
+use axon_core::{Cluster, Error, KeyLease, KeyRange, LeaseId, Op, OpResult, Store};
 use futures_util::future::try_join_all;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -38,7 +38,7 @@ pub struct Tenants {
 
 /// What is left of a user after its removal.
 struct Remains {
-    has_lease: bool,
+    lease: Option<LeaseId>,
     has_user: bool,
 }
 
@@ -98,17 +98,15 @@ impl Tenants {
         self.sim.trace.note(format!("{user} is removed"));
         let afterwards = self.commit(&user, PREFIX, work).await?;
 
-        // Wait for the lease to end.
-        loop {
-            let Remains { has_lease, has_user } = self.remains(&user, &leased).await?;
+        let Remains { lease, has_user } = self.remains(&user, &leased).await?;
+        match lease {
+            Some(lease) => self.revoke(lease).await?,
+            None => self.sim.fail("tenants", format!("the lease of {user} has ended early")),
+        }
 
-            // A late attempt has created the user again, so its write may have been allowed.
-            if has_user {
-                return self.edit(Edit::RemoveUser(user)).await;
-            }
-            if !has_lease {
-                break;
-            }
+        // A late attempt has created the user again, so its write may have been allowed.
+        if has_user {
+            return self.edit(Edit::RemoveUser(user)).await;
         }
 
         if !matches!(afterwards, Err(Error::Unauthenticated { .. })) {
@@ -122,12 +120,23 @@ impl Tenants {
             let user = user.to_owned();
             let leased_key = leased_key.to_owned();
             async move {
-                let has_lease = cluster.store().get(leased_key).await?.is_some();
+                let lease = cluster.store().get(leased_key).await?.and_then(|found| found.lease);
                 let has_user = cluster.access()?.users.contains_key(&user);
-                Ok::<_, Error>(Remains { has_lease, has_user })
+                Ok::<_, Error>(Remains { lease, has_user })
             }
         };
         self.sim.retry_on_cluster(&mut self.rng, read).await
+    }
+
+    async fn revoke(&mut self, lease: LeaseId) -> Option<()> {
+        let revoke = |cluster: Cluster| async move {
+            match cluster.store().leases().revoke(lease).await {
+                // An earlier attempt may have revoked it.
+                Ok(_) | Err(Error::LeaseNotFound { .. }) => Ok(()),
+                Err(error) => Err(error),
+            }
+        };
+        self.sim.retry_on_cluster(&mut self.rng, revoke).await
     }
 
     /// Changes users or roles. Returns `None` if the run has failed meanwhile.
