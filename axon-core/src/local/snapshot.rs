@@ -90,8 +90,8 @@ impl LocalSnapshot {
     }
 
     /// Reports whether `lease` belongs to the [user](crate::Store::as_user) `name`: either the user
-    /// has created it, or a migration has and it has no keys. Leases have no history: this reads
-    /// the newest state of the snapshot.
+    /// has created it, or a migration or an anonymous client has and it has no keys. Leases have no
+    /// history: this reads the newest state of the snapshot.
     ///
     /// # Errors
     /// [`Error::LeaseNotFound`].
@@ -104,7 +104,7 @@ impl LocalSnapshot {
             return Ok(owner == name.as_bytes());
         }
 
-        // A migration has created the lease, so any user owns it while it has no keys.
+        // Any user owns a shared lease while it has no keys.
         let (start, end) = leases::key_rows_after(lease, None);
         let start = start.as_ref().map(AsRef::as_ref);
         let end = end.as_ref().map(AsRef::as_ref);

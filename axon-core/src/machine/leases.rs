@@ -7,7 +7,8 @@
 //!   user does not end its leases.
 //! * A user may attach keys to a lease, or revoke it, as its owner or with the permission to write
 //!   all its keys. That is checked at apply, because the id may have been granted again meanwhile.
-//! * Leases from a migration have no owner. Any user may use one while it has no keys.
+//! * Leases from a migration have no owner, and neither have those that clients created before
+//!   permissions were enforced. Any user may use one while it has no keys.
 //! * All keys of a lease are removed under one revision. Only a lease with thousands of keys takes
 //!   several [steps](super::kv::Step). After the first step it is *ending*, and accepts no more
 //!   keys.
@@ -38,7 +39,7 @@ const ROWS_FROM: &[u8] = &[LEASE];
 pub(super) const LEASE: u8 = 0xfc;
 /// The first byte of the key of a leased key's row.
 pub const LEASED_KEY: u8 = 0xfd;
-/// The owner of a lease that a migration has created. No user has this name.
+/// The owner of a lease that a migration or an anonymous client has created. No user has this name.
 pub const SHARED: &[u8] = b"*";
 const FORMAT: u8 = 1;
 const KEY_ROW: Bytes = Bytes::from_static(&[FORMAT]);
@@ -55,7 +56,7 @@ pub struct LeaseRow {
     pub ttl_millis: u64,
     /// The remaining time to live after a change of leader; 0: it is ending.
     pub remaining_millis: u64,
-    /// The user who has created it, or [`SHARED`]; empty if it was no user.
+    /// The user who has created it, or [`SHARED`]; empty for a trusted caller that is no user.
     pub owner: Bytes,
 }
 
@@ -245,7 +246,14 @@ pub(super) fn grant(context: &mut Context<'_>, leases: &[(LeaseId, u64)]) -> abo
 
     let author = context.batch.author.clone().unwrap_or_default();
     let is_user = str::from_utf8(&author).is_ok_and(|name| context.access.users.contains_key(name));
-    let owner = if is_user { author } else { Bytes::new() };
+    let owner = if is_user {
+        author
+    } else if context.is_author_anonymous {
+        // Once permissions are enforced, the holder comes back as a user.
+        Bytes::from_static(SHARED)
+    } else {
+        Bytes::new()
+    };
 
     let held = context.lease_counts.by_owner.get(&owner).copied().unwrap_or_default();
     let limit = context.current_settings().leases_per_user;

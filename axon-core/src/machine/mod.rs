@@ -207,6 +207,8 @@ pub(crate) struct Context<'a> {
     pub index: LogIndex,
     /// Whether the author is a user who may do only what its roles allow.
     pub is_author_restricted: bool,
+    /// Whether the author is a client without credentials.
+    pub is_author_anonymous: bool,
     /// Whether the command is a step of a migration.
     pub is_migration_step: bool,
 }
@@ -423,6 +425,7 @@ impl StateMachine {
             batch,
             index,
             is_author_restricted: false,
+            is_author_anonymous: false,
             is_migration_step: false,
         };
         let result = command.apply(&mut context)?;

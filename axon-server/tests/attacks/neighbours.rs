@@ -26,6 +26,20 @@ async fn the_id_of_a_lease_gives_no_power_over_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lease_from_before_authentication_is_protected_only_by_its_keys() {
+    let site = Site::start(&[]).await;
+    site.ok("root", "POST", "/v3/auth/disable", &json!({})).await;
+    site.ok("", "POST", "/v3/lease/grant", &json!({"ID": 7, "TTL": 600})).await;
+    site.ok("", "POST", "/v3/auth/enable", &json!({})).await;
+
+    let keepalive = "/v1/leases/7/keepalive";
+    site.ok("writer", "POST", keepalive, &Value::Null).await;
+    site.ok("writer", "PUT", "/v1/kv/a/1?lease=7", &Value::Null).await;
+    site.ok("writer", "POST", keepalive, &Value::Null).await;
+    site.call("other", "POST", keepalive, "").await.assert_problem(403, "forbidden");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_owner_of_a_lease_deletes_no_key_that_it_may_not_change() {
     let site = Site::start(&[]).await;
     site.ok("writer", "POST", "/v1/leases", &json!({"id": "a", "ttl": 600})).await;

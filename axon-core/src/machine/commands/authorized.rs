@@ -54,10 +54,11 @@ impl ReplicatedCommand for Authorized {
         context.batch.author = name.map(|name| Bytes::copy_from_slice(name.as_bytes()));
         let is_user = matches!(authorization.author, Author::User { .. });
         context.is_author_restricted = is_user && context.access.is_enforced();
+        context.is_author_anonymous = authorization.author == Author::Anonymous;
 
-        // Each command gets a new context, so `is_author_restricted` needs no reset. But the batch
-        // is reused: its author must be cleared, after a rejection too, or the next command would
-        // run under this name.
+        // Each command gets a new context, so these flags need no reset. But the batch is reused:
+        // its author must be cleared, after a rejection too, or the next command would run under
+        // this name.
         let result = command.apply(context);
         context.batch.author = None;
         result
