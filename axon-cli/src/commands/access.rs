@@ -346,8 +346,10 @@ impl NewToken {
     async fn create(self, axon: &Axon, verb: Verb) -> Result {
         let TokenName { name, user } = self.token;
         let rotate = verb == Verb::Set;
-        let body =
-            json!({ "user": user, "name": name, "rotate": rotate, "expires_in_days": self.days });
+        let mut body = json!({ "name": name, "rotate": rotate, "expires_in_days": self.days });
+        if let Some(user) = user {
+            body["user"] = user.into();
+        }
 
         let answer = axon.send("POST", "/v1/tokens", Some(&body)).await;
         let answer = answer.map_err(|failure| Collection::tokens(None).suggest(failure))?;

@@ -28,6 +28,19 @@ pub fn parse_object<'a, T: Deserialize<'a>>(document: &'a [u8]) -> Result<T, Str
     Ok(object)
 }
 
+/// Deserializes an optional member that is present, without treating `null` as a missing member.
+/// Use it with `#[serde(default)]`.
+///
+/// Scripts produce `null` from unset variables. That must not select a default such as all keys.
+///
+/// # Errors
+/// Those of `T`. Most types reject `null`.
+pub fn present<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
+    member: D,
+) -> Result<Option<T>, D::Error> {
+    T::deserialize(member).map(Some)
+}
+
 /// Returns the message of `error`, which may quote a part of a request, in a bounded length.
 pub fn describe(error: impl fmt::Display) -> String {
     abridged(&error.to_string()).into_owned()

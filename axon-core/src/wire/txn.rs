@@ -5,7 +5,7 @@
 //! item more than a transaction may have, which is enough for the store to reject it. So a body of
 //! brackets does not need a hundred times its size in memory.
 
-use super::json::{Abridging, describe};
+use super::json::{Abridging, describe, present};
 use super::kv::{Envelope, key_lease};
 use super::range::{self, bounds, exclusive_end};
 use super::strict::{Convert, Strict, bounded_list};
@@ -472,13 +472,16 @@ impl Convert for AddRequest {
 #[serde(deny_unknown_fields)]
 pub(super) struct RangeRequest {
     /// The common prefix of the keys.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     prefix: Option<String>,
     /// The first key.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     start: Option<String>,
     /// The end of the range, which is not part of it.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     end: Option<String>,
     /// The encoding of `prefix`, `start` and `end`.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -1,5 +1,6 @@
 //! Users, roles and tokens. Times are in Unix milliseconds.
 
+use super::json::present;
 use super::text::{Encoding, decode};
 use crate::wire::{etag, key};
 use axon_core::KeyRange;
@@ -7,7 +8,7 @@ use axon_core::access::{self, Fingerprint, Permission, TokenDigest};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -38,16 +39,20 @@ pub struct PermissionDocument<'a> {
     /// What it allows.
     pub allow: Allowed,
     /// The key.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     pub key: Option<Cow<'a, str>>,
     /// The prefix of the keys.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     pub prefix: Option<Cow<'a, str>>,
     /// The first key.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     pub start: Option<Cow<'a, str>>,
     /// The end of the range, which is not part of it.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     pub end: Option<Cow<'a, str>>,
     /// The encoding of `key`, `prefix`, `start` and `end`, if they are not text.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -189,17 +194,13 @@ pub struct UserRequest {
     pub roles: Option<BTreeSet<String>>,
 }
 
-/// Distinguishes null from a missing member.
-#[allow(clippy::option_option, reason = "null removes the password")]
-fn present<'de, D: Deserializer<'de>>(json: D) -> Result<Option<Option<String>>, D::Error> {
-    Option::deserialize(json).map(Some)
-}
-
 /// The body of `POST /v1/tokens`.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TokenRequest {
     /// The user of the token. Default: the caller.
+    #[serde(default, deserialize_with = "present")]
+    #[schema(nullable = false)]
     pub user: Option<String>,
     /// The name of the token.
     pub name: String,

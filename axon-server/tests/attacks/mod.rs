@@ -45,7 +45,10 @@ impl Site {
             ("writer", "write", Some("a/")),
             ("other", "read write", Some("b/")),
         ] {
-            let permissions = allowed.split(' ').map(|it| json!({"allow": it, "prefix": prefix}));
+            let permissions = allowed.split(' ').map(|allow| match prefix {
+                Some(prefix) => json!({"allow": allow, "prefix": prefix}),
+                None => json!({"allow": allow}),
+            });
             site.add_user(user, &permissions.collect()).await;
         }
         site

@@ -68,3 +68,23 @@ async fn a_request_whose_body_arrives_after_its_user_was_deleted_changes_nothing
         assert_eq!(answer.status, 401, "{}", answer.text());
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn null_stands_neither_for_all_keys_nor_for_the_caller() {
+    let site = Site::start(&[]).await;
+    let role = |member: &str| json!({"permissions": [{"allow": "read", member: null}]});
+    let delete = |range: Value| json!({"success": [{"delete_range": range}]});
+
+    for (method, path, body) in [
+        ("PUT", "/v1/roles/new", role("prefix")),
+        ("PUT", "/v1/roles/new", role("key")),
+        ("PUT", "/v1/roles/new", role("start")),
+        ("PUT", "/v1/roles/new", role("end")),
+        ("POST", "/v1/txn", delete(json!({"start": "a", "end": null}))),
+        ("POST", "/v1/txn", delete(json!({"start": null, "end": "a"}))),
+        ("POST", "/v1/tokens", json!({"name": "ci", "user": null})),
+    ] {
+        let answer = site.call("root", method, path, &body.to_string()).await;
+        assert!(answer.status == 400 && answer.text().contains("null"), "{body}: {answer:?}");
+    }
+}
