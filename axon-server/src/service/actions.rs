@@ -15,6 +15,7 @@ use axon_core::Error;
 use axon_core::access::{Amendment, Author, Edit, Intent, NewToken, reason};
 use axon_core::migration::Step;
 use axon_core::settings::Change;
+use axum::http::StatusCode;
 
 /// How long a user stays signed in.
 const SESSION_SECONDS: u64 = 12 * 3600;
@@ -35,9 +36,21 @@ impl Call {
 
     /// Applies a step of a migration in the name of the caller.
     pub(crate) async fn migrate(&self, step: Step) -> Result<(), Problem> {
+        // Each role and each user gets its own entry in the audit log, which truncates long lists.
+        let mut imported = Vec::new();
+        if let Step::Finish { accounts, .. } = &step {
+            imported.extend(accounts.roles.keys().map(|name| ("put_role", name.clone())));
+            imported.extend(accounts.users.keys().map(|name| ("put_user", name.clone())));
+        }
+
         let authorization = self.caller.authorization(&self.cluster, self.caller.used());
         let result = self.cluster.migrate(authorization, step).await;
-        result.map_err(|error| self.audit_refusal(error.into()))
+        result.map_err(|error| self.audit_refusal(error.into()))?;
+
+        for (action, name) in imported {
+            self.audit.record(self.audit_entry(), action, &name, StatusCode::OK.as_u16());
+        }
+        Ok(())
     }
 
     /// Changes users, roles or tokens in the name of the caller.

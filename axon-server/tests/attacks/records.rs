@@ -35,6 +35,29 @@ async fn administration_over_etcds_api_is_audited() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_undo_is_audited_with_its_revisions() {
+    let site = Site::start(&[]).await;
+    site.ok("other", "PUT", "/v1/kv/b/1", &json!(1)).await;
+    site.ok("other", "POST", "/v1/undo?revision=2&prefix=b/", &Value::Null).await;
+    assert_logged(&site, &[r#"action="undo""#, r#"object="revision=2 new_revision=3""#]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_users_and_roles_of_a_migration_are_audited() {
+    let site = Site::start(&[]).await;
+    let begin = json!({"source": {"id": "1", "base": 1}, "revision": 1});
+    site.ok("root", "POST", "/v1/migration/begin", &begin).await;
+
+    let users = json!({"app": {"password_hash": null, "roles": ["apps"]}});
+    let finish = json!({"revision": 1, "users": users, "roles": {"apps": []}});
+    site.ok("root", "POST", "/v1/migration/finish", &finish).await;
+
+    for entry in [r#"action="put_user" object="app""#, r#"action="put_role" object="apps""#] {
+        assert_logged(&site, &[entry, "/v1/migration/finish", r#"user="root""#]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_method_of_etcds_api_is_counted_with_its_outcome() {
     let site = Site::start(&[]).await;
     // Puts the key `a/`.

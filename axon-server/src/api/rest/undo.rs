@@ -67,6 +67,16 @@ impl Selection {
         Ok(Self { revision, since, until, keys, user, partial, limit })
     }
 
+    /// Describes the selected revisions for the audit log, which must not contain keys.
+    fn describe(&self) -> String {
+        let parts = [
+            self.revision.map(|revision| format!("revision={revision}")),
+            self.since.map(|since| format!("since={}", wire::kv::millis(since))),
+            self.until.map(|until| format!("until={until}")),
+        ];
+        parts.into_iter().flatten().collect::<Vec<_>>().join(" ")
+    }
+
     fn undo(self) -> Result<Undo, Problem> {
         let mut undo = match (self.revision, self.since) {
             (Some(revision), None) => Undo::revision(revision),
@@ -123,6 +133,8 @@ pub(crate) async fn plan(call: Arc<Call>, request: Request) -> Answer {
 )]
 pub(crate) async fn apply(call: Arc<Call>, request: Request) -> Answer {
     let selection = Selection::parse(&request)?;
+    let selected = selection.describe();
+    call.set_audit_object(&selected);
     call.authorize(&[Read(selection.keys.clone()), Write(selection.keys.clone())]).await?;
 
     // Without an end, the selection would include changes that were made after the client saw the
@@ -137,6 +149,8 @@ pub(crate) async fn apply(call: Arc<Call>, request: Request) -> Answer {
     let limit = selection.limit;
     let plan = make_plan(&call, selection).await?;
     let done = plan.apply().await?;
+
+    call.set_audit_object(format!("{selected} new_revision={}", done.revision));
     Ok(with_revision(done.revision, json(&wire::undo::Undo::new(&done, limit))))
 }
 
