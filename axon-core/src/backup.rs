@@ -25,7 +25,7 @@ mod foreign;
 
 pub use foreign::{ForeignStore, restore_foreign};
 
-use crate::access::Token;
+use crate::access::{PersistentMap, Token};
 use crate::config;
 use crate::error::{Error, StorageError};
 use crate::machine::access;
@@ -174,7 +174,7 @@ impl Contents {
             revision: metadata.revision,
             time: UNIX_EPOCH + Duration::from_millis(metadata.wall_clock.millis()),
             keys: totals.rows[Space::Kv.index()],
-            users: Summary::access(view)?.users.into_keys().collect(),
+            users: Summary::access(view)?.users.keys().cloned().collect(),
         })
     }
 }
@@ -411,12 +411,12 @@ impl PendingRestore {
 
         let mut access = Summary::access(&*state.view()?)?;
         if drop_tokens {
-            access.tokens.clear();
+            access.tokens = PersistentMap::default();
             Summary::replace_access(state, &access)?;
         }
         let now_seconds = runtime::wall_clock_millis() / 1_000;
         let tokens =
-            access.tokens.into_values().filter(|token| now_seconds < token.expires).collect();
+            access.tokens.values().filter(|token| now_seconds < token.expires).cloned().collect();
 
         let first = FirstReplica {
             cluster_id,

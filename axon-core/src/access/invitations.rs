@@ -50,9 +50,8 @@ impl Access {
         open: Option<OpenInvitation>,
         at: Applied,
     ) -> Result<Vec<Item>, String> {
-        let expired =
-            self.invitations.extract_if(.., |_, known| known.deadline_millis <= at.millis);
-        let mut items: Vec<Item> = expired.map(|(id, _)| Item::Invitation(id)).collect();
+        let expired = self.invitations.remove_where(|known| known.deadline_millis <= at.millis);
+        let mut items: Vec<Item> = expired.into_iter().map(Item::Invitation).collect();
 
         match self.invitations.get(&id) {
             Some(known) if known.open.is_none() => return Err(reason::INVITATION_USED.into()),

@@ -19,6 +19,7 @@ mod amendment;
 mod author;
 mod intent;
 mod invitations;
+mod map;
 mod needed;
 mod permission;
 mod tokens;
@@ -31,12 +32,13 @@ pub use intent::{Fingerprint, Intent};
 pub use invitations::{
     INVITATION_LIFETIME, INVITATIONS_MAX, InvitationId, InvitationRecord, OpenInvitation,
 };
+pub use map::PersistentMap;
 pub use permission::Permission;
 pub use tokens::{NewToken, Token, TokenDigest};
 
 use crate::types::LogIndex;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// The longest name of a user, a role or a token, in bytes.
 pub const NAME_BYTES_MAX: usize = 64;
@@ -119,17 +121,17 @@ pub(crate) struct Applied {
     pub(crate) millis: u64,
 }
 
-/// All users, roles and tokens.
+/// All users, roles and tokens. Cheap to clone.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Access {
     /// The users by name.
-    pub users: BTreeMap<String, User>,
+    pub users: PersistentMap<String, User>,
     /// The permissions of the roles by name.
-    pub roles: BTreeMap<String, Vec<Permission>>,
+    pub roles: PersistentMap<String, Vec<Permission>>,
     /// The tokens by their hash. Some may be expired.
-    pub tokens: BTreeMap<TokenDigest, Token>,
+    pub tokens: PersistentMap<TokenDigest, Token>,
     /// The invitations of the last day.
-    pub invitations: BTreeMap<InvitationId, InvitationRecord>,
+    pub invitations: PersistentMap<InvitationId, InvitationRecord>,
     /// Permissions are not enforced, even if there are users: see [`Amendment`].
     pub disabled: bool,
 }
@@ -281,7 +283,10 @@ impl Access {
             }
         };
 
-        self.check_changed(had_users)?;
+        // The check may visit every user, and most edits change only a token.
+        if !items.iter().all(|item| matches!(item, Item::Token(_))) {
+            self.check_changed(had_users)?;
+        }
         Ok(items)
     }
 
@@ -343,7 +348,7 @@ impl Access {
         }
 
         let new = || User { signed_out: at.index, ..User::default() };
-        let user = self.users.entry(name.clone()).or_insert_with(new);
+        let mut user = self.users.get(&name).cloned().unwrap_or_else(new);
         if let PasswordChange::Replace(password) = password {
             user.password = password;
             user.signed_out = at.index;
@@ -352,6 +357,7 @@ impl Access {
             user.roles = roles;
         }
 
+        self.users.insert(name.clone(), user);
         items.push(Item::User(name));
         Ok(items)
     }
@@ -367,10 +373,9 @@ impl Access {
         self.roles.remove(&role).ok_or(reason::NO_ROLE)?;
 
         let mut items = Vec::new();
-        for (name, user) in &mut self.users {
-            if user.roles.remove(&role) {
-                items.push(Item::User(name.clone()));
-            }
+        for name in self.users.keys_where(|user| user.roles.contains(&role)) {
+            self.users.get_mut(&name).expect("it was just found").roles.remove(&role);
+            items.push(Item::User(name));
         }
         items.push(Item::Role(role));
         Ok(items)

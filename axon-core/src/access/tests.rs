@@ -90,6 +90,23 @@ fn a_user_may_do_what_the_roles_say_and_nothing_else() {
 }
 
 #[test]
+fn an_edit_copies_only_what_it_changes() {
+    let mut before = administered();
+    add(&mut before, token(digest(1), "root", None, 0)).unwrap();
+
+    let mut after = before.clone();
+    after.edit(set_user("ada", &[])).unwrap();
+    add(&mut after, token(digest(2), "ada", None, 0)).unwrap();
+
+    assert!(std::ptr::eq(&raw const before.users["root"], &raw const after.users["root"]));
+    assert!(std::ptr::eq(
+        &raw const before.tokens[&digest(1)],
+        &raw const after.tokens[&digest(1)]
+    ));
+    assert_eq!((before.users.len(), before.tokens.len()), (1, 1));
+}
+
+#[test]
 fn an_administrator_with_a_password_always_remains() {
     let mut access = Access::default();
     access.edit(set_role(ADMIN, [Permission::Admin])).unwrap();
@@ -158,8 +175,9 @@ fn the_sessions_of_others_keep_nobody_from_signing_in() {
     let mut access = administered();
     add(&mut access, token(digest(200), "root", None, 0)).unwrap();
     let session = Token { user: "busy".into(), ..access.tokens[&digest(200)].clone() };
-    let sessions = (1..TOKENS_MAX).map(|number| (numbered(number), session.clone()));
-    access.tokens.extend(sessions);
+    for number in 1..TOKENS_MAX {
+        access.tokens.insert(numbered(number), session.clone());
+    }
 
     add(&mut access, token(digest(201), "root", None, 1)).unwrap();
     assert_eq!(access.tokens.len(), TOKENS_MAX);

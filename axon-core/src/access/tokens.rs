@@ -88,7 +88,7 @@ impl Access {
     fn retire_predecessors(&mut self, new: &NewToken, at: Applied) -> Vec<Item> {
         // Sorted by expiry, so that those which expire first are removed.
         let mut predecessors = Vec::new();
-        for (digest, token) in &self.tokens {
+        for (digest, token) in self.tokens.iter() {
             if token.user == new.user && token.name == new.name {
                 predecessors.push((token.deadline_millis, *digest));
             }
@@ -105,7 +105,7 @@ impl Access {
         }
         if new.name.is_some() {
             for (_, digest) in kept {
-                self.tokens.entry(*digest).and_modify(|token| token.supersede(new.created, at));
+                self.tokens.get_mut(digest).expect("it was just found").supersede(new.created, at);
                 items.push(Item::Token(*digest));
             }
         }
@@ -129,7 +129,9 @@ impl Access {
     /// Removes a token or a session: its user signs out.
     pub(super) fn revoke(&mut self, digest: TokenDigest, at: Applied) -> Vec<Item> {
         let Some(Token { user, .. }) = self.tokens.remove(&digest) else { return Vec::new() };
-        self.users.entry(user.clone()).and_modify(|user| user.signed_out = at.index);
+        if let Some(user) = self.users.get_mut(&user) {
+            user.signed_out = at.index;
+        }
         vec![Item::Token(digest), Item::User(user)]
     }
 
@@ -149,8 +151,7 @@ impl Access {
 
     /// Removes the tokens for which `is_selected` holds, and returns them.
     pub(super) fn remove_tokens(&mut self, is_selected: impl Fn(&Token) -> bool) -> Vec<Item> {
-        let removed = self.tokens.extract_if(.., |_, token| is_selected(token));
-        removed.map(|(digest, _)| Item::Token(digest)).collect()
+        self.tokens.remove_where(is_selected).into_iter().map(Item::Token).collect()
     }
 }
 

@@ -26,13 +26,13 @@ fn items(access: &Access) -> BTreeMap<String, u64> {
     };
 
     add("the enforcement of permissions".into(), &[access.disabled.into()]);
-    for (name, user) in &access.users {
+    for (name, user) in access.users.iter() {
         add(format!("user {name}"), &codec::encode(user));
     }
-    for (name, role) in &access.roles {
+    for (name, role) in access.roles.iter() {
         add(format!("role {name}"), &codec::encode(role));
     }
-    for (digest, token) in &access.tokens {
+    for (digest, token) in access.tokens.iter() {
         if let Some(name) = &token.name {
             add(format!("token {}/{name}", token.user), &digest.0);
         }

@@ -65,7 +65,7 @@ pub(crate) async fn list(call: Arc<Call>, _: Request) -> Answer {
     let now = unix_seconds();
 
     let mut invitations = Vec::new();
-    for (id, record) in &call.cluster.access()?.invitations {
+    for (id, record) in call.cluster.access()?.invitations.iter() {
         if let Some(OpenInvitation { host, expires }) = record.open.clone()
             && now < expires
         {
