@@ -269,6 +269,14 @@ impl KeyRange {
         Self { start: Bound::Included(prefix), end }
     }
 
+    /// Returns the key of a range that [`key`](Self::key) has made.
+    pub(crate) fn as_key(&self) -> Option<&Bytes> {
+        match (&self.start, &self.end) {
+            (Bound::Included(start), Bound::Included(end)) if start == end => Some(start),
+            _ => None,
+        }
+    }
+
     /// Returns the prefix whose keys are exactly those of the range, if there is one.
     pub(crate) fn as_prefix(&self) -> Option<Bytes> {
         match &self.start {

@@ -1,6 +1,6 @@
 //! The users and roles that a migration brings from another store.
 
-use super::{Access, Applied, Edit, Item, PasswordChange, Permission, check_counts};
+use super::{Access, Applied, Edit, Item, PasswordChange, Permission, Role, check_counts};
 use crate::error::abridge::abridged;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -71,7 +71,7 @@ impl Access {
         }
 
         for (name, permissions) in accounts.roles {
-            self.roles.insert(name.clone(), permissions);
+            self.roles.insert(name.clone(), Role::new(permissions));
             items.push(Item::Role(name));
         }
 

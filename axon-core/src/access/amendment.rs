@@ -127,7 +127,7 @@ impl Access {
         new: Vec<Permission>,
         at: Applied,
     ) -> Result<Vec<Item>, String> {
-        let before = self.roles.get(&role).ok_or(reason::NO_ROLE)?;
+        let before = self.roles.get(&role).ok_or(reason::NO_ROLE)?.permissions();
         let removes_any = before.iter().any(|permission| old.contains(permission));
         if !removes_any && new.is_empty() {
             return Err(reason::PERMISSION_NOT_GRANTED.into());

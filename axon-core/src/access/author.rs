@@ -92,12 +92,11 @@ impl Access {
         };
 
         // If a needed permission is lost already, the user's permissions would hide that.
-        if let Some(lost) = needed.iter().find(|needed| !self.allows(name, needed)) {
+        if let Some(lost) = self.first_missing(name, &needed) {
             return Authorization::new(author, vec![lost.clone()]);
         }
 
-        let is_used = |granted: &&Permission| needed.iter().any(|needed| granted.overlaps(needed));
-        let granted: Vec<_> = self.permissions(name).filter(is_used).cloned().collect();
+        let granted = self.permissions_for(name, &needed);
         let permissions = if granted.len() < needed.len() { granted } else { needed };
         Authorization::new(author, permissions)
     }
@@ -114,7 +113,7 @@ impl Access {
         if !self.authenticates(name, token.as_ref()) {
             return Err(Denial::Unauthenticated);
         }
-        if !authorization.permissions.iter().all(|needed| self.allows(name, needed)) {
+        if self.first_missing(name, &authorization.permissions).is_some() {
             return Err(Denial::Forbidden);
         }
         Ok(())

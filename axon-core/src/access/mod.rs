@@ -22,6 +22,7 @@ mod invitations;
 mod map;
 mod needed;
 mod permission;
+mod role;
 mod tokens;
 
 pub use accounts::{Account, Accounts};
@@ -34,9 +35,11 @@ pub use invitations::{
 };
 pub use map::PersistentMap;
 pub use permission::Permission;
+pub use role::Role;
 pub use tokens::{NewToken, Token, TokenDigest};
 
 use crate::types::LogIndex;
+use role::{PermissionSet, covers};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -126,8 +129,8 @@ pub(crate) struct Applied {
 pub struct Access {
     /// The users by name.
     pub users: PersistentMap<String, User>,
-    /// The permissions of the roles by name.
-    pub roles: PersistentMap<String, Vec<Permission>>,
+    /// The roles by name.
+    pub roles: PersistentMap<String, Role>,
     /// The tokens by their hash. Some may be expired.
     pub tokens: PersistentMap<TokenDigest, Token>,
     /// The invitations of the last day.
@@ -233,13 +236,35 @@ impl Access {
     /// Reports whether the roles of `user` together grant the permission `needed`.
     #[must_use]
     pub fn allows(&self, user: &str, needed: &Permission) -> bool {
-        needed.is_covered_by(self.permissions(user))
+        self.first_missing(user, std::slice::from_ref(needed)).is_none()
+    }
+
+    /// Returns the first of the permissions `needed` that the roles of `user` do not grant.
+    #[must_use]
+    pub fn first_missing<'a>(
+        &self,
+        user: &str,
+        needed: &'a [Permission],
+    ) -> Option<&'a Permission> {
+        let roles: Vec<&Role> = self.granted_roles(user).collect();
+        needed.iter().find(|needed| !covers(&roles, needed))
     }
 
     /// Returns the permissions of a user, role by role.
     pub fn permissions(&self, user: &str) -> impl Iterator<Item = &Permission> {
-        let roles = self.users.get(user).into_iter().flat_map(|user| &user.roles);
-        roles.filter_map(|role| self.roles.get(role)).flatten()
+        self.granted_roles(user).flat_map(Role::permissions)
+    }
+
+    /// Returns those permissions of `user` that cover a part of `needed`.
+    #[must_use]
+    pub fn permissions_for(&self, user: &str, needed: &[Permission]) -> Vec<Permission> {
+        let needed = PermissionSet::of(needed);
+        self.permissions(user).filter(|granted| needed.overlaps(granted)).cloned().collect()
+    }
+
+    fn granted_roles(&self, user: &str) -> impl Iterator<Item = &Role> {
+        let names = self.users.get(user).into_iter().flat_map(|user| &user.roles);
+        names.filter_map(|name| self.roles.get(name))
     }
 
     /// Applies an edit. Returns the items that may have changed.
@@ -258,7 +283,7 @@ impl Access {
             Edit::Amend(amendment) => self.amend(amendment, at)?,
             Edit::RemoveUser(name) => self.remove_user(name)?,
             Edit::SetRole { name, permissions } => {
-                self.roles.insert(name.clone(), permissions);
+                self.roles.insert(name.clone(), Role::new(permissions));
                 vec![Item::Role(name)]
             }
             Edit::RemoveRole(name) => self.remove_role(name)?,
@@ -298,7 +323,7 @@ impl Access {
                 intent.check(current, reason::USER_EXISTS, reason::NO_USER)
             }
             Edit::SetRole { name, .. } | Edit::RemoveRole(name) => {
-                let current = self.roles.get(name).map(|role| Fingerprint::of_role(role));
+                let current = self.roles.get(name).map(Role::permissions).map(Fingerprint::of_role);
                 intent.check(current, reason::ROLE_EXISTS, reason::NO_ROLE)
             }
             Edit::AddToken(NewToken { user, name: name @ Some(_), .. }) => {

@@ -1,4 +1,4 @@
-//! Permissions, and whether those that were granted cover one that is needed.
+//! The permissions that roles grant and requests need.
 
 use crate::types::KeyRange;
 use bytes::Bytes;
@@ -22,125 +22,31 @@ pub enum Permission {
 }
 
 impl Permission {
-    /// Reports whether the `granted` permissions together include this one.
-    pub(super) fn is_covered_by<'a>(&self, mut granted: impl Iterator<Item = &'a Self>) -> bool {
-        let (Self::Read(needed) | Self::Write(needed)) = self else {
-            return granted.any(|permission| permission.implies(self));
-        };
-
-        let of_same_kind = granted.filter_map(|permission| match (permission, self) {
-            (Self::Read(range), Self::Read(_)) | (Self::Write(range), Self::Write(_)) => {
-                Some(range)
-            }
-            _ => None,
-        });
-        covers(&of_same_kind.collect::<Vec<_>>(), needed)
+    /// Returns its keys, if it is a permission for keys.
+    pub(crate) const fn keys(&self) -> Option<&KeyRange> {
+        match self {
+            Self::Read(range) | Self::Write(range) => Some(range),
+            Self::Operator | Self::Admin | Self::Monitor => None,
+        }
     }
 
     /// Reports whether it includes `needed`, which is not a permission for keys.
-    fn implies(&self, needed: &Self) -> bool {
+    pub(super) fn implies(&self, needed: &Self) -> bool {
         self == needed || matches!((self, needed), (Self::Operator, Self::Monitor))
-    }
-
-    /// Reports whether it may help to cover `needed`: it implies it, or both are of the same kind
-    /// and may have a key in common.
-    pub(super) fn overlaps(&self, needed: &Self) -> bool {
-        match (self, needed) {
-            (Self::Read(one), Self::Read(other)) | (Self::Write(one), Self::Write(other)) => {
-                !ends_before(one, other) && !ends_before(other, one)
-            }
-            _ => self.implies(needed),
-        }
     }
 
     /// Reports whether it is for more than a single key.
     pub(crate) fn is_for_range(&self) -> bool {
-        let (Self::Read(range) | Self::Write(range)) = self else { return false };
-        single_key(range).is_none()
+        self.keys().is_some_and(|range| range.as_key().is_none())
     }
 
     /// Returns the bytes in the bounds of its range.
     pub(super) fn key_bytes(&self) -> usize {
-        let (Self::Read(range) | Self::Write(range)) = self else { return 0 };
+        let Some(range) = self.keys() else { return 0 };
         let bytes = |bound: &Bound<Bytes>| match bound {
             Bound::Included(key) | Bound::Excluded(key) => key.len(),
             Bound::Unbounded => 0,
         };
         bytes(&range.start) + bytes(&range.end)
-    }
-}
-
-/// Reports whether the bounds show that `first` ends before `second` starts.
-fn ends_before(first: &KeyRange, second: &KeyRange) -> bool {
-    match (&first.end, &second.start) {
-        (Bound::Unbounded, _) | (_, Bound::Unbounded) => false,
-        (Bound::Included(end), Bound::Included(start)) => end < start,
-        (
-            Bound::Included(end) | Bound::Excluded(end),
-            Bound::Included(start) | Bound::Excluded(start),
-        ) => end <= start,
-    }
-}
-
-/// Reports whether the ranges of `granted` together contain all of `needed`.
-pub(super) fn covers(granted: &[&KeyRange], needed: &KeyRange) -> bool {
-    if let Some(key) = single_key(needed) {
-        return granted.iter().any(|range| range.contains(key));
-    }
-
-    let mut granted: Vec<_> = granted.iter().map(|range| Interval::of(range)).collect();
-    granted.sort_unstable();
-
-    // In the order of their starts, the granted ranges cut the front off what is still uncovered.
-    // One that starts later leaves a hole that none of the others can fill.
-    let mut uncovered = Interval::of(needed);
-    for Interval { start, end } in granted {
-        if uncovered.is_empty() || start > uncovered.start {
-            break;
-        }
-        let Some(end) = end else { return true };
-        uncovered.start = uncovered.start.max(end);
-    }
-    uncovered.is_empty()
-}
-
-fn single_key(range: &KeyRange) -> Option<&Bytes> {
-    match (&range.start, &range.end) {
-        (Bound::Included(start), Bound::Included(end)) if start == end => Some(start),
-        _ => None,
-    }
-}
-
-/// A range of keys in half-open form.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Interval {
-    /// The first key in it.
-    pub(super) start: Vec<u8>,
-    /// The first key after it; `None` if there is none.
-    pub(super) end: Option<Vec<u8>>,
-}
-
-impl Interval {
-    pub(super) fn of(range: &KeyRange) -> Self {
-        let mut start = match &range.start {
-            Bound::Unbounded => Vec::new(),
-            Bound::Included(key) => key.to_vec(),
-            Bound::Excluded(key) => KeyRange::key_after(key).into(),
-        };
-        if start.is_empty() {
-            // Keys are not empty, so the first one is a zero byte.
-            start.push(0);
-        }
-
-        let end = match &range.end {
-            Bound::Unbounded => None,
-            Bound::Included(key) => Some(KeyRange::key_after(key).into()),
-            Bound::Excluded(key) => Some(key.to_vec()),
-        };
-        Self { start, end }
-    }
-
-    fn is_empty(&self) -> bool {
-        self.end.as_ref().is_some_and(|end| self.start >= *end)
     }
 }

@@ -1,6 +1,6 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-use super::permission::{Interval, covers};
+use super::role::Interval;
 use super::*;
 use crate::types::KeyRange;
 use bytes::Bytes;
@@ -287,6 +287,18 @@ fn a_large_write_carries_only_the_permissions_that_cover_it() {
 }
 
 #[test]
+fn a_large_commit_is_authorized_against_the_largest_role() {
+    let read = |number: usize| Permission::Read(KeyRange::prefix(format!("{number}/")));
+    let mut access = administered();
+    access.edit(set_role("large", (0..PERMISSIONS_MAX).map(read).collect::<Vec<_>>())).unwrap();
+    access.edit(set_user("ada", &["large"])).unwrap();
+
+    // Comparing each needed range with each granted one would take many minutes.
+    let author = Author::User { name: "ada".into(), token: None };
+    assert_eq!(access.authorization(author, vec![read(999); 100_000]).permissions, [read(999)]);
+}
+
+#[test]
 fn names_and_sizes_are_checked() {
     set_user("ada.lovelace@example-1.org", &[]).check().unwrap();
     for name in ["", "two words", "a/b", "é", &"a".repeat(NAME_BYTES_MAX + 1)] {
@@ -314,14 +326,23 @@ proptest! {
     /// Every key of up to three bytes below 3 decides.
     #[test]
     fn a_range_is_covered_if_each_of_its_keys_is(
-        granted in prop::collection::vec(any_range(), 0..4),
+        granted in prop::collection::vec(any_range(), 0..6),
+        ranges_per_role in 1..6_usize,
         needed in any_range(),
     ) {
         let keys = (1..=3).flat_map(|len| (0..3_usize.pow(len)).map(move |number| {
             (0..len).map(|place| (number / 3_usize.pow(place) % 3) as u8).collect::<Vec<u8>>()
         }));
-        let granted: Vec<&KeyRange> = granted.iter().collect();
-        if covers(&granted, &needed) {
+        let reads: Vec<_> = granted.iter().cloned().map(Permission::Read).collect();
+        let roles = reads.chunks(ranges_per_role).map(|ranges| Role::new(ranges.to_vec()));
+        let roles: Vec<_> = roles.collect();
+        let read = Permission::Read(needed.clone());
+
+        if covers(&Vec::from_iter(&roles), &read) {
+            let set = PermissionSet::of(std::slice::from_ref(&read));
+            let overlapping = reads.into_iter().filter(|granted| set.overlaps(granted));
+            prop_assert!(covers(&[&Role::new(overlapping.collect())], &read));
+
             for key in keys.filter(|key| needed.contains(key)) {
                 prop_assert!(granted.iter().any(|range| range.contains(&key)), "{key:?}");
             }
@@ -331,7 +352,7 @@ proptest! {
             let start = Interval::of(&needed).start;
             let ends = granted.iter().filter_map(|range| Interval::of(range).end);
             let mut candidates = ends.chain([start]);
-            let is_missing = |key: &Vec<u8>| {
+            let is_missing = |key: &Bytes| {
                 needed.contains(key) && !granted.iter().any(|range| range.contains(key))
             };
             prop_assert!(candidates.any(|key| is_missing(&key)));

@@ -30,7 +30,7 @@ fn items(access: &Access) -> BTreeMap<String, u64> {
         add(format!("user {name}"), &codec::encode(user));
     }
     for (name, role) in access.roles.iter() {
-        add(format!("role {name}"), &codec::encode(role));
+        add(format!("role {name}"), &codec::encode(&role.permissions()));
     }
     for (digest, token) in access.tokens.iter() {
         if let Some(name) = &token.name {

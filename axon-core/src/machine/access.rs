@@ -5,7 +5,7 @@
 
 use super::abort::{self, Rejection};
 use super::{Context, corrupt};
-use crate::access::{Access, Applied, InvitationId, Item, TokenDigest};
+use crate::access::{Access, Applied, InvitationId, Item, Role, TokenDigest};
 use crate::runtime::codec::{self, DecodeError};
 use crate::storage::{Result, Space};
 use bytes::Bytes;
@@ -38,7 +38,7 @@ pub(crate) fn key(item: &Item) -> Bytes {
 pub(crate) fn row(access: &Access, item: &Item) -> Option<Bytes> {
     match item {
         Item::User(name) => access.users.get(name).map(codec::encode),
-        Item::Role(name) => access.roles.get(name).map(codec::encode),
+        Item::Role(name) => access.roles.get(name).map(|role| codec::encode(&role.permissions())),
         Item::Token(digest) => access.tokens.get(digest).map(codec::encode),
         Item::Invitation(id) => access.invitations.get(id).map(codec::encode),
         Item::Disabled if access.disabled => Some(codec::encode(&())),
@@ -94,7 +94,7 @@ pub fn load(access: &mut Access, key: &[u8], row: &Bytes) -> Result<()> {
             access.users.insert(text()?, codec::decode(row).map_err(malformed)?);
         }
         ROLE => {
-            access.roles.insert(text()?, codec::decode(row).map_err(malformed)?);
+            access.roles.insert(text()?, Role::new(codec::decode(row).map_err(malformed)?));
         }
         TOKEN => {
             let digest = name.try_into().map_err(|_| broken("a hash is not 32 bytes long"))?;

@@ -222,7 +222,7 @@ impl Context<'_> {
         }
         let Some(author) = self.batch.author.as_deref() else { return Ok(None) };
 
-        // The check below compares a range with each permission of the user.
+        // At worst, the check below compares a range with each permission of the user.
         let name = str::from_utf8(author).expect("the name of a user is text");
         let granted = self.access.permissions(name).count() as u64;
         self.rows.charge(RANGE_PERMISSION_COST * granted)?;

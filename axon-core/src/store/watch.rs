@@ -7,7 +7,6 @@ use crate::types::{KeyRange, Revision};
 use crate::watch::{Interest, ProgressRequester, WatchBudget, WatchEvent};
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt};
-use std::ops::Bound;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -247,11 +246,8 @@ impl Watch {
         let Self { store, interest, from, initial_state } = self;
 
         // The watch of a single key checks it, as a get does.
-        let KeyRange { start, end } = &interest.range;
-        if let (Bound::Included(start), Bound::Included(end)) = (start, end)
-            && start == end
-        {
-            store.check_key(start)?;
+        if let Some(key) = interest.range.as_key() {
+            store.check_key(key)?;
         }
 
         let start = match (from, initial_state) {

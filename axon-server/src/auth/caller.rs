@@ -296,7 +296,7 @@ impl Caller {
         };
 
         let access = cluster.access()?;
-        if let Some(missing) = needed.iter().find(|needed| !access.allows(&user.name, needed)) {
+        if let Some(missing) = access.first_missing(&user.name, needed) {
             // A user who was removed a moment ago is told that, not which permission is missing.
             user.recheck(&access)?;
             return Err(user.forbidden(missing));
@@ -419,7 +419,7 @@ impl User {
             return Err(invalid());
         }
 
-        if !checked.used.iter().all(|permission| access.allows(&self.name, permission)) {
+        if access.first_missing(&self.name, &checked.used).is_some() {
             return Err(Problem::new(Code::Forbidden, "the user's permission was revoked"));
         }
 

@@ -301,10 +301,10 @@ impl<'a> Roles<'a> {
     /// Lists the roles.
     #[must_use]
     pub fn new(access: &'a access::Access) -> Self {
-        let roles = access.roles.iter().map(|(name, permissions)| Role {
+        let roles = access.roles.iter().map(|(name, role)| Role {
             name,
-            permissions: permissions.iter().map(PermissionDocument::new).collect(),
-            etag: etag(Fingerprint::of_role(permissions).0),
+            permissions: role.permissions().iter().map(PermissionDocument::new).collect(),
+            etag: etag(Fingerprint::of_role(role.permissions()).0),
         });
         Self { roles: roles.collect() }
     }

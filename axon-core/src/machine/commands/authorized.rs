@@ -65,8 +65,8 @@ impl ReplicatedCommand for Authorized {
     }
 }
 
-/// Returns the cost of checking `authorization`, which compares each needed permission with each
-/// granted one.
+/// Returns the cost of checking `authorization`. At worst, that compares each needed permission
+/// with each granted one.
 fn cost(access: &Access, authorization: &Authorization) -> u64 {
     let Author::User { name, .. } = &authorization.author else { return 0 };
 

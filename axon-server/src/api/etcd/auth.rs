@@ -164,8 +164,8 @@ pub(crate) async fn role(call: Arc<Call>, request: RoleRequest) -> Result<RoleRe
         call.authorize(&[Admin]).await?;
     }
 
-    let permissions = access.roles.get(&request.role).ok_or_else(|| refusal(reason::NO_ROLE))?;
-    let perm = key_permissions(permissions);
+    let role = access.roles.get(&request.role).ok_or_else(|| refusal(reason::NO_ROLE))?;
+    let perm = key_permissions(role.permissions());
     Ok(RoleResponse { header: local_header(&call).await, perm })
 }
 
