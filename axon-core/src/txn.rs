@@ -280,7 +280,10 @@ impl Txn {
     }
 
     /// Checks the depth, and the numbers of operations and compares.
-    pub(crate) fn check_counts(&self) -> Result<(), Error> {
+    ///
+    /// # Errors
+    /// [`Error::TooMany`].
+    pub fn check_counts(&self) -> Result<(), Error> {
         let Counts { operations, compares } = self.counts(1)?;
         at_most("operations in a transaction", operations, OPERATIONS_MAX)?;
         at_most("compares in a transaction", compares, COMPARES_MAX)

@@ -2,10 +2,10 @@
 //! block, and writes in the sessions of its clients.
 
 use super::Cluster;
-use crate::access::{Author, Authorization};
-use crate::error::Error;
+use crate::access::{Author, Authorization, Permission};
+use crate::error::{Error, check_len};
 use crate::local::LocalSnapshot;
-use crate::machine::commands::{OpenClientSession, check_bound_len, check_key_value};
+use crate::machine::commands::{OpenClientSession, check_bound_len, check_key_value, check_range};
 use crate::sizes::RETURNED_BYTES_MAX;
 use crate::store::{Deadline, ReadConsistency, ReadOptions, WriteRequest, WriteResult};
 use crate::txn::{Op, Txn};
@@ -168,6 +168,26 @@ impl Cluster {
     /// [`Error::TooLarge`].
     pub fn check_bound_len(&self, bytes: usize) -> Result<(), Error> {
         check_bound_len(bytes, &self.highest_limits())
+    }
+
+    /// Checks the keys and ranges in the permissions `needed` against the
+    /// [highest limits](Self::highest_limits).
+    ///
+    /// # Errors
+    /// [`Error::TooLarge`].
+    pub fn check_key_lengths(&self, needed: &[Permission]) -> Result<(), Error> {
+        if needed.is_empty() {
+            return Ok(());
+        }
+
+        let limits = self.highest_limits();
+        for range in needed.iter().filter_map(Permission::keys) {
+            match range.as_key() {
+                Some(key) => check_len("key", key.len(), limits.key_bytes_max)?,
+                None => check_range(range, &limits)?,
+            }
+        }
+        Ok(())
     }
 
     /// Estimates how many bytes of values `txn` returns, from the values that its keys have on this

@@ -81,6 +81,25 @@ impl FollowUp {
     }
 }
 
+impl Write {
+    /// Checks the numbers of operations, compares and ranges. A server does so before it checks a
+    /// permission for each of them.
+    ///
+    /// # Errors
+    /// [`Error::TooMany`].
+    pub fn check_counts(&self) -> Result<(), Error> {
+        match self {
+            Self::Txn(txn) => txn.check_counts(),
+            Self::Commit(commit) => {
+                commit.check_read_count()?;
+                Txn { then: commit.writes.clone(), ..Txn::default() }.check_counts()
+            }
+            Self::Turn(turn) => turn.check_range_count(),
+            _ => Ok(()),
+        }
+    }
+}
+
 impl Local {
     /// Applies a write once, if `authorization` still holds at its position in the log.
     ///

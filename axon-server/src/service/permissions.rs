@@ -74,13 +74,13 @@ impl Call {
         !is_current
     }
 
-    /// Checks that the caller has the permissions `needed`.
+    /// Checks that the caller has the permissions `needed`, and that no key in them is too long.
     pub(crate) async fn authorize(&self, needed: &[Permission]) -> Result<(), Problem> {
         if self.check_permissions(needed).is_ok() {
             return Ok(());
         }
 
-        // The permission may be new. Without a leader, what the replica knows decides.
+        // The permission or the limit may be new. Without a leader, what the replica knows decides.
         let _ = Box::pin(self.read_barrier()).await;
         self.check_permissions(needed).map_err(|problem| self.audit_refusal(problem))
     }
@@ -91,6 +91,9 @@ impl Call {
         if let Some(prefix) = usage_prefix(needed) {
             self.state().prefix.get_or_insert_with(|| prefix.into());
         }
+
+        // Sizes come first, because the check copies the keys, and the request keeps them.
+        self.cluster.check_key_lengths(needed)?;
         self.caller.check(&self.cluster, needed)
     }
 

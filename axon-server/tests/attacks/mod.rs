@@ -6,6 +6,7 @@ mod dashboard;
 mod leaks;
 mod neighbours;
 mod records;
+mod sizes;
 mod table;
 mod tenants;
 mod unsure;

@@ -53,6 +53,12 @@ impl Read {
     }
 }
 
+impl Commit {
+    pub(crate) fn check_read_count(&self) -> Checked {
+        at_most("reads in a transaction", self.reads.len(), READS_MAX)
+    }
+}
+
 impl ReplicatedCommand for Commit {
     const TAKES_IDEMPOTENCY_KEY: bool = true;
 
@@ -67,7 +73,7 @@ impl ReplicatedCommand for Commit {
     fn check(&self, limits: &Limits) -> Checked {
         check_len("result", self.memo.len(), MEMO_BYTES_MAX)?;
 
-        at_most("reads in a transaction", self.reads.len(), READS_MAX)?;
+        self.check_read_count()?;
         for read in &self.reads {
             if let Read::Range { range, .. } = read {
                 check_range(range, limits)?;

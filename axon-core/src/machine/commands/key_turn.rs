@@ -19,6 +19,12 @@ pub struct AnnouncedTurn {
     pub author: Option<Bytes>,
 }
 
+impl KeyTurn {
+    pub(crate) fn check_range_count(&self) -> Checked {
+        at_most("ranges in a turn", self.ranges.len(), Self::RANGES_MAX)
+    }
+}
+
 impl ReplicatedCommand for KeyTurn {
     fn space_use(&self) -> SpaceUse {
         // A transaction that deletes may need it.
@@ -26,7 +32,7 @@ impl ReplicatedCommand for KeyTurn {
     }
 
     fn check(&self, limits: &Limits) -> Checked {
-        at_most("ranges in a turn", self.ranges.len(), Self::RANGES_MAX)?;
+        self.check_range_count()?;
         self.ranges.iter().try_for_each(|range| check_range(range, limits))
     }
 

@@ -296,7 +296,7 @@ pub(crate) fn check_bound_len(bytes: usize, limits: &Limits) -> Checked {
 }
 
 /// Checks both bounds of a range.
-fn check_range(range: &KeyRange, limits: &Limits) -> Checked {
+pub(crate) fn check_range(range: &KeyRange, limits: &Limits) -> Checked {
     check_bound(&range.start, limits)?;
     check_bound(&range.end, limits)
 }

@@ -306,6 +306,9 @@ impl Batch {
         {
             return Err(Problem::bad_request("an idempotency key must have 1 to 128 bytes"));
         }
+        if let Action::Write(write) = &action {
+            write.check_counts()?;
+        }
 
         if class == Class::Write {
             call.catch_up_access(class).await?;

@@ -20,10 +20,10 @@ use std::sync::Arc;
 use tokio::time::timeout;
 
 problems! {
-    GetProblems = QUORUM;
+    GetProblems = [Code::TooLarge], QUORUM;
     CampaignProblems = [Code::Held, Code::LeaseNotFound], BODY, IDEMPOTENT, WRITE, QUORUM;
     ProclaimProblems = [Code::NotHeld], BODY, WRITE, QUORUM;
-    ResignProblems = [Code::NotHeld], WRITE, QUORUM;
+    ResignProblems = [Code::NotHeld, Code::TooLarge], WRITE, QUORUM;
 }
 
 /// Returns the leader and the other candidates; with `Accept: text/event-stream` the leader, and

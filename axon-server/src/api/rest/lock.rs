@@ -16,9 +16,9 @@ use axon_core::{LeaseId, Revision};
 use std::sync::Arc;
 
 problems! {
-    GetProblems = QUORUM;
+    GetProblems = [Code::TooLarge], QUORUM;
     AcquireProblems = [Code::Held, Code::LeaseNotFound], BODY, IDEMPOTENT, WRITE, QUORUM;
-    ReleaseProblems = [Code::NotHeld], WRITE, QUORUM;
+    ReleaseProblems = [Code::NotHeld, Code::TooLarge], WRITE, QUORUM;
 }
 
 /// Returns the holder of a lock, and its waiters.

@@ -4,6 +4,7 @@ use super::openapi::responses::{REPLICA, problems};
 use super::params::Params;
 use super::{Answer, Request, json};
 use crate::service::Call;
+use crate::wire::problem::Code;
 use crate::wire::text::Text;
 use crate::wire::usage::{Folder, Space};
 use axon_core::serve::LocalSnapshot;
@@ -20,7 +21,7 @@ const READ_BYTES_MAX: usize = 64 << 20;
 const FOLDERS_MAX: usize = 500;
 
 problems! {
-    SpaceProblems = REPLICA;
+    SpaceProblems = [Code::TooLarge], REPLICA;
 }
 
 /// Sums up the keys below a prefix by their next segment, up to a `/`.

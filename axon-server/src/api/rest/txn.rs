@@ -41,6 +41,7 @@ pub(crate) async fn transact(call: Arc<Call>, request: Request) -> Answer {
     wire::check_complexity(received.bytes())?;
     let txn = txn::parse(received.bytes()).map_err(malformed)?;
 
+    txn.check_counts()?;
     call.authorize(&txn.needed_permissions()).await?;
 
     if let Some(bytes) = call.txn_reservation(&txn).await {

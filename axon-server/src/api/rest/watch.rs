@@ -55,7 +55,7 @@ const PROGRESS_MILLIS_MIN: usize = 100;
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
 problems! {
-    WatchProblems = [Code::Compacted, Code::FutureRevision], QUORUM;
+    WatchProblems = [Code::Compacted, Code::FutureRevision, Code::TooLarge], QUORUM;
 }
 
 /// Streams changes, in order and without gaps, until the client disconnects.
