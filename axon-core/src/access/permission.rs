@@ -41,7 +41,8 @@ impl Permission {
     }
 
     /// Returns the bytes in the bounds of its range.
-    pub(super) fn key_bytes(&self) -> usize {
+    #[must_use]
+    pub fn key_bytes(&self) -> usize {
         let Some(range) = self.keys() else { return 0 };
         let bytes = |bound: &Bound<Bytes>| match bound {
             Bound::Included(key) | Bound::Excluded(key) => key.len(),

@@ -32,8 +32,8 @@ use tokio::time::sleep;
 
 /// How precisely the last use of a token is recorded.
 const LAST_USE_PRECISION_SECONDS: u64 = 3600;
-/// How many used permissions of one request are recorded one by one.
-const USED_MAX: usize = 4096;
+/// How many bytes of used permissions one request records one by one.
+const USED_BYTES_MAX: usize = 16 << 10;
 /// The shortest time between two checks of an idle stream. Each sign-in is a change of access, and
 /// would otherwise wake all streams.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -103,6 +103,8 @@ impl Proof {
 struct Checked {
     /// The permissions that the request has used.
     used: Vec<Permission>,
+    /// The bytes that were added to `used` since it was last shortened.
+    added_bytes: usize,
     /// The state of users, roles and tokens that it was checked against.
     access: Weak<Access>,
     /// When its user had last signed out, according to that state.
@@ -364,7 +366,12 @@ impl User {
     fn new(access: &Arc<Access>, name: &str, proof: Proof) -> Result<Self, Problem> {
         let signed_out =
             access.users.get(name).ok_or_else(|| unauthorized(UNKNOWN_USER))?.signed_out;
-        let checked = Checked { used: Vec::new(), access: Arc::downgrade(access), signed_out };
+        let checked = Checked {
+            used: Vec::new(),
+            added_bytes: 0,
+            access: Arc::downgrade(access),
+            signed_out,
+        };
         Ok(Self { name: name.into(), proof, checked: Mutex::new(checked) })
     }
 
@@ -381,16 +388,25 @@ impl User {
 
     /// Records that the request depends on `permissions`.
     fn record_used(&self, access: &Access, permissions: &[Permission]) {
-        let used = &mut self.checked.lock().used;
-        used.extend_from_slice(permissions);
+        let bytes = |permission: &Permission| size_of::<Permission>() + permission.key_bytes();
+        let checked = &mut *self.checked.lock();
+        checked.used.extend_from_slice(permissions);
+        checked.added_bytes += permissions.iter().map(bytes).sum::<usize>();
+        if checked.added_bytes <= USED_BYTES_MAX {
+            return;
+        }
 
         // One stream of etcd's API may create watches without end. To bound the list, the user's
         // own permissions replace those that they cover, so the stream ends if any of them is
-        // revoked.
-        if used.len() > USED_MAX {
-            used.retain(|permission| !access.allows(&self.name, permission));
-            used.extend(access.permissions(&self.name).cloned());
-        }
+        // revoked. Their keys are shared with the roles.
+        let mut shortened = access.permissions_for(&self.name, &checked.used);
+
+        // An earlier permission may be lost by now, and the next check must still notice that.
+        let earlier = &checked.used[..checked.used.len() - permissions.len()];
+        shortened.extend(earlier.iter().filter(|used| !access.allows(&self.name, used)).cloned());
+
+        checked.used = shortened;
+        checked.added_bytes = 0;
     }
 
     /// Checks that the user still exists, and has the credentials and permissions that it has used.
@@ -426,5 +442,46 @@ impl User {
         checked.access = Arc::downgrade(access);
         checked.signed_out = signed_out;
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use axon_core::KeyRange;
+    use axon_core::access::PasswordChange;
+
+    #[tokio::test]
+    async fn the_used_permissions_are_bounded_and_still_notice_a_revocation() {
+        let directory = tempfile::tempdir().unwrap();
+        let cluster = Cluster::open(directory.path()).await.unwrap();
+        let read = |prefix: &str| Permission::Read(KeyRange::prefix(prefix));
+        let grant = async |prefixes: [&str; 2]| {
+            let permissions = prefixes.map(read).into_iter().chain([Permission::Admin]).collect();
+            cluster.edit_access(Edit::SetRole { name: "r".into(), permissions }).await.unwrap();
+        };
+        grant(["a/", "unused/"]).await;
+
+        let password = PasswordChange::Replace(Some("hash".into()));
+        let roles = Some(["r".to_owned()].into());
+        cluster.edit_access(Edit::SetUser { name: "ada".into(), password, roles }).await.unwrap();
+        let user = User::new(&cluster.access().unwrap(), "ada", Proof::Certificate).unwrap();
+        let caller = Caller::User(user);
+
+        let read_long_keys = |prefix: &str| {
+            for number in 0..100 {
+                caller.check(&cluster, &[read(&format!("{prefix}{number:04000}"))]).unwrap();
+            }
+            let bytes: usize = caller.used().iter().map(Permission::key_bytes).sum();
+            assert!(bytes <= 2 * USED_BYTES_MAX, "{bytes} bytes");
+        };
+        read_long_keys("a/");
+        grant(["a/", "b/"]).await;
+        caller.recheck(&cluster).unwrap();
+
+        grant(["b/", "c/"]).await;
+        read_long_keys("b/");
+        caller.recheck(&cluster).unwrap_err();
     }
 }

@@ -223,6 +223,27 @@ async fn a_change_of_access_ends_for_good_only_what_is_no_longer_allowed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stream_keeps_nothing_of_a_watch_whose_key_is_too_long() {
+    let guarded = Guarded::start().await;
+    let token = Some(guarded.token("reader"));
+    let mut stream = Stream::watch(&guarded.server, token, &create("a/kept", 0)).await;
+    assert!(stream.response().await.created);
+
+    for range_end in ["", "a0"] {
+        let key = format!("a/{:05000}", 0).into();
+        let long = WatchCreateRequest { key, range_end: range_end.into(), ..Default::default() };
+        stream.send(&WatchRequest { create_request: Some(long), ..WatchRequest::default() });
+        assert!(stream.response().await.cancel_reason.ends_with("request is too large"));
+    }
+
+    // The stream would end if it depended on the permission for those keys.
+    let role = r#"{"permissions":[{"allow":"read","key":"a/kept"}]}"#;
+    assert_eq!(guarded.call("root", "PUT", "/v1/roles/reader", role).await.status, 200);
+    guarded.server.cluster.store().put("a/kept", "v").await.unwrap();
+    while stream.response().await.events.is_empty() {}
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_chunks_of_a_streamed_range_add_up_to_the_range() {
     let server = Server::start().await;
     let store = server.cluster.store();

@@ -238,14 +238,15 @@ impl Session {
             return Err("mvcc: duplicate watch ID provided on the WatchStream".into());
         }
 
-        let range = convert::range(key, end);
-        let authorized = self.call.authorize_read(range.clone()).await;
-        authorized.map_err(|problem| Status::from(problem).to_string())?;
-
         let mut memory = self.call.stream_permit();
         if !memory.try_resize(WATCH_BYTES + 2 * (key.len() + end.len())) {
             return Err(Status::TOO_MANY_REQUESTS.to_string());
         }
+
+        // This comes last, because the stream depends on the permission from then on.
+        let range = convert::range(key, end);
+        let authorized = self.call.authorize_read(range.clone()).await;
+        authorized.map_err(|problem| Status::from(problem).to_string())?;
         Ok((range, memory))
     }
 
