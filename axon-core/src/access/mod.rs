@@ -11,8 +11,8 @@
 //! * Passwords and tokens are stored as hashes, which the caller computes.
 //! * An [`Edit`] is checked against its [`Author`] when it is applied, and a write against its
 //!   [`Authorization`].
-//! * A node rejects an expired token by its own wall clock. Only cluster time removes a token, so a
-//!   wrong clock harms no other node.
+//! * A node rejects an expired token by its own wall clock. Only cluster time removes a token, and
+//!   none begins before the wall clock in the log, so a wrong clock harms no other node.
 
 mod accounts;
 mod amendment;
@@ -122,6 +122,8 @@ pub(crate) struct Applied {
     pub(crate) index: LogIndex,
     /// Cluster time.
     pub(crate) millis: u64,
+    /// The wall clock in the log, which follows the majority of the members, in seconds since 1970.
+    pub(crate) wall_seconds: u64,
 }
 
 /// All users, roles and tokens. Cheap to clone.

@@ -36,7 +36,11 @@ fn token(digest: TokenDigest, user: &str, name: Option<&str>, created: u64) -> N
 
 /// Adds a token at a node whose clock is right.
 fn add(access: &mut Access, token: NewToken) -> Result<Vec<Item>, String> {
-    let at = Applied { index: LogIndex(token.created), millis: token.created * 1_000 };
+    let at = Applied {
+        index: LogIndex(token.created),
+        millis: token.created * 1_000,
+        wall_seconds: token.created,
+    };
     access.apply(Edit::AddToken(token), at)
 }
 
@@ -233,6 +237,17 @@ fn one_clock_ends_no_token() {
         let later = Applied { millis: DAY * 1_000, ..Applied::default() };
         access.apply(Edit::AddToken(token(digest(4), "root", None, now + DAY)), later).unwrap();
         assert_eq!(numbers(&access), [4], "nor does it keep one");
+    }
+}
+
+#[test]
+fn a_token_from_a_node_whose_clock_is_behind_has_its_full_lifetime() {
+    let now = 1_000 * DAY;
+    for name in [None, Some("ci")] {
+        let mut access = administered();
+        let at = Applied { wall_seconds: now, ..Applied::default() };
+        access.apply(Edit::AddToken(token(digest(1), "root", name, now - DAY)), at).unwrap();
+        assert_eq!(access.tokens[&digest(1)].expires, now + DAY);
     }
 }
 

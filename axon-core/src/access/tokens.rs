@@ -20,7 +20,7 @@ pub struct NewToken {
     pub user: String,
     /// Its name, which its successor gets as well; `None` for a session.
     pub name: Option<String>,
-    /// The present time, in seconds since 1970.
+    /// The present time, in seconds since 1970. If the cluster's wall clock is later, that counts.
     pub created: u64,
     /// How long it is valid, in seconds.
     pub seconds: u64,
@@ -75,6 +75,8 @@ impl Access {
             items.push(evicted);
         }
 
+        // A node whose clock is behind must not issue a token that has expired everywhere else.
+        let created = created.max(at.wall_seconds);
         let expires = created.saturating_add(seconds);
         let deadline_millis = at.millis.saturating_add(seconds.saturating_mul(1_000));
         let token = Token { user, name, created, expires, used: None, deadline_millis };

@@ -53,7 +53,11 @@ pub(super) fn change(
     edit: impl FnOnce(&mut Access, Applied) -> std::result::Result<Vec<Item>, String>,
 ) -> abort::Result<()> {
     let mut changed = (**context.access).clone();
-    let at = Applied { index: context.index, millis: context.metadata.clock.millis() };
+    let at = Applied {
+        index: context.index,
+        millis: context.metadata.clock.millis(),
+        wall_seconds: context.metadata.wall_clock.millis() / 1_000,
+    };
     let mut items = edit(&mut changed, at).map_err(Rejection::Refused)?;
 
     items.sort_unstable();

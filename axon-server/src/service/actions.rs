@@ -79,9 +79,9 @@ impl Call {
         seconds: u64,
         intent: Intent,
     ) -> Result<wire::access::NewToken, Problem> {
-        let (stored, issued) = generate_token(user, Some(name), seconds);
-        self.edit_access(Edit::AddToken(stored).only(intent)).await?;
-        Ok(issued)
+        let (stored, text) = generate_token(user, Some(name), seconds);
+        self.edit_access(Edit::AddToken(stored.clone()).only(intent)).await?;
+        Ok(self.issued(&stored, text))
     }
 
     /// Begins a session of `user`, if its password still has this `hash`.
@@ -91,9 +91,18 @@ impl Call {
         hash: String,
     ) -> Result<wire::access::NewToken, Problem> {
         let author = Author::Password { name: user.clone(), hash };
-        let (stored, issued) = generate_token(user, None, SESSION_SECONDS);
-        self.edit_access_as(author, Edit::AddToken(stored)).await?;
-        Ok(issued)
+        let (stored, text) = generate_token(user, None, SESSION_SECONDS);
+        self.edit_access_as(author, Edit::AddToken(stored.clone())).await?;
+        Ok(self.issued(&stored, text))
+    }
+
+    /// Returns what the client gets for the token with this `text`, which was just `added`.
+    fn issued(&self, added: &NewToken, text: String) -> wire::access::NewToken {
+        // The cluster has corrected the expiry if this node's clock is behind.
+        let access = self.cluster.access().unwrap_or_default();
+        let stored = access.tokens.get(&added.digest);
+        let expires = stored.map_or(added.created + added.seconds, |token| token.expires);
+        wire::access::NewToken { token: text, expires: expires * 1000 }
     }
 
     /// Begins a session for a user who has a password.
@@ -210,18 +219,11 @@ fn invalid_credentials() -> Problem {
 
 /// Generates a token that is valid for `seconds`. Returns what the cluster stores, and what the
 /// client gets. A token without a `name` is a session.
-fn generate_token(
-    user: String,
-    name: Option<String>,
-    seconds: u64,
-) -> (NewToken, wire::access::NewToken) {
+fn generate_token(user: String, name: Option<String>, seconds: u64) -> (NewToken, String) {
     let token = format!("axon_{}", random_digits());
     let digest = Token::digest(token.as_bytes()).expect("it is short enough");
     let created = unix_seconds();
-
-    let stored = NewToken { digest, user, name, created, seconds };
-    let issued = wire::access::NewToken { token, expires: (created + seconds) * 1000 };
-    (stored, issued)
+    (NewToken { digest, user, name, created, seconds }, token)
 }
 
 /// Returns the code of a [`reason`] that clients must be able to distinguish.
