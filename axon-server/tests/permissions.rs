@@ -1,10 +1,10 @@
 //! Users, roles and tokens. `attacks/table.rs` checks who may use which route.
 
 use axon_core::Error;
-use axon_core::access::{Edit, NewToken, TokenDigest};
+use axon_core::access::{Edit, NewToken, SESSION_SECONDS, TokenDigest};
 use axon_testkit::harness::http::{Answer, Event};
 use axon_testkit::server::Server;
-use futures_util::future::try_join_all;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
@@ -48,6 +48,25 @@ impl Guarded {
         let answer = self.server.call("POST", "/v1/login", &login).await;
         assert_eq!(answer.status, 200, "{answer:?}");
         self.tokens.insert(name, answer.json()["token"].as_str().unwrap().to_owned());
+    }
+
+    /// Adds `count` sessions of `user`, without the cost of checking a password for each.
+    async fn add_sessions(&self, user: &str, count: usize) {
+        let created = UNIX_EPOCH.elapsed().unwrap().as_secs();
+        let sign_ins = (0..count).map(|_| {
+            let digest = TokenDigest(rand::random());
+            let session = NewToken {
+                digest,
+                user: user.into(),
+                name: None,
+                created,
+                seconds: SESSION_SECONDS,
+            };
+            self.server.cluster.edit_access(Edit::AddToken(session))
+        });
+
+        // Only a few at a time, so that none times out in the queue.
+        stream::iter(sign_ins).buffer_unordered(20).try_collect::<()>().await.unwrap();
     }
 
     pub fn token(&self, client: &str) -> &str {
@@ -157,16 +176,19 @@ async fn a_stream_outlasts_its_session() {
     let token = format!("Bearer {}", guarded.tokens["reader"]);
     let client = guarded.server.client();
     let (_, mut stream) = client.open("/v1/watch?prefix=a/", &[("authorization", &token)]).await;
-    let created = UNIX_EPOCH.elapsed().unwrap().as_secs() + 1;
-    let sign_ins = (0..1_000).map(|_| {
-        let (digest, user) = (TokenDigest(rand::random()), "reader".into());
-        let session = NewToken { digest, user, name: None, created, seconds: 12 * 3600 };
-        guarded.server.cluster.edit_access(Edit::AddToken(session))
-    });
-    try_join_all(sign_ins).await.unwrap();
+    guarded.add_sessions("reader", 1_000).await;
     assert_eq!(guarded.call("reader", "GET", "/v1/me", "").await.status, 401);
     guarded.server.cluster.store().put("a/1", "v").await.unwrap();
     assert_eq!(stream.event().await.unwrap().name, "change");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_session_in_use_outlasts_a_thousand_newer_ones() {
+    let guarded = Guarded::start().await;
+    for _ in 0..12 {
+        guarded.add_sessions("reader", 100).await;
+        assert_eq!(guarded.call("reader", "GET", "/v1/me", "").await.status, 200);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

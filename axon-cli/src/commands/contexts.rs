@@ -21,7 +21,7 @@ fn discover(client: &Client, context: &mut Context) {
 /// Sign in, and make the cluster the current context
 ///
 /// The context has the addresses of all members, the cluster's id, the CA, and a token: that of
-/// --token-file, or of a session of 12 hours. The password is not stored.
+/// --token-file, or of a session that ends after 12 idle hours. The password is not stored.
 #[derive(Args)]
 pub struct Login {
     /// The address of a node. Default: the cluster that other commands would use

@@ -49,8 +49,8 @@ pub const NAME_BYTES_MAX: usize = 64;
 pub const USERS_MAX: usize = 10_000;
 /// The most roles.
 pub const ROLES_MAX: usize = 1_000;
-/// The most tokens, including sessions. A further one ends the oldest session of the user who has
-/// most.
+/// The most tokens, including sessions. A further one ends the least recently used session of the
+/// user who has most.
 pub const TOKENS_MAX: usize = 20_000;
 /// The most roles of a user.
 pub const ROLES_OF_USER_MAX: usize = 32;
@@ -60,9 +60,11 @@ pub const PERMISSIONS_MAX: usize = 4096;
 pub const PERMISSION_BYTES_MAX: usize = 512 << 10;
 /// The most tokens of a user, without sessions and previous ones.
 pub const TOKENS_OF_USER_MAX: usize = 64;
-/// The most sessions of a user; a further one ends the oldest. Each client of etcd has a session of
-/// its own.
+/// The most sessions of a user; a further one ends the least recently used. Each client of etcd has
+/// a session of its own.
 pub const SESSIONS_OF_USER_MAX: usize = 1_000;
+/// How long a session stays valid after its last recorded use, in seconds.
+pub const SESSION_SECONDS: u64 = 12 * 3600;
 /// How long the previous token of a name stays valid once there is a new one, in seconds.
 pub const ROTATION_SECONDS: u64 = 3600;
 
@@ -185,7 +187,7 @@ pub enum Edit {
     },
     /// Removes one token or session.
     Revoke(TokenDigest),
-    /// Records that a token was used.
+    /// Records that a token was used. A session is then valid for another [`SESSION_SECONDS`].
     RecordUse {
         /// Its hash.
         digest: TokenDigest,
@@ -294,12 +296,7 @@ impl Access {
             Edit::Revoke(digest) => self.revoke(digest, at),
             Edit::Invite(id, open) => self.record_invitation(id, Some(open), at)?,
             Edit::CloseInvitation(id) => self.record_invitation(id, None, at)?,
-            Edit::RecordUse { digest, at } => {
-                if let Some(token) = self.tokens.get_mut(&digest) {
-                    token.used = token.used.max(Some(at));
-                }
-                vec![Item::Token(digest)]
-            }
+            Edit::RecordUse { digest, at: now } => self.record_use(digest, now, at),
             Edit::Rehash { user, password } => {
                 self.users.get_mut(&user).ok_or(reason::NO_USER)?.password = Some(password);
                 vec![Item::User(user)]

@@ -225,6 +225,25 @@ fn sessions_are_bounded_and_end_with_the_password() {
 }
 
 #[test]
+fn use_extends_only_a_session_that_is_still_valid() {
+    for (name, now, expires) in
+        [(None, DAY - 1, DAY - 1 + SESSION_SECONDS), (None, DAY, DAY), (Some("ci"), DAY - 1, DAY)]
+    {
+        let mut access = administered();
+        add(&mut access, token(digest(1), "root", name, 0)).unwrap();
+        assert!(access.tokens[&digest(1)].should_record_use(now));
+
+        // The clock of the serving node is behind.
+        let at = Applied { millis: now * 1_000, wall_seconds: now, ..Applied::default() };
+        access.apply(Edit::RecordUse { digest: digest(1), at: 5 }, at).unwrap();
+
+        let token = &access.tokens[&digest(1)];
+        assert_eq!((token.expires, token.deadline_millis), (expires, expires * 1_000));
+        assert!(!token.should_record_use(now + 60));
+    }
+}
+
+#[test]
 fn one_clock_ends_no_token() {
     let now = 1_000 * DAY;
     for wrong in [now + 100 * DAY, now - 100 * DAY] {

@@ -1,11 +1,21 @@
 //! Tokens and sessions.
+//!
+//! Sessions expire and are evicted by their last use. Recording a use is a write, so servers do it
+//! only once an hour. That is too rare for eviction: a script can sign in a thousand times within a
+//! minute. So sessions get a second chance, as pages do in the clock algorithm. Each sign-in clears
+//! the last use of a few older sessions, and those that are still in use record a new one at once.
 
 use super::{
-    Access, Applied, Item, ROTATION_SECONDS, SESSIONS_OF_USER_MAX, TOKENS_MAX, TOKENS_OF_USER_MAX,
-    reason,
+    Access, Applied, Item, ROTATION_SECONDS, SESSION_SECONDS, SESSIONS_OF_USER_MAX, TOKENS_MAX,
+    TOKENS_OF_USER_MAX, reason,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+
+/// How precisely the last use of a token is recorded.
+const LAST_USE_PRECISION_SECONDS: u64 = 3600;
+/// The most sessions whose last use one sign-in clears. Each may cause a write.
+const CLEARED_PER_SIGN_IN: usize = 4;
 
 /// The hash of a token: SHA-256.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -37,7 +47,8 @@ pub struct Token {
     pub created: u64,
     /// When it expires.
     pub expires: u64,
-    /// When it was last used, to the hour.
+    /// When it was last used, to the hour. `None` for a named token that was never used, and for a
+    /// session that may be evicted unless it is used again.
     pub used: Option<u64>,
     /// When it expires in cluster time, which never runs fast.
     pub(super) deadline_millis: u64,
@@ -79,7 +90,8 @@ impl Access {
         let created = created.max(at.wall_seconds);
         let expires = created.saturating_add(seconds);
         let deadline_millis = at.millis.saturating_add(seconds.saturating_mul(1_000));
-        let token = Token { user, name, created, expires, used: None, deadline_millis };
+        let used = name.is_none().then_some(created);
+        let token = Token { user, name, created, expires, used, deadline_millis };
         self.tokens.insert(digest, token);
         items.push(Item::Token(digest));
         Ok(items)
@@ -89,29 +101,61 @@ impl Access {
     /// those tokens only the latest stays, and only for a while.
     fn retire_predecessors(&mut self, new: &NewToken, at: Applied) -> Vec<Item> {
         // Sorted by expiry, so that those which expire first are removed.
-        let mut predecessors = Vec::new();
-        for (digest, token) in self.tokens.iter() {
-            if token.user == new.user && token.name == new.name {
-                predecessors.push((token.deadline_millis, *digest));
-            }
-        }
-        predecessors.sort_unstable();
+        let before = self.tokens.clone();
+        let mut predecessors: Vec<_> = before.iter().collect();
+        predecessors.retain(|(_, token)| token.user == new.user && token.name == new.name);
+        predecessors.sort_by_key(|(_, token)| token.deadline_millis);
 
         let kept_max = if new.name.is_some() { 1 } else { SESSIONS_OF_USER_MAX - 1 };
         let (removed, kept) = predecessors.split_at(predecessors.len().saturating_sub(kept_max));
 
         let mut items = Vec::new();
-        for (_, digest) in removed {
+        for &(digest, _) in removed {
             self.tokens.remove(digest);
             items.push(Item::Token(*digest));
         }
         if new.name.is_some() {
-            for (_, digest) in kept {
+            for &(digest, _) in kept {
                 self.tokens.get_mut(digest).expect("it was just found").supersede(new.created, at);
                 items.push(Item::Token(*digest));
             }
+        } else {
+            items.extend(self.clear_last_uses(kept));
         }
         items
+    }
+
+    /// Clears the last use of a few of one user's `sessions`, which are in the order of eviction.
+    fn clear_last_uses(&mut self, sessions: &[(&TokenDigest, &Token)]) -> Vec<Item> {
+        let is_eviction_far = self.tokens.len() < SESSIONS_OF_USER_MAX / 4;
+        if is_eviction_far {
+            return Vec::new();
+        }
+
+        // The newest quarter is left alone, so that a short-lived client causes no further write.
+        let older = &sessions[..sessions.len() * 3 / 4];
+        let recorded = older.iter().filter(|(_, session)| session.used.is_some());
+
+        let mut items = Vec::new();
+        for &(digest, _) in recorded.take(CLEARED_PER_SIGN_IN) {
+            self.tokens.get_mut(digest).expect("it was just found").used = None;
+            items.push(Item::Token(*digest));
+        }
+        items
+    }
+
+    /// Records the use of a token, and extends it if it is a session that has not expired. `now` is
+    /// the wall clock of the node that has served the request.
+    pub(super) fn record_use(&mut self, digest: TokenDigest, now: u64, at: Applied) -> Vec<Item> {
+        let Some(token) = self.tokens.get_mut(&digest) else { return Vec::new() };
+        let now = now.max(at.wall_seconds);
+        token.used = token.used.max(Some(now));
+
+        if token.is_session() && now < token.expires {
+            token.expires = token.expires.max(now.saturating_add(SESSION_SECONDS));
+            token.deadline_millis = token.deadline_millis.max(at.millis + SESSION_SECONDS * 1_000);
+        }
+        vec![Item::Token(digest)]
     }
 
     /// Removes the tokens of `user` that are called `name`. Fails if there is none.
@@ -137,8 +181,8 @@ impl Access {
         vec![Item::Token(digest), Item::User(user)]
     }
 
-    /// Ends the oldest session of the user who has most, so that no user can keep others from
-    /// signing in.
+    /// Ends the least recently used session of the user who has most, so that no user can keep
+    /// others from signing in.
     fn evict_session(&mut self) -> Option<Item> {
         let mut by_user: BTreeMap<&str, Vec<_>> = BTreeMap::new();
         for (digest, session) in self.tokens.iter().filter(|(_, token)| token.is_session()) {
@@ -158,6 +202,12 @@ impl Access {
 }
 
 impl Token {
+    /// Reports whether a use at `now` should be [recorded](super::Edit::RecordUse).
+    #[must_use]
+    pub fn should_record_use(&self, now: u64) -> bool {
+        self.used.is_none_or(|used| now.saturating_sub(used) >= LAST_USE_PRECISION_SECONDS)
+    }
+
     /// Reports whether it is a session, rather than a named token.
     pub(super) fn is_session(&self) -> bool {
         self.name.is_none()

@@ -23,15 +23,15 @@ use axon_core::{Cluster, LogIndex};
 use axum::http::header::AUTHORIZATION;
 use axum::http::{HeaderMap, Request};
 use parking_lot::Mutex;
+use std::collections::BTreeSet;
 use std::future::pending;
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
-/// How precisely the last use of a token is recorded.
-const LAST_USE_PRECISION_SECONDS: u64 = 3600;
+/// The most tokens whose use is being recorded at a time.
+const RECORDINGS_MAX: usize = 16;
 /// How many bytes of used permissions one request records one by one.
 const USED_BYTES_MAX: usize = 16 << 10;
 /// The shortest time between two checks of an idle stream. Each sign-in is a change of access, and
@@ -58,8 +58,8 @@ pub(crate) struct Authenticator {
     /// The token of the launcher that manages the node. Unlike `owner`, it does not make tokens
     /// mandatory for other clients.
     launcher: Option<Token>,
-    /// Has one permit, so that the use of only one token is being recorded at a time.
-    recording: Arc<Semaphore>,
+    /// The tokens whose use is being recorded.
+    recording: Arc<Mutex<BTreeSet<TokenDigest>>>,
 }
 
 /// The client that sent a request.
@@ -113,7 +113,7 @@ struct Checked {
 
 impl Authenticator {
     pub(crate) fn new(cluster: Cluster, owner: Option<Token>, launcher: Option<Token>) -> Self {
-        Self { cluster, owner, launcher, recording: Arc::new(Semaphore::new(1)) }
+        Self { cluster, owner, launcher, recording: Arc::default() }
     }
 
     /// Returns the address of the client: the one that the launcher reports if it forwards the
@@ -138,7 +138,7 @@ impl Authenticator {
         self.launcher.as_ref().is_some_and(|launcher| launcher.has(digest))
     }
 
-    /// Identifies the sender of `request`. The use of a named token is recorded in the background.
+    /// Identifies the sender of `request`. The use of a token is recorded in the background.
     pub(crate) fn identify<B>(&self, request: &Request<B>) -> Result<Caller, Problem> {
         let token = presented_token(request.headers());
         let digest = token.and_then(Token::digest);
@@ -182,33 +182,30 @@ impl Authenticator {
     }
 
     fn user_with_token(&self, access: &Arc<Access>, digest: TokenDigest) -> Result<User, Problem> {
-        let Some(token) = access.token(&digest, unix_seconds()) else {
-            return Err(unauthorized(INVALID_TOKEN));
-        };
+        let now = unix_seconds();
+        let token = access.token(&digest, now).ok_or_else(|| unauthorized(INVALID_TOKEN))?;
+        if token.should_record_use(now) {
+            self.record_use(digest, now);
+        }
 
-        let proof = if token.name.is_some() {
-            self.record_use(digest, token.used);
-            Proof::NamedToken(digest)
-        } else {
-            Proof::Session(digest)
-        };
+        let proof =
+            if token.name.is_some() { Proof::NamedToken(digest) } else { Proof::Session(digest) };
         User::new(access, &token.user, proof)
     }
 
-    /// Records in the background that a token is used, unless that is known for this hour.
-    fn record_use(&self, digest: TokenDigest, last_used: Option<u64>) {
-        // Each record is a write to the log, so the time is rounded down to the hour.
-        let at = unix_seconds() / LAST_USE_PRECISION_SECONDS * LAST_USE_PRECISION_SECONDS;
-        if last_used.is_some_and(|recorded| recorded >= at) {
+    /// Records in the background that a token was used `at` this time. If that is skipped or fails,
+    /// the next request tries again.
+    fn record_use(&self, digest: TokenDigest, at: u64) {
+        let mut running = self.recording.lock();
+        if running.len() >= RECORDINGS_MAX || !running.insert(digest) {
             return;
         }
 
-        let Ok(permit) = self.recording.clone().try_acquire_owned() else { return };
         let cluster = self.cluster.clone();
+        let recording = self.recording.clone();
         tokio::spawn(async move {
-            // After a failure, the next request tries again.
             let _ = cluster.edit_access(Edit::RecordUse { digest, at }).await;
-            drop(permit);
+            recording.lock().remove(&digest);
         });
     }
 }

@@ -12,13 +12,10 @@ use crate::net::Client;
 use crate::wire;
 use crate::wire::problem::{Code, Problem};
 use axon_core::Error;
-use axon_core::access::{Amendment, Author, Edit, Intent, NewToken, reason};
+use axon_core::access::{Amendment, Author, Edit, Intent, NewToken, SESSION_SECONDS, reason};
 use axon_core::migration::Step;
 use axon_core::settings::Change;
 use axum::http::StatusCode;
-
-/// How long a user stays signed in.
-const SESSION_SECONDS: u64 = 12 * 3600;
 
 impl Call {
     /// Changes settings and quotas in the name of the caller.

@@ -330,7 +330,7 @@ pub struct TokenEntry<'a> {
     created: u64,
     /// When it expires.
     expires: u64,
-    /// When it was last used, to the hour.
+    /// When it was last used, to the hour; null if it never was, or for an idle session among many.
     #[schema(required = true)]
     used: Option<u64>,
 }

@@ -233,7 +233,7 @@ pub(crate) async fn delete_token(call: Arc<Call>, request: Request) -> Answer {
     apply(&call, Edit::RemoveToken { user, name }).await
 }
 
-/// Signs in with a password. Returns a token that is valid for 12 hours.
+/// Signs in with a password. Returns a token that expires after 12 hours without use.
 #[utoipa::path(
     post, path = "/v1/login", tag = "access", operation_id = "login",
     request_body = LoginRequest,
