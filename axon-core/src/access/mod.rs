@@ -421,6 +421,19 @@ impl Edit {
         }
     }
 
+    /// Reports whether it may take access away from a client. Sign-ins and other routine edits do
+    /// not count, although a new token may displace an old one.
+    pub(crate) fn may_revoke(&self) -> bool {
+        !matches!(
+            self.change(),
+            Self::AddToken(_)
+                | Self::RecordUse { .. }
+                | Self::Rehash { .. }
+                | Self::Invite(..)
+                | Self::CloseInvitation(_)
+        )
+    }
+
     /// Checks names and sizes.
     ///
     /// # Errors

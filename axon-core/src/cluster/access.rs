@@ -17,10 +17,10 @@ impl Cluster {
     ///
     /// # Errors
     /// [`Error::NotReady`] while the replica is joining: an empty state does not mean that there
-    /// are no users.
+    /// are no users. Also after a crash, until a leader settles a revocation at the end of the log.
     pub fn access(&self) -> Result<Arc<Access>, Error> {
         match self.inner.running() {
-            Ok(running) if running.replica.has_joined() => Ok(running.replica.reader().access()),
+            Ok(running) if running.replica.knows_access() => Ok(running.replica.reader().access()),
             // A cluster without a secret has no users.
             Ok(_) | Err(Error::NotReady { .. }) if self.inner.config.admits_any_peer() => {
                 Ok(Arc::default())

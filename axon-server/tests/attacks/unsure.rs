@@ -1,10 +1,12 @@
 //! What cannot be decided is refused.
 
 use super::Site;
+use crate::access::private;
 use crate::permissions::PASSWORD;
 use axon_testkit::harness::http::{Client, Connection};
 use axon_testkit::harness::running::Running;
 use axon_testkit::server::WAIT_MAX;
+use axon_testkit::{until, within};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -31,6 +33,39 @@ async fn a_joining_node_serves_no_stranger() {
         }
     });
     timeout(WAIT_MAX, join_all(attempts)).await.expect("it learns of the users");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_user_who_was_deleted_just_before_a_crash_cannot_read() {
+    const TOKEN: &str = "5b24d1e0937ab5c2f84686a3f7d0c1e9";
+
+    // With one voter, the restarted node settles the removal. With two, it has no quorum.
+    for voters in [1, 2] {
+        let mut site = Site::start(&[]).await;
+        let second = (voters == 2).then(|| site.join("n2", &[]));
+        if let Some(second) = &second {
+            within(WAIT_MAX, "it is a voter", || {
+                let answer = second.request_with("GET", "/v1/status", &site.headers("root"), "")?;
+                (answer.try_json().ok()?["membership"] == "voter").then_some(())
+            });
+        }
+
+        site.ok("root", "PUT", "/v1/kv/a/1", &json!(1)).await;
+        site.ok("root", "DELETE", "/v1/users/reader", &Value::Null).await;
+        site.node.kill();
+        drop(second);
+
+        let file = private(&site.root.path().join("token"), TOKEN);
+        site.tokens.insert("owner", format!("Bearer {TOKEN}"));
+        site.node = site.start_node("n1", &["--token-file", &file, "--request-timeout", "100ms"]);
+
+        let can_read = async |user: &str| {
+            site.call(user, "GET", "/v1/kv/a/1?consistency=local", "").await.status == 200
+        };
+        let served = if voters == 1 { "root" } else { "owner" };
+        until("the node serves reads", async || can_read(served).await.then_some(())).await;
+        assert!(!can_read("reader").await, "{voters} voters");
+    }
 }
 
 #[test]

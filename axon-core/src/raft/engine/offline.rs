@@ -93,12 +93,15 @@ pub(crate) fn status(storage: &Storage) -> Result<OfflineStatus, StorageError> {
 }
 
 /// Returns the last entry that `log` has recorded as committed.
-fn saved_commit(log: &dyn LogStore) -> Result<Option<LogId>, StorageError> {
+pub(crate) fn saved_commit(log: &dyn LogStore) -> Result<Option<LogId>, StorageError> {
     log.opened().committed.as_deref().map(decode_log_id).transpose()
 }
 
 /// Returns the range of entries after `applied`.
-fn unapplied(log: &dyn LogStore, applied: Option<LogId>) -> Result<Range<u64>, StorageError> {
+pub(crate) fn unapplied(
+    log: &dyn LogStore,
+    applied: Option<LogId>,
+) -> Result<Range<u64>, StorageError> {
     let opened = log.opened();
     let next = applied.map_or(0, |applied| applied.index + 1);
     let first = opened.purged.as_ref().map_or(0, |mark| mark.upto.0 + 1);
@@ -114,7 +117,10 @@ fn unapplied(log: &dyn LogStore, applied: Option<LogId>) -> Result<Range<u64>, S
 }
 
 /// Reads the first entries of `range`, and removes them from it.
-fn read_next(log: &dyn LogStore, range: &mut Range<u64>) -> Result<Vec<LogRecord>, StorageError> {
+pub(crate) fn read_next(
+    log: &dyn LogStore,
+    range: &mut Range<u64>,
+) -> Result<Vec<LogRecord>, StorageError> {
     let indexes = LogIndex(range.start)..LogIndex(range.end);
     let records = log.read(indexes, Sizes::current().batch_bytes)?;
     if records.first().map(|record| record.index.0) != Some(range.start) {

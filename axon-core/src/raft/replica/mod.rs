@@ -13,6 +13,7 @@ mod inbound;
 mod members;
 mod purge;
 mod receive_snapshot;
+mod revocations;
 mod start;
 mod status;
 mod upgrade;
@@ -25,7 +26,7 @@ use super::engine::log::Log;
 use super::engine::plausible::Plausibility;
 use super::engine::snapshot::SnapshotCounters;
 use super::engine::snapshot::incoming::IncomingSnapshots;
-use super::engine::types::TypeConfig;
+use super::engine::types::{LogId, TypeConfig};
 use super::health::admission::WriteAdmission;
 use super::health::state_health::StateHealth;
 use super::leader::{LeaderClient, SLOW_AFTER, halted};
@@ -132,6 +133,10 @@ pub(crate) struct Replica {
     tasks: Mutex<Option<Vec<JoinHandle<()>>>>,
     /// Caches [`has_joined`](Self::has_joined).
     joined: AtomicBool,
+    /// The last entry that may revoke access, and was not known to be committed at the start.
+    unsettled_revocation: Option<LogId>,
+    /// Caches [`knows_access`](Self::knows_access).
+    access_known: AtomicBool,
 }
 
 /// The parts that the layers above use. openraft, the log and the proposer are not among them.

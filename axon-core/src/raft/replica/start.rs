@@ -2,7 +2,7 @@
 
 use super::archiving::Archiving;
 use super::{MembershipChange, Replica};
-use super::{duplicate, event_detector, inbound, purge};
+use super::{duplicate, event_detector, inbound, purge, revocations};
 use crate::config::Config;
 use crate::error::{Error, StorageError};
 use crate::mvcc::{State, StateReader};
@@ -12,6 +12,7 @@ use crate::raft::engine::clock::ClusterClock;
 use crate::raft::engine::log::Log;
 use crate::raft::engine::snapshot::SnapshotCounters;
 use crate::raft::engine::snapshot::incoming::IncomingSnapshots;
+use crate::raft::engine::types::LogId;
 use crate::raft::health::state_health::StateHealth;
 use crate::raft::leader::{LeaderClient, halted};
 use crate::raft::lease::client::{LeaseCall, LeaseClient};
@@ -80,6 +81,7 @@ struct Core {
     clock: Arc<ClusterClock>,
     events: Arc<Events>,
     snapshots: Arc<SnapshotCounters>,
+    unsettled_revocation: Option<LogId>,
 }
 
 /// Opens the log, and starts openraft on it.
@@ -100,6 +102,13 @@ async fn start_core(
     let log = runtime::blocking(open_log).await?;
     check_state_reaches_log(&log, &reader)?;
 
+    let find_revocation = {
+        let store = storage.log.clone();
+        let checkpoint = reader.checkpoint_position();
+        move || revocations::last_unsettled(&*store, &checkpoint)
+    };
+    let unsettled_revocation = runtime::blocking(find_revocation).await?;
+
     let clock = Arc::new(ClusterClock::new(reader.metadata().clock.millis()));
     let events = Arc::new(Events::default());
     let snapshots = Arc::new(SnapshotCounters::new(events.clone()));
@@ -117,7 +126,7 @@ async fn start_core(
     let raft = Raft::new(myself.id.0, raft_config, network, log.clone(), applier)
         .await
         .map_err(|error| halted(error.fatal().expect("tokio accepts the sizes of the channels")))?;
-    Ok(Core { raft, log, peers, clock, events, snapshots })
+    Ok(Core { raft, log, peers, clock, events, snapshots, unsettled_revocation })
 }
 
 /// Starts the Raft core and the tasks around it.
@@ -128,7 +137,7 @@ async fn assemble(
 ) -> Result<(Arc<Replica>, mpsc::Receiver<MembershipChange>), Error> {
     let reader = state.reader();
     let checkpointer = state.checkpointer();
-    let Core { raft, log, peers, clock, events, snapshots } =
+    let Core { raft, log, peers, clock, events, snapshots, unsettled_revocation } =
         Box::pin(start_core(&parts, state, durable)).await?;
     let Parts { myself, own_entry, storage, transport, config, initial_settings, host } = parts;
     let starts_alone = election::is_only_voter(&raft, myself.id).await?;
@@ -178,6 +187,8 @@ async fn assemble(
         changes,
         tasks: Mutex::new(Some(Vec::new())),
         joined: AtomicBool::new(false),
+        unsettled_revocation,
+        access_known: AtomicBool::new(false),
     });
 
     replica.spawn(ticking);
