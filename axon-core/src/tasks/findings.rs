@@ -1,8 +1,10 @@
 //! The findings that a replica makes by itself. A *finding* is a condition that operators should
 //! know of, with its remedy. It reaches the other members in the replica's reply to their pings.
 //!
-//! A finding is reported once it has lasted for [`REPORTED_AFTER`], so that a start or a join
-//! causes none. The task also logs when any finding about the cluster begins and ends.
+//! A finding is reported once it has lasted for [`ongoing::REPORTED_AFTER`], so that a start or a
+//! join causes none. The task also logs when any finding about the cluster begins and ends.
+
+mod ongoing;
 
 use super::disk_space::unreclaimed_bytes;
 use crate::config::{Config, Origin, Promotion};
@@ -16,14 +18,12 @@ use crate::settings::QuotaStatus;
 use crate::status::Severity::{Critical, Info, Warning};
 use crate::status::{Finding, FindingKind};
 use crate::types::NodeId;
+use ongoing::{Ongoing, log_changes};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// The interval between checks.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// How long a finding must last before it is reported.
-const REPORTED_AFTER: Duration = Duration::from_millis(1_500);
 /// Number of elections, or of restarts of one member, within [`REPEATED_WITHIN`] that is a finding.
 const REPEATED_COUNT: usize = 3;
 const REPEATED_WITHIN: Duration = Duration::from_mins(1);
@@ -309,56 +309,6 @@ pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
         let lasting = cluster.lasting();
         log_changes(&logged, &lasting);
         logged = lasting;
-    }
-}
-
-/// The findings of the last check.
-#[derive(Default)]
-struct Ongoing(Vec<TimedFinding>);
-
-struct TimedFinding {
-    finding: Finding,
-    /// When it was first found, without interruption since.
-    since: Instant,
-}
-
-impl Ongoing {
-    /// Replaces the findings by the `current` ones. Those that continue keep their start time.
-    fn update(&mut self, current: Vec<Finding>) {
-        let before = std::mem::take(&mut self.0);
-        for finding in current {
-            let known = before.iter().find(|known| known.finding.is_same(&finding));
-            let since = known.map_or_else(runtime::now, |known| known.since);
-            self.0.push(TimedFinding { finding, since });
-        }
-    }
-
-    /// Returns the findings that have lasted long enough to be reported.
-    fn lasting(&self) -> Vec<Finding> {
-        let lasting = self.0.iter().filter(|timed| timed.since.elapsed() >= REPORTED_AFTER);
-        lasting.map(|timed| timed.finding.clone()).collect()
-    }
-
-    /// Returns the findings that have lasted long enough for an alert.
-    fn alerts(&self) -> Vec<Finding> {
-        let due = self.0.iter().filter(|TimedFinding { finding, since }| {
-            finding.severity > Info && since.elapsed().as_secs() >= finding.alert_after_seconds
-        });
-        due.map(|timed| timed.finding.clone()).collect()
-    }
-}
-
-/// Logs the warnings and critical findings that have begun or ended.
-fn log_changes(before: &[Finding], after: &[Finding]) {
-    let is_missing_from = |finding: &Finding, list: &[Finding]| {
-        finding.severity > Info && !list.iter().any(|known| known.is_same(finding))
-    };
-
-    for finding in after.iter().filter(|finding| is_missing_from(finding, before)) {
-        tracing::warn!(finding = finding.kind, "{}; {}", finding.text, finding.remedy);
-    }
-    for finding in before.iter().filter(|finding| is_missing_from(finding, after)) {
-        tracing::info!(finding = finding.kind, "resolved: {}", finding.text);
     }
 }
 
