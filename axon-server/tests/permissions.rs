@@ -4,6 +4,7 @@ use axon_core::Error;
 use axon_core::access::{Edit, NewToken, SESSION_SECONDS, TokenDigest};
 use axon_testkit::harness::http::{Answer, Event};
 use axon_testkit::server::Server;
+use axon_testkit::until;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -332,6 +333,24 @@ async fn two_tokens_are_valid_during_rotation() {
     let mut client = guarded.server.client();
     let headers = [("authorization", tokens[2].as_str())];
     assert_eq!(client.call_with("GET", "/v1/me", &headers, b"").await.status, 401);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_token_that_expires_is_a_finding() {
+    let guarded = Guarded::start().await;
+    let role = r#"{"permissions":[{"allow":"monitor"}]}"#;
+    guarded.call("root", "PUT", "/v1/roles/reader", role).await;
+
+    let digest = TokenDigest(rand::random());
+    let name = Some("ci".into());
+    let token = NewToken { digest, user: "writer".into(), name, created: 0, seconds: 1 };
+    guarded.server.cluster.edit_access(Edit::AddToken(token)).await.unwrap();
+
+    until("the status names the token", async || {
+        let status = guarded.call("reader", "GET", "/v1/status", "").await;
+        status.text().contains("the token ci of writer has expired").then_some(())
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -168,6 +168,28 @@ fn a_new_token_leaves_its_predecessor_valid_for_a_while() {
     assert!(access.edit(again).is_err());
 }
 
+#[test]
+fn a_named_token_is_expiring_near_its_end_unless_it_was_replaced() {
+    let within = std::time::Duration::from_secs(14 * DAY);
+    for (name, days, day, is_expiring) in [
+        (Some("ci"), 90, 75, false),
+        (Some("ci"), 90, 76, true),
+        (Some("ci"), 90, 91, true),
+        (Some("ci"), 6, 3, false),
+        (Some("ci"), 6, 4, true),
+        (None, 6, 5, false),
+    ] {
+        let mut access = administered();
+        let first = NewToken { seconds: days * DAY, ..token(digest(1), "root", name, 0) };
+        add(&mut access, first).unwrap();
+        let expiring = access.expiring_tokens(day * DAY, within);
+        assert_eq!(expiring.len(), usize::from(is_expiring), "day {day} of {days}");
+
+        add(&mut access, token(digest(2), "root", name, day * DAY)).unwrap();
+        assert!(access.expiring_tokens(day * DAY, within).is_empty());
+    }
+}
+
 fn numbered(number: usize) -> TokenDigest {
     let mut digest = [0; 32];
     digest[..8].copy_from_slice(&(number as u64).to_be_bytes());

@@ -11,6 +11,7 @@ use super::{
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// How precisely the last use of a token is recorded.
 const LAST_USE_PRECISION_SECONDS: u64 = 3600;
@@ -59,6 +60,25 @@ impl Access {
     #[must_use]
     pub fn token(&self, digest: &TokenDigest, now: u64) -> Option<&Token> {
         self.tokens.get(digest).filter(|token| now < token.expires)
+    }
+
+    /// Returns the named tokens that have no successor, and expire `within` this time from `now`.
+    pub(crate) fn expiring_tokens(&self, now: u64, within: Duration) -> Vec<&Token> {
+        // A token that was replaced expires early, so the latest one of a name expires last.
+        let mut latest = BTreeMap::new();
+        for token in self.tokens.values().filter(|token| !token.is_session()) {
+            let known = latest.entry((&token.user, &token.name)).or_insert(token);
+            if token.expires > known.expires {
+                *known = token;
+            }
+        }
+
+        // Without the second limit, a token for a week would count from its first day.
+        let is_expiring = |token: &&Token| {
+            let lifetime = token.expires.saturating_sub(token.created);
+            token.expires.saturating_sub(now) <= within.as_secs().min(lifetime / 3)
+        };
+        latest.into_values().filter(is_expiring).collect()
     }
 
     /// Adds a token or a session, and removes those that have expired or must make room for it.

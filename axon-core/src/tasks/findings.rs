@@ -33,7 +33,7 @@ const AMPLE_BYTES: u64 = 1 << 30;
 const CLOCK_SKEW_MILLIS: u64 = 2_000;
 /// The round trip from the leader at which a voter counts as distant.
 const DISTANT: Duration = Duration::from_millis(50);
-/// How long before its expiry a certificate becomes a finding.
+/// How long before its expiry a certificate or a token becomes a finding.
 const EXPIRES_SOON: Duration = Duration::from_hours(14 * 24);
 
 /// What the checks look at.
@@ -205,6 +205,18 @@ const RULES: &[(FindingKind, Check)] = &[
                      a running member with the secret",
         },
         Check::Myself(certificate_expiring),
+    ),
+    (
+        FindingKind {
+            name: "token_expiring",
+            severity: Warning,
+            alert_after_seconds: 10,
+            meaning: "A named token expires within two weeks, and is in the last third of its \
+                      lifetime.",
+            remedy: "replace it with `axon token set`, or revoke it with `axon token rm`; `axon \
+                     token ls --user '*'` lists all tokens",
+        },
+        Check::Cluster(token_expiring),
     ),
     (
         FindingKind {
@@ -507,6 +519,23 @@ fn certificate_expiring(facts: &Facts<'_>) -> Option<String> {
     }
     let hours = left.as_secs() / 3_600;
     (left < EXPIRES_SOON).then(|| format!("has a certificate that expires in {hours} h"))
+}
+
+fn token_expiring(facts: &Facts<'_>) -> Option<String> {
+    let access = facts.replica.reader().access();
+    let now = facts.replica.peers().wall_clock_millis() / 1_000;
+    let expiring = access.expiring_tokens(now, EXPIRES_SOON);
+    let first = expiring.iter().min_by_key(|token| token.expires)?;
+
+    let when = match first.expires.saturating_sub(now) {
+        0 => "has expired".into(),
+        seconds => format!("expires in {} h", seconds / 3_600),
+    };
+    let others = match expiring.len() - 1 {
+        0 => String::new(),
+        more => format!(", and {more} more must be replaced soon"),
+    };
+    Some(format!("the token {} of {} {when}{others}", first.name.as_ref()?, first.user))
 }
 
 fn distant_voter(facts: &Facts<'_>, id: NodeId) -> Option<String> {
