@@ -19,7 +19,7 @@ async fn one_node_serves_reads_and_backups_without_a_quorum() {
         axon role add all --allow admin,read,write,operator; axon role add a --read a/
         axon user add ada --roles all --password-file p; axon login --user ada --password-file p
         axon user add bob --roles a --password-file p; axon token add t --user bob > bob";
-    shell.expect(prepare, 0, "").await;
+    shell.expect(prepare, 0, "the token expires at 20").await;
 
     // The survivor is one that the context has learned. It has applied everything.
     let survivor = cluster.nodes[2].address();

@@ -356,7 +356,13 @@ impl NewToken {
         if axon.json {
             return terminal::json(&answer);
         }
-        terminal::line(escaped(text(&answer["token"])))
+        terminal::line(escaped(text(&answer["token"])))?;
+
+        // This goes to standard error, because scripts store the output as the token.
+        if let Some(expires) = answer["expires"].as_u64() {
+            terminal::say(format_args!("the token expires at {}", timestamp(time(expires))));
+        }
+        Ok(())
     }
 }
 
