@@ -18,8 +18,8 @@ use std::sync::Arc;
 /// may reach the router, set [`Options::insecure`] instead. [`Options::name`] is replaced by the
 /// name of `cluster`.
 ///
-/// The host manages connections, their timeouts and TLS. If it provides [`ConnectInfo`], budgets
-/// and logs know the addresses of clients.
+/// The host manages connections, their timeouts and TLS, including client certificates. If it
+/// provides [`ConnectInfo`], budgets and logs know the addresses of clients.
 ///
 /// Streams end when `shutdown` completes, so that a graceful shutdown of the host can finish. Until
 /// then, the router keeps the replica alive.

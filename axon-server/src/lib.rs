@@ -38,7 +38,7 @@ pub use api::{dashboard, monitor_router};
 pub use api::{routes, routes_at};
 pub use auth::guard::{FORWARDED_FOR, Hosts, Token, bearer, random_digits};
 pub use embed::router;
-pub use service::{Access, Class, Options, Route};
+pub use service::{Access, Class, ClientAuth, Options, Route};
 
 use axon_core::Cluster;
 use axum::http::Version;

@@ -17,8 +17,10 @@ ipv6: false
 # Networks whose clients are served without TLS, such as 10.244.0.0/16. They still need credentials, which they send unencrypted.
 plaintextClients: []
 
-# A Secret with the key `ca.crt`. Clients can present a certificate of that CA instead of the token.
+# A Secret with the key `ca.crt`. Clients then need a certificate of that CA.
 clientCASecret: ""
+# With `optional`, the token or a password is accepted instead of a certificate.
+clientAuth: required
 
 # The first user, who may do everything. A job creates it if the cluster has no users.
 admin:

@@ -261,6 +261,12 @@ roll store-{2,1,0}
 route_service
 prints "status 200" ask https --cert root.pem --key root.key
 prints "status 000" ask https --cert forged/root.pem --key forged/root.key
+prints "certificate is required" ask https "${bearer[@]}"
+
+helm upgrade store deploy/helm --reuse-values --set clientAuth=optional >/dev/null
+roll store-{2,1,0}
+route_service
+prints "status 200" ask https "${bearer[@]}"
 prints "status 401" ask https
 
 # The first user.

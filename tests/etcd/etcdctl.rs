@@ -214,7 +214,7 @@ async fn etcdctl_can_show_a_certificate_instead_of_a_token() {
     let encrypted = ["--cacert", &ca, "put", "color", "blue"];
     let (succeeded, printed) = run_with(server.address, &encrypted, "").await;
     assert!(!succeeded, "{printed}");
-    assert_contains(&printed, "user name is empty", &encrypted);
+    assert_contains(&printed, "a client certificate is required", &encrypted);
     let known = [&encrypted[..], &["--cert", &client, "--key", &client_key]].concat();
     let (succeeded, printed) = run_with(server.address, &known, "").await;
     assert!(succeeded && printed == "OK\n", "{printed}");

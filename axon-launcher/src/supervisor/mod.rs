@@ -57,6 +57,7 @@ const NOT_FOR_NODES: &[&str] = &[
     "AXON_TLS_CERT",
     "AXON_TLS_KEY",
     "AXON_TLS_CLIENT_CA",
+    "AXON_TLS_CLIENT_AUTH",
     "AXON_INSECURE",
     "AXON_LAUNCHER_TOKEN",
 ];

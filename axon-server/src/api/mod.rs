@@ -63,7 +63,13 @@ fn fallback() -> Route {
         },
     };
 
-    let rules = Rules { access: Access::Public, class: Class::Read, waits: false, audit: None };
+    let rules = Rules {
+        access: Access::Public,
+        class: Class::Read,
+        waits: false,
+        needs_certificate: true,
+        audit: None,
+    };
     let handler: Handler = |call, request| ready(unknown(&call, &request)).boxed();
     let mut route = Route::new(&EITHER, Method::GET, vec!["other".into()], rules, handler);
 

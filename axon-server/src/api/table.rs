@@ -1,7 +1,8 @@
 //! Every HTTP route and every method of etcd's API, with its rules.
 //!
 //! A line names the handler, its [`Access`] and its [`Class`]. After these comes `Waits` if the
-//! route [waits](Route::waits), or its action in the audit log. Dispatch, authorization, budgets,
+//! route [waits](Route::waits), or its action in the audit log. Before them comes `NoCertificate`
+//! if it never [needs a certificate](Route::needs_certificate). Dispatch, authorization, budgets,
 //! audit, metrics, `OpenAPI` and the launcher's proxy all come from here.
 //!
 //! Each path is written once. That of a REST route is in the `#[utoipa::path]` of its handler,
@@ -22,11 +23,20 @@ use utoipa::{OpenApi, openapi};
 /// Returns the [`Rules`] at the end of a line. `None.or(Some(action))` is how the macro writes an
 /// optional action: without one, only `None` remains.
 macro_rules! rules {
+    (NoCertificate, $($rule:tt),+) => {
+        Rules { needs_certificate: false, ..rules!($($rule),+) }
+    };
     ($access:ident, $class:ident, Waits) => {
         Rules { waits: true, ..rules!($access, $class) }
     };
     ($access:ident, $class:ident $(, $audit:literal)?) => {
-        Rules { access: Access::$access, class: Class::$class, waits: false, audit: None$(.or(Some($audit)))? }
+        Rules {
+            access: Access::$access,
+            class: Class::$class,
+            waits: false,
+            needs_certificate: true,
+            audit: None$(.or(Some($audit)))?,
+        }
     };
 }
 
@@ -146,8 +156,9 @@ fn cluster_routes() -> Vec<Route> {
         join::list: Admin, Read;
         join::invite: Admin, Admin, "create_invitation";
         join::revoke: Admin, Admin, "revoke_invitation";
-        join::join: Public, Admin, "use_invitation";
-        join::renew: Public, Admin;
+        // An invited node proves itself with what the cluster has issued, not the clients' CA.
+        join::join: NoCertificate, Public, Admin, "use_invitation";
+        join::renew: NoCertificate, Public, Admin;
 
         migration::status: Monitor, Read;
         migration::begin: Admin, Admin, "begin_migration";
@@ -170,9 +181,9 @@ fn cluster_routes() -> Vec<Route> {
         access::me: User, Read;
         access::change_password: User, Admin, "change_password";
 
-        health::livez: Public, Read;
-        health::readyz: Public, Read;
-        health::health: Public, Read;
+        health::livez: NoCertificate, Public, Read;
+        health::readyz: NoCertificate, Public, Read;
+        health::health: NoCertificate, Public, Read;
         health::version: Public, Read;
         health::metrics: Monitor, Read;
         health::counters: Monitor, Read;
@@ -327,7 +338,7 @@ fn etcd_cluster_routes() -> Vec<Route> {
         "etcdserverpb.Auth/RoleRevokePermission" "auth/role/revoke"
             => unary auth::revoke_permission: Admin, Admin, "put_role";
 
-        "grpc.health.v1.Health/Check" => unary health::check: Public, Read;
-        "grpc.health.v1.Health/Watch" => stream health::watch: Public, Read, Waits;
+        "grpc.health.v1.Health/Check" => unary health::check: NoCertificate, Public, Read;
+        "grpc.health.v1.Health/Watch" => stream health::watch: NoCertificate, Public, Read, Waits;
     }
 }

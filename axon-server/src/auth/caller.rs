@@ -42,6 +42,8 @@ const RECHECK_INTERVAL_MAX: Duration = Duration::from_hours(24);
 
 /// Why a request without credentials is refused.
 pub(crate) const MISSING: &str = "a token is required: send `Authorization: Bearer TOKEN`";
+/// Why a request without a certificate is refused, whatever other credentials it has.
+pub(crate) const NO_CERTIFICATE: &str = "a client certificate is required (--tls-client-ca)";
 const INVALID_TOKEN: &str = "the token is invalid or expired";
 const UNKNOWN_USER: &str = "no user matches the client certificate's common name";
 

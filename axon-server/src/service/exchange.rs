@@ -8,8 +8,8 @@ use super::call::{Arrival, CallState};
 use super::metrics::GrpcCall;
 use super::request_id::{REQUEST_ID, RequestIds, chosen_id};
 use super::{Access, Call, Class, Node};
-use crate::auth::caller::{Caller, MISSING};
-use crate::auth::guard::{Hosts, add_security_headers};
+use crate::auth::caller::{Caller, MISSING, NO_CERTIFICATE};
+use crate::auth::guard::{Hosts, add_security_headers, unauthorized};
 use crate::net::{Connection, Encrypted, RequestBody, map_data};
 use crate::wire::event_source;
 use crate::wire::problem::{Code, Problem};
@@ -75,7 +75,16 @@ impl Service {
         connection: &Connection,
     ) -> Result<impl Future<Output = Response<Body>> + use<>, Box<Response<Body>>> {
         tracing::trace!(target: "axon_steps", "request received");
-        let call = self.new_call(&request, connection);
+
+        // Without a required certificate, no other credentials count. Any other stranger gets a
+        // second chance in `identify_again`, which reports the error.
+        let lacks_certificate = self.lacks_certificate(&request, connection);
+        let caller = if lacks_certificate {
+            Caller::Stranger
+        } else {
+            self.node.authenticator.identify(&request).unwrap_or(Caller::Stranger)
+        };
+        let call = self.new_call(&request, connection, caller);
 
         // Only requests that may come from a browser have their host checked, because gRPC clients
         // name hosts that only they know. A browser sends `Origin` with every POST.
@@ -105,8 +114,14 @@ impl Service {
         };
 
         let call = &exchange.call;
-        let host_checked = if may_be_browser { self.hosts.check(&request) } else { Ok(()) };
-        let admitted = match host_checked {
+        let checked = if lacks_certificate && call.route.needs_certificate {
+            Err(unauthorized(NO_CERTIFICATE))
+        } else if may_be_browser {
+            self.hosts.check(&request)
+        } else {
+            Ok(())
+        };
+        let admitted = match checked {
             Ok(()) => admit(call, &request),
             Err(problem) => Err(call.audit_refusal(problem)),
         };
@@ -119,8 +134,26 @@ impl Service {
         Ok(exchange.run(request, trace))
     }
 
-    /// Finds the route of `request`, and identifies its caller.
-    fn new_call(&self, request: &Request<RequestBody>, connection: &Connection) -> Call {
+    /// Reports whether the client must present a certificate, and has not.
+    fn lacks_certificate(&self, request: &Request<RequestBody>, connection: &Connection) -> bool {
+        let options = &self.node.options;
+        if let Some(encrypted) = request.extensions().get::<Encrypted>() {
+            return encrypted.client.is_none() && options.requires_certificate();
+        }
+
+        // This machine is exempt only if it is listed: a load balancer may run on it.
+        let address = connection.address();
+        let is_exempt = options.plaintext_clients.iter().any(|network| network.contains(&address));
+        !is_exempt && options.requires_certificate()
+    }
+
+    /// Finds the route of `request`, and the address of its client.
+    fn new_call(
+        &self,
+        request: &Request<RequestBody>,
+        connection: &Connection,
+        caller: Caller,
+    ) -> Call {
         let node = &self.node;
         let headers = request.headers();
         let path = request.uri().path();
@@ -128,8 +161,6 @@ impl Service {
         let route = node.router.find(request.method(), path);
         let media_type = headers.get(CONTENT_TYPE).map_or(&[][..], HeaderValue::as_bytes);
 
-        // A stranger gets a second chance in `identify_again`, which reports the error.
-        let caller = node.authenticator.identify(request).unwrap_or(Caller::Stranger);
         let arrival = Arrival {
             address: node.authenticator.address(headers, connection.address()),
             is_grpc: route.api.has_grpc && media_type.starts_with(b"application/grpc"),

@@ -35,6 +35,6 @@ pub(crate) use call::{BatchedCall, Call};
 pub(crate) use exchange::{Failed, Service};
 pub(crate) use members::Question;
 pub(crate) use node::Node;
-pub use options::Options;
+pub use options::{ClientAuth, Options};
 pub use route::{Access, Class, Route};
 pub(crate) use route::{Api, Handler, Router, Rules};

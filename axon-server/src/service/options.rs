@@ -8,6 +8,17 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// Whether clients need a certificate, on a server that has a CA bundle for them.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum ClientAuth {
+    /// A client needs a certificate, even if it has a token or a password. Health probes, invited
+    /// nodes and [`Options::plaintext_clients`] are exempt.
+    #[default]
+    Required,
+    /// A client needs a certificate, a token or a password.
+    Optional,
+}
+
 /// How requests are served.
 #[derive(Debug, Clone)]
 pub struct Options {
@@ -29,6 +40,9 @@ pub struct Options {
     pub launcher_token: Option<Token>,
     /// Encrypts connections. Default none.
     pub tls: Option<Arc<Tls>>,
+    /// Whether clients need a certificate, if [`tls`](Self::tls) has a CA bundle for them. Default
+    /// required.
+    pub client_auth: ClientAuth,
     /// The networks whose clients are served without TLS, like those on this machine. Default none.
     pub plaintext_clients: Vec<IpNet>,
     /// The shortest new password, in characters. Default 8.
@@ -64,6 +78,7 @@ impl Default for Options {
             token: None,
             launcher_token: None,
             tls: None,
+            client_auth: ClientAuth::default(),
             plaintext_clients: Vec::new(),
             password_length_min: NonZeroUsize::new(8).expect("it is not zero"),
             public_hosts: Vec::new(),
@@ -79,6 +94,12 @@ impl Default for Options {
 }
 
 impl Options {
+    /// Reports whether clients need a certificate.
+    pub(crate) fn requires_certificate(&self) -> bool {
+        let has_client_ca = self.tls.as_ref().is_some_and(|tls| tls.has_client_ca());
+        has_client_ca && self.client_auth == ClientAuth::Required
+    }
+
     /// Keeps a node without a token from serving everybody, unless it is
     /// [`insecure`](Self::insecure).
     pub(crate) fn require_credentials(&mut self) {

@@ -103,6 +103,8 @@ pub struct Route {
     /// Such requests have a budget of their own, and are never logged as slow. Their handlers use
     /// `Call::guard_stream` or `Call::wait_in_queue`.
     pub waits: bool,
+    /// Whether it needs a client certificate, on a node that [requires](crate::ClientAuth) one.
+    pub needs_certificate: bool,
     /// The action in the audit log, if it is recorded there.
     pub audit: Option<&'static str>,
     /// Its first path, as metrics and `OpenAPI` write it.
@@ -129,6 +131,7 @@ pub(crate) struct Rules {
     pub(crate) access: Access,
     pub(crate) class: Class,
     pub(crate) waits: bool,
+    pub(crate) needs_certificate: bool,
     pub(crate) audit: Option<&'static str>,
 }
 
@@ -137,7 +140,7 @@ impl Route {
         api: &'static Api,
         method: Method,
         paths: Vec<String>,
-        Rules { access, class, waits, audit }: Rules,
+        Rules { access, class, waits, needs_certificate, audit }: Rules,
         handler: Handler,
     ) -> Self {
         // `{*name}` is written as `{name}`.
@@ -149,6 +152,7 @@ impl Route {
             access,
             class,
             waits,
+            needs_certificate,
             audit,
             label,
             name,

@@ -3,20 +3,10 @@
 use super::Site;
 use crate::access::private;
 use axon_testkit::harness::http::{Client, Connection};
-use axon_testkit::harness::running::{Running, run_to_end};
-use axon_testkit::server::WAIT_MAX;
+use axon_testkit::harness::running::Running;
 use axon_testkit::until;
-use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use rustix::process::Signal;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ClientConfig, RootCertStore};
 use serde_json::{Value, json};
-use std::sync::Arc;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deleted_user_writes_nothing_at_a_replica_that_was_paused() {
@@ -141,69 +131,4 @@ async fn the_token_of_a_node_neither_forges_an_actor_nor_acts_as_the_launcher() 
     assert!(actors.contains(&&json!("api")) && !actors.contains(&&json!("root")), "{page}");
 
     site.call("owner", "POST", "/api/v1/reports/n1", "{}").await.assert_problem(403, "forbidden");
-}
-
-/// Returns the certificate of a new CA in PEM, and its issuer.
-fn authority() -> (String, Issuer<'static, KeyPair>) {
-    let key = KeyPair::generate().unwrap();
-    let mut params = CertificateParams::default();
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    (params.self_signed(&key).unwrap().pem(), Issuer::new(params, key))
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_connection_ends_when_the_authority_of_its_certificate_is_withdrawn() {
-    let files = tempfile::tempdir().unwrap();
-    let (root, issuer) = authority();
-    let key = KeyPair::generate().unwrap();
-    let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
-
-    // Without users, a certificate needs no common name.
-    params.distinguished_name.remove(DnType::CommonName);
-    params.distinguished_name.push(DnType::OrganizationName, "clients");
-    let certificate = params.signed_by(&key, &issuer).unwrap();
-
-    // The node and its client show the same certificate.
-    let ca_file = private(&files.path().join("ca"), &root);
-    let certificate_file = private(&files.path().join("certificate"), &certificate.pem());
-    let key_file = private(&files.path().join("key"), &key.serialize_pem());
-    let flags =
-        ["--tls-client-ca", &ca_file, "--tls-cert", &certificate_file, "--tls-key", &key_file];
-
-    let without_secret = [&["run", "--name", "n1", "--data-dir", "unused"], &flags[..]].concat();
-    let (_, _, error) = run_to_end(&without_secret);
-    assert!(error.contains("--tls-client-ca alone protects nothing"), "{error}");
-
-    let mut site = Site::start(&[]).await;
-    site.ok("root", "POST", "/v3/auth/disable", &json!({})).await;
-    site.node.kill();
-    site.node = site.start_node("n1", &flags);
-    site.node.call("GET", "/readyz", "");
-
-    // Without a token or users, only a certificate admits a client.
-    site.call("", "GET", "/v1/kv/a/1", "").await.assert_problem(401, "unauthorized");
-
-    let mut roots = RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_slice(root.as_bytes()).unwrap()).unwrap();
-    let key = PrivateKeyDer::try_from(key.serialize_der()).unwrap();
-    #[allow(deprecated, reason = "the provider of the server")]
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let config =
-        ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let config = config.unwrap().with_root_certificates(roots);
-    let config = config.with_client_auth_cert(vec![certificate.der().clone()], key).unwrap();
-
-    let stream = TcpStream::connect(site.node.api).await.unwrap();
-    let connecting =
-        TlsConnector::from(Arc::new(config)).connect("localhost".try_into().unwrap(), stream);
-    let mut stream = connecting.await.unwrap();
-    stream.write_all(b"GET /v1/watch?prefix=a/ HTTP/1.1\r\nhost: localhost\r\n\r\n").await.unwrap();
-
-    let mut status = [0; 12];
-    stream.read_exact(&mut status).await.unwrap();
-    assert_eq!(&status, b"HTTP/1.1 200");
-
-    std::fs::write(&ca_file, authority().0).unwrap();
-    let ended = timeout(WAIT_MAX, stream.read_to_end(&mut Vec::new())).await.is_ok();
-    assert!(ended, "the watch goes on");
 }

@@ -1,6 +1,7 @@
 //! What strangers and users try against real nodes.
 
 mod budgets;
+mod certificates;
 mod crowds;
 mod dashboard;
 mod leaks;

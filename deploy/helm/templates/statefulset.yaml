@@ -66,6 +66,7 @@ spec:
             {{- end }}
             {{- if .Values.clientCASecret }}
             - --tls-client-ca=/etc/axon/client-ca.pem
+            - --tls-client-auth={{ .Values.clientAuth }}
             {{- end }}
             {{- with .Values.archive.url }}
             - --archive={{ . }}

@@ -93,6 +93,8 @@ pub async fn prepare(cluster: &mut Cluster) -> Check<(Etcd, Shell)> {
             file("tls-cert", "server.pem"),
             file("tls-key", "server.key"),
             file("tls-client-ca", "ca.pem"),
+            // For `axon` and the test itself, which have a token.
+            "--plaintext-clients=127.0.0.1".into(),
         ];
         cluster.nodes[node].args.extend(flags.map(Into::into));
     }

@@ -1,6 +1,6 @@
 //! Errors, with the codes and texts of etcd. Its clients recognise both.
 
-use crate::auth::caller::MISSING;
+use crate::auth::caller::{MISSING, NO_CERTIFICATE};
 use crate::wire::problem::{self, Problem};
 use axon_core::{Error, ErrorOutcome, Revision};
 use axum::http::StatusCode;
@@ -192,6 +192,10 @@ impl From<Problem> for Status {
         // The server's own rejections.
         let code = match problem.code() {
             problem::Code::Unauthorized if problem.message() == MISSING => return Self::NO_USER,
+            // Signing in again would not help.
+            problem::Code::Unauthorized if problem.message() == NO_CERTIFICATE => {
+                Code::PermissionDenied
+            }
             problem::Code::Unauthorized => return Self::BAD_TOKEN,
             problem::Code::Forbidden => return Self::PERMISSION_DENIED,
             problem::Code::Overloaded => return Self::TOO_MANY_REQUESTS,

@@ -125,6 +125,14 @@ impl PeerIdentity {
     }
 }
 
+/// Rejects settings that would silently have no effect without a CA for client certificates.
+fn check_client_ca(values: &Values) -> Result<(), String> {
+    if values.tls_client_ca.is_none() && values.given.contains("tls-client-auth") {
+        return Err("--tls-client-auth needs --tls-client-ca".into());
+    }
+    Ok(())
+}
+
 /// Returns the history settings.
 fn history(values: &Values) -> Result<History, ArgsError> {
     if !values.history_latest_only {
@@ -244,10 +252,11 @@ impl Settings {
         }
         settings.archive = values.archive().map_err(ArgsError::Usage)?;
 
+        check_client_ca(values).map_err(ArgsError::Usage)?;
         settings.check().map_err(ArgsError::Usage)?;
         settings.load_certificates().map_err(ArgsError::Usage)?;
 
-        // TLS lets clients without a certificate in, so the API must ask them for credentials.
+        // Clients that need no certificate must have other credentials.
         if settings.files.client_ca.is_some() {
             settings.options.require_credentials();
         }

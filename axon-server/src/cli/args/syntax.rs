@@ -3,6 +3,7 @@
 
 use super::values::LogFormat;
 use crate::net::tls::TlsVersion;
+use crate::service::ClientAuth;
 use crate::wire::{HostPort, parse_host};
 use axon_core::config::{ExistingArchive, Promotion};
 use bytesize::{ByteSize, GIB, KIB, MIB};
@@ -178,6 +179,10 @@ impl Choice for TlsVersion {
     const NAMES: &[(&str, Self)] = &[("1.3", Self::V1_3), ("1.2", Self::V1_2)];
 }
 
+impl Choice for ClientAuth {
+    const NAMES: &[(&str, Self)] = &[("required", Self::Required), ("optional", Self::Optional)];
+}
+
 impl Choice for LogFormat {
     const NAMES: &[(&str, Self)] = &[("text", Self::Text), ("json", Self::Json)];
 }
@@ -189,6 +194,11 @@ pub(super) fn choice<T: Choice>(placeholder: &'static str) -> Syntax<T> {
         Some((*name).to_owned())
     };
     Syntax { arg: takes(placeholder), parse: parse_choice, show }
+}
+
+/// A [`choice`] that needs another setting. It shows no default, which would be invalid alone.
+pub(super) fn dependent_choice<T: Choice>(placeholder: &'static str) -> Syntax<T> {
+    Syntax { arg: takes(placeholder), parse: parse_choice, show: |_| None }
 }
 
 fn parse_choice<T: Choice>(text: &OsStr) -> Result<T, String> {

@@ -12,8 +12,8 @@
 
 use super::sources::Setting;
 use super::syntax::{
-    addresses, choice, duration, hosts, networks, optional, optional_duration, optional_size, path,
-    size, switch, text,
+    addresses, choice, dependent_choice, duration, hosts, networks, optional, optional_duration,
+    optional_size, path, size, switch, text,
 };
 use std::sync::LazyLock;
 
@@ -128,14 +128,17 @@ settings! {
         /// PEM private key of --tls-cert.
         "tls-key": path("FILE") => tls_key, common(), never_empty();
         /// CA bundle for client certificates (mTLS).
-        /// A client needs such a certificate, a token or a user, also without --token-file.
-        /// Reloaded on change.
+        /// Every client then needs a certificate, except health probes, invited nodes and
+        /// --plaintext-clients. Reloaded on change.
         "tls-client-ca": path("FILE") => tls_client_ca, never_empty();
+        /// Whether --tls-client-ca makes certificates `required` or `optional`.
+        /// They are required by default. With `optional`, a token or a password is enough.
+        "tls-client-auth": dependent_choice("MODE") => options.client_auth;
         /// Oldest version of TLS that clients may use: `1.3` or `1.2`. Peers always use 1.3.
         "tls-version-min": choice("VERSION") => tls_version_min;
         /// Networks whose clients are served without TLS, such as `10.0.0.0/8`.
         /// Their tokens, passwords and data cross the network unencrypted. They still need
-        /// credentials.
+        /// credentials, but no certificate.
         "plaintext-clients": networks() => options.plaintext_clients;
         /// Minimum length of a new password, in characters.
         "password-length-min": text("N") => options.password_length_min;

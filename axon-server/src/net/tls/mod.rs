@@ -11,8 +11,8 @@
 //!   client's certificate is [no longer valid](Tls::until_distrusted).
 //! * The cluster's authority certifies only the names that the server was given, whatever a client
 //!   asks for.
-//! * A client without a certificate is served like one without TLS. One that presents an invalid
-//!   certificate is rejected.
+//! * A client that presents an invalid certificate is rejected. One without a certificate completes
+//!   the handshake, because it may be a health probe: the service decides for each request.
 //! * Clients that ask for [`MEMBER_SERVER_NAME`] get a certificate of the cluster's authority, even
 //!   if the operator has configured another one.
 
@@ -165,6 +165,11 @@ impl Tls {
     /// Returns the cluster's secret, if it has one.
     pub(crate) fn secret(&self) -> Option<Secret> {
         self.current.borrow().secret.clone()
+    }
+
+    /// Reports whether clients are asked for a certificate.
+    pub(crate) fn has_client_ca(&self) -> bool {
+        self.current.borrow().verifier.offer_client_auth()
     }
 
     /// Returns when the server's certificate expires, in Unix seconds; `None` if it issues its own.

@@ -98,7 +98,8 @@ func NewClusterV3(t testing.TB, config *ClusterConfig) *ClusterV3 {
 		m.args = append(m.args, args...)
 		if tls := config.ClientTLS; tls != nil {
 			m.scheme = "https://"
-			m.args = append(m.args, "--tls-cert", tls.CertFile, "--tls-key", tls.KeyFile, "--tls-client-ca", tls.TrustedCAFile, "--insecure")
+			m.args = append(m.args, "--tls-cert", tls.CertFile, "--tls-key", tls.KeyFile, "--tls-client-ca", tls.TrustedCAFile,
+				"--tls-client-auth", "optional", "--insecure")
 		}
 		m.Restart(t)
 	}

@@ -1,0 +1,239 @@
+//! Which clients a node with `--tls-client-ca` serves.
+
+use super::Site;
+use crate::access::private;
+use crate::permissions::PASSWORD;
+use axon_server::routes;
+use axon_testkit::harness::running::{Running, run_to_end};
+use axon_testkit::server::WAIT_MAX;
+use rcgen::{BasicConstraints, Certificate, CertificateParams, DnType, IsCa, Issuer, KeyPair};
+use rustls::pki_types::PrivateKeyDer;
+use rustls::{ClientConfig, RootCertStore};
+use serde_json::{Value, json};
+use std::sync::Arc;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+
+/// A CA for a node and its clients.
+struct Authority {
+    certificate: Certificate,
+    issuer: Issuer<'static, KeyPair>,
+    files: tempfile::TempDir,
+}
+
+struct Identity {
+    certificate: Certificate,
+    key: KeyPair,
+}
+
+/// Describes a certificate with the common name `name`.
+fn named(name: &str) -> CertificateParams {
+    let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
+    params.distinguished_name.push(DnType::CommonName, name);
+    params
+}
+
+impl Authority {
+    fn new() -> Self {
+        let key = KeyPair::generate().unwrap();
+        let mut params = CertificateParams::default();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let certificate = params.self_signed(&key).unwrap();
+        Self { certificate, issuer: Issuer::new(params, key), files: tempfile::tempdir().unwrap() }
+    }
+
+    fn issue(&self, params: &CertificateParams) -> Identity {
+        let key = KeyPair::generate().unwrap();
+        Identity { certificate: params.signed_by(&key, &self.issuer).unwrap(), key }
+    }
+
+    /// Writes the file of `flag`, and returns the flag with its value.
+    fn write(&self, flag: &str, text: &str) -> String {
+        format!("--{flag}={}", private(&self.files.path().join(flag), text))
+    }
+
+    /// Returns the flags of a node that uses this CA.
+    fn flags(&self) -> [String; 3] {
+        let node = self.issue(&named("node"));
+        [
+            self.write("tls-client-ca", &self.certificate.pem()),
+            self.write("tls-cert", &node.certificate.pem()),
+            self.write("tls-key", &node.key.serialize_pem()),
+        ]
+    }
+
+    /// Restarts the node of `site` with this CA and `more` flags.
+    fn restart(&self, site: &mut Site, more: &[&str]) {
+        let flags = self.flags();
+        site.node.kill();
+        site.node = site.start_node("n1", &[&flags.each_ref().map(String::as_str), more].concat());
+        site.node.call("GET", "/readyz", "");
+    }
+
+    /// Returns a client that presents a certificate with `params`, or none.
+    fn client(&self, params: Option<CertificateParams>) -> TlsClient {
+        let mut roots = RootCertStore::empty();
+        roots.add(self.certificate.der().clone()).unwrap();
+        #[allow(deprecated, reason = "the provider of the server")]
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let builder =
+            ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+        let builder = builder.unwrap().with_root_certificates(roots);
+
+        let config = if let Some(params) = params {
+            let Identity { certificate, key } = self.issue(&params);
+            let key = PrivateKeyDer::try_from(key.serialize_der()).unwrap();
+            builder.with_client_auth_cert(vec![certificate.der().clone()], key).unwrap()
+        } else {
+            builder.with_no_client_auth()
+        };
+        TlsClient(Arc::new(config).into())
+    }
+}
+
+/// Sends each request on a new connection.
+struct TlsClient(TlsConnector);
+
+impl TlsClient {
+    /// Returns the status, or 0 if the connection is refused, and the rest of the response.
+    async fn send(
+        &self,
+        site: &Site,
+        line: &str,
+        headers: &[(&str, &str)],
+        body: &str,
+    ) -> (u16, TlsStream<TcpStream>) {
+        let mut head = vec![format!("{line} HTTP/1.1"), format!("content-length: {}", body.len())];
+        head.extend(headers.iter().map(|(name, value)| format!("{name}: {value}")));
+        if headers.iter().all(|(name, _)| *name != "host") {
+            head.push("host: localhost".into());
+        }
+        let request = format!("{}\r\n\r\n{body}", head.join("\r\n"));
+
+        let stream = TcpStream::connect(site.node.api).await.unwrap();
+        let mut stream = self.0.connect("localhost".try_into().unwrap(), stream).await.unwrap();
+
+        // In TLS 1.3, a client learns only now that its certificate is rejected.
+        let mut start = *b"HTTP/1.1 000";
+        let _ = stream.write_all(request.as_bytes()).await;
+        let _ = timeout(WAIT_MAX, stream.read_exact(&mut start)).await.unwrap();
+        (str::from_utf8(&start[9..]).unwrap().parse().unwrap(), stream)
+    }
+
+    async fn status(&self, site: &Site, line: &str, headers: &[(&str, &str)]) -> u16 {
+        self.send(site, line, headers, "").await.0
+    }
+
+    async fn sign_in(&self, site: &Site) -> u16 {
+        let login = json!({"name": "root", "password": PASSWORD}).to_string();
+        self.send(site, "POST /v3/auth/authenticate", &[], &login).await.0
+    }
+
+    /// Asserts that `distrust` ends a running watch, and keeps the client from connecting again.
+    async fn assert_locked_out_by(&self, site: &Site, distrust: impl FnOnce()) {
+        let (status, mut watch) = self.send(site, "GET /v1/watch?prefix=a/", &[], "").await;
+        assert_eq!(status, 200);
+
+        distrust();
+        let has_ended = timeout(WAIT_MAX, watch.read_to_end(&mut Vec::new())).await.is_ok();
+        assert!(has_ended, "the watch goes on");
+        assert_eq!(self.status(site, "GET /v1/me", &[]).await, 0);
+    }
+}
+
+#[test]
+fn only_probes_and_invited_nodes_need_no_certificate() {
+    let exempt = routes().iter().filter(|route| !route.needs_certificate);
+    let paths: Vec<_> = exempt.map(|route| route.paths[0].as_str()).collect();
+    assert_eq!(
+        paths.join(" "),
+        "/v1/join /v1/renew /livez /readyz /health /grpc.health.v1.Health/Check /grpc.health.v1.Health/Watch"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_password_or_a_token_replaces_a_certificate_only_if_that_is_chosen() {
+    let authority = Authority::new();
+    let certified = authority.client(Some(named("reader")));
+    let uncertified = authority.client(None);
+    let mut site = Site::start(&[]).await;
+
+    for (flags, sign_in, with_tls, without_tls) in [
+        (&[][..], 403, 401, 401),
+        (&["--insecure"], 403, 401, 401),
+        (&["--plaintext-clients=127.0.0.1"], 403, 401, 200),
+        (&["--tls-client-auth=optional"], 200, 200, 200),
+    ] {
+        authority.restart(&mut site, flags);
+        let root = site.headers("root");
+
+        assert_eq!(uncertified.sign_in(&site).await, sign_in, "{flags:?}");
+        assert_eq!(uncertified.status(&site, "GET /v1/users", &root).await, with_tls, "{flags:?}");
+        assert_eq!(
+            site.call("root", "GET", "/v1/users", "").await.status,
+            without_tls,
+            "{flags:?}"
+        );
+        assert_eq!(uncertified.status(&site, "GET /v1/me", &[]).await, 401);
+        assert_eq!(uncertified.status(&site, "GET /readyz", &[]).await, 200);
+
+        assert_eq!(certified.sign_in(&site).await, 200);
+        assert_eq!(certified.status(&site, "GET /v1/users", &root).await, 200);
+        assert_eq!(certified.status(&site, "GET /v1/users", &[]).await, 403);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_invited_node_joins_without_a_client_certificate() {
+    let authority = Authority::new();
+    let mut site = Site::start(&[]).await;
+    // The test asks for the invitation without TLS. The new node uses TLS, and so is not exempt.
+    authority.restart(&mut site, &["--plaintext-clients=127.0.0.1"]);
+    let invitation = site.ok("root", "POST", "/v1/invitations", &Value::Null).await;
+
+    let data = format!("--data-dir={}", site.root.path().join("n2").display());
+    let join = format!("--join-token={}", invitation["token"].as_str().unwrap());
+    let ca = authority.write("tls-client-ca", &authority.certificate.pem());
+    let invited = Running::start(&["--name=n2", "--listen=127.0.0.1:0", &data, &join, &ca]);
+    invited.call("GET", "/readyz", "");
+
+    let answer = invited.request_with("GET", "/v1/me", &site.headers("root"), "").unwrap();
+    answer.assert_problem(401, "unauthorized");
+}
+
+#[test]
+fn settings_that_would_protect_nothing_are_refused() {
+    let authority = Authority::new();
+    let flags = authority.flags();
+
+    for (flags, reason) in [
+        (&flags.each_ref().map(String::as_str)[..], "--tls-client-ca alone protects nothing"),
+        (&["--tls-client-auth=required"], "needs --tls-client-ca"),
+    ] {
+        let (_, _, error) =
+            run_to_end(&[&["run", "--name=n1", "--data-dir=unused"], flags].concat());
+        assert!(error.contains(reason), "{error}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_connection_ends_when_the_authority_of_its_certificate_is_withdrawn() {
+    let authority = Authority::new();
+    let mut site = Site::start(&[]).await;
+    site.ok("root", "POST", "/v3/auth/disable", &json!({})).await;
+    authority.restart(&mut site, &["--tls-client-auth=optional"]);
+
+    // Without a token or users, only a certificate admits a client.
+    site.call("", "GET", "/v1/kv/a/1", "").await.assert_problem(401, "unauthorized");
+
+    // Without users, a certificate needs no common name.
+    let mut params = named("");
+    params.distinguished_name.remove(DnType::CommonName);
+    params.distinguished_name.push(DnType::OrganizationName, "clients");
+
+    let withdraw = || drop(authority.write("tls-client-ca", &Authority::new().certificate.pem()));
+    authority.client(Some(params)).assert_locked_out_by(&site, withdraw).await;
+}
