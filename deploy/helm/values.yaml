@@ -21,6 +21,8 @@ plaintextClients: []
 clientCASecret: ""
 # With `optional`, the token or a password is accepted instead of a certificate.
 clientAuth: required
+# A Secret with the key `ca.crl`: the revocation list of that CA.
+clientCRLSecret: ""
 
 # The first user, who may do everything. A job creates it if the cluster has no users.
 admin:

@@ -2,7 +2,7 @@
 
 use axon_core::Cluster;
 use axon_core::backup::{RestoreOptions, restore};
-use axon_server::net::tls::{Certificates, Tls, TlsVersion};
+use axon_server::net::tls::{Certificates, ClientCa, Tls, TlsVersion};
 use axon_server::{Options, Token};
 use axon_testkit::server::{Server, WAIT_MAX};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
@@ -205,7 +205,8 @@ async fn etcdctl_can_show_a_certificate_instead_of_a_token() {
     }
     let certificates =
         Certificates::Files { certificate: path("server"), key: path("server-key"), secret: None };
-    let tls = Some(Arc::new(Tls::new(&certificates, Some(&path("ca")), TlsVersion::V1_3).unwrap()));
+    let client_ca = ClientCa { bundle: &path("ca"), revocation_lists: None };
+    let tls = Some(Arc::new(Tls::new(&certificates, Some(client_ca), TlsVersion::V1_3).unwrap()));
     let token = Token::new("a-token-of-some-length");
     let server = Server::with(Options { tls, token, ..Options::default() }).await;
 

@@ -58,6 +58,7 @@ const NOT_FOR_NODES: &[&str] = &[
     "AXON_TLS_KEY",
     "AXON_TLS_CLIENT_CA",
     "AXON_TLS_CLIENT_AUTH",
+    "AXON_TLS_CLIENT_CRL",
     "AXON_INSECURE",
     "AXON_LAUNCHER_TOKEN",
 ];

@@ -155,15 +155,22 @@ impl Reloader {
     fn reload_certificate_files(&mut self) {
         // Every file is checked, so that a change to several of them is reloaded only once.
         let files = &mut self.settings.files;
-        let mut any_changed = false;
-        for file in
-            [&mut files.certificate, &mut files.key, &mut files.client_ca].into_iter().flatten()
-        {
-            any_changed |= file.take_change();
+        let mut changed = Vec::new();
+        for (flag, file) in [
+            ("--tls-cert", &mut files.certificate),
+            ("--tls-cert", &mut files.key),
+            ("--tls-client-ca", &mut files.client_ca),
+            ("--tls-client-crl", &mut files.client_crl),
+        ] {
+            if file.as_mut().is_some_and(WatchedFile::take_change) {
+                changed.push(flag);
+            }
         }
 
-        if any_changed {
-            self.renew_certificates("--tls-cert");
+        // A certificate and its key are reported as one.
+        changed.dedup();
+        if !changed.is_empty() {
+            self.renew_certificates(&changed.join(", "));
         }
     }
 

@@ -6,7 +6,11 @@ use crate::permissions::PASSWORD;
 use axon_server::routes;
 use axon_testkit::harness::running::{Running, run_to_end};
 use axon_testkit::server::WAIT_MAX;
-use rcgen::{BasicConstraints, Certificate, CertificateParams, DnType, IsCa, Issuer, KeyPair};
+use rcgen::{
+    BasicConstraints, Certificate, CertificateParams, CertificateRevocationList,
+    CertificateRevocationListParams, DnType, IsCa, Issuer, KeyIdMethod, KeyPair, RevokedCertParams,
+    date_time_ymd,
+};
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{ClientConfig, RootCertStore};
 use serde_json::{Value, json};
@@ -48,6 +52,25 @@ impl Authority {
     fn issue(&self, params: &CertificateParams) -> Identity {
         let key = KeyPair::generate().unwrap();
         Identity { certificate: params.signed_by(&key, &self.issuer).unwrap(), key }
+    }
+
+    /// Returns a list that revokes one serial number, and that has expired.
+    fn revoke(&self, serial: u64) -> CertificateRevocationList {
+        let revoked = RevokedCertParams {
+            serial_number: serial.into(),
+            revocation_time: date_time_ymd(2020, 1, 1),
+            reason_code: None,
+            invalidity_date: None,
+        };
+        let params = CertificateRevocationListParams {
+            this_update: date_time_ymd(2020, 1, 1),
+            next_update: date_time_ymd(2020, 2, 1),
+            crl_number: serial.into(),
+            issuing_distribution_point: None,
+            revoked_certs: vec![revoked],
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        params.signed_by(&self.issuer).unwrap()
     }
 
     /// Writes the file of `flag`, and returns the flag with its value.
@@ -212,6 +235,7 @@ fn settings_that_would_protect_nothing_are_refused() {
     for (flags, reason) in [
         (&flags.each_ref().map(String::as_str)[..], "--tls-client-ca alone protects nothing"),
         (&["--tls-client-auth=required"], "needs --tls-client-ca"),
+        (&["--tls-client-crl=unused"], "needs --tls-client-ca"),
     ] {
         let (_, _, error) =
             run_to_end(&[&["run", "--name=n1", "--data-dir=unused"], flags].concat());
@@ -236,4 +260,35 @@ async fn a_connection_ends_when_the_authority_of_its_certificate_is_withdrawn() 
 
     let withdraw = || drop(authority.write("tls-client-ca", &Authority::new().certificate.pem()));
     authority.client(Some(params)).assert_locked_out_by(&site, withdraw).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_revoked_certificate_is_refused_without_a_restart() {
+    let authority = Authority::new();
+    let [first, second, valid] = [1_u64, 2, 3].map(|serial| {
+        let mut params = named("reader");
+        params.serial_number = Some(serial.into());
+        authority.client(Some(params))
+    });
+    let file = authority.files.path().join("crl");
+    let write = |bytes: &[u8]| std::fs::write(&file, bytes).unwrap();
+
+    // etcd's lists are in DER.
+    write(authority.revoke(1).der());
+    let mut site = Site::start(&[]).await;
+    authority.restart(&mut site, &["--tls-client-crl", file.to_str().unwrap()]);
+    assert_eq!(first.status(&site, "GET /v1/me", &[]).await, 0);
+
+    let list = authority.revoke(2).pem().unwrap();
+    second.assert_locked_out_by(&site, || write(list.as_bytes())).await;
+    site.node.logged("reloaded --tls-client-crl");
+
+    // An unusable file leaves the old list in force.
+    let appended = authority.revoke(1).pem().unwrap() + &list;
+    for (text, reason) in [("", "expected an X.509 v2"), (&appended, "the same issuer")] {
+        write(text.as_bytes());
+        site.node.logged(reason);
+        assert_eq!(second.status(&site, "GET /v1/me", &[]).await, 0);
+        assert_eq!(valid.status(&site, "GET /v1/me", &[]).await, 200);
+    }
 }

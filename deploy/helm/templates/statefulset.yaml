@@ -68,6 +68,9 @@ spec:
             - --tls-client-ca=/etc/axon/client-ca.pem
             - --tls-client-auth={{ .Values.clientAuth }}
             {{- end }}
+            {{- if .Values.clientCRLSecret }}
+            - --tls-client-crl=/etc/axon/client-ca.crl
+            {{- end }}
             {{- with .Values.archive.url }}
             - --archive={{ . }}
             - --archive-key-file=/etc/axon/archive.key
@@ -116,6 +119,9 @@ spec:
               {{- with .Values.clientCASecret }}
               # Only the certificate: the Secret may also hold the CA's key.
               - secret: { name: {{ quote . }}, items: [{ key: ca.crt, path: client-ca.pem }] }
+              {{- end }}
+              {{- with .Values.clientCRLSecret }}
+              - secret: { name: {{ quote . }}, items: [{ key: ca.crl, path: client-ca.crl }] }
               {{- end }}
               {{- if .Values.archive.url }}
               - secret: { name: {{ required "archive.url needs archive.keySecret" .Values.archive.keySecret }} }

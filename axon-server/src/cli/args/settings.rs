@@ -6,7 +6,7 @@ use super::{ArgsError, access, missing};
 use crate::auth::credentials::{Credentials, canonical_host};
 use crate::auth::invitation::{Invitation, VALID_FOR_MAX};
 use crate::cli::watched_file::WatchedFile;
-use crate::net::tls::{Certificates, Tls, TlsVersion};
+use crate::net::tls::{Certificates, ClientCa, Tls, TlsVersion};
 use crate::service::Options;
 use crate::wire::{Advertise, HostPort};
 use axon_core::archive::Archive;
@@ -62,6 +62,7 @@ pub(crate) struct Files {
     pub(crate) certificate: Option<WatchedFile>,
     pub(crate) key: Option<WatchedFile>,
     pub(crate) client_ca: Option<WatchedFile>,
+    pub(crate) client_crl: Option<WatchedFile>,
 }
 
 impl Files {
@@ -74,13 +75,14 @@ impl Files {
             certificate: watched(&values.tls_cert),
             key: watched(&values.tls_key),
             client_ca: watched(&values.tls_client_ca),
+            client_crl: watched(&values.tls_client_crl),
         }
     }
 
     /// Makes every file count as changed at its next check.
     pub(crate) fn mark_changed(&mut self) {
-        let Self { secret, token, launcher_token, certificate, key, client_ca } = self;
-        let files = [secret, token, launcher_token, certificate, key, client_ca];
+        let Self { secret, token, launcher_token, certificate, key, client_ca, client_crl } = self;
+        let files = [secret, token, launcher_token, certificate, key, client_ca, client_crl];
         files.into_iter().flatten().for_each(WatchedFile::mark_changed);
     }
 }
@@ -127,8 +129,10 @@ impl PeerIdentity {
 
 /// Rejects settings that would silently have no effect without a CA for client certificates.
 fn check_client_ca(values: &Values) -> Result<(), String> {
-    if values.tls_client_ca.is_none() && values.given.contains("tls-client-auth") {
-        return Err("--tls-client-auth needs --tls-client-ca".into());
+    for flag in ["tls-client-auth", "tls-client-crl"] {
+        if values.tls_client_ca.is_none() && values.given.contains(flag) {
+            return Err(format!("--{flag} needs --tls-client-ca"));
+        }
     }
     Ok(())
 }
@@ -318,8 +322,11 @@ impl Settings {
         Ok(())
     }
 
-    fn client_ca(&self) -> Option<&Path> {
-        self.files.client_ca.as_ref().map(WatchedFile::path)
+    fn client_ca(&self) -> Option<ClientCa<'_>> {
+        Some(ClientCa {
+            bundle: self.files.client_ca.as_ref()?.path(),
+            revocation_lists: self.files.client_crl.as_ref().map(WatchedFile::path),
+        })
     }
 
     /// Makes an invitation through the member with these options.

@@ -134,6 +134,9 @@ settings! {
         /// Whether --tls-client-ca makes certificates `required` or `optional`.
         /// They are required by default. With `optional`, a token or a password is enough.
         "tls-client-auth": dependent_choice("MODE") => options.client_auth;
+        /// Certificate revocation lists for --tls-client-ca, in PEM or DER.
+        /// Reloaded on change, which closes the connections of revoked certificates.
+        "tls-client-crl": path("FILE") => tls_client_crl, never_empty();
         /// Oldest version of TLS that clients may use: `1.3` or `1.2`. Peers always use 1.3.
         "tls-version-min": choice("VERSION") => tls_version_min;
         /// Networks whose clients are served without TLS, such as `10.0.0.0/8`.

@@ -18,10 +18,12 @@
 
 mod authority;
 mod client;
+mod client_ca;
 
 pub use authority::Authority;
 pub(crate) use authority::PublicKey;
 pub use client::{client_config, trusting};
+pub use client_ca::ClientCa;
 
 use super::Throttle;
 use crate::wire::Base64;
@@ -32,7 +34,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
-use rustls::{AlertDescription, CertificateError, RootCertStore, ServerConfig, version};
+use rustls::{AlertDescription, CertificateError, ServerConfig, version};
 use std::fmt;
 use std::future::pending;
 use std::io;
@@ -125,14 +127,14 @@ struct Loaded {
 }
 
 impl Tls {
-    /// Loads `certificates`. With `client_ca`, clients may authenticate with certificates of the
-    /// authorities in that file.
+    /// Loads `certificates`. With `client_ca`, clients may authenticate with certificates of its
+    /// authorities.
     ///
     /// # Errors
     /// One line, if a file cannot be used.
     pub fn new(
         certificates: &Certificates,
-        client_ca: Option<&Path>,
+        client_ca: Option<ClientCa<'_>>,
         version_min: TlsVersion,
     ) -> Result<Self, String> {
         let loaded = Loaded::new(certificates, client_ca, version_min)?;
@@ -156,7 +158,11 @@ impl Tls {
     ///
     /// # Errors
     /// One line, if a file cannot be used. Nothing changes then.
-    pub fn set(&self, certificates: &Certificates, client_ca: Option<&Path>) -> Result<(), String> {
+    pub fn set(
+        &self,
+        certificates: &Certificates,
+        client_ca: Option<ClientCa<'_>>,
+    ) -> Result<(), String> {
         let loaded = Loaded::new(certificates, client_ca, self.version_min)?;
         self.current.send_replace(loaded);
         Ok(())
@@ -225,8 +231,8 @@ impl Tls {
         }
     }
 
-    /// Waits until a client's certificate `chain` has expired, or its authority is withdrawn.
-    /// Never completes for an empty chain. Cancel safe.
+    /// Waits until a client's certificate `chain` has expired or is revoked, or its authority is
+    /// withdrawn. Never completes for an empty chain. Cancel safe.
     pub(crate) async fn until_distrusted(&self, chain: &[CertificateDer<'_>]) {
         let Some((certificate, intermediates)) = chain.split_first() else {
             return pending().await;
@@ -286,10 +292,13 @@ impl fmt::Debug for Tls {
 impl Loaded {
     fn new(
         certificates: &Certificates,
-        client_ca: Option<&Path>,
+        client_ca: Option<ClientCa<'_>>,
         version_min: TlsVersion,
     ) -> Result<Self, String> {
-        let verifier = client_verifier(client_ca)?;
+        let verifier = match client_ca {
+            Some(client_ca) => client_ca.verifier()?,
+            None => WebPkiClientVerifier::no_client_auth(),
+        };
         let resolver = Resolver::new(certificates)?;
 
         let versions: &[_] = match version_min {
@@ -313,25 +322,6 @@ impl Loaded {
         };
         Ok(Self { config, verifier, resolver, secret })
     }
-}
-
-/// Returns a verifier that accepts the certificates of the authorities in the file `client_ca`, and
-/// clients without a certificate.
-fn client_verifier(client_ca: Option<&Path>) -> Result<Arc<dyn ClientCertVerifier>, String> {
-    let Some(file) = client_ca else { return Ok(WebPkiClientVerifier::no_client_auth()) };
-
-    let roots = Arc::new(read_roots(file)?);
-    let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider());
-    verifier.allow_unauthenticated().build().map_err(|error| unusable(file, error))
-}
-
-/// Reads a CA bundle.
-fn read_roots(file: &Path) -> Result<RootCertStore, String> {
-    let mut roots = RootCertStore::empty();
-    for root in read_certificates(file)? {
-        roots.add(root).map_err(|error| unusable(file, error))?;
-    }
-    Ok(roots)
 }
 
 /// Reads a certificate chain and its private key.

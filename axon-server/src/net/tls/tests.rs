@@ -3,8 +3,8 @@
 use super::*;
 use axon_core::config::Secret;
 use rcgen::{CertificateParams, DnType, KeyPair};
-use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, RootCertStore};
 use std::fs;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
@@ -97,7 +97,8 @@ async fn an_operator_can_give_certificates_and_have_clients_show_theirs() {
         key: path("key"),
         secret: Some(secret.clone()),
     };
-    let tls = Tls::new(&files, Some(&path("ca")), TlsVersion::V1_3).unwrap();
+    let client_ca = ClientCa { bundle: &path("ca"), revocation_lists: None };
+    let tls = Tls::new(&files, Some(client_ca), TlsVersion::V1_3).unwrap();
 
     let client = |shown: bool| {
         let mut roots = RootCertStore::empty();
