@@ -45,7 +45,7 @@ pub(crate) const MISSING: &str = "a token is required: send `Authorization: Bear
 /// Why a request without a certificate is refused, whatever other credentials it has.
 pub(crate) const NO_CERTIFICATE: &str = "a client certificate is required (--tls-client-ca)";
 const INVALID_TOKEN: &str = "the token is invalid or expired";
-const UNKNOWN_USER: &str = "no user matches the client certificate's common name";
+const UNKNOWN_USER: &str = "the client certificate must have one common name, which names a user";
 
 /// Returns the time in Unix seconds.
 pub(crate) fn unix_seconds() -> u64 {

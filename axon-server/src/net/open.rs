@@ -99,7 +99,7 @@ async fn negotiate(stream: TcpStream, tls: Option<&Tls>, plaintext: &[IpNet]) ->
 pub(super) fn encryption(socket: &Socket) -> Option<Encrypted> {
     let Either::Right(_) = socket else { return None };
 
-    // A certificate without a common name is valid. It gets the empty name, which no user has.
+    // A certificate without exactly one common name gets the empty name, which no user has.
     let leaf = client_chain(socket).first();
     Some(Encrypted { client: leaf.map(|leaf| common_name(leaf).unwrap_or_default()) })
 }

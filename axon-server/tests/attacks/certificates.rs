@@ -292,3 +292,15 @@ async fn a_revoked_certificate_is_refused_without_a_restart() {
         assert_eq!(valid.status(&site, "GET /v1/me", &[]).await, 200);
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_certificate_with_two_common_names_identifies_nobody() {
+    let authority = Authority::new();
+    let mut site = Site::start(&[]).await;
+    authority.restart(&mut site, &[]);
+
+    // Under its usual name, the second one would replace the first.
+    let mut params = named("root");
+    params.distinguished_name.push(DnType::CustomDnType(vec![2, 5, 4, 3]), "reader");
+    assert_eq!(authority.client(Some(params)).status(&site, "GET /v1/me", &[]).await, 401);
+}

@@ -425,6 +425,9 @@ fn provider() -> Arc<CryptoProvider> {
 }
 
 /// Returns the common name of the subject of a client's certificate, which was verified.
+///
+/// Returns `None` if there are several: programs disagree on which one counts, so the CA may have
+/// checked another one.
 pub(crate) fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     /// The object identifier 2.5.4.3.
     const COMMON_NAME: &[u8] = &[0x55, 4, 3];
@@ -432,16 +435,20 @@ pub(crate) fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     let certificate = webpki::EndEntityCert::try_from(certificate).ok()?;
     let mut subject = certificate.subject();
 
-    // Each part of the subject is a SET { SEQUENCE { identifier, text } }.
+    // Each part of the subject is a SET of one or more SEQUENCE { identifier, text }.
+    let mut names = Vec::new();
     while !subject.is_empty() {
         let mut set = take_der_value(&mut subject)?;
-        let mut attribute = take_der_value(&mut set)?;
-        if take_der_value(&mut attribute)? == COMMON_NAME {
-            let text = take_der_value(&mut attribute)?;
-            return String::from_utf8(text.to_vec()).ok();
+        while !set.is_empty() {
+            let mut attribute = take_der_value(&mut set)?;
+            if take_der_value(&mut attribute)? == COMMON_NAME {
+                names.push(take_der_value(&mut attribute)?);
+            }
         }
     }
-    None
+
+    let [name] = names[..] else { return None };
+    String::from_utf8(name.to_vec()).ok()
 }
 
 /// Removes the first DER value from `bytes`, and returns its content without the tag and length.
