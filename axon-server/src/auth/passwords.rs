@@ -9,6 +9,7 @@
 //!   share one turn, and so do all unknown ones. So guessing does not keep users from signing in.
 //! * After a wrong password, the next attempt of that address for that user waits
 //!   [`FAILURE_PAUSE`].
+//! * The empty password matches no hash. etcd allows it, for users who have a certificate.
 //! * An unknown user takes as long as a wrong password of a user with an argon2id hash.
 
 use crate::net::{Turns, network};
@@ -189,8 +190,13 @@ pub(crate) fn is_imported(hash: &str) -> bool {
 
 /// Reports whether `password` matches `hash`. Nothing matches a hash that cannot be parsed.
 fn verify(password: &[u8], hash: &str) -> bool {
+    if password.is_empty() {
+        return false;
+    }
+
     if is_imported(hash) {
-        return bcrypt::verify(password, hash).unwrap_or(false);
+        // bcrypt repeats a password with a NUL after it, so NULs match the empty password's hash.
+        return bcrypt::verify(password, hash).unwrap_or(false) && password[0] != 0;
     }
     Argon2::default().verify_password(password, hash).is_ok()
 }
@@ -216,6 +222,16 @@ mod tests {
         let known =
             "$argon2id$v=19$m=256,t=2,p=1$c29tZXNhbHQ$nf65EOgLrQMR/uIPnA4rEsF5h7TKyQwu9U1bMCHGi/4";
         assert!(verify(b"password", known));
+    }
+
+    #[test]
+    fn nothing_matches_the_hash_of_an_empty_password() {
+        let imported = bcrypt::hash_with_salt("", 4, [7; 16]).unwrap().to_string();
+        for password in [String::new(), "\0".into(), "\0".repeat(72) + "ignored"] {
+            assert!(bcrypt::verify(&password, &imported).unwrap(), "{password:?}");
+            assert!(!verify(password.as_bytes(), &imported), "{password:?}");
+        }
+        assert!(!verify(b"", &hash(b"")));
     }
 
     #[tokio::test(start_paused = true)]
