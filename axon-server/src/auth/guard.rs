@@ -8,14 +8,18 @@
 //!   rejected, and so is one without `Origin` for which `Sec-Fetch-Site` reports another site. A
 //!   link may still be followed, because the other page cannot read where it leads.
 //! * The page can point its own host name to the node's address (DNS rebinding), and thereby become
-//!   the same origin. So without a token, `Host` must be an address, `localhost` or one of the
-//!   node's public hosts; and if only this machine can connect, the address must be a loopback one.
-//!   With a token any name is accepted, such as a proxy's: the page does not know the token.
+//!   the same origin. So if a request needs no credentials, `Host` must be an address, `localhost`
+//!   or one of the node's public hosts; and if only this machine can connect, the address must be a
+//!   loopback one. If it needs a token or a password, which the page does not know, any name is
+//!   accepted, such as a proxy's.
+//! * The page can use the browser's client certificate, which is sent without its help. So `Host`
+//!   is checked in the same way if a browser presents one, and the page must have come over HTTPS.
 //! * The page can display what it receives. Values are arbitrary bytes, so every response forbids
 //!   the browser to treat it as a page or a script.
 //!
 //! Programs other than browsers send neither header. Accepting a request allocates nothing.
 
+use crate::net::Encrypted;
 use crate::wire::problem::{Code, Problem};
 use axon_core::access::TokenDigest;
 use axum::http::header::{
@@ -141,12 +145,21 @@ pub enum Hosts {
 
 impl Hosts {
     /// Returns the rule of a node. It is `local` if only this machine can connect.
-    pub(crate) fn of_node(has_token: bool, local: bool, public_hosts: Vec<String>) -> Self {
-        match (has_token, local) {
-            (true, _) => Self::Any,
-            (false, true) => Self::Loopback(public_hosts),
-            (false, false) => Self::Addresses(public_hosts),
-        }
+    pub(crate) fn of_node(local: bool, public_hosts: Vec<String>) -> Self {
+        if local { Self::Loopback(public_hosts) } else { Self::Addresses(public_hosts) }
+    }
+
+    /// Returns the rule for `request`: this one if a page could send it without knowing a secret.
+    /// It `is_anonymous` if the node serves it without a token or a user.
+    pub(crate) fn for_request<B>(&self, request: &Request<B>, is_anonymous: bool) -> &Self {
+        let is_exposed = if has_certificate(request) {
+            // Over HTTPS, browsers send `Sec-Fetch-Site` with every request.
+            let headers = request.headers();
+            headers.contains_key(ORIGIN) || headers.contains_key("sec-fetch-site")
+        } else {
+            is_anonymous
+        };
+        if is_exposed { self } else { &Self::Any }
     }
 
     /// Rejects `request` if a page of another site may have sent it.
@@ -187,8 +200,8 @@ impl Hosts {
             "the `Host` header does not name this machine: use localhost, or give the node this \
              name with --public-hosts"
         } else {
-            "without a token, the `Host` header must be an IP address, localhost, or a host of \
-             --advertise or --public-hosts"
+            "the `Host` header must be an IP address, localhost, or a host of --advertise or \
+             --public-hosts"
         };
         Problem::new(Code::Forbidden, message)
     }
@@ -213,11 +226,21 @@ fn host_of<B>(request: &Request<B>) -> Result<Option<&[u8]>, Problem> {
     })
 }
 
+/// Reports whether the client of `request` has presented a certificate.
+fn has_certificate<B>(request: &Request<B>) -> bool {
+    request.extensions().get::<Encrypted>().is_some_and(|encrypted| encrypted.client.is_some())
+}
+
 /// Reports whether a browser says that a page of another origin than `host` has sent `request`.
 fn is_cross_site<B>(request: &Request<B>, host: Option<&[u8]>) -> bool {
     let headers = request.headers();
     if let Some(origin) = headers.get(ORIGIN).map(HeaderValue::as_bytes) {
-        // The scheme is not compared, because a proxy in front may add TLS.
+        // Anybody on the network can forge a page without TLS, even one of this host.
+        if has_certificate(request) && !origin.starts_with(b"https://") {
+            return true;
+        }
+
+        // Otherwise the scheme is not compared, because a proxy in front may add TLS.
         let origin = origin.strip_prefix(b"http://").or(origin.strip_prefix(b"https://"));
         let (Some(origin), Some(host)) = (origin, host) else { return true };
         return !origin.eq_ignore_ascii_case(host);
@@ -271,7 +294,8 @@ mod tests {
     const TOKEN: &str = "0123456789abcdef";
 
     fn guard(token: bool, local: bool) -> Hosts {
-        Hosts::of_node(token, local, vec!["node1.example".into()])
+        let hosts = Hosts::of_node(local, vec!["node1.example".into()]);
+        hosts.for_request(&Request::new(()), !token).clone()
     }
 
     fn ask(guard: &Hosts, method: &str, path: &str, headers: &[(&str, &str)]) -> u16 {

@@ -48,7 +48,7 @@ pub(crate) struct Failed(pub(crate) StatusCode);
 /// Answers the requests of one server.
 pub(crate) struct Service {
     pub(crate) node: Arc<Node>,
-    hosts: Hosts,
+    hosts: Arc<Hosts>,
     served_by: HeaderValue,
     ids: RequestIds,
 }
@@ -57,8 +57,7 @@ impl Service {
     /// Creates the service of `node`. `is_loopback` says whether only this machine can connect.
     pub(crate) fn new(node: Arc<Node>, is_loopback: bool) -> Self {
         let options = &node.options;
-        let has_token = options.token.is_some();
-        let hosts = Hosts::of_node(has_token, is_loopback, options.public_hosts.clone());
+        let hosts = Arc::new(Hosts::of_node(is_loopback, options.public_hosts.clone()));
         let served_by = HeaderValue::from_str(&options.name)
             .unwrap_or_else(|_| HeaderValue::from_static("unnamed"));
 
@@ -110,16 +109,15 @@ impl Service {
             begun: Instant::now(),
             id,
             served_by: may_be_browser.then(|| self.served_by.clone()),
+            hosts: may_be_browser.then(|| self.hosts.clone()),
             answered: None,
         };
 
         let call = &exchange.call;
         let checked = if lacks_certificate && call.route.needs_certificate {
             Err(unauthorized(NO_CERTIFICATE))
-        } else if may_be_browser {
-            self.hosts.check(&request)
         } else {
-            Ok(())
+            exchange.check_site(&request)
         };
         let admitted = match checked {
             Ok(()) => admit(call, &request),
@@ -210,6 +208,8 @@ struct Exchange {
     id: Option<HeaderValue>,
     /// `None` for gRPC, whose messages name the member, and whose responses no browser reads.
     served_by: Option<HeaderValue>,
+    /// `None` if the request cannot come from a browser.
+    hosts: Option<Arc<Hosts>>,
     /// `None` until the head of the response is ready.
     answered: Option<Answered>,
 }
@@ -230,6 +230,13 @@ impl Answered {
 }
 
 impl Exchange {
+    /// Rejects `request` if a page of another site may have sent it.
+    fn check_site(&self, request: &Request<RequestBody>) -> Result<(), Problem> {
+        let Some(hosts) = &self.hosts else { return Ok(()) };
+        let is_anonymous = matches!(*self.call.caller, Caller::Anonymous);
+        hosts.for_request(request, is_anonymous).check(request)
+    }
+
     /// Serves `request`, and turns an error or a panic into a response.
     async fn run(mut self, request: Request<RequestBody>, trace: Option<Trace>) -> Response<Body> {
         let served = {
@@ -269,6 +276,8 @@ impl Exchange {
         if route.access != Access::Public {
             if self.call.caller.is_stranger() {
                 self.call = Box::pin(identify_again(&self.call, &request)).await?;
+                // The cluster may turn out to have no users.
+                self.check_site(&request).map_err(|problem| self.call.audit_refusal(problem))?;
             } else {
                 self.call.catch_up_access(route.class).await?;
             }

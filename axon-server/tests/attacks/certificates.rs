@@ -304,3 +304,30 @@ async fn a_certificate_with_two_common_names_identifies_nobody() {
     params.distinguished_name.push(DnType::CustomDnType(vec![2, 5, 4, 3]), "reader");
     assert_eq!(authority.client(Some(params)).status(&site, "GET /v1/me", &[]).await, 401);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_page_of_another_site_cannot_use_the_certificate_of_a_browser() {
+    let authority = Authority::new();
+    let client = authority.client(Some(named("root")));
+    let mut site = Site::start(&[]).await;
+    site.ok("root", "PUT", "/v1/kv/a", &json!(1)).await;
+    authority.restart(&mut site, &["--public-hosts=axon.example"]);
+
+    let cases = [
+        ("PUT", "evil.example", ("origin", "https://evil.example"), 403),
+        ("GET", "evil.example", ("sec-fetch-site", "same-origin"), 403),
+        ("PUT", "axon.example", ("origin", "http://axon.example"), 403),
+        ("PUT", "axon.example", ("origin", "https://evil.example"), 403),
+        ("PUT", "axon.example", ("origin", "https://axon.example"), 200),
+        ("PUT", "balancer.example", ("user-agent", "Patroni"), 200),
+    ];
+    for users in ["enable", "disable"] {
+        assert_eq!(client.send(&site, &format!("POST /v3/auth/{users}"), &[], "{}").await.0, 200);
+
+        for (method, host, header, expected) in cases {
+            let line = format!("{method} /v1/kv/a");
+            let status = client.status(&site, &line, &[("host", host), header]).await;
+            assert_eq!(status, expected, "{users}: {method} at {host} with {header:?}");
+        }
+    }
+}

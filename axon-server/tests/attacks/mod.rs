@@ -6,6 +6,7 @@ mod crowds;
 mod dashboard;
 mod leaks;
 mod neighbours;
+mod proxies;
 mod records;
 mod sizes;
 mod table;
