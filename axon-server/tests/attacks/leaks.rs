@@ -132,3 +132,12 @@ async fn the_token_of_a_node_neither_forges_an_actor_nor_acts_as_the_launcher() 
 
     site.call("owner", "POST", "/api/v1/reports/n1", "{}").await.assert_problem(403, "forbidden");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_monitors_see_the_checks_of_readiness() {
+    let site = Site::start(&[]).await;
+    for (user, sees_leader) in [("", false), ("reader", false), ("root", true)] {
+        let health = site.ok(user, "GET", "/readyz?verbose", &Value::Null).await;
+        assert_eq!(health.to_string().contains("leader"), sees_leader, "{user}: {health}");
+    }
+}

@@ -9,6 +9,7 @@ use crate::wire::counters::Counters;
 use crate::wire::problem::{Code, Problem};
 use crate::wire::usage::Usage;
 use crate::wire::{self, Check, EtcdHealth, Health, Version};
+use axon_core::access::Permission;
 use axum::body::Body;
 use std::sync::Arc;
 
@@ -31,7 +32,7 @@ pub(crate) async fn livez(_: Arc<Call>, _: Request) -> Answer {
 /// Reports whether this node can serve linearizable reads.
 #[utoipa::path(
     get, path = "/readyz", tag = "process",
-    params(("verbose" = Option<String>, Query, description = "If present, the response lists all checks.")),
+    params(("verbose" = Option<String>, Query, description = "If present, the response lists all checks. Ignored without the permission `monitor`.")),
     responses((status = 200, description = "The node is ready.", body = wire::Health), ReadyProblems),
 )]
 pub(crate) async fn readyz(call: Arc<Call>, request: Request) -> Answer {
@@ -39,7 +40,11 @@ pub(crate) async fn readyz(call: Arc<Call>, request: Request) -> Answer {
 
     let mut pairs = request.uri().query().unwrap_or_default().split('&');
     let is_verbose = pairs.any(|pair| pair.split('=').next() == Some("verbose"));
-    let checks = if is_verbose { checks(&call) } else { Vec::new() };
+
+    // The checks tell what `/v1/status` does. A probe that asks for them still gets its status.
+    let shows_checks =
+        is_verbose && call.caller.check(&call.cluster, &[Permission::Monitor]).is_ok();
+    let checks = if shows_checks { checks(&call) } else { Vec::new() };
 
     match readiness {
         Ok(()) => Ok(json(&Health { status: "ok", checks })),
