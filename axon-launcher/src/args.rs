@@ -83,6 +83,17 @@ pub struct Args {
     )]
     pub public_hosts: Vec<String>,
 
+    /// Addresses or networks of HTTP proxies that append their client to `X-Forwarded-For`. Sign-in
+    /// limits and logs then use the client's address.
+    #[arg(
+        long,
+        env = "AXON_LAUNCHER_TRUSTED_PROXIES",
+        value_name = "NETWORK,...",
+        value_delimiter = ',',
+        value_parser = axon_server::net::parse_network
+    )]
+    pub trusted_proxies: Vec<axon_server::net::IpNet>,
+
     /// File with the access token for the dashboard, the control API and the nodes: 16 to 1024
     /// printable ASCII characters, mode 0600. Alternatively, set `AXON_LAUNCHER_TOKEN`.
     #[arg(long, env = "AXON_LAUNCHER_TOKEN_FILE", value_name = "FILE")]

@@ -88,8 +88,9 @@ pub async fn run(args: Args) -> Result<ExitCode, StartError> {
 
     let launcher =
         Launcher::open(data, server, args.base_port, args.nodes, &access, args.public_hosts)?;
-    let serving =
-        tokio::spawn(serve::serve(listener, api::router(&launcher, ui), launcher.tls.clone()));
+    let router = api::router(&launcher, ui);
+    let proxies = args.trusted_proxies.into();
+    let serving = tokio::spawn(serve::serve(listener, router, launcher.tls.clone(), proxies));
 
     let reason = run_until_signal(&launcher, &mut signals, address, begun).await?;
     let code = shut_down(&launcher, &mut signals, reason).await;

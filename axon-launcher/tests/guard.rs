@@ -301,3 +301,14 @@ async fn every_route_of_the_launcher_is_for_operators_and_monitors_only_look() {
     }
     assert_eq!(launcher.stop().await.code(), Some(0));
 }
+
+#[tokio::test]
+async fn the_nodes_learn_the_client_of_a_trusted_proxy() {
+    let mut site = Site::of(1);
+    site.environment.push(("AXON_LAUNCHER_TRUSTED_PROXIES", "127.0.0.1"));
+    let launcher = site.launch().await;
+
+    ask(launcher.port(), "GET /v1/kv/a", &["x-forwarded-for: 192.0.2.1"], "");
+    let usage = ask(launcher.port(), "GET /v1/usage", &[], "");
+    assert!(usage.text().contains("192.0.2.1"), "{}", usage.text());
+}

@@ -228,7 +228,7 @@ impl Guard {
 
         let client = match user {
             Some(name) => net::Client::User(name.into()),
-            None => net::Client::at(connection.address()),
+            None => net::Client::at(client_address(&request).unwrap_or(connection.address())),
         };
         if let Err(problem) = connection.admit(&client) {
             return problem.into_response();
@@ -276,9 +276,13 @@ fn needed_rights(method: &Method, path: &str) -> Option<Rights> {
     Some(if is_monitoring && method.is_safe() { Rights::Monitor } else { Rights::Operator })
 }
 
+/// The address of the client, even behind a trusted proxy. An extension of each request.
+#[derive(Debug, Clone, Copy)]
+pub struct ClientAddress(pub IpAddr);
+
 /// Returns the address that a request comes from.
 pub fn client_address(request: &Request) -> Option<IpAddr> {
-    request.extensions().get().map(Connection::address)
+    request.extensions().get().map(|ClientAddress(address)| *address)
 }
 
 /// Serves or rejects a request, and adds the security headers to the response.

@@ -4,8 +4,9 @@
 //! responses. This module adds a timeout for request bodies, so that a slow client holds neither a
 //! connection nor a node behind the proxy.
 
+use crate::auth::guard::ClientAddress;
 use axon_server::net::tls::Tls;
-use axon_server::net::{self, Arrival, Connection, Connections, RequestBody, Timeouts};
+use axon_server::net::{self, Arrival, Connection, Connections, IpNet, RequestBody, Timeouts};
 use axon_server::wire::problem::{Code, Problem};
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
@@ -29,14 +30,26 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Serves requests at `listener` with `router`. Other machines must use `tls`.
 ///
-/// Each request has its [`Connection`] as an extension. Dropping the future closes every
-/// connection.
-pub async fn serve(listener: TcpListener, router: Router, tls: Arc<Tls>) {
+/// Each request has its [`Connection`] and its [`ClientAddress`] as extensions. Dropping the future
+/// closes every connection.
+pub async fn serve(
+    listener: TcpListener,
+    router: Router,
+    tls: Arc<Tls>,
+    trusted_proxies: Arc<[IpNet]>,
+) {
     // The launcher never drains connections, so this channel stays false.
     let (_sender, draining) = watch::channel(false);
 
     let on_connection = |stream, connection| {
-        serve_connection(stream, connection, router.clone(), tls.clone(), draining.clone())
+        serve_connection(
+            stream,
+            connection,
+            router.clone(),
+            tls.clone(),
+            trusted_proxies.clone(),
+            draining.clone(),
+        )
     };
     Connections::new(CONNECTIONS_MAX, DESCRIPTORS)
         .accept(&listener, &mut JoinSet::new(), on_connection)
@@ -49,6 +62,7 @@ async fn serve_connection(
     connection: Connection,
     router: Router,
     tls: Arc<Tls>,
+    trusted_proxies: Arc<[IpNet]>,
     draining: watch::Receiver<bool>,
 ) {
     // The empty list names the networks that may connect without TLS, apart from this machine.
@@ -58,6 +72,8 @@ async fn serve_connection(
     };
 
     let handle = move |mut request: Request<RequestBody>| {
+        let address = net::client_behind(&trusted_proxies, connection.address(), request.headers());
+        request.extensions_mut().insert(ClientAddress(address));
         request.extensions_mut().insert(connection.clone());
         respond(router.clone(), request)
     };
@@ -100,7 +116,7 @@ mod tests {
         let secret = Secret::new("86a3f7d0c1e95b24").unwrap();
         let tls = Arc::new(Tls::new(&certificates(secret, &[]), None, TlsVersion::V1_3).unwrap());
         let address = listener.local_addr().unwrap();
-        let serving = tokio::spawn(serve(listener, Router::new(), tls));
+        let serving = tokio::spawn(serve(listener, Router::new(), tls, Arc::default()));
 
         let mut stream = TcpStream::connect(address).await.unwrap();
         stream.write_all(bytes).await.unwrap();

@@ -119,7 +119,7 @@ impl Authenticator {
     }
 
     /// Returns the address of the client: the one that the launcher reports if it forwards the
-    /// request, and otherwise `address`, that of the connection.
+    /// request, and otherwise `address`.
     pub(crate) fn address(&self, headers: &HeaderMap, address: IpAddr) -> IpAddr {
         self.forwarded_address(headers).unwrap_or(address)
     }

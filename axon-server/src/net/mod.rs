@@ -24,6 +24,7 @@ mod conn;
 mod drain;
 pub(crate) mod http2;
 mod open;
+mod proxies;
 pub(crate) mod receive;
 pub(crate) mod stream_permits;
 mod throttle;
@@ -37,8 +38,10 @@ pub(crate) use budget::network;
 pub use budget::{Account, Budget, Client, Permit};
 pub use conn::drive;
 pub use drain::RequestBody;
+pub use ipnet::IpNet;
 pub(crate) use open::client_chain;
 pub use open::{Encrypted, Socket, Timeouts, open};
+pub use proxies::{client_behind, parse_network};
 pub(crate) use throttle::Throttle;
 pub(crate) use turns::Turns;
 

@@ -29,7 +29,7 @@ pub(crate) struct Call {
     pub(super) node: Arc<Node>,
     pub(crate) route: &'static Route,
     pub(crate) caller: Arc<Caller>,
-    /// The address of the client, even if the launcher has forwarded the request.
+    /// The address of the client, even if the launcher or a proxy has forwarded the request.
     pub(crate) address: IpAddr,
     /// Whether the request is a gRPC call.
     pub(crate) is_grpc: bool,

@@ -10,7 +10,7 @@ use super::request_id::{REQUEST_ID, RequestIds, chosen_id};
 use super::{Access, Call, Class, Node};
 use crate::auth::caller::{Caller, MISSING, NO_CERTIFICATE};
 use crate::auth::guard::{Hosts, add_security_headers, unauthorized};
-use crate::net::{Connection, Encrypted, RequestBody, map_data};
+use crate::net::{Connection, Encrypted, RequestBody, client_behind, map_data};
 use crate::wire::event_source;
 use crate::wire::problem::{Code, Problem};
 use crate::wire::usage::Load;
@@ -159,8 +159,9 @@ impl Service {
         let route = node.router.find(request.method(), path);
         let media_type = headers.get(CONTENT_TYPE).map_or(&[][..], HeaderValue::as_bytes);
 
+        let address = client_behind(&node.options.trusted_proxies, connection.address(), headers);
         let arrival = Arrival {
-            address: node.authenticator.address(headers, connection.address()),
+            address: node.authenticator.address(headers, address),
             is_grpc: route.api.has_grpc && media_type.starts_with(b"application/grpc"),
             is_encrypted: request.extensions().get::<Encrypted>().is_some(),
             connection: connection.clone(),

@@ -45,6 +45,8 @@ pub struct Options {
     pub client_auth: ClientAuth,
     /// The networks whose clients are served without TLS, like those on this machine. Default none.
     pub plaintext_clients: Vec<IpNet>,
+    /// The HTTP proxies whose `X-Forwarded-For` header has the address of the client. Default none.
+    pub trusted_proxies: Vec<IpNet>,
     /// The shortest new password, in characters. Default 8.
     pub password_length_min: NonZeroUsize,
     /// The host names by which clients reach the node. The `Host` header may name them, besides
@@ -80,6 +82,7 @@ impl Default for Options {
             tls: None,
             client_auth: ClientAuth::default(),
             plaintext_clients: Vec::new(),
+            trusted_proxies: Vec::new(),
             password_length_min: NonZeroUsize::new(8).expect("it is not zero"),
             public_hosts: Vec::new(),
             timeouts: Timeouts::default(),

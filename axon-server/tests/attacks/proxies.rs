@@ -24,3 +24,16 @@ async fn any_host_is_accepted_while_users_are_enforced() {
         assert_eq!(status(user, "/v3/kv/put", json!({"key": "YQ=="})).await, 403);
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wrong_password_counts_against_the_client_of_a_trusted_proxy() {
+    for (proxy, client) in [("127.0.0.1", "192.0.2.1"), ("10.0.0.0/8", "127.0.0.1")] {
+        let site = Site::start(&["--trusted-proxies", proxy]).await;
+        let login = json!({"user": "root", "password": "a guess"}).to_string();
+        let headers = [("x-forwarded-for", "192.0.2.9, 192.0.2.1")];
+
+        let answer = site.node.request_with("POST", "/v1/login", &headers, &login).unwrap();
+        assert_eq!(answer.status, 401);
+        site.node.logged(&format!(r#"user="root" address={client} route="POST /v1/login""#));
+    }
+}

@@ -2,6 +2,7 @@
 //! syntax.
 
 use super::values::LogFormat;
+use crate::net::parse_network;
 use crate::net::tls::TlsVersion;
 use crate::service::ClientAuth;
 use crate::wire::{HostPort, parse_host};
@@ -11,7 +12,6 @@ use clap::{Arg, ArgAction};
 use ipnet::IpNet;
 use std::ffi::OsStr;
 use std::fmt::Display;
-use std::net::IpAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
@@ -75,12 +75,8 @@ pub(super) fn hosts() -> Syntax<Vec<String>> {
 
 /// Comma-separated networks or single addresses. The flag may be repeated.
 pub(super) fn networks() -> Syntax<Vec<IpNet>> {
-    fn network(text: &str) -> Result<IpNet, String> {
-        let parsed = text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
-        parsed.map_err(|_| format!("{text:?} is not a network: use for example 10.0.0.0/8"))
-    }
-
-    let parse = |text: &OsStr| text.to_string_lossy().split_terminator(',').map(network).collect();
+    let parse =
+        |text: &OsStr| text.to_string_lossy().split_terminator(',').map(parse_network).collect();
     Syntax { arg: takes("NETWORK,...").action(ArgAction::Append), parse, show: |_| None }
 }
 

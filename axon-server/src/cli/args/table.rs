@@ -143,6 +143,10 @@ settings! {
         /// Their tokens, passwords and data cross the network unencrypted. They still need
         /// credentials, but no certificate.
         "plaintext-clients": networks() => options.plaintext_clients;
+        /// Addresses or networks of HTTP proxies that append their client to `X-Forwarded-For`.
+        /// Sign-in limits, budgets and logs then use the client's address. Do not list a TCP load
+        /// balancer: its clients could forge the header.
+        "trusted-proxies": networks() => options.trusted_proxies;
         /// Minimum length of a new password, in characters.
         "password-length-min": text("N") => options.password_length_min;
         /// Serve other machines without --token-file.
