@@ -31,6 +31,7 @@
 //! | `history` | the files that keep these across restarts |
 //! | `webhook` | the formats of alerts, and their delivery |
 //! | [`ring`] | the stream that the pages follow |
+//! | `readers` | how many streams each user may open |
 //! | `monitor` | runs all of these |
 //! | [`ui`] | the files of the pages |
 
@@ -43,6 +44,7 @@ mod incidents;
 mod metrics;
 mod monitor;
 pub mod plan;
+mod readers;
 pub mod report;
 pub mod ring;
 pub mod ui;
@@ -50,3 +52,4 @@ mod webhook;
 pub mod wire;
 
 pub use monitor::{Delivery, Monitor, Overview, Source};
+pub use readers::ReaderPermit;

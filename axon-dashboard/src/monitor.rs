@@ -21,6 +21,7 @@ use crate::incidents::{Incidents, conditions};
 use crate::metrics::history::MetricsHistory;
 use crate::metrics::work::{Sample, Samples, work};
 use crate::plan::{ClusterPhase, ClusterState};
+use crate::readers::{ReaderPermit, Readers};
 use crate::report::{self, Query, Replica, Report};
 use crate::ring::{EVENTS_MAX, Ring};
 use crate::wire::{
@@ -37,11 +38,8 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
-
-/// The maximum number of readers of the stream.
-const READERS_MAX: u32 = 64;
 
 /// Milliseconds between polls while the stream has readers, and while it has none.
 const POLL_EVERY: u64 = 250;
@@ -124,7 +122,7 @@ pub struct Monitor {
     pub events: Arc<EventLog>,
     source: Box<dyn Source>,
     started: Instant,
-    readers: Arc<Semaphore>,
+    readers: Readers,
     /// Signals a new reader.
     watched: Notify,
     memory: Mutex<Memory>,
@@ -246,7 +244,7 @@ impl Monitor {
             events,
             source: Box::new(source),
             started: Instant::now(),
-            readers: Arc::new(Semaphore::new(READERS_MAX as usize)),
+            readers: Readers::default(),
             watched: Notify::new(),
             memory: Mutex::default(),
             history: Arc::new(history.into()),
@@ -264,7 +262,7 @@ impl Monitor {
     }
 
     fn is_watched(&self) -> bool {
-        self.readers.available_permits() < READERS_MAX as usize
+        !self.readers.is_empty()
     }
 
     /// Updates the stream while it has readers. The launcher's processes and operations also change
@@ -658,9 +656,9 @@ impl Monitor {
         self.metrics.lock().page(now(), since, until)
     }
 
-    /// Admits a reader of the stream, until the permit is dropped; `None` if there are too many.
-    pub fn admit_reader(&self) -> Option<OwnedSemaphorePermit> {
-        let permit = self.readers.clone().try_acquire_owned().ok()?;
+    /// Admits a reader of the stream, until the permit is dropped; `None` if `user` has too many.
+    pub fn admit_reader(&self, user: String) -> Option<ReaderPermit> {
+        let permit = self.readers.admit(user)?;
         self.watched.notify_one();
         Some(permit)
     }
@@ -680,7 +678,7 @@ impl Monitor {
         self.ring.close("the server is stopping", RECONNECT_AFTER);
 
         // A reader returns its permit when its stream ends.
-        let readers_gone = self.readers.acquire_many(READERS_MAX);
+        let readers_gone = self.readers.until_empty();
         timeout(CLOSE_TIMEOUT, join(readers_gone, self.save_final_history())).await.ok();
     }
 

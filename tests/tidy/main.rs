@@ -19,7 +19,7 @@ const LAYERS: [(&str, &str); 5] = [
     ),
     (
         "axon-dashboard",
-        "wire files availability report events health plan metrics incidents history webhook ring monitor ui",
+        "wire files availability report events health plan metrics incidents history webhook ring readers monitor ui",
     ),
     ("axon-server", "wire net auth service api etcd_snapshot embed cli"),
     ("axon-cli", "failure values interrupt terminal context connection commands help"),

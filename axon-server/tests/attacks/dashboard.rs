@@ -1,6 +1,7 @@
 //! The dashboard's routes on real nodes, without a launcher.
 
 use super::Site;
+use axon_testkit::harness::http::Client;
 use axon_testkit::harness::running::Running;
 use axon_testkit::until;
 use axum::routing::post;
@@ -100,4 +101,25 @@ async fn a_node_without_the_dashboard_serves_and_stores_nothing_of_it() {
         site.call("root", "GET", path, "").await.assert_problem(404, "not_found");
     }
     assert!(!site.root.path().join("n1/dashboard").exists());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_monitor_cannot_take_all_streams() {
+    let mut site = Site::start(&[]).await;
+    site.add_user("monitor", &json!([{"allow": "monitor"}])).await;
+    let open = async |user: &str| {
+        let client = Client::to(site.node.api);
+        let (head, stream) = client.open("/api/v1/stream", &site.headers(user)).await;
+        (head.status == 200).then_some(stream)
+    };
+
+    let mut streams = Vec::new();
+    for _ in 0..64 {
+        streams.push(open("monitor").await.unwrap());
+    }
+    assert!(open("monitor").await.is_none());
+    assert!(open("root").await.is_some(), "another user is locked out");
+
+    streams.clear();
+    until("closed streams are free again", async || open("monitor").await).await;
 }

@@ -8,6 +8,7 @@
 //! one, it gets another snapshot. The response ends after `bye`.
 
 use super::handlers::SharedMonitor;
+use super::request::Actor;
 use super::sse;
 use crate::wire::problem::Problem;
 use axon_dashboard::Monitor;
@@ -21,10 +22,11 @@ use std::sync::Arc;
 
 pub(crate) async fn follow(
     Extension(monitor): SharedMonitor,
+    Actor(user): Actor,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let permit = monitor
-        .admit_reader()
+        .admit_reader(user)
         .ok_or_else(|| Problem::overloaded("too many streams; close one first"))?;
 
     // Before the monitor's first update there is no snapshot, and the stream would end at once.
