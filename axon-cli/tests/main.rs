@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod archive;
+mod certificates;
 mod cluster;
 mod commands;
 mod help;

@@ -70,7 +70,7 @@ impl ClusterView {
         let answers = join_all(members.iter().map(ask_member)).await;
 
         let most_recent = answers.iter().flatten().max_by_key(|node| node.status.recency());
-        let NodeStatus { status, health } = most_recent.cloned().unwrap_or(first);
+        let NodeStatus { status, health, .. } = most_recent.cloned().unwrap_or(first);
 
         let members = members
             .into_iter()

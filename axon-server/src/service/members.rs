@@ -58,6 +58,7 @@ impl Node {
             Question::Status => wire::encode(&wire::NodeStatus {
                 status: cluster.status()?,
                 health: cluster.health()?,
+                client_certificates: self.options.client_certificates(),
             }),
             Question::Members => {
                 wire::encode(&wire::Members::new(cluster.members()?, cluster.seen()?))

@@ -3,6 +3,7 @@
 use crate::auth::guard::{Token, random_digits};
 use crate::net::Timeouts;
 use crate::net::tls::Tls;
+use crate::wire::ClientCertificates;
 use ipnet::IpNet;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
@@ -101,6 +102,16 @@ impl Options {
     pub(crate) fn requires_certificate(&self) -> bool {
         let has_client_ca = self.tls.as_ref().is_some_and(|tls| tls.has_client_ca());
         has_client_ca && self.client_auth == ClientAuth::Required
+    }
+
+    /// Describes how client certificates are checked; `None` if clients are not asked for one.
+    pub(crate) fn client_certificates(&self) -> Option<ClientCertificates> {
+        let tls = self.tls.as_ref().filter(|tls| tls.has_client_ca())?;
+        Some(ClientCertificates {
+            required: self.requires_certificate(),
+            revocation_list: tls.has_revocation_list(),
+            plaintext_clients: self.plaintext_clients.iter().map(IpNet::to_string).collect(),
+        })
     }
 
     /// Keeps a node without a token from serving everybody, unless it is

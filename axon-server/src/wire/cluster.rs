@@ -38,6 +38,21 @@ pub struct NodeStatus {
     pub status: status::Status,
     /// The health of the cluster, as this node sees it.
     pub health: status::Health,
+    /// How the node checks client certificates. Absent without `--tls-client-ca`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub client_certificates: Option<ClientCertificates>,
+}
+
+/// How a node checks client certificates.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ClientCertificates {
+    /// Whether a client needs a certificate even if it has a token or a password.
+    pub required: bool,
+    /// Whether the node has a revocation list.
+    pub revocation_list: bool,
+    /// The networks whose clients can connect without TLS, and so without a certificate.
+    pub plaintext_clients: Vec<String>,
 }
 
 /// The response to `/v1/upgrade`.

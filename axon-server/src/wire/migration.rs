@@ -305,6 +305,12 @@ pub fn check_password_hash(hash: &str) -> Result<(), String> {
     }
 }
 
+/// Reports whether `hash` is etcd's hash of the empty password, which Axon never accepts.
+#[must_use]
+pub fn is_empty_password(hash: &str) -> bool {
+    check_password_hash(hash).is_ok() && bcrypt::verify("", hash).unwrap_or(false)
+}
+
 fn parse_lease_id(id: &str) -> Result<LeaseId, String> {
     id.parse().map_err(|_| "the id of a lease must be hexadecimal".into())
 }

@@ -30,7 +30,8 @@ pub use address::{Advertise, HostPort, parse_host};
 pub use axon_core::wire::problem::{NOT_APPLIED, ProblemDocument};
 pub use axon_core::wire::{batch, counters, json, kv, text, txn, undo, watch};
 pub use cluster::{
-    Check, EtcdHealth, Health, Members, NodeStatus, TransferRequest, Upgrade, Version, cluster_id,
+    Check, ClientCertificates, EtcdHealth, Health, Members, NodeStatus, TransferRequest, Upgrade,
+    Version, cluster_id,
 };
 pub use events::Events;
 pub use join::{

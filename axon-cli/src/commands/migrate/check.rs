@@ -1,5 +1,6 @@
 //! Finds all that etcd has and Axon could not take. It writes nothing.
 
+use super::authentication;
 use super::client::message_contains;
 use super::etcd::Etcd;
 use super::mirror::Side;
@@ -39,6 +40,9 @@ pub async fn check(snapshot: &Snapshot, etcd: &Etcd, axon: &Axon) -> Result {
 
     let accounts = snapshot.accounts()?;
     check.accounts(&accounts).await?;
+    for problem in authentication::compare(etcd, &accounts, axon).await? {
+        check.report(&problem)?;
+    }
 
     // Only a new migration looks for names that both stores have. One that went to Axon and back
     // has copied etcd's users and roles already, and will replace them.

@@ -37,6 +37,8 @@ const KEEP_ALIVE: Duration = Duration::from_secs(10);
 pub struct Client {
     members: Vec<Grpc<Channel>>,
     login: Option<AuthenticateRequest>,
+    /// A client of the same members without any credentials, if this one has a certificate.
+    pub without_certificate: Option<Arc<Self>>,
     /// Whether its calls may take long even on a healthy member.
     has_long_timeout: bool,
     state: Arc<Mutex<State>>,
@@ -68,12 +70,23 @@ impl Client {
 
         let members =
             endpoints.iter().map(|endpoint| connect(endpoint, tls)).collect::<Result<_>>()?;
-        Ok(Self { members, login, has_long_timeout: false, state: Arc::default() })
+        Ok(Self {
+            members,
+            login,
+            without_certificate: None,
+            has_long_timeout: false,
+            state: Arc::default(),
+        })
     }
 
     /// Returns a client for calls that may take long.
     pub fn with_long_timeout(&self) -> Self {
         Self { has_long_timeout: true, ..self.clone() }
+    }
+
+    /// Returns a client that does not sign in.
+    pub fn without_login(&self) -> Self {
+        Self { login: None, state: Arc::default(), ..self.clone() }
     }
 
     /// Calls a method of `etcdserverpb`, such as `KV/Range`.
@@ -259,7 +272,7 @@ fn is_token_stale(status: &Status) -> bool {
         || message_contains(status, "revision of auth store is old")
 }
 
-fn is_transient(status: &Status) -> bool {
+pub fn is_transient(status: &Status) -> bool {
     use Code::{Cancelled, DeadlineExceeded, Internal, Unavailable, Unknown};
 
     matches!(status.code(), Unavailable | Unknown | Internal | Cancelled | DeadlineExceeded)

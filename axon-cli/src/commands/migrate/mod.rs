@@ -22,6 +22,7 @@
 //!
 //! The rules for what Axon takes are in [`axon_core::migration`].
 
+mod authentication;
 mod axon_side;
 mod back;
 mod check;
@@ -48,6 +49,7 @@ use client::Client;
 use etcd::Etcd;
 use serde_json::json;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 
 /// Move a running etcd cluster to Axon, and back
@@ -148,7 +150,13 @@ impl EtcdOptions {
             let text = "etcd's addresses are missing";
             return Err(Exit::Usage.because(text).hint("pass --etcd, or set ETCDCTL_ENDPOINTS"));
         }
-        Ok(Etcd(Client::new(&self.etcd, self.tls()?.as_ref(), self.login()?)?))
+
+        let mut client = Client::new(&self.etcd, self.tls()?.as_ref(), self.login()?)?;
+        if let (Some(ca), Some(_)) = (&self.etcd_ca, &self.etcd_cert) {
+            let anonymous = Client::new(&self.etcd, Some(&tls_with_ca(ca)?), None)?;
+            client.without_certificate = Some(Arc::new(anonymous));
+        }
+        Ok(Etcd(client))
     }
 
     fn tls(&self) -> Result<Option<ClientTlsConfig>> {

@@ -122,6 +122,7 @@ enum HandshakeFailure {
 struct Loaded {
     config: ServerConfig,
     verifier: Arc<dyn ClientCertVerifier>,
+    has_revocation_list: bool,
     resolver: Resolver,
     secret: Option<Secret>,
 }
@@ -176,6 +177,10 @@ impl Tls {
     /// Reports whether clients are asked for a certificate.
     pub(crate) fn has_client_ca(&self) -> bool {
         self.current.borrow().verifier.offer_client_auth()
+    }
+
+    pub(crate) fn has_revocation_list(&self) -> bool {
+        self.current.borrow().has_revocation_list
     }
 
     /// Returns when the server's certificate expires, in Unix seconds; `None` if it issues its own.
@@ -299,6 +304,7 @@ impl Loaded {
             Some(client_ca) => client_ca.verifier()?,
             None => WebPkiClientVerifier::no_client_auth(),
         };
+        let has_revocation_list = client_ca.is_some_and(|files| files.revocation_lists.is_some());
         let resolver = Resolver::new(certificates)?;
 
         let versions: &[_] = match version_min {
@@ -320,7 +326,7 @@ impl Loaded {
             Certificates::Invited { .. } => None,
             Certificates::Files { secret, .. } => secret.clone(),
         };
-        Ok(Self { config, verifier, resolver, secret })
+        Ok(Self { config, verifier, has_revocation_list, resolver, secret })
     }
 }
 

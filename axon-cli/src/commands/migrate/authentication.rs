@@ -1,0 +1,89 @@
+//! Compares which clients etcd and Axon let in.
+//!
+//! Each node of Axon reports its settings. etcd does not, so it is called with fewer credentials.
+//! What that cannot reveal, such as a revocation list or another listener, is only a warning.
+
+use super::client::{Client, is_transient, message_contains};
+use super::etcd::Etcd;
+use crate::connection::Axon;
+use crate::failure::Result;
+use crate::terminal;
+use axon_core::access::Accounts;
+use axon_server::wire::migration::is_empty_password;
+use axon_server::wire::{ClientCertificates, Members, NodeStatus};
+
+/// Returns a problem for each node that admits more clients than etcd, and prints the warnings.
+pub async fn compare(etcd: &Etcd, accounts: &Accounts, axon: &Axon) -> Result<Vec<String>> {
+    for (name, user) in &accounts.users {
+        if user.password.as_deref().is_some_and(is_empty_password) {
+            warn(&format!(
+                "user {name:?} has an empty password, which Axon refuses: it will need a \
+                 certificate or a new password"
+            ));
+        }
+    }
+
+    let etcd_requires = requires_certificate(etcd).await;
+    if etcd_requires && ignores_common_name(etcd).await {
+        warn(
+            "etcd takes no user from --etcd-cert. In Axon, a certificate needs no password to act \
+             as the user in its common name",
+        );
+    }
+
+    let Members { members, .. } = axon.get("/v1/members").await?;
+    let mut problems = Vec::new();
+    for name in members.iter().map(|member| &member.name) {
+        // A migration goes on while a member is down, and an embedded replica may have no server.
+        let Ok(node) = axon.get::<NodeStatus>(&format!("/v1/status?node={name}")).await else {
+            warn(&format!("{name} does not respond, so its TLS settings were not checked"));
+            continue;
+        };
+
+        let required = node.client_certificates.filter(|certificates| certificates.required);
+        match (etcd_requires, required) {
+            (true, None) => problems.push(format!(
+                "certificates: etcd requires a client certificate, and {name} does not: set \
+                 --tls-client-ca, without --tls-client-auth optional"
+            )),
+            (true, Some(certificates)) => warn_of_exceptions(name, &certificates),
+            (false, Some(_)) => warn(&format!(
+                "{name} requires a client certificate with TLS, and etcd does not: its clients \
+                 will need one"
+            )),
+            (false, None) => {}
+        }
+    }
+    Ok(problems)
+}
+
+/// Warns of the clients that the node `name` admits although it requires certificates.
+fn warn_of_exceptions(name: &str, certificates: &ClientCertificates) {
+    if !certificates.plaintext_clients.is_empty() {
+        let networks = certificates.plaintext_clients.join(", ");
+        warn(&format!("{name} requires no certificate from {networks} (--plaintext-clients)"));
+    }
+    if !certificates.revocation_list {
+        warn(&format!(
+            "{name} has no revocation list: if etcd has --client-crl-file, set --tls-client-crl"
+        ));
+    }
+}
+
+/// Reports whether etcd, which has just served this client, is unreachable without its certificate.
+async fn requires_certificate(etcd: &Etcd) -> bool {
+    let Some(anonymous) = &etcd.0.without_certificate else { return false };
+
+    // Any response, even a refusal, means that the handshake has succeeded.
+    Etcd(Client::clone(anonymous)).header().await.is_err_and(|status| is_transient(&status))
+}
+
+/// Reports whether etcd asks for a user despite the certificate, as without `--client-cert-auth`.
+async fn ignores_common_name(etcd: &Etcd) -> bool {
+    let response = Etcd(etcd.0.without_login()).header().await;
+    response.is_err_and(|status| message_contains(&status, "user name is empty"))
+}
+
+fn warn(text: &str) {
+    terminal::say(format_args!("warning: {text}"));
+}

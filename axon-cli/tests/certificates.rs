@@ -1,0 +1,60 @@
+//! `axon` with stores that require client certificates.
+
+use crate::shell::Shell;
+use axon_server::net::tls::{Certificates, ClientCa, Tls, TlsVersion};
+use axon_server::{ClientAuth, Options};
+use axon_testkit::harness::etcd::Etcd;
+use axon_testkit::server::Server;
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+
+/// Starts a server. One self-signed certificate in `directory` is the CA, and serves everybody.
+async fn start_server(directory: &Path, client_auth: ClientAuth) -> Server {
+    let [certificate, key] = ["cert", "key"].map(|name| directory.join(name));
+    let issued = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    fs::write(&certificate, issued.cert.pem()).unwrap();
+    fs::write(&key, issued.signing_key.serialize_pem()).unwrap();
+
+    let client_ca = ClientCa { bundle: &certificate, revocation_lists: None };
+    let files = Certificates::Files { certificate: certificate.clone(), key, secret: None };
+    let tls = Some(Arc::new(Tls::new(&files, Some(client_ca), TlsVersion::V1_3).unwrap()));
+    let plaintext_clients = vec!["10.0.0.0/8".parse().unwrap()];
+    Server::with(Options { tls, client_auth, plaintext_clients, ..Options::default() }).await
+}
+
+#[tokio::test]
+#[ignore = "needs etcd"]
+async fn the_check_reports_a_target_that_admits_more_than_etcd() {
+    const USERS: &str =
+        "etcdctl user add root:secret; echo | etcdctl user add app --interactive=false
+        etcdctl user grant-role root root; etcdctl auth enable; export ETCDCTL_USER=root:secret";
+
+    for (etcd_has_ca, client_auth, setup, code, parts) in [
+        (true, ClientAuth::Optional, "", 4, &["etcd requires a client certificate, and"][..]),
+        (true, ClientAuth::Required, "", 0, &["from 10.0.0.0/8", "has no revocation list"]),
+        (false, ClientAuth::Required, "", 0, &["its clients will need one"]),
+        (true, ClientAuth::Required, USERS, 4, &["\"app\" has an empty password", "takes no user"]),
+    ] {
+        let directory = tempfile::tempdir().unwrap();
+        let axon = start_server(directory.path(), client_auth).await;
+        let files = directory.path().display();
+
+        let mut flags =
+            vec![format!("--cert-file={files}/cert"), format!("--key-file={files}/key")];
+        if etcd_has_ca {
+            flags.push(format!("--trusted-ca-file={files}/cert"));
+        }
+        let etcd = Etcd::start_with(&flags.iter().map(String::as_str).collect::<Vec<_>>()).await;
+
+        let script = format!(
+            "cp {files}/* .
+             export ETCDCTL_ENDPOINTS=https://{} ETCDCTL_CACERT=cert ETCDCTL_CERT=cert ETCDCTL_KEY=key
+             {setup}
+             axon migrate check --ca cert --cert cert --cert-key key",
+            etcd.address
+        );
+        let printed = Shell::new(axon.address).expect(&script, code, "").await;
+        assert!(parts.iter().all(|part| printed.contains(part)), "{parts:?}: {printed}");
+    }
+}
