@@ -122,6 +122,9 @@ fn hint(error: &Error) -> Option<&'static str> {
         Error::OtherCluster { .. } => {
             "check the address; after a restore or a recovery, `axon context rm` the context and `axon context add` it again"
         }
+        Error::Unauthenticated { reason } if reason.contains("certificate is required") => {
+            "pass --cert and --cert-key, and --ca for the node's certificate"
+        }
         Error::Unauthenticated { .. } => {
             "sign in with `axon login --user NAME`, or pass a token with --token-file or AXON_TOKEN"
         }

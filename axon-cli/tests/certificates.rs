@@ -58,3 +58,10 @@ async fn the_check_reports_a_target_that_admits_more_than_etcd() {
         assert!(parts.iter().all(|part| printed.contains(part)), "{parts:?}: {printed}");
     }
 }
+
+#[tokio::test]
+async fn a_missing_certificate_is_explained() {
+    let directory = tempfile::tempdir().unwrap();
+    let axon = start_server(directory.path(), ClientAuth::Required).await;
+    Shell::new(axon.address).expect("axon get key", 5, "pass --cert and --cert-key").await;
+}
