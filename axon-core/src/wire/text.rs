@@ -136,6 +136,8 @@ pub fn decode(
         None => Ok(Bytes::from(text.into_owned())),
         Some(Encoding::Base64) => STANDARD
             .decode(text.as_bytes())
+            // Tools such as `base64` wrap long lines.
+            .or_else(|_| STANDARD.decode(text.replace(['\r', '\n'], "")))
             .map(Bytes::from)
             .map_err(|error| format!("`{member}` is not valid base64: {error}")),
     }
@@ -184,7 +186,7 @@ mod tests {
 
     #[test]
     fn rejects_invalid_base64_by_name() {
-        for wrong in ["A", "====", "_-8=", "AA", "AA==\n"] {
+        for wrong in ["A", "====", "_-8=", "AA", "AA== "] {
             let result = decode("key", Cow::Borrowed(wrong), Some(Encoding::Base64));
             assert!(result.unwrap_err().starts_with("`key` is not valid base64"), "{wrong}");
         }

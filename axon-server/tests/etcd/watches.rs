@@ -160,7 +160,7 @@ async fn the_gateway_reads_names_of_filters_unknown_fields_and_any_base64() {
     etcd.put("a?>?", "2").await;
 
     let request =
-        json!({"key": "YT8-Pw==", "start_revision": 3, "filters": ["NODELETE"], "new": {}});
+        json!({"key": "YT8-\r\nPw==\n", "start_revision": 3, "filters": ["NODELETE"], "new": {}});
     let (_, mut stream) = watch(&etcd, request).await;
 
     let event = next(&mut stream).await["events"][0].take();

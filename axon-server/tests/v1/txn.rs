@@ -35,7 +35,7 @@ async fn compares_see_one_revision_and_operations_the_previous_ones() {
     server.cluster.store().put(&b"\xff"[..], &b"\xfe"[..]).await.unwrap();
     let body = json!({
         "compare": [
-            {"key":"/w==","key_encoding":"base64","target":"value","op":"=","value":"/g==","encoding":"base64"},
+            {"key":"/w==","key_encoding":"base64","target":"value","op":"=","value":"/\r\ng==\n","encoding":"base64"},
             {"key":"/w==","key_encoding":"base64","target":"mod_revision","op":"<","mod_revision":3},
             {"key":"/w==","key_encoding":"base64","target":"create_revision","op":"!=","create_revision":0},
             {"key":"a","target":"version","op":"=","version":0},

@@ -2,7 +2,8 @@
 //! prost, and the JSON of etcd's gateway with serde.
 //!
 //! In JSON, 64-bit numbers are strings, bytes are base64, enums are names, and fields with default
-//! values are omitted. Requests may also use numbers, and base64 that is URL-safe or unpadded.
+//! values are omitted. Requests may also use numbers, and base64 that is URL-safe, unpadded or
+//! wrapped into lines.
 //! Unknown fields are ignored.
 
 use crate::wire::json::{Abridging, abridged, describe};
@@ -205,7 +206,11 @@ pub(super) mod base64 {
         static URL_SAFE: GeneralPurpose = GeneralPurpose::new(&alphabet::URL_SAFE, LENIENT);
 
         let engine = if text.contains(['-', '_']) { &URL_SAFE } else { &PLAIN };
-        engine.decode(text).map(Bytes::from).map_err(|_| E::custom("expected base64"))
+
+        // Go ignores the line breaks that `base64` adds. They are rare, and removing them copies.
+        let decoded =
+            engine.decode(text).or_else(|_| engine.decode(text.replace(['\r', '\n'], "")));
+        decoded.map(Bytes::from).map_err(|_| E::custom("expected base64"))
     }
 }
 
