@@ -132,6 +132,22 @@ fn reads_the_revisions_of_a_snapshot() {
     assert_eq!(read(DATABASE).unwrap(), (Revision(67), Revision(63)));
 }
 
+#[test]
+fn a_snapshot_that_lacks_a_part_of_its_tree_is_refused() {
+    // The root, the branch of the keys, and a leaf below that branch.
+    for page in [6, 5, 2] {
+        let mut database = DATABASE.to_vec();
+        let element_count = page * 4_096 + 10;
+        database[element_count] = 0;
+        assert!(matches!(read(&database), Err(SnapshotError::Damaged(_))), "page {page}");
+    }
+
+    // The root has lost all buckets but its first.
+    let mut database = DATABASE.to_vec();
+    database[6 * 4_096 + 10] = 1;
+    assert!(matches!(read(&database), Err(SnapshotError::Damaged(_))));
+}
+
 proptest! {
     #![proptest_config(ProptestConfig {
         failure_persistence: None, cases: axon_testkit::size(64, 5_000), ..ProptestConfig::default()

@@ -74,9 +74,10 @@ impl Database {
         Ok(Self { file, page_bytes, pages: bytes / page_bytes, root })
     }
 
-    /// Returns the entries of the bucket `name`: none if it does not exist.
+    /// Returns the entries of the bucket `name`, which must exist: etcd creates all its buckets at
+    /// its first start.
     pub(super) fn bucket(&self, name: &str) -> Result<Entries<'_>> {
-        for entry in self.entries(Some(self.page(self.root)?)) {
+        for entry in self.entries(self.page(self.root)?) {
             let Entry { key, value: bucket } = entry?;
             if key != name {
                 continue;
@@ -87,13 +88,13 @@ impl Database {
                 0 => slice(&bucket, HEADER_BYTES, bucket.len().saturating_sub(HEADER_BYTES))?,
                 root => self.page(root)?,
             };
-            return Ok(self.entries(Some(root)));
+            return Ok(self.entries(root));
         }
-        Ok(self.entries(None))
+        Err(SnapshotError::Damaged("a bucket is missing"))
     }
 
-    fn entries(&self, root: Option<Bytes>) -> Entries<'_> {
-        let path = root.into_iter().map(|page| Position { page, next: 0 }).collect();
+    fn entries(&self, root: Bytes) -> Entries<'_> {
+        let path = vec![Position { page: root, next: 0 }];
         Entries { database: self, path, pages_left: self.pages }
     }
 
@@ -145,8 +146,14 @@ impl Entries<'_> {
     /// Walks the tree depth first, up to the next element of a leaf.
     fn advance(&mut self) -> Result<Option<Entry>> {
         while let Some(Position { page, next }) = self.path.last_mut() {
-            let elements = u16::from_le_bytes(array(page, ELEMENTS_AT)?).into();
+            let elements = usize::from(u16::from_le_bytes(array(page, ELEMENTS_AT)?));
+            let flags = u16::from_le_bytes(array(page, FLAGS_AT)?);
             if *next >= elements {
+                // bbolt removes empty pages, except for the only leaf of an empty bucket.
+                let is_only_leaf = flags == LEAF && self.path.len() == 1;
+                if elements == 0 && !is_only_leaf {
+                    return Err(SnapshotError::Damaged("a page is empty"));
+                }
                 self.path.pop();
                 continue;
             }
@@ -154,7 +161,6 @@ impl Entries<'_> {
             let element = HEADER_BYTES + *next * ELEMENT_BYTES;
             *next += 1;
 
-            let flags = u16::from_le_bytes(array(page, FLAGS_AT)?);
             let child = match flags {
                 LEAF => return leaf_entry(page, element).map(Some),
                 BRANCH => u64::from_le_bytes(array(page, element + 8)?),
