@@ -4,6 +4,7 @@
 use super::Archive;
 use super::error::{ArchiveError, Result};
 use super::objects::{BASES, Base, HEAD, Head, ORIGIN, SEGMENTS, Segment, index_in};
+use crate::error::Error;
 use crate::runtime::{self, codec};
 use crate::types::{ClusterId, LogIndex};
 use bytes::Bytes;
@@ -89,8 +90,16 @@ impl Folder {
         };
 
         let encryption = self.archive.encryption.clone();
+        let is_origin = name == ORIGIN;
         runtime::blocking(move || {
-            let content = encryption.unseal(&path, object)?;
+            let content = match encryption.unseal(&path, object) {
+                // The origin has the format of the folder. Any other object with an unsupported
+                // format does not belong here.
+                Err(ArchiveError::Local(Error::Storage(_))) if !is_origin => {
+                    return Err(ArchiveError::damaged(&path, "unsupported format"));
+                }
+                unsealed => unsealed?,
+            };
             codec::decode(&content).map_err(|error| ArchiveError::damaged(&path, error))
         })
         .await
@@ -166,6 +175,25 @@ impl Folder {
         Ok(segments.map(|segment| segment.index).collect())
     }
 
+    /// Counts the segments that a replay from the entry `index` does not need. `firsts` has the
+    /// first index of each segment, in order.
+    pub(super) async fn count_before(&self, firsts: &[LogIndex], index: LogIndex) -> Result<usize> {
+        // A name alone proves nothing: a foreign object may follow the segment with that entry.
+        let candidates = firsts.partition_point(|first| *first <= index);
+        for position in (1..candidates).rev() {
+            let segment = self.get::<Segment>(&Segment::name(firsts[position])).await;
+            if separate_damage(segment)?.is_ok() {
+                return Ok(position);
+            }
+        }
+        Ok(0)
+    }
+
+    /// Reports whether the folder has neither a base nor a segment.
+    pub(super) async fn is_empty(&self) -> Result<bool> {
+        Ok(self.list(BASES).await?.is_empty() && self.segments().await?.is_empty())
+    }
+
     /// Creates the folder if it is new, and returns its random id. Checks the key, the permission
     /// to write, and that the bucket honours conditional writes.
     pub(super) async fn probe(&self) -> Result<u128> {
@@ -193,6 +221,7 @@ impl Folder {
 
         // A writer may have stopped between a segment and the head. Then the newest segment that
         // can be read has the end.
+        let mut unreadable = None;
         for first in self.segments().await?.into_iter().rev() {
             if first <= head.found.index {
                 break;
@@ -202,8 +231,15 @@ impl Folder {
                     head.found = segment.head;
                     break;
                 }
-                Err(damage) => head.damage = Some(damage),
+                Err(damage) => unreadable = Some((first, damage)),
             }
+        }
+
+        // An object that does not continue the chain is foreign, and hides no entries.
+        if let Some((first, damage)) = unreadable
+            && first == head.found.index.next()
+        {
+            head.damage = Some(damage);
         }
         Ok(head)
     }

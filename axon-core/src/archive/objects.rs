@@ -175,12 +175,6 @@ impl Segment {
     pub(super) fn name(first: LogIndex) -> String {
         format!("{SEGMENTS}/{first:020}")
     }
-
-    /// Counts the segments before the one that has the entry `index`. `firsts` has the first index
-    /// of each segment, in order.
-    pub(super) fn count_before(firsts: &[LogIndex], index: LogIndex) -> usize {
-        firsts.partition_point(|first| *first <= index).saturating_sub(1)
-    }
 }
 
 /// Entries with their indexes, compressed (lz4 block).

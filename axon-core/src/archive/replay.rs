@@ -8,7 +8,7 @@
 //! replay to a revision stops inside an entry or a command if the revision is there.
 
 use super::error::{ArchiveError, Result};
-use super::folder::Folder;
+use super::folder::{Folder, separate_damage};
 use super::objects::{Base, Block, Point, Segment};
 use crate::config::Config;
 use crate::error::StorageError;
@@ -20,8 +20,8 @@ use crate::runtime::{self, AbortOnDrop};
 use crate::storage::{LogRecord, StateStore, StorageEngine};
 use crate::types::{LogIndex, Revision};
 use bytes::Bytes;
+use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
-use futures_util::{StreamExt, TryStreamExt};
 use serde::de::DeserializeOwned;
 use std::fs;
 use std::path::PathBuf;
@@ -144,6 +144,9 @@ impl Scratch {
         .await
     }
 }
+
+/// Downloads of segments, in order: the index in each one's name, and its path and contents.
+type Segments = BoxStream<'static, (LogIndex, Result<(String, Segment)>)>;
 
 /// A restore of one state.
 pub(super) struct Replay<'a> {
@@ -277,7 +280,7 @@ impl Replay<'_> {
 
         let mut segments = self.segments_after(point.index).await?;
         'log: while !is_done(&point) {
-            let (path, segment) = segments.try_next().await?.ok_or_else(|| self.missing(&point))?;
+            let (path, segment) = self.next_segment(&mut segments, &point).await?;
             for block in segment.blocks {
                 // Select the entries to apply. A time is reached by leaving out later commands.
                 let mut records = self.records_after(&point, &block, &path)?;
@@ -317,13 +320,32 @@ impl Replay<'_> {
     }
 
     /// Downloads the segments from the one that has the entry after `index`.
-    async fn segments_after(
+    async fn segments_after(&self, index: LogIndex) -> Result<Segments> {
+        let mut firsts = self.folder.segments().await?;
+        let earlier = self.folder.count_before(&firsts, index.next()).await?;
+        firsts.drain(..earlier);
+
+        let downloads = self.download(firsts.clone().into_iter().map(Segment::name));
+        Ok(stream::iter(firsts).zip(downloads).boxed())
+    }
+
+    /// Returns the next readable segment, with its path. An unreadable object is an error only if
+    /// the log cannot continue after `point` without it.
+    async fn next_segment(
         &self,
-        index: LogIndex,
-    ) -> Result<BoxStream<'static, Result<(String, Segment)>>> {
-        let firsts = self.folder.segments().await?;
-        let earlier = Segment::count_before(&firsts, index.next());
-        Ok(self.download(firsts.into_iter().skip(earlier).map(Segment::name)))
+        segments: &mut Segments,
+        point: &Point,
+    ) -> Result<(String, Segment)> {
+        let mut error = self.missing(point);
+        while let Some((first, download)) = segments.next().await
+            && first <= point.index.next()
+        {
+            match separate_damage(download)? {
+                Ok(segment) => return Ok(segment),
+                Err(damage) => error = damage,
+            }
+        }
+        Err(error)
     }
 
     /// Returns the entries of `block` that follow `point`. Fails if entries are missing in between.

@@ -188,14 +188,22 @@ struct Source<'a> {
 }
 
 impl<'a> Source<'a> {
-    /// Opens the folder of the cluster `id`, or else the only one.
+    /// Opens the folder of the cluster `id`, or else the only one that is not empty.
     async fn select(
         archive: &Archive,
         id: Option<ClusterId>,
         progress: &'a (dyn Fn(Progress) + Sync),
     ) -> Result<Self> {
-        let mut folders = Folder::all(archive).await?;
-        folders.retain(|folder| id.is_none_or(|id| id == folder.cluster_id));
+        let mut folders = Vec::new();
+        for folder in Folder::all(archive).await? {
+            let is_candidate = match id {
+                Some(id) => id == folder.cluster_id,
+                None => !folder.is_empty().await?,
+            };
+            if is_candidate {
+                folders.push(folder);
+            }
+        }
 
         match &folders[..] {
             [only] => Self::open(only.clone(), progress).await,
@@ -206,9 +214,9 @@ impl<'a> Source<'a> {
             several => {
                 let mut clusters = Vec::new();
                 for folder in several {
-                    let text = match separate_damage(Self::open(folder.clone(), progress).await)? {
+                    let text = match Self::open(folder.clone(), progress).await {
                         Ok(source) => describe_windows(&source.catalog.windows()),
-                        Err(damage) => damage.to_string(),
+                        Err(error) => error.to_string(),
                     };
                     clusters.push((folder.cluster_id, text));
                 }
@@ -220,18 +228,19 @@ impl<'a> Source<'a> {
     async fn open(folder: Folder, progress: &'a (dyn Fn(Progress) + Sync)) -> Result<Self> {
         use ArchiveError::{KeyRequired, NotEncrypted, WrongKey};
 
-        // Test the key on the object that holds the archive's id, which a restore does not need
-        // otherwise. With the wrong key, every later object would look damaged.
-        let origin = separate_damage(folder.get::<u128>(ORIGIN).await)?;
-        if let Err(error @ (WrongKey | KeyRequired | NotEncrypted)) = origin {
-            return Err(error);
-        }
-
         // The bases are read first. A base is uploaded only once the log has reached it, so the
         // head then reaches all of them. In the other order, a new base could be beyond the head.
         let bases = folder.bases(&[]).await?;
-        let head = folder.find_head().await?;
 
+        // With the wrong key or format, every object looks damaged. The origin tells which it is.
+        if bases.found.is_empty() {
+            let origin = separate_damage(folder.get::<u128>(ORIGIN).await)?;
+            if let Err(error @ (WrongKey | KeyRequired | NotEncrypted)) = origin {
+                return Err(error);
+            }
+        }
+
+        let head = folder.find_head().await?;
         Ok(Self {
             folder,
             catalog: Catalog { head: head.found, bases: bases.found },

@@ -122,6 +122,59 @@ fn any_missing_damaged_or_swapped_object_is_named_or_not_needed() {
 }
 
 #[test]
+fn a_foreign_object_does_not_stop_a_restore() {
+    simulate(1, async {
+        let bucket = FaultyBucket::default();
+        let replica = &start(&[&bucket], |_| {}).await[0];
+        for _ in 0..2 {
+            archived(replica).await;
+            put(replica).await;
+            put(replica).await;
+        }
+        archived(replica).await;
+        let bucket = bucket.fork();
+        let latest = read(&bucket, RestorePoint::Latest).await.unwrap();
+
+        // Every unused name of a segment, except the next one: that could be the end of the log.
+        let status = replica.status().unwrap();
+        let folder = status.cluster_id;
+        let indexes = (0..=status.applied_index.0).chain([999]);
+        let mut paths: Vec<_> = indexes.map(|index| format!("{folder}/log/{index:020}")).collect();
+        paths.retain(|path| !bucket.objects().contains_key(path));
+        paths.push(format!("{folder}/base/{:020}", 999));
+        paths.push(format!("{folder}/origin"));
+        paths.push(format!("{:032x}/notes", 7));
+
+        // The checksum is valid, so that the header is believed.
+        let with_other_header_byte = |at: usize| {
+            let mut object = bucket.objects()[&format!("{folder}/origin")].to_vec();
+            object.truncate(object.len() - 4);
+            object[at] ^= 0x40;
+            object.extend(crc32c::crc32c(&object).to_le_bytes());
+            object
+        };
+        let objects = [
+            ("text", b"text".to_vec()),
+            ("another format", with_other_header_byte(4)),
+            ("another key", with_other_header_byte(5)),
+        ];
+
+        let mut obstacles = Vec::new();
+        for path in &paths {
+            for (kind, object) in &objects {
+                let cluttered = bucket.fork();
+                cluttered.objects().insert(path.clone(), object.clone().into());
+                match read(&cluttered, RestorePoint::Latest).await {
+                    Ok(restored) => assert_eq!(restored, latest, "{kind} at {path}"),
+                    Err(error) => obstacles.push(format!("{kind} at {path}: {error}")),
+                }
+            }
+        }
+        assert!(obstacles.is_empty(), "{obstacles:#?}");
+    });
+}
+
+#[test]
 fn a_restore_waits_for_a_slow_bucket_but_not_for_a_silent_one() {
     simulate(1, async {
         let bucket = FaultyBucket::default();
@@ -217,7 +270,7 @@ async fn no_cluster_is_restored_automatically_if_two_ran_at_the_same_time() {
     assert!(refusal.to_string().contains("--from-cluster"), "{refusal}");
 }
 
-async fn open(path: &Path, bucket: &FaultyBucket) -> Cluster {
+pub async fn open(path: &Path, bucket: &FaultyBucket) -> Cluster {
     let builder = Cluster::builder().data_dir(path).init().archive(bucket.archive());
     let builder = builder.settings(|config| config.archive_interval = Duration::from_millis(100));
     builder.start().await.unwrap()

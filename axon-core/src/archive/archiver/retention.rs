@@ -31,7 +31,7 @@ pub(super) async fn run(archiver: &Archiver, deleted_before: &mut LogIndex) -> R
 
     // The segment with the entry after the kept base stays, since a replay begins there.
     let segments = folder.segments().await?;
-    let expired = Segment::count_before(&segments, kept.next());
+    let expired = folder.count_before(&segments, kept.next()).await?;
     for first in &segments[..expired] {
         folder.delete(&Segment::name(*first)).await?;
     }
