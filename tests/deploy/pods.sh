@@ -14,7 +14,8 @@ mapfile -t entrypoint < <(jq -r '.Entrypoint[]' image.json)
 
 # Debian's static BusyBox stands in for the image of that name.
 install -D "$(command -v busybox)" busybox/bin/busybox
-mkdir -p {image,busybox}/{proc,etc/axon,run/secrets,work}
+mkdir -p {image,busybox}/{proc,etc/axon,run/secrets,work,archive}
+install -d -m 777 shared-archive
 echo 127.0.0.1 localhost | tee hosts busybox/etc/hosts >image/etc/hosts
 mount --bind hosts /etc/hosts
 
@@ -40,7 +41,7 @@ run() {
 
     ip netns exec host$hosts bash -ec '
         mount --bind -o ro "$0" "$0"
-        for mount in /proc:/proc hosts:/etc/hosts $1; do mount --bind "${mount%:*}" "$0${mount#*:}"; done
+        for mount in /proc:/proc hosts:/etc/hosts shared-archive:/archive $1; do mount --bind "${mount%:*}" "$0${mount#*:}"; done
         exec "${@:2}"' "$2" "$4" env -i $(jq -r '.Env[]' image.json) $5 /usr/bin/setpriv --no-new-privs \
         /usr/sbin/chroot --userspec="$3" "$2" "${@:6}" >>"$name.log" 2>&1 &
     pid[$name]=$!
@@ -177,13 +178,13 @@ stop TERM axon-3
 roll axon-{2,1,0}
 eventually prints "Healthy" axon doctor
 
-# A lost volume, and then an archive: here in each pod's volume.
+# A lost volume, and then an archive: here in a directory that all pods share.
 stop KILL axon-1
 rm -r axon-1/data
 start_pod axon-1
 probe axon-1
 kubectl create secret generic key --from-literal="archive.key=$(openssl rand -hex 32)" >/dev/null
-helm upgrade axon deploy/helm --reuse-values --set archive.url=/var/lib/axon/archive,archive.keySecret=key >/dev/null
+helm upgrade axon deploy/helm --reuse-values --set archive.url=/archive,archive.keySecret=key >/dev/null
 roll axon-{2,1,0}
 axon backup status --wait 1m >/dev/null
 check_writes 10000

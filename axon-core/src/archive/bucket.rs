@@ -15,7 +15,8 @@ use bytes::Bytes;
 /// * Errors are [`ArchiveError::Unavailable`] and [`ArchiveError::Denied`]. Core sets deadlines.
 #[async_trait]
 pub trait Bucket: Send + Sync + 'static {
-    /// Returns its location, for the status. It must not contain credentials.
+    /// Returns its location, which must not contain credentials. The status shows it, and a cluster
+    /// begins only one archive at each location.
     fn url(&self) -> String;
 
     /// Reads an object; `None` if it does not exist.

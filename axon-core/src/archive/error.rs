@@ -91,8 +91,11 @@ pub enum ArchiveError {
          runs on an old copy of its disk; this replica has stopped archiving: give its cluster another archive"
     )]
     Diverged(LogIndex),
-    /// The archive has become empty while this replica ran.
-    #[error("the archive has vanished: bring it back, or restart this replica to begin a new one")]
+    /// The archive that the cluster has begun at this location is not there.
+    #[error(
+        "the cluster's archive has vanished or was replaced: mount the same directory on every \
+         node, or use another path to begin a new archive"
+    )]
     Vanished,
     /// An error of the replica, or of a local disk.
     #[error(transparent)]

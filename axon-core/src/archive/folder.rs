@@ -194,22 +194,14 @@ impl Folder {
         Ok(self.list(BASES).await?.is_empty() && self.segments().await?.is_empty())
     }
 
-    /// Creates the folder if it is new, and returns its random id. Checks the key, the permission
-    /// to write, and that the bucket honours conditional writes.
-    pub(super) async fn probe(&self) -> Result<u128> {
-        let id = match self.get(ORIGIN).await {
-            Err(ArchiveError::Missing(_)) => {
-                self.put_new(ORIGIN, runtime::random_u128()).await?;
-                self.get(ORIGIN).await?
-            }
-            found => found?,
-        };
-
-        // The object exists now, so this write must be refused.
+    /// Checks the permission to write to the archive `id`, and that the bucket honours conditional
+    /// writes.
+    pub(super) async fn probe(&self, id: u128) -> Result<()> {
+        // The object exists, so this write must be refused.
         if self.put_new(ORIGIN, id).await? {
             return Err(ArchiveError::UnconditionalWrites);
         }
-        Ok(id)
+        Ok(())
     }
 
     /// Finds the end of the log.

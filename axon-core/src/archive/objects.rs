@@ -2,7 +2,7 @@
 //!
 //! | name | content | |
 //! |---|---|---|
-//! | `origin` | a random id | tells whether two replicas use the same archive |
+//! | `origin` | a random id | tells whether this is the archive that the cluster has recorded |
 //! | `log/FIRST_INDEX` | [`Segment`] | one chain: each begins after the previous one |
 //! | `head` | [`Head`] | how far the chain reaches at least; replaced after each segment |
 //! | `part/INDEX-RANDOM.NUMBER` | chunks of a snapshot | |

@@ -52,7 +52,9 @@ pub use metadata::Metadata;
 
 use crate::access::{Access, Permission};
 use crate::error::StorageError;
-use crate::machine::commands::{Command, CommandResult, Comparison, LoggedCommand, Outcome};
+use crate::machine::commands::{
+    Command, CommandResult, Comparison, LoggedCommand, Outcome, RecordArchive,
+};
 use crate::runtime::codec;
 use crate::settings::Settings;
 use crate::sizes::Sizes;
@@ -257,6 +259,8 @@ pub struct StateMachine {
     pub lease_counts: LeaseCounts,
     /// The idempotency keys of each user.
     pub key_queues: KeyQueues,
+    /// The number of recorded archives.
+    pub archives: u64,
 }
 
 impl StateMachine {
@@ -280,6 +284,7 @@ impl StateMachine {
         for found in rows {
             let (key, row) = found?;
             match &key[..] {
+                [RecordArchive::PREFIX, ..] => machine.archives += 1,
                 [quotas::PREFIX, prefix @ ..] => machine.quotas.load(prefix, &row)?,
                 [settings::KEY] => machine.settings = Some(Arc::new(StoredSettings::decode(&row)?)),
                 [access::PREFIX, ..] => {
@@ -289,7 +294,7 @@ impl StateMachine {
                 // each user are in memory.
                 [leases::LEASE..=u8::MAX, ..] => {
                     let added = Change { space: Space::Sessions, key, old: None, new: Some(row) };
-                    machine.update_user_totals(&added)?;
+                    machine.update_totals(&added)?;
                 }
                 _ => machine.sessions.load(&key, &row)?,
             }
@@ -297,12 +302,16 @@ impl StateMachine {
         Ok(machine)
     }
 
-    /// Updates the leases or the idempotency keys that are charged to a user, if `change` affects
-    /// them.
-    fn update_user_totals(&mut self, change: &Change) -> Result<()> {
+    /// Updates the totals of the rows that stay on disk, if `change` affects them.
+    fn update_totals(&mut self, change: &Change) -> Result<()> {
         match (change.space, change.key.first()) {
             (Space::Sessions, Some(&leases::LEASE)) => self.lease_counts.update(change),
             (Space::Sessions, Some(&key_queues::PREFIX)) => self.key_queues.update(change),
+            // These rows are only ever added.
+            (Space::Sessions, Some(&RecordArchive::PREFIX)) => {
+                self.archives += 1;
+                Ok(())
+            }
             _ => Ok(()),
         }
     }
@@ -389,7 +398,7 @@ impl StateMachine {
             Ok(result) => {
                 invariants::assert_step(&metadata_before, &self.metadata, batch, &result.stored);
                 for change in &batch.changes {
-                    self.update_user_totals(change)?;
+                    self.update_totals(change)?;
                 }
                 Ok(result)
             }
@@ -449,6 +458,7 @@ impl StateMachine {
     pub fn session_rows(&self) -> u64 {
         let counts = [
             self.sessions.count() as u64,
+            self.archives,
             self.quotas.count() as u64,
             u64::from(self.settings.is_some()),
             access::row_count(&self.access),

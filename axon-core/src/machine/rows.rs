@@ -7,6 +7,7 @@
 //! | changes | revision (big endian) | a header, then one change for each key |
 //! | values | id (big endian) | the value |
 //! | sessions | session id (big endian) | see [`session`](super::session) |
+//! | sessions | `f7`, location | see [`RecordArchive`](super::commands::RecordArchive) |
 //! | sessions | `f8`, escaped name, rest of the key | see [`places`](super::places) |
 //! | sessions | `f9`, prefix | see [`quotas`](super::quotas) |
 //! | sessions | `fa` | see [`settings`](super::settings) |

@@ -1,13 +1,16 @@
 //! Replicas and a bucket that fail, in simulated time.
 
+use super::restore::open;
 use super::*;
 use axon_core::Config;
+use axon_core::archive::{Archive, Encryption};
 use axon_core::config::History;
 use axon_core::internals::Rng;
 use axon_core::internals::runtime::simulation;
 use axon_core::internals::transport::memory::MemNetwork;
 use axon_testkit::bucket::Behaviour;
 use axon_testkit::{replicas, simulate};
+use std::path::Path;
 use tokio::time::{Instant, sleep};
 
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -183,6 +186,64 @@ fn an_archive_that_vanishes_is_reported_and_an_older_copy_is_continued() {
             assert_restores(&bucket, replica, revision).await;
         }
     });
+}
+
+#[test]
+fn a_replica_that_starts_without_the_mount_of_its_archive_begins_no_other() {
+    simulate(1, async {
+        let dir = tempfile::tempdir().unwrap();
+        let bucket = FaultyBucket::default();
+        let replica = open(dir.path(), &bucket).await;
+        archived(&replica).await;
+        replica.shutdown().await.unwrap();
+
+        let mounted = std::mem::take(&mut *bucket.objects());
+        let replica = open(dir.path(), &bucket).await;
+        let revision = put(&replica).await;
+        sleep(INTERVAL).await;
+        assert_eq!(bucket.paths(""), [""; 0]);
+        assert!(until_found(&replica, "archive_error").await.contains("vanished"));
+
+        *bucket.objects() = mounted;
+        assert_eq!(archived(&replica).await.windows.len(), 1);
+        assert_restores(&bucket, &replica, revision).await;
+    });
+}
+
+#[test]
+fn members_that_see_different_directories_at_one_path_write_one_archive() {
+    simulate(1, async {
+        let bucket = FaultyBucket::default();
+        let unmounted = FaultyBucket::default();
+        let replicas = start(&[&bucket, &bucket, &unmounted], |_| {}).await;
+        archived(&replicas[0]).await;
+
+        assert!(until_found(&replicas[2], "archive_error").await.contains("vanished"));
+        assert_eq!(unmounted.paths(""), [""; 0]);
+    });
+}
+
+#[tokio::test]
+async fn another_path_begins_a_new_archive_that_cannot_replace_the_first() {
+    let dir = tempfile::tempdir().unwrap();
+    let [first, second] = ["first", "second"].map(|name| dir.path().join(name));
+    let start_with = async |path: &Path| {
+        let archive = Archive::open(path.to_str().unwrap(), Encryption::Plaintext).unwrap();
+        let builder = Cluster::builder().data_dir(dir.path().join("data")).init();
+        let builder = builder.settings(|it| it.archive_interval = Duration::from_millis(100));
+        builder.archive(archive).start().await.unwrap()
+    };
+
+    for path in [&first, &second] {
+        let replica = start_with(path).await;
+        archived(&replica).await;
+        replica.shutdown().await.unwrap();
+    }
+
+    std::fs::remove_dir_all(&first).unwrap();
+    std::fs::rename(&second, &first).unwrap();
+    let replica = start_with(&first).await;
+    assert!(until_found(&replica, "archive_error").await.contains("replaced"));
 }
 
 #[test]

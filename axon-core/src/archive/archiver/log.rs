@@ -13,7 +13,7 @@
 //!   `raft/replica/purge.rs` sets. When no replica has the next entry any more, the chain continues
 //!   after a gap, which is a segment without entries.
 
-use super::{Archiver, Job, Role};
+use super::{Archiver, Job, Role, identity};
 use crate::archive::error::{ArchiveError, Result};
 use crate::archive::folder::separate_damage;
 use crate::archive::objects::{
@@ -131,13 +131,6 @@ struct Target {
     users: u64,
 }
 
-/// What a round has read from the bucket.
-struct Reading {
-    archive_id: u128,
-    /// Whether the stored head is at the end of the chain.
-    is_head_current: bool,
-}
-
 struct Writer<'a> {
     archiver: &'a Archiver,
     /// The id of the archive; `None` until it is probed, and after an error.
@@ -170,10 +163,12 @@ impl<'a> Writer<'a> {
     /// Reads the head, and uploads at most one segment.
     async fn round(&mut self) -> Result<Round> {
         let replica = &self.archiver.replica;
-        let Reading { archive_id, is_head_current } = self.read_head().await?;
         if !replica.has_joined() {
             return Ok(Round::Unable);
         }
+        let Some(archive_id) = self.identify().await? else { return Ok(Round::Unable) };
+
+        let is_head_current = self.read_head().await?;
         let has_reached_head = self.check_and_publish_head().await?;
         if !has_reached_head {
             return Ok(Round::Unable);
@@ -218,8 +213,23 @@ impl<'a> Writer<'a> {
         self.archiver.is_chosen(archive_id, Role::LogWriter) || is_abandoned || self.is_last_round
     }
 
-    /// Reads the head from the bucket, and adopts it if it is newer than the known one.
-    async fn read_head(&mut self) -> Result<Reading> {
+    /// Checks that the bucket has the cluster's archive, and returns its id; `None` until the
+    /// cluster has recorded one.
+    async fn identify(&mut self) -> Result<Option<u128>> {
+        // Every round checks, because a file system can be unmounted at any time.
+        if let Some(id) = self.id {
+            identity::check(self.archiver, id).await?;
+        } else if let Some(id) = identity::establish(self.archiver).await? {
+            identity::check(self.archiver, id).await?;
+            self.archiver.folder.probe(id).await?;
+            self.id = Some(id);
+        }
+        Ok(self.id)
+    }
+
+    /// Reads the head from the bucket, and adopts it if it is newer than the known one. Returns
+    /// whether the stored head is at the end of the chain.
+    async fn read_head(&mut self) -> Result<bool> {
         let folder = &self.archiver.folder;
 
         // A missing or damaged head reads as an empty one. The segments then tell where the end is.
@@ -228,10 +238,6 @@ impl<'a> Writer<'a> {
             self.follow_rollback().await?;
         }
 
-        let archive_id = match self.id {
-            Some(id) => id,
-            None => *self.id.insert(folder.probe().await?),
-        };
         if self.head.is_empty() {
             self.head = folder.find_head().await?.found;
         }
@@ -241,7 +247,7 @@ impl<'a> Writer<'a> {
         if stored.order() > self.head.order() {
             self.adopt(stored);
         }
-        Ok(Reading { archive_id, is_head_current: stored_index == self.head.index })
+        Ok(stored_index == self.head.index)
     }
 
     /// Continues from a head that was found in the bucket.
@@ -262,7 +268,6 @@ impl<'a> Writer<'a> {
         if found.index < self.head.index {
             tracing::warn!(from = %self.head.index, to = %found.index, "the archive was rolled back");
             self.adopt(found);
-            self.id = None;
         }
         Ok(())
     }

@@ -11,6 +11,7 @@
 //! once.
 
 mod bases;
+mod identity;
 mod log;
 mod report;
 mod retention;

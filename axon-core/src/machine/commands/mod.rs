@@ -36,6 +36,7 @@ mod open_session;
 mod outcome;
 pub mod packed;
 mod put;
+mod record_archive;
 mod revoke_lease;
 mod settle_node;
 mod sweep;
@@ -64,6 +65,7 @@ pub use open_client_session::OpenClientSession;
 pub use open_session::OpenSession;
 pub use outcome::{CommandResult, OverBudget, QuotaExceeded, TooLarge};
 pub use put::{Put, PutOutcome};
+pub use record_archive::RecordArchive;
 pub use revoke_lease::{RevokeLease, RevokeLeaseOutcome};
 pub use settle_node::SettleNode;
 pub use sweep::{SWEEP_REVISIONS_MAX, Sweep, SweepOutcome};
@@ -108,6 +110,7 @@ commands! {
     CountUsage,
     KeyTurn,
     Migrate,
+    RecordArchive,
 }
 
 outcomes! {
@@ -430,7 +433,7 @@ mod tests {
         let migration = Migration { source: 7, base: Revision(8) };
         let deleted = migration::Change::Delete { key: "k".into(), revision: Revision(2) };
 
-        let commands: [Command; 26] = [
+        let commands: [Command; 27] = [
             OpenSession.into(),
             put("k", "v"),
             Delete { key: "k".into() }.into(),
@@ -460,6 +463,7 @@ mod tests {
                 step: Step::Apply { after: Revision(1), upto: Revision(2), changes: vec![deleted] },
             }
             .into(),
+            RecordArchive { location: 7, id: 8 }.into(),
         ];
 
         let encoded = commands.map(|command| {
@@ -497,6 +501,7 @@ mod tests {
             "010901fb2c01020117",
             "010901fb2c0102011900070801",
             "010901fb2c010201190101020101016b02",
+            "010901fb2c0102011a0708",
         ];
         assert_eq!(encoded, known);
     }

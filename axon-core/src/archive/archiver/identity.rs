@@ -1,0 +1,71 @@
+//! Makes sure that a replica writes only to the archive that its cluster has begun.
+//!
+//! The first replica to use a location puts a random id there, and [records](RecordArchive) it in
+//! the cluster. From then on, a location without that id is an error: its file system may only be
+//! unmounted. Another URL is another location, and so is the folder of a restored cluster.
+
+use super::Archiver;
+use crate::archive::error::{ArchiveError, Result};
+use crate::archive::objects::ORIGIN;
+use crate::machine::commands::{LoggedCommand, RecordArchive};
+use crate::machine::corrupt;
+use crate::runtime::{self, codec};
+use crate::storage::Space;
+use xxhash_rust::xxh3::xxh3_128;
+
+/// Returns the id of the archive, which it begins if the location is new. Returns `None` if that
+/// has to wait for a quorum.
+pub(super) async fn establish(archiver: &Archiver) -> Result<Option<u128>> {
+    let Archiver { replica, folder, config, .. } = archiver;
+    if let Some(id) = recorded(archiver).await? {
+        return Ok(Some(id));
+    }
+
+    // A replica that lags may not have applied the record yet.
+    if replica.bootstrap(config.request_timeout).await.is_err() {
+        return Ok(None);
+    }
+    if let Some(id) = recorded(archiver).await? {
+        return Ok(Some(id));
+    }
+
+    folder.put_new(ORIGIN, runtime::random_u128()).await?;
+    let id = folder.get(ORIGIN).await?;
+    folder.probe(id).await?;
+
+    // Another replica may be faster, so only the state tells which id counts.
+    let record = RecordArchive { location: location(archiver), id };
+    let recording = async {
+        replica.propose(&LoggedCommand::repeatable(record), config.request_timeout).await?;
+        replica.linearize(config.request_timeout).await
+    };
+    if let Err(error) = recording.await {
+        tracing::debug!("recording the archive postponed: {error}");
+    }
+    recorded(archiver).await
+}
+
+/// Fails unless the location has the archive `id`.
+pub(super) async fn check(archiver: &Archiver, id: u128) -> Result<()> {
+    match archiver.folder.get::<u128>(ORIGIN).await {
+        Ok(found) if found == id => Ok(()),
+        Ok(_) | Err(ArchiveError::Missing(_)) => Err(ArchiveError::Vanished),
+        Err(error) => Err(error),
+    }
+}
+
+/// Reads the id of the archive from this replica's state.
+async fn recorded(archiver: &Archiver) -> Result<Option<u128>> {
+    let view = archiver.replica.reader().view();
+    let key = RecordArchive::row_key(location(archiver));
+    let row = runtime::blocking(move || view.row(Space::Sessions, &key)).await?;
+
+    let id = row.map(|row| codec::decode(&row)).transpose();
+    Ok(id.map_err(|error| corrupt("the id of the archive", error))?)
+}
+
+fn location(archiver: &Archiver) -> u128 {
+    let folder = &archiver.folder;
+    let url = folder.archive.bucket.url();
+    xxh3_128(format!("{}/{}", url.trim_end_matches('/'), folder.cluster_id).as_bytes())
+}
