@@ -217,8 +217,6 @@ pub struct Config {
     /// Bytes of log retained on disk until they are archived, unless disk space is short. Default
     /// 4 GiB.
     pub archive_backlog_bytes: u64,
-    /// What it does in place of creating a cluster, if the archive already has one.
-    pub existing_archive: ExistingArchive,
     /// The runtime of its own tasks.
     pub runtime: RuntimeChoice,
 }
@@ -263,7 +261,6 @@ impl Default for Config {
             archive_base_interval: Duration::from_hours(24),
             archive_retention: Duration::from_hours(7 * 24),
             archive_backlog_bytes: 4 << 30,
-            existing_archive: ExistingArchive::default(),
             runtime: RuntimeChoice::default(),
         }
     }
@@ -460,21 +457,6 @@ impl Config {
     fn peer_address(&self) -> Option<&String> {
         self.advertise.as_ref().or(self.listen.as_ref())
     }
-}
-
-/// What a replica does when it is about to create a cluster, and its archive already has one. That
-/// happens after all disks were lost.
-///
-/// [`Builder::create_cluster`](crate::Builder::create_cluster) always creates an empty cluster.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum ExistingArchive {
-    /// It creates no cluster until it has read the archive, and found it empty.
-    #[default]
-    Refuse,
-    /// It restores the latest moment of the archive. No other cluster may use the same location.
-    Restore,
-    /// It creates an empty cluster, without reading the archive.
-    Ignore,
 }
 
 /// Validates a replica's name, which may be any host name: `[A-Za-z0-9][A-Za-z0-9._-]{0,252}`.

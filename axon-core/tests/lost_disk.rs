@@ -1,6 +1,8 @@
 //! Replicas that lose their disks, on a real file system and over TCP: there is never a second cluster.
 
-use axon_core::config::{ExistingArchive, Promotion};
+use axon_core::archive::{RestorePoint, Selection};
+use axon_core::backup::RestoreOptions;
+use axon_core::config::Promotion;
 use axon_core::storage::StorageError;
 use axon_core::{Builder, Cluster, ClusterId, Error};
 use axon_testkit::bucket::FaultyBucket;
@@ -80,28 +82,43 @@ async fn a_cluster_that_is_created_again_does_not_start_next_to_the_running_one(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_does_not_restore_the_archive_next_to_its_running_cluster() {
+async fn listed_nodes_that_all_lost_their_disks_wait_until_the_archive_is_restored() {
     let dir = tempfile::tempdir().unwrap();
-    let addresses: [String; 3] = addresses();
+    let addresses: [String; 2] = addresses();
     let bucket = FaultyBucket::default();
-    let describe = |number: u64| {
-        let builder = replica(dir.path(), &format!("n{number}"), &addresses[number as usize - 1]);
-        let builder = builder.settings(|config| {
-            config.archive_interval = Duration::from_millis(100);
-            config.existing_archive = ExistingArchive::Restore;
-        });
-        builder.archive(bucket.archive())
+    let start = async |name, address| {
+        let builder = replica(dir.path(), name, address).members(&addresses);
+        let builder = builder.settings(|it| it.archive_interval = Duration::from_millis(100));
+        builder.archive(bucket.archive()).start().await.unwrap()
     };
 
-    let replicas = replicas::start(3, describe).await;
-    let has_window = async || replicas[0].status().ok()?.archive?.windows.pop();
-    until("the archive can be restored", has_window).await;
-    lose_disk(dir.path(), "n1", &replicas[0]).await;
+    let n1 = start("n1", &addresses[0]).await;
+    let n2 = start("n2", &addresses[1]).await;
+    n1.wait_ready(DEADLINE).await.unwrap();
+    let revision = n1.store().put("color", "green").await.unwrap().revision;
+    let is_archived = async || {
+        let window = n1.status().ok()?.archive?.windows.pop()?;
+        (window.to.revision >= revision).then_some(())
+    };
+    until("the put is archived", is_archived).await;
+    lose_disk(dir.path(), "n1", &n1).await;
+    lose_disk(dir.path(), "n2", &n2).await;
 
-    // Its list is still that of the time when it was the only member.
-    let alone = describe(1).members([&addresses[0]]).start().await.unwrap();
-    let cause = tokio::time::timeout(DEADLINE, alone.stopped()).await.unwrap().to_string();
-    assert!(cause.contains("n1 is a member of cluster"), "{cause}");
+    let n1 = start("n1", &addresses[0]).await;
+    let n2 = start("n2", &addresses[1]).await;
+    let reasons = || format!("{:?}", [n1.readiness(), n2.readiness()]);
+    until("a node names the restore", async || reasons().find("axon-server restore")).await;
+
+    n1.shutdown().await.unwrap();
+    let data_dir = dir.path().join("n1");
+    let options =
+        RestoreOptions { data_dir, name: "n1".into(), cluster_id: None, drop_tokens: false };
+    let latest = Selection { cluster_id: None, at: RestorePoint::Latest };
+    bucket.archive().restore(latest, None, &options, drop).await.unwrap();
+
+    let _n1 = start("n1", &addresses[0]).await;
+    n2.wait_ready(DEADLINE).await.unwrap();
+    assert_eq!(n2.store().get("color").await.unwrap().unwrap().value, "green");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -47,8 +47,6 @@ archive:
   keySecret: ""
   # A Secret with the AWS_ variables; not needed if the service account has a role.
   credentialsSecret: ""
-  # If all volumes are empty, but the archive has a cluster: refuse, restore or ignore.
-  existing: refuse
 
 serviceAccountName: ""
 

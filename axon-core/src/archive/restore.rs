@@ -88,27 +88,6 @@ impl Archive {
         Ok(Folder::all(self).await?.into_iter().map(|folder| folder.cluster_id).collect())
     }
 
-    /// Returns the cluster that began after all others had ended, if there is one. If two ran at
-    /// the same time, either may be a test of a restore, so neither is chosen.
-    pub(crate) async fn latest_cluster(&self) -> Result<Option<ClusterId>> {
-        let ignore_progress = |_| {};
-        let mut lifetimes = Vec::new();
-        for folder in Folder::all(self).await? {
-            let cluster_id = folder.cluster_id;
-            let windows = Source::open(folder, &ignore_progress).await?.catalog.windows();
-
-            if let (Some(first), Some(last)) = (windows.first(), windows.last()) {
-                lifetimes.push((first.from.time..=last.to.time, cluster_id));
-            }
-        }
-
-        lifetimes.sort_by_key(|(lifetime, _)| *lifetime.end());
-        let Some((latest, cluster_id)) = lifetimes.pop() else { return Ok(None) };
-
-        let follows_all = lifetimes.iter().all(|(other, _)| other.end() <= latest.start());
-        Ok(follows_all.then_some(cluster_id))
-    }
-
     /// Restores a moment of the archive for reading, into a new directory below `parent`, which
     /// other users should not be able to read. Must be called inside a tokio runtime.
     ///

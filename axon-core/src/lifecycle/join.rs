@@ -10,7 +10,7 @@
 //!   becomes a learner (`tasks/announce.rs`).
 
 use super::bootstrap::{self, BootstrapPoll, JoiningNode, RoundResult};
-use super::plugins::{Creation, Plugins};
+use super::plugins::Plugins;
 use super::startup::{self, OpenedReplica};
 use crate::config::Config;
 use crate::error::{Error, StorageError};
@@ -45,13 +45,6 @@ pub(super) struct Joiner<'a> {
     pub(super) member: &'a Member,
 }
 
-/// How a replica has found its cluster.
-pub(super) enum Joined<T> {
-    Member(T),
-    /// No listed replica has a cluster, so this one must restore the archived one with this id.
-    MustRestore(ClusterId),
-}
-
 /// A leader's acceptance of a join request.
 struct Accepted {
     cluster_id: ClusterId,
@@ -65,7 +58,7 @@ impl Joiner<'_> {
         &self,
         on_wait: impl FnMut(String),
         stopped: impl Future<Output = ()>,
-    ) -> Result<Joined<OpenedReplica>, Error> {
+    ) -> Result<OpenedReplica, Error> {
         let (directory, nonce) = self.lock_directory().await?;
 
         // A quarantined replica has recorded the addresses of its cluster.
@@ -84,10 +77,7 @@ impl Joiner<'_> {
         let joining_node = Arc::new(JoiningNode::new(self.config, nonce, rejoins));
         let joining = self.obtain_identity(nonce, &joining_node, &mut targets, on_wait);
         let identity = tokio::select! {
-            outcome = joining => match outcome {
-                Joined::Member(identity) => identity,
-                Joined::MustRestore(archived) => return Ok(Joined::MustRestore(archived)),
-            },
+            identity = joining => identity,
             () = stopped => return Err(Error::ShutDown),
             never = bootstrap::serve(&joining_node, self.transport) => match never {},
         };
@@ -109,7 +99,7 @@ impl Joiner<'_> {
         });
         let opened = creating.await?;
         let addresses = targets.learned.into_iter().chain(opened.addresses).collect();
-        Ok(Joined::Member(OpenedReplica { addresses, ..opened }))
+        Ok(OpenedReplica { addresses, ..opened })
     }
 
     /// Locks the data directory, if there is one, and returns it with the nonce to join with.
@@ -137,7 +127,7 @@ impl Joiner<'_> {
         joining_node: &JoiningNode,
         targets: &mut JoinTargets,
         mut on_wait: impl FnMut(String),
-    ) -> Joined<Identity> {
+    ) -> Identity {
         // A replica that rejoins after a quarantine replaces its own old member.
         let replaces = self.config.replace || joining_node.rejoins;
         let join = JoinRequest { nonce, member: self.member.clone() };
@@ -148,7 +138,7 @@ impl Joiner<'_> {
         loop {
             let round = match self.ask_each(targets, &request, joining_node, &mut poll).await {
                 Ok(accepted) => match self.accept(&accepted, nonce) {
-                    Ok(identity) => return Joined::Member(identity),
+                    Ok(identity) => return identity,
                     Err(reason) => RoundResult::Wait(reason),
                 },
                 Err(reason) => poll.end_round(reason),
@@ -191,7 +181,7 @@ impl Joiner<'_> {
     }
 
     /// Creates the cluster that no listed replica has, or returns why not.
-    async fn create_cluster(&self, joining_node: &JoiningNode) -> Result<Joined<Identity>, String> {
+    async fn create_cluster(&self, joining_node: &JoiningNode) -> Result<Identity, String> {
         const NOT_FOUND: &str = "the cluster to rejoin was not found";
         if joining_node.rejoins {
             return Err(NOT_FOUND.into());
@@ -199,18 +189,15 @@ impl Joiner<'_> {
 
         // The archive is asked first, because the decision cannot be taken back. If the archive
         // allows no cluster yet, this node must go on answering that it has none.
-        let creation = self.plugins.creation(self.config).await;
-        let creation = creation.inspect_err(|reason| tracing::error!("{reason}"))?;
+        let allowed = self.plugins.check_creation(self.config).await;
+        allowed.inspect_err(|reason| tracing::error!("{reason}"))?;
         if !joining_node.try_decide_to_create() {
             return Err(NOT_FOUND.into());
         }
 
-        if let Creation::Restore(archived) = creation {
-            return Ok(Joined::MustRestore(archived));
-        }
         let identity = startup::first_identity(self.config, None);
         tracing::info!("creating cluster {}: no listed member has one", identity.cluster_id);
-        Ok(Joined::Member(identity))
+        Ok(identity)
     }
 
     /// Runs one round: sends the request to each address once, and to the leader next if an answer

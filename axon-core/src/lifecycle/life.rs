@@ -6,8 +6,8 @@
 //! * When it reports [`Phase::Stopped`], the data directory and the address are free.
 
 use super::gossip::{self, GossipHandle};
-use super::join::{Joined, Joiner};
-use super::plugins::{Creation, Plugins};
+use super::join::Joiner;
+use super::plugins::Plugins;
 use super::resources::Resources;
 use super::startup::{self, OpenedReplica};
 use crate::config::{Config, Origin};
@@ -219,11 +219,8 @@ impl Lifecycle {
         let has_no_cluster = |path| !DataDir::holds_replica(path) && !DataDir::is_quarantined(path);
         let is_empty = config.data_dir.as_deref().is_some_and(has_no_cluster);
         if is_empty && matches!(config.origin, Origin::Init(_)) {
-            let creation = plugins.creation(&config).await;
-            let refusal = |reason| ConfigError { setting: "existing_archive", reason };
-            if let Creation::Restore(archived) = creation.map_err(refusal)? {
-                Box::pin(plugins.restore(&config, archived)).await?;
-            }
+            let refusal = |reason| ConfigError { setting: "archive", reason };
+            plugins.check_creation(&config).await.map_err(refusal)?;
         }
 
         let has_network = plugins.transport.is_some() || config.listen.is_some();
@@ -266,20 +263,7 @@ impl Lifecycle {
         let stopped = async {
             stop_requested(&mut self.stop).await;
         };
-        let archived = match joiner.join(on_wait, stopped).await? {
-            Joined::Member(opened) => return Ok(opened),
-            Joined::MustRestore(archived) => archived,
-        };
-
-        self.phase.send_replace(Phase::Joining("restoring the cluster from its archive".into()));
-        tokio::select! {
-            restored = Box::pin(plugins.restore(&config, archived)) => restored?,
-            _ = stop_requested(&mut self.stop) => return Err(Error::ShutDown),
-        }
-
-        let engine = engine.clone();
-        let opened = runtime::blocking(move || startup::open_or_create(&config, &*engine)).await?;
-        opened.ok_or_else(|| Error::Halted { cause: "the restored replica has vanished".into() })
+        joiner.join(on_wait, stopped).await
     }
 
     /// Starts a replica that has an identity, with all its tasks.
@@ -367,12 +351,10 @@ impl Lifecycle {
             other_clusters::start(replica, listed, directory.cloned(), is_alone).await;
         }
 
-        // A replica that has lost its disk may have made a second cluster beside its old one, empty
-        // or from the archive. The members of the old one then claim it (`raft/peers/claims.rs`).
-        let may_be_restored = || !identity.created_cluster() && replica.member_ids().len() == 1;
-        let is_new = initializes || may_be_restored();
+        // A replica that has lost its disk may have made a second cluster beside its old one. The
+        // members of the old one then claim it (`raft/peers/claims.rs`).
         let can_be_claimed = directory.is_some() && config.listen.is_some();
-        if is_new && can_be_claimed && identity.yields_to_claims(config) {
+        if initializes && can_be_claimed {
             wait_for_claims(replica).await?;
         }
 
@@ -404,7 +386,7 @@ async fn ended(
             replica.stop_core().await;
             cause
         }
-        cause = replica.claimed_elsewhere(), if identity.yields_to_claims(&config) => {
+        cause = replica.claimed_elsewhere(), if identity.created_cluster() => {
             // No other node may join this cluster any more.
             replica.stop_core().await;
             cause

@@ -8,7 +8,7 @@
 //!   listed replica that `bootstrap.rs` chooses. Any other empty replica joins (`join.rs`).
 //! * Everything that can be rejected is rejected before anything is changed.
 
-use crate::config::{Config, ExistingArchive, Origin};
+use crate::config::{Config, Origin};
 use crate::error::{Error, StorageError};
 use crate::runtime;
 use crate::storage::builtin::{DiskEngine, MemoryEngine};
@@ -46,13 +46,6 @@ impl Identity {
     /// restored cluster has the same origin, but a node id that the old cluster never used.
     pub(crate) fn created_cluster(&self) -> bool {
         self.origin == identity::IdentityOrigin::Init && self.node_id == FIRST_NODE_ID
-    }
-
-    /// Reports whether this replica may have begun its cluster without an operator. Then it yields
-    /// to the *claim* of an older cluster that still counts it as a member, and halts.
-    pub(crate) fn yields_to_claims(&self, config: &Config) -> bool {
-        let is_first = self.origin == identity::IdentityOrigin::Init;
-        self.created_cluster() || (is_first && config.existing_archive == ExistingArchive::Restore)
     }
 
     /// Returns the nonce with which this replica joined; 0 if it began its cluster.

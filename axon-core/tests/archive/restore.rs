@@ -6,7 +6,6 @@ use axon_core::KeyValue;
 use axon_core::access::Authorization;
 use axon_core::archive::{Archive, Decryptor, Encryption, Encryptor, Key};
 use axon_core::backup::{self, RestoreOptions};
-use axon_core::config::ExistingArchive;
 use axon_core::migration::{Change, Migration, Step};
 use axon_testkit::bucket::Behaviour;
 use axon_testkit::{ARCHIVE_KEY, simulate};
@@ -194,28 +193,18 @@ fn a_restore_waits_for_a_slow_bucket_but_not_for_a_silent_one() {
 }
 
 #[tokio::test]
-async fn an_empty_cluster_is_created_beside_an_archive_only_on_request() {
+async fn a_start_without_the_volume_creates_no_cluster_beside_the_archive() {
     let dir = tempfile::tempdir().unwrap();
     let bucket = FaultyBucket::default();
     let old = open(&dir.path().join("old"), &bucket).await;
-    old.store().put("kept", "").await.unwrap();
     archived(&old).await;
     old.shutdown().await.unwrap();
 
-    let start_empty = async |name: &str, existing| {
-        let builder = Cluster::builder().data_dir(dir.path().join(name)).init();
-        let builder = builder.settings(|config| config.existing_archive = existing);
-        builder.archive(bucket.fork().archive()).start().await
-    };
-
-    let refusal = start_empty("refused", ExistingArchive::default()).await.unwrap_err();
+    let unmounted = dir.path().join("unmounted");
+    let builder = Cluster::builder().data_dir(&unmounted).init().archive(bucket.archive());
+    let refusal = builder.start().await.unwrap_err();
     assert!(refusal.to_string().contains("axon-server restore"), "{refusal}");
-
-    let restored = start_empty("restored", ExistingArchive::Restore).await.unwrap();
-    assert!(restored.store().get("kept").await.unwrap().is_some());
-
-    let empty = start_empty("empty", ExistingArchive::Ignore).await.unwrap();
-    assert!(empty.store().get("kept").await.unwrap().is_none());
+    assert!(!unmounted.exists());
 }
 
 #[tokio::test]
@@ -231,43 +220,15 @@ async fn no_cluster_is_restored_into_the_directory_of_a_quarantined_replica() {
     std::fs::create_dir(&data_dir).unwrap();
     std::fs::write(data_dir.join("quarantine"), "").unwrap();
 
-    for existing in [ExistingArchive::Restore, ExistingArchive::default()] {
-        let builder = Cluster::builder().data_dir(&data_dir).init().archive(bucket.archive());
-        let builder = builder.settings(|config| config.existing_archive = existing);
-        let error = builder.start().await.unwrap_err();
-        assert!(!data_dir.join("identity").exists(), "a cluster was restored");
-        assert!(!error.to_string().contains("archive"), "{error}");
-    }
+    let builder = Cluster::builder().data_dir(&data_dir).init().archive(bucket.archive());
+    let error = builder.start().await.unwrap_err();
+    assert!(!data_dir.join("identity").exists(), "a cluster was created");
+    assert!(!error.to_string().contains("archive"), "{error}");
 
     let options =
         RestoreOptions { data_dir, name: "node1".into(), cluster_id: None, drop_tokens: false };
     let refusal = bucket.archive().restore(LATEST, None, &options, drop).await.unwrap_err();
     assert!(refusal.to_string().contains("about to rejoin"), "{refusal}");
-}
-
-#[tokio::test]
-async fn no_cluster_is_restored_automatically_if_two_ran_at_the_same_time() {
-    let dir = tempfile::tempdir().unwrap();
-    let bucket = FaultyBucket::default();
-    let start_empty = async |name: &str| {
-        let builder = Cluster::builder().data_dir(dir.path().join(name)).init();
-        let builder = builder.settings(|config| {
-            config.archive_interval = Duration::from_millis(100);
-            config.existing_archive = ExistingArchive::Restore;
-        });
-        builder.archive(bucket.archive()).start().await
-    };
-
-    let production = start_empty("production").await.unwrap();
-    archived(&production).await;
-    let rehearsal = start_empty("rehearsal").await.unwrap();
-    for replica in [&rehearsal, &production, &rehearsal] {
-        put(replica).await;
-        archived(replica).await;
-    }
-
-    let refusal = start_empty("third").await.unwrap_err();
-    assert!(refusal.to_string().contains("--from-cluster"), "{refusal}");
 }
 
 pub async fn open(path: &Path, bucket: &FaultyBucket) -> Cluster {

@@ -74,7 +74,6 @@ spec:
             {{- with .Values.archive.url }}
             - --archive={{ . }}
             - --archive-key-file=/etc/axon/archive.key
-            - --existing-archive={{ $.Values.archive.existing }}
             {{- end }}
             {{- range .Values.extraArgs }}
             - {{ quote . }}

@@ -6,7 +6,7 @@ use crate::net::parse_network;
 use crate::net::tls::TlsVersion;
 use crate::service::ClientAuth;
 use crate::wire::{HostPort, parse_host};
-use axon_core::config::{ExistingArchive, Promotion};
+use axon_core::config::Promotion;
 use bytesize::{ByteSize, GIB, KIB, MIB};
 use clap::{Arg, ArgAction};
 use ipnet::IpNet;
@@ -164,11 +164,6 @@ impl Choice for bool {
 impl Choice for Promotion {
     const NAMES: &[(&str, Self)] =
         &[("auto", Self::Auto), ("manual", Self::Manual), ("never", Self::Never)];
-}
-
-impl Choice for ExistingArchive {
-    const NAMES: &[(&str, Self)] =
-        &[("refuse", Self::Refuse), ("restore", Self::Restore), ("ignore", Self::Ignore)];
 }
 
 impl Choice for TlsVersion {

@@ -248,9 +248,6 @@ settings! {
         "archive-retention": duration() => config.archive_retention;
         /// Size of the Raft log retained on disk until it is archived, unless disk space is short.
         "archive-backlog-bytes": size() => config.archive_backlog_bytes;
-        /// What to do if no member has any data, but the archive has a cluster: `refuse` to create
-        /// another one, `restore` its latest moment, or `ignore` it and start empty.
-        "existing-archive": choice("ACTION") => config.existing_archive;
     }
 
     "Integrity" {
