@@ -44,7 +44,7 @@ const RULES: &[(FindingKind, Check)] = &[
             severity: Critical,
             alert_after_seconds: 30,
             meaning: "The node has not joined a cluster yet, so it knows no members.",
-            remedy: "`/ready` and the log of each node say what it waits for; if all data \
+            remedy: "`/readyz` and the log of each node say what it waits for; if all data \
                      directories were lost, run `axon-server restore` on one node",
         },
         Check::Cluster(not_joined),
