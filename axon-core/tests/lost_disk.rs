@@ -83,17 +83,18 @@ async fn a_cluster_that_is_created_again_does_not_start_next_to_the_running_one(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn listed_nodes_that_all_lost_their_disks_wait_until_the_archive_is_restored() {
-    let dir = tempfile::tempdir().unwrap();
+    let old = tempfile::tempdir().unwrap();
+    let new = tempfile::tempdir().unwrap();
     let addresses: [String; 2] = addresses();
     let bucket = FaultyBucket::default();
-    let start = async |name, address| {
-        let builder = replica(dir.path(), name, address).members(&addresses);
+    let start = async |root: &Path, name, address| {
+        let builder = replica(root, name, address).members(&addresses);
         let builder = builder.settings(|it| it.archive_interval = Duration::from_millis(100));
         builder.archive(bucket.archive()).start().await.unwrap()
     };
 
-    let n1 = start("n1", &addresses[0]).await;
-    let n2 = start("n2", &addresses[1]).await;
+    let n1 = start(old.path(), "n1", &addresses[0]).await;
+    let n2 = start(old.path(), "n2", &addresses[1]).await;
     n1.wait_ready(DEADLINE).await.unwrap();
     let revision = n1.store().put("color", "green").await.unwrap().revision;
     let is_archived = async || {
@@ -101,22 +102,22 @@ async fn listed_nodes_that_all_lost_their_disks_wait_until_the_archive_is_restor
         (window.to.revision >= revision).then_some(())
     };
     until("the put is archived", is_archived).await;
-    lose_disk(dir.path(), "n1", &n1).await;
-    lose_disk(dir.path(), "n2", &n2).await;
+    n1.shutdown().await.unwrap();
+    n2.shutdown().await.unwrap();
 
-    let n1 = start("n1", &addresses[0]).await;
-    let n2 = start("n2", &addresses[1]).await;
+    let n1 = start(new.path(), "n1", &addresses[0]).await;
+    let n2 = start(new.path(), "n2", &addresses[1]).await;
     let reasons = || format!("{:?}", [n1.readiness(), n2.readiness()]);
     until("a node names the restore", async || reasons().find("axon-server restore")).await;
 
     n1.shutdown().await.unwrap();
-    let data_dir = dir.path().join("n1");
+    let data_dir = new.path().join("n1");
     let options =
         RestoreOptions { data_dir, name: "n1".into(), cluster_id: None, drop_tokens: false };
     let latest = Selection { cluster_id: None, at: RestorePoint::Latest };
     bucket.archive().restore(latest, None, &options, drop).await.unwrap();
 
-    let _n1 = start("n1", &addresses[0]).await;
+    let _n1 = start(new.path(), "n1", &addresses[0]).await;
     n2.wait_ready(DEADLINE).await.unwrap();
     assert_eq!(n2.store().get("color").await.unwrap().unwrap().value, "green");
 }
