@@ -13,7 +13,7 @@ const SCRIPT: &[(&str, i32, &str)] = &[
     ("axon get k", 3, "no key k"),
     ("axon member remove 1 --dry-run", 1, "is the last node"),
     (
-        "axon migrate prefix k --etcd 0.0.0.0:1 --etcd-user root --etcd-password-file <(echo x) --once",
+        "axon migrate prefix k --etcd 0.0.0.0:1 --etcd-user root --etcd-password-file <(echo x)",
         2,
         "in plain text",
     ),

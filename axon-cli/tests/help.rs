@@ -13,14 +13,13 @@ use std::process::Command;
 pub const PASSWORD: &str = "correct horse battery";
 
 /// Examples that run until they are interrupted, and what they print before.
-const ENDLESS: [(&str, &str); 6] = [
+const ENDLESS: [(&str, &str); 5] = [
     ("axon watch app/color", "put app/color"),
     ("axon watch --prefix app/ --from 2 --json", "changes"),
     (
         r#"axon watch --prefix app/ --from 2 -- sh -c 'echo "$AXON_WATCH_KEY is now $(cat)"'"#,
         "app/color is now x",
     ),
-    ("axon migrate prefix /service/ --etcd 127.0.0.1:2379", "until Ctrl-C"),
     ("axon lease keep 2a", "renewed"),
     ("axon events -n 5 --follow", "node"),
 ];
@@ -143,7 +142,7 @@ async fn run(shell: &Shell, example: &str, line: &str) {
     let is_expected = match example {
         // Other tests keep the machine busy, and `faults doctor` checks what it finds.
         "axon doctor" => code <= 1 && printed.contains("voters online"),
-        _ => code == if endless.is_some() && !example.contains("migrate prefix") { 130 } else { 0 },
+        _ => code == if endless.is_some() { 130 } else { 0 },
     };
     assert!(is_expected && !printed.contains(PASSWORD), "{example}: {code}\n{printed}");
 }

@@ -6,13 +6,8 @@ use axon_testkit::gateway::{call, encoded};
 use axon_testkit::harness::etcd::Etcd;
 use axon_testkit::harness::http::Client;
 use axon_testkit::server::Server;
-use axon_testkit::until;
-use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
-use tokio::io::copy_bidirectional;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
 
 /// Lets the cluster at `address` require the user `root`.
 pub async fn with_root(address: SocketAddr) {
@@ -47,7 +42,7 @@ async fn copies(from: SocketAddr) {
     let to = Server::start().await;
     let shell = Shell::new(to.address);
     let import = async |arguments: &str, code, part| {
-        let line = format!("axon migrate prefix --etcd {from} --once --yes {arguments}");
+        let line = format!("axon migrate prefix --etcd {from} --yes {arguments}");
         shell.expect(&line, code, part).await
     };
 
@@ -113,66 +108,4 @@ async fn an_unreachable_cluster_is_an_error() {
     Shell::new(to.address)
         .expect(&format!("axon migrate copy --etcd {unused}"), 6, "etcd: Connection refused")
         .await;
-}
-
-/// Forwards connections to `to` while `open` holds `true`.
-async fn forward(to: SocketAddr, open: watch::Receiver<bool>) -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap();
-    tokio::spawn(async move {
-        while let Ok((mut client, _)) = listener.accept().await {
-            let mut open = open.clone();
-            tokio::spawn(async move {
-                if *open.borrow_and_update() {
-                    let mut server = TcpStream::connect(to).await.unwrap();
-                    tokio::select! {
-                        _ = copy_bidirectional(&mut client, &mut server) => {}
-                        _ = open.changed() => {}
-                    }
-                }
-            });
-        }
-    });
-    address
-}
-
-#[tokio::test]
-async fn follows_changes_until_it_is_interrupted() {
-    let (from, to) = (Server::start().await, Server::start().await);
-    let store = from.cluster.store();
-    let (open, is_open) = watch::channel(true);
-    let between = forward(from.address, is_open).await.to_string();
-    store.put("first", "1").await.unwrap();
-    let shell = Shell::new(to.address);
-    let job = shell.start(&format!("axon migrate prefix '' --etcd {between}"));
-    let copied = async |what: &str| {
-        let is_equal =
-            async || (pairs(to.address).await == pairs(from.address).await).then_some(());
-        until(&format!("copied: {what}"), is_equal).await;
-    };
-    copied("the first key").await;
-    store.put("second", "2").await.unwrap();
-    store.delete("first").await.unwrap();
-    copied("changes").await;
-
-    // It continues after a lost connection.
-    open.send_replace(false);
-    store.put("third", "3").await.unwrap();
-    open.send_replace(true);
-    copied("a change while the connection was lost").await;
-
-    // Compares everything if changes are compacted that it has not read.
-    open.send_replace(false);
-    store.delete("second").await.unwrap();
-    let last = store.put("fourth", "4").await.unwrap();
-    store.compact(last.revision).await.unwrap();
-    open.send_replace(true);
-    copied("compacted changes").await;
-
-    store.put("last", "5").await.unwrap();
-    job.signal(Signal::INT);
-    let (code, printed) = job.end().await;
-    assert!(code == 0 && printed.contains("done: copied"), "{code}: {printed}");
-    assert!(printed.contains("etcd compacted"), "{printed}");
-    assert_eq!(pairs(to.address).await, pairs(from.address).await, "{printed}");
 }

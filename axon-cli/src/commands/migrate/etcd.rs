@@ -88,16 +88,15 @@ impl Etcd {
         Scan { etcd: self, rest: Some(rest), page: VecDeque::new() }
     }
 
-    /// Watches the keys with `prefix` from a revision on.
-    pub async fn watch(&self, prefix: &[u8], from: Revision) -> Result<Watch, Status> {
+    /// Watches all keys from a revision on.
+    pub async fn watch(&self, from: Revision) -> Result<Watch, Status> {
         // etcd cancels a watch with an expired token as if a permission were missing. So read
         // first, which replaces such a token.
         self.header().await?;
 
-        let RangeRequest { key, range_end, .. } = prefix_request(prefix, None);
         let create = WatchCreateRequest {
-            key,
-            range_end,
+            key: FIRST_KEY,
+            range_end: FIRST_KEY,
             start_revision: from.0.cast_signed(),
             fragment: true,
             ..WatchCreateRequest::default()

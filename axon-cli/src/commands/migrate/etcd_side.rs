@@ -61,7 +61,7 @@ impl Side for Etcd {
             }
             compacted(Self::NAME, next).hint("start again, with a new Axon cluster")
         };
-        let watch = self.watch(&[], from).await.map_err(|status| failure(status, from))?;
+        let watch = self.watch(from).await.map_err(|status| failure(status, from))?;
 
         // `next` is the revision that is awaited, which the error for a compaction names.
         let revisions = stream::try_unfold((watch, from), move |(mut watch, next)| async move {

@@ -1,34 +1,30 @@
-//! `migrate prefix`: copies the keys with a prefix into a store that is in use, and then every
-//! change.
+//! `migrate prefix`: copies the keys with a prefix into a store that is in use.
 //!
-//! * The copy compares both stores in the order of their keys, and writes only differences. So it
-//!   can be repeated.
-//! * Changes come from a watch that starts after the revision of the copy. If they are compacted
-//!   before they were read, another copy follows, which also removes keys.
+//! The copy compares both stores in the order of their keys, and writes only differences. So it can
+//! be repeated. It does not follow later changes: Axon's clients may write to the same keys, and a
+//! follower would overwrite their writes.
 
 use super::etcd::{Etcd, Scan, is_compacted, prefix_request};
-use super::mirror::{Side, retry_transient};
+use super::mirror::Side;
 use crate::commands::bulk::Writer;
 use crate::commands::scope::ImpliedPrefix;
 use crate::connection::{Axon, Consent};
 use crate::failure::{Exit, Failure, Result};
+use crate::terminal;
 use crate::values::{Raw, counted, quoted};
-use crate::{interrupt, terminal};
-use axon_core::migration::Change;
 use axon_core::{KeyLease, KeyValue, Revision};
 use clap::Args;
-use futures_util::{FutureExt, TryStreamExt};
+use futures_util::TryStreamExt;
 use std::cmp::Ordering;
-use tokio::sync::Notify;
 use tonic::Status;
 
-/// Copy the keys with a prefix into a cluster that is in use, then follow their changes
+/// Copy the keys with a prefix into a cluster that is in use
 ///
 /// It keeps keys and values, but no revisions, versions, leases or users. Programs that remember a
 /// revision, as Kubernetes does, must be restarted.
 ///
-/// To switch over, stop all writers to etcd and press Ctrl-C: the command copies the last changes and exits with 0. A
-/// second Ctrl-C aborts. It may be repeated, and writes only what differs.
+/// Stop the programs that write these keys first: later changes are not copied. You can repeat the
+/// command until the programs use Axon. After that, it would overwrite their writes.
 #[derive(Args)]
 pub struct Prefix {
     /// The prefix; '' for all keys. Axon's other keys are left alone
@@ -36,9 +32,6 @@ pub struct Prefix {
     keys: Raw,
     #[command(flatten)]
     _implied: ImpliedPrefix,
-    /// Exit after the first copy
-    #[arg(long)]
-    once: bool,
     /// Delete keys that only Axon has. By default they are an error
     #[arg(long)]
     delete: bool,
@@ -67,20 +60,15 @@ impl Prefix {
             axon,
             options: self,
             writer: Writer::new(axon, "copied", bar.clone()).await?,
-            revision: None,
             with_lease: 0,
         };
-        import.copy().await?;
+        let revision = import.copy().await?;
         bar.finish_and_clear();
-
-        if !self.once {
-            import.follow_until_interrupted().await?;
-        }
 
         terminal::say("revisions, versions, leases and users were not copied");
         let document =
-            serde_json::json!({ "keys": import.writer.written, "etcd_revision": import.revision });
-        axon.done(&document, format_args!("done: {}", import.summary()))
+            serde_json::json!({ "keys": import.writer.written, "etcd_revision": revision });
+        axon.done(&document, format_args!("done: {}", import.summary(revision)))
     }
 }
 
@@ -89,13 +77,11 @@ struct Import<'a> {
     axon: &'a Axon,
     options: &'a Prefix,
     writer: Writer<'a>,
-    /// etcd's revision up to which everything is copied; `None` before the first copy.
-    revision: Option<Revision>,
     /// Keys that were left out, or have lost their lease.
     with_lease: u64,
 }
 
-/// Why a copy or a watch has ended early.
+/// Why a copy has ended early.
 enum Stop {
     Compacted,
     Failed(Failure),
@@ -114,19 +100,18 @@ impl From<Failure> for Stop {
 }
 
 impl Import<'_> {
-    fn summary(&self) -> String {
-        let revision = self.revision.unwrap_or_default();
+    fn summary(&self, revision: Revision) -> String {
         let changes = counted(self.writer.written, "change");
         let with_lease = counted(self.with_lease, "key");
         let fate = if self.options.leased { "copied without it" } else { "left out" };
         format!("copied revision {revision} with {changes}; {with_lease} with a lease {fate}")
     }
 
-    /// Makes the keys with the prefix equal to those of etcd's current revision.
-    async fn copy(&mut self) -> Result {
+    /// Makes the keys with the prefix equal to those of etcd's current revision, and returns it.
+    async fn copy(&mut self) -> Result<Revision> {
         loop {
             match self.copy_revision().await {
-                Ok(()) => return Ok(()),
+                Ok(revision) => return Ok(revision),
                 Err(Stop::Failed(failure)) => return Err(failure),
                 Err(Stop::Compacted) => {
                     terminal::say("etcd compacted the revision during the copy; starting again");
@@ -135,7 +120,7 @@ impl Import<'_> {
         }
     }
 
-    async fn copy_revision(&mut self) -> Result<(), Stop> {
+    async fn copy_revision(&mut self) -> Result<Revision, Stop> {
         // An earlier attempt may have left writes in the buffer, which the comparison must see.
         self.writer.flush().await?;
         self.with_lease = 0;
@@ -170,8 +155,7 @@ impl Import<'_> {
         }
 
         self.writer.flush().await?;
-        self.revision = Some(revision);
-        Ok(())
+        Ok(revision)
     }
 
     /// Returns the next key of `source` that is not left out because of its lease.
@@ -187,15 +171,12 @@ impl Import<'_> {
 
     /// Gives one key the value that is `wanted`, or removes it.
     async fn reconcile(&mut self, wanted: Option<KeyValue>, present: Option<KeyValue>) -> Result {
-        // After the first copy, a key that only Axon has was deleted in etcd.
-        let may_delete = self.options.delete || self.revision.is_some();
-
         match (wanted, present) {
             (Some(wanted), Some(present)) if wanted.value == present.value => Ok(()),
             (Some(wanted), _) => {
                 self.writer.write(wanted.key, Some(wanted.value), KeyLease::None).await
             }
-            (None, Some(present)) if may_delete => {
+            (None, Some(present)) if self.options.delete => {
                 self.writer.write(present.key, None, KeyLease::None).await
             }
             (None, Some(present)) => {
@@ -205,84 +186,5 @@ impl Import<'_> {
             }
             (None, None) => Ok(()),
         }
-    }
-
-    /// Copies changes until a signal, and then the last ones. A second signal aborts.
-    async fn follow_until_interrupted(&mut self) -> Result {
-        let signals = &mut interrupt::take_over()?.signals;
-        terminal::say(format_args!("{}; now copying changes until Ctrl-C", self.summary()));
-
-        let stop = Notify::new();
-        let second_signal = async {
-            signals.next().await;
-            stop.notify_one();
-            signals.next().await
-        };
-        let follower = async {
-            retry_transient(async || self.follow(&stop).await).await?;
-
-            // etcd's last revision may change nothing below the prefix, so the watch cannot tell
-            // whether it has seen everything. A last comparison makes sure.
-            self.copy().await
-        };
-
-        tokio::select! {
-            result = follower => result,
-            _ = second_signal => {
-                Err(Exit::Interrupted.because("interrupted before the last changes were copied"))
-            }
-        }
-    }
-
-    /// Copies changes until `stop` is notified, and recovers from compactions.
-    async fn follow(&mut self, stop: &Notify) -> Result {
-        loop {
-            match self.watch(stop).await {
-                Ok(()) => return Ok(()),
-                Err(Stop::Failed(failure)) => return Err(failure),
-                Err(Stop::Compacted) => {
-                    terminal::say(
-                        "etcd compacted changes before they were copied; comparing all keys",
-                    );
-                    self.copy().await?;
-                }
-            }
-        }
-    }
-
-    async fn watch(&mut self, stop: &Notify) -> Result<(), Stop> {
-        let from = self.revision.unwrap_or_default().next();
-        let mut watch = self.etcd.watch(&self.options.keys, from).await?;
-
-        loop {
-            let mut next = tokio::select! {
-                changes = watch.next() => Some(changes?),
-                () = stop.notified() => return Ok(()),
-            };
-
-            // The revisions that have arrived are written together.
-            let mut reached = self.revision;
-            while let Some(changes) = next {
-                reached = changes.first().map(Change::revision);
-                self.write(changes).await?;
-                next = watch.next().now_or_never().transpose()?;
-            }
-
-            self.writer.flush().await?;
-            self.revision = reached;
-        }
-    }
-
-    async fn write(&mut self, changes: Vec<Change>) -> Result {
-        for change in changes {
-            let stored = change.stored();
-            self.with_lease += u64::from(stored.is_some_and(|stored| stored.lease.is_some()));
-
-            // A key that is left out because of its lease is deleted: Axon may have an old value.
-            let kept = stored.filter(|stored| stored.lease.is_none() || self.options.leased);
-            let value = kept.map(|kept| kept.value.clone());
-            self.writer.write(change.key().clone(), value, KeyLease::None).await?;
-        }
-        Ok(())
     }
 }
