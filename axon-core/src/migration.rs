@@ -55,7 +55,8 @@ pub enum MigrationState {
 /// A step of a migration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Step {
-    /// Makes the cluster follow a source. Only a store that was never written can skip to a base.
+    /// Makes the cluster follow a source. A store that has been written to can only return to the
+    /// source that it has taken over from, and cannot skip to a base.
     Begin {
         /// The source.
         migration: Migration,

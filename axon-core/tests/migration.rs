@@ -166,6 +166,8 @@ async fn assert_nothing_is_left_behind(replicas: &[Cluster]) {
 fn a_step_that_does_not_follow_changes_nothing() {
     simulate(1, async {
         let cluster = start(1).await.remove(0);
+        let migration = Migration { source: 8, base: Revision(11) };
+        let begin_other_source = Step::Begin { migration, revision: Revision(11) };
         let script = [
             (apply(1, 2, [put("a", 2, 2, 1)]), "no migration is in progress"),
             (begin(10, 2), "the store is at revision 1, not at 2"),
@@ -188,10 +190,14 @@ fn a_step_that_does_not_follow_changes_nothing() {
             (finish(11), ""),
             (begin(20, 11), "the store has been written to"),
             (Step::Abort, "no migration is in progress"),
+            (begin_other_source.clone(), "the store has been written to"),
             (begin(11, 11), ""),
+            (begin(11, 11), ""),
+            (begin_other_source, "the store has been written to"),
             (Step::Abort, ""),
             (Step::Abort, ""),
             (finish(11), "no migration is in progress"),
+            (begin(11, 11), "the store has been written to"),
         ];
 
         for (next, reason) in script {

@@ -126,11 +126,16 @@ fn check_changes(upto: Revision, changes: &[Change], limits: &Limits) -> Checked
 fn begin(context: &mut Context<'_>, migration: Migration, revision: Revision) -> Result<()> {
     expect_revision(context, revision)?;
 
-    // Skipping revisions would leave the rows of an earlier history behind.
-    let skips_revisions = migration.base > revision;
-    let has_history = revision != Revision::INITIAL;
-    let is_repeated = context.metadata.migration == Some(Following(migration));
-    if skips_revisions && has_history && !is_repeated {
+    // Following a source stops the store for its clients. So a store in use may only return to the
+    // source that it has taken over from. It cannot skip revisions, which would leave the rows of
+    // its history behind.
+    let is_new = revision == Revision::INITIAL;
+    let continues_migration = match context.metadata.migration {
+        Some(Following(current)) => current == migration,
+        Some(Finished(last)) => last.source == migration.source && migration.base <= revision,
+        None => false,
+    };
+    if !is_new && !continues_migration {
         return Err(reject("the store has been written to".into()));
     }
 

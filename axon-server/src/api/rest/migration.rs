@@ -31,6 +31,8 @@ pub(crate) async fn status(call: Arc<Call>, _: Request) -> Answer {
 
 /// Makes the cluster follow another store.
 ///
+/// The cluster must never have been written to, or have taken over from that same store.
+///
 /// Until the migration is finished, other writes fail with 503 and `migrating`, and no lease
 /// expires.
 #[utoipa::path(
