@@ -137,7 +137,9 @@ fn hint(error: &Error) -> Option<&'static str> {
         Error::DiskFull => {
             "`axon du` shows what takes the space; `axon rm` works unless another program has filled the disks"
         }
-        Error::Migrating => "`axon migrate status` shows how far the migration has come",
+        Error::Migrating => {
+            "use etcd until `axon migrate switch`, or read Axon's copy with --local"
+        }
         Error::QuotaExceeded { .. } => "`axon quota ls` shows the usage, and `axon rm` still works",
         Error::Timeout { .. } => "`axon doctor` looks for the cause; --timeout allows more time",
         Error::Compacted { .. } => "`axon backup restore` reads older revisions from the archive",

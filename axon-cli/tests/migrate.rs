@@ -91,7 +91,8 @@ impl Stores {
 /// Returns the revision, the keys, and the time to live of each lease below 1,000.
 async fn contents(address: SocketAddr) -> Value {
     let mut client = Client::to(address);
-    let mut all = call(&mut client, "kv/range", &json!({"key": "AA==", "range_end": "AA=="})).await;
+    let range = json!({"key": "AA==", "range_end": "AA==", "serializable": true});
+    let mut all = call(&mut client, "kv/range", &range).await;
 
     let leases = call(&mut client, "lease/leases", &json!({})).await;
     for lease in leases["leases"].as_array().into_iter().flatten() {
@@ -157,7 +158,7 @@ async fn the_examples_move_etcd_to_axon_and_back() {
         .shell
         .expect(status, 0, "following  etcd          43             43             0 rev")
         .await;
-    stores.shell.expect("axon put key value", 6, "read-only while it follows etcd").await;
+    stores.shell.expect("axon put key value", 6, "the cluster follows etcd").await;
 
     stores.shell.expect(switch, 0, "switched at revision 43").await;
     stores.shell.expect(switch, 0, "Axon takes the writes already").await;
@@ -183,12 +184,31 @@ async fn the_examples_move_etcd_to_axon_and_back() {
     stores.shell.expect(switch_back, 0, "switched at revision 53: point the clients to etcd").await;
     expect_end(follower, 0, "etcd takes writes now").await;
     stores.until_equal().await;
+    expect_only_local_reads(&stores).await;
 
     // And once more.
     stores.put("again", "1").await;
     stores.switch().await;
     stores.until_equal().await;
     stores.shell.expect("ls -A | grep -c snapshot", 1, "0").await;
+}
+
+/// Checks that a client that has stayed with Axon gets no answer that etcd could contradict.
+async fn expect_only_local_reads(stores: &Stores) {
+    for line in ["axon get last", "axon lease keep 7 --once"] {
+        stores.shell.expect(line, 6, "the cluster follows etcd").await;
+    }
+    let get = json!({"key": encoded("last")});
+    for (method, request) in [
+        ("kv/txn", json!({"success": [{"request_range": get}]})),
+        ("kv/range", get),
+        ("lease/keepalive", json!({"ID": 7})),
+    ] {
+        let path = format!("/v3/{method}");
+        let answer = stores.axon.call("POST", &path, &request.to_string()).await;
+        assert!(answer.text().contains("the cluster follows etcd"), "{method}: {answer:?}");
+    }
+    stores.shell.expect("axon get --local last", 0, "1").await;
 }
 
 #[tokio::test]
@@ -519,7 +539,7 @@ async fn a_compaction_during_the_switch_does_not_fail_it() {
     stores.put("a", "1").await;
     let _copy = stores.follow("copy").await;
 
-    let last_writes = "etcdctl put b 1; etcdctl del a; while axon get a; do :; done";
+    let last_writes = "etcdctl put b 1; etcdctl del a; while axon get --local a; do :; done";
     let line = format!("switch --stop-clients '{last_writes}; etcdctl compact 4 --physical'");
     stores.expect(&line, 0, "switched at revision 4").await;
 }

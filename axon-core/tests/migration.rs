@@ -1,5 +1,6 @@
 //! A cluster follows another store. Here that is another cluster, which says what is right.
 
+use axon_core::ReadConsistency::AtLeast;
 use axon_core::access::{Accounts, Authorization};
 use axon_core::internals::transport::memory::MemNetwork;
 use axon_core::migration::{Change, Migration, Step};
@@ -131,7 +132,8 @@ fn a_cluster_gets_the_keys_and_the_history_of_its_source() {
                 for replica in &target[1..] {
                     step(replica, apply(after, upto, batch.concat())).await.unwrap();
                 }
-                let count = target[0].store().range(KeyRange::all()).count().await.unwrap().count;
+                let copy = target[0].store().with_consistency(AtLeast(Revision(upto)));
+                let count = copy.range(KeyRange::all()).count().await.unwrap().count;
                 assert_eq!(count, keys(&target[0].store(), Revision(upto)).await.len() as u64);
                 after = upto;
             }
@@ -238,6 +240,13 @@ fn only_the_migration_writes_and_leases_get_their_time_after_it() {
             store.delete("lock").await.map(drop),
             store.leases().grant(None, TTL).await.map(drop),
             store.leases().revoke(lease).await.map(drop),
+            // These change nothing, but only the source knows their results.
+            store.leases().keep_alive(lease).await.map(drop),
+            store.get("lock").await.map(drop),
+            store.range(KeyRange::all()).count().await.map(drop),
+            store.txn().then([Op::get("lock")]).commit().await.map(drop),
+            store.delete("absent").await.map(drop),
+            store.prefix("absent").delete().await.map(drop),
         ];
         assert!(rejected.iter().all(|result| *result == Err(Error::Migrating)), "{rejected:?}");
 
@@ -255,5 +264,23 @@ fn only_the_migration_writes_and_leases_get_their_time_after_it() {
         assert!(store.get("lock").await.unwrap().is_some(), "it has its full time");
         sleep(TTL / 2).await;
         assert!(store.get("lock").await.unwrap().is_none(), "it expires");
+    });
+}
+
+#[test]
+fn a_lease_is_lost_when_the_cluster_returns_to_its_source() {
+    simulate(1, async {
+        let replicas = start(3).await;
+        step(&replicas[0], begin(1, 1)).await.unwrap();
+        step(&replicas[0], finish(1)).await.unwrap();
+
+        let store = replicas[1].store();
+        let lease = store.lease(TTL).await.unwrap();
+        store.txn().then([Op::put_leased("lock", "", lease.id())]).commit().await.unwrap();
+        step(&replicas[0], begin(2, 2)).await.unwrap();
+
+        // By then, the source may have given the lock to another client.
+        sleep(TTL).await;
+        assert!(lease.is_lost());
     });
 }

@@ -110,7 +110,7 @@ impl Cluster {
     /// Waits until this replica has applied a change that the leader has just acknowledged.
     async fn wait_until_visible(&self) {
         // The change has succeeded, even if this replica cannot reach the leader now.
-        let _ = self.store().snapshot().await;
+        let _ = self.read_barrier().await;
     }
 
     #[cfg(feature = "testing")]

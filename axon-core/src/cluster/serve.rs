@@ -35,6 +35,20 @@ impl Cluster {
         self.inner.runtime.run(self.local.snapshot(options)).await
     }
 
+    /// Waits until this replica has applied every write that the cluster has acknowledged, so that
+    /// local reads see them. Unlike a linearizable read, it also works during a
+    /// [migration](crate::migration).
+    ///
+    /// Cancel safe.
+    ///
+    /// # Errors
+    /// As [`Store::snapshot`](crate::Store::snapshot).
+    pub async fn read_barrier(&self) -> Result<(), Error> {
+        let consistency = ReadConsistency::Linearizable;
+        let options = ReadOptions { consistency, at: None, timeout: self.request_timeout() };
+        self.inner.runtime.run(self.local.own_snapshot(options)).await.map(drop)
+    }
+
     /// Returns a snapshot of this replica at `revision`.
     ///
     /// Cancel safe.

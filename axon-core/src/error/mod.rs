@@ -236,8 +236,9 @@ pub enum Error {
         /// The version that it needs.
         version: u16,
     },
-    /// The cluster follows another store, and takes no other writes until that migration ends.
-    #[error("the cluster is read-only while it follows etcd: `axon migrate switch` ends that")]
+    /// The cluster follows another store. Until that migration ends, it rejects writes, keepalives
+    /// and linearizable reads.
+    #[error("the cluster follows etcd, and rejects writes, keepalives and linearizable reads")]
     Migrating,
     /// The key is empty.
     #[error("a key must have at least one byte")]

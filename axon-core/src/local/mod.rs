@@ -3,7 +3,8 @@
 //! A write becomes a command in the log (`write.rs`). A read waits until the replica is as fresh as
 //! the read's consistency requires, and then reads a [`LocalSnapshot`]:
 //!
-//! * A linearizable read waits for a read index, and until that is applied.
+//! * A linearizable read waits for a read index, and until that is applied. It fails while the
+//!   cluster follows another store, which may have newer writes.
 //! * A read of at least a revision waits for that revision only.
 //! * A local read does not wait.
 //!
@@ -136,11 +137,24 @@ impl Local {
         match options.consistency {
             ReadConsistency::Linearizable => {
                 replica.linearize(left).await?;
+                if replica.reader().is_migrating() {
+                    return Err(Error::Migrating);
+                }
             }
             ReadConsistency::AtLeast(revision) => await_revision(&replica, revision, left).await?,
             ReadConsistency::Local => {}
         }
         Ok(LocalSnapshot::new(newest_view(&replica)?))
+    }
+
+    /// Like [`snapshot`](Self::snapshot), but also works during a migration. It is for reads that
+    /// concern this cluster alone, whatever the source has written since.
+    pub(crate) async fn own_snapshot(&self, options: ReadOptions) -> Result<LocalSnapshot> {
+        match self.snapshot(options).await {
+            // The replica has caught up by then.
+            Err(Error::Migrating) => Ok(LocalSnapshot::new(newest_view(&*self.handle.replica()?)?)),
+            result => result,
+        }
     }
 
     /// Runs a long read on a thread that may block.
@@ -213,7 +227,9 @@ impl Local {
         (start, end): (Bound<Bytes>, Bound<Bytes>),
         limit: usize,
     ) -> Result<Vec<Bytes>> {
-        self.scan_snapshot(options, move |snapshot| {
+        // A migration lists the leases to compare them with those of its source.
+        let snapshot = self.own_snapshot(options).await?;
+        self.scan(move || {
             let start = start.as_ref().map(AsRef::as_ref);
             let end = end.as_ref().map(AsRef::as_ref);
 
@@ -330,7 +346,7 @@ impl Backend for Local {
 
     async fn compact(&self, options: ReadOptions, revision: Revision) -> Result<()> {
         let deadline = Deadline::after(options.timeout);
-        let view = self.snapshot(options).await?.view()?;
+        let view = self.own_snapshot(options).await?.view()?;
         let newest = view.revision();
         let oldest = view.compacted_revision();
         if revision > newest {
@@ -475,10 +491,16 @@ impl Backend for Local {
             let queries = ids.iter().map(|&lease| LeaseQuery { lease, renew });
             replica.lease_client().ask(queries.collect(), left)
         });
-        let times = try_join_all(calls).await?.into_iter().flatten();
+        let times = try_join_all(calls).await?.concat();
+
+        // During a migration, the source decides when a lease ends. A holder whose keepalive
+        // succeeded here would keep a lock that the source gives to another client.
+        if renew && times.iter().flatten().any(|times| times.is_paused) {
+            return Err(Error::Migrating);
+        }
 
         let statuses = ids.iter().zip(times).map(|(&id, times)| {
-            times.map(|LeaseTimes { ttl_millis, remaining_millis }| LeaseStatus {
+            times.map(|LeaseTimes { ttl_millis, remaining_millis, .. }| LeaseStatus {
                 id,
                 ttl: Duration::from_millis(ttl_millis),
                 remaining: Duration::from_millis(remaining_millis),

@@ -216,6 +216,15 @@ pub(crate) struct Context<'a> {
 }
 
 impl Context<'_> {
+    /// Rejects a command whose outcome tells about keys even if it changes none. Such a command is
+    /// a linearizable read, and the source of a migration may have newer writes.
+    pub fn check_not_migrating(&self) -> abort::Result<()> {
+        if self.metadata.is_migrating() {
+            return Err(Rejection::Migrating.into());
+        }
+        Ok(())
+    }
+
     /// Returns the name of the author, if it is a user who may not write all keys. Charges the
     /// command for that check, and so may reject it.
     pub fn restricted_author(&self) -> abort::Result<Option<&str>> {

@@ -179,7 +179,8 @@ const RULES: &[(FindingKind, Check)] = &[
             name: "migrating",
             severity: Info,
             alert_after_seconds: 0,
-            meaning: "The cluster follows etcd. It takes no other writes, and no lease expires.",
+            meaning: "The cluster follows etcd. It rejects writes, keepalives and linearizable \
+                      reads, and no lease expires.",
             remedy: "`axon migrate status` shows the lag, and `axon migrate switch` ends it",
         },
         Check::Cluster(migrating),
@@ -492,7 +493,7 @@ fn quota_nearly_full(facts: &Facts<'_>) -> Option<String> {
 
 fn migrating(facts: &Facts<'_>) -> Option<String> {
     let is_migrating = facts.replica.reader().is_migrating();
-    is_migrating.then(|| "the cluster follows etcd, and rejects the writes of clients".into())
+    is_migrating.then(|| "the cluster follows etcd, and serves only local reads".into())
 }
 
 fn clock_skew(facts: &Facts<'_>) -> Option<String> {

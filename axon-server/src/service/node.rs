@@ -229,8 +229,7 @@ impl Node {
 
     /// Waits until the replica has applied every acknowledged write, so that local reads see them.
     pub(crate) async fn read_barrier(&self) -> Result<(), Error> {
-        self.latest_snapshot().await?;
-        Ok(())
+        self.cluster.read_barrier().await
     }
 
     /// Records that a response reports `revision`. The replica may not have applied that revision

@@ -138,8 +138,8 @@ codes! {
     Removed = SERVICE_UNAVAILABLE, "removed", "Removed";
     /// A member must be upgraded first. `axon upgrade status` shows what holds the upgrade up.
     UpgradeNeeded = SERVICE_UNAVAILABLE, "upgrade_needed", "Upgrade needed";
-    /// The cluster follows etcd, and takes no other writes. Write to etcd until
-    /// `axon migrate switch`.
+    /// The cluster follows etcd, and rejects writes, keepalives and linearizable reads. Use etcd
+    /// until `axon migrate switch`.
     Migrating = SERVICE_UNAVAILABLE, "migrating", "Migrating";
     /// The maximum number of connections is open. Reuse connections, or try another node.
     TooManyConnections = SERVICE_UNAVAILABLE, "too_many_connections", "Too many connections";

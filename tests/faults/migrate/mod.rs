@@ -226,7 +226,8 @@ impl Migration<'_> {
         let digest = async |address: SocketAddr| {
             let line = format!(
                 "ETCDCTL_ENDPOINTS=https://{address} etcdctl get '' --prefix --rev {revision} -w json \
-                 --command-timeout 1m > keys.json; sed 's/.*\"kvs\"//' keys.json | sha256sum"
+                 --consistency s --command-timeout 1m > keys.json; \
+                 sed 's/.*\"kvs\"//' keys.json | sha256sum"
             );
             self.shell.run(&line).await
         };

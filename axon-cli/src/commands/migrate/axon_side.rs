@@ -37,6 +37,19 @@ impl Axon {
         Ok(by_name(&document["roles"], "permissions"))
     }
 
+    /// Lists the leases, each with its time to live.
+    async fn ttls(&self) -> Result<Ttls> {
+        let mut ttls = Ttls::new();
+        loop {
+            let after = ttls.keys().next_back().copied();
+            let page = self.store.leases().list(after, LEASE_LIMIT_MAX).await?;
+            ttls.extend(page.iter().map(|status| (status.id, status.ttl)));
+            if page.len() < LEASE_LIMIT_MAX {
+                return Ok(ttls);
+            }
+        }
+    }
+
     /// Applies a step of the migration. Steps are safe to repeat, so one whose outcome is unknown
     /// is sent again.
     pub async fn migrate(&self, step: Step) -> Result {
@@ -144,14 +157,7 @@ impl Side for Axon {
     }
 
     async fn leases(&self) -> Result<BTreeSet<LeaseId>> {
-        let mut leases = BTreeSet::new();
-        loop {
-            let page = self.store.leases().list(leases.last().copied(), LEASE_LIMIT_MAX).await?;
-            leases.extend(page.iter().map(|status| status.id));
-            if page.len() < LEASE_LIMIT_MAX {
-                return Ok(leases);
-            }
-        }
+        Ok(self.ttls().await?.into_keys().collect())
     }
 
     async fn ttl(&self, lease: LeaseId) -> Result<Option<Duration>> {
@@ -162,6 +168,11 @@ impl Side for Axon {
     }
 
     async fn renew_leases(&self) -> Result<Ttls> {
+        // While Axon follows etcd, it rejects keepalives, and each lease has its full time.
+        if !self.takes_writes().await? {
+            return self.ttls().await;
+        }
+
         let mut ttls = Ttls::new();
         for leases in Vec::from_iter(self.leases().await?).chunks(LEASE_LIMIT_MAX) {
             let renewed = self.store.leases().keep_all_alive(leases).await?;

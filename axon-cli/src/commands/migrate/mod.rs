@@ -71,7 +71,7 @@ enum Command {
     Check,
     /// Copy etcd into a new cluster, and follow it until the switch
     ///
-    /// Meanwhile Axon takes no other write, and no lease expires in it. After an interruption,
+    /// Meanwhile Axon serves only local reads, and no lease expires in it. After an interruption,
     /// repeat the command.
     Copy {
         /// After the switch, go on as `axon migrate back`

@@ -148,6 +148,11 @@ impl Switch {
         let migration = Migration { source, base: revision };
         axon.migrate(Step::Begin { migration, revision }).await?;
 
+        // A client that was not stopped may have renewed its lease in Axon until now. That lease
+        // must not end in etcd while the client still relies on it.
+        interrupt::set_state("the switch was made: point the clients to etcd");
+        etcd.renew_leases().await?;
+
         let words = format!("switched at revision {revision}: point the clients to etcd");
         axon.done(&json!({ "primary": "etcd", "revision": revision }), words)
     }

@@ -86,6 +86,8 @@ impl ReplicatedCommand for Commit {
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
+        context.check_not_migrating()?;
+
         let Self { revision, reads, writes, memo } = self;
 
         // A restore can bring back a version that is older than the one that was read, and its

@@ -39,6 +39,8 @@ impl ReplicatedCommand for Delete {
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
+        context.check_not_migrating()?;
+
         let Self { key } = self;
 
         let Some(before) = kv::current(context.metadata, context.rows, &key)? else {

@@ -48,6 +48,8 @@ impl ReplicatedCommand for DeleteRange {
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
+        context.check_not_migrating()?;
+
         let keys = kv::scan(context.metadata, context.rows, &self.range)?;
         let kv::Step { removals, more } = kv::Step::take(context.rows, keys, self.limit)?;
 

@@ -4,8 +4,8 @@
 //!   same versions as it did in the source.
 //! * Up to the base revision, a step skips ahead and leaves everything before it compacted. So the
 //!   keys never change without the revision, and no cache or watcher needs to know of migrations.
-//! * While a migration is in progress, the state machine rejects every other command that changes a
-//!   key, or creates or ends a lease.
+//! * While a migration is in progress, the state machine rejects every other command that reads or
+//!   changes a key, or creates or ends a lease.
 
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse};
 use super::{check_key_value, check_lease, check_ttl, refused};

@@ -97,6 +97,8 @@ impl ReplicatedCommand for Txn {
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
+        context.check_not_migrating()?;
+
         // This is the inherent `Txn::check`. Unlike the method above, it rejects a key that is
         // changed twice, which `Execution` relies on.
         if let Err(error) = Self::check(&self) {

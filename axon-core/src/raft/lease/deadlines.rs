@@ -175,7 +175,7 @@ impl LeaseDeadlines {
     pub(crate) fn times(&self, lease: LeaseId, now: u64) -> Option<LeaseTimes> {
         let known = self.leases.get(&lease).filter(|known| !known.expired)?;
         let remaining_millis = known.ends.saturating_sub(now);
-        Some(LeaseTimes { ttl_millis: known.ttl, remaining_millis })
+        Some(LeaseTimes { ttl_millis: known.ttl, remaining_millis, is_paused: false })
     }
 
     /// Reports whether a checkpoint has shortened the time of a lease in the log. The full time

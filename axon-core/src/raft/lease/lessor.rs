@@ -27,7 +27,7 @@ use crate::machine::commands::{CheckpointLeases, Command, ExpireLeases, LoggedCo
 use crate::machine::leases::{self, LeaseRow};
 use crate::mvcc::{StateReader, View};
 use crate::raft::leader::{Confirmation, LeaderClient};
-use crate::raft::peers::message::LeaseQuery;
+use crate::raft::peers::message::{LeaseQuery, LeaseTimes};
 use crate::raft::ticker::Ticks;
 use crate::runtime;
 use crate::storage::{self, Space};
@@ -312,7 +312,10 @@ impl<'a> Lessor<'a> {
 
         let now = self.clock.now();
         for LeaseCall { queries, reply } in calls {
-            let times = |query: &LeaseQuery| self.deadlines.times(query.lease, now);
+            let times = |query: &LeaseQuery| {
+                let times = self.deadlines.times(query.lease, now)?;
+                Some(LeaseTimes { is_paused: self.is_paused, ..times })
+            };
             let _ = reply.send(queries.iter().map(times).collect());
         }
         Ok(())

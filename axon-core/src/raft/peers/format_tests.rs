@@ -117,7 +117,11 @@ fn replies() -> Vec<Reply> {
         Reply::NoCluster { nonce: 5, creator: Some(text()) },
         Reply::Identity { id: ID, peer_address: text() },
         Reply::Duplicate(text()),
-        Reply::Leases(vec![Some(LeaseTimes { ttl_millis: 9, remaining_millis: 8 })]),
+        Reply::Leases(vec![Some(LeaseTimes {
+            ttl_millis: 9,
+            remaining_millis: 8,
+            is_paused: true,
+        })]),
         Reply::Host("h".into()),
     ]
 }

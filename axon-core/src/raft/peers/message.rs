@@ -96,6 +96,8 @@ pub(crate) struct LeaseQuery {
 pub(crate) struct LeaseTimes {
     pub(crate) ttl_millis: u64,
     pub(crate) remaining_millis: u64,
+    /// Whether a migration is in progress. The replica that asks may not have applied that yet.
+    pub(crate) is_paused: bool,
 }
 
 /// The member that a cluster expects at an address where a replica of another cluster answers.

@@ -24,7 +24,8 @@ problems! {
     responses((status = 200, description = "The state of the migration.", body = MigrationStatus), StatusProblems),
 )]
 pub(crate) async fn status(call: Arc<Call>, _: Request) -> Answer {
-    let snapshot = call.latest_snapshot().await?;
+    call.read_barrier().await?;
+    let snapshot = call.local_snapshot().await?;
     let compacted = call.cluster.status()?.compacted_revision;
     Ok(json(&MigrationStatus::new(snapshot.migration()?, snapshot.revision(), compacted)))
 }
@@ -33,8 +34,8 @@ pub(crate) async fn status(call: Arc<Call>, _: Request) -> Answer {
 ///
 /// The cluster must never have been written to, or have taken over from that same store.
 ///
-/// Until the migration is finished, other writes fail with 503 and `migrating`, and no lease
-/// expires.
+/// Until the migration is finished, other writes, keepalives and linearizable reads fail with 503
+/// and `migrating`, and no lease expires.
 #[utoipa::path(
     post, path = "/v1/migration/begin", tag = "migration", operation_id = "begin_migration",
     request_body(content = Begin, example = json!({"source": {"id": "cdf818194e3a8c32", "base": 70}, "revision": 1})),

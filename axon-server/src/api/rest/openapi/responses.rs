@@ -36,6 +36,7 @@ pub(crate) const QUORUM: &[Code] = &[
     Code::Removed,
     Code::Timeout,
     Code::Overloaded,
+    Code::Migrating,
 ];
 
 /// Errors of requests with a body.
@@ -47,7 +48,6 @@ pub(crate) const WRITE: &[Code] = &[
     Code::QuotaExceeded,
     Code::RequestExpired,
     Code::UpgradeNeeded,
-    Code::Migrating,
     Code::ResultLost,
     Code::PartlyApplied,
 ];
