@@ -485,12 +485,28 @@ async fn leases_that_expire_during_the_switch_cost_no_other_lease() {
     stores.expect("switch --stop-clients 'sh lock.sh'", 0, "switched at revision 4").await;
 }
 
-#[tokio::test]
-async fn a_step_without_an_answer_has_an_unknown_outcome() {
+/// Starts an Axon that follows a source.
+async fn start_following() -> Server {
     let axon = Server::start().await;
     let migration = Migration { source: 1, base: Revision::INITIAL };
     let begin = Step::Begin { migration, revision: Revision::INITIAL };
     axon.cluster.migrate(Authorization::TRUSTED, begin).await.unwrap();
+    axon
+}
+
+#[tokio::test]
+async fn the_status_shows_that_the_cluster_follows_etcd() {
+    let axon = start_following().await;
+    let shell = Shell::new(axon.address);
+
+    let is_shown =
+        async || shell.expect("axon status", 0, "").await.contains("FOLLOWING ETCD").then_some(());
+    until("the status shows the migration", is_shown).await;
+}
+
+#[tokio::test]
+async fn a_step_without_an_answer_has_an_unknown_outcome() {
+    let axon = start_following().await;
 
     // The proxy passes the step on, and is gone before the answer.
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -114,9 +114,11 @@ impl ClusterView {
             None => "no leader".into(),
         };
 
+        let is_migrating = self.health.findings.iter().any(|finding| finding.kind == "migrating");
         let outage = match self.health.state {
             HealthState::NoQuorum => ", NO QUORUM",
             HealthState::ReadOnly => ", READ-ONLY",
+            _ if is_migrating => ", FOLLOWING ETCD (only local reads)",
             _ => "",
         };
         let voters =
