@@ -246,9 +246,7 @@ impl<'a> NewFile<'a> {
             return Err(Exit::Usage.because(message).hint("use - for standard output"));
         }
 
-        let directory = path.parent().unwrap_or(path);
-        let partial =
-            NamedTempFile::with_prefix_in(".axon-", directory).map_err(Failure::of_file(path))?;
+        let partial = temporary_beside(path)?;
         Ok(Self { path, partial: Some(BufWriter::new(partial)) })
     }
 
@@ -273,7 +271,14 @@ impl<'a> NewFile<'a> {
     }
 }
 
-fn persist(file: BufWriter<NamedTempFile>, path: &Path) -> io::Result<()> {
+/// Creates a temporary file in the directory of `path`. Only its owner can read it.
+pub fn temporary_beside(path: &Path) -> Result<NamedTempFile> {
+    let directory = path.parent().unwrap_or(path);
+    NamedTempFile::with_prefix_in(".axon-", directory).map_err(Failure::of_file(path))
+}
+
+/// Renames a temporary file to `path`. It is durable when this returns.
+pub fn persist(file: BufWriter<NamedTempFile>, path: &Path) -> io::Result<()> {
     let file = file.into_inner()?;
     file.as_file().sync_all()?;
     file.persist(path)?;

@@ -7,5 +7,6 @@ mod cluster;
 mod commands;
 mod help;
 mod migrate;
+mod migrate_export;
 mod migrate_prefix;
 mod shell;

@@ -89,7 +89,7 @@ impl Stores {
 }
 
 /// Returns the revision, the keys, and the time to live of each lease below 1,000.
-async fn contents(address: SocketAddr) -> Value {
+pub async fn contents(address: SocketAddr) -> Value {
     let mut client = Client::to(address);
     let range = json!({"key": "AA==", "range_end": "AA==", "serializable": true});
     let mut all = call(&mut client, "kv/range", &range).await;
@@ -432,7 +432,7 @@ async fn a_lease_that_is_granted_again_gets_its_new_time() {
 
     stores.expect("switch --stop-clients 'sh grant.sh'", 0, "switched").await;
     stores.until_equal().await;
-    stores.expect("status", 0, "no `axon migrate back` keeps etcd current").await;
+    stores.expect("status", 0, "no `axon migrate back` keeps the rollback window open").await;
 
     // etcd cannot change a lease that has keys.
     let leases = stores.store().leases();

@@ -15,6 +15,8 @@
 //!
 //! The root's keys are the names of the buckets. No content makes the reader panic or loop.
 
+pub(super) mod builder;
+
 use super::SnapshotError;
 use bytes::Bytes;
 use std::fs::File;

@@ -1,4 +1,4 @@
-//! Reads a snapshot of etcd, as `etcdctl snapshot save` stores it.
+//! Reads and writes a snapshot of etcd, as `etcdctl snapshot save` stores it.
 //!
 //! The file is etcd's database, followed by its SHA-256. These buckets matter:
 //!
@@ -10,9 +10,12 @@
 //! | `auth` | `authEnabled`, `authRevision` | a flag, a number |
 //! | `authUsers`, `authRoles` | name | the user, the role |
 //!
-//! All calls block on the disk, and need memory for a few values only.
+//! All calls block on the disk. Reading needs memory for a few values only.
 
 mod bolt;
+mod writer;
+
+pub use writer::SnapshotWriter;
 
 use crate::api::etcd::auth::{ROOT, root_permissions};
 use crate::api::etcd::convert;
@@ -32,6 +35,8 @@ use std::os::unix::fs::FileExt;
 const DIGEST_BYTES: u64 = 32;
 /// The size of a database is a multiple of this.
 const ALIGNMENT: u64 = 512;
+/// The keys of the bucket `meta` that have a compacted revision, in ascending order.
+const COMPACTION_KEYS: [&str; 2] = ["finishedCompactRev", "scheduledCompactRev"];
 
 /// Why a snapshot cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -88,7 +93,7 @@ impl Snapshot {
         let mut compacted_revision = Revision::INITIAL;
         for entry in database.bucket("meta")? {
             let Entry { key: name, value } = entry?;
-            if name == "scheduledCompactRev" || name == "finishedCompactRev" {
+            if COMPACTION_KEYS.iter().any(|key| name == *key) {
                 compacted_revision = compacted_revision.max(Revision(leading_number(&value)?));
             }
         }
@@ -197,6 +202,16 @@ fn verify(file: &File) -> Result<u64, SnapshotError> {
     }
     let bytes = file_bytes - DIGEST_BYTES;
 
+    let mut expected = [0; DIGEST_BYTES as usize];
+    file.read_exact_at(&mut expected, bytes)?;
+    if digest(file, bytes)? != expected {
+        return Err(SnapshotError::Damaged("checksum mismatch"));
+    }
+    Ok(bytes)
+}
+
+/// Returns the SHA-256 of the first `bytes` of `file`.
+fn digest(file: &File, bytes: u64) -> io::Result<[u8; DIGEST_BYTES as usize]> {
     let mut digest = Sha256::new();
     let mut buffer = vec![0; 1 << 20];
     for offset in (0..bytes).step_by(buffer.len()) {
@@ -205,13 +220,7 @@ fn verify(file: &File) -> Result<u64, SnapshotError> {
         file.read_exact_at(&mut buffer, offset)?;
         digest.update(&buffer);
     }
-
-    let mut expected = [0; DIGEST_BYTES as usize];
-    file.read_exact_at(&mut expected, bytes)?;
-    if digest.finalize()[..] != expected {
-        return Err(SnapshotError::Damaged("checksum mismatch"));
-    }
-    Ok(bytes)
+    Ok(digest.finalize().into())
 }
 
 /// Decodes an entry of the bucket `key`. Returns `None` for the empty one with which `etcdutl`

@@ -137,7 +137,8 @@ impl Side for Axon {
 
     async fn revisions(&self, from: Revision) -> Result<LocalBoxStream<'_, Result<Vec<Change>>>> {
         let lost = |revision| {
-            compacted(Self::NAME, revision).hint("etcd is too far behind to take over again")
+            compacted(Self::NAME, revision)
+                .hint("the rollback window has closed; `axon migrate export` moves to a new etcd")
         };
         let watcher = match self.store.range(KeyRange::all()).watch().from(from).start().await {
             Err(Error::Compacted { .. }) => return Err(lost(from)),

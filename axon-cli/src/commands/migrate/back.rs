@@ -31,7 +31,8 @@ pub async fn run(etcd: &Etcd, axon: &Axon) -> Result {
     verify_source(etcd, &status).await?;
 
     interrupt::set_state(
-        "etcd no longer follows Axon; repeat the command before one of etcd's leases expires",
+        "etcd no longer follows Axon; repeat the command before one of etcd's leases expires, or \
+         the rollback window closes",
     );
 
     // etcd's leases are renewed even before this command is the writer. Otherwise a short one could

@@ -6,7 +6,8 @@
 //!    compacted.
 //! 2. `Following`: Axon replays etcd's revisions, while the clients still write to etcd.
 //! 3. `Switched`: the clients write to Axon. `migrate back` replays its revisions in etcd, so that
-//!    `switch --back` can return to the second phase.
+//!    `switch --back` can return to the second phase. That *rollback window* closes once etcd can
+//!    no longer follow. After that, only `migrate export` leads to etcd.
 //!
 //! The *source* is the store that takes the writes, and the *target* is the other one. The
 //! *follower* is the running `copy` or `back` command. Its *position* is the target's revision.
@@ -18,7 +19,7 @@
 //! | `client`, `etcd`, `snapshot` | connections to etcd, its calls, and its snapshot |
 //! | `mirror` | keeps one store equal to another, in either direction |
 //! | `axon_side`, `etcd_side` | each store as the source and as the target of that |
-//! | `check`, `copy`, `back`, `switch`, `status`, `prefix` | the commands |
+//! | `check`, `copy`, `back`, `switch`, `status`, `prefix`, `export` | the commands |
 //!
 //! The rules for what Axon takes are in [`axon_core::migration`].
 
@@ -30,6 +31,7 @@ mod client;
 mod copy;
 mod etcd;
 mod etcd_side;
+mod export;
 mod mirror;
 mod prefix;
 mod snapshot;
@@ -52,7 +54,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 
-/// Move a running etcd cluster to Axon, and back
+/// Move a running etcd cluster to Axon, roll that back, or export to a new etcd
 ///
 /// Revisions, versions, leases, roles, users and passwords are kept, so clients need no restart.
 /// Run `copy --back`, and `switch` beside it when you are ready.
@@ -81,13 +83,16 @@ enum Command {
     /// Show which store takes the writes, and how far the other one is behind
     Status,
     Switch(switch::Switch),
-    /// Keep etcd equal to Axon after the switch, until `switch --back`
+    /// Keep the rollback window open: repeat Axon's writes in etcd, until `switch --back`
     ///
-    /// It also keeps etcd's leases alive. Start it before the first of them expires.
+    /// It also keeps etcd's leases alive. While it is not running, the window closes for good as
+    /// soon as a lease with keys expires in etcd, or Axon compacts a revision that etcd lacks. After
+    /// that, use `axon migrate export`.
     Back,
     /// Stop following etcd: Axon takes writes with what it has, without etcd's users
     Abort(Consent),
     Prefix(prefix::Prefix),
+    Export(export::Export),
 }
 
 #[derive(Args)]
@@ -140,6 +145,7 @@ impl Migrate {
             Command::Back => back::run(&source.connect()?, axon).await,
             Command::Abort(consent) => abort(axon, &consent).await,
             Command::Prefix(prefix) => prefix.run(&source.connect()?, axon).await,
+            Command::Export(export) => export.run(axon).await,
         }
     }
 }

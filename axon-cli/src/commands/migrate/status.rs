@@ -50,7 +50,7 @@ pub async fn run(etcd: &Etcd, axon: &Axon) -> Result {
     etcd_revision?;
     verify_source(etcd, &status).await?;
     if status.phase == Phase::Switched && etcd.ttl(WRITER_LEASE).await?.is_none() {
-        terminal::say("warning: no `axon migrate back` keeps etcd current");
+        terminal::say("warning: no `axon migrate back` keeps the rollback window open");
     }
 
     // A lag means nothing if both have taken writes, so fail if the stores have diverged.

@@ -32,7 +32,7 @@ use tokio::time::{Instant, sleep};
 /// How long the last writes of stopped clients may take.
 const SETTLE_TIME: Duration = Duration::from_millis(250);
 /// For how long the source must not change after that.
-const QUIET_TIME: Duration = Duration::from_millis(750);
+pub const QUIET_TIME: Duration = Duration::from_millis(750);
 /// A follower that gets no further in this time is not running.
 const FOLLOWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The lag at which the clients may be stopped: the follower makes up for it while they are quiet.

@@ -68,7 +68,7 @@ pub(super) fn range(key: &Bytes, end: &Bytes) -> KeyRange {
     }
 }
 
-pub(super) fn key_value(key_value: KeyValue) -> messages::KeyValue {
+pub(crate) fn key_value(key_value: KeyValue) -> messages::KeyValue {
     messages::KeyValue {
         key: key_value.key,
         create_revision: revision(key_value.create_revision),

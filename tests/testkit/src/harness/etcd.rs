@@ -1,5 +1,6 @@
 //! A real etcd.
 
+use super::command;
 use super::process::Process;
 use crate::{ports, until};
 use std::net::SocketAddr;
@@ -42,6 +43,20 @@ impl Etcd {
     pub async fn wipe(&mut self) {
         self.process.kill();
         std::fs::remove_dir_all(self.directory.path().join("data")).unwrap();
+        self.restart(&[]).await;
+    }
+
+    /// Kills etcd, and starts it with the data of `snapshot`, which must pass etcd's own check.
+    pub async fn restore(&mut self, snapshot: &Path) {
+        self.process.kill();
+        let data = self.directory.path().join("data");
+        std::fs::remove_dir_all(&data).unwrap();
+
+        // etcd 3.4 has no etcdutl.
+        let tool = if command("etcdutl", &["version"]).is_ok() { "etcdutl" } else { "etcdctl" };
+        let [snapshot, data] = [snapshot, &data].map(|path| path.to_str().unwrap());
+        command(tool, &["snapshot", "status", snapshot]).unwrap();
+        command(tool, &["snapshot", "restore", snapshot, "--data-dir", data]).unwrap();
         self.restart(&[]).await;
     }
 }

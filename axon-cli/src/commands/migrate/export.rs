@@ -1,0 +1,97 @@
+//! `migrate export`: writes the keys and leases as a snapshot of etcd.
+//!
+//! It writes a file because no call of etcd sets a revision. Keys that are put into an empty etcd
+//! would start again at revision 2, and a watch that resumes there would silently miss changes.
+
+use super::mirror::Side;
+use super::switch::QUIET_TIME;
+use crate::connection::Axon;
+use crate::failure::{Exit, Failure, Result};
+use crate::values::counted;
+use crate::{interrupt, terminal};
+use axon_core::Revision;
+use axon_server::etcd_snapshot::SnapshotWriter;
+use clap::Args;
+use futures_util::TryStreamExt;
+use serde_json::json;
+use std::io::BufWriter;
+use std::path::PathBuf;
+use tokio::time::sleep;
+
+/// How far etcd's first revision is ahead of the exported one. Axon makes further revisions as long
+/// as it runs, and a client may see them. etcd's manual suggests this number for a restore.
+const REVISION_GAP: u64 = 1_000_000_000;
+
+/// Write all keys and leases to a snapshot file, from which you restore a new etcd
+///
+/// Stop all clients first. Keys keep their revisions, versions and leases. etcd continues at a
+/// higher revision, so watches fail as compacted and their clients list again. The history, users,
+/// roles, tokens, quotas, settings and idempotency keys are not exported.
+#[derive(Args)]
+pub struct Export {
+    /// The file for `etcdutl snapshot restore`, which is replaced only by a complete snapshot
+    file: PathBuf,
+}
+
+impl Export {
+    pub async fn run(&self, axon: &Axon) -> Result {
+        let path = &self.file;
+        if path == "-" || path.metadata().is_ok_and(|metadata| !metadata.is_file()) {
+            return Err(Exit::Usage.because("a snapshot can only be written to a regular file"));
+        }
+        let file = terminal::temporary_beside(path)?;
+        let mut writer = SnapshotWriter::new(terminal::temporary_beside(path)?.into_file());
+        interrupt::set_state("no file was written");
+
+        // The stopped clients send no keepalives, so their leases could expire during the export.
+        let leases = axon.renew_leases().await?;
+        let revision = axon.store.snapshot().await?.revision();
+
+        let count = axon.count(revision).await?;
+        let bar = terminal::progress(count);
+        let mut keys = axon.keys(revision).await?;
+        while let Some(key_value) = keys.try_next().await? {
+            // The lease is new or has just expired. Without it, etcd would keep the key forever.
+            if key_value.lease.is_some_and(|lease| !leases.contains_key(&lease)) {
+                return Err(changed());
+            }
+            writer.add(key_value).map_err(Failure::of_file(path))?;
+            bar.inc(1);
+        }
+        drop(bar);
+
+        // A small store is read too quickly to notice a client that still writes.
+        sleep(QUIET_TIME).await;
+        if axon.revision().await? != revision {
+            return Err(changed());
+        }
+
+        let etcd_revision = Revision(revision.0 + REVISION_GAP);
+        writer.finish(file.as_file(), etcd_revision, &leases).map_err(Failure::of_file(path))?;
+        terminal::persist(BufWriter::new(file), path).map_err(Failure::of_file(path))?;
+        interrupt::clear_state();
+
+        terminal::say(
+            "not exported: the history, users, roles, tokens, quotas, settings and idempotency keys",
+        );
+        terminal::say("warning: etcd will start with authentication disabled");
+        let document = json!({
+            "keys": count,
+            "leases": leases.len(),
+            "axon_revision": revision,
+            "etcd_revision": etcd_revision,
+        });
+        let words = format!(
+            "exported {} and {} at revision {revision}; etcd will start at revision {etcd_revision}",
+            counted(count, "key"),
+            counted(leases.len() as u64, "lease")
+        );
+        axon.done(&document, words)
+    }
+}
+
+fn changed() -> Failure {
+    Exit::Condition
+        .because("Axon changed during the export: a client wrote to it, or a lease expired")
+        .hint("stop all clients, and repeat the command")
+}
