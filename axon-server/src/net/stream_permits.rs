@@ -1,8 +1,9 @@
 //! Limits how many clients stream the whole store at the same time.
 //!
 //! A stream holds a snapshot, and disk space with it, for as long as its client takes to read. So
-//! the number of streams is limited, and further ones are refused or wait their turn. When all
-//! permits are taken, a new stream may evict another one, whose response then breaks off:
+//! the number of streams is limited, and further ones are refused or wait their turn. A stream
+//! that can wait leaves the last quarter of the permits to clients that have none. When no permit
+//! is left for it, a new stream may evict another one, whose response then breaks off:
 //!
 //! * It evicts a stream of a client that has at least two more than its own client. So nobody can
 //!   keep others from their first stream, however it reads and however often it reconnects. A
@@ -120,7 +121,10 @@ impl StreamPermits {
         });
 
         let mut streams = self.streams();
-        if streams.len() >= self.0.streams_max {
+        let can_wait = !matches!(rebalance, Rebalance::Always);
+        let has_stream = streams.iter().any(|stream| stream.client == *client);
+        let reserved = if can_wait && has_stream { self.0.streams_max.div_ceil(4) } else { 0 };
+        if streams.len() + reserved >= self.0.streams_max {
             let victim = choose_victim(&streams, client, rebalance)?;
             streams.swap_remove(victim);
         }
@@ -180,7 +184,7 @@ impl StreamPermit {
 impl Drop for StreamPermit {
     fn drop(&mut self) {
         self.permits.streams().retain(|stream| !Arc::ptr_eq(stream, &self.progress));
-        self.permits.0.released.notify_one();
+        self.permits.0.released.notify_waiters();
     }
 }
 
@@ -188,6 +192,7 @@ impl Drop for StreamPermit {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
+    use futures_util::FutureExt;
 
     const STREAMS_MAX: usize = 8;
 
@@ -219,10 +224,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_waiting_stream_evicts_none_that_is_being_read() {
-        let permits = StreamPermits::new(2);
-        let running = [permits.wait(&client(1)).await, permits.wait(&client(1)).await];
-        let other = client(2);
+    async fn a_waiting_stream_leaves_room_for_others_and_evicts_none_that_is_being_read() {
+        let permits = StreamPermits::new(3);
+        let take = |number| permits.wait(&client(number)).now_or_never();
+        let mut running = vec![take(1).unwrap(), take(1).unwrap()];
+        assert!(take(1).is_none());
+        running.push(take(2).unwrap());
+
+        let other = client(3);
         let mut waiting = std::pin::pin!(permits.wait(&other));
 
         for _ in 0..20 {

@@ -200,9 +200,9 @@ async fn the_number_of_concurrent_streams_is_limited() {
     for number in 0..16 {
         server.cluster.store().put(format!("k{number}"), value.clone()).await.unwrap();
     }
-    // As many as this much memory has permits for.
+    // As many as one client gets of the four permits for this much memory.
     let mut stalled = Vec::new();
-    for number in 0..4 {
+    for number in 0..3 {
         let mut client = server.connect().await;
         let path = if number % 2 == 0 { "/v1/kv" } else { "/kv" };
         let head = format!(
