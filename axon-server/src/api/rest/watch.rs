@@ -6,7 +6,7 @@
 //!
 //! * A client that does not read costs one chunk ([`CHUNK_BYTES`] and one change) and the
 //!   connection's buffer, until the stall timeout disconnects it. Core tracks how far it is behind.
-//! * A large change is encoded once for all its watchers, which send the same buffer.
+//! * A large change is encoded once for all its watchers, which copy it in parts.
 //! * A client that resumes after the `id` of the last complete event misses nothing and sees
 //!   nothing twice. The initial state has no ids: if it is interrupted, it starts again.
 //! * Invalid requests and compacted history are answered with an error status. A later error is an
@@ -43,6 +43,9 @@ use utoipa::IntoParams;
 
 /// The target size of a chunk: large enough to send a long history efficiently.
 const CHUNK_BYTES: usize = 64 << 10;
+/// The size of the parts of a large change. HTTP/2 has a stall timeout only for frames of more than
+/// 64 KiB.
+const PART_BYTES: usize = 96 << 10;
 /// The interval of comments in a silent stream of server-sent events.
 pub(crate) const KEEP_ALIVE: Duration = Duration::from_secs(15);
 /// A comment in a stream of server-sent events. Clients ignore it.
@@ -248,8 +251,6 @@ struct Feed<S> {
     events: S,
     format: Format,
     cache: ChangeCache,
-    /// A large change, which follows the current chunk as a chunk of its own to avoid a copy.
-    large_change: Option<Bytes>,
     /// Whether the events still belong to the initial state, which has no ids.
     is_initial_state: bool,
     /// Whether events name the user who made the changes.
@@ -264,6 +265,8 @@ struct Feed<S> {
 
 /// A `change` event whose head is written.
 struct OpenEvent {
+    /// The JSON that remains of a partly written change.
+    rest: Bytes,
     /// The changes that are not written yet.
     changes: vec::IntoIter<WatchChange>,
     /// Whether a change was written before them.
@@ -279,7 +282,6 @@ where
             events,
             format,
             cache: ChangeCache::default(),
-            large_change: None,
             is_initial_state: false,
             names_users: false,
             shows_times: false,
@@ -288,7 +290,7 @@ where
         }
     }
 
-    fn into_chunks(self) -> impl Stream<Item = Result<Bytes, Infallible>> {
+    fn into_chunks(self) -> impl Stream<Item = Result<Vec<u8>, Infallible>> {
         stream::unfold(self, async |mut feed| {
             let chunk = feed.next_chunk().await;
             if chunk.is_empty() { None } else { Some((Ok(chunk), feed)) }
@@ -297,9 +299,9 @@ where
 
     /// Waits for an event, and writes it together with the events that are ready by then. Returns
     /// an empty chunk at the end of the stream.
-    async fn next_chunk(&mut self) -> Bytes {
+    async fn next_chunk(&mut self) -> Vec<u8> {
         let mut chunk = Vec::new();
-        while chunk.len() < CHUNK_BYTES && self.large_change.is_none() && !self.has_ended {
+        while chunk.len() < CHUNK_BYTES && !self.has_ended {
             if self.open_event.is_some() {
                 self.write_changes(&mut chunk);
                 continue;
@@ -312,7 +314,7 @@ where
                     event = self.events.next() => event,
                     // NDJSON has no comments: its progress events keep it alive.
                     () = sleep(KEEP_ALIVE), if self.format == Format::ServerSentEvents => {
-                        return KEEP_ALIVE_COMMENT.into();
+                        return KEEP_ALIVE_COMMENT.to_vec();
                     }
                 }
             } else {
@@ -326,8 +328,7 @@ where
                 Err(problem) => self.write_error(&problem, &mut chunk),
             }
         }
-
-        if chunk.is_empty() { self.large_change.take().unwrap_or_default() } else { chunk.into() }
+        chunk
     }
 
     /// Writes `event`. The changes of a revision are left to
@@ -352,8 +353,11 @@ where
                 }
 
                 append(chunk, format_args!(r#""changes":["#));
-                self.open_event =
-                    Some(OpenEvent { changes: changes.into_iter(), needs_comma: false });
+                self.open_event = Some(OpenEvent {
+                    rest: Bytes::new(),
+                    changes: changes.into_iter(),
+                    needs_comma: false,
+                });
             }
             WatchEvent::Progress(revision) => {
                 self.is_initial_state = false;
@@ -369,34 +373,32 @@ where
         }
     }
 
-    /// Writes changes of the open event, until the chunk is full, a change is large or the event is
-    /// complete.
+    /// Writes the next piece of the open event: a change, a part of one, or the end.
     fn write_changes(&mut self, chunk: &mut Vec<u8>) {
         let Some(open) = &mut self.open_event else { return };
-        while chunk.len() < CHUNK_BYTES
-            && let Some(change) = open.changes.next()
-        {
-            if open.needs_comma {
-                chunk.push(b',');
-            }
-            open.needs_comma = true;
 
-            // The initial state is read for this watcher alone.
-            let shared = if self.is_initial_state { None } else { self.cache.encode(&change) };
-            match shared {
-                None => wire::append(chunk, &Change::from(&change)),
-                Some(json) if json.len() <= CHUNK_BYTES => chunk.extend_from_slice(&json),
-                Some(json) => {
-                    self.large_change = Some(json);
-                    return;
-                }
-            }
+        // A part is copied, because an unread slice would keep the whole change in memory.
+        if !open.rest.is_empty() {
+            let part = open.rest.split_to(PART_BYTES.min(open.rest.len()));
+            chunk.extend_from_slice(&part);
+            return;
         }
 
-        if open.changes.len() == 0 {
+        let Some(change) = open.changes.next() else {
             self.open_event = None;
             chunk.push(b']');
-            self.write_tail(chunk);
+            return self.write_tail(chunk);
+        };
+        if open.needs_comma {
+            chunk.push(b',');
+        }
+        open.needs_comma = true;
+
+        // The initial state is read for this watcher alone.
+        let shared = if self.is_initial_state { None } else { self.cache.encode(&change) };
+        match shared {
+            Some(json) => open.rest = json,
+            None => wire::append(chunk, &Change::from(&change)),
         }
     }
 

@@ -110,6 +110,19 @@ async fn a_large_revision_is_sent_in_bounded_chunks() {
 }
 
 #[tokio::test]
+async fn a_large_change_is_sent_in_parts() {
+    let value = "v".repeat(1_000_000);
+    let events = stream::iter([batch(4, vec![put("a", value.clone(), 4)])]);
+    let feed = Feed::new(events, Format::NdJson);
+    let chunks: Vec<_> = feed.into_chunks().map(Result::unwrap).collect().await;
+    assert!(chunks.iter().all(|chunk| chunk.len() < CHUNK_BYTES + PART_BYTES));
+
+    let text = String::from_utf8(chunks.concat()).unwrap();
+    let event: serde_json::Value = serde_json::from_str(text.lines().next().unwrap()).unwrap();
+    assert_eq!(event["changes"][0]["value"], value);
+}
+
+#[tokio::test]
 async fn a_chunk_may_end_after_the_head_of_an_event() {
     // With one of these sizes, the head of the second event fills the chunk.
     for size in CHUNK_BYTES - 220..CHUNK_BYTES {
@@ -147,7 +160,7 @@ async fn a_silent_stream_sends_keep_alive_comments() {
     let mut chunks = Box::pin(feed.into_chunks());
     let started = tokio::time::Instant::now();
     for beat in 1..4 {
-        assert_eq!(chunks.next().await.unwrap().unwrap(), ":\n\n");
+        assert_eq!(chunks.next().await.unwrap().unwrap(), b":\n\n");
         assert_eq!(started.elapsed(), KEEP_ALIVE * beat);
     }
 }
@@ -209,7 +222,7 @@ async fn a_change_names_its_user_on_request() {
     let events = stream::iter(vec![batch(18, vec![put("a", "1", 18)])]);
     let mut feed = Feed::new(events, Format::NdJson);
     feed.names_users = true;
-    let line = String::from_utf8(feed.next_chunk().await.into()).unwrap();
+    let line = String::from_utf8(feed.next_chunk().await).unwrap();
     assert!(
         line.starts_with(r#"{"type":"change","revision":18,"user":"ada","changes":["#),
         "{line}"
