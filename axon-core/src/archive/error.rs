@@ -94,7 +94,8 @@ pub enum ArchiveError {
     /// The archive that the cluster has begun at this location is not there.
     #[error(
         "the cluster's archive has vanished or was replaced: mount the same directory on every \
-         node, or use another path to begin a new archive"
+         node; if the archive was begun without the mount, copy the cluster's folder onto it; or \
+         use another path to begin a new archive"
     )]
     Vanished,
     /// An error of the replica, or of a local disk.

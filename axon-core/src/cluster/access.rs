@@ -25,6 +25,11 @@ impl Cluster {
             Ok(_) | Err(Error::NotReady { .. }) if self.inner.config.admits_any_peer() => {
                 Ok(Arc::default())
             }
+            Ok(running) if running.replica.has_joined() => {
+                let reason = "the last change of users is unconfirmed: start the other voters, or \
+                              use the node's own token";
+                Err(Error::NotReady { reason: reason.into() })
+            }
             Ok(_) => Err(Error::NotReady { reason: "still catching up with the cluster".into() }),
             Err(error) => Err(error),
         }
