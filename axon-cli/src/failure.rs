@@ -138,7 +138,7 @@ fn hint(error: &Error) -> Option<&'static str> {
             "`axon du` shows what takes the space; `axon rm` works unless another program has filled the disks"
         }
         Error::Migrating => {
-            "use etcd until `axon migrate switch`, or read Axon's copy with --local"
+            "use etcd until `axon migrate switch`, or read Axon's copy with `axon get --local`"
         }
         Error::QuotaExceeded { .. } => "`axon quota ls` shows the usage, and `axon rm` still works",
         Error::Timeout { .. } => "`axon doctor` looks for the cause; --timeout allows more time",

@@ -303,7 +303,8 @@ impl<'a, Source: Side, Target: Side> Mirror<'a, Source, Target> {
 
     fn advice() -> String {
         format!(
-            "either {} was restored, or something else has written to {}",
+            "either {} was restored, or a write or an expired lease has changed {}; after a switch, \
+             `axon migrate export` still leads back to etcd",
             Source::NAME,
             Target::NAME
         )
