@@ -275,11 +275,14 @@ fn history_gives_way_before_a_write_is_rejected() {
     simulate(1, async {
         let root = tempfile::tempdir().unwrap();
         let cluster = on_a_small_disk(root.path()).await;
+        let mut sizes = Vec::new();
         for _ in 0..250 {
             cluster.store().put("key", vec![0; 1_000_000]).await.unwrap();
+            sizes.push(cluster.metrics().history_bytes);
         }
 
-        let history_bytes = cluster.metrics().history_bytes;
+        // Each round gives up a whole value file, after which the history grows again.
+        let history_bytes = sizes[150..].iter().sum::<u64>() / 100;
         assert!(history_bytes > 5_000_000, "only {history_bytes} bytes of history are left");
     });
 }
