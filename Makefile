@@ -57,6 +57,7 @@ lint: tools ui ## Check the format, the lints and the documentation of all code
 
 test-e2e: test-programs examples ui browser etcd-clients ## Run the examples, and the tests that need a browser, etcd or root
 	scripts/run-examples.sh $(TARGET)
+	AXON_TEST_ALONE=1 scripts/test.sh --test integration -- --test-threads 1 restart_under_load decommissioned_under_load
 	scripts/test.sh --workspace --features axon-tests/faults --test feature_flags --bin faults --bin load
 	if [ -e $(TARGET)/etcd-clients/ready ]; then scripts/test-ignored.sh 'needs etcd'; fi
 	if unshare --mount true 2>/dev/null || unshare --mount -r true; then scripts/test-ignored.sh 'needs mounts'; else $(SKIP); fi

@@ -4,7 +4,6 @@ use axon_core::config::Secret;
 use axon_core::internals::transport::tcp::TcpTransport;
 use axon_core::transport::{Channel, Lane, RefusalCode, Transport, TransportError};
 use bytes::Bytes;
-use futures_util::future::join_all;
 use futures_util::{FutureExt, SinkExt, StreamExt};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -130,12 +129,10 @@ async fn a_relay_can_neither_read_nor_change_anything() {
             assert!(!bytes.windows(part.len()).any(|window| window == part));
         }
     }
-    let changed = (0..total).step_by(23).chain([total - 1]);
-    let attempts = changed.map(async |at| {
+    for at in (0..total).step_by(23).chain([total - 1]) {
         let (received, _) = send_through_relay(Some(at)).await;
         assert_eq!(received, None, "byte {at} of {total} was changed");
-    });
-    join_all(attempts).await;
+    }
 }
 
 #[tokio::test]

@@ -62,6 +62,12 @@ pub fn size<T>(quick: T, deep: T) -> T {
     if std::env::var_os("AXON_DEEP").is_some() { deep } else { quick }
 }
 
+/// Reports whether the test has the machine to itself, as `AXON_TEST_ALONE` says. Only then does a
+/// latency measure Axon, and not the other tests.
+pub fn is_alone() -> bool {
+    std::env::var_os("AXON_TEST_ALONE").is_some()
+}
+
 /// Runs the test at the path `test` again, alone in a new process. The command `wrapper`, which may
 /// be empty, starts that process.
 ///
