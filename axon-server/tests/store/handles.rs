@@ -12,7 +12,7 @@ use axon_core::{
 use axon_server::Options;
 use axon_testkit::harness::relay::Relay;
 use axon_testkit::server::Server;
-use axon_testkit::until;
+use axon_testkit::{DEADLINE, until};
 use futures_util::{Stream, StreamExt};
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -81,7 +81,9 @@ async fn check(backend: Backend, event: Event, reporting: &str, working: &str) {
     let store = setup.store(backend).await;
     let base = setup.server.cluster.base().unwrap();
 
-    // A lease that must survive must not depend on the speed of the machine.
+    // What must survive must not depend on the speed of the machine. A stream ends if it cannot
+    // reconnect and sign in within the timeout.
+    let store = if working.contains("watch") { store.with_timeout(DEADLINE) } else { store };
     let ttl = Duration::from_secs(if working.contains("lease") { 60 } else { 4 });
     let handles = Handles::open(&store, ttl).await;
 
@@ -129,7 +131,7 @@ async fn a_lock_does_not_outlast_its_guard_when_a_permission_is_missing_for_a_wh
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restore_does_not_revive_a_released_lock_for_long() {
     let mut setup = Setup::start().await;
-    let store = setup.store(Backend::Following).await;
+    let store = setup.store(Backend::Following).await.with_timeout(DEADLINE);
     let session = store.lease(Duration::from_secs(3)).await.unwrap();
     let guard = store.lock("lock").lease(&session).await.unwrap();
     let rarely_renewed = store.lease(Duration::from_hours(1)).await.unwrap();
@@ -351,8 +353,12 @@ async fn follow(
     notes: Notes,
     [name, found]: [&'static str; 2],
 ) {
-    while let Ok(is_found) = items.next().await.expect("a stream ends only after an error") {
-        notes.lock().unwrap().extend(is_found.then_some(found));
-    }
+    let error = loop {
+        match items.next().await.expect("a stream ends only after an error") {
+            Ok(is_found) => notes.lock().unwrap().extend(is_found.then_some(found)),
+            Err(error) => break error,
+        }
+    };
+    eprintln!("the {name} has ended: {error}");
     notes.lock().unwrap().insert(name);
 }
