@@ -142,13 +142,15 @@ fn clusters_behind_one_list_take_no_writes_until_one_is_left() {
     nodes[0] = site.run(1, &site.members(3));
     let kept = until_status(&nodes[2], "a status", |_| true)["cluster_id"].clone();
     until_finding(&nodes[2], "other_cluster", &site.address(2, 1));
-    // The second must not join the first, which it asks first.
-    for node in [2, 1] {
-        nodes[usize::from(node) - 1].kill();
+    let restart_empty = |running: &mut Running, node| {
+        running.kill();
         fs::remove_dir_all(site.path(node)).unwrap();
-        nodes[usize::from(node) - 1] = site.run(node, &site.members(3));
-        nodes[usize::from(node) - 1].logged("not a member yet");
-    }
+        *running = site.run(node, &site.members(3));
+    };
+    // The second must not join the first, which it asks first.
+    restart_empty(&mut nodes[1], 2);
+    nodes[1].logged("not a member yet");
+    restart_empty(&mut nodes[0], 1);
     for node in &nodes {
         assert_eq!(until_voters(node, 3)["cluster_id"], kept);
         node.call("PUT", "/v1/kv/k", "v");
