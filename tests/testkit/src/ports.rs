@@ -5,6 +5,7 @@
 //! expects a refused connection takes its port from here.
 
 use rand::RngExt;
+use std::io;
 use std::net::{SocketAddr, TcpListener};
 
 /// The distance between the API ports of two nodes. A node's peer port follows its API port.
@@ -26,26 +27,32 @@ pub fn find(nodes: usize) -> Result<u16, String> {
     let nodes = nodes as u16;
     for _ in 0..ATTEMPTS_MAX {
         let base = rand::rng().random_range(1_100..3_200 - nodes) * STEP;
-        let Some(reservation) = reserve(base, nodes) else { continue };
-
-        let mut api_ports = (0..nodes).map(|node| base + node * STEP);
-        if api_ports.all(|port| listen(port).is_some() && listen(port + 1).is_some()) {
-            // The reservation lasts until this process exits.
-            std::mem::forget(reservation);
-            return Ok(base);
+        match reserve(base, nodes) {
+            Ok(()) => return Ok(base),
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
+            Err(error) => return Err(format!("cannot reserve a port: {error}")),
         }
     }
     Err("no range of free ports between 11000 and 32000".into())
 }
 
-/// Listens on the last port of each step of a range, which no node uses.
+/// Listens on the last port of each step of a range, which no node uses, until this process exits.
 ///
 /// Nodes release their own ports when they restart. These listeners keep other tests from choosing
 /// an overlapping range meanwhile.
-fn reserve(base: u16, nodes: u16) -> Option<Vec<TcpListener>> {
-    (0..=nodes).map(|node| listen(base + node * STEP + STEP - 1)).collect()
+fn reserve(base: u16, nodes: u16) -> io::Result<()> {
+    let mut reservation = Vec::new();
+    for node in 0..nodes {
+        let api_port = base + node * STEP;
+        reservation.push(listen(api_port + STEP - 1)?);
+        listen(api_port)?;
+        listen(api_port + 1)?;
+    }
+
+    std::mem::forget(reservation);
+    Ok(())
 }
 
-fn listen(port: u16) -> Option<TcpListener> {
-    TcpListener::bind(("127.0.0.1", port)).ok()
+fn listen(port: u16) -> io::Result<TcpListener> {
+    TcpListener::bind(("127.0.0.1", port))
 }
