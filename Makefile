@@ -27,6 +27,10 @@ CLIENT    := -p axon-core --no-default-features --features client
 SIM       := cargo test --profile sim -p axon-core --test sim -- --nocapture --test-threads 1
 SUBMAKE    = $(MAKE) --no-print-directory $(MFLAGS)
 
+# These tests check their latencies only when they run alone.
+LATENCY_TESTS := restart_under_load decommissioned_under_load without_quorum_fails_until \
+	a_stopping_leader_transfers waits_for_no_other_turn do_not_block_their_client
+
 # For what cannot run on this machine. That is an error where CI is set.
 SKIP := { echo 'Tests that need root or a missing program are skipped.' >&2; [ -z "$${CI-}" ]; }
 
@@ -57,7 +61,7 @@ lint: tools ui ## Check the format, the lints and the documentation of all code
 
 test-e2e: test-programs examples ui browser etcd-clients ## Run the examples, and the tests that need a browser, etcd or root
 	scripts/run-examples.sh $(TARGET)
-	AXON_TEST_ALONE=1 scripts/test.sh --test integration -- --test-threads 1 restart_under_load decommissioned_under_load
+	AXON_TEST_ALONE=1 scripts/test.sh --test integration -- --test-threads 1 $(LATENCY_TESTS)
 	scripts/test.sh --workspace --features axon-tests/faults --test feature_flags --bin faults --bin load
 	if [ -e $(TARGET)/etcd-clients/ready ]; then scripts/test-ignored.sh 'needs etcd'; fi
 	if unshare --mount true 2>/dev/null || unshare --mount -r true; then scripts/test-ignored.sh 'needs mounts'; else $(SKIP); fi

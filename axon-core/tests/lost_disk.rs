@@ -89,7 +89,8 @@ async fn listed_nodes_that_all_lost_their_disks_wait_until_the_archive_is_restor
     let bucket = FaultyBucket::default();
     let start = async |root: &Path, name, address| {
         let builder = replica(root, name, address).members(&addresses);
-        let builder = builder.settings(|it| it.archive_interval = Duration::from_millis(100));
+        let builder =
+            builder.settings(|config| config.archive_interval = Duration::from_millis(100));
         builder.archive(bucket.archive()).start().await.unwrap()
     };
 

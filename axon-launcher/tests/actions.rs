@@ -28,7 +28,7 @@ impl Written {
     /// Checks the slowest put, if the test has the machine to itself.
     fn assert_no_pause_of(&self, limit: Duration) {
         println!("{} puts, the slowest took {:?}", self.acknowledged, self.slowest);
-        assert!(self.slowest < limit || !axon_testkit::is_alone(), "{:?}", self.slowest);
+        axon_testkit::assert_latency(self.slowest, limit);
     }
 }
 

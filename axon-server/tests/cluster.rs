@@ -82,7 +82,6 @@ impl Requests for Node {
 
     #[track_caller]
     fn fails_without_quorum(&self, method: &str, body: &str) {
-        let limit = Duration::from_secs(2);
         let started = Instant::now();
         let answer = self.running().request(method, "/kv/k", body);
         let took = started.elapsed();
@@ -93,7 +92,7 @@ impl Requests for Node {
             (503, &json!("no_quorum")),
             "{method}: {problem}"
         );
-        assert!(took < limit, "{method} failed after {took:?}");
+        axon_testkit::assert_latency(took, Duration::from_secs(2));
     }
 }
 
@@ -311,10 +310,8 @@ fn a_stopping_leader_transfers_leadership_first() {
     let term = retiring.status().unwrap()["term"].as_u64().unwrap();
     let signalled = Instant::now();
     retiring.running().signal(Signal::TERM);
-    within(Duration::from_secs(1), "an acknowledged put", || {
-        cluster.nodes[0].put("k", "v").then_some(())
-    });
-    eprintln!("the next put was acknowledged after {:?}", signalled.elapsed());
+    within(WAIT_MAX, "an acknowledged put", || cluster.nodes[0].put("k", "v").then_some(()));
+    axon_testkit::assert_latency(signalled.elapsed(), Duration::from_secs(1));
     assert_eq!(retiring.running.as_mut().unwrap().exit_code(), Some(0));
     assert!(cluster.nodes[1].put("k", "w"), "there is a new leader");
     let status = cluster.nodes[1].status().unwrap();

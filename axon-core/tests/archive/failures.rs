@@ -230,7 +230,8 @@ async fn another_path_begins_a_new_archive_that_cannot_replace_the_first() {
     let start_with = async |path: &Path| {
         let archive = Archive::open(path.to_str().unwrap(), Encryption::Plaintext).unwrap();
         let builder = Cluster::builder().data_dir(dir.path().join("data")).init();
-        let builder = builder.settings(|it| it.archive_interval = Duration::from_millis(100));
+        let builder =
+            builder.settings(|config| config.archive_interval = Duration::from_millis(100));
         builder.archive(archive).start().await.unwrap()
     };
 

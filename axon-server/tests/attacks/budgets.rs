@@ -317,7 +317,7 @@ fn all_attacks_at_once_delay_no_put_and_take_no_lock() {
         latencies.sort();
         let p99 = latencies[latencies.len() * 99 / 100];
         println!("{} puts, p99 {p99:?}", latencies.len());
-        assert!(p99 < Duration::from_millis(250) || !axon_testkit::is_alone(), "{p99:?}");
+        axon_testkit::assert_latency(p99, Duration::from_millis(250));
         assert_unharmed(&site, 512).await;
     };
     std::thread::scope(|scope| {

@@ -49,8 +49,11 @@ async fn idle_watches_need_little_memory() {
         body
     });
     // A server closes a connection with too many small frames that it has not read yet.
-    let created = stream::iter(watches).buffer_unordered(WATCHES_AT_ONCE).collect::<Vec<_>>();
-    let mut watches = timeout(3 * WAIT_MAX, created).await.expect("all are created");
+    let mut created = stream::iter(watches).buffer_unordered(WATCHES_AT_ONCE);
+    let mut watches = Vec::new();
+    while let Some(watch) = timeout(WAIT_MAX, created.next()).await.expect("a watch is created") {
+        watches.push(watch);
+    }
     let bytes = memory_bytes(&node).saturating_sub(before) / WATCHES;
     println!("{bytes} bytes for each watch");
     assert!(bytes < WATCH_BYTES_MAX, "{bytes} bytes for each watch");

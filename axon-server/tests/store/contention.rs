@@ -145,7 +145,7 @@ async fn a_write_in_its_turn_waits_for_no_other_turn() {
 
     let begun = Instant::now();
     batch(&server, [json!({"op": {"put": {"key": "b", "value": ""}}, "turn": 1})]).await;
-    assert!(begun.elapsed() < Duration::from_millis(1_500), "{:?}", begun.elapsed());
+    axon_testkit::assert_latency(begun.elapsed(), Duration::from_millis(1_500));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -182,6 +182,8 @@ async fn writes_that_a_turn_holds_back_do_not_block_their_client() {
         store.get("other").await.unwrap();
 
         let has_outlasted_turn = was_held && puts.iter().any(JoinHandle::is_finished);
-        assert!(!has_outlasted_turn || begun.elapsed() < Duration::from_secs(1));
+        if has_outlasted_turn {
+            axon_testkit::assert_latency(begun.elapsed(), Duration::from_secs(1));
+        }
     }
 }

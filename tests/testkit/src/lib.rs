@@ -62,10 +62,14 @@ pub fn size<T>(quick: T, deep: T) -> T {
     if std::env::var_os("AXON_DEEP").is_some() { deep } else { quick }
 }
 
-/// Reports whether the test has the machine to itself, as `AXON_TEST_ALONE` says. Only then does a
-/// latency measure Axon, and not the other tests.
-pub fn is_alone() -> bool {
-    std::env::var_os("AXON_TEST_ALONE").is_some()
+/// Asserts that the latency `took` is below `limit`, if the test has the machine to itself, as
+/// `AXON_TEST_ALONE` says. Only then does a latency measure Axon, and not the other tests.
+///
+/// `LATENCY_TESTS` in the Makefile lists the tests that `make test-e2e` runs in this way.
+#[track_caller]
+pub fn assert_latency(took: std::time::Duration, limit: std::time::Duration) {
+    let is_alone = std::env::var_os("AXON_TEST_ALONE").is_some();
+    assert!(took < limit || !is_alone, "took {took:?}; the limit is {limit:?}");
 }
 
 /// Runs the test at the path `test` again, alone in a new process. The command `wrapper`, which may
