@@ -16,6 +16,9 @@
 //!   resumes as soon as a quorum answers. A follower that answers but receives no entries does not
 //!   count towards the quorum (`health/followers.rs`), and a leader that has lost its quorum this
 //!   way waits longer than the others before it campaigns.
+//! * **Slow disks**: a vote is synced before it counts, which may take seconds. Meanwhile its voter
+//!   neither campaigns nor grants a pre-vote. So an election is repeated only if a majority does
+//!   not need that vote.
 //! * A peer that was rolled back gets no vote, and its own does not count (`peers/rollbacks.rs`).
 
 use super::engine::apply::Raft;
@@ -25,7 +28,7 @@ use super::health::followers::Sample;
 use super::leader::{LeaderClient, halted};
 use super::peers::contact::PreVote;
 use super::peers::message::{Reply, Request};
-use super::peers::network::{VOTE_DEADLINE, transfer_time};
+use super::peers::network::transfer_time;
 use super::peers::votes::RequestVote;
 use super::peers::{Peers, is_majority};
 use crate::error::Error;
@@ -41,9 +44,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The highest factor by which failed elections lengthen the wait for the next one. Votes may be
-/// slow, since they are synced.
+/// The highest factor by which failed elections lengthen the wait for the next one.
 const BACK_OFF_MAX: usize = 4;
+/// How long a pre-vote may take on a fast network. It needs no disk.
+const PRE_VOTE_DEADLINE: Duration = Duration::from_millis(500);
 /// How long a leader that made no progress campaigns later than the others.
 const STALL_REMEMBERED: Duration = Duration::from_secs(30);
 
@@ -165,7 +169,7 @@ fn update_followers(leader_client: &LeaderClient, metrics: &RaftMetrics<TypeConf
         }
 
         let pong = peers.report(id).map(|report| report.pong);
-        let sync = Duration::from_micros(pong.as_ref().map_or(0, |pong| pong.sync_p99_micros));
+        let sync = peers.sync_time(id);
         let transfer = transfer_time(peers.append_bytes(id));
 
         // A slow disk is no stall, since another leader would not make it faster. An append waits
@@ -194,7 +198,7 @@ async fn campaign(leader_client: &LeaderClient, membership: &StoredMembership, v
         let asking_since = runtime::now();
 
         // A replica whose disk is stalled could not even store its own vote.
-        if leader_client.admission.is_stalled() {
+        if leader_client.admission.is_stalled() || leader_client.log.is_saving_vote() {
             continue;
         }
         if !wins_pre_vote(leader_client, membership, vote).await {
@@ -205,7 +209,8 @@ async fn campaign(leader_client: &LeaderClient, membership: &StoredMembership, v
         let goes_first = |other: PreVote| {
             other.granted_at >= asking_since && other.candidate < peers.myself().id
         };
-        if peers.has_leader() || peers.contact().pre_vote().is_some_and(goes_first) {
+        let has_rival = peers.contact().pre_vote().is_some_and(goes_first);
+        if peers.has_leader() || has_rival || leader_client.log.is_saving_vote() {
             continue;
         }
 
@@ -272,7 +277,8 @@ async fn wins_pre_vote(
     // Returns `id` if that voter grants the pre-vote.
     let ask = async |id: NodeId| {
         let address = peers.address_of(id, membership.get_node(&id.0)?);
-        let Ok(Reply::Vote(reply)) = peers.ask(id, &address, request, VOTE_DEADLINE).await else {
+        let Ok(Reply::Vote(reply)) = peers.ask(id, &address, request, PRE_VOTE_DEADLINE).await
+        else {
             return None;
         };
         let response = VoteResponse::from(reply);
@@ -309,6 +315,7 @@ pub(crate) fn pre_vote(
 
     let is_up_to_date = request.last_log_id >= last_log_id;
     let granted = !leader_client.peers.has_leader()
+        && !leader_client.log.is_saving_vote()
         && is_up_to_date
         && has_kept_its_log(&leader_client.peers, candidate, request.last_log_id)
         && leader_client.fatal().is_none();

@@ -6,6 +6,7 @@
 
 use super::engine::apply::Raft;
 use super::engine::clock::ClusterClock;
+use super::engine::log::Log;
 use super::engine::types::{Proposal, TypeConfig, without_log};
 use super::health::admission::{Verdict, WriteAdmission};
 use super::health::followers::Followers;
@@ -47,6 +48,7 @@ pub(crate) const SLOW_AFTER: Duration = Duration::from_secs(1);
 /// Access to the leader, whether it is this replica or another one.
 pub(crate) struct LeaderClient {
     pub(crate) raft: Raft,
+    pub(crate) log: Log,
     pub(crate) peers: Arc<Peers>,
     pub(crate) clock: Arc<ClusterClock>,
     pub(crate) reader: StateReader,
@@ -81,12 +83,14 @@ pub(crate) struct Confirmation {
 impl LeaderClient {
     pub(crate) fn new(
         raft: Raft,
+        log: Log,
         peers: Arc<Peers>,
         clock: Arc<ClusterClock>,
         reader: StateReader,
     ) -> Self {
         Self {
             raft,
+            log,
             peers,
             clock,
             reader,

@@ -5,11 +5,10 @@
 //!   every [`TICK_AT_REST`].
 
 use super::engine::apply::Raft;
+use super::engine::log::Log;
 use super::engine::role::RoleWatch;
 use crate::runtime;
-use crate::storage::LogStore;
 use openraft::rt::WatchReceiver;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -44,10 +43,7 @@ impl Ticks {
 }
 
 /// Returns the ticks, and the task that produces them.
-pub(crate) fn ticker(
-    raft: &Raft,
-    log: Arc<dyn LogStore>,
-) -> (Ticks, impl Future<Output = ()> + use<>) {
+pub(crate) fn ticker(raft: &Raft, log: Log) -> (Ticks, impl Future<Output = ()> + use<>) {
     let (sender, due) = watch::channel(runtime::now());
     let mut role = RoleWatch::new(raft);
     let mut log_changes = raft.data_metrics();
@@ -59,7 +55,7 @@ pub(crate) fn ticker(
             let is_alone = members.eq([role.current().id]);
 
             // While a write to the log is running, the ticks go on, to notice a stalled disk.
-            let is_at_rest = is_alone && log.metrics().pending_micros == 0;
+            let is_at_rest = is_alone && log.pending_for().is_none();
 
             // Waits until the next periodic tick. A rest postpones `due`.
             let periodic = async {

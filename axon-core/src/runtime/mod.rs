@@ -315,7 +315,7 @@ where
         spawn(async move {
             let mut batch = Vec::new();
             while receiver.recv_many(&mut batch, usize::MAX).await > 0 {
-                tokio::time::sleep(simulation::disk_delay()).await;
+                tokio::time::sleep(simulation::sync_delay()).await;
                 work(std::mem::take(&mut batch));
             }
         });

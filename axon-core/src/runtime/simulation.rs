@@ -35,6 +35,8 @@ thread_local! {
     static PAUSED: PerNode<Vec<Waker>> = const { RefCell::new(BTreeMap::new()) };
     /// The longest delay of each slow disk.
     static SLOW: PerNode<Duration> = const { RefCell::new(BTreeMap::new()) };
+    /// The time that each sync takes in addition.
+    static SYNC_TIMES: PerNode<Duration> = const { RefCell::new(BTreeMap::new()) };
     /// The milliseconds by which wall clocks are shifted.
     static CLOCKS: PerNode<i64> = const { RefCell::new(BTreeMap::new()) };
 }
@@ -48,6 +50,7 @@ pub fn begin(seed: u64) {
     TASKS.with_borrow_mut(BTreeMap::clear);
     PAUSED.with_borrow_mut(BTreeMap::clear);
     SLOW.with_borrow_mut(BTreeMap::clear);
+    SYNC_TIMES.with_borrow_mut(BTreeMap::clear);
     CLOCKS.with_borrow_mut(BTreeMap::clear);
 }
 
@@ -115,6 +118,11 @@ pub fn slow_disk(node: u64, longest: Duration) {
     SLOW.with_borrow_mut(|slow| slow.insert(node, longest));
 }
 
+/// Adds `time` to each write of the log and each checkpoint that `node` begins from now on.
+pub fn slow_syncs(node: u64, time: Duration) {
+    SYNC_TIMES.with_borrow_mut(|times| times.insert(node, time));
+}
+
 /// Moves the wall clock of `node` forwards or backwards.
 pub fn shift_wall_clock(node: u64, millis: i64) {
     CLOCKS.with_borrow_mut(|clocks| *clocks.entry(node).or_default() += millis);
@@ -161,6 +169,11 @@ pub(super) fn disk_delay() -> Duration {
     let longest = SLOW.with_borrow(|slow| slow.get(&NODE.get()).map(Duration::as_micros));
     let longest = DISK_MICROS_MAX.max(longest.unwrap_or_default() as u64);
     Duration::from_micros(super::rng().random_range(DISK_MICROS_MIN..longest))
+}
+
+pub(super) fn sync_delay() -> Duration {
+    let added = SYNC_TIMES.with_borrow(|times| times.get(&NODE.get()).copied());
+    disk_delay() + added.unwrap_or_default()
 }
 
 pub(super) fn wall_clock_millis() -> u64 {

@@ -135,10 +135,8 @@ pub struct LogMetrics {
     /// Completed syncs.
     pub syncs: u64,
     /// The 99th percentile of the syncs of the last 5 s (at most 512), in microseconds; 0 if there
-    /// were none. If a running write or sync has taken longer, that is the value.
+    /// were none. A replica reports the age of its oldest unsynced write instead, if that is higher.
     pub sync_p99_micros: u64,
-    /// How long the running write or sync has taken so far, in microseconds; 0 if there is none.
-    pub pending_micros: u64,
     /// The duration of syncs, in microseconds.
     pub sync_durations: Histogram,
     /// The number of records synced together.

@@ -1,6 +1,9 @@
 //! Transfers leadership away from a replica whose disk is full, stalled or slow, that other voters
 //! cannot reach, or that prefers to follow.
 //!
+//! Leadership moves only to a voter that is demonstrably better off. Voters often share their
+//! storage, and an election on stalled disks would only lengthen the outage.
+//!
 //! A leader whose entries do not arrive cannot transfer anything. Its followers replace it
 //! (`raft/election.rs`).
 
@@ -21,6 +24,9 @@ use tokio::time::Instant;
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// How long syncs must be slow before the replica reacts.
 const SLOW_AFTER: Duration = Duration::from_secs(5);
+/// How long another voter must sync faster than a slow leader. Its reports lag behind, so it seems
+/// faster for a moment whenever shared storage slows down.
+const SLOWER_AFTER: Duration = Duration::from_secs(2);
 /// How long a write or sync of the log may take before the disk counts as stalled; or
 /// `sync_p99_max`, if that is longer.
 const STALLED_AFTER: Duration = Duration::from_secs(2);
@@ -40,6 +46,7 @@ pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
     let mut fitness = Fitness {
         slow: Lasting::default(),
         was_slow: false,
+        slower: Lasting::default(),
         apply: ApplyProgress::default(),
         unreachable: Lasting::default(),
         worse_connected: Lasting::default(),
@@ -63,6 +70,7 @@ pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
 struct Fitness {
     slow: Lasting,
     was_slow: bool,
+    slower: Lasting,
     apply: ApplyProgress,
     unreachable: Lasting,
     worse_connected: Lasting,
@@ -91,23 +99,28 @@ impl Fitness {
         let DiskCondition { is_stalled, is_slow, p99 } = self.check_disk(replica, config);
 
         let Some(voters) = Voters::of_leader(replica) else {
+            self.slower = Lasting::default();
             self.unreachable = Lasting::default();
             self.worse_connected = Lasting::default();
             return None;
         };
 
+        // Only a voter whose syncs stay more than twice as fast is worth a transfer.
+        let faster = voters.fastest(p99 / 2);
+        let is_slower = self.slower.record_and_check(faster.is_some(), SLOWER_AFTER);
+
         if let Some(reason) = self.check_serving(&voters, is_stalled) {
             if runtime::now() < self.retry_at {
                 return None;
             }
-            let target = voters.best_connected()?;
+            let target =
+                if is_stalled { voters.furthest_ahead(p99) } else { voters.best_connected() }?;
             self.retry_at = runtime::now() + RETRY_INTERVAL;
             return Some(Transfer { target, reason: reason.into() });
         }
 
-        if is_slow && runtime::now() >= self.slow_retry_at {
-            // Only a voter whose syncs are more than twice as fast is worth a transfer.
-            let (target, theirs) = voters.fastest(p99 / 2)?;
+        if is_slow && is_slower && runtime::now() >= self.slow_retry_at {
+            let (target, theirs) = faster?;
             self.slow_retry_at = runtime::now() + SLOW_RETRY_INTERVAL;
 
             let reason = format!(
@@ -130,7 +143,7 @@ impl Fitness {
     /// Judges the speed of this replica's disk, and records when that changes.
     fn check_disk(&mut self, replica: &Replica, config: &Config) -> DiskCondition {
         let log = replica.log_metrics();
-        let pending = Duration::from_micros(log.pending_micros);
+        let pending = replica.log_pending_for();
         let stall = if pending > STALLED_AFTER.max(config.sync_p99_max) {
             Some(format!("a log write has been pending for {} ms", pending.as_millis()))
         } else if self.apply.tick_and_check_stall(replica) {
@@ -284,6 +297,21 @@ impl<'a> Voters<'a> {
         self.candidates().max_by_key(|id| {
             (self.connections(*id), wants_to_lead(replica, *id), replica.matched_index(*id))
         })
+    }
+
+    /// Returns a candidate that has synced or applied the entries on which this leader is stalled.
+    /// `own_sync` is how long this leader's syncs take.
+    fn furthest_ahead(&self, own_sync: Duration) -> Option<NodeId> {
+        let replica = self.replica;
+        let applied = replica.reader().applied().borrow().0;
+
+        let is_ahead = |id: &NodeId| {
+            let has_synced_more = replica.matched_index(*id) > Some(replica.durable_log_index());
+            let report = replica.peers().report(*id);
+            let has_applied_more = report.is_some_and(|report| report.pong.applied_index > applied);
+            (has_synced_more && self.sync_p99(*id) < own_sync / 2) || has_applied_more
+        };
+        self.candidates().filter(is_ahead).max_by_key(|id| replica.matched_index(*id))
     }
 
     /// Returns a voter that wants to lead, and whose syncs are fast enough that it would stay.

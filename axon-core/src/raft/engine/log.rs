@@ -20,7 +20,7 @@ use super::log_size::LogSize;
 use super::types::{Entry, LogId, TypeConfig, Vote};
 use crate::error::StorageError;
 use crate::mvcc::StateReader;
-use crate::runtime::{codec, lock};
+use crate::runtime::{self, codec, lock};
 use crate::sizes::Sizes;
 use crate::storage::{Completion, LogRecord, LogStore, PurgeMark};
 use crate::types::LogIndex;
@@ -32,7 +32,9 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 use tokio::sync::{oneshot, watch};
+use tokio::time::Instant;
 
 /// The log of one replica. Cheap to clone; clones share everything.
 #[derive(Clone)]
@@ -64,6 +66,9 @@ struct LogTail {
     /// nothing about the entries that now have its indexes.
     truncations: u64,
     size: LogSize,
+    /// When each write that has not completed yet was submitted, oldest first.
+    pending: VecDeque<Instant>,
+    is_saving_vote: bool,
 }
 
 struct CachedEntry {
@@ -96,6 +101,8 @@ impl Log {
             cache_bytes: 0,
             truncations: 0,
             size: LogSize::of(&*store)?,
+            pending: VecDeque::new(),
+            is_saving_vote: false,
         };
         durable.send_replace(LogIndex(tail.durable));
 
@@ -122,6 +129,16 @@ impl Log {
     /// Returns the index of the last entry that is synced.
     pub(crate) fn durable_index(&self) -> u64 {
         self.tail().durable
+    }
+
+    /// Returns the age of the oldest write that is not durable yet, whatever it waits for.
+    pub(crate) fn pending_for(&self) -> Option<Duration> {
+        self.tail().pending.front().map(Instant::elapsed)
+    }
+
+    /// Reports whether this replica has cast a vote that is not durable yet.
+    pub(crate) fn is_saving_vote(&self) -> bool {
+        self.tail().is_saving_vote
     }
 
     /// Returns the highest index whose purge leaves about `bytes` of log, or 0 if the log is no
@@ -197,6 +214,17 @@ impl Log {
         let stored = LogIndex(start)..LogIndex(end.min(first_cached));
         let records = self.shared.store.read(stored, bytes_max)?;
         records.into_iter().map(|record| Ok(decode_record(record)?)).collect()
+    }
+
+    /// Counts a write as pending until the store calls the returned completion, which calls `done`.
+    fn track(&self, done: impl FnOnce(Result<(), StorageError>) + Send + 'static) -> Completion {
+        self.tail().pending.push_back(runtime::now());
+
+        let log = self.clone();
+        Box::new(move |result| {
+            log.tail().pending.pop_front();
+            done(result);
+        })
     }
 
     /// Records that a write has completed, which makes the log durable up to `last`: the store
@@ -363,16 +391,25 @@ impl RaftLogStorage<TypeConfig> for Log {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        let term = self.tail().vote.map_or(0, |vote| vote.leader_id.term);
+        let stored = self.tail().vote;
+        let term = stored.map_or(0, |vote| vote.leader_id.term);
         assert!(vote.leader_id.term >= term, "the term goes back from {term} to {vote}");
 
         let (sender, saved) = oneshot::channel();
-        let done: Completion = Box::new(move |result| {
+        let done = self.track(move |result| {
             let _ = sender.send(result);
         });
         self.shared.store.save_vote(encode_vote(vote), done);
-        let result = saved.await;
-        result.map_err(|_| io::Error::other("the log was closed before the vote was saved"))??;
+
+        // openraft saves a vote again when its candidate has won. Raft needs only the term and the
+        // candidate to be durable, and waiting for a second sync would hold up the first heartbeats.
+        if stored.is_none_or(|stored| stored.leader_id != vote.leader_id) {
+            self.tail().is_saving_vote = true;
+            let result = saved.await;
+            self.tail().is_saving_vote = false;
+            result
+                .map_err(|_| io::Error::other("the log was closed before the vote was saved"))??;
+        }
 
         self.tail().vote = Some(*vote);
         Ok(())
@@ -414,7 +451,7 @@ impl RaftLogStorage<TypeConfig> for Log {
         drop(tail);
 
         let log = self.clone();
-        let done: Completion = Box::new(move |result| {
+        let done = self.track(move |result| {
             if result.is_ok() {
                 log.mark_durable(last, truncations);
             }
@@ -441,7 +478,7 @@ impl RaftLogStorage<TypeConfig> for Log {
 
         // The store orders the truncation before every later append, so there is no need to wait.
         let log = self.clone();
-        let done: Completion = Box::new(move |result| {
+        let done = self.track(move |result| {
             if result.is_ok() {
                 log.mark_durable(last, truncations);
             }
@@ -466,7 +503,7 @@ impl RaftLogStorage<TypeConfig> for Log {
         drop(tail);
 
         let mark = PurgeMark { upto: LogIndex(log_id.index), mark: encode_log_id(&log_id) };
-        self.shared.store.purge(mark, Box::new(|_| {}));
+        self.shared.store.purge(mark, self.track(drop));
         Ok(())
     }
 }

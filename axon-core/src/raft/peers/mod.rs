@@ -286,6 +286,11 @@ impl Peers {
         lock(&self.table).get(&id)?.round_trips.shortest()
     }
 
+    /// Returns how long `id` has lately needed to make a write durable; zero if that is unknown.
+    pub(crate) fn sync_time(&self, id: NodeId) -> Duration {
+        Duration::from_micros(self.report(id).map_or(0, |report| report.pong.sync_p99_micros))
+    }
+
     /// Counts the restarts of `id` that this replica has seen in the last `time`.
     pub(crate) fn restarts_within(&self, id: NodeId, time: Duration) -> usize {
         lock(&self.table).get(&id).map_or(0, |peer| peer.restarts_within(time))

@@ -51,8 +51,9 @@ const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// The pause before an unreachable peer is tried again. It is short, so that a restarted peer is
 /// found quickly; the dial itself has a deadline.
 const BACKOFF: Duration = Duration::from_millis(100);
-/// How long a vote request may take on a fast network.
-pub(crate) const VOTE_DEADLINE: Duration = Duration::from_millis(500);
+/// How long a request that makes a peer sync its log may take. A vote counts for its whole term, so
+/// this only ends the requests that nobody answers.
+pub(crate) const VOTE_DEADLINE: Duration = Duration::from_mins(1);
 
 type Result<T> = std::result::Result<T, RPCError<TypeConfig>>;
 /// A follower's encoded answer to an append.

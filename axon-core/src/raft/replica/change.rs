@@ -78,7 +78,10 @@ impl Replica {
         let last = self.log.last_index();
         let mut metrics = self.raft.metrics();
         let round_trip = self.peers.round_trip(id).unwrap_or_default();
-        let deadline = self.config.election_timeout_min + 2 * round_trip;
+
+        // A disk may be as slow as this leader's. An append waits for up to two syncs.
+        let sync = Duration::from_micros(self.log_metrics().sync_p99_micros);
+        let deadline = self.config.election_timeout_min + 2 * (round_trip + sync);
 
         let has_log = || self.matched_index(id) >= Some(last);
         let replicating = async { while !has_log() && metrics.changed().await.is_ok() {} };
@@ -95,7 +98,8 @@ impl Replica {
         let term = self.leader_client.term();
         self.raft.trigger().transfer_leader(target.0).await.map_err(|fatal| halted(&fatal))?;
 
-        let waited = self.deadline(TRANSFER_DEADLINE);
+        // The target syncs the last entries and its vote, and then another voter syncs its own.
+        let waited = self.deadline(TRANSFER_DEADLINE) + 3 * self.peers.sync_time(target);
         let successor = tokio::time::timeout(waited, self.wait_for_successor(target, term))
             .await
             .map_err(|_| Error::Timeout { waited, outcome: ErrorOutcome::Unknown })??;

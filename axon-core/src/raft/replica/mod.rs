@@ -479,7 +479,20 @@ impl Replica {
     }
 
     pub(crate) fn log_metrics(&self) -> LogMetrics {
-        self.log_store.metrics()
+        // On a stalled disk no sync ends, so the percentile alone would look healthy.
+        let mut metrics = self.log_store.metrics();
+        let pending_micros = self.log_pending_for().as_micros() as u64;
+        metrics.sync_p99_micros = metrics.sync_p99_micros.max(pending_micros);
+        metrics
+    }
+
+    /// Returns the age of the oldest write to the log that is not durable yet.
+    pub(crate) fn log_pending_for(&self) -> Duration {
+        self.log.pending_for().unwrap_or_default()
+    }
+
+    pub(crate) fn durable_log_index(&self) -> u64 {
+        self.log.durable_index()
     }
 
     pub(crate) fn last_log_index(&self) -> LogIndex {

@@ -21,7 +21,7 @@ use crate::raft::peers::claims::Claims;
 use crate::raft::peers::gossip_link::GossipLink;
 use crate::raft::peers::host::Host;
 use crate::raft::peers::join_requests::JoinRequests;
-use crate::raft::peers::network::NetworkFactory;
+use crate::raft::peers::network::{NetworkFactory, VOTE_DEADLINE};
 use crate::raft::peers::{Myself, Peers};
 use crate::raft::proposer::Proposer;
 use crate::raft::read_index::ReadIndex;
@@ -144,15 +144,20 @@ async fn assemble(
     let archiving = Archiving::new(initial_settings.archive_expected);
 
     // The paths of writes, linearizable reads and keepalives.
-    let leader_client =
-        Arc::new(LeaderClient::new(raft.clone(), peers.clone(), clock, reader.clone()));
+    let leader_client = Arc::new(LeaderClient::new(
+        raft.clone(),
+        log.clone(),
+        peers.clone(),
+        clock,
+        reader.clone(),
+    ));
     let proposer = Proposer::start(leader_client.clone(), config.inflight_bytes_max);
     let read_index = ReadIndex::start(leader_client.clone(), reader.applied());
     let (lessor, lease_calls) = mpsc::channel(lessor::CALLS_MAX);
     let lease_client = LeaseClient::start(leader_client.clone(), lessor);
 
     let (changes, queued_changes) = mpsc::channel(CHANGES_MAX);
-    let (ticks, ticking) = ticker(&raft, storage.log.clone());
+    let (ticks, ticking) = ticker(&raft, log.clone());
     let replica = Arc::new(Replica {
         raft,
         ticks,
@@ -218,14 +223,15 @@ fn openraft_config(config: &Config) -> openraft::Config {
     // `election.rs` has the timers. openraft still uses these times as deadlines, which must not
     // end before Axon's own.
     let longest = (config.election_timeout_max + ROUND_TRIPS_MAX).as_millis() as u64;
+    let longest_vote = longest + VOTE_DEADLINE.as_millis() as u64;
     openraft::Config {
         cluster_name: "axon".into(),
         enable_tick: false,
         enable_elect: false,
         // openraft requires these three to ascend.
         heartbeat_interval: longest,
-        election_timeout_min: longest + 1,
-        election_timeout_max: longest + 2,
+        election_timeout_min: longest_vote,
+        election_timeout_max: longest_vote + 1,
         // A restarted leader would campaign without a pre-vote, and depose its successor.
         enable_leader_restore: Some(false),
         max_payload_entries: 1024,

@@ -11,8 +11,6 @@ pub(super) struct LogCounters {
     totals: LogMetrics,
     /// The latest syncs, oldest first.
     latest: VecDeque<SyncSample>,
-    /// The start of the running write or sync.
-    pending_since: Option<Instant>,
 }
 
 struct SyncSample {
@@ -23,7 +21,7 @@ struct SyncSample {
 impl Default for LogCounters {
     fn default() -> Self {
         let latest = VecDeque::with_capacity(Self::LATEST_MAX);
-        Self { totals: LogMetrics::default(), latest, pending_since: None }
+        Self { totals: LogMetrics::default(), latest }
     }
 }
 
@@ -42,16 +40,6 @@ impl LogCounters {
         }
     }
 
-    /// Records that a write or a sync starts.
-    pub(super) fn begin_io(&mut self) {
-        self.pending_since = Some(runtime::now());
-    }
-
-    /// Records that the write or sync has returned.
-    pub(super) fn end_io(&mut self) {
-        self.pending_since = None;
-    }
-
     /// Counts a sync.
     pub(super) fn count_sync(&mut self, took: Duration) {
         let micros = u32::try_from(took.as_micros()).unwrap_or(u32::MAX);
@@ -66,13 +54,7 @@ impl LogCounters {
 
     /// Returns the metrics, except `disk_bytes`.
     pub(super) fn metrics(&self) -> LogMetrics {
-        let p99 = self.recent_p99_micros();
-
-        // On a stalled disk no sync ends, so the percentile alone would look healthy.
-        let pending_micros =
-            self.pending_since.map_or(0, |since| since.elapsed().as_micros() as u64);
-        let sync_p99_micros = u64::from(p99).max(pending_micros);
-        LogMetrics { sync_p99_micros, pending_micros, ..self.totals }
+        LogMetrics { sync_p99_micros: self.recent_p99_micros().into(), ..self.totals }
     }
 
     /// Returns the shortest duration that 99 of 100 recent syncs did not exceed; 0 without any.
@@ -101,20 +83,6 @@ mod tests {
         assert_eq!(counters.metrics().sync_p99_micros, 9);
         tokio::time::advance(Duration::from_secs(3)).await;
         assert_eq!(counters.metrics().sync_p99_micros, 0);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_running_sync_counts_before_it_returns() {
-        let mut counters = LogCounters::default();
-        counters.count_sync(Duration::from_micros(9));
-        counters.begin_io();
-        tokio::time::advance(Duration::from_secs(2)).await;
-        let metrics = counters.metrics();
-        assert_eq!((metrics.sync_p99_micros, metrics.pending_micros), (2_000_000, 2_000_000));
-
-        counters.end_io();
-        let metrics = counters.metrics();
-        assert_eq!((metrics.sync_p99_micros, metrics.pending_micros), (9, 0));
     }
 
     #[test]

@@ -26,7 +26,6 @@ use crate::storage::disk;
 use crate::storage::{Completion, LogRecord, LogState, PurgeMark, Result};
 use crate::types::LogIndex;
 use bytes::Bytes;
-use std::io;
 use std::sync::Arc;
 
 /// The largest size of a group.
@@ -453,22 +452,14 @@ impl Writer {
     /// write has lost nothing.
     fn write(&self, bytes: &[u8], offset: u64) -> Result<()> {
         disk::retry_on_shortage(&self.common.pool.closing, || {
-            let written = self.tracked(|| self.segment.file.write_at(bytes, offset));
+            let written = self.segment.file.write_at(bytes, offset);
             written.map_err(StorageError::wrap("cannot write", &self.segment.path))
         })
     }
 
-    /// Makes a call that may stall. Meanwhile the counters report it as pending.
-    fn tracked(&self, call: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-        self.common.counters().begin_io();
-        let result = call();
-        self.common.counters().end_io();
-        result
-    }
-
     fn sync(&self) -> Result<()> {
         let started = runtime::now();
-        let synced = self.tracked(|| self.segment.file.sync());
+        let synced = self.segment.file.sync();
         self.common.counters().count_sync(started.elapsed());
         synced.map_err(StorageError::wrap("cannot sync", &self.segment.path))
     }
