@@ -385,6 +385,9 @@ async fn promote(replica: &Replica, id: NodeId) -> Decided {
     if is_voter {
         return Ok(Reply::Done);
     }
+
+    // Its last report may be from before its disk filled up.
+    replica.peers().ping_member(id).await;
     check_promotable(replica, id, &member)?;
 
     let members = replica.members();
