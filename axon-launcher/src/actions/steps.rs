@@ -42,7 +42,7 @@ pub const READY_TIMEOUT: Duration = Duration::from_mins(1);
 const JOIN_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// How long a transfer of leadership may take, with all attempts.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
+const TRANSFER_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Interval between checks of a condition.
 pub const POLL_EVERY: Duration = Duration::from_millis(50);
