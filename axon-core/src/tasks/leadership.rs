@@ -47,6 +47,7 @@ pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
         slow: Lasting::default(),
         was_slow: false,
         slower: Lasting::default(),
+        behind: Lasting::default(),
         apply: ApplyProgress::default(),
         unreachable: Lasting::default(),
         worse_connected: Lasting::default(),
@@ -71,6 +72,7 @@ struct Fitness {
     slow: Lasting,
     was_slow: bool,
     slower: Lasting,
+    behind: Lasting,
     apply: ApplyProgress,
     unreachable: Lasting,
     worse_connected: Lasting,
@@ -100,6 +102,7 @@ impl Fitness {
 
         let Some(voters) = Voters::of_leader(replica) else {
             self.slower = Lasting::default();
+            self.behind = Lasting::default();
             self.unreachable = Lasting::default();
             self.worse_connected = Lasting::default();
             return None;
@@ -109,12 +112,16 @@ impl Fitness {
         let faster = voters.fastest(p99 / 2);
         let is_slower = self.slower.record_and_check(faster.is_some(), SLOWER_AFTER);
 
+        // Equally slow disks take turns at being ahead.
+        let ahead = voters.furthest_ahead(p99);
+        let is_behind = self.behind.record_and_check(ahead.is_some(), SLOWER_AFTER);
+
         if let Some(reason) = self.check_serving(&voters, is_stalled) {
             if runtime::now() < self.retry_at {
                 return None;
             }
             let target =
-                if is_stalled { voters.furthest_ahead(p99) } else { voters.best_connected() }?;
+                if is_stalled { ahead.filter(|_| is_behind) } else { voters.best_connected() }?;
             self.retry_at = runtime::now() + RETRY_INTERVAL;
             return Some(Transfer { target, reason: reason.into() });
         }
@@ -131,7 +138,7 @@ impl Fitness {
             return Some(Transfer { target, reason });
         }
 
-        if config.prefers_follower() {
+        if replica.prefers_follower() {
             let target = voters.preferred(config.sync_p99_max)?;
             if replica.has_caught_up(target).await {
                 return Some(Transfer { target, reason: "it prefers to be a follower".into() });
