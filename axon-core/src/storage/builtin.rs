@@ -10,8 +10,8 @@ use super::memory::{MemLog, MemState};
 use super::redb::{
     FILE_NAME as STATE_NAME, NEW_FILE_NAME as NEW_STATE_NAME, RedbState, VALUES_NAME,
 };
-use super::wal::{Wal, WalConfig};
-use super::{Result, Storage, StorageEngine};
+use super::wal::{OnDamage, Wal, WalConfig};
+use super::{LogStore, Result, StateStore, Storage, StorageEngine};
 use crate::error::StorageError;
 use crate::runtime::lock;
 use std::collections::BTreeMap;
@@ -43,6 +43,21 @@ impl DiskEngine {
     /// Creates an engine on another disk.
     pub fn on(disk: Arc<dyn Disk>, page_cache_bytes: usize) -> Self {
         Self { disk, page_cache_bytes }
+    }
+
+    pub(crate) fn open_log(
+        &self,
+        directory: &Path,
+        log_id: u128,
+        on_damage: OnDamage,
+    ) -> Result<Arc<dyn LogStore>> {
+        let directory = directory.join(LOG_NAME);
+        let config = WalConfig::default();
+        Ok(Arc::new(Wal::open_with(self.disk.clone(), &directory, log_id, config, on_damage)?))
+    }
+
+    pub(crate) fn open_state(&self, directory: &Path) -> Result<Arc<dyn StateStore>> {
+        Ok(Arc::new(RedbState::open(self.disk.clone(), directory, self.page_cache_bytes)?))
     }
 
     /// Returns the paths of the [`FILES`] that exist.
@@ -83,6 +98,10 @@ impl StorageEngine for DiskEngine {
         Ok(!self.existing(directory)?.is_empty())
     }
 
+    fn owns(&self, name: &str) -> bool {
+        FILES.contains(&name)
+    }
+
     fn create(&self, directory: &Path, log_id: u128) -> Result<()> {
         self.clear(directory)?;
         Wal::create(&self.disk, &directory.join(LOG_NAME), log_id, WalConfig::default())?;
@@ -91,10 +110,8 @@ impl StorageEngine for DiskEngine {
     }
 
     fn open(&self, directory: &Path, log_id: u128) -> Result<Storage> {
-        let log_directory = directory.join(LOG_NAME);
-        let log = Wal::open(self.disk.clone(), &log_directory, log_id, WalConfig::default())?;
-        let state = RedbState::open(self.disk.clone(), directory, self.page_cache_bytes)?;
-        Ok(Storage { log: Arc::new(log), state: Arc::new(state) })
+        let log = self.open_log(directory, log_id, OnDamage::Skip)?;
+        Ok(Storage { log, state: self.open_state(directory)? })
     }
 
     fn disk(&self) -> Option<Arc<dyn Disk>> {

@@ -117,12 +117,19 @@ fn contents(disk: &FaultyDisk) -> Result<Contents> {
     Ok(contents)
 }
 
-/// Damages a copy and returns whether opening it fails. If it does not, the contents must be unchanged.
+/// Damages a copy and returns whether opening or reading it fails. If not, the contents must be unchanged.
 fn is_detected(disk: &FaultyDisk, what: &str, damage: impl Fn(&FaultyDisk)) -> bool {
     let damaged = disk.fork();
     damage(&damaged);
     let before = all_files(&damaged);
     match contents(&damaged) {
+        Ok((state, Err(error))) => {
+            assert!(error.is_corrupt(), "{what}: unexpected error: {error}");
+            let (intact, _) = contents(&disk.fork()).unwrap();
+            assert_eq!((&state.vote, state.last), (&intact.vote, intact.last), "{what}");
+            check_purge_removes_damage(&damaged, state.last.unwrap());
+            true
+        }
         Ok(found) => {
             assert_eq!(found, contents(&disk.fork()).unwrap(), "{what} is served");
             false
@@ -138,6 +145,18 @@ fn is_detected(disk: &FaultyDisk, what: &str, damage: impl Fn(&FaultyDisk)) -> b
             true
         }
     }
+}
+
+/// Checks that the log works again, also after a restart, once it is purged up to `last`.
+fn check_purge_removes_damage(disk: &FaultyDisk, last: LogIndex) {
+    let log = open(disk).unwrap();
+    let vote = log.opened().vote;
+    log.purge(PurgeMark { upto: last, mark: "damaged".into() }, Box::new(Result::unwrap));
+    log.append(vec![record(last.0 + 1)], Box::new(Result::unwrap));
+    log.close();
+
+    let (state, records) = contents(disk).unwrap();
+    assert_eq!((state.vote, records), (vote, Ok(vec![record(last.0 + 1)])));
 }
 
 fn all_files(disk: &FaultyDisk) -> Vec<(PathBuf, Vec<u8>)> {
@@ -243,8 +262,7 @@ fn damage_after_opening_is_never_read() {
                 Err(error) => {
                     rejected += 1;
                     assert!(matches!(error, StorageError::Corrupt { .. }), "{error}");
-                    let again = log.read(LogIndex(0)..LogIndex(1), 1);
-                    assert_eq!(again, Err(error), "the first failure is kept");
+                    assert_eq!(log.failure(), None, "only the read fails");
                 }
             }
         }

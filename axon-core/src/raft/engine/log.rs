@@ -7,6 +7,9 @@
 //! * The `durable` index, which checkpoints wait for, never exceeds what this replica's own log
 //!   holds. A truncation lowers it immediately, and only later appends raise it again.
 //!
+//! Entries that the state has applied are only a cache for peers and the archive. If they are
+//! damaged, they are purged. Damage to any later entry is a fault.
+//!
 //! `durable` is also 0 before the first entry, which has index 0. No checkpoint is made there too
 //! early: the first node of a cluster applies that entry once its own log is durable, and a joining
 //! node applies more than that entry in one step.
@@ -69,6 +72,8 @@ struct LogTail {
     /// When each write that has not completed yet was submitted, oldest first.
     pending: VecDeque<Instant>,
     is_saving_vote: bool,
+    /// Damage that a read of applied entries has found since the last purge.
+    damage: Option<StorageError>,
 }
 
 struct CachedEntry {
@@ -85,10 +90,28 @@ impl Log {
         cache_bytes_max: usize,
     ) -> Result<Self, StorageError> {
         let opened = store.opened();
-        let purged = opened.purged.as_ref().map(|mark| decode_log_id(&mark.mark)).transpose()?;
+        let mut purged =
+            opened.purged.as_ref().map(|mark| decode_log_id(&mark.mark)).transpose()?;
+
+        let checkpoint = state.checkpoint_position();
+        let size = match LogSize::of(&*store, LogIndex(0)) {
+            Err(damage) if damage.is_corrupt() && !checkpoint.is_start() => {
+                let size = LogSize::of(&*store, checkpoint.index.next())?;
+                tracing::warn!(%damage, "dropped the damaged log before the last checkpoint");
+
+                purged = purged.max(Some(decode_log_id(&checkpoint.log_id)?));
+                let mark = PurgeMark { upto: checkpoint.index, mark: checkpoint.log_id };
+                store.purge(mark, Box::new(drop));
+                size
+            }
+            size => size?,
+        };
+
         let last = match opened.last {
-            Some(index) => Some(read_last_entry(&*store, index)?.log_id),
-            None => purged,
+            Some(index) if purged.is_none_or(|purged| purged.index < index.0) => {
+                Some(read_last_entry(&*store, index)?.log_id)
+            }
+            _ => purged,
         };
 
         let tail = LogTail {
@@ -100,7 +123,8 @@ impl Log {
             cache: VecDeque::new(),
             cache_bytes: 0,
             truncations: 0,
-            size: LogSize::of(&*store)?,
+            size,
+            damage: None,
             pending: VecDeque::new(),
             is_saving_vote: false,
         };
@@ -136,6 +160,11 @@ impl Log {
         self.tail().pending.front().map(Instant::elapsed)
     }
 
+    /// Returns the damage for which all applied entries should be purged, if there is any.
+    pub(crate) fn damage(&self) -> Option<StorageError> {
+        self.tail().damage.clone()
+    }
+
     /// Reports whether this replica has cast a vote that is not durable yet.
     pub(crate) fn is_saving_vote(&self) -> bool {
         self.tail().is_saving_vote
@@ -153,7 +182,7 @@ impl Log {
         &self,
         range: Range<u64>,
         bytes_max: usize,
-    ) -> io::Result<Vec<LogRecord>> {
+    ) -> Result<Vec<LogRecord>, StorageError> {
         // Between the installation of a snapshot and the purge, the log may have entries that were
         // never committed. But if it has the last applied entry, all entries before that one are
         // committed (log matching: Raft paper, section 5.3).
@@ -187,7 +216,7 @@ impl Log {
         lock(&self.shared.tail)
     }
 
-    fn read_one(&self, index: u64) -> io::Result<Option<Entry>> {
+    fn read_one(&self, index: u64) -> Result<Option<Entry>, StorageError> {
         // `read` returns the first entry whatever its size.
         let bytes_max = 0;
         Ok(self.read(index..index + 1, bytes_max)?.pop())
@@ -195,7 +224,7 @@ impl Log {
 
     /// Reads the first entries of `range` that the log has. They take at most `bytes_max`, unless
     /// the first one is larger, so that they fit into a frame.
-    fn read(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
+    fn read(&self, range: Range<u64>, bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
         let tail = self.tail();
         let first = tail.purged.as_ref().map_or(0, |purged| purged.index + 1);
         let start = range.start.max(first);
@@ -212,8 +241,20 @@ impl Log {
         drop(tail);
 
         let stored = LogIndex(start)..LogIndex(end.min(first_cached));
-        let records = self.shared.store.read(stored, bytes_max)?;
-        records.into_iter().map(|record| Ok(decode_record(record)?)).collect()
+        let records = self.shared.store.read(stored.clone(), bytes_max);
+        let entries = records.and_then(|records| records.into_iter().map(decode_record).collect());
+
+        if let Err(error) = &entries
+            && error.is_corrupt()
+        {
+            // If the damage is in a later entry of the range, the read after the purge finds it.
+            if stored.start <= *self.shared.state.applied().borrow() {
+                self.tail().damage = Some(error.clone());
+            } else {
+                self.shared.state.fault_latch().latch(error);
+            }
+        }
+        entries
     }
 
     /// Counts a write as pending until the store calls the returned completion, which calls `done`.
@@ -324,6 +365,7 @@ impl LogTail {
         }
         self.size.purge(upto.index);
         self.purged = Some(upto);
+        self.damage = None;
 
         // A purge beyond the end follows the installation of a snapshot, whose checkpoint is
         // durable.
@@ -370,7 +412,11 @@ impl RaftLogReader<TypeConfig> for Log {
         start: u64,
         end: u64,
     ) -> Result<Vec<Entry>, io::Error> {
-        self.read(start..end, Sizes::current().batch_bytes)
+        match self.read(start..end, Sizes::current().batch_bytes) {
+            // openraft tries again, and sends a snapshot once the entries are purged.
+            Err(error) if error.is_corrupt() => Ok(Vec::new()),
+            entries => Ok(entries?),
+        }
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {

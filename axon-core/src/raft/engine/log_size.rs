@@ -28,10 +28,10 @@ struct Chunk {
 }
 
 impl LogSize {
-    /// Counts the entries of a store that was just opened.
-    pub(super) fn of(store: &dyn LogStore) -> Result<Self, StorageError> {
+    /// Counts the entries of a store that was just opened, from `first` on.
+    pub(super) fn of(store: &dyn LogStore, first: LogIndex) -> Result<Self, StorageError> {
         let mut size = Self::default();
-        let mut next = LogIndex(0);
+        let mut next = first;
 
         loop {
             let batch = store.sizes(next..LogIndex(u64::MAX), BATCH_BYTES)?;

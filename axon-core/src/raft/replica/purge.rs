@@ -7,6 +7,8 @@
 //! * When disk space is scarce, only entries that somebody needs stay, and at most a checkpoint's
 //!   worth. An archive that makes progress keeps its full backlog limit. Writes may then have to
 //!   wait for an upload, but entries that are purged before it could never be restored.
+//! * If applied entries are damaged, none of them stays. Members get a snapshot instead, and the
+//!   archive a new base.
 //!
 //! openraft would postpone a purge for any replication stream that lags, so such a stream is ended
 //! (`peers/network.rs`).
@@ -49,7 +51,12 @@ pub(super) async fn run(replica: Arc<Replica>) {
         let is_archiving =
             archive_advanced.elapsed() < ARCHIVE_INTERVALS * replica.config.archive_interval;
 
-        let upto = if is_scarce && is_archiving {
+        let upto = if let Some(damage) = replica.log.damage() {
+            tracing::warn!(%damage, "purging the damaged log");
+            let _ =
+                tokio::time::timeout(PURGE_INTERVAL, replica.checkpointer.checkpoint_now()).await;
+            u64::MAX
+        } else if is_scarce && is_archiving {
             spare_archive(&replica, purgeable_on_scarce_disk(&replica))
         } else if is_scarce {
             purgeable_on_scarce_disk(&replica)

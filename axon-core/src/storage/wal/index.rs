@@ -2,12 +2,14 @@
 //!
 //! Recovery and the writer build it with the same methods. It contains only durable changes.
 //!
-//! * The entries have no gaps, from the *purge mark* (the last purged index) to the last one.
+//! * The entries have no gaps, from the *purge mark* (the last purged index) to the last one. Only
+//!   damage may have cost the oldest ones.
 //! * Segments are removed oldest first, once all their entries are purged; the newest one stays.
 //! * While a segment is in the index, its file is not recycled.
 
 use super::record;
 use super::segment::Segment;
+use crate::error::StorageError;
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
@@ -81,6 +83,8 @@ pub(super) struct EntryIndex {
     /// All segments, with their entries.
     pub segments: VecDeque<Run>,
     pub bounds: LogBounds,
+    /// Why entries may be missing between the purge mark and the first one.
+    damage: Option<StorageError>,
 }
 
 impl Run {
@@ -137,6 +141,23 @@ impl EntryIndex {
                 run.locations.clear();
             }
         }
+    }
+
+    /// Continues at the index `next` after damaged groups. Forgets all entries so far, because these
+    /// groups may have truncated them.
+    pub(super) fn skip_damage(&mut self, next: Option<u64>, damage: StorageError) {
+        for run in &mut self.segments {
+            run.locations.clear();
+        }
+        self.bounds.next = next;
+        self.damage = Some(damage);
+    }
+
+    /// Returns the last entry that is lost to damage and not purged, with that damage.
+    pub(super) fn last_lost(&self) -> Option<(u64, &StorageError)> {
+        let damage = self.damage.as_ref()?;
+        let last = self.first().or(self.bounds.next)?.checked_sub(1)?;
+        (Some(last) > self.bounds.purged).then_some((last, damage))
     }
 
     /// Removes the oldest segments whose entries are all purged, and returns them.

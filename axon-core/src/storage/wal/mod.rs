@@ -17,6 +17,7 @@
 //! * Calls take effect and complete in the order in which they are made.
 //! * After the first failure of a write, a sync or a read, every call fails with that error, and
 //!   nothing is written any more.
+//! * Damaged entries fail only the reads that need them. A purge removes the damage.
 //! * Opening changes nothing on disk before it has verified the log.
 //!
 //! Each segment is twice as large as the one before, from [`WalConfig::first_segment_bytes`] up to
@@ -37,6 +38,7 @@ mod segment;
 mod writer;
 
 pub(crate) use self::index::LogBounds;
+pub(crate) use self::recovery::OnDamage;
 
 use self::counters::LogCounters;
 use self::index::EntryIndex;
@@ -170,7 +172,8 @@ impl Wal {
     /// last group that a power failure has torn, which was never acknowledged.
     ///
     /// # Errors
-    /// `Mismatch` if the log is missing or has another id; `Corrupt` if durable data is damaged;
+    /// `Mismatch` if the log is missing or has another id; `Corrupt` if damage has cost the vote, a
+    /// segment or the end of the log;
     /// `NewerFormat` if a newer Axon wrote it.
     pub fn open(
         disk: Arc<dyn Disk>,
@@ -178,9 +181,20 @@ impl Wal {
         log_id: u128,
         config: WalConfig,
     ) -> Result<Self> {
+        Self::open_with(disk, directory, log_id, config, OnDamage::Skip)
+    }
+
+    /// Like [`open`](Self::open), with a choice of what to keep of a damaged log.
+    pub(crate) fn open_with(
+        disk: Arc<dyn Disk>,
+        directory: &Path,
+        log_id: u128,
+        config: WalConfig,
+        on_damage: OnDamage,
+    ) -> Result<Self> {
         let config = config.bounded();
         let RecoveredLog { replay, end, pool_files, leftovers } =
-            recovery::recover(&*disk, directory, log_id, config.spare_segments)?;
+            recovery::recover(&*disk, directory, log_id, config.spare_segments, on_damage)?;
         if let Some(TornGroup { file, offset }) = &replay.torn {
             let file = file.display();
             tracing::warn!(%file, offset, "truncated a torn, unacknowledged write at the end of the log");
@@ -281,12 +295,12 @@ impl LogStore for Wal {
     }
 
     fn read(&self, range: Range<LogIndex>, bytes_max: usize) -> Result<Vec<LogRecord>> {
-        self.shared.common.failure()?;
+        self.shared.common.check_readable(range.start)?;
         reader::read(&self.shared.common, &(range.start.0..range.end.0), bytes_max)
     }
 
     fn sizes(&self, range: Range<LogIndex>, bytes_max: usize) -> Result<Vec<(LogIndex, usize)>> {
-        self.shared.common.failure()?;
+        self.shared.common.check_readable(range.start)?;
         Ok(reader::sizes(&self.shared.common, &(range.start.0..range.end.0), bytes_max))
     }
 
@@ -401,6 +415,15 @@ impl Common {
         match self.failure.get() {
             Some(error) => Err(error.clone()),
             None => Ok(()),
+        }
+    }
+
+    /// Fails if the log has failed, or damage has cost an entry at or after `from`.
+    fn check_readable(&self, from: LogIndex) -> Result<()> {
+        self.failure()?;
+        match read_lock(&self.index).last_lost() {
+            Some((last, damage)) if from.0 <= last => Err(damage.clone()),
+            _ => Ok(()),
         }
     }
 

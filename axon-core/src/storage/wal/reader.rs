@@ -3,7 +3,7 @@
 //! The locations come from the index, under its lock; the files are read without a lock. Meanwhile
 //! a segment may be purged and its file recycled. Then the checksums, which are seeded with the
 //! segment's id, do not match, and the index no longer has that segment: the read starts again. If
-//! the index still has the segment, the file is corrupt, and the log fails.
+//! the index still has the segment, the file is corrupt, and the read fails.
 
 use super::index::{EntryLocation, Run};
 use super::record::{self, Record};
@@ -31,7 +31,7 @@ pub(super) fn read(
         let Err(error) = result else { return Ok(records) };
 
         if read_lock(&common.index).has_segments_of(&runs) {
-            return Err(common.latch(error));
+            return Err(if error.is_corrupt() { error } else { common.latch(error) });
         }
 
         // A segment was purged during the read, unless the log was closed. Read what is left.

@@ -26,7 +26,7 @@ pub(super) const MARK_BYTES: usize = padded(HEADER_BYTES + MARK_PAYLOAD_BYTES);
 pub(super) const PAYLOAD_BYTES_MAX: usize = 64 << 20;
 
 const HEADER_BYTES: usize = 10;
-const MARK_PAYLOAD_BYTES: usize = 32;
+const MARK_PAYLOAD_BYTES: usize = 36;
 /// The size of a log index in a payload.
 const INDEX_BYTES: usize = 8;
 /// The offset of the bytes that the checksum covers.
@@ -68,6 +68,8 @@ pub(super) struct Mark {
     pub durable: FilePosition,
     /// The required index of the next entry; `None` if it may have any.
     pub next: Option<u64>,
+    /// The [`vote_checksum`] of the vote. It shows whether damaged groups had a newer one.
+    pub vote: u32,
     /// The size of the records that follow. A mark without records only confirms how much was
     /// durable.
     pub group_bytes: u32,
@@ -113,6 +115,11 @@ pub(super) fn seed(log_id: u128, segment: u64) -> u32 {
     // CRC32C detects any difference within 32 adjacent bits. So the first 2^32 segments of a log
     // have different seeds.
     crc32c::crc32c_append(crc32c::crc32c(&log_id.to_le_bytes()), &segment.to_le_bytes())
+}
+
+/// Returns the checksum by which a mark names `vote`.
+pub(super) fn vote_checksum(vote: Option<&[u8]>) -> u32 {
+    vote.map_or(u32::MAX, crc32c::crc32c)
 }
 
 /// Returns the size in a file of a record of `bytes`.
@@ -181,6 +188,7 @@ fn mark_payload(mark: &Mark) -> [u8; MARK_PAYLOAD_BYTES] {
     payload[16..24].copy_from_slice(&mark.next.unwrap_or(ANY_INDEX).to_le_bytes());
     payload[24..28].copy_from_slice(&mark.group_bytes.to_le_bytes());
     payload[28..32].copy_from_slice(&mark.checksum.to_le_bytes());
+    payload[32..36].copy_from_slice(&mark.vote.to_le_bytes());
     payload
 }
 
@@ -236,11 +244,35 @@ fn read_mark(payload: &[u8]) -> Option<Mark> {
         next: if next == ANY_INDEX { None } else { Some(next) },
         group_bytes: u32_at(payload, 24)?,
         checksum: u32_at(payload, 28)?,
+        vote: u32_at(payload, 32)?,
     })
 }
 
+/// Decodes the mark at `offset`, if there is an intact one. The records of its group may be damaged.
+pub(super) fn decode_mark(bytes: &[u8], offset: usize, seed: u32) -> Option<Mark> {
+    if !may_be_mark(bytes, offset) {
+        return None;
+    }
+    match decode(&bytes[offset..], seed) {
+        Ok(Decoded { record: Record::Mark(mark), .. }) => Some(mark),
+        _ => None,
+    }
+}
+
+/// Searches for all intact marks from the offset `from` on.
+pub(super) fn marks(bytes: &[u8], from: usize, seed: u32) -> impl Iterator<Item = Mark> {
+    const PAGE: usize = 4096;
+    const ZEROS: [u8; PAGE] = [0; PAGE];
+
+    // Most pages of a segment that was never recycled are zeros, and no mark starts in those.
+    let starts = (padded(from)..bytes.len()).step_by(PAGE);
+    let pages = starts.map(|start| start..bytes.len().min(start + PAGE));
+    let used = pages.filter(|page| bytes[page.clone()] != ZEROS[..page.len()]);
+    used.flat_map(|page| page.step_by(ALIGN)).filter_map(move |at| decode_mark(bytes, at, seed))
+}
+
 /// Reports whether there may be a mark at `offset`: a cheap check without false negatives.
-pub(super) fn may_be_mark(bytes: &[u8], offset: usize) -> bool {
+fn may_be_mark(bytes: &[u8], offset: usize) -> bool {
     const LEN: u32 = (HEADER_BYTES + MARK_PAYLOAD_BYTES - COUNTED_FROM) as u32;
     u32_at(bytes, offset + CHECKED_FROM) == Some(LEN)
         && bytes.get(offset + COUNTED_FROM) == Some(&MARK)
@@ -269,6 +301,7 @@ pub(super) struct Group {
     bytes: Vec<u8>,
     seed: u32,
     next: Option<u64>,
+    vote: u32,
     checksum: u32,
 }
 
@@ -276,8 +309,8 @@ impl Group {
     /// A larger buffer, after a large group, is shrunk to this size.
     const BUFFER_BYTES: usize = 8 << 20;
 
-    /// Starts a group in the segment with `seed`. For `next` see [`Mark::next`].
-    pub(super) fn begin(&mut self, seed: u32, next: Option<u64>) {
+    /// Starts a group in the segment with `seed`. `next` and `vote` are those before the group.
+    pub(super) fn begin(&mut self, seed: u32, next: Option<u64>, vote: Option<&[u8]>) {
         self.bytes.clear();
         self.bytes.shrink_to(Self::BUFFER_BYTES);
 
@@ -285,6 +318,7 @@ impl Group {
         self.bytes.resize(MARK_BYTES, 0);
         self.seed = seed;
         self.next = next;
+        self.vote = vote_checksum(vote);
         self.checksum = 0;
     }
 
@@ -316,6 +350,7 @@ impl Group {
         let mark = Mark {
             durable,
             next: self.next,
+            vote: self.vote,
             group_bytes: (self.bytes.len() - MARK_BYTES) as u32,
             checksum: self.checksum,
         };
@@ -393,6 +428,7 @@ mod tests {
         let next = proptest::option::of(0..u64::MAX);
         (any::<u64>(), any::<u64>(), next, any::<u32>(), any::<u32>()).prop_map(
             |(segment, offset, next, group_bytes, checksum)| Mark {
+                vote: !checksum,
                 durable: FilePosition { segment, offset },
                 next,
                 group_bytes,
@@ -460,7 +496,7 @@ mod tests {
         #[test]
         fn a_flipped_bit_in_a_group_is_detected(at in 0..160_usize, bit in 0..8_u8, seed: u32) {
             let mut group = Group::default();
-            group.begin(seed, Some(7));
+            group.begin(seed, Some(7), None);
             group.push(&Record::Entry { index: 7, payload: &[7; 38] });
             group.push(&Record::Entry { index: 8, payload: &[8; 38] });
             let durable = FilePosition { segment: 1, offset: 512 };
@@ -471,7 +507,7 @@ mod tests {
             let mut flipped = intact.clone();
             flipped[at] ^= 1 << bit;
             // No checksum covers the padding of a record.
-            let padding = (42..48).contains(&at);
+            let padding = (46..48).contains(&at);
             prop_assert_eq!(decode_group(&flipped, 0, seed).is_ok(), padding);
             prop_assert_eq!(decode_group(&intact, 0, seed).unwrap().records.len(), 2);
         }
@@ -481,7 +517,7 @@ mod tests {
     fn records_of_one_group_do_not_complete_another() {
         let group = |payload: u8| {
             let mut group = Group::default();
-            group.begin(3, Some(1));
+            group.begin(3, Some(1), None);
             for index in 1..=2 {
                 group.push(&Record::Entry { index, payload: &[payload; 600] });
             }

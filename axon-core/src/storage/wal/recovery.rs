@@ -13,15 +13,18 @@
 //! one proves nothing, because any parts of an unsynced group may survive.) A change in the very
 //! last group before a power failure is not detected, because nothing was written after it.
 //!
+//! **After corruption**, reading continues at the position that this mark names. All entries before
+//! it are lost, which is harmless if the state has them. But the vote must not be lost.
+//!
 //! * A group is recovered completely or not at all.
 //! * Each group names the end of the previous one and the next entry's index. This detects missing
 //!   segments and groups, and excludes the remains of an earlier torn tail.
-//! * If the entries have a gap after the purge mark, opening fails.
+//! * If a segment with entries after the purge mark is missing, opening fails.
 
 use super::FilePosition;
 use super::index::{EntryIndex, EntryLocation};
 use super::pool::{PoolFiles, Spare};
-use super::record::{self, ALIGN, Damage, DamageAt, Decoded, DecodedGroup, MARK_BYTES, Record};
+use super::record::{self, Damage, DamageAt, Decoded, DecodedGroup, Record};
 use super::segment::{FIRST_GROUP_OFFSET, FileName, Segment};
 use crate::error::StorageError;
 use crate::storage::disk::{Disk, IfMissing};
@@ -30,6 +33,16 @@ use crate::types::LogIndex;
 use bytes::Bytes;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+/// What to keep of a log in which synced data is damaged.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum OnDamage {
+    /// The entries after the last damage.
+    #[default]
+    Skip,
+    /// Those before the first damage. That loses acknowledged writes, so it is only for a recovery.
+    Stop,
+}
 
 /// A recovered log.
 pub(super) struct RecoveredLog {
@@ -49,19 +62,27 @@ pub(super) fn recover(
     directory: &Path,
     log_id: u128,
     spares_max: usize,
+    on_damage: OnDamage,
 ) -> Result<RecoveredLog> {
     let LogFiles { chain, mut spares, mut leftovers } = find_files(disk, directory)?;
 
     // Segments of one size share a buffer: faulting in a new one takes longer than the read.
     let mut bytes = Vec::new();
-    let mut replay = Replay::default();
+    let mut replay = Replay { on_damage, ..Replay::default() };
     for id in chain {
         let segment = Segment::load(disk, directory, log_id, id, &mut bytes)?;
         replay.read_segment(segment, &bytes)?;
     }
     let end = replay.end.take().ok_or_else(|| missing_log(directory))?;
-    replay.check_first_entry(&end.segment)?;
-    replay.state.last = replay.index.last().map(LogIndex);
+    if let Some(damage) = replay.lost_vote {
+        return Err(damage);
+    }
+
+    let last_lost = replay.index.last_lost().map(|(last, _)| last);
+    if last_lost.is_none() && on_damage == OnDamage::Skip {
+        replay.check_first_entry(&end.segment)?;
+    }
+    replay.state.last = replay.index.last().or(last_lost).map(LogIndex);
 
     // The pool keeps the segment after the end, and as many spares as it may have.
     let mut unused = std::mem::take(&mut replay.unused).into_iter();
@@ -117,13 +138,14 @@ fn find_files(disk: &dyn Disk, directory: &Path) -> Result<LogFiles> {
 }
 
 fn missing_log(directory: &Path) -> StorageError {
-    let reason = "the log is missing: it had votes and entries that other replicas rely on; restore \
-                  it, or remove this replica from the cluster, empty its directory and let it join \
-                  again";
+    let reason = "the log is missing: it had votes and entries that other replicas rely on. Check \
+                  that its disk is mounted. If it is lost, replace this member; if this is the last \
+                  copy, `axon-server recover` saves its last checkpoint";
     StorageError::mismatch(directory, reason)
 }
 
 /// The end of the log, as found in the segments so far.
+#[derive(Clone)]
 pub(super) struct LogEnd {
     pub segment: Arc<Segment>,
     /// The offset of the last group.
@@ -140,18 +162,7 @@ impl LogEnd {
     /// Reports whether `bytes` have an intact mark at `offset` whose durable position is this end.
     /// Such a mark began the next write, so if its records cannot be decoded, that write is torn.
     fn is_named_by_mark(&self, bytes: &[u8], offset: usize, seed: u32) -> bool {
-        durable_in_mark(bytes, offset, seed) == Some(self.position())
-    }
-
-    /// Fails if a mark in `bytes`, from offset `from` on, proves that the log was durable beyond
-    /// this end. All the rest is searched: a damaged group may hide where the next one starts, and
-    /// a lone mark is written at the next sector, not right after its group.
-    fn check_is_end(&self, bytes: &[u8], from: usize, seed: u32) -> Result<()> {
-        let durable = highest_durable_mark(bytes, from, seed);
-        if durable.is_some_and(|durable| durable > self.position()) {
-            return Err(self.segment.corrupt(self.offset, "synced data is damaged"));
-        }
-        Ok(())
+        record::decode_mark(bytes, offset, seed).is_some_and(|mark| mark.durable == self.position())
     }
 }
 
@@ -174,26 +185,42 @@ pub(super) struct Replay {
     pub last_group: Vec<u8>,
     /// Segments after the end, in order. Once there is one, the end is final.
     unused: Vec<Segment>,
+    on_damage: OnDamage,
+    /// The damage that has cost the latest vote so far.
+    lost_vote: Option<StorageError>,
 }
 
 impl Replay {
     /// Reads the next segment, whose file has the content `bytes`.
     fn read_segment(&mut self, segment: Segment, bytes: &[u8]) -> Result<()> {
-        if !self.continues_in(&segment, bytes)? {
-            return self.add_unused(segment, bytes);
-        }
-
         // Only the first segment that a log ever had, number 1, has no predecessor to begin with.
         let is_oldest = self.end.is_none();
-        let lacks_predecessor = is_oldest && segment.id != 1;
+        let mut lacks_predecessor = is_oldest && segment.id != 1;
+        let mut start = FIRST_GROUP_OFFSET;
+
+        if !self.continues_in(&segment, bytes)? {
+            let end = self.end.clone().expect("the log continues in its oldest segment");
+            let Some(resumed) = self.skip_damage(&end, &segment, bytes) else {
+                self.add_unused(&end, segment, bytes);
+                return Ok(());
+            };
+
+            for damaged in self.unused.drain(..) {
+                self.index.add_segment(Arc::new(damaged));
+            }
+            lacks_predecessor = true;
+            start = resumed;
+        }
 
         // A torn group in an earlier segment was replaced by the groups that followed.
         self.torn = None;
         let segment = Arc::new(segment);
         self.index.add_segment(Arc::clone(&segment));
 
-        let end = self.read_groups(&segment, bytes, lacks_predecessor)?;
-        end.check_is_end(bytes, end.offset as usize, segment.seed)?;
+        let mut end = self.read_groups(&segment, bytes, start, lacks_predecessor)?;
+        while let Some(resumed) = self.skip_damage(&end, &segment, bytes) {
+            end = self.read_groups(&segment, bytes, resumed, lacks_predecessor)?;
+        }
         self.last_group = bytes[end.last_group_offset as usize..end.offset as usize].to_vec();
 
         // A purge never removes the newest segment that has a group. So if the oldest one is empty,
@@ -220,9 +247,33 @@ impl Replay {
         Ok(!is_end_final && !is_lone_mark && group.mark.durable == end.position())
     }
 
-    /// Adds a segment after the end of the log. Fails if it proves that more was durable.
-    fn add_unused(&mut self, segment: Segment, bytes: &[u8]) -> Result<()> {
-        let end = self.end.as_ref().expect("the log continues in its oldest segment");
+    /// Looks for a mark in `segment` which proves that the log was durable beyond `end`. If there is
+    /// one, skips the damage in between, and returns the offset of the next group in `segment`.
+    fn skip_damage(&mut self, end: &LogEnd, segment: &Segment, bytes: &[u8]) -> Option<u64> {
+        if self.on_damage == OnDamage::Stop {
+            return None;
+        }
+        let offset_of = |position: FilePosition| {
+            if position.segment == segment.id { position.offset } else { FIRST_GROUP_OFFSET }
+        };
+
+        // All the rest is searched: a damaged group may hide where the next one starts, and a lone
+        // mark is written at the next sector, not right after its group.
+        let from = offset_of(end.position()) as usize;
+        let mark =
+            record::marks(bytes, from, segment.seed).find(|mark| mark.durable > end.position())?;
+
+        let damage = end.segment.corrupt(end.offset, "synced data is damaged");
+        if mark.vote != record::vote_checksum(self.state.vote.as_deref()) {
+            self.lost_vote = Some(damage.clone());
+        }
+        self.index.skip_damage(mark.next, damage);
+        self.torn = None;
+        Some(offset_of(mark.durable))
+    }
+
+    /// Adds a segment after the `end` of the log.
+    fn add_unused(&mut self, end: &LogEnd, segment: Segment, bytes: &[u8]) {
         let start = FIRST_GROUP_OFFSET as usize;
 
         // The last write may have been the first group of the segment right after the end.
@@ -231,23 +282,19 @@ impl Replay {
             self.torn = Some(TornGroup { file: segment.path.clone(), offset: FIRST_GROUP_OFFSET });
         }
 
-        end.check_is_end(bytes, start, segment.seed)?;
         self.unused.push(segment);
-        Ok(())
     }
 
-    /// Replays the groups of a segment, and returns their end.
+    /// Replays the groups of a segment from the offset `start` on, and returns their end.
     fn read_groups(
         &mut self,
         segment: &Arc<Segment>,
         bytes: &[u8],
+        start: u64,
         lacks_predecessor: bool,
     ) -> Result<LogEnd> {
-        let mut end = LogEnd {
-            segment: Arc::clone(segment),
-            last_group_offset: FIRST_GROUP_OFFSET,
-            offset: FIRST_GROUP_OFFSET,
-        };
+        let mut end =
+            LogEnd { segment: Arc::clone(segment), last_group_offset: start, offset: start };
 
         loop {
             let offset = end.offset;
@@ -294,7 +341,10 @@ impl Replay {
                 let appended = self.index.append(index, location);
                 appended.map_err(|reason| segment.corrupt(at as u64, &reason))?;
             }
-            Record::Vote(vote) => self.state.vote = Some(Bytes::copy_from_slice(vote)),
+            Record::Vote(vote) => {
+                self.state.vote = Some(Bytes::copy_from_slice(vote));
+                self.lost_vote = None;
+            }
             Record::Committed(committed) => {
                 self.state.committed = Some(Bytes::copy_from_slice(committed));
             }
@@ -336,37 +386,4 @@ fn decode_group<'a>(
             })
         }
     }
-}
-
-/// Returns the durable position in the mark at `offset`, if there is an intact one. The records of
-/// its group may be damaged.
-fn durable_in_mark(bytes: &[u8], offset: usize, seed: u32) -> Option<FilePosition> {
-    match record::decode(bytes.get(offset..)?, seed) {
-        Ok(Decoded { record: Record::Mark(mark), .. }) => Some(mark.durable),
-        _ => None,
-    }
-}
-
-/// Returns the highest durable position in any mark after `from`.
-fn highest_durable_mark(bytes: &[u8], from: usize, seed: u32) -> Option<FilePosition> {
-    const PAGE: usize = 4096;
-    const ZEROS: [u8; PAGE] = [0; PAGE];
-
-    let mut highest = None;
-    for start in (record::padded(from)..bytes.len()).step_by(PAGE) {
-        // Most pages of a segment that was never recycled are zeros, and no mark starts in those.
-        let end = bytes.len().min(start + PAGE);
-        if bytes[start..end] == ZEROS[..end - start] {
-            continue;
-        }
-
-        for at in (start..end).step_by(ALIGN) {
-            if record::may_be_mark(bytes, at)
-                && let Some(mark) = bytes.get(at..at + MARK_BYTES)
-            {
-                highest = highest.max(durable_in_mark(mark, 0, seed));
-            }
-        }
-    }
-    highest
 }

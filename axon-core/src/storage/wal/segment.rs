@@ -225,6 +225,13 @@ fn check_head(path: &Path, bytes: &[u8], log_id: u128, id: u64) -> Result<u64> {
     };
     let (checked, checksum) = head.split_at(CHECKSUM_OFFSET);
     if !head.starts_with(&MAGIC) || crc32c::crc32c(checked).to_le_bytes() != checksum {
+        // The records prove themselves, so the header is not needed. But a file that was wiped must
+        // not pass for an unused segment.
+        let has_remains = head.starts_with(&MAGIC) || head[16..32] == log_id.to_le_bytes();
+        let has_groups = || record::marks(bytes, 0, record::seed(log_id, id)).next().is_some();
+        if bytes.len() as u64 > FIRST_GROUP_OFFSET && (has_remains || has_groups()) {
+            return Ok(bytes.len() as u64);
+        }
         return Err(corrupt(path, 0, "header checksum mismatch"));
     }
 
@@ -292,8 +299,9 @@ mod tests {
 
         let mut newer = head(7, 2, 1024);
         newer[8] = 2;
-        let flipped = check_head(path, &file(newer), 7, 2);
-        assert!(matches!(flipped, Err(StorageError::Corrupt { offset: 0, .. })));
+        assert_eq!(check_head(path, &file(newer), 7, 2), Ok(1024), "a flipped bit is ignored");
+        let wiped = check_head(path, &file([0; HEAD_USED]), 7, 2);
+        assert!(matches!(wiped, Err(StorageError::Corrupt { offset: 0, .. })));
 
         let checksum = crc32c::crc32c(&newer[..CHECKSUM_OFFSET]);
         newer[CHECKSUM_OFFSET..].copy_from_slice(&checksum.to_le_bytes());

@@ -26,6 +26,7 @@ use crate::storage::disk;
 use crate::storage::{Completion, LogRecord, LogState, PurgeMark, Result};
 use crate::types::LogIndex;
 use bytes::Bytes;
+use std::io;
 use std::sync::Arc;
 
 /// The largest size of a group.
@@ -264,6 +265,11 @@ impl Writer {
         {
             self.stage_record(&Record::Committed(&committed))?;
             self.committed_pending = false;
+
+            // With these copies, the vote survives damage to the old group that has stored it.
+            if let Some(vote) = self.state.vote.clone() {
+                self.stage_record(&Record::Vote(&vote))?;
+            }
         }
         Ok(())
     }
@@ -305,7 +311,7 @@ impl Writer {
         }
 
         if self.group.is_empty() {
-            self.group.begin(self.segment.seed, self.bounds.next);
+            self.group.begin(self.segment.seed, self.bounds.next, self.state.vote.as_deref());
         }
         Ok(self.group.push(record))
     }
@@ -340,7 +346,7 @@ impl Writer {
 
         self.offset = FIRST_GROUP_OFFSET;
         self.segment = Arc::clone(&next);
-        self.group.begin(next.seed, self.bounds.next);
+        self.group.begin(next.seed, self.bounds.next, self.state.vote.as_deref());
         for record in repeated.iter().flatten() {
             self.group.push(record);
         }
@@ -441,7 +447,7 @@ impl Writer {
             return Ok(());
         }
 
-        self.group.begin(self.segment.seed, self.bounds.next);
+        self.group.begin(self.segment.seed, self.bounds.next, self.state.vote.as_deref());
         self.group.seal(self.durable);
         let written = self.write(self.group.bytes(), offset);
         self.group.clear();
@@ -461,6 +467,14 @@ impl Writer {
         let started = runtime::now();
         let synced = self.segment.file.sync();
         self.common.counters().count_sync(started.elapsed());
-        synced.map_err(StorageError::wrap("cannot sync", &self.segment.path))
+        let path = &self.segment.path;
+        synced.map_err(StorageError::wrap("cannot sync", path))?;
+
+        // The sync of a deleted file succeeds, but its data is gone when the process exits.
+        if matches!(self.common.pool.disk.exists(path), Ok(false)) {
+            let deleted = io::Error::new(io::ErrorKind::NotFound, "the file was deleted");
+            return Err(StorageError::io("cannot sync", path, &deleted));
+        }
+        Ok(())
     }
 }
