@@ -29,7 +29,7 @@ struct Node {
     network: MemNetwork,
 }
 
-fn describe(root: &Path, network: &MemNetwork, number: u64, disk: &FaultyDisk) -> Builder {
+pub fn describe(root: &Path, network: &MemNetwork, number: u64, disk: &FaultyDisk) -> Builder {
     replicas::in_memory(network, number)
         .data_dir(root.join(format!("node{number}")))
         .storage(Arc::new(DiskEngine::on(Arc::new(disk.clone()), 1 << 20)))

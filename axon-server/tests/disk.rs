@@ -8,6 +8,7 @@ use crate::cluster::{Requests, create_cluster, three_nodes};
 use axon_testkit::harness::http::{Answer, Call, send_blocking};
 use axon_testkit::harness::mount::Mount;
 use axon_testkit::harness::node::Node;
+use axon_testkit::harness::running::{Running, run_to_end};
 use axon_testkit::server::WAIT_MAX;
 use axon_testkit::within;
 use serde_json::Value;
@@ -196,4 +197,38 @@ fn full_disks_stop_only_writes_until_there_is_space_again() {
         assert_eq!(answer.status, 200, "write {number} was acknowledged");
     }
     within(WAIT_MAX, "no disk is low", || (!nodes.iter().any(is_low)).then_some(()));
+}
+
+#[test]
+#[ignore = "needs mounts: root, or user namespaces"]
+fn a_restore_onto_too_small_a_disk_names_the_space_that_it_needs() {
+    if !may_mount("disk::a_restore_onto_too_small_a_disk_names_the_space_that_it_needs") {
+        return;
+    }
+    let root = tempfile::tempdir().unwrap();
+    let path = |name: &str| root.path().join(name).display().to_string();
+    for name in ["archive", "small"] {
+        fs::create_dir(path(name)).unwrap();
+    }
+    let _mount = Mount::over(&root.path().join("small"), 12).unwrap();
+
+    // The archive has these values in its log, and the file has them as rows.
+    let archive = ["--archive", &path("archive"), "--archive-plaintext"];
+    let flags =
+        [&archive[..], &["--archive-interval", "100ms", "--listen", "127.0.0.1:0"]].concat();
+    let node = Running::create(&["--name", "n1", "--data-dir", &path("data")], &flags);
+    let archived =
+        || node.get_json("/v1/status")?["archive"]["windows"][0]["to"]["revision"].as_u64();
+    within(WAIT_MAX, "the first base is archived", archived);
+    for number in 0..16 {
+        node.call("PUT", &format!("/v1/kv/{number}"), &"v".repeat(1 << 20));
+    }
+    within(WAIT_MAX, "all values are archived", || archived().filter(|revision| *revision > 16));
+    fs::write(path("file"), node.request("GET", "/v1/backup", "").unwrap().body).unwrap();
+
+    for source in [[&archive[..], &["--at", "latest"]].concat(), vec!["--from", &path("file")]] {
+        let restore = ["restore", "--name", "n1", "--data-dir", &path("small/data")];
+        let (code, _, error) = run_to_end(&[&restore[..], &source].concat());
+        assert!(code != 0 && error.contains("MiB are needed"), "{error}");
+    }
 }

@@ -23,13 +23,12 @@
 use super::SharedState;
 use super::apply::{CheckpointPhase, Core};
 use super::base::{Base, Position, Summary};
-use super::footprint::Footprint;
 use super::overlay::Overlay;
 use super::row_checksums::seal;
 use super::scan_cache::ScanCache;
 use crate::error::StorageError;
 use crate::runtime::{self, Pace, lock};
-use crate::storage::{Reclaim, Result, RowChange, Space};
+use crate::storage::{Reclaim, Result, RowChange, Space, space};
 use bytes::BytesMut;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -92,12 +91,12 @@ impl Checkpointer {
     pub fn has_disk_space(&self) -> bool {
         let moment = self.inner.moment();
         let overlay = moment.frozen.as_ref().unwrap_or(&moment.active);
-        Footprint::worst_case(overlay, &moment.base).fits(&*self.inner.store)
+        overlay.footprint().fits(&*self.inner.store)
     }
 
     /// Returns the free disk space that the checkpoints of everything applied may need.
     pub(crate) fn needed_bytes(&self) -> u64 {
-        Footprint::of_overlays(&self.inner.moment()).needed_bytes()
+        self.inner.moment().footprint().needed_bytes()
     }
 
     /// Returns the unused space inside of the engine's files.
@@ -121,6 +120,16 @@ impl Checkpointer {
 
         begin(inner, &mut core);
         inner.pacer.set(Pace::Full);
+    }
+
+    /// Ends the long reads whose old checkpoints take too much of a scarce disk. Blocks on the disk.
+    pub(crate) fn release_costly_pins(&self) {
+        self.inner.release_costly_pins();
+    }
+
+    /// Makes a checkpoint that does not fit a fault. Offline, nobody would free space for it.
+    pub(crate) fn fail_on_shortage(&self) {
+        self.inner.is_offline.store(true, Ordering::Relaxed);
     }
 
     /// Undoes [`hurry`](Self::hurry).
@@ -178,7 +187,7 @@ fn choose_pace(inner: &SharedState, core: &Core, due_bytes: usize) -> Pace {
 /// apply a long backlog at once.
 pub(super) fn make_room(inner: &Arc<SharedState>, core: &mut Core) -> bool {
     let free_bytes = inner.free_bytes.load(Ordering::Relaxed);
-    if !Footprint::of_overlays(&core.moment).takes_half_of(free_bytes) {
+    if !core.moment.footprint().takes_half_of(free_bytes) {
         return false;
     }
 
@@ -207,12 +216,7 @@ fn begin(inner: &Arc<SharedState>, core: &mut Core) {
     let next = Arc::new(moment.active.successor());
     let overlay = std::mem::replace(&mut moment.active, next);
     moment.frozen = Some(overlay.clone());
-    let summary = Summary {
-        position: moment.position.clone(),
-        metadata: moment.metadata.clone(),
-        joiners: core.machine.joiners.clone(),
-        totals: moment.totals,
-    };
+    let summary = core.summary();
 
     core.checkpoint = Some(CheckpointPhase::Waiting);
     core.dirty_since = None;
@@ -262,29 +266,24 @@ impl CheckpointJob {
         core.checkpoint.is_some() && frozen.is_some_and(|frozen| Arc::ptr_eq(frozen, &self.overlay))
     }
 
-    /// Returns an upper bound for what the checkpoint writes. Takes the time to measure only if the
-    /// worst case does not fit.
-    async fn footprint(&self) -> Footprint {
-        let base = self.inner.moment().base.clone();
-        let worst_case = Footprint::worst_case(&self.overlay, &base);
-        if worst_case.fits(&*self.inner.store) {
-            return worst_case;
-        }
-
-        let overlay = self.overlay.clone();
-        let measured = runtime::blocking(move || Footprint::measure(&overlay, &base)).await;
-        measured.inspect_err(|error| self.inner.faults.latch(error)).unwrap_or(worst_case)
-    }
-
     /// Waits for disk space. Returns `false` when the checkpoint was cancelled meanwhile.
     async fn wait_for_space(&self) -> bool {
         let inner = &self.inner;
-        let footprint = self.footprint().await;
+        let footprint = self.overlay.footprint();
 
         while !footprint.fits(&*inner.store) {
             let is_wanted = self.is_wanted(&inner.core());
             if !is_wanted {
                 inner.postponed.store(false, Ordering::Relaxed);
+                return false;
+            }
+
+            if inner.is_offline.load(Ordering::Relaxed) {
+                // The error is about the whole state, which is deleted after the failure.
+                let written_bytes = inner.core().moment.base.totals.disk_bytes();
+                let needed_bytes = written_bytes + footprint.needed_bytes();
+                let free_bytes = written_bytes + inner.store.free_bytes().unwrap_or_default();
+                inner.faults.latch(&space::shortage(needed_bytes, free_bytes));
                 return false;
             }
 
@@ -315,51 +314,45 @@ impl CheckpointJob {
         drop(core);
 
         let began = runtime::now();
-        let written = runtime::catch_panic("a checkpoint", || self.write());
-        let micros = began.elapsed().as_micros() as u64;
+        match runtime::catch_panic("a checkpoint", || self.write()) {
+            Ok(()) => lock(&inner.checkpoint_micros).record(began.elapsed().as_micros() as u64),
+            // A frozen overlay that is not committed stays, so reads remain correct.
+            Err(error) => inner.faults.latch(&error),
+        }
 
         let mut core = inner.core();
         lock(&inner.throttle).end();
-        let old_base = match written {
-            Ok(written) => {
-                let old_base = self.switch_base(&mut core, written);
-                lock(&inner.checkpoint_micros).record(micros);
-                Some(old_base)
-            }
-            Err(error) => {
-                // The frozen overlay stays, so reads are correct until the replica has halted.
-                inner.faults.latch(&error);
-                None
-            }
-        };
         core.checkpoint = None;
+        drop(core);
+
+        inner.measure_free_space();
+        inner.checkpoint_changed.send_replace(());
+    }
+
+    /// Publishes the engine's last commit in place of the old base and the frozen overlay.
+    fn switch_base(&self) -> Result<()> {
+        let Self { inner, overlay, summary } = self;
+        let view = inner.store.view()?;
+        let cache = inner.moment().base.cache.successor(overlay.newest_unsorted(Space::Kv));
+        let base = Base { view, cache, position: summary.position.clone(), totals: summary.totals };
+
+        let mut core = inner.core();
+        let old_base = std::mem::replace(&mut core.moment.base, Arc::new(base));
+        if let Some(frozen) = core.moment.frozen.take() {
+            core.freed_bytes += frozen.bytes();
+        }
+        inner.publish(&mut core);
         drop(core);
 
         // Not under the lock: apply must not wait while the engine closes a view.
         drop(old_base);
         inner.renew_held_views();
-        inner.measure_free_space();
-        inner.checkpoint_changed.send_replace(());
-    }
-
-    /// Publishes the new base in place of the old one and the frozen overlay. Returns the old base.
-    fn switch_base(&self, core: &mut Core, written: Written) -> Arc<Base> {
-        // Only a checkpoint reclaims space. Without this, the remaining garbage would stay on the
-        // disk until the next entry is applied.
-        if written.has_garbage {
-            core.dirty_since.get_or_insert_with(runtime::now);
-        }
-
-        let old_base = std::mem::replace(&mut core.moment.base, Arc::new(written.base));
-        core.moment.frozen = None;
-        core.freed_bytes += self.overlay.bytes();
-        self.inner.publish(core);
-        old_base
+        Ok(())
     }
 
     /// Commits the frozen overlay to the engine, and opens the result as a new base.
-    fn write(&self) -> Result<Written> {
-        let Self { inner, overlay, summary } = self;
+    fn write(&self) -> Result<()> {
+        let Self { inner, summary, .. } = self;
         let Summary { position, totals, .. } = summary;
 
         // `queue_when_ready` has waited for this already. But a faulty leader can make the log go
@@ -379,10 +372,19 @@ impl CheckpointJob {
         let has_garbage =
             inner.store.reclaim(Reclaim { live_bytes: totals.table_bytes(), is_urgent })?;
 
-        let view = inner.store.view()?;
-        let cache = inner.moment().base.cache.successor(overlay.newest_unsorted(Space::Kv));
-        let base = Base { view, cache, position: position.clone(), totals: *totals };
-        Ok(Written { base, has_garbage })
+        // Only a checkpoint reclaims space. Without this, the remaining garbage would stay on the
+        // disk until the next entry is applied.
+        if has_garbage {
+            inner.core().dirty_since.get_or_insert_with(runtime::now);
+        }
+        self.switch_base()?;
+
+        // Each step can reuse the pages of the earlier ones only if no view keeps them.
+        while !inner.core().checkpoints_stopped && inner.store.merge_deferred()? {
+            self.switch_base()?;
+            inner.release_costly_pins();
+        }
+        Ok(())
     }
 
     /// Returns the sealed rows of `space` in key order.
@@ -398,13 +400,6 @@ impl CheckpointJob {
             RowChange { space, key, value }
         }))
     }
-}
-
-/// The result of a checkpoint.
-struct Written {
-    base: Base,
-    /// Whether the engine has more space to return to the disk.
-    has_garbage: bool,
 }
 
 /// Starts a checkpoint whenever the oldest change in memory is old enough, and returns memory to

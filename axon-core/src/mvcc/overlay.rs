@@ -16,9 +16,11 @@
 //! The overlay has no rows of `meta`: the metadata and the applied position change with every
 //! entry, and become rows only at a checkpoint.
 
+use super::footprint::Footprint;
 use crate::machine::Change;
 use crate::machine::meter::long_key_cost;
 use crate::runtime::{read_lock, write_lock};
+use crate::storage::merge::KeyRow;
 use crate::storage::{Direction, Space, is_inverted};
 use bytes::Bytes;
 use indexmap::IndexMap;
@@ -26,7 +28,7 @@ use indexmap::map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 use std::sync::RwLock;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 /// Memory of a key besides its bytes and its versions, roughly.
 const KEY_OVERHEAD: usize = 80;
@@ -37,16 +39,12 @@ const VERSION_OVERHEAD: usize = size_of::<RowVersion>();
 const CHUNK_MIN: usize = 2;
 const CHUNK_MAX: usize = 128;
 
-/// A key with its row; `None`: the key is deleted.
-pub(crate) type KeyRow = (Bytes, Option<Bytes>);
-
 /// Changes in memory.
 #[derive(Default)]
 pub(crate) struct Overlay {
     spaces: [SpaceRows; Space::ALL.len()],
     bytes: AtomicUsize,
-    value_bytes: AtomicUsize,
-    rows: AtomicUsize,
+    footprint_bytes: AtomicU64,
 }
 
 #[derive(Default)]
@@ -140,9 +138,8 @@ impl Overlay {
         // Only the one writer changes the counters, so it needs no atomic additions.
         let length = |row: &Option<Bytes>| row.as_ref().map_or(0, Bytes::len);
         let mut bytes = self.bytes() + VERSION_OVERHEAD + length(&new);
-        if space == Space::Values {
-            self.value_bytes.store(self.value_bytes() + length(&new), Ordering::Relaxed);
-        }
+        let added = Footprint::of_change(space, &key, new.as_ref());
+        self.footprint_bytes.store(self.footprint().bytes + added.bytes, Ordering::Relaxed);
 
         let Table { keys, superseded } = &mut *write_lock(&self.spaces[space.index()].table);
         match keys.entry(key) {
@@ -173,7 +170,6 @@ impl Overlay {
         }
 
         self.bytes.store(bytes, Ordering::Relaxed);
-        self.rows.store(self.rows() + 1, Ordering::Relaxed);
     }
 
     /// Reads a row at `sequence`; `None` if only an older layer may have it.
@@ -224,14 +220,9 @@ impl Overlay {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Returns the part of [`bytes`](Self::bytes) that separate values take.
-    pub(crate) fn value_bytes(&self) -> usize {
-        self.value_bytes.load(Ordering::Relaxed)
-    }
-
-    /// Counts the versions, including superseded ones.
-    pub(crate) fn rows(&self) -> usize {
-        self.rows.load(Ordering::Relaxed)
+    /// Returns what its checkpoint writes at most.
+    pub(super) fn footprint(&self) -> Footprint {
+        Footprint { bytes: self.footprint_bytes.load(Ordering::Relaxed) }
     }
 }
 

@@ -10,10 +10,10 @@
 //! * Only the newest generation adds entries.
 //! * Rows keep their checksums.
 
-use super::overlay::KeyRow;
 use super::row_checksums::seal;
 use crate::runtime::{self, read_lock, write_lock};
 use crate::storage::Space;
+use crate::storage::merge::KeyRow;
 use bytes::{Bytes, BytesMut};
 use quick_cache::unsync::Cache;
 use quick_cache::{Equivalent, Weighter};

@@ -13,11 +13,12 @@
 //! A *span* is an interval of keys whose live rows are all in the cache. It reaches from the first
 //! deleted row that a scan has met to the last row that it has read.
 
-use super::merge::{Layers, Merge};
-use super::overlay::{KeyRow, as_slice};
+use super::merge::Layers;
+use super::overlay::as_slice;
 use crate::machine::ReadRows;
 use crate::machine::meter::{ROW_COST, row_cost};
 use crate::sizes::Sizes;
+use crate::storage::merge::{KeyRow, Merge};
 use crate::storage::{Direction, Result, Row, Space};
 use bytes::Bytes;
 use std::cell::RefCell;

@@ -20,19 +20,19 @@
 //! Everything here blocks on the disk.
 
 use super::base::{Position, Summary};
+use super::pins::PinnedRows;
 use super::row_checksums::{RowHasher, Totals, unseal};
 use crate::error::StorageError;
 use crate::machine::{rows, values};
 use crate::runtime;
 use crate::sizes::{ROW_BYTES_MAX, Sizes};
 use crate::storage::{
-    Direction, Replacement, Result, Rows, Space, StateStore, StateView, all_rows,
+    Direction, Replacement, Result, Rows, Space, StateStore, StateView, all_rows, space,
 };
 use crate::types::{ClusterId, LogIndex, Revision};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::collections::BTreeSet;
 use std::ops::Bound;
-use std::sync::Arc;
 
 /// The newest format written and read here.
 pub const SNAPSHOT_FORMAT: u16 = 2;
@@ -58,7 +58,7 @@ fn broken(reason: impl std::fmt::Display) -> StorageError {
 
 /// Reads the last checkpoint as a snapshot, chunk by chunk.
 pub struct SnapshotSource {
-    view: Arc<dyn StateView>,
+    view: PinnedRows,
     summary: Summary,
     /// The checksum of the header chunk, which seeds those of all others.
     seed: u32,
@@ -114,8 +114,12 @@ impl OmittedHistory {
 impl SnapshotSource {
     /// Opens the last checkpoint of `store`.
     pub fn open(store: &dyn StateStore) -> Result<Self> {
-        let view = store.view()?;
-        let summary = Summary::read(&*view)?.ok_or_else(|| broken("there is no checkpoint yet"))?;
+        Self::of(PinnedRows::offline(store.view()?))
+    }
+
+    pub(super) fn of(view: PinnedRows) -> Result<Self> {
+        let summary =
+            view.read(Summary::read)?.ok_or_else(|| broken("there is no checkpoint yet"))?;
         Ok(Self {
             view,
             summary,
@@ -200,7 +204,7 @@ impl SnapshotSource {
     fn next_rows(&mut self) -> Result<Option<BytesMut>> {
         let chunk_bytes = Sizes::current().chunk_bytes;
         if self.unsent.len() < chunk_bytes && !self.is_read {
-            self.read_rows(chunk_bytes)?;
+            self.view.clone().read(|view| self.read_rows(view, chunk_bytes))?;
         }
 
         if self.unsent.is_empty() && self.is_read {
@@ -210,9 +214,9 @@ impl SnapshotSource {
     }
 
     /// Reads and encodes rows, until at least `bytes` are waiting to be sent.
-    fn read_rows(&mut self, bytes: usize) -> Result<()> {
+    fn read_rows(&mut self, view: &dyn StateView, bytes: usize) -> Result<()> {
         let mut skipped = 0;
-        for row in all_rows(&*self.view, self.last.take()) {
+        for row in all_rows(view, self.last.take()) {
             let (space, (key, mut sealed)) = row?;
             runtime::throttle();
             let row = unseal(space, &key, sealed.clone())?;
@@ -327,6 +331,10 @@ pub struct SnapshotSink {
     partial: BytesMut,
     /// The sealed rows of `meta`, by key.
     meta: Vec<(Bytes, Bytes)>,
+    /// The free disk space before the first row.
+    free_bytes: u64,
+    /// Whether the disk has filled up. The remaining rows are then only counted, for the error.
+    is_disk_full: bool,
     /// Whether the trailer was received.
     ended: bool,
 }
@@ -340,6 +348,8 @@ impl SnapshotSink {
     /// Starts to load into `store`, which belongs to cluster `cluster_id`, if known.
     pub fn begin(store: &dyn StateStore, cluster_id: Option<ClusterId>) -> Result<Self> {
         Ok(Self {
+            free_bytes: store.free_bytes().unwrap_or_default(),
+            is_disk_full: false,
             replacement: store.replace()?,
             keeps: |_, _| true,
             cluster_id,
@@ -473,8 +483,11 @@ impl SnapshotSink {
         if space == Space::Meta {
             self.meta.push((key.clone(), sealed.clone()));
         }
-        if (self.keeps)(space, &key) {
-            self.replacement.put(space, &key, sealed)?;
+        if !self.is_disk_full && (self.keeps)(space, &key) {
+            match self.replacement.put(space, &key, sealed) {
+                Err(error) if error.is_disk_full() => self.is_disk_full = true,
+                stored => stored?,
+            }
         }
 
         self.rows += 1;
@@ -497,6 +510,9 @@ impl SnapshotSink {
             && summary.totals == self.totals;
         if !consistent {
             return Err(broken("the hash, position or cluster id does not match the rows"));
+        }
+        if self.is_disk_full {
+            return Err(space::shortage(self.totals.disk_bytes(), self.free_bytes));
         }
         Ok(VerifiedSnapshot { replacement: self.replacement, position: header.position })
     }

@@ -14,6 +14,7 @@ pub(crate) mod builtin;
 pub mod disk;
 pub(crate) mod identity;
 pub(crate) mod memory;
+pub(crate) mod merge;
 pub(crate) mod redb;
 pub(crate) mod scratch;
 pub(crate) mod space;
@@ -39,7 +40,8 @@ pub type Result<T> = std::result::Result<T, StorageError>;
 /// Contract:
 ///
 /// * An engine chooses the names of its files in the data directory. `lock`, `joining`, `making`,
-///   `identity`, `reserve` and `scratch`, also with the suffix `.new`, belong to core.
+///   `identity`, `peers`, `quarantine`, `reserve` and `scratch`, also with the suffix `.new`,
+///   belong to core.
 /// * To verify an archive, core creates temporary stores in the subdirectory `scratch`, and deletes
 ///   it afterwards.
 /// * A log has the id that it was created with, and cannot be opened with another. This detects a
@@ -69,9 +71,16 @@ pub trait StorageEngine: Send + Sync + 'static {
     /// Opens the log with the id `log_id`, and the state.
     ///
     /// # Errors
-    /// `Mismatch` if the log is missing or has another id; other errors if a store cannot be used.
+    /// `Mismatch` if the log is missing or has another id; `Corrupt` if a store is damaged, which
+    /// makes the replica repair itself; other errors if a store cannot be used.
     /// A failed call must not lose data.
     fn open(&self, directory: &Path, log_id: u128) -> Result<Storage>;
+
+    /// Reports whether the file or directory `name` in the data directory may be the engine's. A
+    /// repair moves these aside, and deletes them later. By default, every name may be.
+    fn owns(&self, _name: &str) -> bool {
+        true
+    }
 
     /// Returns the disk of the data directory, or `None` if the engine uses no disk space. Core
     /// watches its free space: below a watermark the replica rejects writes, so that the engine
@@ -82,6 +91,7 @@ pub trait StorageEngine: Send + Sync + 'static {
 }
 
 /// The open stores of a replica.
+#[derive(Clone)]
 pub struct Storage {
     /// The log.
     pub log: Arc<dyn LogStore>,
@@ -90,6 +100,17 @@ pub struct Storage {
 }
 
 opaque_debug!(Storage);
+
+impl Storage {
+    /// Closes both stores, so that their files can be opened again or moved.
+    pub(crate) async fn close(self) {
+        crate::runtime::blocking(move || {
+            self.log.close();
+            self.state.close();
+        })
+        .await;
+    }
+}
 
 /// Called once, when the change that it was passed with is durable or has failed.
 pub type Completion = Box<dyn FnOnce(Result<()>) + Send>;
@@ -154,6 +175,8 @@ pub struct LogMetrics {
 /// * No call blocks on the disk, except [`read`](Self::read), [`sizes`](Self::sizes) and
 ///   [`close`](Self::close).
 /// * After the first failure, every call fails with the same error. A sync is never retried.
+/// * A damaged record should fail only the reads that include it, with [`StorageError::Corrupt`].
+///   Core then purges it if the state has it already, and repairs the replica otherwise.
 /// * After a crash, the log has the effect of every call that completed with `Ok`, and possibly of
 ///   a prefix of the others.
 pub trait LogStore: Send + Sync + 'static {
@@ -279,6 +302,19 @@ pub trait StateStore: Send + Sync + 'static {
     /// # Errors
     /// If the disk fails or is full.
     fn commit(&self, changes: &mut dyn Iterator<Item = RowChange>) -> Result<()>;
+
+    /// Does one step of the work that commits have deferred for lack of disk space. Returns `false`
+    /// if it has done nothing. It must not change what views read.
+    ///
+    /// A commit can count on space for twice the bytes of its rows, and on an eighth of the
+    /// [free bytes](Self::free_bytes). An engine that needs more, for example to copy pages, can
+    /// store the rows elsewhere and move them here. Core drops its old view after each step.
+    ///
+    /// # Errors
+    /// If the disk fails or is full.
+    fn merge_deferred(&self) -> Result<bool> {
+        Ok(false)
+    }
 
     /// Starts to load a new state next to the current one.
     ///

@@ -45,12 +45,14 @@ pub(crate) struct Headroom {
     pub(crate) capacity: u64,
     /// What is left of them after the checkpoints of the entries that are applied.
     pub(crate) room: u64,
+    /// The bytes that must be freed for writes to resume.
+    pub(crate) shortfall: u64,
 }
 
 impl Default for Headroom {
     /// Returns the headroom of a disk that is not monitored.
     fn default() -> Self {
-        Self { level: SpaceLevel::Ample, capacity: u64::MAX, room: u64::MAX }
+        Self { level: SpaceLevel::Ample, capacity: u64::MAX, room: u64::MAX, shortfall: 0 }
     }
 }
 
@@ -58,6 +60,20 @@ impl Headroom {
     pub(crate) fn is_low(&self) -> bool {
         self.level >= SpaceLevel::Low
     }
+}
+
+/// Returns the error for work that needs more disk space than is free, and does not wait for it.
+pub(crate) fn shortage(needed_bytes: u64, free_bytes: u64) -> StorageError {
+    let needed_mib = needed_bytes.max(free_bytes + 1).div_ceil(1 << 20);
+    let reason = format!(
+        "not enough disk space: at least {needed_mib} MiB are needed, and {} MiB are free",
+        free_bytes >> 20
+    );
+    StorageError::io(
+        "cannot write",
+        "the state",
+        &io::Error::new(io::ErrorKind::StorageFull, reason),
+    )
 }
 
 /// The reserve of one data directory.

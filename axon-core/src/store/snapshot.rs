@@ -10,7 +10,8 @@ use std::time::SystemTime;
 ///
 /// A replica's snapshot holds memory and disk space until it is dropped, and compaction does not
 /// affect it. A client's snapshot holds nothing: its reads fail with [`Error::Compacted`] once the
-/// revision has left the history.
+/// revision has left the history. So do those of a replica's snapshot whose space a nearly full disk
+/// has needed.
 #[derive(Debug, Clone)]
 pub struct Snapshot {
     /// A handle whose backend is pinned to `revision`.

@@ -3,9 +3,10 @@
 //! One task measures the disk at each tick, and sets the policy that `raft/health/admission.rs`
 //! enforces. Each [level](SpaceLevel) gives up something more valuable than the one before:
 //!
-//! * **Scarce**: the log that nobody needs (`raft/replica/purge.rs`).
+//! * **Scarce**: the log that nobody needs (`raft/replica/purge.rs`), and the old checkpoints that
+//!   long readers keep (`mvcc/pins.rs`).
 //! * **Tight**: the garbage in the state, and the oldest history if a majority is tight
-//!   (`compaction.rs`).
+//!   (`compaction.rs`). The history stays if it is too small to make up for what is missing.
 //! * **Low**: new data. A leader hands over (`leadership.rs`), and a follower takes no commands
 //!   while a majority has space without it. If there is no such majority, the leader rejects
 //!   commands that add data. The reserve is released, so that deletes and their checkpoints fit.
@@ -146,6 +147,10 @@ impl OwnDisk {
         let marks = Watermarks::of(&self.config, disk.space.total);
         let level = marks.level(disk, before);
 
+        if level >= SpaceLevel::Scarce {
+            self.checkpointer.release_costly_pins();
+        }
+
         let wanted = marks.reserve_at(disk, level);
         let resized = if wanted == disk.reserved {
             Ok(())
@@ -168,7 +173,8 @@ impl OwnDisk {
         let usable = if disk.is_postponed { 0 } else { free };
         let capacity = usable.saturating_sub(COMMIT_BYTES);
         let room = usable.saturating_sub(self.checkpointer.needed_bytes());
-        Ok((DiskSpace { free, ..disk.space }, Headroom { level, capacity, room }))
+        let shortfall = marks.low.saturating_sub(disk.space.free + disk.reserved + disk.reusable);
+        Ok((DiskSpace { free, ..disk.space }, Headroom { level, capacity, room, shortfall }))
     }
 
     /// Returns `policy` with the current state of this disk.
@@ -178,6 +184,8 @@ impl OwnDisk {
         let (space, own) = match runtime::blocking(measure).await {
             Ok(measured) => measured,
             Err(error) if error.is_shortage() => return policy,
+            // The finding `directory_deleted` reports this.
+            Err(StorageError::Io { kind: std::io::ErrorKind::NotFound, .. }) => return policy,
             Err(error) => {
                 tracing::warn!("{error}");
                 return policy;
@@ -216,11 +224,14 @@ pub(crate) async fn watch(replica: Arc<Replica>, reserve: Option<Reserve>, confi
         if tight.record_and_check(is_majority_tight, ABSENCE_GRACE) {
             policy.shortens_history = true;
         }
+        if replica.reader().view().history_disk_bytes() < policy.majority.shortfall {
+            policy.shortens_history = false;
+        }
         replica.admission().set_policy(policy);
 
         // A checkpoint lets the log be purged, and returns the space of removed rows. Apply checks
         // the room as well, but does not run when another process fills the disk.
-        let Headroom { level, capacity, room } = policy.own;
+        let Headroom { level, capacity, room, .. } = policy.own;
         if level >= SpaceLevel::Tight || room < capacity / 2 {
             let checkpointer = checkpointer.clone();
             runtime::blocking(move || checkpointer.hurry()).await;
@@ -242,6 +253,26 @@ pub(super) fn unreclaimed_bytes(replica: &Replica) -> Option<u64> {
 
     let normal_bytes = UNUSED_BYTES_MAX.min(disk.total / UNUSED_DIVISOR);
     (disk.low && unused_bytes > normal_bytes).then_some(unused_bytes)
+}
+
+/// Reports whether this replica lacks the space to catch up or to shrink its files, but would have
+/// enough for the leader's state if it gave up its own.
+pub(super) fn fits_only_afresh(replica: &Replica, config: &Config) -> bool {
+    let is_stuck = replica.refused_snapshot_bytes().is_some()
+        || replica.checkpointer().is_postponed()
+        || unreclaimed_bytes(replica).is_some();
+    if !is_stuck {
+        return false;
+    }
+
+    let leader = replica.leader().and_then(|leader| replica.peers().report(leader.id));
+    let (Some(leader), Some(disk)) = (leader, replica.disk_status()) else { return false };
+
+    let own_bytes = replica.reader().view().totals().disk_bytes()
+        + replica.checkpointer().reusable_bytes()
+        + replica.log_metrics().disk_bytes;
+    let needed_bytes = leader.pong.state_bytes / 2 * 3 + Watermarks::of(config, disk.total).ok;
+    disk.free < needed_bytes && disk.free + own_bytes >= needed_bytes
 }
 
 fn record_change(events: &Events, space: DiskSpace, own: Headroom) {
@@ -303,10 +334,11 @@ fn among_voters(replica: &Replica, policy: WritePolicy) -> WritePolicy {
 /// majority.
 fn of_majority(configs: &[BTreeSet<u64>], disks: &BTreeMap<NodeId, Headroom>) -> Option<Headroom> {
     Some(Headroom {
-        // A higher level means less space, unlike the other two figures.
+        // A higher level or shortfall means less space, unlike the other two figures.
         level: majority_reaches(configs, disks, |disk| Reverse(disk.level))?.0,
         capacity: majority_reaches(configs, disks, |disk| disk.capacity)?,
         room: majority_reaches(configs, disks, |disk| disk.room)?,
+        shortfall: majority_reaches(configs, disks, |disk| Reverse(disk.shortfall))?.0,
     })
 }
 

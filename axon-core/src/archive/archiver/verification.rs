@@ -142,10 +142,17 @@ async fn out_of_space(archiver: &Archiver, path: PathBuf, bytes: u64) -> Archive
     let replica = &archiver.replica;
     let mut ticks = replica.ticks();
 
-    // `bytes` is an estimate, and the rows in the state's file may take twice as much.
-    let fits = replica.disk_status().is_none_or(|disk| disk.free > 2 * bytes);
-    while fits && replica.admission().policy().own.level == SpaceLevel::Ample {
+    // `bytes` is an estimate. If it is too low, the disk becomes scarce before the copy is done.
+    let free_bytes = replica.disk_status().map_or(u64::MAX, |disk| disk.free);
+    while free_bytes > bytes && replica.admission().policy().own.level == SpaceLevel::Ample {
         ticks.next().await;
     }
-    StorageError::mismatch(path, "not enough disk space for a second copy of the state").into()
+
+    let reason = format!(
+        "not enough disk space for a test restore: it needs about {} MiB besides the space that is \
+         kept for writes, and {} MiB are free",
+        bytes.div_ceil(1 << 20),
+        free_bytes >> 20
+    );
+    StorageError::mismatch(path, reason).into()
 }

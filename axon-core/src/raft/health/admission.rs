@@ -1,7 +1,7 @@
 //! Defers or rejects commands while disk space is short.
 //!
 //! `tasks/disk_space.rs` sets the policy at each tick, from the room that each replica reports: its
-//! free space less the worst case for its overlays. Invariants:
+//! free space less the footprint of its overlays. Invariants:
 //!
 //! * A leader admits only commands whose checkpoint fits on a majority. Their allowances bound what
 //!   they write, and each tick may spend a quarter of the room on allowances. So writes slow down
@@ -315,7 +315,7 @@ mod tests {
             (Low, true, 400, [Rejected, Admitted, Admitted, Admitted]),
             (Critical, true, 400, [Rejected, Rejected, Admitted, Admitted]),
         ] {
-            let majority = Headroom { level, capacity: 1_000, room: 400 };
+            let majority = Headroom { level, capacity: 1_000, room: 400, shortfall: 0 };
             let policy = WritePolicy { majority, rejects_writes, ..WritePolicy::default() };
 
             let verdicts = [&put, &delete_once, &delete, &settle].map(|command| {

@@ -83,8 +83,7 @@ impl Replica {
         range: RangeInclusive<LogIndex>,
         bytes_max: usize,
     ) -> Result<Vec<LogRecord>, StorageError> {
-        let records = self.log.read_applied(range.start().0..range.end().0 + 1, bytes_max);
-        records.map_err(|error| StorageError::io("cannot read", "the log", &error))
+        self.log.read_applied(range.start().0..range.end().0 + 1, bytes_max)
     }
 
     /// Opens a snapshot with every write that was acknowledged before the call.
@@ -101,18 +100,31 @@ impl Replica {
             return Err(Error::NotReady { reason: "still catching up with the cluster".into() });
         }
 
-        // A large checkpoint may take long, but one that waits for space may wait forever.
-        let mut checkpoint = std::pin::pin!(self.checkpointer.checkpoint_now());
-        let written = loop {
-            match tokio::time::timeout(timeout, &mut checkpoint).await {
-                Ok(written) => break written,
-                Err(_) if self.checkpointer.is_postponed() => return Err(Error::DiskFull),
-                Err(_) => {}
-            }
-        };
-        written?;
+        // Failing before the first byte lets a client try another replica.
+        if let Some(damage) = self.damage() {
+            return Err(Error::NotReady { reason: damage.to_string() });
+        }
 
-        let store = self.state_store.clone();
-        Ok(runtime::blocking(move || SnapshotSource::open(&*store)).await?)
+        // A checkpoint keeps a slow reader from holding the overlays in memory. But a backup is
+        // needed most when the disk takes no checkpoint.
+        let reader = self.reader.clone();
+        let snapshot = if self.try_checkpoint(timeout).await {
+            runtime::blocking(move || reader.checkpointed_snapshot()).await
+        } else {
+            runtime::blocking(move || reader.applied_snapshot()).await
+        };
+        Ok(snapshot?)
+    }
+
+    /// Writes a checkpoint. Returns `false` if the disk does not take it, which is checked every
+    /// `interval`: a large checkpoint may take long.
+    async fn try_checkpoint(&self, interval: Duration) -> bool {
+        let mut checkpoint = std::pin::pin!(self.checkpointer.checkpoint_now());
+        while self.paused().is_none() && !self.checkpointer.is_postponed() {
+            if let Ok(written) = tokio::time::timeout(interval, &mut checkpoint).await {
+                return written.is_ok();
+            }
+        }
+        false
     }
 }

@@ -6,6 +6,7 @@ use super::backend::Backend;
 use super::paced::Closed;
 use crate::error::StorageError;
 use crate::storage::disk::DiskFile;
+use crate::storage::merge::{Layer, Merge};
 use crate::storage::{Direction, Result, RowChange, Rows, Space, StateView, is_inverted};
 use bytes::Bytes;
 use redb::{ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
@@ -22,6 +23,7 @@ const ABOUT: TableDefinition<'static, &str, u32> = TableDefinition::new("about")
 const FORMAT_KEY: &str = "format";
 
 type Table = TableDefinition<'static, &'static [u8], &'static [u8]>;
+type OpenTable = ReadOnlyTable<&'static [u8], &'static [u8]>;
 
 const fn table(space: Space) -> Table {
     TableDefinition::new(match space {
@@ -32,6 +34,27 @@ const fn table(space: Space) -> Table {
         Space::Meta => "meta",
         Space::Values => "value_index",
     })
+}
+
+/// Returns the table with the [deferred](super::deferred) changes of `space`. It exists only while
+/// there are any. A row is stored with one more byte, and a removal as an empty row.
+const fn deferred_table(space: Space) -> Table {
+    TableDefinition::new(match space {
+        Space::Kv => "deferred_kv",
+        Space::History => "deferred_history",
+        Space::Changes => "deferred_changes",
+        Space::Sessions => "deferred_sessions",
+        Space::Meta => "deferred_meta",
+        Space::Values => "deferred_value_index",
+    })
+}
+
+fn encode_deferred(row: Option<Bytes>) -> Bytes {
+    row.map(|row| [&row[..], &[0]].concat().into()).unwrap_or_default()
+}
+
+fn decode_deferred(stored: &Bytes) -> Option<Bytes> {
+    Some(stored.slice(..stored.len().checked_sub(1)?))
 }
 
 /// Holds a value of redb, and catches a panic while that value is dropped.
@@ -219,19 +242,42 @@ pub(super) struct Transaction<'a> {
 
 impl Transaction<'_> {
     /// Applies changes in their order. That is fastest if they are sorted.
-    pub(super) fn apply(&self, changes: impl Iterator<Item = RowChange>) -> Result<()> {
-        apply(self.redb, changes).map_err(|error| storage_error(self.path, error))
+    pub(super) fn apply(&self, mut changes: impl Iterator<Item = RowChange>) -> Result<()> {
+        guarded(self.path, || apply(self.redb, table, &mut changes))
+    }
+
+    /// Stores `changes` as [deferred](super::deferred) ones.
+    pub(super) fn defer(&self, changes: impl Iterator<Item = RowChange>) -> Result<()> {
+        let mut encoded = changes
+            .map(|change| RowChange { value: Some(encode_deferred(change.value)), ..change });
+        guarded(self.path, || apply(self.redb, deferred_table, &mut encoded))
+    }
+
+    /// Removes `changes` from the deferred ones.
+    pub(super) fn forget_deferred(&self, changes: &[RowChange]) -> Result<()> {
+        let mut removals = changes.iter().map(|change| RowChange { value: None, ..change.clone() });
+        guarded(self.path, || {
+            apply(self.redb, deferred_table, &mut removals)?;
+            for table in Space::ALL.map(deferred_table) {
+                let is_empty = self.redb.open_table(table)?.first()?.is_none();
+                if is_empty {
+                    self.redb.delete_table(table)?;
+                }
+            }
+            Ok(())
+        })
     }
 }
 
 /// Applies `changes` in rounds: first those among the rows of a table, then those after its end.
 fn apply(
     transaction: &WriteTransaction,
-    changes: impl Iterator<Item = RowChange>,
+    table_of: fn(Space) -> Table,
+    changes: &mut dyn Iterator<Item = RowChange>,
 ) -> std::result::Result<(), redb::Error> {
     let mut changes = changes.peekable();
     while let Some(space) = changes.peek().map(|change| change.space) {
-        let mut table = transaction.open_table(table(space))?;
+        let mut table = transaction.open_table(table_of(space))?;
         let mut last_key = table.last()?.map(|(key, _)| Bytes::copy_from_slice(key.value()));
         let is_after = |change: &RowChange, last_key: &Option<Bytes>| {
             last_key.as_ref().is_none_or(|last_key| change.key > last_key)
@@ -266,8 +312,13 @@ fn apply(
 /// The tables after a commit. The table of [`Space::Values`] has only the index of the values.
 pub(crate) struct Tables {
     /// Indexed by [`Space::index`]. Dropped before the database that they read.
-    by_space: Guarded<Vec<ReadOnlyTable<&'static [u8], &'static [u8]>>>,
+    by_space: Guarded<Vec<SpaceTables>>,
     pub(super) database: Arc<Database>,
+}
+
+struct SpaceTables {
+    applied: OpenTable,
+    deferred: Option<OpenTable>,
 }
 
 impl Tables {
@@ -277,35 +328,66 @@ impl Tables {
             let transaction = database.redb.begin_read()?;
             let mut tables = Vec::with_capacity(Space::ALL.len());
             for space in Space::ALL {
-                tables.push(transaction.open_table(table(space))?);
+                let applied = transaction.open_table(table(space))?;
+                let deferred = match transaction.open_table(deferred_table(space)) {
+                    Err(redb::TableError::TableDoesNotExist(_)) => None,
+                    opened => Some(opened?),
+                };
+                tables.push(SpaceTables { applied, deferred });
             }
             Ok(tables)
         })?;
         Ok(Self { by_space: Guarded::new(by_space), database })
     }
-}
 
-impl StateView for Tables {
-    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>> {
-        guarded(&self.database.path, || {
-            let found = self.by_space[space.index()].get(key)?;
-            Ok(found.map(|row| Bytes::copy_from_slice(row.value())))
-        })
+    pub(super) fn has_deferred(&self) -> bool {
+        self.by_space.iter().any(|tables| tables.deferred.is_some())
     }
 
-    fn scan(
+    /// Reads the rows between two bounds without their deferred changes.
+    pub(super) fn scan_applied(
         &self,
         space: Space,
         start: Bound<&[u8]>,
         end: Bound<&[u8]>,
         direction: Direction,
     ) -> Result<Rows<'_>> {
+        self.scan_table(&self.by_space[space.index()].applied, start, end, direction)
+    }
+
+    /// Reads the deferred changes between two bounds.
+    pub(super) fn scan_deferred(
+        &self,
+        space: Space,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        direction: Direction,
+    ) -> Result<Layer<'_>> {
+        let Some(table) = &self.by_space[space.index()].deferred else {
+            return Ok(Box::new(std::iter::empty()));
+        };
+        let rows = self.scan_table(table, start, end, direction)?;
+        Ok(Box::new(rows.map(|row| row.map(|(key, stored)| (key, decode_deferred(&stored))))))
+    }
+
+    fn get_from(&self, table: &OpenTable, key: &[u8]) -> Result<Option<Bytes>> {
+        guarded(&self.database.path, || {
+            Ok(table.get(key)?.map(|row| Bytes::copy_from_slice(row.value())))
+        })
+    }
+
+    fn scan_table<'a>(
+        &'a self,
+        table: &'a OpenTable,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        direction: Direction,
+    ) -> Result<Rows<'a>> {
         if is_inverted(start, end) {
             return Ok(Box::new(std::iter::empty()));
         }
 
         let path = &self.database.path;
-        let table = &self.by_space[space.index()];
         let range = guarded(path, || Ok(table.range::<&[u8]>((start, end))?))?;
 
         // `None` after the last row or the first error.
@@ -323,6 +405,35 @@ impl StateView for Tables {
             }
             row.transpose()
         })))
+    }
+}
+
+impl StateView for Tables {
+    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>> {
+        let SpaceTables { applied, deferred } = &self.by_space[space.index()];
+        if let Some(deferred) = deferred
+            && let Some(stored) = self.get_from(deferred, key)?
+        {
+            return Ok(decode_deferred(&stored));
+        }
+        self.get_from(applied, key)
+    }
+
+    fn scan(
+        &self,
+        space: Space,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        direction: Direction,
+    ) -> Result<Rows<'_>> {
+        let applied = self.scan_applied(space, start, end, direction)?;
+        if self.by_space[space.index()].deferred.is_none() {
+            return Ok(applied);
+        }
+
+        let applied = Box::new(applied.map(|row| row.map(|(key, row)| (key, Some(row)))));
+        let deferred = self.scan_deferred(space, start, end, direction)?;
+        Ok(Box::new(Merge::new(vec![deferred, applied], direction).present()))
     }
 }
 

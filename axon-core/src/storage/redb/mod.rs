@@ -5,12 +5,14 @@
 //!   files that it lists belong to the state.
 //! * Commits use redb's quick repair, so that a start after a crash need not read the whole file.
 //!   Its cost is acceptable because commits are rare and large.
+//! * `deferred` bounds the pages that a commit copies on a nearly full disk.
 //! * `load` writes a new state next to the current one; `shrink` returns free pages to the disk.
 //!
 //! Neither redb nor the value files verify what they read: the caller checks the rows' checksums.
 
 mod backend;
 mod database;
+mod deferred;
 mod load;
 mod paced;
 mod shrink;
@@ -27,6 +29,7 @@ use crate::runtime::lock;
 use crate::sizes::Sizes;
 use bytes::Bytes;
 use database::{Database, QuickRepair, Tables};
+use deferred::PageBudget;
 use load::{RedbReplacement, remove_leftover};
 use paced::Closed;
 use shrink::{FreePages, Shrinker};
@@ -142,15 +145,20 @@ impl RedbState {
         changes: &mut dyn Iterator<Item = RowChange>,
         edit_values: impl FnOnce(&mut dyn Iterator<Item = RowChange>) -> Result<Edit>,
     ) -> Result<()> {
-        let database = self.shared.current().tables.database.clone();
+        let before = self.shared.current();
+        let database = before.tables.database.clone();
+        let mut budget = PageBudget::new(&before.tables, self.free_bytes().unwrap_or(u64::MAX));
         let mut changes = changes.peekable();
 
         let manifest = database.commit(QuickRepair::Prepare, |transaction| {
             let rows = std::iter::from_fn(|| changes.next_if(|next| next.space != Space::Values));
-            transaction.apply(rows.inspect(|change| shrinker.mirror(change)))?;
+            budget.write(transaction, &mut rows.inspect(|change| shrinker.mirror(change)))?;
 
             let Edit { manifest, index } = edit_values(&mut changes)?;
-            transaction.apply(index.into_iter().inspect(|change| shrinker.mirror(change)))?;
+            budget.write(
+                transaction,
+                &mut index.into_iter().inspect(|change| shrinker.mirror(change)),
+            )?;
             Ok(manifest)
         })?;
 
@@ -224,6 +232,23 @@ impl StateStore for RedbState {
         self.write(shrinker, changes, |values| view.values().apply(directory, values))
     }
 
+    fn merge_deferred(&self) -> Result<bool> {
+        let _committing = lock(&self.shrinker);
+        let RedbView { tables, manifest } = &*self.shared.current();
+        let free_bytes = self.free_bytes().unwrap_or(u64::MAX);
+        if !tables.has_deferred() || free_bytes < COMMIT_BYTES {
+            return Ok(false);
+        }
+
+        let budget = PageBudget::new(tables, free_bytes);
+        let database = tables.database.clone();
+        database.commit(QuickRepair::Prepare, |step| deferred::merge_step(step, budget))?;
+
+        self.shared
+            .publish(RedbView { tables: Tables::open(database)?, manifest: manifest.clone() });
+        Ok(true)
+    }
+
     fn reclaim(&self, request: Reclaim) -> Result<bool> {
         let Reclaim { live_bytes, is_urgent } = request;
 
@@ -236,7 +261,7 @@ impl StateStore for RedbState {
 
         let allocated_bytes = self.allocated_bytes();
         lock(&self.free_pages).update(&self.shared.current(), allocated_bytes, live_bytes);
-        Ok(has_garbage || is_shrinking)
+        Ok(has_garbage || is_shrinking || self.shared.current().tables.has_deferred())
     }
 
     fn reusable_bytes(&self) -> u64 {

@@ -336,3 +336,45 @@ fn a_replacement_waits_for_a_free_file_descriptor() {
     });
     assert_eq!(store.view().unwrap().get(Space::Kv, b"new").unwrap().unwrap(), "state");
 }
+
+#[test]
+fn scattered_changes_need_little_space_and_survive_a_crash_after_any_step() {
+    let (mut disk, mut store) = created();
+    let change = |number: u32, value: Option<Bytes>| RowChange {
+        space: Space::Kv,
+        key: number.to_be_bytes().to_vec().into(),
+        value,
+    };
+    let old = Bytes::from(vec![1; 1_000]);
+    store.commit(&mut (0..8_000).map(|number| change(number, Some(old.clone())))).unwrap();
+
+    // Copies of all pages would take twice the free space.
+    let new = |number: u32| match number % 8 {
+        0 => None,
+        4 => Some(Bytes::new()),
+        _ => Some(old.clone()),
+    };
+    disk.leave_free(COMMIT_BYTES, 1 << 30);
+    store.commit(&mut (0..8_000).step_by(4).map(|number| change(number, new(number)))).unwrap();
+
+    let rows = (0..8_000).filter_map(|number| Some((change(number, None).key, new(number)?)));
+    let expected: Vec<_> = rows.rev().collect();
+    let mut steps = 0;
+    loop {
+        let view = store.view().unwrap();
+        let found = view.scan(Space::Kv, Bound::Unbounded, Bound::Unbounded, Direction::Reverse);
+        assert!(found.unwrap().map(Result::unwrap).eq(expected.iter().cloned()), "step {steps}");
+        for number in 7_990..8_000_u32 {
+            assert_eq!(view.get(Space::Kv, &number.to_be_bytes()).unwrap(), new(number));
+        }
+
+        disk = disk.crash(steps);
+        disk.leave_free(8 * COMMIT_BYTES, 1 << 30);
+        store = open(&disk).unwrap();
+        if !store.merge_deferred().unwrap() {
+            break;
+        }
+        steps += 1;
+    }
+    assert!(steps > 1, "{steps} steps");
+}

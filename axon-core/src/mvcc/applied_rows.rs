@@ -1,0 +1,48 @@
+//! The applied state as an engine would store it, for a backup when no checkpoint can be written.
+
+use super::row_checksums::seal;
+use super::view::Moment;
+use crate::storage::{Direction, Result, RowChange, Rows, Space, StateView};
+use bytes::{Bytes, BytesMut};
+use std::ops::{Bound, RangeBounds};
+
+/// The rows that a checkpoint of `moment` would have, with their checksums.
+pub(super) struct AppliedRows {
+    pub moment: Moment,
+    /// The rows of `meta`, in key order.
+    pub meta: Vec<RowChange>,
+}
+
+impl StateView for AppliedRows {
+    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>> {
+        let only = Bound::Included(key);
+        let found = self.scan(space, only, only, Direction::Forward)?.next().transpose()?;
+        Ok(found.map(|(_, row)| row))
+    }
+
+    fn scan(
+        &self,
+        space: Space,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        direction: Direction,
+    ) -> Result<Rows<'_>> {
+        if space == Space::Meta {
+            let mut rows = self.meta.clone();
+            rows.retain(|row| RangeBounds::<[u8]>::contains(&(start, end), &row.key[..]));
+            if direction == Direction::Reverse {
+                rows.reverse();
+            }
+            return Ok(Box::new(
+                rows.into_iter().filter_map(|row| Some(Ok((row.key, row.value?)))),
+            ));
+        }
+
+        let rows = self.moment.layers().scan(space, start, end, direction)?.present();
+        Ok(Box::new(rows.map(move |found| {
+            let (key, row) = found?;
+            let sealed = seal(space, &key, &row, &mut BytesMut::new());
+            Ok((key, sealed))
+        })))
+    }
+}
