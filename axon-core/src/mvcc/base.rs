@@ -6,15 +6,16 @@
 
 use super::row_cache::RowCache;
 use super::row_checksums::{RowHasher, Totals, seal, unseal};
-use super::verify::verify;
 use crate::access::Access;
 use crate::machine::rows::{Reader, put_varint};
 use crate::machine::{Metadata, StateMachine, access, corrupt, leases, nodes::Joiners, places};
-use crate::storage::{Direction, Result, RowChange, Space, StateStore, StateView, all_rows};
+use crate::storage::{
+    Direction, Result, Row, RowChange, Rows, Space, StateStore, StateView, all_rows,
+};
 use crate::types::{LogIndex, Revision};
 use bytes::{BufMut, Bytes, BytesMut};
 use std::collections::BTreeMap;
-use std::ops::{Bound, Range};
+use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
 
 /// A position in the log, with the data that Raft needs there.
@@ -117,13 +118,6 @@ impl Summary {
             }
             _ => Err(corrupt("meta", "rows are missing")),
         }
-    }
-
-    /// Reads the rows, and verifies all other rows against the totals.
-    pub(crate) fn verified(view: &dyn StateView) -> Result<Option<Self>> {
-        let Some(summary) = Self::read(view)? else { return Ok(None) };
-        verify(view, summary.totals)?;
-        Ok(Some(summary))
     }
 
     /// Turns the state in `store` into the first state of a new cluster: gives it new revisions
@@ -230,6 +224,13 @@ impl Base {
         }
 
         let sealed = self.view.get(space, key)?;
+        if sealed.is_none() && space == Space::Kv {
+            let only = Bound::Included(&key[..]);
+            if self.scan_keys(only, only, Direction::Forward)?.next().is_some() {
+                return Err(corrupt("a search has missed a key", key.escape_ascii()));
+            }
+        }
+
         if is_cacheable {
             self.cache.insert(space, key, sealed.clone());
         }
@@ -241,6 +242,81 @@ impl Base {
         let sealed = self.cache.get(space, key)?;
         Some(sealed.map(|sealed| unseal(space, key, sealed)).transpose())
     }
+
+    /// Reads the rows between two bounds, in ascending or descending order of keys.
+    pub(crate) fn scan(
+        &self,
+        space: Space,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        direction: Direction,
+    ) -> Result<Rows<'_>> {
+        if space == Space::Kv {
+            return self.scan_keys(start, end, direction);
+        }
+        let rows = self.view.scan(space, start, end, direction)?;
+        Ok(Box::new(rows.map(move |row| unseal_row(space, row?))))
+    }
+
+    /// Reads rows of `kv`, and verifies that the range has no others.
+    ///
+    /// An absent key has no checksum. But a search that a flipped bit has misled ends next to a
+    /// damaged row, or between two rows that do not enclose the key. So this also reads the row on
+    /// either side of the range.
+    fn scan_keys(
+        &self,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        direction: Direction,
+    ) -> Result<Rows<'_>> {
+        let (first, opposite) = match direction {
+            Direction::Forward => (start, Direction::Reverse),
+            Direction::Reverse => (end, Direction::Forward),
+        };
+        let outside = match first {
+            Bound::Included(key) => Some(Bound::Excluded(key)),
+            Bound::Excluded(key) => Some(Bound::Included(key)),
+            Bound::Unbounded => None,
+        };
+        if let Some(outside) = outside {
+            drop(self.keys_from(outside, opposite)?);
+        }
+
+        let range = (start.map(Bytes::copy_from_slice), end.map(Bytes::copy_from_slice));
+        let rows = self.keys_from(first, direction)?;
+        Ok(Box::new(rows.take_while(move |row| match row {
+            Ok((key, _)) => range.contains(key),
+            Err(_) => true,
+        })))
+    }
+
+    /// Reads the rows of `kv` from `first` on. Fails at once if the first row is damaged, or on the
+    /// wrong side of that bound.
+    fn keys_from(
+        &self,
+        first: Bound<&[u8]>,
+        direction: Direction,
+    ) -> Result<impl Iterator<Item = Result<Row>> + use<'_>> {
+        let (start, end) = match direction {
+            Direction::Forward => (first, Bound::Unbounded),
+            Direction::Reverse => (Bound::Unbounded, first),
+        };
+        let sealed = self.view.scan(Space::Kv, start, end, direction)?;
+        let mut rows = sealed.map(|row| unseal_row(Space::Kv, row?));
+
+        let first_row = rows.next().transpose()?;
+        if let Some((key, _)) = &first_row
+            && !RangeBounds::<[u8]>::contains(&(start, end), &key[..])
+        {
+            return Err(corrupt("a search has ended at the wrong key", key.escape_ascii()));
+        }
+        Ok(first_row.map(Ok).into_iter().chain(rows))
+    }
+}
+
+fn unseal_row(space: Space, (key, sealed): Row) -> Result<Row> {
+    let row = unseal(space, &key, sealed)?;
+    Ok((key, row))
 }
 
 /// Reads the base and the state machine from a view of the engine.
