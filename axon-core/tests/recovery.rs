@@ -195,14 +195,17 @@ async fn a_damaged_survivor_is_reported_and_skipped() {
     fs::remove_dir_all(root.path().join("node1/log")).unwrap();
     let paths = ["node1", "node2"].map(|name| root.path().join(name));
     let survey = surveyed(&paths).await;
-    let damage = survey.replicas()[0].status.clone().unwrap_err().to_string();
+    let damage = survey.replicas()[0].damage().unwrap().cause.to_string();
     assert!(damage.contains("log"), "{damage}");
     assert_eq!(survey.best().unwrap().data_dir, fs::canonicalize(&paths[1]).unwrap());
     assert!(!survey.has_majority());
     survey.recover(lost, false).await.unwrap();
     let again = resumed(root.path(), "node2").await;
     assert!(again.store().get("k").await.unwrap().is_some());
-    // Nothing can be recovered from node1 alone.
+
+    // Alone, node1 still has its checkpoint. Without that, nothing can be recovered.
+    assert!(surveyed(&paths[..1]).await.best().unwrap().damage().unwrap().has_lost_writes);
+    fs::remove_file(paths[0].join("state.redb")).unwrap();
     let survey = surveyed(&paths[..1]).await;
     assert!(survey.best().is_none());
     let error = survey.recover(lost, true).await.unwrap_err().to_string();

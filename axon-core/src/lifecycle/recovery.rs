@@ -20,23 +20,27 @@
 //!   interruption at any point, another call finishes the swap.
 //! * The new cluster has a new id, so that it rejects the old members. Node ids are not reused.
 //!
+//! A damaged replica is used as far as it can be read: its intact keys (`mvcc/salvage.rs`), and its
+//! log up to the damage. The survey says beforehand what that loses.
+//!
 //! A recovery cannot know about entries that only the lost members had, nor whether one of those
 //! members still runs.
 
-use crate::backup::{FirstReplica, load, start_new_cluster};
+use crate::backup::{FirstReplica, start_new_cluster};
 use crate::error::{Error, StorageError};
 use crate::machine::commands::CLUSTER_VERSION;
-use crate::mvcc::Summary;
-use crate::mvcc::transfer::{SnapshotSink, SnapshotSource};
+use crate::mvcc::salvage;
+pub use crate::mvcc::salvage::Damage;
 pub use crate::raft::engine::members::MemberEntry;
 pub use crate::raft::engine::offline::OfflineStatus;
 use crate::raft::engine::offline::{self, NewCluster};
 use crate::runtime::{self, TaskRuntime};
 use crate::storage::builtin::{DiskEngine, FILES};
 use crate::storage::disk::RealDisk;
-use crate::storage::identity::quarantine::{Quarantine, Resolution};
 use crate::storage::identity::{self, DataDir, FileSwap, Identity, sync_dir};
+use crate::storage::memory::MemLog;
 use crate::storage::scratch::ScratchDisk;
+use crate::storage::wal::OnDamage;
 use crate::storage::{Storage, StorageEngine};
 use crate::types::{ClusterId, Member, NodeId, Revision};
 use std::fs;
@@ -47,9 +51,6 @@ use std::sync::Arc;
 const CACHE_BYTES: usize = 16 << 20;
 /// The directory in which the new replica is built.
 const RECOVERING: &str = "recovering";
-/// The files of a replica besides those of its storage engine.
-const OWN_FILES: [&str; 7] =
-    ["identity", "identity.new", "joining", "joining.new", "making", "quarantine", "clusters"];
 
 /// A replica found in a directory.
 #[derive(Debug, Clone, PartialEq)]
@@ -63,9 +64,23 @@ pub struct Replica {
     pub status: Result<OfflineStatus, StorageError>,
     /// Whether a recovery of it was interrupted, and has to be finished.
     pub unfinished: bool,
+    /// Why it is quarantined, if it is. It cannot start as the member that it was.
+    pub quarantine: Option<String>,
 }
 
 impl Replica {
+    /// Returns its damage, if it is damaged and can still be used.
+    #[must_use]
+    pub fn damage(&self) -> Option<&Damage> {
+        self.status.as_ref().ok()?.damage.as_ref()
+    }
+
+    /// Reports whether it has all its current data, and is not quarantined.
+    fn is_sound(&self) -> bool {
+        let has_current_data = self.damage().is_none_or(Damage::spares_current_data);
+        self.status.is_ok() && has_current_data && self.quarantine.is_none()
+    }
+
     fn node_id(&self) -> Option<NodeId> {
         let (_, node_id, _) = self.identity.as_ref().ok()?;
         Some(*node_id)
@@ -182,18 +197,18 @@ fn common_cluster_id(replicas: &[Replica]) -> Result<ClusterId, Error> {
 }
 
 /// Returns the position of the replica that an election would choose (Raft thesis, section 3.6.1).
-/// Among equals, that is the first.
+/// Among equals, that is the first. One that is not sound is chosen only if none is.
 fn most_up_to_date(replicas: &[Replica]) -> Option<usize> {
     let mut best = None;
-    let mut best_log_end = None;
+    let mut best_rank = None;
     for (position, replica) in replicas.iter().enumerate() {
         let (Ok(_), Ok(status)) = (&replica.identity, &replica.status) else { continue };
 
         // `None` is less than any `Some`, so the first usable replica is always taken.
-        let log_end = Some((status.term, status.last_index));
-        if log_end > best_log_end {
+        let rank = Some((replica.is_sound(), status.term, status.last_index));
+        if rank > best_rank {
             best = Some(position);
-            best_log_end = log_end;
+            best_rank = rank;
         }
     }
     best
@@ -205,16 +220,18 @@ fn inspect(directory: &DataDir, swap: Option<&FileSwap>) -> Replica {
     if let Some(FileSwap { lost, node_id, name, .. }) = swap {
         let status = Err(identity::recovery_unfinished(&data_dir));
         let identity = Ok((*lost, *node_id, name.clone()));
-        return Replica { data_dir, identity, status, unfinished: true };
+        return Replica { data_dir, identity, status, unfinished: true, quarantine: None };
     }
 
     let identity = existing_identity(directory);
-    let status = identity.clone().and_then(|identity| {
-        check_not_quarantined(directory, &identity)?;
-        open_read_only(directory.path(), &identity).and_then(|storage| offline::status(&storage))
+    let status = identity.clone().and_then(|identity| read_status(directory.path(), &identity));
+    let quarantine = directory.quarantine().ok().flatten().and_then(|quarantine| {
+        let is_own = identity.as_ref().is_ok_and(|own| own.node_id == quarantine.node_id);
+        is_own.then_some(quarantine.reason)
     });
+
     let identity = identity.map(|found| (found.cluster_id, found.node_id, found.name));
-    Replica { data_dir, identity, status, unfinished: false }
+    Replica { data_dir, identity, status, unfinished: false, quarantine }
 }
 
 fn existing_identity(directory: &DataDir) -> Result<Identity, StorageError> {
@@ -222,23 +239,40 @@ fn existing_identity(directory: &DataDir) -> Result<Identity, StorageError> {
     directory.identity()?.ok_or_else(missing)
 }
 
-/// Rejects a state that differs from a majority's. If no majority agreed, any of the states may be
-/// used.
-fn check_not_quarantined(directory: &DataDir, identity: &Identity) -> Result<(), StorageError> {
-    match directory.quarantine()? {
-        Some(Quarantine { node_id, resolution: Resolution::Rejoin { .. }, reason, .. })
-            if node_id == identity.node_id =>
-        {
-            Err(StorageError::mismatch(directory.path(), reason))
-        }
-        _ => Ok(()),
+fn read_status(path: &Path, identity: &Identity) -> Result<OfflineStatus, StorageError> {
+    let Readable { storage, log_damage } = open_read_only(path, identity)?;
+    let mut status = offline::status(&storage)?;
+    if let Some(cause) = log_damage {
+        status.damage.get_or_insert(Damage::new(cause)).has_lost_writes = true;
     }
+    Ok(status)
+}
+
+/// The storage of a replica, as far as it can be read.
+struct Readable {
+    storage: Storage,
+    /// Why the log ends early, if it does.
+    log_damage: Option<StorageError>,
 }
 
 /// Opens a replica's storage without changing its files.
-fn open_read_only(path: &Path, identity: &Identity) -> Result<Storage, StorageError> {
-    let disk = ScratchDisk::new(Arc::new(RealDisk));
-    DiskEngine::on(Arc::new(disk), CACHE_BYTES).open(path, identity.log_id)
+fn open_read_only(path: &Path, identity: &Identity) -> Result<Readable, StorageError> {
+    let engine = || DiskEngine::on(Arc::new(ScratchDisk::new(Arc::new(RealDisk))), CACHE_BYTES);
+    let state = engine().open_state(path)?;
+    let open_log = |on_damage| -> Result<_, StorageError> {
+        let log = engine().open_log(path, identity.log_id, on_damage)?;
+        offline::check_continues(&*log, &*state)?;
+        Ok(log)
+    };
+
+    match open_log(OnDamage::Skip) {
+        Ok(log) => Ok(Readable { storage: Storage { log, state }, log_damage: None }),
+        Err(cause @ (StorageError::Corrupt { .. } | StorageError::Mismatch { .. })) => {
+            let log = open_log(OnDamage::Stop).unwrap_or_else(|_| Arc::new(MemLog::new()));
+            Ok(Readable { storage: Storage { log, state }, log_damage: Some(cause) })
+        }
+        Err(error) => Err(error),
+    }
 }
 
 impl Survey {
@@ -254,11 +288,21 @@ impl Survey {
         self.cluster_id
     }
 
-    /// Returns the replica to recover from: the one that an election would choose. `None` if all
-    /// are damaged.
+    /// Returns the replica to recover from: the one that an election would choose. `None` if none
+    /// can be read.
     #[must_use]
     pub fn best(&self) -> Option<&Replica> {
         self.best.map(|position| &self.replicas[position])
+    }
+
+    /// Returns the replicas that have later writes than the best one, but are damaged or
+    /// quarantined. To recover from one of them, survey its directory alone.
+    pub fn passed_over(&self) -> impl Iterator<Item = &Replica> {
+        let log_end = |status: &OfflineStatus| (status.term, status.last_index);
+        let best_end = self.best_status().map(log_end);
+        self.replicas
+            .iter()
+            .filter(move |replica| replica.status.as_ref().ok().map(log_end) > best_end)
     }
 
     /// Returns the members that the best replica knows last.
@@ -269,15 +313,18 @@ impl Survey {
 
     /// Returns the members without a usable directory in the survey.
     pub fn missing(&self) -> impl Iterator<Item = &MemberEntry> {
-        self.members().iter().filter(|entry| !self.is_usable(entry.id))
+        self.members().iter().filter(|entry| !self.has(entry.id, |replica| replica.status.is_ok()))
     }
 
-    /// Reports whether the usable replicas are a majority: then the cluster is not lost.
+    /// Reports whether the replicas that could start are a majority: then the cluster is not lost.
     #[must_use]
     pub fn has_majority(&self) -> bool {
         let Some(status) = self.best_status() else { return false };
+
+        // The log may have a sweep, which cannot be applied to a damaged history.
+        let can_start = |replica: &Replica| replica.is_sound() && replica.damage().is_none();
         status.configs.iter().all(|voters| {
-            let usable = voters.iter().filter(|id| self.is_usable(**id)).count();
+            let usable = voters.iter().filter(|id| self.has(**id, can_start)).count();
             usable > voters.len() / 2
         })
     }
@@ -286,8 +333,8 @@ impl Survey {
         self.best()?.status.as_ref().ok()
     }
 
-    fn is_usable(&self, id: NodeId) -> bool {
-        self.replicas.iter().any(|replica| replica.node_id() == Some(id) && replica.status.is_ok())
+    fn has(&self, id: NodeId, holds: fn(&Replica) -> bool) -> bool {
+        self.replicas.iter().any(|replica| replica.node_id() == Some(id) && holds(replica))
     }
 
     /// Creates a new cluster from the best replica, or finishes an interrupted recovery. `consent`
@@ -329,12 +376,13 @@ impl Survey {
         // replica is unchanged until the swap is recorded.
         let highest_id =
             self.replicas.iter().filter_map(Replica::node_id).max().unwrap_or_default();
+        let status = self.replicas[best].status.clone()?;
         let threads = 1;
         let runtime = TaskRuntime::start(threads).map_err(|error| {
             let cause = format!("cannot start a thread: {error}");
             Error::Halted { cause }
         })?;
-        let swap = match runtime.run(build(directory, self.members(), highest_id)).await {
+        let swap = match runtime.run(build(directory, &status, highest_id)).await {
             Ok(swap) => swap,
             Err(error) => {
                 let _ = fs::remove_dir_all(directory.path().join(RECOVERING));
@@ -351,12 +399,12 @@ impl Survey {
 /// node id among the surveyed replicas.
 async fn build(
     directory: &DataDir,
-    members: &[MemberEntry],
+    status: &OfflineStatus,
     highest_id: NodeId,
 ) -> Result<FileSwap, Error> {
     let path = directory.path();
     let old = existing_identity(directory)?;
-    let old_storage = open_read_only(path, &old)?;
+    let old_storage = open_read_only(path, &old)?.storage;
 
     // Whatever an interrupted attempt has built is discarded.
     let new_path = path.join(RECOVERING);
@@ -371,16 +419,16 @@ async fn build(
     let storage = engine.open(&new_path, log_id)?;
 
     // Copy the old checkpoint, if there is one, and apply the old log to the copy.
-    if Summary::read(&*old_storage.state.view()?)?.is_some() {
-        let mut source = SnapshotSource::open(&*old_storage.state)?;
-        let any_cluster = None;
-        let sink = SnapshotSink::begin(&*storage.state, any_cluster)?;
-        load(sink, || Ok(source.next_chunk()?))?;
+    salvage::copy_current(&*old_storage.state.view()?, &*storage.state)?;
+    let mut certain_revision = offline::replay(&*old_storage.log, storage.state.clone()).await?;
+
+    // Without the lost rows, the log may have had other effects than in the old cluster.
+    if status.damage.as_ref().is_some_and(|damage| !damage.spares_current_data()) {
+        certain_revision = status.revision;
     }
-    let certain_revision = offline::replay(&*old_storage.log, storage.state.clone()).await?;
 
     // The survivor keeps its addresses.
-    let old_entry = members.iter().find(|entry| entry.id == old.node_id);
+    let old_entry = status.members.iter().find(|entry| entry.id == old.node_id);
     let old_member = old_entry.map_or_else(Member::default, |entry| entry.member.clone());
     let member = Member { name: old.name.clone(), cluster_version: CLUSTER_VERSION, ..old_member };
 
@@ -427,7 +475,7 @@ fn swap_step(directory: &DataDir, swap: &mut FileSwap) -> Result<bool, StorageEr
             sync_dir(path)?;
             return Ok(true);
         }
-        for name in OWN_FILES.into_iter().chain(FILES) {
+        for name in identity::REPLICA_FILES.into_iter().chain(FILES) {
             if move_file(name, path, &old_files)? {
                 return Ok(true);
             }
@@ -502,7 +550,8 @@ mod tests {
             let lost = replica(&path).await;
             let survey = surveyed(&path);
             let directory = &survey.locks[0];
-            let mut swap = build(directory, survey.members(), NodeId(0)).await.unwrap();
+            let mut swap =
+                build(directory, survey.best_status().unwrap(), NodeId(0)).await.unwrap();
             directory.write_swap(&swap).unwrap();
             for _ in 0..steps {
                 ended = !swap_step(directory, &mut swap).unwrap();
@@ -536,7 +585,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let lost = replica(dir.path()).await;
         let survey = surveyed(dir.path());
-        build(&survey.locks[0], survey.members(), NodeId(0)).await.unwrap();
+        build(&survey.locks[0], survey.best_status().unwrap(), NodeId(0)).await.unwrap();
         drop(survey);
 
         let cluster = Cluster::open(dir.path()).await.unwrap();

@@ -42,7 +42,7 @@ pub const LEASED_KEY: u8 = 0xfd;
 /// The owner of a lease that a migration or an anonymous client has created. No user has this name.
 pub const SHARED: &[u8] = b"*";
 const FORMAT: u8 = 1;
-const KEY_ROW: Bytes = Bytes::from_static(&[FORMAT]);
+pub(super) const KEY_ROW: Bytes = Bytes::from_static(&[FORMAT]);
 /// The bytes before the key in the row of a leased key: `fd` and the lease.
 const KEY_PREFIX_BYTES: usize = 9;
 /// The ids that the cluster chooses have this prefix, and differ in these bits.
@@ -129,7 +129,7 @@ pub fn leased_key(mut row_key: Bytes) -> Result<Bytes> {
     Ok(row_key.split_off(KEY_PREFIX_BYTES))
 }
 
-fn prefixed(kind: u8, lease: LeaseId, rest: &[u8]) -> Bytes {
+pub(super) fn prefixed(kind: u8, lease: LeaseId, rest: &[u8]) -> Bytes {
     [&[kind], lease.0.to_be_bytes().as_slice(), rest].concat().into()
 }
 

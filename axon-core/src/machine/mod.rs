@@ -41,6 +41,7 @@ pub mod meter;
 pub mod nodes;
 pub mod places;
 pub mod quotas;
+pub(crate) mod rebuild;
 pub mod revision_times;
 pub mod rows;
 pub mod session;

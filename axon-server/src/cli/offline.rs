@@ -5,7 +5,7 @@ use crate::cli::archive::{decrypted, progress_bar};
 use crate::cli::args::{Recover, Restore, RestoreSource};
 use crate::etcd_snapshot::{self, Snapshot, SnapshotError};
 use axon_core::archive::{ArchiveError, Users};
-use axon_core::recovery::{self, MemberEntry, OfflineStatus, Recovered, Replica, Survey};
+use axon_core::recovery::{self, Damage, MemberEntry, OfflineStatus, Recovered, Replica, Survey};
 use axon_core::status::ArchivePoint;
 use axon_core::storage::StorageError;
 use axon_core::{Error, backup};
@@ -175,8 +175,10 @@ fn describe_recovered(recovered: &Recovered) -> String {
          {node_id}, revision {revision} and {keys} keys.\n\
          Its old files are in {}.\n\
          Start it with its previous command line: axon-server run --name {name} --data-dir {} ...\n\
-         Then start the others with empty directories to join it. Never start a replica of the \
-         lost cluster again.\n",
+         If it was invited, pass --secret-file in place of --join-token.\n\
+         Then start the others with empty directories to join it. If they use `members`, that \
+         must list {name}, or they create an empty cluster. Never start a replica of the lost \
+         cluster again.\n",
         kept.display(),
         data_dir.display()
     )
@@ -196,6 +198,7 @@ fn survey_json(survey: &Survey) -> Value {
         "cluster_id": survey.cluster_id().to_string(),
         "majority": survey.has_majority(),
         "best": survey.best().map(|best| &best.data_dir),
+        "passed_over": survey.passed_over().map(|replica| &replica.data_dir).collect::<Vec<_>>(),
         "unfinished": survey.replicas().iter().any(|replica| replica.unfinished),
         "replicas": survey.replicas().iter().map(replica_json).collect::<Vec<_>>(),
         "missing": missing.collect::<Vec<_>>(),
@@ -216,7 +219,56 @@ fn replica_json(replica: &Replica) -> Value {
         "revision": status.map(|status| status.revision.0),
         "unfinished": replica.unfinished,
         "damage": damage(replica),
+        "quarantine": replica.quarantine,
+        "losses": replica.damage().map(losses_json),
     })
+}
+
+fn losses_json(damage: &Damage) -> Value {
+    let names = damage.lost_key_names.iter().map(|key| key.escape_ascii().to_string());
+    json!({
+        "cause": damage.cause.to_string(),
+        "keys": damage.lost_keys,
+        "key_names": names.collect::<Vec<_>>(),
+        "records": damage.lost_records,
+        "last_writes": damage.has_lost_writes,
+        "inconsistent": damage.is_inconsistent,
+    })
+}
+
+/// Returns the lines that say what a recovery from a damaged replica loses.
+fn describe_losses(status: &OfflineStatus) -> Vec<String> {
+    let Some(damage) = &status.damage else { return Vec::new() };
+    let Damage { cause, lost_keys, lost_key_names, lost_records, .. } = damage;
+    let mut lines = vec![format!("damaged: {cause}")];
+
+    if damage.spares_current_data() {
+        lines.push("only its history is affected".into());
+    }
+    if *lost_keys > 0 {
+        lines.push(format!("unreadable keys: {lost_keys}"));
+        lines.extend(lost_key_names.iter().map(|key| format!("  {}", key.escape_ascii())));
+    }
+    if *lost_records > 0 {
+        lines.push(format!(
+            "unreadable records of users, leases or settings: {lost_records}; check the users and \
+             roles before you let clients connect"
+        ));
+    }
+    if *lost_keys + *lost_records > 0 && status.last_index > status.checkpoint_index {
+        lines.push(format!(
+            "the writes after revision {} are applied again without these, so transactions and \
+             increments that read them may have other results",
+            status.revision
+        ));
+    }
+    if damage.has_lost_writes {
+        lines.push("its log cannot be read to the end, so the last writes may be lost".into());
+    }
+    if damage.is_inconsistent {
+        lines.push("the damage cannot be located, so a value may be wrong or outdated".into());
+    }
+    lines
 }
 
 /// Returns why `replica` cannot be used. An interrupted recovery does not count as damage.
@@ -278,7 +330,10 @@ fn describe_replica(replica: &Replica, best: Option<&Replica>) -> String {
         "a recovery was interrupted here".to_owned()
     };
 
-    format!("{mark} {who}  {}\n    {state}\n", replica.data_dir.display())
+    let mut lines = vec![state];
+    lines.extend(replica.quarantine.clone());
+    lines.extend(replica.status.iter().flat_map(describe_losses));
+    format!("{mark} {who}  {}\n    {}\n", replica.data_dir.display(), lines.join("\n    "))
 }
 
 /// Describes the best survivor, the missing members and the possible data loss.
@@ -297,7 +352,7 @@ fn describe_best(survey: &Survey, best: &Replica) -> String {
         format!("Missing or unusable: {}.\n", missing.join(", "))
     };
 
-    let risk = if survey.has_majority() {
+    let mut risk = if survey.has_majority() {
         "These replicas are a majority. Recovery is not needed: start them, and nothing is lost.\n"
             .to_owned()
     } else {
@@ -307,9 +362,16 @@ fn describe_best(survey: &Survey, best: &Replica) -> String {
              that were never acknowledged.\n"
         )
     };
+    risk.extend(survey.passed_over().map(|replica| {
+        format!(
+            "Warning: {} is not intact, but has later writes, which a recovery from {name} loses. \
+             To keep them, pass only that directory.\n",
+            replica.data_dir.display()
+        )
+    }));
 
     format!(
-        "\nThe best survivor is {name} (*): no other replica has a later last log entry.\nIts last \
+        "\nThe best survivor is {name} (*): no intact replica has a later last log entry.\nIts last \
          known membership: {}.\n{missing}{risk}",
         members.collect::<Vec<_>>().join(", ")
     )

@@ -24,7 +24,8 @@ use super::types::{LogId, StoredMembership, Vote};
 use crate::config::Config;
 use crate::error::StorageError;
 use crate::machine::clock::Stamp;
-use crate::machine::commands::{Command, LoggedCommand, Outcome, packed};
+use crate::machine::commands::{Command, Compact, LoggedCommand, Outcome, packed};
+use crate::mvcc::salvage::{self, Damage};
 use crate::mvcc::{State, StateEntry, StateReader, Summary, View};
 use crate::runtime;
 use crate::sizes::Sizes;
@@ -37,7 +38,7 @@ use std::sync::{Arc, mpsc};
 use tokio::sync::watch;
 
 /// The status of a replica that is not running.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub struct OfflineStatus {
     /// The term of its last entry. An election compares it before the index.
@@ -54,12 +55,15 @@ pub struct OfflineStatus {
     pub members: Vec<MemberEntry>,
     /// The sets of voters: two while a change of membership is in progress.
     pub configs: Vec<BTreeSet<NodeId>>,
+    /// Its damage; `None` if its state and the log after its checkpoint are intact.
+    pub damage: Option<Damage>,
 }
 
 /// Reads the status of a replica. Verifies its whole state, and reads its log.
 pub(crate) fn status(storage: &Storage) -> Result<OfflineStatus, StorageError> {
     let log = &*storage.log;
-    let summary = Summary::verified(&*storage.state.view()?)?.unwrap_or_default();
+    let view = storage.state.view()?;
+    let summary = Summary::read(&*view)?.unwrap_or_default();
     let (applied, mut membership) = decode_position(&summary.position)?;
 
     // The entries after the checkpoint may change the membership.
@@ -89,7 +93,23 @@ pub(crate) fn status(storage: &Storage) -> Result<OfflineStatus, StorageError> {
         revision: summary.metadata.revision,
         members: MemberEntry::list(membership),
         configs: membership.get_joint_config().iter().map(node_ids).collect(),
+        damage: salvage::assess(&*view)?,
     })
+}
+
+/// Checks that `log` has all entries after the checkpoint in `state`.
+pub(crate) fn check_continues(
+    log: &dyn LogStore,
+    state: &dyn StateStore,
+) -> Result<(), StorageError> {
+    let summary = Summary::read(&*state.view()?)?.unwrap_or_default();
+    let (applied, _) = decode_position(&summary.position)?;
+
+    let mut unread = unapplied(log, applied)?;
+    while !unread.is_empty() {
+        read_next(log, &mut unread)?;
+    }
+    Ok(())
 }
 
 /// Returns the last entry that `log` has recorded as committed.
@@ -154,6 +174,20 @@ pub(crate) async fn replay(
     Ok(committed_revision)
 }
 
+/// Applies the log of the only member of a cluster to its state, whose history was just dropped.
+///
+/// The state then gets one entry that is in no log. So the next start purges the whole log, and
+/// neither a new member nor the archive continues a state that still has the history.
+pub(crate) async fn replay_without_history(storage: &Storage) -> Result<(), StorageError> {
+    let mut replayer = Replayer::open(storage.state.clone(), Config::default()).await?;
+    let dropped = replayer.view().revision();
+
+    let entries = unapplied(&*storage.log, replayer.applier.applied)?;
+    replayer = replayer.apply_range(&*storage.log, entries).await?;
+    replayer.execute(Compact { upto: dropped, is_requested: true }.into()).await?;
+    replayer.finish().await.map(drop)
+}
+
 /// Applies entries to a state that belongs to no running replica.
 pub(crate) struct Replayer {
     applier: Applier,
@@ -172,10 +206,11 @@ impl Replayer {
             // state whose replay was interrupted is not used.
             let (sender, durable) = watch::channel(LogIndex(u64::MAX));
             let config = Config { scrub_bytes_max: 0, ..config };
-            let state = State::open(store.clone(), durable, config)?;
+            let state = State::open(store, durable, config)?;
+            state.checkpointer().fail_on_shortage();
 
             let clock = Arc::new(ClusterClock::new(0));
-            let applier = Applier::new(state, None, store, clock, Arc::default())?;
+            let applier = Applier::new(state, None, clock, Arc::default())?;
             Ok(Self { applier, _durable: sender })
         })
         .await
@@ -230,9 +265,8 @@ impl Replayer {
         let stamp = Stamp { cluster_millis: 0, wall_millis: runtime::wall_clock_millis() };
         let command = Some(packed::single(&LoggedCommand::repeatable(command)));
 
-        // No cluster has this entry, so its term is arbitrary and it has no members.
-        let term = 1;
-        let position = encode_position(&entry::log_id(term, index.0), &StoredMembership::default());
+        let term = self.applier.applied.map_or(1, |applied| applied.leader_id.term);
+        let position = encode_position(&entry::log_id(term, index.0), &self.applier.membership);
 
         let mut outcomes = state.apply(&[StateEntry { index, stamp, command }], position)?;
         Ok(outcomes.swap_remove(0))

@@ -1,0 +1,70 @@
+//! Makes the rows of `sessions` consistent again after damage has cost some rows or keys.
+//!
+//! If nothing was lost, the result is the same rows.
+
+use super::leases::{self, LeaseRow};
+use super::{Metadata, key_queues, places, quotas};
+use crate::storage::Result;
+use crate::types::LeaseId;
+use bytes::{Bytes, BytesMut};
+use std::collections::BTreeMap;
+
+/// The time to live of a lease whose own row is lost.
+const FALLBACK_TTL_MILLIS: u64 = 3_600_000;
+
+/// The rows of `sessions` that are left.
+#[derive(Default)]
+pub(crate) struct SessionRows(BTreeMap<Bytes, Bytes>);
+
+impl SessionRows {
+    /// Adds a stored row, unless [`attach`](Self::attach) derives it from a key.
+    pub(crate) fn add_row(&mut self, key: Bytes, row: Bytes) {
+        if !matches!(key.first(), Some(&(leases::LEASED_KEY | places::PREFIX))) {
+            self.0.insert(key, row);
+        }
+    }
+
+    /// Adds the rows that a `key` with a `lease` needs. Call it after all stored rows are added.
+    pub(crate) fn attach(&mut self, lease: LeaseId, key: &[u8]) {
+        self.0.insert(leases::prefixed(leases::LEASED_KEY, lease, key), leases::KEY_ROW);
+        if let Some(place) = places::row_key(lease, key) {
+            self.0.insert(place, places::ROW);
+        }
+
+        self.0.entry(leases::row_key(lease)).or_insert_with(|| {
+            let ttl_millis = FALLBACK_TTL_MILLIS;
+            let owner = Bytes::from_static(leases::SHARED);
+            let mut row = BytesMut::new();
+            LeaseRow { ttl_millis, remaining_millis: ttl_millis, owner }.encode(&mut row);
+            row.freeze()
+        });
+    }
+
+    /// Forgets all idempotency keys, because their queues cannot have gaps. Their rows sort last.
+    pub(crate) fn forget_idempotency_keys(&mut self, metadata: &mut Metadata) {
+        self.0.split_off(&[key_queues::PREFIX][..]);
+        metadata.idempotency_removed = metadata.idempotency_stored;
+    }
+
+    /// Makes the next leader count the usage of each quota again.
+    pub(crate) fn reset_quota_usage(&mut self) -> Result<()> {
+        for (key, row) in &mut self.0 {
+            if let [quotas::PREFIX, prefix @ ..] = &key[..] {
+                *row = quotas::uncounted(prefix, row)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the rows, and corrects their counts in `metadata`.
+    pub(crate) fn finish(self, metadata: &mut Metadata) -> BTreeMap<Bytes, Bytes> {
+        metadata.leases = self.starting_with(leases::LEASE).count() as u64;
+        metadata.leased_keys = self.starting_with(leases::LEASED_KEY).count() as u64;
+        metadata.places = self.starting_with(places::PREFIX).count() as u64;
+        self.0
+    }
+
+    fn starting_with(&self, prefix: u8) -> impl Iterator<Item = &Bytes> {
+        self.0.keys().filter(move |key| key.starts_with(&[prefix]))
+    }
+}
