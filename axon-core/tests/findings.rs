@@ -15,7 +15,8 @@ With a **critical** one, writes fail or data is at risk. A **warning** needs att
 and raises no alert.
 
 A finding becomes [an incident](dashboard.md#incidents), with a message to the webhook and an alert in Prometheus, when it has
-lasted for the time below. `NAME` stands for the member that it is about.
+lasted for the time below. `NAME` stands for the member that it is about. A setting such as `prefer-follower` is
+[a flag](settings.md) of `axon-server`, and a field or method of `Config` or `Builder` in the library.
 
 | kind | severity | incident | meaning | remedy |
 |---|---|---|---|---|
@@ -39,4 +40,12 @@ fn the_reference_of_findings_is_current() {
         lines.push(format!("| {} |\n", cells.join(" | ")));
     }
     assert_current("docs/findings.md", &(INTRODUCTION.to_owned() + &lines.concat()));
+}
+
+#[test]
+fn remedies_name_no_flag_that_an_embedded_replica_lacks() {
+    for kind in Cluster::finding_kinds() {
+        let mut parts = kind.remedy.split('`').filter(|part| !part.starts_with("axon"));
+        assert!(parts.all(|part| !part.contains("--")), "{}", kind.remedy);
+    }
 }

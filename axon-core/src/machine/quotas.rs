@@ -36,6 +36,13 @@ struct Account {
     uncounted: Option<Bytes>,
 }
 
+/// Returns the `row` of the quota of `prefix` as it was before any key was counted.
+pub(super) fn uncounted(prefix: &[u8], row: &Bytes) -> Result<Bytes> {
+    let Account { quota, .. } = codec::decode(row).map_err(|error| corrupt("a quota", error))?;
+    let uncounted = Some(Bytes::copy_from_slice(prefix));
+    Ok(codec::encode(&Account { quota, bytes: 0, keys: 0, uncounted }))
+}
+
 /// A change of a usage.
 #[derive(Debug, Clone, Copy, Default)]
 struct Delta {
@@ -93,6 +100,11 @@ impl Quotas {
             keys: account.keys,
             is_counting: account.uncounted.is_some(),
         })
+    }
+
+    /// Returns the quota of the whole store, if it has one.
+    pub(crate) fn of_store(&self) -> Option<QuotaStatus> {
+        self.statuses().next().filter(|first| first.prefix.is_empty())
     }
 
     /// Returns the first prefix whose keys are not all counted.

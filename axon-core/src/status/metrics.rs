@@ -267,7 +267,7 @@ impl List {
             gauge "axon_checkpoint_index", status.checkpoint_index, "Last index in the checkpoint.";
             gauge "axon_revision", status.revision, "Revision of the store.";
             gauge "axon_compacted_revision", status.compacted_revision, "History is compacted up to here.";
-            gauge "axon_state_corruption_suspected", status.integrity.corruption.is_some(), "1 if the state is suspected corrupt; the replica serves nothing.";
+            gauge "axon_state_corruption_suspected", status.integrity.corruption.is_some(), "1 if the state is suspected corrupt; the replica waits for its repair.";
         }
 
         if let Some(age) = status.integrity.scrubbed_age {

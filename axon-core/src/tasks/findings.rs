@@ -58,9 +58,10 @@ const RULES: &[(FindingKind, Check)] = &[
             name: "other_cluster",
             severity: Critical,
             alert_after_seconds: 0,
-            meaning: "An address in `--members` belongs to another cluster.",
-            remedy: "keep the cluster with the right data; stop the nodes of the others, empty \
-                     their directories and start them again, or take them out of the list",
+            meaning: "An address in `members` belongs to another cluster.",
+            remedy: "keep the cluster with the right data; stop the nodes of the others, move \
+                     their directories aside, and start them with a `members` that lists a node \
+                     of the cluster to keep; or take them out of the list",
         },
         Check::Cluster(|facts| facts.replica.other_clusters()),
     ),
@@ -70,7 +71,9 @@ const RULES: &[(FindingKind, Check)] = &[
             severity: Critical,
             alert_after_seconds: 0,
             meaning: "The state of a member is damaged, or differs from the majority's.",
-            remedy: "check the disk and the memory of NAME; it halts, and rejoins at its next start",
+            remedy: "check the disk and the memory of NAME; it repairs itself as soon as the other \
+                     voters are a majority without it. If it was invited, move its directory \
+                     aside, remove it, and invite it again",
         },
         Check::Myself(state_corrupt),
     ),
@@ -81,9 +84,9 @@ const RULES: &[(FindingKind, Check)] = &[
             alert_after_seconds: 0,
             meaning: "A member has lost entries that it had acknowledged, as after the restore of \
                       a VM snapshot. The others ignore its votes.",
-            remedy: "restart NAME, with a new invitation if it was invited, and it rejoins as a new \
-                     member; if it was not restored from a snapshot, check that its disk honours \
-                     fsync",
+            remedy: "NAME rejoins by itself. If it was invited, move its directory aside, remove \
+                     it, and invite it again. If it was not restored from a snapshot, check that \
+                     its disk honours fsync",
         },
         Check::EachPeer(rolled_back),
     ),
@@ -114,7 +117,7 @@ const RULES: &[(FindingKind, Check)] = &[
             alert_after_seconds: 0,
             meaning: "Three leaders have failed within a minute.",
             remedy: "check CPU limits, swap, the disks and the network, or raise \
-                     --election-timeout-min and -max",
+                     `election-timeout-min` and `election-timeout-max`",
         },
         Check::Cluster(repeated_elections),
     ),
@@ -123,7 +126,7 @@ const RULES: &[(FindingKind, Check)] = &[
             name: "membership_differs",
             severity: Warning,
             alert_after_seconds: 300,
-            meaning: "The membership differs from the settings of a member, such as `--members`.",
+            meaning: "The membership differs from the settings of a member, such as `members`.",
             remedy: "make the settings agree with `axon member ls`, and restart the nodes one by \
                      one",
         },
@@ -136,8 +139,8 @@ const RULES: &[(FindingKind, Check)] = &[
             alert_after_seconds: 3,
             meaning: "A member has no space for a checkpoint, or for the second copy of the state \
                       that it needs to catch up or to shrink its file.",
-            remedy: "free space on the disk of NAME or enlarge it; or stop NAME, empty its data \
-                     directory, and let it join again",
+            remedy: "free space on the disk of NAME or enlarge it; if the other members are healthy \
+                     and one copy fits, NAME gives up its files and rejoins by itself",
         },
         Check::Myself(disk_too_small),
     ),
@@ -158,7 +161,7 @@ const RULES: &[(FindingKind, Check)] = &[
             name: "slow_disk",
             severity: Warning,
             alert_after_seconds: 30,
-            meaning: "A member's syncs of the log take longer than `--sync-p99-max`.",
+            meaning: "A member's syncs of the log take longer than `sync-p99-max`.",
             remedy: "move the data directory of NAME to an SSD that nothing else keeps busy",
         },
         Check::Myself(slow_disk),
@@ -202,7 +205,7 @@ const RULES: &[(FindingKind, Check)] = &[
             severity: Warning,
             alert_after_seconds: 10,
             meaning: "The certificate of a member's API expires within two weeks.",
-            remedy: "replace the files of --tls-cert and --tls-key on NAME; an invited node needs \
+            remedy: "replace the certificate and the key on NAME; an invited node needs \
                      a running member with the secret",
         },
         Check::Myself(certificate_expiring),
@@ -226,7 +229,7 @@ const RULES: &[(FindingKind, Check)] = &[
             alert_after_seconds: 0,
             meaning: "A round trip from the leader to a voter takes 50 ms or more.",
             remedy: "writes wait for the nearest majority: keep the leader there, with \
-                     --prefer-follower on distant voters",
+                     `prefer-follower` on distant voters",
         },
         Check::EachPeer(distant_voter),
     ),
@@ -236,7 +239,7 @@ const RULES: &[(FindingKind, Check)] = &[
             severity: Critical,
             alert_after_seconds: 10,
             meaning: "The cluster expects an archive, and a member has none.",
-            remedy: "give NAME the --archive of the others, or run `axon config set \
+            remedy: "give NAME the archive of the others, or run `axon config set \
                      archive-expected false`",
         },
         Check::Myself(archive_missing),
@@ -247,8 +250,8 @@ const RULES: &[(FindingKind, Check)] = &[
             severity: Critical,
             alert_after_seconds: 0,
             meaning: "A member cannot use the archive. Another one takes over if it can.",
-            remedy: "check the bucket, its credentials and the key; `axon backup save` takes a \
-                     backup meanwhile",
+            remedy: "fix the cause that the finding names; `axon backup save` takes a backup \
+                     meanwhile",
         },
         Check::Myself(|facts| facts.replica.archiving().state().problems.error.clone()),
     ),
@@ -259,7 +262,7 @@ const RULES: &[(FindingKind, Check)] = &[
             alert_after_seconds: 0,
             meaning: "The archive is twelve intervals behind, by default a minute.",
             remedy: "repair the bucket or the network before the log exceeds \
-                     --archive-backlog-bytes; `axon backup save` takes a backup meanwhile",
+                     `archive-backlog-bytes`; `axon backup save` takes a backup meanwhile",
         },
         Check::Cluster(archive_lag),
     ),
@@ -270,7 +273,8 @@ const RULES: &[(FindingKind, Check)] = &[
             alert_after_seconds: 0,
             meaning: "The log was purged before it was archived, so that span cannot be restored. \
                       A new base follows, and the finding lasts for a day.",
-            remedy: "raise --archive-backlog-bytes to outlast such an outage of the bucket",
+            remedy: "if the bucket was unreachable, raise `archive-backlog-bytes` to outlast that; \
+                     after a repair, there is nothing to do",
         },
         Check::Cluster(|facts| facts.replica.archiving().state().problems.gap.clone()),
     ),
@@ -359,8 +363,8 @@ impl Facts<'_> {
 }
 
 fn state_corrupt(facts: &Facts<'_>) -> Option<String> {
-    let reason = facts.replica.state_health().corrupt.get()?;
-    Some(format!("serves no requests: {reason}"))
+    let reason = facts.replica.integrity().corruption?;
+    Some(format!("waits for its repair: {reason}"))
 }
 
 fn rolled_back(facts: &Facts<'_>, id: NodeId) -> Option<String> {

@@ -120,6 +120,12 @@ async fn a_quota_holds_in_every_api_and_is_shown_to_whom_it_concerns() {
         status.contains(r#"the quota of the prefix \"b/\" is 100 % full"#).then_some(())
     })
     .await;
+
+    // Only the quota of the whole store raises etcd's alarm.
+    let alarms = async || site.ok("root", "POST", "/v3/maintenance/alarm", &json!({})).await;
+    assert!(!alarms().await.to_string().contains("NOSPACE"));
+    site.ok("root", "PUT", "/v1/quotas?prefix=", &json!({"keys_max": 1})).await;
+    assert_eq!(alarms().await["alarms"][0]["alarm"], "NOSPACE");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,11 +1,10 @@
-//! Whether this replica's state is suspected corrupt.
-//!
-//! Such a replica rejects reads and writes. But it continues to take part in Raft, since its peers
-//! learn of the corruption through the log. `tasks/integrity.rs` decides what happens next.
+//! What is known about the files of this replica: whether they are quarantined or deleted, and when
+//! they were last scrubbed.
 
 use crate::error::Error;
 use crate::runtime::{self, lock};
 use crate::types::LogIndex;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, OnceLock};
 use tokio::time::Instant;
 
@@ -14,6 +13,7 @@ use tokio::time::Instant;
 pub(crate) struct StateHealth {
     /// Why the state is suspected corrupt.
     pub(crate) corrupt: OnceLock<String>,
+    is_deleted: AtomicBool,
     scrubbed: Mutex<Option<(LogIndex, Instant)>>,
 }
 
@@ -27,6 +27,24 @@ impl StateHealth {
     /// Returns the error for all requests once the state is suspected corrupt.
     pub(crate) fn corrupt_error(&self) -> Option<Error> {
         self.corrupt.get().map(|reason| Error::NotReady { reason: reason.clone() })
+    }
+
+    pub(crate) fn mark_deleted(&self) {
+        self.is_deleted.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_deleted(&self) -> bool {
+        self.is_deleted.load(Ordering::Relaxed)
+    }
+
+    /// Fails once the files were deleted. Only local reads and backups work then.
+    pub(crate) fn check_not_deleted(&self) -> Result<(), Error> {
+        if self.is_deleted() {
+            let reason =
+                "its data directory was deleted: save a local backup before you restart it";
+            return Err(Error::NotReady { reason: reason.into() });
+        }
+        Ok(())
     }
 
     /// Records that the whole base as of `index` was read and is intact.

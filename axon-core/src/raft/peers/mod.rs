@@ -346,6 +346,12 @@ impl Peers {
         table.iter().filter(|(_, peer)| peer.is_unreachable()).map(|(id, _)| *id).collect()
     }
 
+    /// Returns the peers that answer, but accept no new connection from this replica.
+    pub(crate) fn undialable(&self) -> Vec<NodeId> {
+        let table = lock(&self.table);
+        table.iter().filter(|(_, peer)| peer.is_undialable()).map(|(id, _)| *id).collect()
+    }
+
     /// Reports whether requests to `id` are known to fail.
     pub(crate) fn is_unreachable(&self, id: NodeId) -> bool {
         lock(&self.table).get(&id).is_some_and(Peer::is_unreachable)

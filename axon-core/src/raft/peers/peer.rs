@@ -19,6 +19,8 @@ const FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a peer counts as unreachable after forwarded writes to it were lost, unless later ones
 /// succeed. Longer than it takes to lose their retry.
 const FORWARD_FAILURE_VALID: Duration = Duration::from_secs(3);
+/// The number of test connections in a row that must fail before that is reported.
+const FAILED_DIALS_MIN: u32 = 2;
 /// The number of restarts that are remembered for each peer.
 const RESTARTS_MAX: usize = 32;
 
@@ -55,6 +57,8 @@ pub(super) struct Peer {
     pub(super) append_bytes: usize,
     /// When the connection was lost with the last writes that were forwarded to it.
     pub(super) forward_failed: Option<Instant>,
+    /// How many test connections in a row have failed while it answered pings.
+    pub(super) failed_dials: u32,
     /// When it first answered after each restart.
     restarts: VecDeque<Instant>,
     /// The last failure on each lane, until the peer is reached on that lane.
@@ -77,6 +81,7 @@ impl Peer {
             round_trips: RoundTrips::default(),
             append_bytes: 0,
             forward_failed: None,
+            failed_dials: 0,
             restarts: VecDeque::new(),
             failures: BTreeMap::new(),
             logged: None,
@@ -116,6 +121,10 @@ impl Peer {
     /// neither reachable nor unreachable.
     pub(super) fn is_unreachable(&self) -> bool {
         !self.is_reachable() && (self.failure().is_some() || self.loses_writes())
+    }
+
+    pub(super) fn is_undialable(&self) -> bool {
+        self.is_reachable() && self.failed_dials >= FAILED_DIALS_MIN
     }
 
     fn loses_writes(&self) -> bool {

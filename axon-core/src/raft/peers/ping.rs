@@ -23,6 +23,8 @@ const QUORUM_GRACE: Duration = Duration::from_millis(750);
 /// The same before a round trip is measured. The first ping waits for a dial, and may take five
 /// round trips of 400 ms.
 const FIRST_QUORUM_GRACE: Duration = Duration::from_secs(2);
+/// How often a voter checks that it can still open connections to the other voters.
+const TEST_DIAL_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Peers {
     /// Pings the members at each tick, and keeps the round trip and the quorum up to date.
@@ -33,12 +35,17 @@ impl Peers {
         mut membership: impl FnMut() -> (Vec<MemberEntry>, Vec<BTreeSet<u64>>),
     ) {
         let mut no_quorum_since: Option<Instant> = None;
+        let mut dialled_at = runtime::now();
 
         loop {
             let (members, configs) = membership();
             self.set_members(&members);
             for entry in &members {
                 self.start_ping(entry.id, &entry.member);
+            }
+            if dialled_at.elapsed() >= TEST_DIAL_INTERVAL {
+                dialled_at = runtime::now();
+                self.start_test_dials(&members);
             }
             ticks.after(TICK).await;
 
@@ -104,6 +111,27 @@ impl Peers {
                 peers.send_claim(&address, name).await;
             }
         });
+    }
+
+    /// Opens and closes a connection to each other voter, as this replica would as a new leader.
+    /// Pings do not notice a firewall that admits only established connections.
+    fn start_test_dials(self: &Arc<Self>, members: &[MemberEntry]) {
+        let voters = members.iter().filter(|entry| entry.is_voter);
+        if voters.clone().all(|entry| entry.id != self.myself.id) {
+            return;
+        }
+
+        for entry in voters.filter(|entry| entry.id != self.myself.id) {
+            let peers = self.clone();
+            let id = entry.id;
+            let address = self.address_of(id, &entry.member);
+            runtime::spawn(async move {
+                let has_failed = peers.is_alive(id) && peers.hello_at(&address).await.is_err();
+                if let Some(peer) = lock(&peers.table).get_mut(&id) {
+                    peer.failed_dials = if has_failed { peer.failed_dials + 1 } else { 0 };
+                }
+            });
+        }
     }
 
     /// Pings a member and records its reply.

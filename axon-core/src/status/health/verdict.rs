@@ -44,8 +44,8 @@ const RULES: &[(FindingKind, Check)] = &[
             severity: Critical,
             alert_after_seconds: 30,
             meaning: "The node has not joined a cluster yet, so it knows no members.",
-            remedy: "`/readyz` and the log of each node say what it waits for; if all data \
-                     directories were lost, run `axon-server restore` on one node",
+            remedy: "the log of each node says what it waits for; if all data directories were \
+                     lost, run `axon-server restore` on one node",
         },
         Check::Cluster(not_joined),
     ),
@@ -65,9 +65,10 @@ const RULES: &[(FindingKind, Check)] = &[
             name: HealthState::ReadOnly.as_str(),
             severity: Critical,
             alert_after_seconds: 3,
-            meaning: "Enough voters are reachable, but too few of them can take writes.",
-            remedy: "follow the other findings, which name the cause; with full disks, deletes \
-                     still work",
+            meaning: "Enough voters are reachable, but too few of them can take writes, or the \
+                      quota of the whole store is full.",
+            remedy: "follow the other findings, which name the cause; with full disks or a full \
+                     quota, deletes still work",
         },
         Check::Cluster(read_only),
     ),
@@ -99,7 +100,8 @@ const RULES: &[(FindingKind, Check)] = &[
             alert_after_seconds: 10,
             meaning: "No other member reaches this one.",
             remedy: "start NAME, or check its network; if it is lost and the others have a quorum, \
-                     start an empty node with its name and flags, and with --join and --replace",
+                     start an empty node with its settings, with `replace`, and with `join` unless \
+                     it has `members`",
         },
         Check::EachMember(member_unreachable),
     ),
@@ -108,7 +110,8 @@ const RULES: &[(FindingKind, Check)] = &[
             name: "partial_partition",
             severity: Warning,
             alert_after_seconds: 10,
-            meaning: "A member does not reach another one, although others do.",
+            meaning: "A member does not reach another one, although others do, or only on a \
+                      connection that is already open.",
             remedy: "check the routes, the firewall and the MTU between them",
         },
         Check::Cluster(partial_partition),
@@ -140,10 +143,22 @@ const RULES: &[(FindingKind, Check)] = &[
             name: "disk_stalled",
             severity: Critical,
             alert_after_seconds: 3,
-            meaning: "A write or a sync on the disk of a member does not return.",
-            remedy: "check the disk of NAME and its kernel log",
+            meaning: "A write of a member does not become durable.",
+            remedy: "read the log of NAME, and check its disk, its free inodes and its kernel log",
         },
         Check::EachMember(disk_stalled),
+    ),
+    (
+        FindingKind {
+            name: "directory_deleted",
+            severity: Critical,
+            alert_after_seconds: 0,
+            meaning: "The files of a running member were deleted or moved. It acknowledges no more \
+                      writes, and has its data only until it stops.",
+            remedy: "take a local backup from NAME (`axon backup save --local`) before you stop it; \
+                     then replace it, or restore that backup if no other member has its files",
+        },
+        Check::EachMember(directory_deleted),
     ),
     (
         FindingKind {
@@ -152,7 +167,7 @@ const RULES: &[(FindingKind, Check)] = &[
             alert_after_seconds: 300,
             meaning: "All running members were invited. None has the cluster's secret, so none can \
                       renew certificates or invite a node.",
-            remedy: "restart one member with --secret-file in place of --join-token",
+            remedy: "restart one member with the cluster's secret in place of its invitation",
         },
         Check::Cluster(secret_missing),
     ),
@@ -207,7 +222,7 @@ impl<'a> Facts<'a> {
 
         let outage = if !has_quorum {
             Some(HealthState::NoQuorum)
-        } else if voters.working < voters.needed || is_split(view) {
+        } else if voters.working < voters.needed || is_split(view) || view.is_store_full() {
             Some(HealthState::ReadOnly)
         } else if leader.is_none() {
             Some(HealthState::NoLeader)
@@ -314,6 +329,9 @@ fn read_only(facts: &Facts<'_>) -> Option<String> {
     if is_split(facts.view) {
         return Some("writes are rejected, because a listed member is in another cluster".into());
     }
+    if facts.view.is_store_full() {
+        return Some("writes that add data are rejected, because the store's quota is full".into());
+    }
 
     let VoterCount { total, working, needed, .. } = facts.voters;
     let failed = facts.failed_voters();
@@ -364,6 +382,9 @@ fn partial_partition(facts: &Facts<'_>) -> Option<String> {
         for to in online.iter().filter(|to| view.is_cut(from.id, to.id)) {
             cuts.push(format!("{} does not reach {}", from.name, to.name));
         }
+        for to in online.iter().filter(|to| view.cannot_dial(from.id, to.id)) {
+            cuts.push(format!("{} cannot open a new connection to {}", from.name, to.name));
+        }
     }
     (!cuts.is_empty()).then(|| cuts.join("; "))
 }
@@ -386,6 +407,11 @@ fn disk_full(_: &Facts<'_>, member: &MemberView) -> Option<String> {
 fn disk_stalled(_: &Facts<'_>, member: &MemberView) -> Option<String> {
     let is_stalled = member.report.as_ref()?.disk == DiskState::Stalled;
     is_stalled.then(|| format!("disk I/O is stalled on {}", member.name))
+}
+
+fn directory_deleted(_: &Facts<'_>, member: &MemberView) -> Option<String> {
+    let is_deleted = member.report.as_ref()?.disk == DiskState::Deleted;
+    is_deleted.then(|| format!("the data directory of {} was deleted", member.name))
 }
 
 fn secret_missing(facts: &Facts<'_>) -> Option<String> {

@@ -44,12 +44,16 @@ pub struct MemberReport {
     pub reachable: Vec<NodeId>,
     /// Those to which its requests fail. A member that it has not tried yet is in neither list.
     pub unreachable: Vec<NodeId>,
+    /// Those that answer on the established connection, but to which it cannot open a new one.
+    pub undialable: Vec<NodeId>,
     /// Why it is not [ready](crate::Cluster::readiness), if it is not.
     pub unready: Option<String>,
     /// Whether its disk can take writes.
     pub disk: DiskState,
     /// Whether it is the only voter, and rejects writes because it has found another cluster.
     pub is_split: bool,
+    /// Whether the quota of the whole store is used up.
+    pub is_store_full: bool,
     /// Whether it has a certificate in place of the cluster's secret.
     pub is_invited: bool,
     /// What it has found by itself.
@@ -64,8 +68,10 @@ pub enum DiskState {
     Working,
     /// It has too little free space.
     Full,
-    /// A write or a sync does not return.
+    /// A write does not become durable.
     Stalled,
+    /// The data directory was deleted.
+    Deleted,
 }
 
 /// Something that may happen to a member. See [`ClusterView::after`].
@@ -222,6 +228,14 @@ impl ClusterView {
         self.is_online(id) && has_disk && keeps_up
     }
 
+    /// Reports whether the quota of the whole store is used up.
+    #[must_use]
+    pub fn is_store_full(&self) -> bool {
+        // A follower may lag behind the deletes that have made room.
+        let leader = self.leader().and_then(|leader| self.report(leader));
+        leader.is_some_and(|report| report.is_store_full)
+    }
+
     pub(super) fn report(&self, id: NodeId) -> Option<&MemberReport> {
         self.member(id)?.report.as_ref()
     }
@@ -250,6 +264,11 @@ impl ClusterView {
     /// Reports whether `from` says that it does not reach `to`.
     pub(super) fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
         self.report(from).is_some_and(|report| report.unreachable.contains(&to))
+    }
+
+    /// Reports whether `from` says that it cannot open a new connection to `to`.
+    pub(super) fn cannot_dial(&self, from: NodeId, to: NodeId) -> bool {
+        self.report(from).is_some_and(|report| report.undialable.contains(&to))
     }
 
     /// Reports whether two members are online, and reach each other as far as is known.
@@ -291,7 +310,11 @@ impl ClusterView {
     pub(super) fn failures_tolerated(&self) -> usize {
         let mut connected: BTreeSet<NodeId> = BTreeSet::new();
         for MemberView { id, .. } in self.voters() {
-            let reaches_all = connected.iter().all(|other| self.are_connected(*id, *other));
+            // A new leader opens new connections to its followers.
+            let reaches_all = connected.iter().all(|other| {
+                let can_dial = !self.cannot_dial(*id, *other) && !self.cannot_dial(*other, *id);
+                can_dial && self.are_connected(*id, *other)
+            });
             if self.is_working(*id) && reaches_all {
                 connected.insert(*id);
             }

@@ -59,8 +59,8 @@ pub(crate) async fn status(call: Arc<Call>, _: Empty) -> Result<StatusResponse, 
     })
 }
 
-/// Lists the alarms of this server. There is one while its disk is low on space. That alarm ends by
-/// itself, so deactivating it does nothing.
+/// Lists the alarms of this server. There is one while its disk is low on space, or the quota of the
+/// store is full. That alarm ends by itself, so deactivating it does nothing.
 pub(crate) async fn alarm(call: Arc<Call>, request: AlarmRequest) -> Result<AlarmResponse, Status> {
     if request.action == AlarmAction::ACTIVATE {
         return Err(Status::new(Code::Unimplemented, "etcdserver: alarms cannot be activated"));
@@ -68,9 +68,10 @@ pub(crate) async fn alarm(call: Arc<Call>, request: AlarmRequest) -> Result<Alar
 
     let status = call.cluster.status()?;
     let is_low = status.disk.is_some_and(|disk| disk.low);
+    let is_full = is_low || call.cluster.view()?.is_store_full();
 
     let mut alarms = Vec::new();
-    if request.action == AlarmAction::GET && is_low {
+    if request.action == AlarmAction::GET && is_full {
         alarms.push(AlarmMember { member_id: status.node_id.0, alarm: AlarmType::NOSPACE });
     }
     Ok(AlarmResponse { header: header(&call, status.revision), alarms })
