@@ -65,7 +65,7 @@ const CACHE_BYTES: usize = 16 << 20;
 /// A backup in progress. Created by [`Cluster::backup`](crate::Cluster::backup).
 ///
 /// It holds a view of a checkpoint: until it is dropped, disk space freed by later changes is not
-/// reused.
+/// reused. If the disk runs short because of that, the backup fails.
 pub struct Backup {
     cluster_id: ClusterId,
     /// What precedes the next chunk: the head of the file, until the first part.

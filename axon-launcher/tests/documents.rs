@@ -6,7 +6,7 @@
 //! - The `# ` lines below a command are lines of its output, in order; `...` stands for any text.
 //! - A command must succeed, and `curl` must get no HTTP error unless the output shown begins with it.
 //! - If the last line shown is `# ...`, the command is a stream. It is stopped once it has printed the other lines.
-//! - A command that ends with `&` is a server. It must become ready, and runs until the next heading.
+//! - A command that ends with `&` is a server, and runs until the next heading. With `--listen`, it must become ready.
 //! - `kill -9 %N` kills the Nth server since the last heading, and `kill -9 $!` the last one, as in an
 //!   interactive shell.
 //! - A `js` block that begins with `// NAME.mjs` is saved under that name.
@@ -129,9 +129,11 @@ async fn follow(directory: &Path, command: &str, shown: &[String]) {
 }
 
 async fn serve(directory: &Path, command: &str) -> Child {
-    let address = command.split(' ').skip_while(|word| *word != "--listen").nth(1).unwrap();
     let mut server = bash(directory, &format!("exec {command}"));
     let mut server = server.env("AXON_LOG", "error").spawn().unwrap();
+    let Some(address) = command.split(' ').skip_while(|word| *word != "--listen").nth(1) else {
+        return server;
+    };
     until("the server is ready", async || {
         assert_eq!(server.try_wait().unwrap(), None, "the server exited");
         let probe = bash(directory, &format!("curl --fail http://{address}/readyz")).output().await;

@@ -72,11 +72,6 @@ async fn a_node_whose_state_differs_halts_and_joins_again_as_a_new_one() {
     let differs = events(&launcher, "state_differs").await;
     assert_eq!(differs.len(), 1, "recorded once: {differs:#?}");
     assert_eq!(differs[0]["severity"], "error");
-    let crashed = events(&launcher, "crashed").await;
-    assert_eq!(crashed[0]["exit"]["code"], 3, "{crashed:#?}");
-    assert!(
-        crashed[0]["text"].as_str().unwrap().contains("quarantined: the state hash"),
-        "{crashed:#?}"
-    );
+    assert_eq!(launcher.nodes().await["node3"]["pid"], node["pid"], "a repair needs no restart");
     assert_eq!(launcher.stop().await.code(), Some(0));
 }

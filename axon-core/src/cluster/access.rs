@@ -3,7 +3,7 @@
 use super::Cluster;
 use crate::access::{Access, Amendment, Author, Authorization, Edit};
 use crate::error::Error;
-use crate::lifecycle::life::WITHOUT_SECRET;
+use crate::lifecycle::end::WITHOUT_SECRET;
 use crate::limiter::Tenant;
 use crate::machine::commands::{EditAccess, Outcome};
 use crate::store::Store;

@@ -112,13 +112,14 @@ impl Cluster {
     async fn poll_readiness(&self, timeout: Duration) -> Result<(), Error> {
         let deadline = runtime::now() + timeout.min(runtime::TIMEOUT_MAX);
         loop {
-            let reason = match self.readiness() {
+            let left = deadline.saturating_duration_since(runtime::now());
+            let catching_up = async {
                 // Readiness tolerates some lag, so also catch up as a linearizable read does.
-                Ok(()) => {
-                    let replica = self.inner.replica()?;
-                    let left = deadline.saturating_duration_since(runtime::now());
-                    return replica.linearize(left).await.map(drop);
-                }
+                self.readiness()?;
+                self.inner.replica()?.linearize(left).await
+            };
+            let reason = match catching_up.await {
+                Ok(_) => return Ok(()),
                 Err(error) if !error.is_retryable() => return Err(error),
                 Err(error) => error,
             };

@@ -291,7 +291,7 @@ fn all_requests(id: NodeId, replica: &Replica) -> Vec<Request> {
     let member = replica.member(id).map(|entry| entry.member).unwrap_or_default();
     let vote = Vote::new(0, id.0);
     let nobody = NodeId(99);
-    let join = JoinRequest { nonce: 7, member: Member::default() };
+    let join = JoinRequest { nonce: 7, member: Member::default(), former_id: None };
     let cluster_id = replica.peers().myself().cluster_id;
     vec![
         Request::Vote(VoteRequest::new(vote, None).into()),

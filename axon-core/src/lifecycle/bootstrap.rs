@@ -134,7 +134,11 @@ pub(crate) async fn serve(
         unauthenticated.admit((), async move {
             let handshake = rpc::accept(channel, HELLO_DEADLINE, |hello| {
                 if hello.cluster_id.is_some() || hello.lane != Lane::Control {
-                    let reason = "this replica is joining a cluster itself";
+                    let reason = if joining_node.rejoins {
+                        "its files are quarantined, and it waits to rejoin; its log says why"
+                    } else {
+                        "this replica is joining a cluster itself"
+                    };
                     return Err(Refusal::new(RefusalCode::NotMember, reason));
                 }
                 Ok(joining_node.hello())

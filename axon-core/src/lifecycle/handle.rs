@@ -5,7 +5,7 @@ use super::life::{Lifecycle, Phase, RunningReplica};
 use super::plugins::Plugins;
 use super::resources::{self, Resources};
 use crate::config::{Config, Origin, RuntimeChoice};
-use crate::error::{ConfigError, Error};
+use crate::error::{ConfigError, Error, StorageError};
 use crate::limiter::Limiter;
 use crate::mvcc::watch::Hub;
 use crate::raft::peers::host::Host;
@@ -76,6 +76,12 @@ impl Handle {
         Box::pin(async move {
             config.validate()?;
             config.validate_start()?;
+
+            // The process may change its working directory later.
+            if let Some(path) = &mut config.data_dir {
+                *path =
+                    std::path::absolute(&path).map_err(StorageError::wrap("cannot open", path))?;
+            }
             if matches!(config.origin, Origin::Members(_)) {
                 // Peers know the replica by its listed address, not by what that resolves to.
                 config.advertise = config.advertise.or_else(|| config.listen.clone());

@@ -1,4 +1,4 @@
-//! Joins a cluster with an empty data directory.
+//! Joins a cluster with an empty data directory, or in place of a quarantined replica.
 //!
 //! The node sends rounds of join requests until a leader assigns it an id, or until `bootstrap.rs`
 //! chooses it to create the cluster. Meanwhile it answers other empty nodes with a *denial*: that
@@ -6,21 +6,19 @@
 //!
 //! * The node stores a nonce before its first request. The same nonce gets the same id, so a
 //!   request can be repeated, even after a crash.
+//! * It gives up quarantined files only after a leader of their cluster has accepted it.
 //! * It stores its identity before it takes part in the cluster. Then it announces itself and
 //!   becomes a learner (`tasks/announce.rs`).
 
 use super::bootstrap::{self, BootstrapPoll, JoiningNode, RoundResult};
-use super::plugins::Plugins;
-use super::startup::{self, OpenedReplica};
+use super::startup::{self, Environment, OpenedReplica};
 use crate::config::Config;
 use crate::error::{Error, StorageError};
 use crate::raft::peers;
 use crate::raft::peers::message::{JoinRequest, Reply, Request};
 use crate::runtime;
-use crate::storage::StorageEngine;
 use crate::storage::identity::quarantine::Quarantine;
-use crate::storage::identity::{DataDir, Identity, IdentityOrigin};
-use crate::transport::Transport;
+use crate::storage::identity::{Identity, IdentityOrigin};
 use crate::types::{ClusterId, Member, NodeId};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -36,13 +34,11 @@ const REQUESTS_PER_ROUND_MAX: usize = 64;
 /// The timeout of one join request.
 const JOIN_REQUEST_DEADLINE: Duration = Duration::from_secs(10);
 
-/// What a replica with an empty directory needs to join a cluster.
+/// What a replica needs to join a cluster.
 pub(super) struct Joiner<'a> {
     pub(super) config: &'a Config,
-    pub(super) plugins: &'a Plugins,
-    pub(super) engine: &'a Arc<dyn StorageEngine>,
-    pub(super) transport: &'a Arc<dyn Transport>,
-    pub(super) member: &'a Member,
+    pub(super) environment: &'a Environment,
+    pub(super) quarantine: Option<&'a Quarantine>,
 }
 
 /// A leader's acceptance of a join request.
@@ -59,10 +55,10 @@ impl Joiner<'_> {
         on_wait: impl FnMut(String),
         stopped: impl Future<Output = ()>,
     ) -> Result<OpenedReplica, Error> {
-        let (directory, nonce) = self.lock_directory().await?;
+        let nonce = self.nonce().await?;
 
         // A quarantined replica has recorded the addresses of its cluster.
-        let quarantine = directory.as_ref().map(DataDir::quarantine).transpose()?.flatten();
+        let quarantine = self.quarantine.cloned();
         let recorded = quarantine.as_ref().map_or(&[][..], Quarantine::addresses);
         let configured = self.config.origin.addresses();
         if configured.is_empty() && recorded.is_empty() {
@@ -70,7 +66,8 @@ impl Joiner<'_> {
                 reason: "no member address to join: set `join` or `members`".into(),
             });
         }
-        let mut targets = JoinTargets::new(configured.iter().chain(recorded), self.member);
+        let mut targets =
+            JoinTargets::new(configured.iter().chain(recorded), &self.environment.member);
 
         // Other empty replicas ask this one meanwhile, and need its answer to create a cluster.
         let rejoins = quarantine.is_some();
@@ -79,7 +76,7 @@ impl Joiner<'_> {
         let identity = tokio::select! {
             identity = joining => identity,
             () = stopped => return Err(Error::ShutDown),
-            never = bootstrap::serve(&joining_node, self.transport) => match never {},
+            never = bootstrap::serve(&joining_node, &self.environment.transport) => match never {},
         };
 
         if let Some(former) = &quarantine
@@ -92,31 +89,27 @@ impl Joiner<'_> {
             return Err(Error::mismatch(self.config.data_dir.clone().unwrap_or_default(), reason));
         }
 
-        let engine = self.engine.clone();
-        let creating = runtime::blocking(move || {
-            startup::create_replica(directory.as_ref(), &identity, &*engine)?;
-            startup::open(directory, identity, &*engine)
+        let creating = self.environment.on_disk(move |directory, engine| {
+            if let (Some(directory), Some(quarantine)) = (directory, &quarantine) {
+                directory.clear_for_rejoin(quarantine, engine)?;
+            }
+            startup::create_replica(directory, &identity, engine)?;
+            startup::open(directory, identity, engine)
         });
-        let opened = creating.await?;
-        let addresses = targets.learned.into_iter().chain(opened.addresses).collect();
-        Ok(OpenedReplica { addresses, ..opened })
+        Ok(OpenedReplica { addresses: targets.learned.into(), ..creating.await? })
     }
 
-    /// Locks the data directory, if there is one, and returns it with the nonce to join with.
-    async fn lock_directory(&self) -> Result<(Option<DataDir>, u128), StorageError> {
-        let data_dir = self.config.data_dir.clone();
+    /// Returns the nonce to join with.
+    async fn nonce(&self) -> Result<u128, StorageError> {
         let fresh = runtime::random_u128();
-        let locking = runtime::blocking(move || -> Result<_, StorageError> {
-            let Some(path) = data_dir else { return Ok((None, fresh)) };
-            let directory = DataDir::lock(&path)?;
-            let nonce = directory.nonce_or_store(fresh)?;
-            Ok((Some(directory), nonce))
+        let storing = self.environment.on_disk(move |directory, _| {
+            directory.map_or(Ok(fresh), |directory| directory.nonce_or_store(fresh))
         });
-        let (directory, stored) = locking.await?;
+        let stored = storing.await?;
 
         // The id of an invited node was allocated for the nonce in its certificate.
         let certified = self.config.certificate().map(|certificate| certificate.subject.nonce);
-        Ok((directory, certified.unwrap_or(stored)))
+        Ok(certified.unwrap_or(stored))
     }
 
     /// Sends rounds of join requests until this replica has an identity: in an existing cluster, or
@@ -130,10 +123,11 @@ impl Joiner<'_> {
     ) -> Identity {
         // A replica that rejoins after a quarantine replaces its own old member.
         let replaces = self.config.replace || joining_node.rejoins;
-        let join = JoinRequest { nonce, member: self.member.clone() };
+        let former_id = self.quarantine.map(|quarantine| quarantine.node_id);
+        let join = JoinRequest { nonce, member: self.environment.member.clone(), former_id };
         let request = if replaces { Request::Replace(join) } else { Request::Join(join) };
 
-        let mut poll = BootstrapPoll::new(self.config, &self.member.peer_address);
+        let mut poll = BootstrapPoll::new(self.config, &self.environment.member.peer_address);
         let mut pause = JOIN_PAUSE_MIN;
         loop {
             let round = match self.ask_each(targets, &request, joining_node, &mut poll).await {
@@ -156,7 +150,10 @@ impl Joiner<'_> {
                 RoundResult::Wait(reason) => reason,
             };
             tracing::info!("not a member yet: {reason}");
-            on_wait(format!("joining: {reason}"));
+            on_wait(match self.quarantine {
+                Some(quarantine) => format!("{}; rejoining: {reason}", quarantine.reason),
+                None => format!("joining: {reason}"),
+            });
 
             tokio::time::sleep(pause + runtime::jitter(pause)).await;
             pause = (pause * 2).min(JOIN_PAUSE_MAX);
@@ -174,7 +171,7 @@ impl Joiner<'_> {
         Ok(Identity {
             cluster_id,
             node_id,
-            name: self.member.name.clone(),
+            name: self.environment.member.name.clone(),
             log_id: runtime::random_u128(),
             origin: IdentityOrigin::Join(nonce),
         })
@@ -189,7 +186,7 @@ impl Joiner<'_> {
 
         // The archive is asked first, because the decision cannot be taken back. If the archive
         // allows no cluster yet, this node must go on answering that it has none.
-        let allowed = self.plugins.check_creation(self.config).await;
+        let allowed = self.environment.plugins.check_creation(self.config).await;
         allowed.inspect_err(|reason| tracing::error!("{reason}"))?;
         if !joining_node.try_decide_to_create() {
             return Err(NOT_FOUND.into());
@@ -223,8 +220,13 @@ impl Joiner<'_> {
             // cluster: the creator may be making a new one. So the count is read before asking.
             let denials = joining_node.denials();
             let hello = joining_node.hello();
-            let asking =
-                peers::ask_address(self.transport, &address, hello, request, JOIN_REQUEST_DEADLINE);
+            let asking = peers::ask_address(
+                &self.environment.transport,
+                &address,
+                hello,
+                request,
+                JOIN_REQUEST_DEADLINE,
+            );
             let reply = asking.await;
             if let Ok(reply) = &reply {
                 poll.record(&address, reply);
@@ -256,8 +258,8 @@ impl Joiner<'_> {
                 }
                 Ok(Reply::Removed) => {
                     rejection = Some(format!(
-                        "{address}: this node's certificate was used or revoked: delete the file \
-                         `credentials`, if there is one, and invite the node again"
+                        "{address}: this node's certificate was used or revoked: move its \
+                         directory aside, remove its old member, and invite the node again"
                     ));
                 }
                 Ok(Reply::Unavailable(text)) => reason = format!("{address}: {text}"),

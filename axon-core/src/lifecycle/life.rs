@@ -2,14 +2,18 @@
 //!
 //! * Callers of `start` and `shutdown` only wait for the task. If they are dropped, it continues.
 //! * It records the first reason why the replica ended: a fault, its removal, or a stop.
+//! * A replica that needs a repair (`repair.rs`) is stopped, repaired and started again. Its handles
+//!   stay valid, and see it join.
 //! * A replica that has halted keeps its directory locked until it is stopped.
 //! * When it reports [`Phase::Stopped`], the data directory and the address are free.
 
+use super::end::{self, End};
 use super::gossip::{self, GossipHandle};
 use super::join::Joiner;
 use super::plugins::Plugins;
+use super::repair;
 use super::resources::Resources;
-use super::startup::{self, OpenedReplica};
+use super::startup::{self, Environment, OpenedReplica};
 use crate::config::{Config, Origin};
 use crate::error::{ConfigError, Error};
 use crate::machine::commands::CLUSTER_VERSION;
@@ -21,15 +25,16 @@ use crate::raft::replica::{Replica, StopMode};
 use crate::raft::{self, Parts};
 use crate::runtime;
 use crate::settings::Settings;
-use crate::storage::StorageEngine;
+use crate::status::events::EventKind;
+use crate::storage::identity::quarantine::Quarantine;
 use crate::storage::identity::{DataDir, Identity};
-use crate::tasks::announce::{self, Departure};
 use crate::tasks::{
-    compaction, dead_members, disk_space, findings, integrity, leadership, membership,
-    other_clusters, settings, stale_watches,
+    self, announce, compaction, dead_members, disk_space, findings, integrity, leadership,
+    membership, other_clusters, scrub, settings, stale_watches,
 };
 use crate::transport::Transport;
 use crate::types::Member;
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,10 +43,8 @@ use tokio::sync::{oneshot, watch};
 /// How long a start waits for another replica of this process to release its directory or address.
 /// After that, it fails because they are in use.
 const RELEASE_DEADLINE: Duration = Duration::from_secs(30);
-
-/// Why users need a secret.
-pub(crate) const WITHOUT_SECRET: &str = "without one, any program on this machine can join the cluster and read all data; \
-     restart every member with the same secret (--secret-file)";
+/// How long the transport may take to close.
+const CLOSE_DEADLINE: Duration = Duration::from_secs(1);
 
 /// The phase of a replica's lifecycle.
 #[derive(Clone)]
@@ -65,6 +68,14 @@ pub(crate) struct RunningReplica {
     pub(crate) gossip: GossipHandle,
 }
 
+impl RunningReplica {
+    /// Ends its watches with `cause`, and its gossip.
+    fn retire(&self, cause: &Error) {
+        self.hub.close(cause);
+        self.gossip.retire();
+    }
+}
+
 /// The state of the task that runs a replica.
 pub(crate) struct Lifecycle {
     pub(crate) config: Arc<Config>,
@@ -74,20 +85,10 @@ pub(crate) struct Lifecycle {
     pub(crate) host: Host,
 }
 
-/// A replica whose storage is open, unless it has to join first.
-struct Opening {
-    storage: Arc<dyn StorageEngine>,
-    transport: Arc<dyn Transport>,
-    member: Member,
-    replica: Option<OpenedReplica>,
-}
-
 /// A started replica, and the event that ends it.
 struct StartedReplica {
     running: Arc<RunningReplica>,
-    directory: Option<Arc<DataDir>>,
-    /// Returns the cause once the replica has halted or was removed.
-    ended: BoxFuture<'static, Error>,
+    ended: BoxFuture<'static, End>,
 }
 
 /// The caller of `start`, which waits until the replica runs, asks to join, or has failed.
@@ -135,45 +136,25 @@ impl Lifecycle {
             _ = stop_requested(&mut self.stop) => return,
         }
 
-        let Opening { storage, transport, member, replica } = match self.open(plugins.clone()).await
-        {
-            Ok(opening) => opening,
+        let environment = match self.prepare(plugins).await {
+            Ok(environment) => environment,
             Err(error) => {
                 let _ = started.send(Err(error));
                 return;
             }
         };
 
-        // A join has no time limit, so `start` returns before it.
         let mut caller = Starter(Some(started));
-        let opened = if let Some(opened) = replica {
-            Ok(opened)
-        } else {
-            caller.notify(Ok(transport.clone()));
-            self.join(&plugins, &storage, &transport, &member).await
-        };
-        let replica = match opened {
-            Ok(opened) => self.start_replica(opened, transport.clone(), member, plugins).await,
-            Err(error) => Err(error),
-        };
+        let result = self.serve(&environment, &mut caller).await;
+        let _ = tokio::time::timeout(CLOSE_DEADLINE, environment.transport.close()).await;
 
-        let stopped = match replica {
-            Ok(StartedReplica { running, directory, ended }) => {
-                let _ = self.phase.send_replace(Phase::Running(running.clone()));
-                caller.notify(Ok(transport.clone()));
-                let stopped = self.serve(&running, ended).await;
+        // Nothing writes to the directory any more, so its lock can go.
+        drop(environment);
 
-                // Nothing writes to the directory any more, so its lock can go.
-                drop(directory);
-                stopped
-            }
+        let stopped = match result {
+            Ok(stopped) => stopped,
+            Err(error) if caller.is_waiting() => return caller.notify(Err(error)),
             Err(error) => {
-                transport.close().await;
-                if caller.is_waiting() {
-                    caller.notify(Err(error));
-                    return;
-                }
-
                 // `start` has already returned a handle, which learns of the error from the phase.
                 let _ = self.phase.send_replace(Phase::Halted(error.clone()));
                 stop_requested(&mut self.stop).await;
@@ -183,36 +164,69 @@ impl Lifecycle {
         let _ = self.phase.send_replace(stopped);
     }
 
-    /// Waits until the replica is asked to stop, and stops it. If it ends by itself before that, it
-    /// is reported as halted meanwhile. Returns its [`Phase::Stopped`].
-    async fn serve(&mut self, running: &RunningReplica, ended: BoxFuture<'static, Error>) -> Phase {
-        let halted = tokio::select! {
-            _ = stop_requested(&mut self.stop) => None,
-            cause = ended => Some(cause),
+    /// Starts the replica, and starts it again after each repair. Returns its [`Phase::Stopped`],
+    /// or why it cannot start.
+    async fn serve(
+        &mut self,
+        environment: &Environment,
+        caller: &mut Starter,
+    ) -> Result<Phase, Error> {
+        let stored =
+            environment.on_disk(|directory, _| directory.map_or(Ok(None), DataDir::quarantine));
+        let mut started = match self.start(environment, stored.await?, caller).await {
+            Err(Error::Storage(damage)) if damage.is_corrupt() => {
+                let quarantine = repair::plan_offline(environment, &self.config, damage).await?;
+                self.start(environment, Some(quarantine), caller).await?
+            }
+            started => started?,
         };
-        if let Some(cause) = &halted {
-            running.hub.close(cause);
-            running.gossip.retire();
-            let _ = self.phase.send_replace(Phase::Halted(cause.clone()));
-        }
 
-        // This returns at once unless the replica has halted: a request to stop stays in effect.
-        let mode = stop_requested(&mut self.stop).await;
-        if mode == StopMode::Orderly {
-            running.replica.step_down("shutting down").await;
-            running.replica.finish_commands().await;
-            running.replica.archiving().finish().await;
-        }
+        loop {
+            let StartedReplica { running, ended } = started;
+            let _ = self.phase.send_replace(Phase::Running(running.clone()));
+            caller.notify(Ok(environment.transport.clone()));
 
-        let result = running.replica.stop(mode).await;
-        Phase::Stopped { cause: halted.unwrap_or(Error::ShutDown), result }
+            let end = tokio::select! {
+                _ = stop_requested(&mut self.stop) => None,
+                end = ended => Some(end),
+            };
+            let quarantine = match end {
+                Some(End::Repair(quarantine)) => quarantine,
+                Some(End::Halt(cause)) => {
+                    running.retire(&cause);
+                    let _ = self.phase.send_replace(Phase::Halted(cause.clone()));
+                    return Ok(self.stop_on_request(&running.replica, cause).await);
+                }
+                None => return Ok(self.stop_on_request(&running.replica, Error::ShutDown).await),
+            };
+
+            let reason = format!("repairing: {}", quarantine.reason);
+            running.replica.state_health().mark_corrupt(&reason);
+            running.retire(&Error::NotReady { reason: reason.clone() });
+            let _ = self.phase.send_replace(Phase::Joining(reason));
+            running.replica.stop(StopMode::Immediate).await?;
+            drop(running);
+
+            started = self.start(environment, Some(quarantine), caller).await?;
+        }
     }
 
-    /// Opens the storage and the transport. Changes nothing if it fails.
-    async fn open(&self, plugins: Plugins) -> Result<Opening, Error> {
+    /// Waits until `replica` is asked to stop, and stops it. Returns its [`Phase::Stopped`].
+    async fn stop_on_request(&mut self, replica: &Replica, cause: Error) -> Phase {
+        let mode = stop_requested(&mut self.stop).await;
+        if mode == StopMode::Orderly {
+            replica.step_down("shutting down").await;
+            replica.finish_commands().await;
+            replica.archiving().finish().await;
+        }
+        Phase::Stopped { cause, result: replica.stop(mode).await }
+    }
+
+    /// Opens the transport and locks the directory. Changes nothing if it fails.
+    async fn prepare(&self, plugins: Plugins) -> Result<Environment, Error> {
         let config = self.config.clone();
-        let storage = startup::storage_engine(&config, plugins.storage.clone());
-        startup::check_before_changes(&config, &*storage)?;
+        let engine = startup::storage_engine(&config, plugins.storage.clone());
+        startup::check_before_changes(&config, &*engine)?;
 
         // The archive may have a cluster whose disks were lost. A quarantined replica may have no
         // identity either, but its cluster still runs.
@@ -224,7 +238,7 @@ impl Lifecycle {
         }
 
         let has_network = plugins.transport.is_some() || config.listen.is_some();
-        let transport = startup::transport(&config, plugins.transport).await?;
+        let transport = startup::transport(&config, plugins.transport.clone()).await?;
         let peer_address = match &config.advertise {
             Some(address) => address.clone(),
             None if has_network => transport.local_address(),
@@ -237,45 +251,70 @@ impl Lifecycle {
             cluster_version: CLUSTER_VERSION,
         };
 
-        let engine = storage.clone();
-        let opened = runtime::blocking(move || startup::open_or_create(&config, &*engine)).await;
-        match opened {
-            Ok(replica) => Ok(Opening { storage, transport, member, replica }),
+        let lock = move || config.data_dir.as_deref().map(DataDir::lock).transpose();
+        match runtime::blocking(lock).await {
+            Ok(locked) => Ok(Environment {
+                plugins,
+                engine,
+                transport,
+                member,
+                directory: locked.map(Arc::new),
+            }),
             Err(error) => {
                 transport.close().await;
-                Err(error)
+                Err(error.into())
             }
         }
     }
 
-    /// Asks to join until a cluster accepts this replica, or until it is asked to stop.
-    async fn join(
+    /// Resumes or creates the replica, or lets it join. Resolves its `quarantine` first, if any.
+    async fn start(
         &mut self,
-        plugins: &Plugins,
-        engine: &Arc<dyn StorageEngine>,
-        transport: &Arc<dyn Transport>,
-        member: &Member,
-    ) -> Result<OpenedReplica, Error> {
+        environment: &Environment,
+        quarantine: Option<Quarantine>,
+        caller: &mut Starter,
+    ) -> Result<StartedReplica, Error> {
         let config = self.config.clone();
-        let joiner = Joiner { config: &config, plugins, engine, transport, member };
+        let existing = repair::open(environment, &config, quarantine.as_ref()).await?;
+        let mut opened = if let Some(opened) = existing {
+            opened
+        } else {
+            // A join has no time limit, so `start` returns before it.
+            caller.notify(Ok(environment.transport.clone()));
 
-        let on_wait = |reason| drop(self.phase.send_replace(Phase::Joining(reason)));
-        let stopped = async {
-            stop_requested(&mut self.stop).await;
+            let joiner = Joiner { config: &config, environment, quarantine: quarantine.as_ref() };
+            let on_wait = |reason| drop(self.phase.send_replace(Phase::Joining(reason)));
+            let stopped = stop_requested(&mut self.stop).map(drop);
+            joiner.join(on_wait, stopped).await?
         };
-        joiner.join(on_wait, stopped).await
+        opened.addresses.extend(quarantine.iter().flat_map(Quarantine::addresses).cloned());
+
+        let storage = opened.storage.clone();
+        let started = match Box::pin(self.start_replica(environment, opened)).await {
+            Ok(started) => started,
+            Err(error) => {
+                storage.close().await;
+                return Err(error);
+            }
+        };
+
+        if let Some(former) = quarantine {
+            let replica = &started.running.replica;
+            let text = former.repaired_text(&config.name, replica.id());
+            replica.events().record(EventKind::Quarantined, text);
+        }
+        Ok(started)
     }
 
     /// Starts a replica that has an identity, with all its tasks.
     async fn start_replica(
         &self,
+        environment: &Environment,
         opened: OpenedReplica,
-        transport: Arc<dyn Transport>,
-        member: Member,
-        plugins: Plugins,
     ) -> Result<StartedReplica, Error> {
         let config = self.config.clone();
-        let OpenedReplica { identity, storage, directory, reserve, addresses, quarantine } = opened;
+        let Environment { plugins, transport, member, directory, .. } = environment;
+        let OpenedReplica { identity, storage, reserve, addresses } = opened;
         let myself = Myself {
             cluster_id: identity.cluster_id,
             id: identity.node_id,
@@ -287,7 +326,7 @@ impl Lifecycle {
             myself,
             own_entry: member.clone(),
             storage,
-            transport,
+            transport: transport.clone(),
             config: config.clone(),
             initial_settings: Settings {
                 archive_expected: plugins.has_archive(),
@@ -298,40 +337,45 @@ impl Lifecycle {
         let (replica, changes) = raft::start(parts).await?;
 
         #[cfg(feature = "archive")]
-        if let Some(archive) = plugins.archive {
-            let engine = |config: &Config| startup::storage_engine(config, plugins.storage);
+        if let Some(archive) = plugins.archive.clone() {
+            let engine = |config: &Config| startup::storage_engine(config, plugins.storage.clone());
             crate::archive::archiver::start(&replica, archive, config.clone(), engine);
         }
 
-        let directory = directory.map(Arc::new);
-        self.enter_cluster(&replica, &identity, &member, directory.as_ref()).await?;
+        self.enter_cluster(&replica, &identity, member, directory.as_ref()).await?;
 
         replica.spawn(membership::serve(replica.clone(), changes, member.clone()));
         replica.spawn(compaction::run(replica.clone()));
         replica.spawn(settings::run(replica.clone()));
-        integrity::start(&replica, &config, quarantine, directory.as_ref());
+        replica.spawn(integrity::compare(replica.clone(), config.compare_revisions));
+        replica.spawn(scrub::run(replica.clone(), config.clone()));
+        replica.spawn(tasks::repair::check_current_data(replica.clone(), config.clone()));
         replica.spawn(disk_space::watch(replica.clone(), reserve, config.clone()));
         replica.spawn(leadership::run(replica.clone(), config.clone()));
         replica.spawn(dead_members::run(replica.clone(), config.clone()));
         replica.spawn(findings::run(replica.clone(), config.clone()));
+        if let Some(directory) = directory {
+            replica.spawn(repair::maintain(replica.clone(), directory.clone(), identity.clone()));
+        }
 
         let configured = config.origin.addresses().iter();
         let others = configured.filter(|address| **address != member.peer_address);
         let addresses: Vec<String> = others.cloned().chain(addresses).collect();
-        let gossip = gossip::start(&replica, &config, &member, addresses.clone());
+        let gossip = gossip::start(&replica, &config, member, addresses.clone());
 
         let hub = Hub::new(replica.reader().clone());
         replica.spawn(hub.clone().run());
         replica.spawn(stale_watches::run(replica.clone(), hub.clone()));
 
         // These run while `serve` waits for the end of the replica.
+        let member = member.clone();
         let departure =
             announce::run(replica.clone(), identity.nonce(), member, config.promotion, addresses);
         let ended =
-            Box::pin(ended(replica.clone(), config, directory.clone(), identity, departure));
+            Box::pin(end::wait(replica.clone(), config, directory.clone(), identity, departure));
 
         let running = Arc::new(RunningReplica { replica, hub, gossip });
-        Ok(StartedReplica { running, directory, ended })
+        Ok(StartedReplica { running, ended })
     }
 
     /// Looks out for other clusters that this replica should belong to. Then, if the replica has
@@ -365,35 +409,6 @@ impl Lifecycle {
     }
 }
 
-/// Waits until the replica has halted or was removed, and returns the cause.
-async fn ended(
-    replica: Arc<Replica>,
-    config: Arc<Config>,
-    directory: Option<Arc<DataDir>>,
-    identity: Identity,
-    departure: impl Future<Output = Departure>,
-) -> Error {
-    tokio::select! {
-        fault = replica.faulted() => fault,
-        departure = departure => match departure {
-            Departure::Removed => Error::Removed { id: replica.id() },
-            Departure::Duplicate(other) => replica.halt_as_duplicate(&other).await,
-        },
-        halt_order = integrity::must_halt(&replica) => {
-            integrity::quarantine(&replica, directory, halt_order).await
-        }
-        cause = users_without_secret(&replica), if config.admits_any_peer() => {
-            replica.stop_core().await;
-            cause
-        }
-        cause = replica.claimed_elsewhere(), if identity.created_cluster() => {
-            // No other node may join this cluster any more.
-            replica.stop_core().await;
-            cause
-        }
-    }
-}
-
 /// Gives the members of another cluster the time to claim `replica`, and stops it if they do.
 async fn wait_for_claims(replica: &Arc<Replica>) -> Result<(), Error> {
     let claimed = tokio::time::timeout(claims::CLAIMED_WITHIN, replica.claimed_elsewhere());
@@ -410,13 +425,4 @@ async fn stop_requested(stop: &mut watch::Receiver<Option<StopMode>>) -> StopMod
         // The last handle is gone.
         _ => StopMode::Immediate,
     }
-}
-
-/// Waits until a replica without a secret learns of users, and returns why it must not run.
-async fn users_without_secret(replica: &Replica) -> Error {
-    let mut updates = replica.reader().access_updates();
-    // This cannot fail: the replica owns the sender.
-    let _ = updates.wait_for(|access| !access.users.is_empty()).await;
-    let reason = format!("is required, because the cluster has users: {WITHOUT_SECRET}");
-    ConfigError { setting: "secret", reason }.into()
 }

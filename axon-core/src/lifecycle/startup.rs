@@ -8,11 +8,11 @@
 //!   listed replica that `bootstrap.rs` chooses. Any other empty replica joins (`join.rs`).
 //! * Everything that can be rejected is rejected before anything is changed.
 
+use super::plugins::Plugins;
 use crate::config::{Config, Origin};
 use crate::error::{Error, StorageError};
 use crate::runtime;
 use crate::storage::builtin::{DiskEngine, MemoryEngine};
-use crate::storage::identity::quarantine::Quarantine;
 use crate::storage::identity::{self, DataDir, Identity};
 use crate::storage::space::Reserve;
 use crate::storage::{Storage, StorageEngine};
@@ -20,25 +20,55 @@ use crate::transport::Transport;
 use crate::transport::memory::MemNetwork;
 #[cfg(feature = "tcp")]
 use crate::transport::tcp::TcpTransport;
-use crate::types::{ClusterId, NodeId};
+use crate::types::{ClusterId, Member, NodeId};
 use std::path::Path;
 use std::sync::Arc;
 
 /// The id of the replica that creates a cluster.
 const FIRST_NODE_ID: NodeId = NodeId(1);
 
+/// What outlasts the repairs of a replica.
+pub(super) struct Environment {
+    pub(super) plugins: Plugins,
+    pub(super) engine: Arc<dyn StorageEngine>,
+    pub(super) transport: Arc<dyn Transport>,
+    /// The entry that the replica should have in the membership.
+    pub(super) member: Member,
+    /// The lock on the data directory; `None` in memory.
+    pub(super) directory: Option<Arc<DataDir>>,
+}
+
+impl Environment {
+    /// Opens the replica in the data directory, or creates the one that `config` asks for. Returns
+    /// `None` if the replica has to join first.
+    pub(super) async fn open(&self, config: &Arc<Config>) -> Result<Option<OpenedReplica>, Error> {
+        let config = config.clone();
+        let opening = self.on_disk(move |directory, engine| {
+            let identity = find_or_create(&config, directory, engine)?;
+            identity.map(|identity| open(directory, identity, engine)).transpose()
+        });
+        opening.await
+    }
+
+    /// Runs `work` with the directory and the engine, on a thread that may block.
+    pub(super) async fn on_disk<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(Option<&DataDir>, &dyn StorageEngine) -> T + Send + 'static,
+    ) -> T {
+        let directory = self.directory.clone();
+        let engine = self.engine.clone();
+        runtime::blocking(move || work(directory.as_deref(), &*engine)).await
+    }
+}
+
 /// A replica with an identity, its storage open.
 pub(crate) struct OpenedReplica {
     pub(crate) identity: Identity,
     pub(crate) storage: Storage,
-    /// The lock on the data directory; `None` in memory.
-    pub(crate) directory: Option<DataDir>,
     /// The disk reserve; `None` if the disk is not monitored.
     pub(crate) reserve: Option<Reserve>,
     /// Addresses of members, learned while joining.
     pub(crate) addresses: Vec<String>,
-    /// The quarantine that the replica has just left.
-    pub(crate) quarantine: Option<Quarantine>,
 }
 
 impl Identity {
@@ -183,43 +213,33 @@ pub(crate) async fn transport(
     }
 }
 
-/// Opens the replica in the data directory, or creates the one that `config` asks for. Returns
-/// `None` if the replica has to join first.
-pub(crate) fn open_or_create(
+/// Returns the identity in the data directory, or creates the replica that `config` asks for.
+/// Returns `None` if the replica has to join first.
+fn find_or_create(
     config: &Config,
+    directory: Option<&DataDir>,
     engine: &dyn StorageEngine,
-) -> Result<Option<OpenedReplica>, Error> {
-    let directory = config.data_dir.as_deref().map(DataDir::lock).transpose()?;
-    let mut stored = None;
-    if let Some(directory) = &directory {
-        // After a quarantine, this moves the old files away.
-        let must_rejoin = directory.prepare_rejoin()?;
-        if must_rejoin {
-            return Ok(None);
-        }
-        stored = directory.identity()?;
-    }
+) -> Result<Option<Identity>, Error> {
+    let stored = directory.map(DataDir::identity).transpose()?.flatten();
 
-    let identity = match (stored, &config.origin, &directory) {
+    match (stored, &config.origin, directory) {
         (Some(identity), _, _) => {
             check_identity(&identity, config)?;
-            identity
+            Ok(Some(identity))
         }
-        (None, Origin::Init(requested), directory) => {
+        // The replica rejoins its cluster, whatever its origin is.
+        (None, _, Some(directory)) if DataDir::is_quarantined(directory.path()) => Ok(None),
+        (None, Origin::Init(requested), _) => {
             let identity = first_identity(config, *requested);
-            create_replica(directory.as_ref(), &identity, engine)?;
-            identity
+            create_replica(directory, &identity, engine)?;
+            Ok(Some(identity))
         }
         (None, Origin::Resume, Some(directory)) => {
-            return Err(Error::mismatch(
-                directory.path(),
-                "the directory no longer contains a replica",
-            ));
+            Err(Error::mismatch(directory.path(), "the directory no longer contains a replica"))
         }
         // With any other origin, an empty replica joins.
-        _ => return Ok(None),
-    };
-    open(directory, identity, engine).map(Some)
+        _ => Ok(None),
+    }
 }
 
 /// Checks that the settings are meant for the replica that is stored in the directory.
@@ -248,18 +268,16 @@ fn check_identity(identity: &Identity, config: &Config) -> Result<(), Error> {
 
 /// Opens the storage of a replica, in memory without a directory.
 pub(super) fn open(
-    directory: Option<DataDir>,
+    directory: Option<&DataDir>,
     identity: Identity,
     engine: &dyn StorageEngine,
 ) -> Result<OpenedReplica, Error> {
-    let path = directory.as_ref().map_or(Path::new(""), DataDir::path);
+    let path = directory.map_or(Path::new(""), DataDir::path);
     let reserve = engine.disk().map(|disk| Reserve::new(disk, path));
     if let Some(reserve) = &reserve {
         reserve.release_for_start();
     }
 
     let storage = engine.open(path, identity.log_id)?;
-    let quarantine = directory.as_ref().map(DataDir::quarantine).transpose()?.flatten();
-    let addresses = quarantine.as_ref().map_or_else(Vec::new, |former| former.addresses().to_vec());
-    Ok(OpenedReplica { identity, storage, directory, reserve, addresses, quarantine })
+    Ok(OpenedReplica { identity, storage, reserve, addresses: Vec::new() })
 }

@@ -31,7 +31,7 @@ use crate::lifecycle::handle::Handle;
 use crate::machine::commands::{Compact, Outcome};
 use crate::machine::leases;
 use crate::mvcc::watch::Feed;
-use crate::mvcc::{HeldView, View};
+use crate::mvcc::{HeldView, Pinned, View};
 use crate::raft::lease::client::CALL_QUERIES_MAX;
 use crate::raft::peers::message::{LeaseQuery, LeaseTimes};
 use crate::raft::replica::Replica;
@@ -65,7 +65,7 @@ pub(crate) struct Local {
     handle: Arc<Handle>,
     /// The view of a [`Snapshot`](crate::Snapshot). Serves the reads of its revision, and of
     /// earlier ones.
-    pinned: Option<View>,
+    pinned: Option<(Revision, Pinned<View>)>,
     /// Set for the backend of a server's client. `None` for the host process, which is trusted.
     authorize: Option<Arc<Authorize>>,
 }
@@ -122,10 +122,11 @@ impl Local {
 
     /// Returns the state that `options` select.
     pub(crate) async fn snapshot(&self, options: ReadOptions) -> Result<LocalSnapshot> {
-        if let (Some(view), Some(at)) = (&self.pinned, options.at)
-            && at <= view.revision()
+        if let (Some((revision, pinned)), Some(at)) = (&self.pinned, options.at)
+            && at <= *revision
+            && let Some(view) = pinned.get()
         {
-            return LocalSnapshot::of(view.clone(), at);
+            return LocalSnapshot::of(view, at);
         }
 
         let (replica, left) = self.replica_for(options).await?;
@@ -278,7 +279,7 @@ impl Local {
 /// Returns the newest view, unless the replica has stopped.
 fn newest_view(replica: &Replica) -> Result<HeldView> {
     match replica.fault() {
-        Some(fault) => Err(fault),
+        Some(fault) => Err(replica.unless_repairing(fault)),
         None => Ok(replica.reader().held_view()),
     }
 }
@@ -367,9 +368,10 @@ impl Backend for Local {
 
     async fn pin(self: Arc<Self>, options: ReadOptions) -> Result<(Revision, Arc<dyn Backend>)> {
         let snapshot = self.snapshot(options).await?;
+        let view = snapshot.view()?;
         let pinned = Self {
             handle: self.handle.clone(),
-            pinned: Some(snapshot.view()?),
+            pinned: Some((view.revision(), self.handle.replica()?.reader().pin(view))),
             authorize: self.authorize.clone(),
         };
         Ok((snapshot.revision(), Arc::new(pinned)))
@@ -469,7 +471,7 @@ impl Backend for Local {
     ) -> Result<Option<StoredCommit>> {
         // Read the pinned view if there is one, so that the answer agrees with the other reads of
         // the transaction's snapshot.
-        let at = self.pinned.as_ref().map(View::revision);
+        let at = self.pinned.as_ref().map(|(revision, _)| *revision);
         let deadline = Deadline::after(options.timeout);
         let snapshot = self.snapshot(ReadOptions { at, ..options }).await?;
 
@@ -491,7 +493,8 @@ impl Backend for Local {
             let queries = ids.iter().map(|&lease| LeaseQuery { lease, renew });
             replica.lease_client().ask(queries.collect(), left)
         });
-        let times = try_join_all(calls).await?.concat();
+        let answers = try_join_all(calls).await;
+        let times = answers.map_err(|error| replica.unless_repairing(error))?.concat();
 
         // During a migration, the source decides when a lease ends. A holder whose keepalive
         // succeeded here would keep a lock that the source gives to another client.

@@ -78,6 +78,7 @@ impl Core {
             totals: base.totals,
             settings: machine.settings.clone(),
             quotas: machine.quotas.clone(),
+            exceeded_quota: None,
             base: Arc::new(base),
             notes: Arc::default(),
             counts: Arc::default(),
@@ -97,6 +98,16 @@ impl Core {
             checkpoints_stopped: false,
             freed_bytes: 0,
         })
+    }
+
+    /// Returns the `meta` rows for a checkpoint of everything that is applied.
+    pub(super) fn summary(&self) -> base::Summary {
+        base::Summary {
+            position: self.moment.position.clone(),
+            metadata: self.moment.metadata.clone(),
+            joiners: self.machine.joiners.clone(),
+            totals: self.moment.totals,
+        }
     }
 
     /// Applies a batch of entries, the last of which is at `position`.
@@ -190,6 +201,9 @@ impl Core {
 
         batch.position = position;
         let outcome = machine.apply_decoded(&rows, batch, entry.index, entry.stamp, command);
+        if matches!(&outcome, Ok(Outcome::QuotaExceeded(quota)) if quota.prefix.is_empty()) {
+            moment.exceeded_quota = machine.quotas.of_store();
+        }
 
         self.drain_batch();
         outcome

@@ -33,10 +33,10 @@ impl View {
     /// Like [`get_at`](Self::get_at), but reads no separate value.
     pub(crate) fn version_at(&self, key: &Bytes, at: Revision) -> Result<Option<Version>> {
         if at >= self.revision() {
-            return self.halt_on_error(self.current_version(key));
+            return self.report_error(self.current_version(key));
         }
 
-        let event = self.halt_on_error(self.last_change(key, at))?;
+        let event = self.report_error(self.last_change(key, at))?;
         Ok(event.and_then(|event| event.version))
     }
 
@@ -47,7 +47,7 @@ impl View {
         }
 
         let found = self.cached(key)?;
-        Some(self.halt_on_error(found))
+        Some(self.report_error(found))
     }
 
     /// Reads the current key-value if its version and its value are in memory. `None` means that
@@ -87,7 +87,7 @@ impl View {
     /// Returns the first revision after `after` that has changed `key`. `after` must not be below
     /// the swept revision.
     pub(crate) fn next_change(&self, key: &Bytes, after: Revision) -> Result<Option<Revision>> {
-        self.halt_on_error(self.find_next_change(key, after))
+        self.report_error(self.find_next_change(key, after))
     }
 
     fn find_next_change(&self, key: &Bytes, after: Revision) -> Result<Option<Revision>> {
@@ -164,7 +164,7 @@ impl View {
         at: Revision,
         direction: Direction,
     ) -> Result<Walk<'_>> {
-        self.halt_on_error(Walk::open(self, range, at, direction))
+        self.report_error(Walk::open(self, range, at, direction))
     }
 
     /// Like [`walk`](Self::walk), in ascending order.
@@ -187,7 +187,7 @@ impl KeyEvents<'_> {
     /// Returns the next older revision that changed the key, with the version that it stored.
     fn next_event(&mut self) -> Result<Option<(Revision, Option<Version>)>> {
         let Some(at) = self.next.take() else { return Ok(None) };
-        let event = self.view.halt_on_error(self.view.last_change(&self.key, at))?;
+        let event = self.view.report_error(self.view.last_change(&self.key, at))?;
         let Some(KeyEvent { revision, version }) = event else { return Ok(None) };
 
         let is_oldest = revision <= self.view.compacted_revision();

@@ -28,6 +28,7 @@
 //! To follow a write, read [`apply`], [`overlay`] and [`checkpoint`]. To follow a read, read
 //! [`reader`], [`view`] and [`merge`].
 
+mod applied_rows;
 mod apply;
 mod base;
 mod checkpoint;
@@ -39,10 +40,12 @@ mod history_reads;
 mod key_turns;
 mod merge;
 mod overlay;
+mod pins;
 mod reader;
 mod renumber;
 mod row_cache;
 mod row_checksums;
+pub(crate) mod salvage;
 mod scan_cache;
 mod scrub;
 mod throttle;
@@ -58,6 +61,7 @@ pub use count::KeyCounter;
 pub(crate) use footprint::COMMIT_BYTES;
 pub(crate) use held::HeldView;
 pub use key_turns::KeyTurns;
+pub(crate) use pins::Pinned;
 pub use reader::StateReader;
 #[cfg(feature = "testing")]
 pub use row_checksums::Totals;
@@ -73,7 +77,6 @@ use crate::config::Config;
 use crate::error::StorageError;
 use crate::machine::clock::Stamp;
 use crate::machine::commands::{Comparison, Outcome};
-use crate::machine::corrupt;
 use crate::runtime::histogram::Histogram;
 use crate::runtime::{self, AbortOnDrop, FaultLatch, Pacer, WorkerQueue, lock};
 use crate::storage::{Result, StateStore};
@@ -135,6 +138,7 @@ pub(crate) struct SharedState {
     published: RwLock<HeldView>,
     /// The earlier views that slow readers still hold.
     held: Mutex<held::HeldViews>,
+    pins: Mutex<pins::Pins>,
     /// The index of the last entry that can be read.
     applied: Sender<LogIndex>,
     applied_entries: AtomicU64,
@@ -163,6 +167,8 @@ pub(crate) struct SharedState {
     free_bytes: AtomicU64,
     /// Whether disk space is short: see [`Checkpointer::hurry`].
     is_urgent: AtomicBool,
+    /// See [`Checkpointer::fail_on_shortage`].
+    is_offline: AtomicBool,
     checkpoint_micros: Mutex<Histogram>,
 }
 
@@ -170,7 +176,7 @@ impl SharedState {
     fn core(&self) -> MutexGuard<'_, Core> {
         self.core.lock().unwrap_or_else(|poisoned| {
             // The thread that panicked may have applied half a batch.
-            self.faults.latch(&corrupt("apply", "a panic interrupted a batch"));
+            self.faults.latch(&StorageError::mismatch("the state", "a panic interrupted a batch"));
             poisoned.into_inner()
         })
     }
@@ -228,6 +234,21 @@ impl SharedState {
         self.free_bytes.store(self.store.free_bytes().unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
+    fn sample_space(&self) -> pins::SpaceSample {
+        let base = &self.moment().base;
+        pins::SpaceSample {
+            checkpoint: base.position.index,
+            state_bytes: base.totals.all_bytes(),
+            free_bytes: self.free_bytes.load(Ordering::Relaxed),
+        }
+    }
+
+    fn release_costly_pins(&self) {
+        self.measure_free_space();
+        let now = self.sample_space();
+        lock(&self.pins).release_costly(now);
+    }
+
     /// Bounds the memory and the disk space that only slow readers keep, by giving them the newest
     /// view. While disk space is short, all of them get it.
     fn renew_held_views(&self) {
@@ -250,7 +271,7 @@ impl SharedState {
     /// and at the first fault.
     async fn wait_until<T>(&self, mut check: impl FnMut(&mut Core) -> Option<T>) -> T {
         let mut checkpoint_changed = self.checkpoint_changed.subscribe();
-        let mut faults = self.faults.0.subscribe();
+        let mut faults = self.faults.subscribe();
 
         loop {
             let found = check(&mut self.core());
@@ -301,13 +322,16 @@ impl State {
         let totals = Summary::read(&*view)?.unwrap_or_default().totals;
         let rows: u64 = totals.rows.iter().sum();
         let is_small = store.disk_bytes().max(rows * SCRUB_ROW_BYTES) < config.scrub_bytes_max;
-        if is_small {
-            verify::verify(&*view, totals)?;
+        let faults = FaultLatch::default();
+        if is_small && let Some(damage) = salvage::assess(&*view)? {
+            if !damage.spares_current_data() {
+                return Err(damage.cause);
+            }
+            faults.report_failed_read(&damage.cause);
         }
 
         let core = Core::load(view, &config)?;
         let pacer = Pacer::default();
-        let faults = FaultLatch::default();
         let view = View { moment: Arc::new(core.moment.clone()), faults: faults.clone() };
 
         let inner = Arc::new(SharedState {
@@ -315,6 +339,7 @@ impl State {
             config,
             published: RwLock::new(view.into()),
             held: Mutex::default(),
+            pins: Mutex::default(),
             lease_changes: Mutex::default(),
             leases_changed: Notify::new(),
             faults,
@@ -336,6 +361,7 @@ impl State {
             postponed: AtomicBool::new(false),
             free_bytes: AtomicU64::new(u64::MAX),
             is_urgent: AtomicBool::new(false),
+            is_offline: AtomicBool::new(false),
             checkpoint_micros: Mutex::default(),
             core: Mutex::new(core),
         });

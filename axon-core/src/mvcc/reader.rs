@@ -3,9 +3,12 @@
 //! It hands out [`View`]s for rows, and has shortcuts for what is in memory. All of it is as of the
 //! last applied batch.
 
+use super::applied_rows::AppliedRows;
 use super::base::Position;
 use super::held::HeldView;
 use super::key_turns::KeyTurns;
+use super::pins::{Pinned, PinnedRows};
+use super::transfer::SnapshotSource;
 use super::view::{Note, View};
 use super::{LeaseChange, SharedState, StateMetrics};
 use crate::access::Access;
@@ -15,6 +18,8 @@ use crate::machine::commands::Comparison;
 use crate::machine::quotas::Quotas;
 use crate::machine::settings::StoredSettings;
 use crate::runtime::{FaultLatch, lock, read_lock};
+use crate::settings::QuotaStatus;
+use crate::storage::StateView;
 use crate::types::{LogIndex, NodeId};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -35,6 +40,30 @@ impl StateReader {
     /// Like [`view`](Self::view), for a reader who may keep it for long.
     pub(crate) fn held_view(&self) -> HeldView {
         read_lock(&self.inner.published).clone()
+    }
+
+    /// Keeps `view` readable for as long as the disk has space for that.
+    pub(crate) fn pin<T: Clone + Send + 'static>(&self, view: T) -> Pinned<T> {
+        let now = self.inner.sample_space();
+        lock(&self.inner.pins).pin(view, now)
+    }
+
+    pub(super) fn pin_rows(&self, view: Arc<dyn StateView>) -> PinnedRows {
+        PinnedRows { view: self.pin(view), faults: self.inner.faults.clone() }
+    }
+
+    /// Opens the last checkpoint as a snapshot. Blocks on the disk.
+    pub(crate) fn checkpointed_snapshot(&self) -> Result<SnapshotSource, StorageError> {
+        SnapshotSource::of(self.pin_rows(self.inner.moment().base.view.clone()))
+    }
+
+    /// Opens everything that is applied as a snapshot, which keeps the overlays in memory. May
+    /// block while a command is applied.
+    pub(crate) fn applied_snapshot(&self) -> Result<SnapshotSource, StorageError> {
+        let core = self.inner.core();
+        let rows = AppliedRows { moment: core.moment.clone(), meta: core.summary().rows() };
+        drop(core);
+        SnapshotSource::of(self.pin_rows(Arc::new(rows)))
     }
 
     /// Returns a receiver of the last applied index. It changes once a batch, when the batch can be
@@ -63,7 +92,7 @@ impl StateReader {
 
     /// Returns a receiver of the first fault. With one, the replica must halt.
     pub fn faults(&self) -> watch::Receiver<Option<StorageError>> {
-        self.inner.faults.0.subscribe()
+        self.inner.faults.subscribe()
     }
 
     /// Returns the latest note; `None` when there was none since the start.
@@ -91,6 +120,20 @@ impl StateReader {
         self.inner.scrubbed_at_open
     }
 
+    /// Returns the first damage that a read has found.
+    pub fn damage(&self) -> Option<&StorageError> {
+        self.inner.faults.damage()
+    }
+
+    /// Reads the whole base, and fails if more than its history is damaged. Blocks on the disk.
+    pub(crate) fn verify_current_data(&self) -> Result<(), StorageError> {
+        let view = self.inner.moment().base.view.clone();
+        match super::salvage::assess(&*view)? {
+            Some(damage) if !damage.spares_current_data() => Err(damage.cause),
+            _ => Ok(()),
+        }
+    }
+
     /// Returns the latch of the first fault, which halts the replica.
     pub(crate) fn fault_latch(&self) -> &FaultLatch {
         &self.inner.faults
@@ -114,6 +157,16 @@ impl StateReader {
     /// Returns the quotas after the last applied batch.
     pub(crate) fn quotas(&self) -> Quotas {
         self.inner.moment().quotas.clone()
+    }
+
+    /// Reports whether the quota of the whole store is used up. The last write rarely fills it to
+    /// the byte, so that is also the case from a rejection until the usage falls.
+    pub(crate) fn is_store_full(&self) -> bool {
+        let moment = self.inner.moment();
+        let Some(now) = moment.quotas.of_store() else { return false };
+
+        let is_as_full = |then: &QuotaStatus| then.is_nearly_full() && now.share() >= then.share();
+        now.share() >= 1.0 || moment.exceeded_quota.as_ref().is_some_and(is_as_full)
     }
 
     /// Reports whether the cluster follows another store, after the last applied batch.

@@ -104,7 +104,6 @@ impl Totals {
     }
 
     /// Estimates the size of all rows in an engine.
-    #[cfg_attr(not(feature = "archive"), allow(dead_code, reason = "for the archive"))]
     pub(crate) fn disk_bytes(&self) -> u64 {
         self.table_bytes() + self.bytes[VALUES]
     }

@@ -5,22 +5,24 @@
 //! all rows, and compares them with those that were committed with the base. It does not read the
 //! overlay, so apply and checkpoints continue meanwhile.
 //!
-//! * A small base is scrubbed when it is opened. `tasks/integrity.rs` schedules all other scrubs.
-//! * A scrub reads one base from start to end. It holds that base's view, and thereby pages that
-//!   the engine could reuse: finish or drop it.
+//! * A small base is scrubbed when it is opened. `tasks/scrub.rs` schedules all other scrubs.
+//! * A scrub reads one base from start to end. It [pins](super::pins) that base meanwhile.
 //! * Each row is read twice, by scan and by key, because damage to the engine's index can mislead a
 //!   search while a scan still succeeds.
 
 use super::StateReader;
-use super::base::{Base, Position, Summary};
+use super::base::{Position, Summary};
+use super::pins::PinnedRows;
+use super::row_checksums::Totals;
 use super::verify::{RunningTotals, compare};
 use crate::machine::corrupt;
 use crate::storage::Result;
-use std::sync::Arc;
 
 /// A running scrub. It does nothing between two steps.
 pub struct Scrub {
-    base: Arc<Base>,
+    rows: PinnedRows,
+    position: Position,
+    totals: Totals,
     running: RunningTotals,
 }
 
@@ -31,32 +33,38 @@ impl Scrub {
         if base.position.is_start() {
             return None;
         }
-        Some(Self { base, running: RunningTotals::default() })
+        Some(Self {
+            rows: reader.pin_rows(base.view.clone()),
+            position: base.position.clone(),
+            totals: base.totals,
+            running: RunningTotals::default(),
+        })
     }
 
     /// Reads about `bytes` more, but at least one row. Returns `true` when all rows were read and
     /// verified.
     ///
     /// # Errors
-    /// The corruption that was found. It does not halt the replica: the caller decides.
+    /// The corruption that was found, or a shortage if the base was released to free disk space.
     pub fn step(&mut self, bytes: u64) -> Result<bool> {
-        let Base { view, totals, position, .. } = &*self.base;
-        if !self.running.read_more(&**view, bytes)? {
-            return Ok(false);
-        }
+        self.rows.read(|view| {
+            if !self.running.read_more(view, bytes)? {
+                return Ok(false);
+            }
 
-        compare(self.running.found, *totals)?;
+            compare(self.running.found, self.totals)?;
 
-        let summary = Summary::read(&**view)?.unwrap_or_default();
-        if summary.position != *position || summary.totals != *totals {
-            return Err(corrupt("meta", "does not match the last checkpoint"));
-        }
-        Ok(true)
+            let summary = Summary::read(view)?.unwrap_or_default();
+            if summary.position != self.position || summary.totals != self.totals {
+                return Err(corrupt("meta", "does not match the last checkpoint"));
+            }
+            Ok(true)
+        })
     }
 
     /// Returns the position of the base.
     pub fn position(&self) -> &Position {
-        &self.base.position
+        &self.position
     }
 
     /// Returns the number of rows read so far.

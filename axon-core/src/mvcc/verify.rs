@@ -55,7 +55,11 @@ pub(super) fn compare(found: Totals, expected: Totals) -> Result<()> {
     if found == expected {
         return Ok(());
     }
-    let reason = format!("found {found:x?}, expected {expected:x?}");
+    let reason = if found.rows == expected.rows {
+        "a row has changed".into()
+    } else {
+        format!("found {:?} rows, expected {:?}", found.rows, expected.rows)
+    };
     Err(corrupt("state hash mismatch", reason))
 }
 
@@ -64,9 +68,4 @@ pub fn scrub(view: &dyn StateView) -> Result<Totals> {
     let mut running = RunningTotals::default();
     running.read_more(view, u64::MAX)?;
     Ok(running.found)
-}
-
-/// Reads every row of a base, and fails if their totals are not `expected`.
-pub(super) fn verify(view: &dyn StateView, expected: Totals) -> Result<()> {
-    compare(scrub(view)?, expected)
 }

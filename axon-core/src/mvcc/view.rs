@@ -5,7 +5,7 @@
 //!
 //! * Drop a view soon, because it keeps an overlay in memory and a view of the engine open.
 //! * Its calls may block on the disk.
-//! * A read that fails, for example at a corrupt row, halts the replica.
+//! * A read that fails, for example at a corrupt row, is reported to the replica.
 //!
 //! Reads at earlier revisions are in [`history_reads`](super::history_reads). They fail below the
 //! *compacted* revision. The rows that only such reads needed are removed later, and so far up to
@@ -13,6 +13,7 @@
 
 use super::base::{Base, Position};
 use super::count_cache::CountCaches;
+use super::footprint::Footprint;
 use super::merge::Layers;
 use super::overlay::Overlay;
 use super::row_checksums::Totals;
@@ -21,6 +22,7 @@ use crate::machine::rows::{self, Header, KeyChange, Version};
 use crate::machine::settings::StoredSettings;
 use crate::machine::{Change, Metadata, corrupt, values};
 use crate::runtime::FaultLatch;
+use crate::settings::QuotaStatus;
 use crate::storage::{Direction, Result, Row, Space};
 use crate::types::{KeyRange, KeyValue, LogIndex, Revision};
 use bytes::Bytes;
@@ -58,6 +60,8 @@ pub(crate) struct Moment {
     pub totals: Totals,
     pub settings: Option<Arc<StoredSettings>>,
     pub quotas: Quotas,
+    /// The quota of the whole store when it last rejected a write. Only in memory.
+    pub exceeded_quota: Option<QuotaStatus>,
     /// The latest hashes that were noted, oldest first.
     pub notes: Arc<VecDeque<Note>>,
     /// The cached counts of keys, which all moments share.
@@ -75,6 +79,11 @@ impl Moment {
     pub(super) fn insert(&mut self, change: Change) {
         self.sequence += 1;
         self.active.insert(change, self.sequence);
+    }
+
+    /// Returns what the checkpoints of all overlays write at most.
+    pub(super) fn footprint(&self) -> Footprint {
+        Footprint { bytes: self.overlays().map(|overlay| overlay.footprint().bytes).sum() }
     }
 
     /// Returns the overlays, oldest first.
@@ -134,6 +143,13 @@ impl View {
         bytes(Space::History) + bytes(Space::Changes) + metadata.released_value_bytes
     }
 
+    /// Returns the most disk space that removing the history may free.
+    pub(crate) fn history_disk_bytes(&self) -> u64 {
+        let Moment { totals, metadata, .. } = &*self.moment;
+        let rows = totals.table_bytes_of(Space::History) + totals.table_bytes_of(Space::Changes);
+        2 * rows + metadata.released_value_bytes
+    }
+
     /// Reads a key.
     #[cfg(any(test, feature = "testing"))]
     pub fn get(&self, key: &[u8]) -> Result<Option<KeyValue>> {
@@ -142,7 +158,7 @@ impl View {
 
     /// Reads the value of `version`, which must not be swept, and returns both with their key.
     pub fn key_value(&self, key: Bytes, version: &Version) -> Result<KeyValue> {
-        let value = self.halt_on_error(values::read(&self.moment.layers(), &version.value))?;
+        let value = self.report_error(values::read(&self.moment.layers(), &version.value))?;
         Ok(version.key_value(key, value))
     }
 
@@ -162,7 +178,7 @@ impl View {
                 return None;
             }
 
-            let changes = self.halt_on_error(decode_changes(revision, rows.next()));
+            let changes = self.report_error(decode_changes(revision, rows.next()));
 
             // After an error, jump beyond the last revision, which ends the iterator.
             next = if changes.is_ok() { revision.next() } else { Revision(u64::MAX) };
@@ -222,7 +238,7 @@ impl View {
         let metadata = &self.moment.metadata;
 
         let stored = match row {
-            Some(row) => self.halt_on_error(rows::header(&row))?,
+            Some(row) => self.report_error(rows::header(&row))?,
             // After a restore, the swept revision has no row.
             None if revision == self.swept_revision() && revision > Revision::INITIAL => {
                 Header { millis: metadata.swept_millis, author: None }
@@ -268,7 +284,7 @@ impl View {
             Some(row) => Some(row.clone()),
             None => self.row(Space::History, &rows::encode_history_key(key, *previous))?,
         };
-        self.halt_on_error(row.map(|row| rows::version(&row)).transpose())
+        self.report_error(row.map(|row| rows::version(&row)).transpose())
     }
 
     /// Reads the version of `key` that `revision` has stored according to its changes, which must
@@ -279,14 +295,14 @@ impl View {
             _ => {
                 let key = key.escape_ascii();
                 let reason = format_args!("{key} of revision {revision} is missing");
-                self.halt_on_error(Err(corrupt("history", reason)))
+                self.report_error(Err(corrupt("history", reason)))
             }
         }
     }
 
     /// Reads one row of any space but `meta`.
     pub fn row(&self, space: Space, key: &Bytes) -> Result<Option<Bytes>> {
-        self.halt_on_error(self.moment.layers().get(space, key))
+        self.report_error(self.moment.layers().get(space, key))
     }
 
     /// Reads the rows of any space but `meta` between two bounds, in key order.
@@ -297,17 +313,17 @@ impl View {
         end: Bound<&[u8]>,
     ) -> Result<impl Iterator<Item = Result<Row>> + Send + use<'view>> {
         let merged =
-            self.halt_on_error(self.moment.layers().scan(space, start, end, Direction::Forward))?;
+            self.report_error(self.moment.layers().scan(space, start, end, Direction::Forward))?;
         Ok(merged.present().inspect(|row| {
             if let Err(error) = row {
-                self.faults.latch(error);
+                self.faults.report_failed_read(error);
             }
         }))
     }
 
-    /// Returns `result`. If it is an error, latches that as the fault that halts the replica.
-    pub(super) fn halt_on_error<T>(&self, result: Result<T>) -> Result<T> {
-        result.inspect_err(|error| self.faults.latch(error))
+    /// Returns `result`. If it is an error, reports that to the replica.
+    pub(super) fn report_error<T>(&self, result: Result<T>) -> Result<T> {
+        result.inspect_err(|error| self.faults.report_failed_read(error))
     }
 
     /// Returns a view of the same rows that reports other revisions.

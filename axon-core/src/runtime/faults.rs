@@ -13,7 +13,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -23,7 +23,14 @@ tokio::task_local! {
 
 /// The first fault of a replica. Everyone who shares it sees the same one.
 #[derive(Clone, Default)]
-pub(crate) struct FaultLatch(pub Arc<watch::Sender<Option<StorageError>>>);
+pub(crate) struct FaultLatch(Arc<Latched>);
+
+#[derive(Default)]
+struct Latched {
+    fault: watch::Sender<Option<StorageError>>,
+    /// The first damage that a read has found. Unlike a fault, it does not stop the replica.
+    damage: OnceLock<StorageError>,
+}
 
 impl FaultLatch {
     /// Returns the latch that supervises the current task, if any.
@@ -33,7 +40,7 @@ impl FaultLatch {
 
     /// Stores `error`, if it is the first.
     pub(crate) fn latch(&self, error: &StorageError) {
-        self.0.send_if_modified(|first| {
+        self.0.fault.send_if_modified(|first| {
             if first.is_some() {
                 return false;
             }
@@ -42,9 +49,27 @@ impl FaultLatch {
         });
     }
 
+    /// Records the error of a read that has changed nothing. `tasks/repair.rs` decides what follows
+    /// from damage; any other error is a fault.
+    pub(crate) fn report_failed_read(&self, error: &StorageError) {
+        if error.is_corrupt() {
+            self.0.damage.get_or_init(|| error.clone());
+        } else {
+            self.latch(error);
+        }
+    }
+
+    pub(crate) fn damage(&self) -> Option<&StorageError> {
+        self.0.damage.get()
+    }
+
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Option<StorageError>> {
+        self.0.fault.subscribe()
+    }
+
     /// Returns the fault, if there is one.
     pub(crate) fn check(&self) -> Result<(), StorageError> {
-        self.0.borrow().clone().map_or(Ok(()), Err)
+        self.0.fault.borrow().clone().map_or(Ok(()), Err)
     }
 
     /// Runs `future`. A panic in it, or in a task that it spawns, is latched and keeps unwinding.

@@ -76,8 +76,16 @@ pub(crate) async fn run(replica: Arc<Replica>) {
         let Some(settings) = replica.reader().settings() else { continue };
         let Settings { history_bytes: mut budget, history_age: age, .. } = settings.current;
         let is_tight = replica.admission().policy().shortens_history;
+        let bytes = replica.reader().view().history_bytes();
+
+        // A sweep would stop a member whose history is damaged, and the quorum may need it. It
+        // certainly needs a damaged leader, which would have handed leadership over otherwise.
+        let can_wait = !is_tight && bytes / 2 < budget;
+        if replica.damage().is_some() || (can_wait && has_damaged_peer(&replica)) {
+            continue;
+        }
+
         if is_tight {
-            let bytes = replica.reader().view().history_bytes();
             budget = budget.min(shortened_size(bytes));
 
             let is_reported = reported.is_some_and(|at| at.elapsed() < REPORT_INTERVAL);
@@ -97,6 +105,11 @@ pub(crate) async fn run(replica: Arc<Replica>) {
             }
         };
     }
+}
+
+fn has_damaged_peer(replica: &Replica) -> bool {
+    let mut reports = replica.member_ids().into_iter().filter_map(|id| replica.peers().report(id));
+    reports.any(|report| report.is_alive() && report.pong.is_damaged)
 }
 
 /// Returns the size to which one round shortens a history of `bytes` for a tight disk.

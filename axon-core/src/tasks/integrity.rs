@@ -1,38 +1,30 @@
-//! Verifies the state of a replica against the other members' states and against its own hash.
+//! Verifies the state of a replica against the other members' states.
 //!
 //! A hash over all rows finds what the checksum of a row cannot: a missing row, a bug in apply, or
 //! a bit that has flipped in memory.
 //!
-//! **Comparison.** Every [`Config::compare_revisions`] revisions, the leader appends an entry at
+//! **Comparison.** Every `Config::compare_revisions` revisions, the leader appends an entry at
 //! which every member notes the hash of its state. Then it asks each member for that hash. If all
 //! answers are equal, it is done. Otherwise a second entry distributes all answers, and each
 //! replica draws the same conclusion from them ([`evaluate`]):
 //!
-//! * A majority of the voters has the same hash: members with another hash, or with a state known
-//!   to be damaged, are quarantined. A leader transfers leadership first.
+//! * A majority of the voters has the same hash: members with another hash are quarantined. A
+//!   leader transfers leadership first.
 //! * The hashes contradict each other, and none can have a majority: the correct state is unknown.
 //!   All halt, and an operator decides (`axon-server recover`).
 //! * Too few members answered to decide: nobody halts, and the leader asks again soon.
 //!
-//! **Scrub.** Each replica also checks its *base*, the checkpointed state on disk, against its own
-//! hash (`scrub.rs`). A replica with a damaged base stops serving requests, and asks for a
-//! comparison, in which it has no hash. If no majority is found within [`MAJORITY_DEADLINE`], it
-//! halts with its fault.
+//! **Quarantine.** The replica records in its directory that its files must not be used, and joins
+//! as a new node (`lifecycle/repair.rs`). So does one that was rolled back
+//! (`raft/peers/rollbacks.rs`).
 //!
-//! **Quarantine.** The replica records in its directory that its files must not be used, and halts.
-//! At its next start it joins as a new node (`storage/identity/quarantine.rs`).
-//!
-//! * A replica gives up its files only if a majority of voters has a different hash, or if it was
-//!   rolled back (`raft/peers/rollbacks.rs`).
 //! * Nothing here is part of the state: noting a hash changes no row.
 //! * Writes pay only for the entries of the comparisons.
 //!
 //! A wrong row may be served until the next comparison if a write depends on it, and otherwise
-//! until the scrub reaches it, which takes at most the interval plus the duration of a scrub.
+//! until a scrub reaches it, which takes at most the interval plus the duration of a scrub.
 
-use super::scrub;
-use crate::config::Config;
-use crate::error::{Error, StorageError};
+use crate::error::Error;
 use crate::machine::commands::{
     Command, CompareHashes, Comparison, HashReport, LoggedCommand, NoteHash, Noted,
 };
@@ -60,41 +52,8 @@ const ASK_INTERVAL: Duration = Duration::from_millis(100);
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// The timeout of a log entry.
 const STEP_DEADLINE: Duration = Duration::from_secs(5);
-/// How long a damaged replica waits for the result of a comparison.
-const MAJORITY_DEADLINE: Duration = Duration::from_secs(15);
 /// How long a leader continues when all halt, so that the others learn why: several heartbeats.
 const HALT_DELAY: Duration = Duration::from_millis(500);
-
-/// Starts the comparisons and scrubs, which run until the replica stops. `former` is the quarantine
-/// that the replica has just left.
-pub(crate) fn start(
-    replica: &Arc<Replica>,
-    config: &Arc<Config>,
-    former: Option<Quarantine>,
-    directory: Option<&Arc<DataDir>>,
-) {
-    replica.spawn(compare(replica.clone(), config.compare_revisions));
-    replica.spawn(scrub_until_damaged(replica.clone(), config.clone()));
-
-    if let (Some(former), Some(directory)) = (former, directory) {
-        let name = &replica.peers().myself().name;
-        replica.events().record(EventKind::Quarantined, former.rejoined_text(name, replica.id()));
-        replica.spawn(end_quarantine(replica.clone(), directory.clone()));
-    }
-}
-
-/// Ends the quarantine in `directory` once this replica is a member. From then on its own log has
-/// the addresses of the others.
-async fn end_quarantine(replica: Arc<Replica>, directory: Arc<DataDir>) {
-    let mut ticks = replica.ticks();
-    while replica.member(replica.id()).is_none() {
-        ticks.next().await;
-    }
-
-    if let Err(error) = runtime::blocking(move || directory.end_quarantine()).await {
-        tracing::warn!("cannot record the end of the quarantine: {error}");
-    }
-}
 
 /// The result of a comparison.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -137,11 +96,10 @@ fn evaluate(reports: &[HashReport]) -> ComparisonResult {
     let most_votes = votes_by_hash.values().copied().max().unwrap_or(0);
     let can_reach_majority = most_votes + silent >= needed;
     let hashes_differ = votes_by_hash.len() > 1;
-    let is_any_damaged = reports.iter().any(|report| report.noted == Noted::Damaged);
 
     if hashes_differ && !can_reach_majority {
         ComparisonResult::Contradiction
-    } else if hashes_differ || is_any_damaged {
+    } else if hashes_differ {
         ComparisonResult::Open
     } else {
         ComparisonResult::Equal
@@ -150,7 +108,7 @@ fn evaluate(reports: &[HashReport]) -> ComparisonResult {
 
 /// While this replica is the leader, compares the members' states every `interval` revisions; never
 /// if that is 0. Runs until the replica stops.
-async fn compare(replica: Arc<Replica>, interval: u64) {
+pub(crate) async fn compare(replica: Arc<Replica>, interval: u64) {
     // The entry of the last note that needs no comparison any more.
     let mut compared = LogIndex(0);
     let mut retry_at = None;
@@ -171,7 +129,7 @@ async fn compare(replica: Arc<Replica>, interval: u64) {
         let decided = replica.reader().compared().borrow().as_ref().map(|decided| decided.index);
         compared = compared.max(decided.unwrap_or_default());
 
-        // Hashes were noted and not compared yet, at the request of a leader or a damaged replica.
+        // Hashes were noted and not compared yet.
         if let Some(note) = last_note.filter(|note| note.index > compared) {
             compared = note.index;
             retry_at = match compare_noted(&replica, note, retry_at.is_some()).await {
@@ -278,8 +236,7 @@ fn rolled_back(replica: &Replica, witness: NodeId) -> HaltOrder {
     HaltOrder {
         reason: format!(
             "quarantined: id {witness} has found that id {myself} lacks entries which it had \
-             acknowledged, so its directory is an old copy. Restart the node to rejoin as a new \
-             member"
+             acknowledged, so its directory is an old copy"
         ),
         resolution: rejoin_through_others(replica, &[myself]),
     }
@@ -345,7 +302,7 @@ fn check_comparison(
             for id in &differ {
                 let what =
                     format!("has a state hash that differs from the majority as of entry {index}");
-                record(format!("{} {what}, so it halts and rejoins as a new node", describe(*id)));
+                record(format!("{} {what}, so it rejoins as a new node", describe(*id)));
             }
             if !differ.contains(&myself) {
                 return None;
@@ -354,7 +311,7 @@ fn check_comparison(
             Some(HaltOrder {
                 reason: format!(
                     "quarantined: the state hash of id {myself} differs from the majority as of \
-                     entry {index}. Restart the node to rejoin as a new member"
+                     entry {index}"
                 ),
                 resolution: rejoin_through_others(replica, &differ),
             })
@@ -378,12 +335,12 @@ fn check_comparison(
     }
 }
 
-/// Quarantines this replica's files, transfers leadership, and halts the replica.
+/// Quarantines this replica's files, transfers leadership, and stops its Raft core.
 pub(crate) async fn quarantine(
     replica: &Replica,
     directory: Option<Arc<DataDir>>,
     halt_order: HaltOrder,
-) -> Error {
+) -> Quarantine {
     let HaltOrder { reason, resolution } = halt_order;
     replica.state_health().mark_corrupt(&reason);
     replica.events().record(EventKind::Quarantined, format!("this replica halts: {reason}"));
@@ -392,10 +349,11 @@ pub(crate) async fn quarantine(
     let quarantine = Quarantine {
         cluster_id: replica.peers().myself().cluster_id,
         node_id: replica.id(),
-        reason: reason.clone(),
+        reason,
         resolution,
     };
     if let Some(directory) = directory {
+        let quarantine = quarantine.clone();
         let written = runtime::blocking(move || directory.write_quarantine(&quarantine)).await;
         if let Err(error) = written {
             tracing::error!("cannot write the quarantine file: {error}");
@@ -408,39 +366,7 @@ pub(crate) async fn quarantine(
         tokio::time::sleep(HALT_DELAY).await;
     }
     replica.stop_core().await;
-    Error::Halted { cause: reason }
-}
-
-/// Scrubs the base repeatedly, until the replica stops or the base is damaged.
-async fn scrub_until_damaged(replica: Arc<Replica>, config: Arc<Config>) {
-    let damage = scrub::find_damage(&replica, &config).await;
-    handle_damage(&replica, &damage).await;
-}
-
-/// Handles damage of this replica's state: it stops serving requests, and asks for a comparison.
-async fn handle_damage(replica: &Replica, error: &StorageError) {
-    replica.state_health().mark_corrupt(format!(
-        "the state is corrupt; comparing state hashes with the other members: {error}"
-    ));
-    replica
-        .events()
-        .record(EventKind::StateDiffers, format!("this replica's state is corrupt: {error}"));
-
-    if replica.member_ids().len() > 1 {
-        replica.step_down("state hash differs from the majority").await;
-
-        // If a majority agrees meanwhile, `must_halt` returns and this replica is quarantined.
-        let deadline = runtime::now() + MAJORITY_DEADLINE;
-        while runtime::now() < deadline {
-            if let Err(error) = propose(replica, NoteHash).await {
-                tracing::warn!("cannot compare state hashes now: {error}");
-            }
-            tokio::time::sleep(RETRY_AFTER).await;
-        }
-    }
-
-    // No majority has ordered a quarantine, so the replica halts with its fault.
-    replica.reader().fault_latch().latch(error);
+    quarantine
 }
 
 #[cfg(test)]
@@ -448,7 +374,6 @@ mod tests {
     use super::*;
 
     const SILENT: Noted = Noted::Nothing;
-    const BAD: Noted = Noted::Damaged;
     const A: Noted = Noted::Hash(1);
     const B: Noted = Noted::Hash(2);
     const C: Noted = Noted::Hash(3);
@@ -475,7 +400,6 @@ mod tests {
         assert_eq!(found(&[A, A, A]), ComparisonResult::Equal);
         assert_eq!(found(&[A, A, B]), differ(&[3]));
         assert_eq!(found(&[B, A, A]), differ(&[1]), "even if it is the leader");
-        assert_eq!(found(&[A, A, BAD]), differ(&[3]));
         assert_eq!(found(&[A, A, A, B, C]), differ(&[4, 5]));
         assert_eq!(found(&[A, A, A, SILENT, B]), differ(&[5]));
         assert_eq!(evaluate(&reports(&[A, A, SILENT], &[A, B])), differ(&[5]));
@@ -492,17 +416,12 @@ mod tests {
         assert_eq!(found(&[A, B, C]), ComparisonResult::Contradiction);
         assert_eq!(found(&[A, A, B, B]), ComparisonResult::Contradiction);
         assert_eq!(found(&[A, A, B, B, C]), ComparisonResult::Contradiction);
-        assert_eq!(found(&[A, B, BAD]), ComparisonResult::Contradiction);
     }
 
     #[test]
     fn missing_answers_may_complete_a_majority_and_damaged_states_contradict_nobody() {
         assert_eq!(found(&[A, B, SILENT]), ComparisonResult::Open);
         assert_eq!(found(&[A, A, B, SILENT, SILENT]), ComparisonResult::Open);
-        assert_eq!(found(&[A, BAD]), ComparisonResult::Open);
-        assert_eq!(found(&[A, BAD, BAD]), ComparisonResult::Open);
-        assert_eq!(found(&[A, SILENT, BAD]), ComparisonResult::Open);
-        assert_eq!(found(&[BAD, BAD, BAD]), ComparisonResult::Open);
         assert_eq!(found(&[A, SILENT, SILENT]), ComparisonResult::Equal);
         assert_eq!(found(&[SILENT, SILENT]), ComparisonResult::Equal);
         assert_eq!(found(&[]), ComparisonResult::Equal);

@@ -257,9 +257,17 @@ impl Coordinator {
             )));
         }
 
+        // A bad disk is a common reason for a removal, which a repair must not undo.
+        if let Some(id) = join.former_id.filter(|id| replica.is_removed(*id)) {
+            return Err(rejected(format!(
+                "{} (id {id}) was removed: to add it again, start it with an empty directory",
+                join.member.name
+            )));
+        }
+
         self.reserve_name(replica, &join, may_replace).await?;
 
-        let JoinRequest { nonce, member } = join;
+        let JoinRequest { nonce, member, .. } = join;
         let command = LoggedCommand::repeatable(AllocateNode { nonce, member });
         match replica.propose(&command, CHANGE_DEADLINE).await.map_err(unavailable)? {
             Outcome::NodeAllocated(id) => {

@@ -11,6 +11,7 @@ mod lasting;
 pub(crate) mod leadership;
 pub(crate) mod membership;
 pub(crate) mod other_clusters;
-mod scrub;
+pub(crate) mod repair;
+pub(crate) mod scrub;
 pub(crate) mod settings;
 pub(crate) mod stale_watches;

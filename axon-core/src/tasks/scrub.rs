@@ -2,7 +2,7 @@
 //! rows with the hash that was committed with them (`mvcc/scrub.rs`).
 //!
 //! A small base is scrubbed when it is opened, and a large one soon after. Then a scrub follows
-//! every [`Config::scrub_interval`], at [`Config::scrub_bytes_per_second`]. `integrity.rs` handles
+//! every [`Config::scrub_interval`], at [`Config::scrub_bytes_per_second`]. `repair.rs` handles
 //! the damage that a scrub finds.
 
 use crate::config::Config;
@@ -11,6 +11,7 @@ use crate::mvcc::Scrub;
 use crate::raft::replica::Replica;
 use crate::runtime;
 use crate::status::events::EventKind;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -21,37 +22,27 @@ const FIRST_SCRUB_AFTER: Duration = Duration::from_secs(30);
 /// The pause before a cancelled scrub is tried again.
 const RETRY_AFTER: Duration = Duration::from_mins(1);
 
-/// How a scrub that found no damage has ended.
-enum Ended {
-    Complete,
-    /// The disk is short of space, and the scrub would keep old pages from being reused.
-    Cancelled,
-}
-
-/// Scrubs the base repeatedly. Returns only if it is damaged.
-pub(super) async fn find_damage(replica: &Replica, config: &Config) -> StorageError {
+/// Scrubs the base repeatedly, until the replica stops or the base is damaged.
+pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
     let was_scrubbed = replica.reader().was_scrubbed_at_open();
     let mut pause = if was_scrubbed { config.scrub_interval } else { FIRST_SCRUB_AFTER };
 
     loop {
         tokio::time::sleep(pause).await;
-        pause = match scrub_once(replica, config.scrub_bytes_per_second).await {
-            Ok(Ended::Complete) => config.scrub_interval,
-            Ok(Ended::Cancelled) => RETRY_AFTER.min(config.scrub_interval),
-            Err(damage) => return damage,
+        pause = match scrub_once(&replica, config.scrub_bytes_per_second).await {
+            Ok(()) => config.scrub_interval,
+            Err(error) if error.is_shortage() => RETRY_AFTER.min(config.scrub_interval),
+            // The scrub has reported it.
+            Err(_) => return,
         };
     }
 }
 
-async fn scrub_once(replica: &Replica, bytes_per_second: u64) -> Result<Ended, StorageError> {
-    let Some(mut scrub) = Scrub::begin(replica.reader()) else { return Ok(Ended::Complete) };
+async fn scrub_once(replica: &Replica, bytes_per_second: u64) -> Result<(), StorageError> {
+    let Some(mut scrub) = Scrub::begin(replica.reader()) else { return Ok(()) };
     let begun = runtime::now();
 
     loop {
-        if replica.admission().policy().own.is_low() || replica.checkpointer().is_postponed() {
-            return Ok(Ended::Cancelled);
-        }
-
         // The step blocks on the disk, so the scrub moves to another thread and back.
         let bytes_before = scrub.bytes_read();
         let stepping = runtime::paced(move || {
@@ -75,7 +66,7 @@ async fn scrub_once(replica: &Replica, bytes_per_second: u64) -> Result<Ended, S
                 bytes >> 20
             );
             replica.events().record(EventKind::Scrubbed, text);
-            return Ok(Ended::Complete);
+            return Ok(());
         }
 
         let due = Duration::from_secs_f64(bytes as f64 / bytes_per_second as f64);

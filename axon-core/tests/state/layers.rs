@@ -124,7 +124,7 @@ fn entries_out_of_order_halt_the_state() {
 }
 
 #[test]
-fn a_row_changed_in_the_engine_halts_the_replica() {
+fn a_row_changed_in_the_engine_fails_reads_and_stops_apply() {
     simulate(async {
         let store = MemState::new();
         let mut replica = Replica::open(store.clone()).unwrap();
@@ -144,7 +144,8 @@ fn a_row_changed_in_the_engine_halts_the_replica() {
         assert_eq!(view.get(b"a").unwrap().unwrap().value, "1");
         let error = view.get(b"b").unwrap_err();
         assert!(matches!(error, StorageError::Corrupt { .. }));
-        assert_eq!(*replica.reader().faults().borrow(), Some(error.clone()));
+        assert_eq!(replica.reader().damage(), Some(&error));
+        assert_eq!(replica.try_apply(&[put("b", "2")]), Err(error.clone()));
         assert_eq!(replica.try_apply(&[put("c", "1")]), Err(error));
     });
 }
@@ -164,7 +165,13 @@ fn a_missing_row_is_found_at_open() {
             let (key, _) = rows.next().unwrap().unwrap();
             drop(rows);
             store.commit(&mut [RowChange { space, key, value: None }].into_iter()).unwrap();
-            let error = Replica::open(store).err().unwrap();
+            let error = match Replica::open(store) {
+                Ok(replica) => {
+                    assert!(matches!(space, Space::History | Space::Changes | Space::Values));
+                    replica.reader().damage().unwrap().clone()
+                }
+                Err(error) => error,
+            };
             assert!(matches!(error, StorageError::Corrupt { .. }), "{space:?}");
         }
     });

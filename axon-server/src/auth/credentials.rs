@@ -71,7 +71,10 @@ impl Credentials {
         let bytes_min = 1;
         let bytes = read_private(&file, bytes_min, BYTES_MAX)?;
         let damaged = |_| {
-            format!("{} is corrupt: empty the directory, and invite the node again", file.display())
+            format!(
+                "{} is corrupt: start the node with the cluster's secret instead",
+                file.display()
+            )
         };
         serde_json::from_slice(&bytes).map(Some).map_err(damaged)
     }

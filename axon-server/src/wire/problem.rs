@@ -351,7 +351,9 @@ macro_rules! describe {
             $(Error::$kind { $($field,)* .. } => {
                 (Code::$code, Map::from_iter([$((stringify!($field).to_owned(), json!($field))),*]))
             })*
-            // Errors of storage, transport and configuration, and those that a newer core may add,
+            // Another node can answer, and this one repairs itself.
+            Error::Storage(error) if error.is_corrupt() => (Code::NotReady, Map::new()),
+            // Other errors of storage, transport and configuration, and those that a newer core may add,
             // are not caused by the client.
             _ => (Code::Internal, Map::new()),
         }

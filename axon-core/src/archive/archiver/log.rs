@@ -202,7 +202,8 @@ impl<'a> Writer<'a> {
     fn is_next_entry_lost(&self, archive_id: u128) -> bool {
         let waited = self.archiver.config.archive_interval * self.unchanged;
         let has_waited_enough = self.unchanged >= GAP_INTERVALS && waited >= GAP_AFTER_MIN;
-        has_waited_enough && self.archiver.peers_with(archive_id).next().is_none()
+        let is_alone = self.archiver.replica.member_ids().len() == 1;
+        (has_waited_enough || is_alone) && self.archiver.peers_with(archive_id).next().is_none()
     }
 
     /// Reports whether it is up to this replica to write.

@@ -41,8 +41,6 @@ pub enum Noted {
     Nothing,
     /// The hash of its state.
     Hash(u128),
-    /// Its state is damaged: it does not match what was written to its disk.
-    Damaged,
 }
 
 impl ReplicatedCommand for NoteHash {

@@ -415,7 +415,7 @@ mod tests {
     #[allow(clippy::too_many_lines, reason = "a table")]
     fn commands_keep_their_encoding() {
         let request = RequestId { session: SessionId(300), sequence: 2, lowest_unacknowledged: 1 };
-        let reports = [Noted::Nothing, Noted::Hash(9), Noted::Damaged];
+        let reports = [Noted::Nothing, Noted::Hash(9)];
         let reports = (1..).zip(reports).map(|(id, noted)| HashReport {
             id: NodeId(id),
             votes: id < 3,
@@ -487,7 +487,7 @@ mod tests {
             "010901fb2c0102010908",
             "010901fb2c0102010a046f6e63650101016b0176",
             "010901fb2c0102010b",
-            "010901fb2c0102010c050301010002010109030002",
+            "010901fb2c0102010c050201010002010109",
             "010901fb2c0102010d010907",
             "010901fb2c0102010e09",
             "010901fb2c0102010f0109",

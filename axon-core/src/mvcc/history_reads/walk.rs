@@ -5,9 +5,9 @@
 
 use super::neighbours::{HistoryRange, NEVER, Neighbours, history_key};
 use crate::machine::rows::{self, Version};
-use crate::mvcc::merge::Merge;
-use crate::mvcc::overlay::{KeyRow, as_slice};
+use crate::mvcc::overlay::as_slice;
 use crate::mvcc::view::View;
+use crate::storage::merge::{KeyRow, Merge};
 use crate::storage::{Direction, Result, Row, Rows, Space};
 use crate::types::{KeyRange, Revision};
 use bytes::{Bytes, BytesMut};
@@ -67,7 +67,7 @@ impl<'a> Walk<'a> {
     /// Returns the next key, and whether it existed. That is cheaper than finding its version.
     pub(crate) fn next_existence(&mut self) -> Result<Option<(Bytes, bool)>> {
         let next = self.read_existence();
-        self.view.halt_on_error(next)
+        self.view.report_error(next)
     }
 
     fn read_existence(&mut self) -> Result<Option<(Bytes, bool)>> {
@@ -143,7 +143,7 @@ impl Iterator for Walk<'_> {
 
     fn next(&mut self) -> Option<Self::Item> {
         let next = self.read_version();
-        self.view.halt_on_error(next).transpose()
+        self.view.report_error(next).transpose()
     }
 }
 

@@ -3,7 +3,7 @@
 //! A feed may have a *budget*: memory that its host shares between watchers ([`WatchBudget`]). It
 //! reserves a part before it reads, and keeps that *reservation* until the events are delivered.
 
-use super::hub::{Hub, NextAction, halted};
+use super::hub::{Hub, NextAction, read_error};
 use super::index::WatcherId;
 use super::read::{self, ScanResult};
 use crate::error::{Error, StorageError};
@@ -265,7 +265,7 @@ impl FeedState {
         let read = move || {
             let reads = reads.clone();
             let read = read.clone();
-            async move { reads.run(read).await.map_err(|error| halted(&error)) }
+            async move { reads.run(read).await.map_err(|error| read_error(&error)) }
         };
 
         self.within_budget(READ_BYTES, read, move |found| found.as_ref().map_or(0, size)).await

@@ -18,7 +18,6 @@ use crate::machine::clock::Stamp;
 use crate::machine::commands::packed;
 use crate::mvcc::{State, StateEntry};
 use crate::sizes::Sizes;
-use crate::storage::StateStore;
 use crate::types::{LogIndex, NodeId};
 use futures_util::{Stream, TryStreamExt};
 use openraft::alias::{SnapshotMetaOf, SnapshotOf};
@@ -63,23 +62,21 @@ pub(crate) struct Applier {
     pub(super) state: State,
     /// The source of the entries' commands. `None` in a replay, whose entries are complete.
     log: Option<Log>,
-    store: Arc<dyn StateStore>,
     clock: Arc<ClusterClock>,
     snapshots: Arc<SnapshotCounters>,
-    applied: Option<LogId>,
-    membership: StoredMembership,
+    pub(super) applied: Option<LogId>,
+    pub(super) membership: StoredMembership,
 }
 
 impl Applier {
     pub(crate) fn new(
         state: State,
         log: Option<Log>,
-        store: Arc<dyn StateStore>,
         clock: Arc<ClusterClock>,
         snapshots: Arc<SnapshotCounters>,
     ) -> Result<Self, StorageError> {
         let (applied, membership) = decode_position(&state.position())?;
-        Ok(Self { state, log, store, clock, snapshots, applied, membership })
+        Ok(Self { state, log, clock, snapshots, applied, membership })
     }
 
     /// Returns the peer address of the member `id`, as of the last checkpoint.
@@ -182,7 +179,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
-        SnapshotBuilder { checkpointer: self.state.checkpointer(), store: self.store.clone() }
+        SnapshotBuilder { checkpointer: self.state.checkpointer(), reader: self.state.reader() }
     }
 
     async fn install_snapshot(
@@ -208,6 +205,6 @@ impl RaftStateMachine<TypeConfig> for Applier {
         if self.state.reader().checkpoint_position().is_start() {
             return Ok(None);
         }
-        snapshot::open(self.store.clone()).await.map(Some)
+        snapshot::open(self.state.reader()).await.map(Some)
     }
 }

@@ -176,8 +176,8 @@ impl RaftStateMachine<TypeConfig> for TestStateMachine {
             checkpoint.expect("a state in a test makes a checkpoint");
             return builder;
         }
-        let SnapshotBuilder { checkpointer, store } = &self.log_snapshots;
-        SnapshotBuilder { checkpointer: checkpointer.clone(), store: store.clone() }
+        let SnapshotBuilder { checkpointer, reader } = &self.log_snapshots;
+        SnapshotBuilder { checkpointer: checkpointer.clone(), reader: reader.clone() }
     }
 
     async fn install_snapshot(
@@ -227,11 +227,11 @@ impl StoreBuilder<TypeConfig, TestLog, TestStateMachine, Guard> for Stores {
 
         let clock = Arc::new(ClusterClock::new(0));
         let counters = Arc::new(SnapshotCounters::default());
-        let machine = Applier::new(state.map_err(failed)?, None, store.clone(), clock, counters);
+        let machine = Applier::new(state.map_err(failed)?, None, clock, counters);
         let machine = machine.map_err(failed)?;
 
         let log_snapshots =
-            SnapshotBuilder { checkpointer: bound.checkpointer(), store: bound_store };
+            SnapshotBuilder { checkpointer: bound.checkpointer(), reader: bound.reader() };
         let log = TestLog { log, state: Arc::new(Mutex::new(bound)), first: Arc::default() };
         Ok(((directory, everything), log, TestStateMachine { machine, store, log_snapshots }))
     }

@@ -44,6 +44,8 @@ fn report() -> MemberReport {
         reachable: vec![ID],
         unreachable: vec![NodeId(8)],
         unready: Some("u".into()),
+        undialable: vec![NodeId(4)],
+        is_store_full: true,
         disk: DiskState::Stalled,
         is_split: true,
         is_invited: false,
@@ -54,7 +56,7 @@ fn report() -> MemberReport {
 fn requests() -> Vec<Request> {
     let vote = Vote::new(2, 1);
     let last = Some(log_id(3, 4));
-    let join = JoinRequest { nonce: 5, member: member() };
+    let join = JoinRequest { nonce: 5, member: member(), former_id: None };
     vec![
         Request::Vote(VoteRequest::new(vote, last).into()),
         Request::PreVote(VoteRequest::new(vote, last).into()),
@@ -94,7 +96,8 @@ fn replies() -> Vec<Reply> {
             snapshot_bytes: 9,
             promotion: Promotion::Never,
             prefers_follower: true,
-            disk: Headroom { level: SpaceLevel::Tight, capacity: 9, room: 7 },
+            is_damaged: true,
+            disk: Headroom { level: SpaceLevel::Tight, capacity: 9, room: 7, shortfall: 5 },
             state_bytes: 3,
             sync_p99_micros: 5,
             clock_millis: 6,

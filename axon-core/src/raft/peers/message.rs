@@ -115,6 +115,8 @@ pub(crate) struct Claim {
 pub(crate) struct JoinRequest {
     pub(crate) nonce: u128,
     pub(crate) member: Member,
+    /// The id that the node had, if it joins again to repair itself.
+    pub(crate) former_id: Option<NodeId>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -207,6 +209,8 @@ pub(crate) struct Pong {
     pub(crate) promotion: Promotion,
     /// It would rather not be the leader.
     pub(crate) prefers_follower: bool,
+    /// Whether it has found damage in its history, and waits for its repair.
+    pub(crate) is_damaged: bool,
     pub(crate) disk: Headroom,
     /// The bytes of its rows.
     pub(crate) state_bytes: u64,

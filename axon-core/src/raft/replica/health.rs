@@ -5,12 +5,14 @@
 
 use super::Replica;
 use crate::config::Promotion;
-use crate::error::{Error, ErrorOutcome};
+use crate::error::{Error, ErrorKind, ErrorOutcome, StorageError};
 use crate::raft::engine::members::MemberEntry;
+use crate::raft::leader::halted;
 use crate::raft::peers::PeerReport;
 use crate::runtime::{self, lock};
 use crate::status::{ClusterView, DiskState, Finding, MemberReport, MemberView};
 use crate::types::NodeId;
+use openraft::async_runtime::WatchReceiver;
 
 impl Replica {
     /// Returns the leader, unless it is silent or has no quorum. Raft itself remembers the last one
@@ -28,7 +30,7 @@ impl Replica {
 
         let failure = self.fault().or_else(|| self.state_health.corrupt_error());
         if let Some(error) = failure.or_else(|| self.paused()) {
-            return Err(error);
+            return Err(self.unless_repairing(error));
         }
         self.check_split_brain()?;
 
@@ -65,6 +67,67 @@ impl Replica {
         }
     }
 
+    /// Returns the error that halted the replica, if any.
+    pub(crate) fn fault(&self) -> Option<Error> {
+        if self.state_health.is_deleted() {
+            return None;
+        }
+        if let Some(error) = self.reader.faults().borrow().as_ref() {
+            return Some(Error::Halted { cause: error.to_string() });
+        }
+
+        // The Raft core notices a failed log only with its next write, so ask the log, too. Ask it
+        // first: it is closed after the core has stopped, so in this order a closed log is never
+        // taken for a failed one.
+        let log_failure = self.log_store.failure();
+        match &self.raft.metrics().borrow_watched().running_state {
+            Ok(()) => log_failure.map(|error| Error::Halted { cause: error.to_string() }),
+            Err(fatal) => Some(halted(fatal)),
+        }
+    }
+
+    /// Waits until the replica halts; returns the first cause.
+    pub(crate) async fn faulted(&self) -> Error {
+        let mut faults = self.reader.faults();
+        let mut ticks = self.ticks();
+        loop {
+            if let Some(fault) = self.fault() {
+                return fault;
+            }
+
+            // Polling is cheaper than waiting for the metrics, which change with every entry.
+            tokio::select! {
+                _ = faults.changed() => {}
+                () = ticks.next() => {}
+            }
+        }
+    }
+
+    /// Returns the failure of the state or of the log, if that is why the replica has halted.
+    pub(crate) fn storage_fault(&self) -> Option<StorageError> {
+        self.reader.fault_latch().check().err().or_else(|| self.log_store.failure())
+    }
+
+    /// Makes `error` retryable if it says that this replica has stopped, but a repair follows.
+    pub(crate) fn unless_repairing(&self, error: Error) -> Error {
+        let is_repairing = self.state_health.corrupt.get().is_some()
+            || self.storage_fault().is_some_and(|fault| fault.is_corrupt());
+        if is_repairing && error.kind() == ErrorKind::Stopped {
+            return Error::NoLeader { outcome: error.outcome() };
+        }
+        error
+    }
+
+    /// Returns the damage for which this replica needs a repair (`tasks/repair.rs`).
+    pub(crate) fn damage(&self) -> Option<&StorageError> {
+        self.reader.damage()
+    }
+
+    /// Reports whether another voter should lead. A damaged replica cannot send a snapshot.
+    pub(crate) fn prefers_follower(&self) -> bool {
+        self.config.prefers_follower() || self.damage().is_some()
+    }
+
     /// Fails if requests to the leader fail. Its heartbeats may still arrive, on its own
     /// connection.
     pub(crate) fn check_leader_reachable(&self) -> Result<(), Error> {
@@ -98,7 +161,9 @@ impl Replica {
     /// Returns what this replica tells the others about its health.
     pub(super) fn health_report(&self) -> MemberReport {
         let admission = &self.leader_client.admission;
-        let disk = if admission.is_stalled() {
+        let disk = if self.state_health.is_deleted() {
+            DiskState::Deleted
+        } else if admission.is_stalled() {
             DiskState::Stalled
         } else if admission.policy().own.is_low() {
             DiskState::Full
@@ -121,7 +186,9 @@ impl Replica {
             leader,
             reachable: self.peers.reachable(),
             unreachable: self.peers.unreachable(),
+            undialable: self.peers.undialable(),
             unready,
+            is_store_full: self.reader.is_store_full(),
             disk,
             is_split: self.check_split_brain().is_err(),
             is_invited: self.config.certificate().is_some(),

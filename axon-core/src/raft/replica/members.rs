@@ -13,6 +13,17 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 impl Replica {
+    /// Returns the current addresses of the other members; none if only this replica votes, since
+    /// no other could then admit it as a new member.
+    pub(crate) fn rejoin_addresses(&self) -> Vec<String> {
+        if self.voters().into_iter().all(|id| id == self.id()) {
+            return Vec::new();
+        }
+
+        let others = self.members().into_iter().filter(|entry| entry.id != self.id());
+        others.map(|entry| self.peers.address_of(entry.id, &entry.member)).collect()
+    }
+
     /// Returns all members, in the order of their ids.
     pub(crate) fn members(&self) -> Vec<MemberEntry> {
         self.with_membership(MemberEntry::list)

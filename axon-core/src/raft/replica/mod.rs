@@ -53,7 +53,7 @@ use crate::sizes::Sizes;
 use crate::status::events::Events;
 use crate::status::{Counters, DiskStatus, Finding, Metrics, RaftState};
 use crate::storage::disk::DiskSpace;
-use crate::storage::{LogMetrics, LogStore, Space, StateStore};
+use crate::storage::{LogMetrics, LogStore, Space, StateStore, Storage};
 use crate::transport::Transport;
 use crate::types::{LogIndex, Member, NodeId};
 use openraft::errors::{InitializeError, RaftError};
@@ -260,6 +260,8 @@ impl Replica {
         permit: Option<Arc<Permit>>,
         timeout: Duration,
     ) -> Result<Outcome, Error> {
+        self.state_health.check_not_deleted()?;
+
         // Nearly all commands are of version 1, and need not read the state.
         let version = command.command.required_cluster_version();
         if version > 1 && version > self.reader.cluster_version() {
@@ -272,13 +274,13 @@ impl Replica {
             return Err(Error::TooLarge { what: "command".into(), limit, got: encoded.len() });
         }
 
-        let Some(trace) = Trace::current() else {
-            return self.proposer.propose(encoded, permit, timeout, None).await;
-        };
-        let begun = runtime::now();
-        let result = self.proposer.propose(encoded, permit, timeout, Some(trace.clone())).await;
-        log_result(&self.peers.myself().name, &trace, begun.elapsed(), &result);
-        result
+        let trace = Trace::current();
+        let traced = trace.clone().map(|trace| (trace, runtime::now()));
+        let result = self.proposer.propose(encoded, permit, timeout, trace).await;
+        if let Some((trace, begun)) = traced {
+            log_result(&self.peers.myself().name, &trace, begun.elapsed(), &result);
+        }
+        result.map_err(|error| self.unless_repairing(error))
     }
 
     /// Writes a step of [housekeeping](super::health::admission), if this replica is the leader.
@@ -292,7 +294,11 @@ impl Replica {
     /// A replica whose disk is full or stalled may never get there. It fails early, so that the
     /// caller can use another replica.
     pub(crate) async fn linearize(&self, timeout: Duration) -> Result<LogIndex, Error> {
-        let Some(paused) = self.paused() else { return self.read_index.linearize(timeout).await };
+        self.state_health.check_not_deleted()?;
+        let Some(paused) = self.paused() else {
+            let index = self.read_index.linearize(timeout).await;
+            return index.map_err(|error| self.unless_repairing(error));
+        };
 
         let timeout = timeout.min(self.deadline(PAUSED_READ_DEADLINE));
         match self.read_index.linearize(timeout).await {
@@ -336,7 +342,7 @@ impl Replica {
         } else if self.admission().policy().pauses_replication {
             "the disk is full, and writes are paused until space is freed: use another replica"
         } else {
-            return None;
+            return self.state_health.check_not_deleted().err();
         };
         Some(Error::NotReady { reason: reason.into() })
     }
@@ -438,39 +444,6 @@ impl Replica {
         }
     }
 
-    /// Returns the error that halted the replica, if any.
-    pub(crate) fn fault(&self) -> Option<Error> {
-        if let Some(error) = self.reader.faults().borrow().as_ref() {
-            return Some(Error::Halted { cause: error.to_string() });
-        }
-
-        // The Raft core notices a failed log only with its next write, so ask the log, too. Ask it
-        // first: it is closed after the core has stopped, so in this order a closed log is never
-        // taken for a failed one.
-        let log_failure = self.log_store.failure();
-        match &self.raft.metrics().borrow_watched().running_state {
-            Ok(()) => log_failure.map(|error| Error::Halted { cause: error.to_string() }),
-            Err(fatal) => Some(halted(fatal)),
-        }
-    }
-
-    /// Waits until the replica halts; returns the first cause.
-    pub(crate) async fn faulted(&self) -> Error {
-        let mut faults = self.reader.faults();
-        let mut ticks = self.ticks();
-        loop {
-            if let Some(fault) = self.fault() {
-                return fault;
-            }
-
-            // Polling is cheaper than waiting for the metrics, which change with every entry.
-            tokio::select! {
-                _ = faults.changed() => {}
-                () = ticks.next() => {}
-            }
-        }
-    }
-
     /// Returns the space of the disk, if it is monitored.
     pub(crate) fn disk_status(&self) -> Option<DiskStatus> {
         let policy = self.leader_client.admission.policy();
@@ -528,7 +501,7 @@ impl Replica {
         let _ = tokio::time::timeout(CORE_STOP_DEADLINE, self.raft.shutdown()).await;
     }
 
-    /// Stops the replica. Afterwards nothing writes to its files.
+    /// Stops the replica. Afterwards nothing writes to its files. Its transport stays open.
     ///
     /// An orderly stop makes a last checkpoint, which shortens the next start. Transferring
     /// leadership before that is left to the caller.
@@ -543,23 +516,14 @@ impl Replica {
         let _ = tokio::time::timeout(LAST_CHECKPOINT_DEADLINE, self.checkpointer.close()).await;
 
         self.stop_tasks().await;
-        let _ = tokio::time::timeout(TASKS_STOP_DEADLINE, self.transport.close()).await;
-
-        let log = self.log_store.clone();
-        let state = self.state_store.clone();
-        runtime::blocking(move || {
-            log.close();
-            state.close();
-        })
-        .await;
-
+        Storage { log: self.log_store.clone(), state: self.state_store.clone() }.close().await;
         checkpointed
     }
 
     /// Makes a checkpoint if that is possible in time. Skipping it is safe: the log has everything.
     async fn make_last_checkpoint(&self) -> Result<(), Error> {
         let has_fault = self.reader.faults().borrow().is_some();
-        if has_fault || !self.checkpointer.has_disk_space() {
+        if has_fault || self.state_health.is_deleted() || !self.checkpointer.has_disk_space() {
             return Ok(());
         }
 

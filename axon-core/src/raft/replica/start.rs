@@ -70,7 +70,17 @@ pub(crate) async fn start(
 
     // From here on, a panic in any task that is spawned becomes a fault, which halts the replica.
     let faults = state.reader().fault_latch().clone();
-    faults.supervise(Box::pin(assemble(parts, state, durable))).await
+    let checkpointer = state.checkpointer();
+    let started = faults.clone().supervise(Box::pin(assemble(parts, state, durable))).await;
+
+    // openraft applies the committed entries while it starts, and keeps only the text of an error.
+    if started.is_err() {
+        checkpointer.close().await;
+        if let Some(damage) = faults.check().err().filter(StorageError::is_corrupt) {
+            return Err(damage.into());
+        }
+    }
+    started
 }
 
 /// A running Raft core, and the parts that it shares with the rest of the replica.
@@ -112,8 +122,7 @@ async fn start_core(
     let clock = Arc::new(ClusterClock::new(reader.metadata().clock.millis()));
     let events = Arc::new(Events::default());
     let snapshots = Arc::new(SnapshotCounters::new(events.clone()));
-    let store = storage.state.clone();
-    let applier = Applier::new(state, Some(log.clone()), store, clock.clone(), snapshots.clone())?;
+    let applier = Applier::new(state, Some(log.clone()), clock.clone(), snapshots.clone())?;
 
     // A copy of a running replica must find out before it can vote.
     if let Some(registered) = applier.peer_address_of(myself.id) {
@@ -254,12 +263,11 @@ fn openraft_config(config: &Config) -> openraft::Config {
 fn check_state_reaches_log(log: &Log, reader: &StateReader) -> Result<(), StorageError> {
     let state = reader.checkpoint_position();
     match log.purged_index() {
-        Some(purged) if state.is_start() || state.index.0 < purged => Err(StorageError::mismatch(
+        Some(purged) if state.is_start() || state.index.0 < purged => Err(StorageError::corrupt(
             "the data directory",
             format!(
                 "entries are missing: the state ends at entry {}, but the log begins after entry \
-                 {purged}; remove this replica from the cluster, empty its directory, and let it \
-                 join again",
+                 {purged}",
                 state.index
             ),
         )),

@@ -154,7 +154,8 @@ impl Replica {
             durable_index: self.log.durable_index().min(applied_index),
             snapshot_bytes: self.incoming_snapshots.received_bytes.load(Ordering::Relaxed),
             promotion: self.config.promotion,
-            prefers_follower: self.config.prefers_follower(),
+            prefers_follower: self.prefers_follower(),
+            is_damaged: self.damage().is_some(),
             disk: self.leader_client.admission.policy().own,
             state_bytes: self.reader.view().totals().all_bytes(),
             sync_p99_micros: self.log_metrics().sync_p99_micros,
@@ -173,9 +174,6 @@ impl Replica {
         let caught_up = applied.wait_for(|applied| *applied >= index);
         let _ = tokio::time::timeout(APPLY_DEADLINE, caught_up).await;
 
-        if self.state_health.corrupt.get().is_some() {
-            return Noted::Damaged;
-        }
         self.reader.note_at(index).map_or(Noted::Nothing, |note| Noted::Hash(note.hash))
     }
 
@@ -186,7 +184,12 @@ impl Replica {
             noted_index: self.reader.last_note().map(|note| note.index),
             scrubbed_index: scrubbed.map(|(index, _)| index),
             scrubbed_age: scrubbed.map(|(_, at)| at.elapsed()),
-            corruption: self.state_health.corrupt.get().cloned(),
+            corruption: self
+                .state_health
+                .corrupt
+                .get()
+                .cloned()
+                .or_else(|| self.damage().map(ToString::to_string)),
         }
     }
 

@@ -5,6 +5,7 @@
 //! joining    the nonce of a joining node, from before its first join request until it has an id
 //! making     exists while log and state are being created, until the identity is written
 //! identity   cluster id, node id, name, log id, origin
+//! peers      a copy of the identity, and the other members' addresses, for a repair
 //! addresses  the last addresses of the peers' names, as a hint (see `transport/resolver.rs`)
 //! clusters   the listed addresses that belong to another cluster (see `tasks/other_clusters.rs`)
 //! reserve    bytes reserved on the disk, without meaning (see `storage/space.rs`)
@@ -45,11 +46,24 @@ const LOCK_NAME: &str = "lock";
 const JOINING_NAME: &str = "joining";
 const MAKING_NAME: &str = "making";
 const IDENTITY_NAME: &str = "identity";
+const PEERS_NAME: &str = "peers";
 const CLUSTERS_NAME: &str = "clusters";
 const RECOVERY_NAME: &str = "recovery";
+/// The files of a replica besides those of its storage engine.
+pub(crate) const REPLICA_FILES: [&str; 8] = [
+    PEERS_NAME,
+    IDENTITY_NAME,
+    "identity.new",
+    JOINING_NAME,
+    "joining.new",
+    MAKING_NAME,
+    quarantine::NAME,
+    CLUSTERS_NAME,
+];
 
 const IDENTITY_MAGIC: [u8; 8] = *b"AXONIDEN";
 const JOINING_MAGIC: [u8; 8] = *b"AXONJOIN";
+const PEERS_MAGIC: [u8; 8] = *b"AXONPEER";
 const CLUSTERS_MAGIC: [u8; 8] = *b"AXONCLUS";
 const RECOVERY_MAGIC: [u8; 8] = *b"AXONRECO";
 
@@ -83,7 +97,7 @@ const VACANT_FILES: [&str; 12] = [
 pub(crate) const SCRATCH: &str = "scratch";
 /// The format of data directories and archives. Raise it with any change to the log or the state,
 /// so that older ones are refused before they are touched.
-pub(crate) const FORMAT: u32 = 6;
+pub(crate) const FORMAT: u32 = 7;
 
 /// How a replica got into its cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -134,6 +148,11 @@ impl DataDir {
         path.join(IDENTITY_NAME).exists()
     }
 
+    /// Reports whether the replica that ran in `path` is certainly no longer there.
+    pub(crate) fn is_deleted(path: &Path) -> bool {
+        matches!(path.join(IDENTITY_NAME).try_exists(), Ok(false))
+    }
+
     /// Rejects a directory of an older format. Changes nothing.
     pub(crate) fn check_format(path: &Path) -> Result<(), StorageError> {
         for (name, earlier_magic) in FORMAT_FILES {
@@ -179,7 +198,7 @@ impl DataDir {
             return Err(StorageError::mismatch(
                 path,
                 "the directory contains a log or state but no identity: restore the file \
-                 `identity`, or empty the directory and let the replica join as a new one",
+                 `identity`, or, if the other members are healthy, replace this one",
             ));
         }
 
@@ -241,7 +260,41 @@ impl DataDir {
         if self.path.join(RECOVERY_NAME).exists() {
             return Err(recovery_unfinished(&self.path));
         }
-        self.read(IDENTITY_NAME, IDENTITY_MAGIC)
+        self.read(IDENTITY_NAME, IDENTITY_MAGIC).or_else(|damage| match self.read_peers() {
+            Some((copy, _)) if damage.is_corrupt() => Ok(Some(copy)),
+            _ => Err(damage),
+        })
+    }
+
+    /// Returns the last known addresses of the other members; `None` if they are not recorded.
+    pub(crate) fn peers(&self) -> Option<Vec<String>> {
+        self.read_peers().map(|(_, addresses)| addresses)
+    }
+
+    fn read_peers(&self) -> Option<(Identity, Vec<String>)> {
+        self.read(PEERS_NAME, PEERS_MAGIC).ok().flatten()
+    }
+
+    /// Records that `identity` is a member beside those at the addresses `peers`, which ends the
+    /// quarantine of its predecessor. Also replaces a damaged copy of the identity.
+    pub(crate) fn record_member(
+        &self,
+        identity: &Identity,
+        peers: &[String],
+    ) -> Result<(), StorageError> {
+        if self.read::<Identity>(IDENTITY_NAME, IDENTITY_MAGIC).is_err() {
+            self.write_identity(identity)?;
+        }
+
+        let record = (identity.clone(), peers.to_vec());
+        if self.read_peers().as_ref() != Some(&record) {
+            self.write(PEERS_NAME, PEERS_MAGIC, &record)?;
+        }
+
+        if self.quarantine()?.is_some_and(|former| former.node_id != identity.node_id) {
+            self.end_quarantine()?;
+        }
+        Ok(())
     }
 
     /// Reads the file swap in progress, if any.
@@ -259,7 +312,7 @@ impl DataDir {
         self.remove(RECOVERY_NAME)
     }
 
-    /// Writes the identity, once. Durable when it returns.
+    /// Writes the identity. Durable when it returns.
     pub(crate) fn write_identity(&self, identity: &Identity) -> Result<(), StorageError> {
         self.write(IDENTITY_NAME, IDENTITY_MAGIC, identity)?;
 

@@ -1,17 +1,17 @@
-//! Quarantine of a replica's files, because their state hash differs from the majority.
+//! Quarantine of a replica's files, because they are damaged, rolled back, or differ from the
+//! majority's. The file `quarantine` records it.
 //!
-//! The replica writes the file `quarantine` when it halts. If a majority agrees on a different
-//! state, the next start moves all other files into `quarantined-ID`, where ID is the replica's old
-//! id, and joins the same cluster as a new node. If no majority agrees, the next start fails, and
-//! an operator must decide.
+//! Usually the replica joins its cluster again as a new node. Once a leader has accepted it, the
+//! old files move into `quarantined-ID`, where ID is the old id.
 //!
 //! * While the file exists, no cluster is created in the directory, whatever the settings are.
 //! * The file records the progress of the replacement, so that a start can continue an interrupted
 //!   one. It is removed once the new node is a member, whose log then knows the others.
-//! * The files of the last quarantine are retained for analysis; older ones are deleted.
+//! * The files of the last quarantine are retained for analysis while the disk has space for them.
 
-use super::{DataDir, LOCK_NAME, sync_dir};
+use super::{ADDRESSES, DataDir, JOINING_NAME, LOCK_NAME, REPLICA_FILES, list_names, sync_dir};
 use crate::error::StorageError;
+use crate::storage::StorageEngine;
 use crate::storage::space::RESERVE_NAME;
 use crate::types::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
@@ -21,7 +21,17 @@ use std::path::Path;
 pub(super) const NAME: &str = "quarantine";
 const MAGIC: [u8; 8] = *b"AXONQUAR";
 /// Files that belong to the directory, not to the replica.
-const NOT_MOVED: [&str; 5] = [LOCK_NAME, NAME, "quarantine.new", RESERVE_NAME, "lost+found"];
+const NOT_MOVED: [&str; 9] = [
+    ADDRESSES,
+    JOINING_NAME,
+    "credentials",
+    "dashboard",
+    LOCK_NAME,
+    NAME,
+    "quarantine.new",
+    RESERVE_NAME,
+    "lost+found",
+];
 /// The prefix of directories with quarantined files.
 const QUARANTINED_PREFIX: &str = "quarantined-";
 /// The prefix of directories with the files from before a recovery.
@@ -50,6 +60,8 @@ pub(crate) enum Resolution {
     },
     /// An operator must decide.
     Manual,
+    /// The replica is the only member. It keeps its id and its current data.
+    DropHistory,
 }
 
 impl Quarantine {
@@ -57,17 +69,21 @@ impl Quarantine {
     pub(crate) fn addresses(&self) -> &[String] {
         match &self.resolution {
             Resolution::Rejoin { addresses, .. } => addresses,
-            Resolution::Manual => &[],
+            Resolution::Manual | Resolution::DropHistory => &[],
         }
     }
 
-    /// Returns the event text for the new node `id`.
-    pub(crate) fn rejoined_text(&self, name: &str, id: NodeId) -> String {
+    /// Returns the event text for the repaired replica, which has the id `id`.
+    pub(crate) fn repaired_text(&self, name: &str, id: NodeId) -> String {
+        let Self { node_id, reason, .. } = self;
+        if self.resolution == Resolution::DropHistory {
+            return format!("{name} has dropped its damaged history, and kept all keys: {reason}");
+        }
+
+        let kept = self.old_files_dir();
         format!(
-            "{name} was quarantined as id {}, and rejoined as id {id}; its former files are kept \
-             in {}",
-            self.node_id,
-            self.old_files_dir()
+            "{name} was quarantined as id {node_id}, and rejoined as id {id}; its former files are \
+             kept in {kept}: {reason}"
         )
     }
 
@@ -93,41 +109,44 @@ impl DataDir {
         self.write(NAME, MAGIC, quarantine)
     }
 
-    /// Moves quarantined files away. Returns whether a new node has yet to be created.
-    ///
-    /// # Errors
-    /// When an operator must decide.
-    pub(crate) fn prepare_rejoin(&self) -> Result<bool, StorageError> {
-        let Some(mut quarantine) = self.quarantine()? else { return Ok(false) };
+    /// Moves the files of `quarantine` away, unless that is done already. Can be repeated after an
+    /// interruption.
+    pub(crate) fn clear_for_rejoin(
+        &self,
+        quarantine: &Quarantine,
+        engine: &dyn StorageEngine,
+    ) -> Result<(), StorageError> {
+        let Resolution::Rejoin { addresses, cleared: false } = &quarantine.resolution else {
+            return Ok(());
+        };
 
-        match &mut quarantine.resolution {
-            Resolution::Manual => Err(StorageError::mismatch(
-                self.path(),
-                format!(
-                    "{}. Stop all replicas, and create a new cluster from the correct one with `axon-server \
-                     recover` on its directory; the others join with empty directories",
-                    quarantine.reason
-                ),
-            )),
-            Resolution::Rejoin { cleared: true, .. } => Ok(self.identity()?.is_none()),
-            Resolution::Rejoin { cleared, .. } => {
-                // The flag is stored only after the move, so that an interrupted move is repeated.
-                *cleared = true;
-                self.set_aside(&quarantine.old_files_dir())?;
-                self.write_quarantine(&quarantine)?;
-                Ok(true)
-            }
-        }
+        self.write_quarantine(quarantine)?;
+        self.set_aside(&quarantine.old_files_dir(), engine)?;
+
+        let resolution = Resolution::Rejoin { addresses: addresses.clone(), cleared: true };
+        self.write_quarantine(&Quarantine { resolution, ..quarantine.clone() })
     }
 
-    /// Records that the new node is a member. Durable when it returns.
+    /// Deletes the files that were moved away, to free their space.
+    pub(crate) fn remove_quarantined_files(&self) -> Result<(), StorageError> {
+        let names =
+            list_names(self.path()).map_err(StorageError::wrap("cannot read", self.path()))?;
+        for name in names.iter().filter(|name| name.starts_with(QUARANTINED_PREFIX)) {
+            let path = self.path().join(name);
+            fs::remove_dir_all(&path).map_err(StorageError::wrap("cannot remove", &path))?;
+            tracing::warn!("deleted {} to free disk space", path.display());
+        }
+        Ok(())
+    }
+
+    /// Records that the repair is complete. Durable when it returns.
     pub(crate) fn end_quarantine(&self) -> Result<(), StorageError> {
         self.remove(NAME)
     }
 
     /// Moves all files of the replica into the directory `old_files`, and deletes those of earlier
     /// quarantines. Can be repeated after an interruption.
-    fn set_aside(&self, old_files: &str) -> Result<(), StorageError> {
+    fn set_aside(&self, old_files: &str, engine: &dyn StorageEngine) -> Result<(), StorageError> {
         let from = self.path();
         let to = from.join(old_files);
         if !to.exists() {
@@ -148,7 +167,7 @@ impl DataDir {
 
             if name.starts_with(QUARANTINED_PREFIX) {
                 fs::remove_dir_all(&path).map_err(StorageError::wrap("cannot remove", &path))?;
-            } else {
+            } else if REPLICA_FILES.contains(&name) || engine.owns(name) {
                 fs::rename(&path, to.join(name))
                     .map_err(StorageError::wrap("cannot move", &path))?;
             }
@@ -163,6 +182,7 @@ impl DataDir {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
+    use crate::storage::builtin::DiskEngine;
     use crate::storage::identity::{Identity, IdentityOrigin};
     use std::collections::BTreeSet;
 
@@ -194,6 +214,10 @@ mod tests {
         names.map(str::to_owned).into()
     }
 
+    fn clear(data: &DataDir) {
+        data.clear_for_rejoin(&data.quarantine().unwrap().unwrap(), &DiskEngine::new(0)).unwrap();
+    }
+
     /// A directory with a halted replica.
     fn halted() -> (tempfile::TempDir, DataDir) {
         let dir = tempfile::tempdir().unwrap();
@@ -211,7 +235,7 @@ mod tests {
     fn retains_the_files_of_the_last_quarantine() {
         let (dir, data) = halted();
         fs::create_dir(dir.path().join("quarantined-2")).unwrap();
-        assert!(data.prepare_rejoin().unwrap());
+        clear(&data);
         let others = set(["lock", "quarantine", "quarantined-3", "reserve"]);
         assert_eq!(names(dir.path()), others);
         let old_files_dir = dir.path().join("quarantined-3");
@@ -221,17 +245,16 @@ mod tests {
         // An interrupted joining node keeps its files and the addresses.
         data.nonce_or_store(5).unwrap();
         data.begin_creation().unwrap();
-        assert!(data.prepare_rejoin().unwrap());
+        clear(&data);
         assert_eq!(data.nonce_or_store(6).unwrap(), 5);
         assert_eq!(data.quarantine().unwrap().unwrap().addresses(), ["n1"]);
 
         // They are still there when the new node has its identity, but is not a member yet.
         data.write_identity(&identity(4)).unwrap();
-        assert!(!data.prepare_rejoin().unwrap());
+        clear(&data);
         assert_eq!(data.quarantine().unwrap().unwrap().addresses(), ["n1"]);
-        data.end_quarantine().unwrap();
-        assert!(!data.prepare_rejoin().unwrap());
-        let others = set(["identity", "lock", "quarantined-3", "reserve"]);
+        data.record_member(&identity(4), &["n1".into()]).unwrap();
+        let others = set(["identity", "lock", "peers", "quarantined-3", "reserve"]);
         assert_eq!(names(dir.path()), others);
         assert_eq!(data.identity().unwrap(), Some(identity(4)));
     }
@@ -242,18 +265,8 @@ mod tests {
         // The power failed after some files were moved.
         fs::create_dir(dir.path().join("quarantined-3")).unwrap();
         fs::rename(dir.path().join("log"), dir.path().join("quarantined-3/log")).unwrap();
-        assert!(data.prepare_rejoin().unwrap());
+        clear(&data);
         let old_files_dir = names(&dir.path().join("quarantined-3"));
         assert_eq!(old_files_dir, set(["identity", "log", "state.redb"]));
-    }
-
-    #[test]
-    fn changes_nothing_when_an_operator_must_decide() {
-        let (dir, data) = halted();
-        data.write_quarantine(&quarantine(Resolution::Manual)).unwrap();
-        let before = names(dir.path());
-        let refused = data.prepare_rejoin().unwrap_err().to_string();
-        assert!(refused.contains("axon-server recover"), "{refused}");
-        assert_eq!(names(dir.path()), before);
     }
 }

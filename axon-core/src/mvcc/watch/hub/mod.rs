@@ -149,7 +149,7 @@ impl Hub {
             }
 
             if let Err(error) = self.catch_up().await {
-                return self.close(&halted(&error));
+                return self.close(&read_error(&error));
             }
 
             // This returns at once if a batch was applied since the last `follow` took its view.
@@ -528,7 +528,10 @@ impl Drop for CloseOnDrop<'_> {
 }
 
 /// Returns the error for a state that cannot be read: the replica halts.
-pub(super) fn halted(error: &StorageError) -> Error {
+pub(super) fn read_error(error: &StorageError) -> Error {
+    if error.is_corrupt() {
+        return error.clone().into();
+    }
     Error::Halted { cause: error.to_string() }
 }
 

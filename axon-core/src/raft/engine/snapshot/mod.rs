@@ -16,13 +16,12 @@ use super::position::decode_position;
 use super::types::{TypeConfig, Vote};
 use crate::error::{StorageError, TransportError};
 use crate::mvcc::transfer::{SnapshotSource, VerifiedSnapshot};
-use crate::mvcc::{Checkpointer, Position};
+use crate::mvcc::{Checkpointer, Position, StateReader};
 use crate::raft::engine::snapshot::incoming::ReceivePermit;
 use crate::runtime::codec;
 use crate::runtime::{self, lock};
 use crate::status::Transfers;
 use crate::status::events::{EventKind, Events};
-use crate::storage::StateStore;
 use crate::transport::{Channel, FrameSink, with_step_deadline};
 use crate::types::{LogIndex, NodeId};
 use bytes::Bytes;
@@ -88,7 +87,7 @@ fn count_transfer(transfers: &Mutex<Transfers>, bytes: u64, took: Duration) {
 /// Builds a snapshot from the last checkpoint; makes the first checkpoint if there is none.
 pub(crate) struct SnapshotBuilder {
     pub(crate) checkpointer: Checkpointer,
-    pub(crate) store: Arc<dyn StateStore>,
+    pub(crate) reader: StateReader,
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
@@ -98,15 +97,19 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         if self.checkpointer.position().is_start() {
             self.checkpointer.checkpoint_now().await?;
         }
-        open(self.store.clone()).await
+        open(self.reader.clone()).await
     }
 }
 
-/// Opens the last checkpoint in `store` as a snapshot.
+/// Opens the last checkpoint as a snapshot.
 pub(crate) async fn open(
-    store: Arc<dyn StateStore>,
+    reader: StateReader,
 ) -> Result<SnapshotOf<TypeConfig, SnapshotData>, io::Error> {
-    let source = runtime::blocking(move || SnapshotSource::open(&*store)).await?;
+    // openraft stops at this error, and keeps only its text.
+    let faults = reader.fault_latch().clone();
+    let source = runtime::blocking(move || reader.checkpointed_snapshot()).await;
+    let source = source.inspect_err(|error| faults.latch(error))?;
+
     let meta = meta(source.position())?;
     Ok(SnapshotOf::<TypeConfig, _> { meta, snapshot: SnapshotData::Source(Box::new(source)) })
 }

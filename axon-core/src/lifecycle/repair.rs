@@ -1,0 +1,172 @@
+//! Repairs a replica whose files are [quarantined](Quarantine), without an operator or a restart.
+//!
+//! * A replica with peers joins again as a new member (`join.rs`), since it may have lost votes and
+//!   entries. Its old files stay where they are until a leader has accepted it.
+//! * The only member of a cluster drops its history, if that loses nothing else. Otherwise it
+//!   halts: only an operator may give up keys (`recovery.rs`).
+//!
+//! Damage is not recorded in the directory before the repair begins. So if a repair cannot begin,
+//! the next start tries the old files again.
+
+use super::startup::{Environment, OpenedReplica};
+use crate::config::Config;
+use crate::error::{Error, StorageError};
+use crate::mvcc::salvage;
+use crate::raft::engine::offline;
+use crate::raft::replica::Replica;
+use crate::runtime;
+use crate::storage::Storage;
+use crate::storage::identity::quarantine::{Quarantine, Resolution};
+use crate::storage::identity::{DataDir, Identity};
+use crate::storage::space::SpaceLevel;
+use std::sync::Arc;
+
+/// Returns the quarantine of a replica whose other members are at the addresses `peers`.
+pub(super) fn plan(identity: &Identity, peers: Vec<String>, reason: String) -> Quarantine {
+    let resolution = if peers.is_empty() {
+        Resolution::DropHistory
+    } else {
+        Resolution::Rejoin { addresses: peers, cleared: false }
+    };
+    Quarantine { cluster_id: identity.cluster_id, node_id: identity.node_id, reason, resolution }
+}
+
+/// Like [`plan`], for a replica that `damage` keeps from starting.
+pub(super) async fn plan_offline(
+    environment: &Environment,
+    config: &Config,
+    damage: StorageError,
+) -> Result<Quarantine, StorageError> {
+    let mut configured = config.origin.addresses().to_vec();
+    configured.retain(|address| *address != environment.member.peer_address);
+
+    let planning = environment.on_disk(move |directory, _| {
+        let Some(directory) = directory else { return Err(damage) };
+        let Some(identity) = directory.identity()? else { return Err(damage) };
+        Ok(plan(&identity, directory.peers().unwrap_or(configured), damage.to_string()))
+    });
+    planning.await
+}
+
+/// Opens the replica, after it has resolved its `quarantine` as far as it can alone. Returns `None`
+/// if the replica has to join.
+pub(super) async fn open(
+    environment: &Environment,
+    config: &Arc<Config>,
+    quarantine: Option<&Quarantine>,
+) -> Result<Option<OpenedReplica>, Error> {
+    let Some(quarantine) = quarantine else { return environment.open(config).await };
+    let reason = &quarantine.reason;
+    tracing::warn!("the files of id {} are quarantined: {reason}", quarantine.node_id);
+
+    match quarantine.resolution {
+        Resolution::Rejoin { cleared: true, .. } => environment.open(config).await,
+        Resolution::Rejoin { cleared: false, .. } => Ok(None),
+        Resolution::DropHistory => match drop_history(environment, config, quarantine).await {
+            Ok(()) => environment.open(config).await,
+            Err(Error::Storage(error)) if !matches!(error, StorageError::Io { .. }) => {
+                Err(needs_recovery(quarantine))
+            }
+            Err(error) => Err(error),
+        },
+        Resolution::Manual => Err(Error::mismatch(
+            config.data_dir.clone().unwrap_or_default(),
+            format!(
+                "{reason}. Stop all replicas, and create a new cluster from the correct one with \
+                 `axon-server recover` on its directory; the others join with empty directories"
+            ),
+        )),
+    }
+}
+
+/// Returns the error of a replica that has no peer to repair itself from.
+fn needs_recovery(quarantine: &Quarantine) -> Error {
+    let cause = format!(
+        "{}. This may be the only copy of the data, so keep the directory. `axon-server recover` \
+         (or `axon_core::recovery`) saves all readable keys, and lists the others",
+        quarantine.reason
+    );
+    Error::Halted { cause }
+}
+
+/// Drops the damaged history of the only member of a cluster. Changes nothing if current data is
+/// damaged as well.
+async fn drop_history(
+    environment: &Environment,
+    config: &Arc<Config>,
+    quarantine: &Quarantine,
+) -> Result<(), Error> {
+    let directory = environment.directory.clone().ok_or_else(|| needs_recovery(quarantine))?;
+    let opened = environment.open(config).await?.ok_or_else(|| needs_recovery(quarantine))?;
+
+    let replace = {
+        let directory = directory.clone();
+        let storage = opened.storage.clone();
+        let quarantine = quarantine.clone();
+        move || replace_state(&directory, &storage, &quarantine)
+    };
+    let mut result = runtime::blocking(replace).await;
+    if result.is_ok() {
+        result = offline::replay_without_history(&opened.storage).await.map_err(Error::from);
+    }
+
+    opened.storage.close().await;
+    result?;
+    Ok(runtime::blocking(move || directory.end_quarantine()).await?)
+}
+
+fn replace_state(
+    directory: &DataDir,
+    storage: &Storage,
+    quarantine: &Quarantine,
+) -> Result<(), Error> {
+    let status = offline::status(storage)?;
+
+    // After an interruption, the state may have been replaced already.
+    let is_repairable = match &status.damage {
+        Some(damage) => damage.spares_current_data(),
+        None => DataDir::is_quarantined(directory.path()),
+    };
+    if !is_repairable || status.members.len() > 1 {
+        return Err(needs_recovery(quarantine));
+    }
+
+    directory.write_quarantine(quarantine)?;
+    Ok(salvage::copy_current(&*storage.state.view()?, &*storage.state)?)
+}
+
+/// Keeps the directory ready for a repair while the replica runs, and clears up after the last one.
+pub(super) async fn maintain(replica: Arc<Replica>, directory: Arc<DataDir>, identity: Identity) {
+    let mut ticks = replica.ticks();
+    let mut recorded = None;
+    let mut may_have_old_files = true;
+
+    loop {
+        // A joining replica does not know the members yet.
+        let peers = replica.rejoin_addresses();
+        if replica.member(replica.id()).is_some() && recorded.as_ref() != Some(&peers) {
+            let identity = identity.clone();
+            let addresses = peers.clone();
+            let record = move |directory: &DataDir| directory.record_member(&identity, &addresses);
+            if attempt(&directory, record).await {
+                recorded = Some(peers);
+            }
+        }
+
+        let is_tight = replica.admission().policy().own.level >= SpaceLevel::Tight;
+        if may_have_old_files && (is_tight || replica.refused_snapshot_bytes().is_some()) {
+            may_have_old_files = !attempt(&directory, DataDir::remove_quarantined_files).await;
+        }
+        ticks.next().await;
+    }
+}
+
+/// Runs `step` on a thread that may block, and reports whether it has succeeded.
+async fn attempt(
+    directory: &Arc<DataDir>,
+    step: impl FnOnce(&DataDir) -> Result<(), StorageError> + Send + 'static,
+) -> bool {
+    let directory = directory.clone();
+    let result = runtime::blocking(move || step(&directory)).await;
+    result.inspect_err(|error| tracing::debug!("{error}")).is_ok()
+}
