@@ -1,116 +1,126 @@
-//! A flipped bit in a stopped node's log or state is detected or harmless, and never served.
+//! A bit that flips in any data file of any node is never served, and needs no operator.
 //!
-//! After each flip the node serves exactly what the others hold, or it does not start, or exits. Such a node
-//! is repaired as its error message says: with an empty directory it joins again.
+//! Clients keep writing. Each bit flips while its node runs, where scrubs and reads may find it. The
+//! node is then killed and started, so that caches do not hide the damage either. After each flip,
+//! all nodes must vote and have every acknowledged write.
 
 use crate::Run;
-use axon_testkit::ensure;
-use axon_testkit::harness::Check;
 use axon_testkit::harness::cluster::{Cluster, NODES, Setup};
-use axon_testkit::harness::http::Call;
 use axon_testkit::harness::ledger::Ledger;
 use axon_testkit::harness::stream::Stream;
-use hyper::Method;
+use axon_testkit::harness::{Check, WAIT_MAX, v1};
+use axon_testkit::{ensure, try_until};
 use rand::rngs::StdRng;
+use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
 use std::fs;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-const FLIPS: usize = 6;
-/// How long clients write before each flip.
-const WRITING: Duration = Duration::from_secs(2);
-/// A node that is not ready by then has detected the damage.
-const READY_MAX: Duration = Duration::from_secs(15);
-/// Smaller files hold identities and locks, not data.
-const DATA_FILE_BYTES_MIN: usize = 4096;
+const FLIPS: usize = 100;
+/// How long a node runs with its flipped bit at most: longer than a scrub and a repair take.
+const RUNNING_MAX: Duration = Duration::from_secs(4);
+/// The number of keys that are read one by one after each flip.
+const READS: usize = 50;
+/// The files and directories in a data directory.
+const DATA: [&str; 5] = ["log", "state.redb", "values", "identity", "peers"];
 
 pub async fn run(run: &Run) -> Check<String> {
     let flips = run.count(FLIPS);
     let mut rng = StdRng::seed_from_u64(run.seed);
-    run.on(Setup::default(), async |cluster| {
-        let (mut ledger, mut detected) = (Ledger::default(), 0);
+
+    run.on(Setup::with_args(&["--scrub-interval", "2s"]), async |cluster| {
+        let mut ledger = Ledger::default();
+        let mut repairs = 0;
+
         for number in 0..flips {
+            // The streams overwrite the same small values. This one is new, and in a value file.
+            let key = format!("large/{number}");
+            let value = key.repeat(100);
+            let answer =
+                cluster.http.send(cluster.nodes[0].address(), v1::put(&key, value.clone())).await?;
+            ensure!(v1::is_done(&answer), "{}", answer.brief());
+            ledger.acknowledge(key, value);
+
+            let node = rng.random_range(0..NODES);
+            let id = cluster.status_number(node, "node_id").await?;
             let stream = Stream::start(&cluster.http, &cluster.addresses(), "flips");
-            tokio::time::sleep(WRITING).await;
-            stream.end(&mut ledger).await?;
-            let follower = (cluster.until_leader().await? + 1) % NODES;
-            cluster.kill(follower).await?;
-            let flipped = flip(&cluster.nodes[follower].directory, number, &mut rng)?;
-            cluster.start_node(follower)?;
-            let served = serves(cluster, follower, &ledger).await;
-            let served = served.map_err(|error| format!("{flipped}: {error}"))?;
-            println!("  {flipped}: {}", if served { "harmless" } else { "detected" });
-            if !served {
-                detected += 1;
-                if cluster.nodes[follower].pid().is_some() {
-                    cluster.kill(follower).await?;
-                }
-                cluster.wipe(follower)?;
-                cluster.start_node(follower)?;
+
+            println!("  node{}: {}", node + 1, flip(&cluster.nodes[node].directory, &mut rng)?);
+            tokio::time::sleep(RUNNING_MAX.mul_f64(rng.random())).await;
+            check_reads(cluster, node, &ledger).await?;
+
+            if cluster.nodes[node].pid().is_some() {
+                cluster.kill(node).await?;
             }
-            cluster.until_ready().await?;
+            cluster.start_node(node)?;
+            until_whole(cluster).await?;
+
+            stream.end(&mut ledger).await?;
             cluster.until_complete(&ledger).await?;
+            repairs += usize::from(cluster.status_number(node, "node_id").await? != id);
         }
+
+        let writes = ledger.acknowledged().len();
         let hashes = cluster.until_equal().await?;
-        Ok(format!("{flips} bits flipped: {detected} detected, the others harmless; {hashes}"))
+        Ok(format!(
+            "{flips} bits flipped, {repairs} nodes rejoined, {writes} writes kept; {hashes}"
+        ))
     })
     .await
 }
 
-/// Reports whether a damaged node serves. What it serves must be correct.
-async fn serves(cluster: &mut Cluster, node: usize, ledger: &Ledger) -> Check<bool> {
-    let address = cluster.nodes[node].address();
-    let begun = Instant::now();
-    while begun.elapsed() < READY_MAX {
-        if cluster.nodes[node].pid().is_none() {
-            return Ok(false);
+/// Waits until all nodes vote and are ready, and none waits for a repair.
+async fn until_whole(cluster: &Cluster) -> Check {
+    try_until("no node needs a repair", WAIT_MAX, async || {
+        for node in 0..NODES {
+            let corruption = &cluster.status(node).await?["integrity"]["corruption"];
+            ensure!(corruption.is_null(), "node{}: {corruption}", node + 1);
         }
-        if let Ok(pairs) = cluster.http.dump(address).await {
-            ledger.check_sent(&pairs)?;
-        }
-        let ready = cluster.http.send(address, Call::new(Method::GET, "/readyz")).await;
-        if ready.is_ok_and(|answer| answer.status == 200) {
-            return reads_all(cluster, node, ledger).await;
-        }
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
-    Ok(false)
+        Ok(Some(()))
+    })
+    .await?;
+    cluster.until_ready().await
 }
 
-/// Reads pairs one by one. Returns false if the node detects the damage and exits.
-async fn reads_all(cluster: &Cluster, node: usize, ledger: &Ledger) -> Check<bool> {
+/// Reads keys from a damaged node until a read fails. What it serves must be correct.
+async fn check_reads(cluster: &Cluster, node: usize, ledger: &Ledger) -> Check {
     let address = cluster.nodes[node].address();
-    let step = (ledger.acknowledged().len() / 500).max(1);
+    let step = (ledger.acknowledged().len() / READS).max(1);
+
     for (key, value) in ledger.acknowledged().iter().step_by(step) {
-        let Ok(read) = cluster.http.read(address, key).await else { return Ok(false) };
+        let Ok(read) = cluster.http.read(address, key).await else { return Ok(()) };
         let found = read.map(|(_, found)| found);
         ensure!(found.as_deref() == Some(value.as_bytes()), "{key:?} was served as {found:?}");
     }
-    let Ok(pairs) = cluster.http.dump(address).await else { return Ok(false) };
-    ledger.check_complete(&pairs).map(|()| true)
+    Ok(())
 }
 
-/// Flips a random bit in one of the log and state files under `directory`, which take turns. The byte is not
-/// zero, because most of a new log segment is. Returns the place.
-fn flip(directory: &Path, number: usize, rng: &mut StdRng) -> Check<String> {
-    let mut files = Vec::new();
-    for path in files_under(directory) {
-        let bytes = fs::read(&path).map_err(|error| format!("{}: {error}", path.display()))?;
-        let written: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at] != 0).collect();
-        if bytes.len() >= DATA_FILE_BYTES_MIN && !written.is_empty() {
-            files.push((path, bytes, written));
-        }
+/// Flips a random bit in a random data file under `directory`, and returns the place. The byte is
+/// not zero, because most of a new log segment is.
+fn flip(directory: &Path, rng: &mut StdRng) -> Check<String> {
+    let mut paths: Vec<_> =
+        DATA.iter().flat_map(|name| files_under(&directory.join(name))).collect();
+    paths.shuffle(rng);
+
+    for path in paths {
+        // The node may have removed the file meanwhile.
+        let Ok(file) = fs::File::options().read(true).write(true).open(&path) else { continue };
+        let bytes = fs::read(&path).unwrap_or_default();
+        let used: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at] != 0).collect();
+        let Some(at) = used.choose(rng).map(|at| *at as u64) else { continue };
+
+        let bit = rng.random_range(0..8);
+        let mut byte = [0];
+        let read = file.read_exact_at(&mut byte, at);
+        let flipped = read.and_then(|()| file.write_all_at(&[byte[0] ^ (1 << bit)], at));
+        flipped.map_err(|error| format!("{}: {error}", path.display()))?;
+
+        let name = path.strip_prefix(directory).unwrap_or(&path);
+        return Ok(format!("{} byte {at} bit {bit}", name.display()));
     }
-    ensure!(!files.is_empty(), "no log or state file in {}", directory.display());
-    let chosen = number % files.len();
-    let (path, mut bytes, written) = files.swap_remove(chosen);
-    let at = written[rng.random_range(0..written.len())];
-    let bit = rng.random_range(0..8);
-    bytes[at] ^= 1 << bit;
-    fs::write(&path, bytes).map_err(|error| format!("{}: {error}", path.display()))?;
-    let name = path.strip_prefix(directory).unwrap_or(&path);
-    Ok(format!("{} byte {at} bit {bit}", name.display()))
+    Err(format!("no data file in {}", directory.display()))
 }
 
 fn files_under(path: &Path) -> Vec<PathBuf> {
@@ -128,12 +138,12 @@ mod tests {
     #[test]
     fn flips_one_bit_of_a_data_file() {
         let directory = tempfile::tempdir().unwrap();
-        let large = directory.path().join("segment");
-        fs::write(directory.path().join("identity"), [1; 100]).unwrap();
+        let large = directory.path().join("state.redb");
+        fs::write(directory.path().join("lock"), [1; 100]).unwrap();
         fs::write(&large, [7; 8192]).unwrap();
-        flip(directory.path(), 5, &mut StdRng::seed_from_u64(1)).unwrap();
+        flip(directory.path(), &mut StdRng::seed_from_u64(1)).unwrap();
         let bits: u32 = fs::read(&large).unwrap().iter().map(|byte| (byte ^ 7).count_ones()).sum();
         assert_eq!(bits, 1);
-        assert_eq!(fs::read(directory.path().join("identity")).unwrap(), [1; 100]);
+        assert_eq!(fs::read(directory.path().join("lock")).unwrap(), [1; 100]);
     }
 }

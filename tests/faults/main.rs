@@ -127,7 +127,7 @@ enum Test {
     Pairs,
     /// Writers share syncs, and an idle node is small
     Resources,
-    /// A flipped bit in a stopped node's files is detected or harmless, never served
+    /// A flipped bit in any data file is never served, and needs no operator
     Flips,
     /// Concurrent transactions lose no increment, and no snapshot shows half of one
     Transactions,

@@ -45,7 +45,7 @@ pub const BUGS: [Bug; 24] = [
         run,
         edits: &[Edit {
             file: "raft/replica/mod.rs",
-            code: "let Some(trace) = Trace::current()",
+            code: "let trace = Trace::current()",
             with: "use crate::machine::commands::{Command, PutOutcome};
                 if $BUG && self.is_leader() && let Command::Put(put) = &command.command {
                     let view = self.reader.view();
@@ -146,7 +146,7 @@ pub const BUGS: [Bug; 24] = [
         run,
         edits: &[Edit {
             file: "raft/engine/log.rs",
-            code: "let mark = PurgeMark {",
+            code: "let mark = PurgeMark { upto: LogIndex(log_id.index),",
             with: "let applied = || decode_log_id(&self.shared.state.view().position().log_id);
                 let log_id: LogId = if $BUG { applied()? } else { log_id };
                 $CODE",
@@ -183,7 +183,7 @@ pub const BUGS: [Bug; 24] = [
         run,
         edits: &[Edit {
             file: "raft/election.rs",
-            code: "peers.ask(id, &address, request, VOTE_DEADLINE).await",
+            code: "peers.ask(id, &address, request, PRE_VOTE_DEADLINE).await",
             with: "(match $CODE { Err(_) if $BUG => return Some(id), reply => reply })",
         }, Edit {
             file: "raft/peers/network.rs",

@@ -6,10 +6,8 @@
 //! * A new replica can join.
 //! * All states become equal, and watches have delivered everything.
 //!
-//! A *retired* replica is never started again. A *corrupted* one has a bit that the nemesis has
-//! flipped, so it may halt or fail to start.
+//! A *retired* replica is never started again.
 
-use crate::plan::SMALL_DISK_BYTES;
 use crate::recorder::Recorder;
 use crate::simulation::{
     AMPLE_FREE_BYTES, CALL_DEADLINE, Instance, LARGE_DISK_BYTES, Replica, Simulation, address,
@@ -55,6 +53,7 @@ pub fn end_faults(sim: &Simulation) {
             replica.disk.fail_sync(NEVER, Fault::Io);
         });
         simulation::slow_disk(sim.node_of(number), Duration::ZERO);
+        simulation::slow_syncs(sim.node_of(number), Duration::ZERO);
 
         if sim.with_replica(number, |replica| replica.paused) {
             sim.resume(number);
@@ -74,8 +73,6 @@ pub async fn keep_running_until(sim: &Simulation, work: impl Future) {
 pub async fn wait_until_serving(sim: &Simulation) {
     let deadline = runtime::now() + SERVE_DEADLINE;
     loop {
-        enlarge_small_disks(sim);
-
         let mut problem = supervise(sim).await;
         if problem.is_none() {
             problem = settle_membership(sim).await;
@@ -93,30 +90,11 @@ pub async fn wait_until_serving(sim: &Simulation) {
     }
 }
 
-/// Enlarges the disks that replicas report as too small for a snapshot or a checkpoint, as an
-/// operator would.
-fn enlarge_small_disks(sim: &Simulation) {
-    for Instance { number, cluster, .. } in sim.running() {
-        let name = &cluster.config().name;
-        let findings = cluster.health().map(|health| health.findings).unwrap_or_default();
-
-        let mut own = findings.iter().filter(|finding| finding.member.as_ref() == Some(name));
-        if own.any(|finding| finding.kind == "disk_too_small") {
-            sim.with_replica(number, |replica| replica.disk.set_size(4 * SMALL_DISK_BYTES));
-        }
-    }
-}
-
 /// Acts as a process supervisor: starts the stopped replicas, and stops the halted and removed
 /// ones. Returns the reason why some replica does not serve, if any.
 async fn supervise(sim: &Simulation) -> Option<String> {
     for number in sim.replicas_where(Replica::needs_start) {
-        let Err(error) = sim.start(number).await else { continue };
-
-        if sim.with_replica(number, |replica| replica.corrupted) {
-            sim.trace.note(format!("n{number} is lost: {error}"));
-            sim.retire(number);
-        } else {
+        if let Err(error) = sim.start(number).await {
             sim.fail_start(number, &error);
         }
     }
@@ -131,16 +109,19 @@ async fn supervise(sim: &Simulation) -> Option<String> {
                 sim.retire(number);
             }
             Err(Error::Halted { .. }) => {
-                let is_corrupted = sim.with_replica(number, |replica| replica.corrupted);
                 sim.crash(number, crash_seed).await;
-                sim.with_replica(number, |replica| replica.retired = is_corrupted);
                 problem = Some(format!("n{number} has halted"));
             }
             Ok(status) if status.halted.is_some() => {
                 sim.crash(number, crash_seed).await;
                 problem = Some(format!("n{number} has halted"));
             }
-            Ok(_) => {
+            Ok(status) if status.integrity.corruption.is_some() => {
+                problem = Some(format!("n{number} waits for its repair"));
+            }
+            Ok(status) => {
+                // A repair gives a replica a new id.
+                sim.with_replica(number, |replica| replica.id = Some(status.node_id));
                 if let Err(error) = cluster.readiness() {
                     problem = Some(format!("n{number}: {error}"));
                 }

@@ -63,8 +63,8 @@ struct Observations {
     states: BTreeMap<u64, ObservedState>,
     /// The number of the replica that has each node id.
     id_owners: BTreeMap<NodeId, u64>,
-    /// The last position of each instance, by its simulated node.
-    positions: BTreeMap<u64, RaftPosition>,
+    /// The last position of each instance, by its simulated node and the id that a repair changes.
+    positions: BTreeMap<(u64, NodeId), RaftPosition>,
     /// The last counters of each instance, by its simulated node.
     counters: BTreeMap<u64, Counters>,
 }
@@ -155,7 +155,8 @@ impl InvariantChecker {
             committed: status.committed_index.0,
             applied: status.applied_index.0,
         };
-        let previous = self.observations().positions.insert(instance.node, position);
+        let previous =
+            self.observations().positions.insert((instance.node, status.node_id), position);
         let Some(previous) = previous else { return };
         self.check_monotonic(number, previous, position);
 

@@ -5,7 +5,8 @@
 //! * **A core**: a majority stays connected, while all other links and replicas may fail in any
 //!   way. Writes must resume in the core within ten election timeouts.
 //! * **An outage**: a majority stops, with or without the leader, for up to minutes. No lease ends.
-//! * **A rollback**: a follower restarts from an old copy of its disk. It must quarantine itself.
+//! * **A rollback**: a follower restarts from an old copy of its disk. It must rejoin as a new
+//!   member.
 //!
 //! Whenever the cluster has settled, the health verdict of each replica must agree with what a put
 //! does there. In the end, every acknowledged write must be readable.
@@ -61,16 +62,14 @@ async fn scenario(seed: u64) -> Report {
     }
 
     let mut run = Run { writes: Writes::new(&sim), sim: sim.clone(), rng };
-    for round in 1..=ROUNDS {
+    for _ in 0..ROUNDS {
         if sim.has_failed() {
             break;
         }
 
-        // Only the last round may roll back. That retires a replica and nothing replaces it, so a
-        // later round could pick a majority that cannot run.
         match run.rng.below(4) {
             0 => run.stop_a_majority().await,
-            1 if round == ROUNDS => run.roll_back().await,
+            1 => run.roll_back().await,
             _ => run.fail_outside_a_core().await,
         }
 
@@ -276,7 +275,7 @@ impl Run {
         self.fail("liveness", "no keepalive succeeds after an outage");
     }
 
-    /// Restarts a follower from an old copy of its disk, and checks that it quarantines itself.
+    /// Restarts a follower from an old copy of its disk, and checks that it rejoins.
     async fn roll_back(&mut self) {
         let Some(leader) = self.sim.leader().and_then(|number| self.sim.instance(number)) else {
             return;
@@ -306,15 +305,11 @@ impl Run {
         }
         let cluster = self.sim.instance(number).expect("it has started").cluster;
 
-        let cause = timeout(SETTLE_TIME, cluster.stopped()).await;
-        let is_quarantined =
-            cause.as_ref().is_ok_and(|cause| cause.to_string().contains("quarantined"));
-        if !is_quarantined {
-            return self.fail("rollback", &format!("n{number} is not quarantined: {cause:?}"));
+        sleep(2 * SETTLE_TIME).await;
+        let id = cluster.status().map(|status| status.node_id);
+        if id.as_ref().ok().is_none_or(|id| Some(*id) == self.sim.id_of(number)) {
+            self.fail("rollback", &format!("n{number} has not rejoined: {id:?}"));
         }
-
-        self.sim.crash(number, ANY_CRASH_SEED).await;
-        self.sim.retire(number);
     }
 
     /// Checks that the verdict of each active replica agrees with what a put does there.
@@ -365,19 +360,19 @@ impl Run {
 
 /// Writes keys, and remembers those that were acknowledged.
 #[derive(Clone)]
-struct Writes {
+pub struct Writes {
     sim: Arc<Simulation>,
     /// Whether each write was acknowledged. The index is its key.
     acknowledged: Arc<Mutex<Vec<bool>>>,
 }
 
 impl Writes {
-    fn new(sim: &Arc<Simulation>) -> Self {
+    pub fn new(sim: &Arc<Simulation>) -> Self {
         Self { sim: sim.clone(), acknowledged: Arc::default() }
     }
 
     /// Puts a new key with a value of `bytes`, and reports whether that was acknowledged.
-    async fn put(&self, instance: &Instance, bytes: usize) -> bool {
+    pub async fn put(&self, instance: &Instance, bytes: usize) -> bool {
         let number = {
             let mut acknowledged = self.acknowledged.lock().unwrap();
             acknowledged.push(false);
@@ -393,7 +388,7 @@ impl Writes {
     }
 
     /// Keeps writing at random replicas, without waiting for the results.
-    async fn load(self, mut rng: Rng) {
+    pub async fn load(self, mut rng: Rng) {
         loop {
             sleep(Duration::from_millis(rng.below(600))).await;
             let Some(instance) = self.sim.random_instance(&mut rng) else { continue };
@@ -405,7 +400,7 @@ impl Writes {
     }
 
     /// Checks that every acknowledged write can be read.
-    async fn check_all(&self) {
+    pub async fn check_all(&self) {
         let acknowledged = self.acknowledged.lock().unwrap().clone();
         let Some(instance) = self.sim.running().pop() else { return };
 

@@ -10,6 +10,7 @@
 //!
 //! * `run`: workloads under random faults. Start reading here.
 //! * `liveness`: faults that persist, and what the cluster must still do and report.
+//! * `bad_disks`: syncs that stay slow, and flipped bits that nobody repairs by hand.
 //! * `lost_disks`: three replicas that are killed, wiped and started in any order.
 //!
 //! Their parts:
@@ -27,6 +28,7 @@
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+mod bad_disks;
 mod bugs;
 mod engine;
 mod finish;
@@ -228,6 +230,18 @@ fn full_disks_always_end_writable_after_a_delete() {
 #[test]
 fn a_connected_majority_makes_progress_and_says_so() {
     check_all("with frozen faults", SEEDS, liveness::run);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_leader_is_elected_however_slow_the_syncs_are() {
+    check_all("with slow syncs", 1, bad_disks::run_with_slow_syncs);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_cluster_is_whole_again_after_each_flipped_bit() {
+    check_all("with flipped bits", 1, bad_disks::run_with_flips);
 }
 
 #[test]

@@ -379,7 +379,7 @@ async fn check_stable_leader(sim: &Simulation) {
     }
 }
 
-fn highest_term(sim: &Simulation) -> Option<u64> {
+pub fn highest_term(sim: &Simulation) -> Option<u64> {
     let statuses = sim.running().into_iter().filter_map(|instance| instance.cluster.status().ok());
     statuses.map(|status| status.term).max()
 }

@@ -2,7 +2,7 @@
 //!
 //! A replica is known by its number: replica `n` is named `node<n>` and listens on `n<n>`. Numbers
 //! are not reused, so the replacement of a lost replica gets a new one. A replica is *retired* once
-//! it will never be started again, because it was removed or its data is unusable.
+//! it will never be started again, because it was removed.
 //!
 //! Each start of a replica creates a new *instance*, which runs on a *simulated node* of its own.
 //! That is what core's `runtime::simulation` has in place of a process: a set of tasks that are
@@ -97,7 +97,7 @@ pub struct Replica {
     pub paused: bool,
     /// Whether a halt is expected, because the replica was stopped or its disk was made to fail.
     pub may_halt: bool,
-    /// Whether its data was damaged, so that it may halt or fail to start.
+    /// Whether its data was damaged, so that it may be away until it has repaired itself.
     pub corrupted: bool,
     /// Its node id, once known.
     pub id: Option<NodeId>,

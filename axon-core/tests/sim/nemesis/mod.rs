@@ -258,17 +258,12 @@ impl Nemesis {
         }
     }
 
-    /// Starts a replica, unless it is running or retired. Only a corrupted one may fail to start.
+    /// Starts a replica, unless it is running or retired.
     async fn start(&mut self, number: u64) {
         if !self.sim.with_replica(number, |replica| replica.needs_start()) {
             return;
         }
-        let Err(error) = self.sim.start(number).await else { return };
-
-        self.sim.trace.note(format!("n{number} does not start: {error}"));
-        if self.sim.with_replica(number, |replica| replica.corrupted) {
-            self.sim.retire(number);
-        } else {
+        if let Err(error) = self.sim.start(number).await {
             self.sim.fail_start(number, &error);
         }
     }

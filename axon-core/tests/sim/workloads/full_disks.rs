@@ -9,7 +9,7 @@ use crate::simulation::Simulation;
 use axon_core::internals::Rng;
 use axon_core::internals::runtime;
 use axon_core::internals::sizes::Sizes;
-use axon_core::{Error, KeyLease, KeyRange, Op, Store};
+use axon_core::{Cluster, Error, KeyLease, KeyRange, LeaseId, Op, Store};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -21,6 +21,8 @@ const WRITE_BYTES: usize = 128 << 10;
 const WRITES_MAX: u64 = SMALL_DISK_BYTES / WRITE_BYTES as u64;
 /// The time to live of keys that are left to expire. Filling the disks must take less.
 const TTL: Duration = Duration::from_secs(30);
+/// One in this many scattered keys has a lease.
+const KEYS_PER_PAGE: usize = 12;
 
 /// What the disks are filled with.
 #[derive(Debug, Clone, Copy)]
@@ -30,6 +32,31 @@ enum Filling {
     SmallValues,
     /// Large values that are left to expire, instead of being deleted.
     LeasedKeys,
+    /// Small values, of which about one in each page is attached to a lease, and then large ones.
+    /// The lease is revoked first.
+    Scattered(LeaseId),
+}
+
+impl Filling {
+    /// Returns the puts of the write with the number `write`.
+    fn puts(self, write: u64) -> impl Iterator<Item = Op> {
+        let is_small = match self {
+            Self::SmallValues => true,
+            Self::Scattered(_) => write < WRITES_MAX / 8,
+            Self::LargeValues | Self::LeasedKeys => false,
+        };
+        let value_bytes =
+            if is_small { Sizes::current().inline_value_bytes_max } else { WRITE_BYTES };
+
+        (0..WRITE_BYTES / value_bytes).map(move |number| {
+            let lease = match self {
+                Self::LeasedKeys => KeyLease::New { ttl_millis: TTL.as_millis() as u64 },
+                Self::Scattered(lease) if number % KEYS_PER_PAGE == 1 => KeyLease::Attached(lease),
+                _ => KeyLease::None,
+            };
+            Op::put_leased(format!("{PREFIX}{write}/{number}"), vec![0; value_bytes], lease)
+        })
+    }
 }
 
 pub struct DiskFiller {
@@ -39,13 +66,14 @@ pub struct DiskFiller {
 
 impl DiskFiller {
     pub async fn run(mut self) {
-        let fillings = [Filling::LargeValues, Filling::SmallValues, Filling::LeasedKeys];
-
         while !self.sim.is_ending() {
-            let filling = one_of(&mut self.rng, &fillings);
+            let Some(filling) = self.choose_filling().await else { return };
             let writes = self.fill(filling).await;
             self.sim.trace.note(format!("the disks are full after {writes} writes of {filling:?}"));
 
+            // Nobody reads this backup.
+            let back_up = |cluster: Cluster| async move { cluster.backup().await };
+            let _held = self.sim.retry_on_cluster(&mut self.rng, back_up).await;
             self.empty(filling).await;
 
             let emptied = runtime::now();
@@ -53,6 +81,17 @@ impl DiskFiller {
             self.sim.retry(&mut self.rng, put).await;
             self.sim.trace.note(format!("writes resume after {:?}", emptied.elapsed()));
         }
+    }
+
+    async fn choose_filling(&mut self) -> Option<Filling> {
+        if self.rng.once_in(2) {
+            let fillings = [Filling::LargeValues, Filling::SmallValues, Filling::LeasedKeys];
+            return Some(one_of(&mut self.rng, &fillings));
+        }
+
+        let ttl = Duration::from_hours(1);
+        let grant = |store: Store| async move { store.leases().grant(None, ttl).await };
+        self.sim.retry(&mut self.rng, grant).await.map(Filling::Scattered)
     }
 
     /// Deletes the keys, or waits until they have expired.
@@ -64,6 +103,12 @@ impl DiskFiller {
                 }
                 return Ok(());
             }
+            if let Filling::Scattered(lease) = filling {
+                match store.leases().revoke(lease).await {
+                    Ok(_) | Err(Error::LeaseNotFound { .. }) => {}
+                    Err(error) => return Err(error),
+                }
+            }
             store.delete_range_in_steps(KeyRange::prefix(PREFIX)).await.map(drop)
         };
         self.sim.retry(&mut self.rng, empty).await;
@@ -72,26 +117,13 @@ impl DiskFiller {
     /// Writes until a write is rejected, or the disks must have been full. Returns the number of
     /// writes.
     async fn fill(&mut self, filling: Filling) -> u64 {
-        let value_bytes = match filling {
-            Filling::SmallValues => Sizes::current().inline_value_bytes_max,
-            Filling::LargeValues | Filling::LeasedKeys => WRITE_BYTES,
-        };
-        let lease = match filling {
-            Filling::LeasedKeys => KeyLease::New { ttl_millis: TTL.as_millis() as u64 },
-            Filling::LargeValues | Filling::SmallValues => KeyLease::None,
-        };
-
         // Each attempt continues where the previous one has stopped.
         let written = Arc::new(AtomicU64::new(0));
         let fill = |store: Store| {
             let written = written.clone();
             async move {
                 for write in written.load(Ordering::Relaxed)..WRITES_MAX {
-                    let key = |number| format!("{PREFIX}{write}/{number}");
-                    let put = |number| Op::put_leased(key(number), vec![0; value_bytes], lease);
-                    let puts = (0..WRITE_BYTES / value_bytes).map(put);
-
-                    match store.txn().then(puts).commit().await {
+                    match store.txn().then(filling.puts(write)).commit().await {
                         Ok(_) => written.store(write + 1, Ordering::Relaxed),
                         Err(Error::DiskFull) => break,
                         Err(error) => return Err(error),

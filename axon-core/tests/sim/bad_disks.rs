@@ -1,0 +1,179 @@
+//! Disks that stay slow or flip bits. Nobody acts but a supervisor that restarts replicas.
+//!
+//! * **Slow syncs**: each replica's syncs take up to 5 s, and the leader crashes. Writes must resume
+//!   after a few elections.
+//! * **Flips**: one bit after the other flips in any file of any replica, running or not. After
+//!   each, all replicas must vote and serve again. A single replica gets flips in its old log and
+//!   its history.
+//!
+//! In the end, every acknowledged write must be readable.
+
+use crate::finish;
+use crate::liveness::Writes;
+use crate::plan::Plan;
+use crate::random::{choose, millis_between, one_of};
+use crate::run::{Report, create_cluster, highest_term, simulate};
+use crate::simulation::{CALL_DEADLINE, Simulation};
+use axon_core::Store;
+use axon_core::internals::Rng;
+use axon_core::internals::runtime::{self, simulation};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+const SYNC_MILLIS_MAX: u64 = 5_000;
+/// The time for an election and a write, each of which waits for several syncs.
+const RESUME_DEADLINE: Duration = Duration::from_mins(1);
+/// The most terms until writes have resumed: split votes, and transfers to faster voters.
+const TERMS_MAX: u64 = 6;
+const FLIPS: usize = 4;
+const SCRUB_INTERVAL: Duration = Duration::from_secs(2);
+/// Values with this text are overwritten at once.
+const OVERWRITTEN: &str = "overwritten";
+
+pub fn run_with_slow_syncs(seed: u64) -> Report {
+    simulate(seed, async |seed| {
+        let mut run = Run::start(seed, &[3, 3, 4, 5]).await;
+        run.slow_down_and_crash_the_leader().await;
+        run.end(1).await
+    })
+}
+
+pub fn run_with_flips(seed: u64) -> Report {
+    simulate(seed, async |seed| {
+        let mut run = Run::start(seed, &[1, 3, 3, 3]).await;
+        for _ in 0..FLIPS {
+            if !run.sim.has_failed() {
+                run.flip_and_recover().await;
+            }
+        }
+        run.end(FLIPS).await
+    })
+}
+
+/// Adds what the running replicas have recorded about leadership to the trace.
+fn trace_events(sim: &Simulation) {
+    for instance in sim.running() {
+        let Ok(recent) = instance.cluster.events(0) else { continue };
+        for event in recent.events.iter().filter(|event| event.text.contains("leader")) {
+            let millis = event.time_millis.saturating_sub(recent.boot);
+            sim.trace.note(format!("n{} after {millis} ms: {}", instance.number, event.text));
+        }
+    }
+}
+
+struct Run {
+    sim: Arc<Simulation>,
+    writes: Writes,
+    rng: Rng,
+}
+
+impl Run {
+    /// Starts a cluster with one of the `sizes`.
+    async fn start(seed: u64, sizes: &[u64]) -> Self {
+        let mut rng = Rng::new(seed);
+        let mut plan = Plan::random(&mut rng);
+        plan.replicas = one_of(&mut rng, sizes);
+        plan.shrink = 0;
+        plan.network.break_probability = 0.0;
+        plan.config.scrub_interval = SCRUB_INTERVAL;
+
+        let sim = Simulation::new(plan);
+        create_cluster(&sim).await;
+        sim.set_link_faults(sim.plan.network);
+        Self { writes: Writes::new(&sim), sim, rng }
+    }
+
+    async fn end(self, faults: usize) -> Report {
+        finish::end_faults(&self.sim);
+        finish::wait_until_serving(&self.sim).await;
+        finish::wait_until_equal(&self.sim).await;
+        self.writes.check_all().await;
+
+        self.sim.tear_down().await;
+        Report { faults, ..Report::of(&self.sim) }
+    }
+
+    async fn slow_down_and_crash_the_leader(&mut self) {
+        let Self { sim, writes, rng } = self;
+        for number in sim.all_replicas() {
+            let millis_max = one_of(rng, &[1, 1_000, SYNC_MILLIS_MAX, SYNC_MILLIS_MAX]);
+            let time = millis_between(rng, millis_max / 2, millis_max);
+            sim.trace.note(format!("FAULT: the syncs of n{number} take {time:?}"));
+            simulation::slow_syncs(sim.node_of(number), time);
+        }
+
+        let load = runtime::spawn(writes.clone().load(Rng::new(rng.next_u64())));
+        sleep(millis_between(rng, 0, 2 * SYNC_MILLIS_MAX)).await;
+        let before = highest_term(sim).unwrap_or(0);
+        let leader = sim.leader().unwrap_or(1);
+        sim.trace.note(format!("FAULT: n{leader} crashes in term {before}"));
+        sim.crash(leader, rng.next_u64()).await;
+
+        for _ in 0..2 {
+            let instance = sim.random_instance(rng).expect("a majority runs");
+            let put = instance.cluster.store().with_timeout(RESUME_DEADLINE).put("resumed", "");
+            let result = instance.run(2 * RESUME_DEADLINE, put.into_future()).await;
+
+            let terms = highest_term(sim).unwrap_or(0).saturating_sub(before);
+            if !matches!(result, Some(Ok(_))) || terms > TERMS_MAX {
+                trace_events(sim);
+                sim.fail(
+                    "liveness",
+                    format!("n{} after {terms} terms: {result:?}", instance.number),
+                );
+            }
+        }
+        load.abort();
+    }
+
+    async fn flip_and_recover(&mut self) {
+        let overwrite = |store: Store| async move {
+            for count in [1, 100, 0] {
+                store.put("history", OVERWRITTEN.repeat(count)).await?;
+            }
+            Ok::<_, axon_core::Error>(())
+        };
+        self.sim.retry(&mut self.rng, overwrite).await;
+
+        let Some(instance) = self.sim.random_instance(&mut self.rng) else { return };
+        let number = instance.number;
+        let is_single = self.sim.plan.replicas == 1;
+        if is_single || self.rng.once_in(2) {
+            let cluster = instance.cluster.clone();
+            instance.run(CALL_DEADLINE, async move { cluster.checkpoint().await }).await;
+        }
+        drop(instance);
+
+        let load = runtime::spawn(self.writes.clone().load(Rng::new(self.rng.next_u64())));
+        self.flip(number, is_single);
+        sleep(millis_between(&mut self.rng, 0, 3_000)).await;
+
+        // A start reads what the caches have hidden so far. The process ends, but not its machine.
+        let files = self.sim.with_replica(number, |replica| replica.disk.fork());
+        self.sim.crash(number, self.rng.next_u64()).await;
+        self.sim.with_replica(number, |replica| replica.disk = files);
+
+        finish::keep_running_until(&self.sim, sleep(SCRUB_INTERVAL)).await;
+        finish::wait_until_serving(&self.sim).await;
+        load.abort();
+    }
+
+    /// Flips a bit of a byte that is in use; of an overwritten value if `spares_current_data`.
+    fn flip(&mut self, number: u64, spares_current_data: bool) {
+        let disk = self.sim.with_replica(number, |replica| replica.disk.clone());
+        let targets_in = |path: &Path| -> Vec<usize> {
+            let bytes = disk.contents(path).unwrap_or_default();
+            let is_spared =
+                |at: usize| spares_current_data && !bytes[at..].starts_with(OVERWRITTEN.as_bytes());
+            (0..bytes.len()).filter(|at| bytes[*at] != 0 && !is_spared(*at)).collect()
+        };
+
+        let Some(path) = choose(&mut self.rng, disk.paths()) else { return };
+        let Some(offset) = choose(&mut self.rng, targets_in(&path)) else { return };
+        let bit = self.rng.below(8) as u8;
+        self.sim.trace.note(format!("FAULT: {} flips at {offset}, bit {bit}", path.display()));
+        disk.flip(&path, offset as u64, bit);
+    }
+}
