@@ -91,6 +91,12 @@ impl Server {
     /// cut off.
     pub fn stop(self) -> JoinHandle<usize> {
         let _ = self.stop.send(());
-        self.task
+
+        // A replica whose directory is deleted fails the requests in flight.
+        tokio::spawn(async move {
+            let cut_off = self.task.await.expect("the server does not panic");
+            drop(self.directory);
+            cut_off
+        })
     }
 }
