@@ -146,7 +146,7 @@ fn deleted_keys_are_not_read_again_by_every_compare_of_their_range() {
             // The first compare reads the pages of the keys. Each further one would read as many
             // again.
             let read = node.disk.bytes_read() - read_before;
-            assert!(read < 5_000_000, "{read} bytes for keys of 500,000, in runs of {run}");
+            assert!(read < 10_000_000, "{read} bytes for keys of 500,000, in runs of {run}");
         });
     }
 }

@@ -417,7 +417,10 @@ fn a_range_that_was_counted_is_counted_again_from_few_rows() {
         };
         let view = replica.reader().view();
         let listed = view.revision();
-        assert_eq!(count_from(&view, listed, 0), (KEYS, KEYS as usize));
+
+        // Each part of the count also verifies the rows next to it.
+        let neighbours = 11;
+        assert_eq!(count_from(&view, listed, 0), (KEYS, KEYS as usize + neighbours));
 
         replica.apply(&[put("k03000+", "new"), put("k04000+", "new"), delete("k05000")]);
         let view = replica.reader().view();
