@@ -23,12 +23,12 @@ async fn a_cluster_is_recovered_from_one_of_three_directories() {
     let lost = site.manifest()["cluster_id"].as_str().unwrap().to_owned();
     let needless = site.rejected(&["recover", "--yes", &lost]);
     assert!(needless.contains("a majority of the cluster is intact"), "{needless}");
-    // One is gone, and one cannot be read.
+    // One is gone, and one has lost its log.
     fs::remove_dir_all(site.data().join("nodes/node2")).unwrap();
     fs::remove_dir_all(site.data().join("nodes/node3/data/log")).unwrap();
     let shown = site.done(&["recover"]);
     assert!(shown.contains("axon-launcher recover --data-dir"), "{shown}");
-    assert!(shown.contains("cannot be used") && shown.contains(&lost), "{shown}");
+    assert!(shown.contains("the log is missing") && shown.contains(&lost), "{shown}");
     assert!(site.rejected(&["recover", "--yes", &"0".repeat(32)]).contains(&lost));
 
     // Interrupted after step 1: the launcher does not start, and the same command finishes it.
