@@ -60,6 +60,9 @@ fn a_stall_of_shared_storage_causes_no_election() {
         let store = cluster[1].store().with_timeout(DEADLINE);
         store.put("k", "v").await.unwrap();
 
+        // A voter whose write ends just before the stall is ahead of the others.
+        sleep(Duration::from_secs(2)).await;
+
         for seconds in [3, 3, 4, 8, 15] {
             slow_all_syncs(Duration::from_secs(seconds));
             let put = tokio::spawn(store.put("k", "v").into_future());
