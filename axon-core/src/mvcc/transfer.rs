@@ -113,6 +113,7 @@ impl OmittedHistory {
 
 impl SnapshotSource {
     /// Opens the last checkpoint of `store`.
+    #[cfg_attr(not(feature = "testing"), allow(dead_code, reason = "only tests call it"))]
     pub fn open(store: &dyn StateStore) -> Result<Self> {
         Self::of(PinnedRows::offline(store.view()?))
     }

@@ -175,6 +175,7 @@ impl Wal {
     /// `Mismatch` if the log is missing or has another id; `Corrupt` if damage has cost the vote, a
     /// segment or the end of the log;
     /// `NewerFormat` if a newer Axon wrote it.
+    #[cfg_attr(not(feature = "testing"), allow(dead_code, reason = "only tests call it"))]
     pub fn open(
         disk: Arc<dyn Disk>,
         directory: &Path,
