@@ -266,7 +266,8 @@ pub(super) fn fits_only_afresh(replica: &Replica, config: &Config) -> bool {
     }
 
     let leader = replica.leader().and_then(|leader| replica.peers().report(leader.id));
-    let (Some(leader), Some(disk)) = (leader, replica.disk_status()) else { return false };
+    let Some(leader) = leader else { return false };
+    let Some(disk) = replica.disk_status() else { return false };
 
     let own_bytes = replica.reader().view().totals().disk_bytes()
         + replica.checkpointer().reusable_bytes()

@@ -120,8 +120,11 @@ impl Fitness {
             if runtime::now() < self.retry_at {
                 return None;
             }
-            let target =
-                if is_stalled { ahead.filter(|_| is_behind) } else { voters.best_connected() }?;
+            if is_stalled && !is_behind {
+                return None;
+            }
+
+            let target = if is_stalled { ahead? } else { voters.best_connected()? };
             self.retry_at = runtime::now() + RETRY_INTERVAL;
             return Some(Transfer { target, reason: reason.into() });
         }
