@@ -260,6 +260,7 @@ async fn a_node_is_replaced_and_a_single_one_restarted_in_one_operation() {
     assert!(node["membership"] == "voter" && node["node_id"] != damaged, "{node}");
     assert_eq!(site.get(site.base_port + 10, "k").await.as_deref(), Some("kept"));
     assert_eq!(launcher.stop().await.code(), Some(0));
+    drop(site);
 
     let single = Site::of(1);
     let launcher = single.launch().await;

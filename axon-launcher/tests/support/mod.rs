@@ -13,6 +13,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
+use std::sync::{Condvar, Mutex};
 use std::time::Duration;
 use tempfile::TempDir;
 
@@ -33,6 +34,30 @@ pub fn json_call(method: Method, path: &str, body: &str) -> Call {
     Call::new(method, path).headers(&headers).body(body.to_owned()).wait_max(ANSWER)
 }
 
+/// The number of clusters that tests are running.
+static CLUSTERS: Mutex<usize> = Mutex::new(0);
+static CLUSTER_ENDED: Condvar = Condvar::new();
+
+/// Permission to run a cluster. Debug builds need CPU time even when idle, and too many clusters at
+/// once make each other miss their heartbeats.
+struct Permit;
+
+impl Permit {
+    fn acquire() -> Self {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let clusters = CLUSTERS.lock().unwrap();
+        *CLUSTER_ENDED.wait_while(clusters, |running| *running >= 2 * cores).unwrap() += 1;
+        Self
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        *CLUSTERS.lock().unwrap() -= 1;
+        CLUSTER_ENDED.notify_one();
+    }
+}
+
 /// The directory and ports of a cluster, for one launcher after the other.
 pub struct Site {
     pub base_port: u16,
@@ -45,6 +70,7 @@ pub struct Site {
     pub environment: Vec<(&'static str, &'static str)>,
     directory: TempDir,
     http: Http,
+    _permit: Permit,
 }
 
 /// A running launcher.
@@ -64,6 +90,7 @@ impl Site {
     /// For `nodes` nodes.
     pub fn of(nodes: u8) -> Self {
         Self {
+            _permit: Permit::acquire(),
             base_port: ports::find(NODES_MAX).unwrap(),
             server: server(),
             nodes,
