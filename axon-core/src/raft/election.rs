@@ -16,9 +16,9 @@
 //!   resumes as soon as a quorum answers. A follower that answers but receives no entries does not
 //!   count towards the quorum (`health/followers.rs`), and a leader that has lost its quorum this
 //!   way waits longer than the others before it campaigns.
-//! * **Slow disks**: a vote is synced before it counts, which may take seconds. Meanwhile its voter
-//!   neither campaigns nor grants a pre-vote. So an election is repeated only if a majority does
-//!   not need that vote.
+//! * **Slow disks**: a vote is synced before it counts, which may take seconds. Meanwhile, and for
+//!   as long again, its voter neither campaigns nor grants a pre-vote. So an election has the time
+//!   to collect the votes of slower disks, too.
 //! * A peer that was rolled back gets no vote, and its own does not count (`peers/rollbacks.rs`).
 
 use super::engine::apply::Raft;
@@ -169,12 +169,11 @@ fn update_followers(leader_client: &LeaderClient, metrics: &RaftMetrics<TypeConf
         }
 
         let pong = peers.report(id).map(|report| report.pong);
-        let sync = peers.sync_time(id);
         let transfer = transfer_time(peers.append_bytes(id));
 
-        // A slow disk is no stall, since another leader would not make it faster. An append waits
-        // for two syncs: the running one, and then its own.
-        let step_time = peers.timing().election_timeout().end / 2 + transfer + 2 * sync;
+        // A slow disk is no stall, since another leader would not make it faster.
+        let step_time =
+            peers.timing().election_timeout().end / 2 + transfer + peers.append_time(id);
 
         samples.push(Sample {
             id,
@@ -198,7 +197,7 @@ async fn campaign(leader_client: &LeaderClient, membership: &StoredMembership, v
         let asking_since = runtime::now();
 
         // A replica whose disk is stalled could not even store its own vote.
-        if leader_client.admission.is_stalled() || leader_client.log.is_saving_vote() {
+        if leader_client.admission.is_stalled() || leader_client.log.has_fresh_vote() {
             continue;
         }
         if !wins_pre_vote(leader_client, membership, vote).await {
@@ -210,7 +209,7 @@ async fn campaign(leader_client: &LeaderClient, membership: &StoredMembership, v
             other.granted_at >= asking_since && other.candidate < peers.myself().id
         };
         let has_rival = peers.contact().pre_vote().is_some_and(goes_first);
-        if peers.has_leader() || has_rival || leader_client.log.is_saving_vote() {
+        if peers.has_leader() || has_rival || leader_client.log.has_fresh_vote() {
             continue;
         }
 
@@ -315,7 +314,7 @@ pub(crate) fn pre_vote(
 
     let is_up_to_date = request.last_log_id >= last_log_id;
     let granted = !leader_client.peers.has_leader()
-        && !leader_client.log.is_saving_vote()
+        && !leader_client.log.has_fresh_vote()
         && is_up_to_date
         && has_kept_its_log(&leader_client.peers, candidate, request.last_log_id)
         && leader_client.fatal().is_none();

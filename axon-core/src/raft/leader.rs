@@ -13,6 +13,7 @@ use super::health::followers::Followers;
 use super::health::lag::Lag;
 use super::peers::Peers;
 use super::peers::message::{BatchTraces, Proposed};
+use super::peers::network::SYNC_DEADLINE;
 use crate::error::{Error, ErrorOutcome};
 use crate::machine::clock::Stamp;
 use crate::machine::commands;
@@ -36,8 +37,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long the leader waits for the results of a forwarded batch.
-const FORWARDED_DEADLINE: Duration = Duration::from_secs(10);
 /// The longest time for a step of housekeeping.
 const STEP_DEADLINE: Duration = Duration::from_secs(5);
 /// How often a request to the leader checks that it is still the leader.
@@ -355,7 +354,7 @@ impl LeaderClient {
         }
         let unknown = vec![Proposed::Unknown; commands.len()];
         let write = self.write_local(commands);
-        tokio::time::timeout(FORWARDED_DEADLINE, write).await.unwrap_or(unknown)
+        tokio::time::timeout(SYNC_DEADLINE, write).await.unwrap_or(unknown)
     }
 }
 

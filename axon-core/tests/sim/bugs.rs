@@ -187,7 +187,7 @@ pub const BUGS: [Bug; 24] = [
             with: "(match $CODE { Err(_) if $BUG => return Some(id), reply => reply })",
         }, Edit {
             file: "raft/peers/network.rs",
-            code: "self.ask(request, VOTE_DEADLINE).await",
+            code: "self.ask(request, SYNC_DEADLINE).await",
             with: "(match $CODE {
                     Err(_) if $BUG => return Ok(VoteResponse::new(vote, None, true)),
                     reply => reply,

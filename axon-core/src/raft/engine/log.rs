@@ -39,6 +39,9 @@ use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
+/// The longest time for which a durable vote is [fresh](Log::has_fresh_vote).
+const VOTE_FRESH_MAX: Duration = Duration::from_secs(5);
+
 /// The log of one replica. Cheap to clone; clones share everything.
 #[derive(Clone)]
 pub(crate) struct Log {
@@ -71,7 +74,8 @@ struct LogTail {
     size: LogSize,
     /// When each write that has not completed yet was submitted, oldest first.
     pending: VecDeque<Instant>,
-    is_saving_vote: bool,
+    /// Until when the last vote is [fresh](Log::has_fresh_vote); `None` until it is durable.
+    vote_fresh_until: Option<Instant>,
     /// Damage that a read of applied entries has found since the last purge.
     damage: Option<StorageError>,
 }
@@ -126,7 +130,7 @@ impl Log {
             size,
             damage: None,
             pending: VecDeque::new(),
-            is_saving_vote: false,
+            vote_fresh_until: Some(runtime::now()),
         };
         durable.send_replace(LogIndex(tail.durable));
 
@@ -165,9 +169,10 @@ impl Log {
         self.tail().damage.clone()
     }
 
-    /// Reports whether this replica has cast a vote that is not durable yet.
-    pub(crate) fn is_saving_vote(&self) -> bool {
-        self.tail().is_saving_vote
+    /// Reports whether this replica has cast a vote whose election may still wait for disks: until
+    /// the vote is durable, and then for as long as that took.
+    pub(crate) fn has_fresh_vote(&self) -> bool {
+        self.tail().vote_fresh_until.is_none_or(|until| runtime::now() < until)
     }
 
     /// Returns the highest index whose purge leaves about `bytes` of log, or 0 if the log is no
@@ -450,9 +455,12 @@ impl RaftLogStorage<TypeConfig> for Log {
         // openraft saves a vote again when its candidate has won. Raft needs only the term and the
         // candidate to be durable, and waiting for a second sync would hold up the first heartbeats.
         if stored.is_none_or(|stored| stored.leader_id != vote.leader_id) {
-            self.tail().is_saving_vote = true;
+            let begun = runtime::now();
+            self.tail().vote_fresh_until = None;
             let result = saved.await;
-            self.tail().is_saving_vote = false;
+            let took = begun.elapsed().min(VOTE_FRESH_MAX);
+            self.tail().vote_fresh_until = Some(runtime::now() + took);
+
             result
                 .map_err(|_| io::Error::other("the log was closed before the vote was saved"))??;
         }

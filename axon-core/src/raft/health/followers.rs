@@ -46,6 +46,8 @@ struct Progress {
     last: Sample,
     /// When the follower last made progress, or had the whole log.
     moved_at: Instant,
+    /// The longest `step_time` since then. A follower forgets a slow sync soon after it has ended.
+    step_time: Duration,
     is_stalled: bool,
     /// The end of the leader's log at `target_at`. It is set anew when the follower gets there.
     target: u64,
@@ -93,6 +95,7 @@ impl Progress {
         Self {
             last: first,
             moved_at: runtime::now(),
+            step_time: first.step_time,
             is_stalled: false,
             target: 0,
             target_at: runtime::now(),
@@ -104,11 +107,13 @@ impl Progress {
         let has_moved = sample.matched != self.last.matched
             || sample.snapshot_bytes != self.last.snapshot_bytes;
         self.last = sample;
+        self.step_time = self.step_time.max(sample.step_time);
 
         if has_moved || sample.matched >= last_index {
             self.moved_at = runtime::now();
+            self.step_time = sample.step_time;
             self.is_stalled = false;
-        } else if self.moved_at.elapsed() > sample.step_time {
+        } else if self.moved_at.elapsed() > self.step_time {
             // Only progress clears this. Otherwise a larger retry, which has a longer `step_time`,
             // would make the follower look healthy again.
             self.is_stalled = true;

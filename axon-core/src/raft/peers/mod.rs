@@ -291,6 +291,12 @@ impl Peers {
         Duration::from_micros(self.report(id).map_or(0, |report| report.pong.sync_p99_micros))
     }
 
+    /// Returns how long an append may wait for the disk of `id`: for the running sync, and then for
+    /// its own.
+    pub(crate) fn append_time(&self, id: NodeId) -> Duration {
+        2 * self.sync_time(id)
+    }
+
     /// Counts the restarts of `id` that this replica has seen in the last `time`.
     pub(crate) fn restarts_within(&self, id: NodeId, time: Duration) -> usize {
         lock(&self.table).get(&id).map_or(0, |peer| peer.restarts_within(time))

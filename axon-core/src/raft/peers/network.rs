@@ -38,8 +38,8 @@ const PIPELINE_APPENDS_MAX: usize = 256;
 /// The same after a failed append. A break loses all unacknowledged appends, so a link that keeps
 /// breaking within a full window would never advance the follower.
 const PIPELINE_APPENDS_MIN: usize = 16;
-/// How long the oldest append may stay unacknowledged, besides the time for its bytes. It has to
-/// cover the sync of a slow disk.
+/// How long the oldest append may stay unacknowledged, besides the time for its bytes and for the
+/// follower's syncs.
 const APPEND_DEADLINE: Duration = Duration::from_secs(5);
 /// The slowest link. An append counts as sent when it is in the buffers of the kernel and of
 /// proxies, so most of it may still be on its way.
@@ -51,9 +51,9 @@ const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// The pause before an unreachable peer is tried again. It is short, so that a restarted peer is
 /// found quickly; the dial itself has a deadline.
 const BACKOFF: Duration = Duration::from_millis(100);
-/// How long a request that makes a peer sync its log may take. A vote counts for its whole term, so
+/// How long a request that waits for syncs may take. Repeating it would not make a disk faster, so
 /// this only ends the requests that nobody answers.
-pub(crate) const VOTE_DEADLINE: Duration = Duration::from_mins(1);
+pub(crate) const SYNC_DEADLINE: Duration = Duration::from_mins(1);
 
 type Result<T> = std::result::Result<T, RPCError<TypeConfig>>;
 /// A follower's encoded answer to an append.
@@ -148,6 +148,23 @@ impl PeerConnection {
         match rpc::decode(&reply).map_err(rpc_error)? {
             Reply::Appended(bytes) => self.process_result(request.vote.leader_id.term, &bytes),
             other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Waits for the answer to an append of `bytes`.
+    async fn next_answer(&self, channel: &mut Channel, bytes: usize) -> Answer {
+        let begun = runtime::now();
+        let on_fast_disk = APPEND_DEADLINE + transfer_time(bytes);
+
+        loop {
+            if let Ok(frame) = tokio::time::timeout(on_fast_disk, channel.stream.next()).await {
+                return frame.unwrap_or_else(|| Err(TransportError::closed("by the follower")));
+            }
+
+            let waited = begun.elapsed();
+            if waited >= transfer_time(bytes) + self.peers.append_time(self.id) {
+                return Err(TransportError::Timeout { waited });
+            }
         }
     }
 
@@ -261,7 +278,14 @@ where
 
             let may_send = !self.ended && self.has_room();
             let oldest_bytes = self.unacknowledged.front().copied();
-            let answer = next_answer_if_any(self.channel.as_mut(), oldest_bytes);
+            let answer = async {
+                match (&mut self.channel, oldest_bytes) {
+                    (Some(channel), Some(bytes)) => {
+                        self.connection.next_answer(channel, bytes).await
+                    }
+                    _ => std::future::pending().await,
+                }
+            };
 
             tokio::select! {
                 biased;
@@ -324,25 +348,6 @@ where
     }
 }
 
-/// Waits for the answer to the oldest unacknowledged append. Never returns if there is none.
-async fn next_answer_if_any(channel: Option<&mut Channel>, oldest_bytes: Option<usize>) -> Answer {
-    match (channel, oldest_bytes) {
-        (Some(channel), Some(bytes)) => next_answer(channel, bytes).await,
-        _ => std::future::pending().await,
-    }
-}
-
-/// Waits for the answer to an append of `bytes`.
-async fn next_answer(channel: &mut Channel, bytes: usize) -> Answer {
-    let waited = APPEND_DEADLINE + transfer_time(bytes);
-
-    match tokio::time::timeout(waited, channel.stream.next()).await {
-        Ok(Some(frame)) => frame,
-        Ok(None) => Err(TransportError::Closed { message: "by the follower".into() }),
-        Err(_) => Err(TransportError::Timeout { waited }),
-    }
-}
-
 impl NetStreamAppend<TypeConfig> for PeerConnection {
     fn stream_append<S>(
         &mut self,
@@ -379,7 +384,7 @@ impl NetVote<TypeConfig> for PeerConnection {
     ) -> Result<VoteResponse<TypeConfig>> {
         let vote = rpc.vote;
         let request = &Request::Vote(rpc.into());
-        match self.ask(request, VOTE_DEADLINE).await? {
+        match self.ask(request, SYNC_DEADLINE).await? {
             Reply::Vote(reply) => {
                 let response = VoteResponse::from(reply);
                 check_term(vote.leader_id.term, &response.vote).map_err(malformed)?;
@@ -397,7 +402,7 @@ impl NetTransferLeader<TypeConfig> for PeerConnection {
         request: TransferLeaderRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>> {
-        match self.ask(&Request::TransferLeader(request.into()), VOTE_DEADLINE).await? {
+        match self.ask(&Request::TransferLeader(request.into()), SYNC_DEADLINE).await? {
             Reply::Transferred(Ok(())) => Ok(Ok(())),
             // openraft only logs a rejection, as it does any other error.
             Reply::Transferred(Err(reason)) => Err(NetworkError::from_string(reason).into()),
@@ -524,7 +529,7 @@ mod tests {
             let sink = sink::drain().sink_map_err(|never| match never {});
             let mut channel = Channel::new(Box::pin(sink), Box::pin(stream::once(answer)));
 
-            assert_eq!(next_answer(&mut channel, bytes).await.is_ok(), is_answered);
+            assert_eq!(connection().next_answer(&mut channel, bytes).await.is_ok(), is_answered);
         }
     }
 }

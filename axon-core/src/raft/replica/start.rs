@@ -21,7 +21,7 @@ use crate::raft::peers::claims::Claims;
 use crate::raft::peers::gossip_link::GossipLink;
 use crate::raft::peers::host::Host;
 use crate::raft::peers::join_requests::JoinRequests;
-use crate::raft::peers::network::{NetworkFactory, VOTE_DEADLINE};
+use crate::raft::peers::network::{NetworkFactory, SYNC_DEADLINE};
 use crate::raft::peers::{Myself, Peers};
 use crate::raft::proposer::Proposer;
 use crate::raft::read_index::ReadIndex;
@@ -232,7 +232,7 @@ fn openraft_config(config: &Config) -> openraft::Config {
     // `election.rs` has the timers. openraft still uses these times as deadlines, which must not
     // end before Axon's own.
     let longest = (config.election_timeout_max + ROUND_TRIPS_MAX).as_millis() as u64;
-    let longest_vote = longest + VOTE_DEADLINE.as_millis() as u64;
+    let longest_vote = longest + SYNC_DEADLINE.as_millis() as u64;
     openraft::Config {
         cluster_name: "axon".into(),
         enable_tick: false,
