@@ -46,8 +46,7 @@ pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
     let mut fitness = Fitness {
         slow: Lasting::default(),
         was_slow: false,
-        slower: Lasting::default(),
-        behind: Lasting::default(),
+        outpaced: Lasting::default(),
         apply: ApplyProgress::default(),
         unreachable: Lasting::default(),
         worse_connected: Lasting::default(),
@@ -71,8 +70,7 @@ pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
 struct Fitness {
     slow: Lasting,
     was_slow: bool,
-    slower: Lasting,
-    behind: Lasting,
+    outpaced: Lasting,
     apply: ApplyProgress,
     unreachable: Lasting,
     worse_connected: Lasting,
@@ -101,8 +99,7 @@ impl Fitness {
         let DiskCondition { is_stalled, is_slow, p99 } = self.check_disk(replica, config);
 
         let Some(voters) = Voters::of_leader(replica) else {
-            self.slower = Lasting::default();
-            self.behind = Lasting::default();
+            self.outpaced = Lasting::default();
             self.unreachable = Lasting::default();
             self.worse_connected = Lasting::default();
             return None;
@@ -110,17 +107,17 @@ impl Fitness {
 
         // Only a voter whose syncs stay more than twice as fast is worth a transfer.
         let faster = voters.fastest(p99 / 2);
-        let is_slower = self.slower.record_and_check(faster.is_some(), SLOWER_AFTER);
+        let ahead = voters.furthest_ahead(p99);
 
         // Equally slow disks take turns at being ahead.
-        let ahead = voters.furthest_ahead(p99);
-        let is_behind = self.behind.record_and_check(ahead.is_some(), SLOWER_AFTER);
+        let has_better_disk = faster.is_some() || ahead.is_some();
+        let is_outpaced = self.outpaced.record_and_check(has_better_disk, SLOWER_AFTER);
 
         if let Some(reason) = self.check_serving(&voters, is_stalled) {
             if runtime::now() < self.retry_at {
                 return None;
             }
-            if is_stalled && !is_behind {
+            if is_stalled && !is_outpaced {
                 return None;
             }
 
@@ -129,7 +126,7 @@ impl Fitness {
             return Some(Transfer { target, reason: reason.into() });
         }
 
-        if is_slow && is_slower && runtime::now() >= self.slow_retry_at {
+        if is_slow && is_outpaced && runtime::now() >= self.slow_retry_at {
             let (target, theirs) = faster?;
             self.slow_retry_at = runtime::now() + SLOW_RETRY_INTERVAL;
 
