@@ -144,12 +144,16 @@ fn observe(replica: &Replica) -> Observation {
     let clock_offsets: BTreeMap<u64, i64> =
         listed.filter_map(|id| Some((id, peers.report(NodeId(id))?.clock_offset_millis))).collect();
 
+    // A joining replica goes through memberships of the past, whose voters it has not pinged.
+    let mut quorum = peers.quorum();
+    quorum.lost &= replica.has_joined();
+
     Observation {
         at: runtime::now(),
         myself: metrics.id,
         campaigned: (vote.voted_for == metrics.id).then_some(vote.term),
         leader: replica.leader_client.leadership(&metrics),
-        quorum: peers.quorum(),
+        quorum,
         membership: member_set(&metrics.committed_membership_config),
         latest_membership: member_set(&metrics.membership_config),
         answered: clock_offsets.keys().map(|id| (*id, peers.is_alive(NodeId(*id)))).collect(),
