@@ -186,6 +186,30 @@ impl View {
         }))
     }
 
+    /// Reads the changes of the revisions from `first` to `last`, their tombstones, and the
+    /// versions that they superseded. Fails if any of them is damaged.
+    pub(crate) fn verify_history(&self, first: Revision, last: Revision) -> Result<()> {
+        for found in self.changes(first)? {
+            let (revision, changes) = found?;
+            if revision > last {
+                break;
+            }
+            if revision <= self.swept_revision() {
+                continue;
+            }
+
+            for KeyChange { key, kind, previous, superseded, .. } in changes {
+                let not_inlined = previous.filter(|_| superseded.is_none());
+                let tombstone = (kind == rows::Kind::Delete).then_some(revision);
+                for stored in not_inlined.into_iter().chain(tombstone) {
+                    let row = self.row(Space::History, &rows::encode_history_key(&key, stored))?;
+                    self.report_error(row.ok_or_else(|| corrupt("history", "a row is missing")))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the first revision from `from` on whose changes are stored, or will be.
     fn first_changes(&self, from: Revision) -> Result<Revision> {
         let swept = self.swept_revision();

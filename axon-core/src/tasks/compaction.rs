@@ -128,6 +128,7 @@ async fn round(
 ) -> Result<(), Error> {
     let now = ClusterTime::at(replica.cluster_clock().now_millis());
     let last_expired = replica.reader().metadata().older_than(age, now).unwrap_or_default();
+    let mut verified = Revision(0);
 
     while replica.is_leader() {
         let extent = HistoryExtent::of(&replica.reader().view());
@@ -135,7 +136,24 @@ async fn round(
         if steps.is_empty() {
             break;
         }
+
+        // A sweep that meets damage stops the replica until it is repaired, and the repair of the
+        // only voter may have to wait. So it looks for damage before the sweep is in its log.
+        if replica.voter_count() == 1 && extent.compacted > verified.max(extent.swept) {
+            verify_unswept(replica, extent).await?;
+            verified = extent.compacted;
+        }
         try_join_all(steps.into_iter().map(|step| replica.write_step(step))).await?;
+    }
+    Ok(())
+}
+
+/// Reads the rows that the sweeps of `extent` will read.
+async fn verify_unswept(replica: &Replica, extent: HistoryExtent) -> Result<(), Error> {
+    for first in (extent.swept.0..=extent.compacted.0).step_by(STEP_REVISIONS as usize) {
+        let view = replica.reader().view();
+        let last = extent.compacted.min(Revision(first + STEP_REVISIONS));
+        runtime::blocking(move || view.verify_history(Revision(first), last)).await?;
     }
     Ok(())
 }
