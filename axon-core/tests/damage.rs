@@ -310,6 +310,61 @@ fn a_repair_waits_while_the_quorum_needs_the_replica() {
 }
 
 #[test]
+fn a_replica_that_waits_to_rejoin_is_reported_as_corrupt() {
+    simulate(1, async {
+        let mut nodes = Nodes::start(2).await;
+        nodes.stop(0).await;
+        nodes.flip(0, "state.redb", "current");
+        nodes.restart(0).await;
+        sleep(Duration::from_secs(30)).await;
+
+        let health = nodes.replicas[1].health().unwrap();
+        let finding = health.finding("state_corrupt").unwrap();
+        assert!(finding.text.contains("checksum"), "{finding:?}");
+    });
+}
+
+/// A read replica postpones the repair, as a lack of disk space does.
+#[test]
+fn compaction_does_not_stop_the_only_voter_while_its_repair_has_to_wait() {
+    simulate(1, async {
+        let mut nodes = Nodes::start(1).await;
+        nodes.add(Promotion::Never).await;
+        find_damaged_history(&mut nodes, Finder::Compaction).await;
+        sleep(Duration::from_secs(30)).await;
+
+        check_serves(&nodes.replicas[0]).await;
+        assert!(nodes.replicas[0].health().unwrap().finding("state_corrupt").is_some());
+    });
+}
+
+#[test]
+fn empty_listed_replicas_join_a_recovered_one_that_they_do_not_list() {
+    let mut nodes = simulate(1, async {
+        let nodes = Nodes::start(3).await;
+        for index in 0..3 {
+            nodes.stop(index).await;
+        }
+        nodes
+    });
+
+    let survey = recovery::survey(&[nodes.directory(2)]).unwrap();
+    let cluster_id = survey.cluster_id();
+    tokio::runtime::Runtime::new().unwrap().block_on(survey.recover(cluster_id, false)).unwrap();
+
+    simulate(1, async {
+        nodes.network = MemNetwork::new();
+        nodes.replicas[2] = nodes.describe(2).join(["n2"]).start().await.unwrap();
+        for index in 0..2 {
+            fs::remove_dir_all(nodes.directory(index)).unwrap();
+            let listed = nodes.describe(index).members(["n1", "n2"]);
+            nodes.replicas[index] = listed.start().await.unwrap();
+        }
+        nodes.check_whole().await;
+    });
+}
+
+#[test]
 fn two_damaged_replicas_repair_themselves_one_after_the_other() {
     simulate(1, async {
         let mut nodes = Nodes::start(3).await;

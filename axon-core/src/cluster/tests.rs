@@ -310,6 +310,7 @@ fn all_requests(id: NodeId, replica: &Replica) -> Vec<Request> {
         Request::NotedHash(LogIndex(1)),
         Request::Claim(Claim { cluster_id, name: String::new(), quorum: false }),
         Request::Identify,
+        Request::Introduce(String::new()),
         Request::Replace(join),
         Request::Leases(Vec::new()),
         Request::Host(bytes::Bytes::new()),
@@ -337,6 +338,7 @@ fn senders(request: &Request) -> &'static [&'static str] {
         | Request::Gossip { .. }
         | Request::NotedHash(_)
         | Request::Identify
+        | Request::Introduce(_)
         | Request::Leases(_)
         | Request::Host(_) => MEMBERS,
     }

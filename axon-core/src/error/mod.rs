@@ -609,6 +609,8 @@ pub enum RefusalCode {
     SecretsDiffer,
     /// The certificate of a replica is for another id than it claims.
     WrongKey,
+    /// The files of the peer are quarantined, and it waits to rejoin.
+    Quarantined,
 }
 
 /// An invalid setting.

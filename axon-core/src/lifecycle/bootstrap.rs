@@ -17,12 +17,14 @@
 //! * Different lists create nothing. An answer names the creator according to the sender's own
 //!   list, and only that replica may count the answer.
 //!
-//! Members that are not listed cannot be detected here; see `raft/peers/claims.rs`.
+//! Members that are not listed cannot be asked, so they introduce themselves (`tasks/introduce.rs`).
+//! The creator waits for that a moment, and a replica that has heard from one denies nothing.
 
 use crate::config::{Config, Origin};
 use crate::error::RefusalCode;
 use crate::raft::peers::message::{Control, Reply, Request};
-use crate::runtime::codec;
+use crate::runtime::{self, codec, lock};
+use crate::tasks::introduce::INTRODUCED_WITHIN;
 use crate::transport::rpc::{self, Handler, Hello, Refusal};
 use crate::transport::unauthenticated::Unauthenticated;
 use crate::transport::{Lane, Transport};
@@ -30,9 +32,10 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// The timeout of a handshake.
 const HELLO_DEADLINE: Duration = Duration::from_secs(1);
@@ -40,6 +43,8 @@ const HELLO_DEADLINE: Duration = Duration::from_secs(1);
 const CHANNELS_MAX: usize = 32;
 /// The most concurrent requests of one dialer.
 const REQUESTS_IN_FLIGHT_MAX: usize = 4;
+/// How long a member that has introduced itself is taken to be running.
+const INTRODUCTION_VALID: Duration = Duration::from_secs(5);
 /// The count of denials once the replica has decided to join or create a cluster. From then on it
 /// no longer answers that it has none.
 const DECIDED: u64 = u64::MAX;
@@ -52,24 +57,49 @@ pub(crate) struct JoiningNode {
     creator: Option<String>,
     /// How often it has told the creator that it has no cluster, or [`DECIDED`].
     denials: AtomicU64,
-    /// Whether it rejoins its cluster under a new id, after a quarantine.
-    pub(crate) rejoins: bool,
+    /// Why its files are quarantined, if it rejoins its cluster under a new id.
+    quarantine: Option<String>,
+    /// The address of the last member that has introduced itself, and when it did.
+    introduced: Mutex<Option<(String, Instant)>>,
 }
 
 impl JoiningNode {
-    pub(crate) fn new(config: &Config, nonce: u128, rejoins: bool) -> Self {
+    pub(crate) fn new(config: &Config, nonce: u128, quarantine: Option<String>) -> Self {
         let creator = match &config.origin {
             Origin::Members(members) => members.iter().min().cloned(),
             _ => None,
         };
 
         // A replica that rejoins has a cluster. Its denial could let the creator make a second one.
-        let denials = AtomicU64::new(if rejoins { DECIDED } else { 0 });
-        Self { name: config.name.clone(), nonce, creator, denials, rejoins }
+        let denials = AtomicU64::new(if quarantine.is_some() { DECIDED } else { 0 });
+        Self {
+            name: config.name.clone(),
+            nonce,
+            creator,
+            denials,
+            quarantine,
+            introduced: Mutex::default(),
+        }
+    }
+
+    /// Returns the address of a member that has introduced itself lately.
+    pub(crate) fn introduced_member(&self) -> Option<String> {
+        let (address, at) = lock(&self.introduced).clone()?;
+        (at.elapsed() < INTRODUCTION_VALID).then_some(address)
     }
 
     pub(crate) fn hello(&self) -> Hello {
         Hello::new(None, None, self.name.clone(), Lane::Control)
+    }
+
+    /// Returns why it accepts no connections of members.
+    fn refusal(&self) -> Refusal {
+        match &self.quarantine {
+            Some(reason) => Refusal::new(RefusalCode::Quarantined, reason),
+            None => {
+                Refusal::new(RefusalCode::NotMember, "this replica is joining a cluster itself")
+            }
+        }
     }
 
     /// Returns the number of denials, to be read before a join request.
@@ -93,6 +123,10 @@ impl JoiningNode {
 
     /// Answers the join request of the replica at the address `dialer`.
     fn reply_to(&self, dialer: &str) -> Reply {
+        if let Some(member) = self.introduced_member() {
+            return Reply::Elsewhere { leader: None, members: vec![member] };
+        }
+
         // Without a list of its own, this replica cannot tell who the creator is.
         let may_be_creator = self.creator.as_deref().is_none_or(|creator| creator == dialer);
 
@@ -113,12 +147,22 @@ impl JoiningNode {
 #[async_trait]
 impl Handler for JoiningNode {
     async fn handle(&self, _peer: &Hello, body: Bytes) -> Bytes {
-        if let Ok(Control::Request(request)) = Control::decode(body)
-            && let Request::Join(join) | Request::Replace(join) = *request
-        {
-            return codec::encode(&self.reply_to(&join.member.peer_address));
-        }
-        codec::encode(&Reply::Unsupported("this replica has no cluster yet".into()))
+        let request = match Control::decode(body) {
+            Ok(Control::Request(request)) => Some(*request),
+            _ => None,
+        };
+
+        codec::encode(&match request {
+            Some(Request::Join(join) | Request::Replace(join)) => {
+                self.reply_to(&join.member.peer_address)
+            }
+            // A replica that rejoins knows its cluster, and must not be led to another one.
+            Some(Request::Introduce(address)) if self.quarantine.is_none() => {
+                *lock(&self.introduced) = Some((address, runtime::now()));
+                Reply::Done
+            }
+            _ => Reply::Unsupported("this replica has no cluster yet".into()),
+        })
     }
 }
 
@@ -134,12 +178,7 @@ pub(crate) async fn serve(
         unauthenticated.admit((), async move {
             let handshake = rpc::accept(channel, HELLO_DEADLINE, |hello| {
                 if hello.cluster_id.is_some() || hello.lane != Lane::Control {
-                    let reason = if joining_node.rejoins {
-                        "its files are quarantined, and it waits to rejoin; its log says why"
-                    } else {
-                        "this replica is joining a cluster itself"
-                    };
-                    return Err(Refusal::new(RefusalCode::NotMember, reason));
+                    return Err(joining_node.refusal());
                 }
                 Ok(joining_node.hello())
             });
@@ -184,6 +223,8 @@ pub(crate) struct BootstrapPoll {
     last_round: BTreeMap<String, Denial>,
     /// Whether the current round has found a replica that belongs to a cluster, or is about to.
     found_cluster: bool,
+    /// Since when the answers have been the same.
+    unchanged_since: Instant,
 }
 
 impl BootstrapPoll {
@@ -198,6 +239,7 @@ impl BootstrapPoll {
             denials: BTreeMap::new(),
             last_round: BTreeMap::new(),
             found_cluster: false,
+            unchanged_since: runtime::now(),
         }
     }
 
@@ -215,8 +257,11 @@ impl BootstrapPoll {
 
     /// Ends a round. `reason` says why no replica accepted this one.
     pub(crate) fn end_round(&mut self, reason: String) -> RoundResult {
-        // The second of two equal rounds confirms that no listed replica had a cluster in between.
-        let is_confirmed = self.denials == self.last_round;
+        // Equal rounds confirm that no listed replica had a cluster in between.
+        if self.denials != self.last_round {
+            self.unchanged_since = runtime::now();
+        }
+        let is_confirmed = self.unchanged_since.elapsed() >= INTRODUCED_WITHIN;
         let found_cluster = std::mem::take(&mut self.found_cluster);
         self.last_round = std::mem::take(&mut self.denials);
         let denials = &self.last_round;
@@ -276,6 +321,7 @@ mod tests {
         for (address, reply) in answers {
             poll.record(address, reply);
         }
+        poll.unchanged_since -= INTRODUCED_WITHIN;
         poll.end_round("why".into())
     }
 
@@ -328,7 +374,7 @@ mod tests {
 
     #[test]
     fn rejects_an_id_requested_before_a_denial() {
-        let joining_node = JoiningNode::new(&config(&["a", "b"]), 7, false);
+        let joining_node = JoiningNode::new(&config(&["a", "b"]), 7, None);
         let asked = joining_node.denials();
         assert!(matches!(joining_node.reply_to("a"), Reply::NoCluster { nonce: 7, .. }));
         assert!(!joining_node.try_decide_to_join(asked));
@@ -341,7 +387,7 @@ mod tests {
         assert!(joining_node.try_decide_to_join(asked));
         assert!(matches!(joining_node.reply_to("a"), Reply::Unavailable(_)));
 
-        let rejoining = JoiningNode::new(&config(&["a", "b"]), 7, true);
+        let rejoining = JoiningNode::new(&config(&["a", "b"]), 7, Some("damaged".into()));
         assert!(matches!(rejoining.reply_to("a"), Reply::Unavailable(_)));
         assert!(rejoining.try_decide_to_join(rejoining.denials()));
         assert!(!rejoining.try_decide_to_create(), "it creates no other cluster");

@@ -70,8 +70,8 @@ impl Joiner<'_> {
             JoinTargets::new(configured.iter().chain(recorded), &self.environment.member);
 
         // Other empty replicas ask this one meanwhile, and need its answer to create a cluster.
-        let rejoins = quarantine.is_some();
-        let joining_node = Arc::new(JoiningNode::new(self.config, nonce, rejoins));
+        let reason = self.quarantine.map(|quarantine| quarantine.reason.clone());
+        let joining_node = Arc::new(JoiningNode::new(self.config, nonce, reason));
         let joining = self.obtain_identity(nonce, &joining_node, &mut targets, on_wait);
         let identity = tokio::select! {
             identity = joining => identity,
@@ -122,7 +122,7 @@ impl Joiner<'_> {
         mut on_wait: impl FnMut(String),
     ) -> Identity {
         // A replica that rejoins after a quarantine replaces its own old member.
-        let replaces = self.config.replace || joining_node.rejoins;
+        let replaces = self.config.replace || self.quarantine.is_some();
         let former_id = self.quarantine.map(|quarantine| quarantine.node_id);
         let join = JoinRequest { nonce, member: self.environment.member.clone(), former_id };
         let request = if replaces { Request::Replace(join) } else { Request::Join(join) };
@@ -130,6 +130,7 @@ impl Joiner<'_> {
         let mut poll = BootstrapPoll::new(self.config, &self.environment.member.peer_address);
         let mut pause = JOIN_PAUSE_MIN;
         loop {
+            targets.learn(joining_node.introduced_member().into_iter().collect());
             let round = match self.ask_each(targets, &request, joining_node, &mut poll).await {
                 Ok(accepted) => match self.accept(&accepted, nonce) {
                     Ok(identity) => return identity,
@@ -180,8 +181,12 @@ impl Joiner<'_> {
     /// Creates the cluster that no listed replica has, or returns why not.
     async fn create_cluster(&self, joining_node: &JoiningNode) -> Result<Identity, String> {
         const NOT_FOUND: &str = "the cluster to rejoin was not found";
-        if joining_node.rejoins {
+        if self.quarantine.is_some() {
             return Err(NOT_FOUND.into());
+        }
+
+        if let Some(address) = joining_node.introduced_member() {
+            return Err(format!("a cluster exists already, with a member at {address}"));
         }
 
         // The archive is asked first, because the decision cannot be taken back. If the archive

@@ -29,8 +29,8 @@ use crate::status::events::EventKind;
 use crate::storage::identity::quarantine::Quarantine;
 use crate::storage::identity::{DataDir, Identity};
 use crate::tasks::{
-    self, announce, compaction, dead_members, disk_space, findings, integrity, leadership,
-    membership, other_clusters, scrub, settings, stale_watches,
+    self, announce, compaction, dead_members, disk_space, findings, integrity, introduce,
+    leadership, membership, other_clusters, scrub, settings, stale_watches,
 };
 use crate::transport::Transport;
 use crate::types::Member;
@@ -353,6 +353,7 @@ impl Lifecycle {
         replica.spawn(disk_space::watch(replica.clone(), reserve, config.clone()));
         replica.spawn(leadership::run(replica.clone(), config.clone()));
         replica.spawn(dead_members::run(replica.clone(), config.clone()));
+        replica.spawn(introduce::run(replica.clone(), config.clone()));
         replica.spawn(findings::run(replica.clone(), config.clone()));
         if let Some(directory) = directory {
             replica.spawn(repair::maintain(replica.clone(), directory.clone(), identity.clone()));

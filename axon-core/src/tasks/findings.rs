@@ -49,7 +49,7 @@ struct Facts<'a> {
 enum Check {
     Cluster(fn(&Facts<'_>) -> Option<String>),
     Myself(fn(&Facts<'_>) -> Option<String>),
-    EachPeer(fn(&Facts<'_>, NodeId) -> Option<String>),
+    EachMember(fn(&Facts<'_>, NodeId) -> Option<String>),
 }
 
 const RULES: &[(FindingKind, Check)] = &[
@@ -75,7 +75,7 @@ const RULES: &[(FindingKind, Check)] = &[
                      voters are a majority without it. If it was invited, move its directory \
                      aside, remove it, and invite it again",
         },
-        Check::Myself(state_corrupt),
+        Check::EachMember(state_corrupt),
     ),
     (
         FindingKind {
@@ -88,7 +88,7 @@ const RULES: &[(FindingKind, Check)] = &[
                      it, and invite it again. If it was not restored from a snapshot, check that \
                      its disk honours fsync",
         },
-        Check::EachPeer(rolled_back),
+        Check::EachMember(rolled_back),
     ),
     (
         FindingKind {
@@ -98,7 +98,7 @@ const RULES: &[(FindingKind, Check)] = &[
             meaning: "A member answers, but lacks entries that are several seconds old.",
             remedy: "check the disk and the load of NAME, and the bandwidth and the MTU to it",
         },
-        Check::EachPeer(member_behind),
+        Check::EachMember(member_behind),
     ),
     (
         FindingKind {
@@ -108,7 +108,7 @@ const RULES: &[(FindingKind, Check)] = &[
             meaning: "A member has restarted three times within a minute.",
             remedy: "read the log of NAME, and check whether it runs out of memory",
         },
-        Check::EachPeer(repeated_restarts),
+        Check::EachMember(repeated_restarts),
     ),
     (
         FindingKind {
@@ -231,7 +231,7 @@ const RULES: &[(FindingKind, Check)] = &[
             remedy: "writes wait for the nearest majority: keep the leader there, with \
                      `prefer-follower` on distant voters",
         },
-        Check::EachPeer(distant_voter),
+        Check::EachMember(distant_voter),
     ),
     (
         FindingKind {
@@ -332,8 +332,7 @@ pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
 impl Facts<'_> {
     fn findings(&self) -> Vec<Finding> {
         let myself = self.replica.peers().myself();
-        let mut peers = self.replica.members();
-        peers.retain(|peer| peer.id != myself.id);
+        let members = self.replica.members();
 
         let mut findings = Vec::new();
         for (kind, check) in RULES {
@@ -345,8 +344,8 @@ impl Facts<'_> {
                 Check::Myself(check) => {
                     findings.extend(check(self).map(|text| about(&myself.name, text)));
                 }
-                Check::EachPeer(check) => {
-                    for MemberEntry { id, member, .. } in &peers {
+                Check::EachMember(check) => {
+                    for MemberEntry { id, member, .. } in &members {
                         findings.extend(check(self, *id).map(|text| about(&member.name, text)));
                     }
                 }
@@ -362,8 +361,9 @@ impl Facts<'_> {
     }
 }
 
-fn state_corrupt(facts: &Facts<'_>) -> Option<String> {
-    let reason = facts.replica.integrity().corruption?;
+fn state_corrupt(facts: &Facts<'_>, id: NodeId) -> Option<String> {
+    let own = facts.replica.integrity().corruption.filter(|_| id == facts.replica.id());
+    let reason = own.or_else(|| facts.replica.peers().quarantine_reason(id))?;
     Some(format!("waits for its repair: {reason}"))
 }
 

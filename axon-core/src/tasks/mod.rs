@@ -7,6 +7,7 @@ pub(crate) mod dead_members;
 pub(crate) mod disk_space;
 pub(crate) mod findings;
 pub(crate) mod integrity;
+pub(crate) mod introduce;
 mod lasting;
 pub(crate) mod leadership;
 pub(crate) mod membership;

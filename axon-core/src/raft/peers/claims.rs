@@ -15,7 +15,6 @@ use super::message::{Claim, Request};
 use super::{Myself, Peers};
 use crate::error::Error;
 use crate::status::Quorum;
-use crate::transport::rpc::DIAL_TIMEOUT;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -35,10 +34,8 @@ impl Peers {
         let quorum = voters > 1 && alive >= needed;
         let request = Request::Claim(Claim { cluster_id: self.myself.cluster_id, name, quorum });
 
-        let hello = self.myself.anonymous_hello();
-        let delivery = super::ask_address(&self.transport, address, hello, &request, DIAL_TIMEOUT);
         // An undelivered claim is sent again at the next ping.
-        let _ = delivery.await;
+        self.notify(address, &request).await;
     }
 }
 

@@ -76,6 +76,7 @@ fn requests() -> Vec<Request> {
         Request::Leases(vec![LeaseQuery { lease: LeaseId(8), renew: true }]),
         Request::Host("h".into()),
         Request::FinishUpgrade,
+        Request::Introduce("p".into()),
     ]
 }
 

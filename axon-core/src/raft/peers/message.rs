@@ -81,6 +81,8 @@ pub(crate) enum Request {
     Host(Bytes),
     /// Raises the cluster version to the one that all members support.
     FinishUpgrade,
+    /// To a node without a cluster: a member runs at this address.
+    Introduce(String),
 }
 
 /// A query about a lease.

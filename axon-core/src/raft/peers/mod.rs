@@ -27,7 +27,7 @@ pub(crate) mod votes;
 pub(crate) use peer::PeerReport;
 
 use crate::config::Config;
-use crate::error::TransportError;
+use crate::error::{RefusalCode, TransportError};
 use crate::raft::peers::message::{Reply, Request};
 use crate::runtime::{self, lock};
 use crate::status::Quorum;
@@ -256,6 +256,12 @@ impl Peers {
         dialled.map(|(peer, _)| peer)
     }
 
+    /// Sends `request` to the node at `address`, whichever cluster it belongs to. Ignores errors.
+    pub(crate) async fn notify(&self, address: &str, request: &Request) {
+        let hello = self.myself.anonymous_hello();
+        let _ = ask_address(&self.transport, address, hello, request, rpc::DIAL_TIMEOUT).await;
+    }
+
     /// Sends `request` to the peer and decodes its reply. `timeout` applies to a fast network.
     pub(crate) async fn ask(
         &self,
@@ -329,6 +335,16 @@ impl Peers {
     /// Returns why `id` is unreachable, if it is. New connections may fail while an old one works.
     pub(crate) fn failure(&self, id: NodeId) -> Option<String> {
         lock(&self.table).get(&id)?.failure().map(ToString::to_string)
+    }
+
+    /// Returns why the files of `id` are quarantined, if it waits to rejoin.
+    pub(crate) fn quarantine_reason(&self, id: NodeId) -> Option<String> {
+        match lock(&self.table).get(&id)?.failure()? {
+            TransportError::Refused { code: RefusalCode::Quarantined, reason } => {
+                Some(reason.clone())
+            }
+            _ => None,
+        }
     }
 
     /// Returns the last reply of `id` to a ping.

@@ -340,6 +340,7 @@ impl Replica {
             Request::NotedHash(index) => Reply::Noted(self.state_hash_at(index).await),
             Request::Join(_) | Request::Replace(_) => self.answer_join_request(request).await,
             Request::Identify => self.identify(peer.node_id),
+            Request::Introduce(_) => Reply::Done,
             Request::Claim(claim) => {
                 self.claims.send_replace(Some((claim, peer.name.clone())));
                 Reply::Done
