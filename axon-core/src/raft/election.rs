@@ -16,6 +16,9 @@
 //!   resumes as soon as a quorum answers. A follower that answers but receives no entries does not
 //!   count towards the quorum (`health/followers.rs`), and a leader that has lost its quorum this
 //!   way waits longer than the others before it campaigns.
+//! * **Crashed leaders**: the kernel closes the connections of a process that has died. A follower
+//!   that then cannot open a new one forgets its leader, and starts a pre-vote at once. A majority
+//!   must have seen the same, so one broken link deposes nobody.
 //! * **Slow disks**: a vote is synced before it counts, which may take seconds. Meanwhile, and for
 //!   as long again, its voter neither campaigns nor grants a pre-vote. So an election has the time
 //!   to collect the votes of slower disks, too.
@@ -25,7 +28,7 @@ use super::engine::apply::Raft;
 use super::engine::role::{Role, RoleWatch};
 use super::engine::types::{LogId, StoredMembership, TypeConfig, Vote, without_log};
 use super::health::followers::Sample;
-use super::leader::{LeaderClient, halted};
+use super::leader::{Leader, LeaderClient, halted};
 use super::peers::contact::PreVote;
 use super::peers::message::{Reply, Request};
 use super::peers::network::transfer_time;
@@ -33,6 +36,7 @@ use super::peers::votes::RequestVote;
 use super::peers::{Peers, is_majority};
 use crate::error::Error;
 use crate::runtime;
+use crate::transport::Lane;
 use crate::types::NodeId;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -50,6 +54,13 @@ const BACK_OFF_MAX: usize = 4;
 const PRE_VOTE_DEADLINE: Duration = Duration::from_millis(500);
 /// How long a leader that made no progress campaigns later than the others.
 const STALL_REMEMBERED: Duration = Duration::from_secs(30);
+/// The number of dials in a row that must fail before the leader counts as gone. Whatever has reset
+/// the old connection may also hit a new one.
+const PROBE_DIALS: usize = 3;
+/// The pause after such a dial.
+const PROBE_PAUSE: Duration = Duration::from_millis(5);
+/// The longest wait for a pre-vote after the leader was found gone, on a fast network.
+const FAILOVER_SPREAD: Duration = Duration::from_millis(20);
 
 /// Reports whether `id` is the only voter. On return, the Raft core has published its metrics.
 pub(crate) async fn is_only_voter(raft: &Raft, id: NodeId) -> Result<bool, Error> {
@@ -220,7 +231,31 @@ async fn campaign(leader_client: &LeaderClient, membership: &StoredMembership, v
     }
 }
 
-/// Waits until the leader has been silent for a random election timeout.
+/// Checks whether `peer`, which has closed a connection, was the leader and is gone.
+pub(crate) async fn probe_leader(leader_client: &LeaderClient, peer: NodeId) {
+    let peers = &leader_client.peers;
+    let leader = leader_client.leader();
+    let address = match &leader {
+        Some(Leader::At(id, address)) if *id == peer => address,
+        _ => return,
+    };
+
+    for _ in 0..PROBE_DIALS {
+        // A dial that gets no answer is left to the election timeout.
+        let dial = peers.dial(peer, address, Lane::Control);
+        let dialled = tokio::time::timeout(peers.timing().leader_stickiness(), dial).await;
+        if !matches!(dialled, Ok(Err(_))) {
+            return;
+        }
+        tokio::time::sleep(PROBE_PAUSE).await;
+    }
+
+    if leader_client.leader() == leader {
+        peers.contact().record_loss();
+    }
+}
+
+/// Waits until the leader has been silent for a random election timeout, or is gone.
 ///
 /// The timeout has two parts: the leader stickiness, in which nobody would grant a vote, and a
 /// random rest. If the leader is silent already, this waits only for the rest.
@@ -229,6 +264,7 @@ async fn wait_for_election_timeout(peers: &Peers) {
     let contact = peers.contact();
     let begun = runtime::now();
     let random_share = runtime::rng().random::<f64>();
+    let mut losses = contact.losses();
 
     // Messages and round trips move the deadline, so it is computed again after each sleep.
     loop {
@@ -238,7 +274,8 @@ async fn wait_for_election_timeout(peers: &Peers) {
 
         // Each election since the last contact has failed, and lengthens the wait.
         let last_contact = contact.last();
-        let back_off = contact.elections_since(last_contact).clamp(1, BACK_OFF_MAX) as u32;
+        let failed_elections = contact.elections_since(last_contact);
+        let back_off = failed_elections.clamp(1, BACK_OFF_MAX) as u32;
 
         // The timer restarts with each message from the leader, and with each granted pre-vote.
         let sticky_until = last_contact.map(|at| at + stickiness);
@@ -254,11 +291,22 @@ async fn wait_for_election_timeout(peers: &Peers) {
         };
 
         // The stickiness is the first part of the timeout, and has passed by `started`.
-        let due = started + handicap + back_off * timeout.saturating_sub(stickiness);
+        let mut due = started + handicap + back_off * timeout.saturating_sub(stickiness);
+
+        // The other voters may notice a crash a little later, so pre-votes are repeated quickly for
+        // a while. The usual timeouts apply again as soon as there is a candidate.
+        if let Some(lost_at) = *losses.borrow_and_update() {
+            let has_candidate = failed_elections > 0 || pre_voted_at >= Some(lost_at);
+            if !has_candidate && lost_at.elapsed() < stickiness {
+                let spread = FAILOVER_SPREAD + 2 * timing.round_trip();
+                due = begun.max(lost_at) + handicap + spread.mul_f64(random_share);
+            }
+        }
+
         if runtime::now() >= due {
             return;
         }
-        tokio::time::sleep_until(due).await;
+        let _ = tokio::time::timeout_at(due, losses.changed()).await;
     }
 }
 

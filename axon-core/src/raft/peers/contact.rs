@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// The number of elections that are remembered.
@@ -15,6 +16,8 @@ const ELECTIONS_MAX: usize = 32;
 #[derive(Debug, Default)]
 pub(crate) struct LeaderContact {
     last: Mutex<Option<Instant>>,
+    /// When the leader's process was found gone, unless a leader was heard from since.
+    lost_at: watch::Sender<Option<Instant>>,
     leads_alone: AtomicBool,
     /// The last pre-vote that this replica has granted.
     pre_vote: Mutex<Option<PreVote>>,
@@ -43,6 +46,21 @@ impl LeaderContact {
     pub(crate) fn record(&self, at: Instant) {
         let mut last = lock(&self.last);
         *last = (*last).max(Some(at));
+        self.lost_at.send_if_modified(|lost_at| lost_at.take().is_some());
+    }
+
+    /// Records that the leader's process is gone, so that nobody waits for its next heartbeat.
+    pub(crate) fn record_loss(&self) {
+        self.lost_at.send_modify(|lost_at| *lost_at = lost_at.or(Some(runtime::now())));
+    }
+
+    pub(super) fn is_lost(&self) -> bool {
+        self.lost_at.borrow().is_some() && !self.leads_alone()
+    }
+
+    /// Returns a receiver of the time of the [loss](Self::record_loss).
+    pub(crate) fn losses(&self) -> watch::Receiver<Option<Instant>> {
+        self.lost_at.subscribe()
     }
 
     /// Returns the last contact; `None` if there was none since the start.

@@ -126,9 +126,9 @@ impl Peers {
     }
 
     /// Reports whether a leader with a quorum, which may be this replica, was heard from within the
-    /// leader stickiness.
+    /// leader stickiness, and is not known to be gone.
     pub(crate) fn has_leader(&self) -> bool {
-        self.contact.is_within(self.timing.leader_stickiness())
+        self.contact.is_within(self.timing.leader_stickiness()) && !self.contact.is_lost()
     }
 
     /// Reports whether a quorum has acknowledged this leader within an election timeout.

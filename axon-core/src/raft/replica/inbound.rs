@@ -59,8 +59,12 @@ async fn accept_peer(replica: Arc<Replica>, channel: Channel) {
         Ok((peer, channel)) => {
             let served = replica.clone();
             replica.spawn(async move {
+                let member = peer.node_id;
                 if let Err(error) = serve(&served, peer, channel).await {
                     tracing::debug!("peer channel closed: {error}");
+                }
+                if let Some(id) = member {
+                    election::probe_leader(&served.leader_client, id).await;
                 }
             });
         }
