@@ -41,6 +41,33 @@ async fn on<F: Future>(node: u64, future: F) -> F::Output {
 }
 
 #[test]
+fn a_shutdown_passes_its_locks_on_and_leaves_the_leases_of_clients() {
+    // The first replica is the leader.
+    for number in [1, 2] {
+        simulate(|world| async move {
+            let store = world.store(number);
+            let of_client = store.lock("client").await.unwrap().detach();
+            let _observed = store.foreign_lease(of_client).await.unwrap();
+            let _leader = store.election("job").campaign("old").await.unwrap();
+            let holder = store.lock("l").await.unwrap();
+            let waiter = tokio::spawn(store.lock("l").into_future());
+            tokio::time::sleep(Duration::from_millis(100)).await;
+
+            let succeed = async {
+                let _next = world.store(3).lock_within("l", Duration::from_secs(1)).await.unwrap();
+                assert!(holder.lease().is_lost());
+            };
+            let (stopped, ()) = tokio::join!(world.replicas[number - 1].shutdown(), succeed);
+            stopped.unwrap();
+
+            assert_eq!(waiter.await.unwrap().unwrap_err(), Error::ShutDown);
+            assert_eq!(world.store(3).lock_queue("job").await.unwrap().len(), 0);
+            assert_eq!(world.store(3).lock_queue("client").await.unwrap().len(), 1);
+        });
+    }
+}
+
+#[test]
 fn a_lease_lives_as_long_as_its_handle() {
     simulate(|world| async move {
         let store = world.store(2);

@@ -140,7 +140,13 @@ impl Cluster {
         }
     }
 
-    /// Hands leadership over, finishes the requests in flight, writes a checkpoint and stops.
+    /// Hands over locks, elections and leadership, finishes the requests in flight, writes a
+    /// checkpoint and stops.
+    ///
+    /// Every [`Lease`](crate::Lease) of this replica, and every guard that has one, is reported as
+    /// lost first. The leases are revoked once you have dropped them, or after 250 ms. Calls that
+    /// wait for a lock fail with [`Error::ShutDown`]. Detached leases and the leases of remote
+    /// clients are not affected.
     ///
     /// Cancel safe: the replica stops even if the future is dropped, and another call waits until
     /// it has.

@@ -13,7 +13,7 @@ use crate::raft::replica::{Replica, StopMode};
 use crate::runtime::{self, ScanPool, TaskRuntime, simulation};
 use crate::session::{InFlight, Session};
 use crate::status::calls::CallCounters;
-use crate::store::Contention;
+use crate::store::{Contention, HeldLeases};
 use crate::transport::Transport;
 use crate::types::SessionId;
 use futures_util::future::BoxFuture;
@@ -46,6 +46,7 @@ pub(crate) struct Handle {
     pub(crate) server_reads: Semaphore,
     pub(crate) own_writes: InFlight,
     pub(crate) contention: Contention,
+    pub(crate) held_leases: Arc<HeldLeases>,
     pub(crate) host: Host,
     pub(crate) calls: CallCounters,
     /// Set before the replica is returned.
@@ -103,6 +104,7 @@ impl Handle {
                 server_reads: Semaphore::new(SERVER_READS_MAX),
                 own_writes: InFlight::new(OWN_WRITES_MAX),
                 contention: Contention::default(),
+                held_leases: Arc::new(HeldLeases::new()),
                 host: Host::default(),
                 calls: CallCounters::default(),
                 transport: OnceLock::new(),
@@ -117,6 +119,7 @@ impl Handle {
                 stop: stop_receiver,
                 resources,
                 host: handle.host.clone(),
+                held_leases: handle.held_leases.clone(),
             };
 
             // The task keeps the runtime alive until the replica has stopped, even without handles.

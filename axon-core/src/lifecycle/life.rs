@@ -28,6 +28,7 @@ use crate::settings::Settings;
 use crate::status::events::EventKind;
 use crate::storage::identity::quarantine::Quarantine;
 use crate::storage::identity::{DataDir, Identity};
+use crate::store::HeldLeases;
 use crate::tasks::{
     self, announce, compaction, dead_members, disk_space, findings, integrity, introduce,
     leadership, membership, other_clusters, scrub, settings, stale_watches,
@@ -43,6 +44,8 @@ use tokio::sync::{oneshot, watch};
 /// How long a start waits for another replica of this process to release its directory or address.
 /// After that, it fails because they are in use.
 const RELEASE_DEADLINE: Duration = Duration::from_secs(30);
+/// How long a shutdown tries to revoke the leases of this process, on a fast network.
+const REVOKE_DEADLINE: Duration = Duration::from_secs(2);
 /// How long the transport may take to close.
 const CLOSE_DEADLINE: Duration = Duration::from_secs(1);
 
@@ -83,6 +86,7 @@ pub(crate) struct Lifecycle {
     pub(crate) stop: watch::Receiver<Option<StopMode>>,
     pub(crate) resources: Resources,
     pub(crate) host: Host,
+    pub(crate) held_leases: Arc<HeldLeases>,
 }
 
 /// A started replica, and the event that ends it.
@@ -215,6 +219,7 @@ impl Lifecycle {
     async fn stop_on_request(&mut self, replica: &Replica, cause: Error) -> Phase {
         let mode = stop_requested(&mut self.stop).await;
         if mode == StopMode::Orderly {
+            self.held_leases.release_all(replica.deadline(REVOKE_DEADLINE)).await;
             replica.step_down("shutting down").await;
             replica.finish_commands().await;
             replica.archiving().finish().await;

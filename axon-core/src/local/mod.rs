@@ -39,9 +39,9 @@ use crate::runtime::{self, TaskRuntime};
 use crate::status::calls::CallKind;
 use crate::storage::Space;
 use crate::store::{
-    Backend, Contention, Counted, Deadline, KeyValueStream, KeyVersion, LeaseOp, LeaseStatus,
-    Listing, Page, PlannedUndo, RangeRead, ReadConsistency, ReadOptions, StoredCommit, Undo,
-    WatchStart, Watcher, WriteRequest, WriteResult, unexpected,
+    Backend, Contention, Counted, Deadline, HeldLeases, KeyValueStream, KeyVersion, LeaseOp,
+    LeaseStatus, Listing, Page, PlannedUndo, RangeRead, ReadConsistency, ReadOptions, StoredCommit,
+    Undo, WatchStart, Watcher, WriteRequest, WriteResult, unexpected,
 };
 use crate::types::{KeyRange, KeyValue, LeaseId, Revision, key_bytes};
 use crate::watch::Interest;
@@ -318,6 +318,10 @@ async fn await_revision(replica: &Replica, revision: Revision, timeout: Duration
 impl Backend for Local {
     fn runtime(&self) -> &TaskRuntime {
         self.handle.runtime()
+    }
+
+    fn held_leases(&self) -> Option<&HeldLeases> {
+        Some(&self.handle.held_leases)
     }
 
     fn contention(&self) -> &Contention {

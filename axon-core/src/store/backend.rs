@@ -3,8 +3,8 @@
 //! Calls are polled in the backend's [runtime](Backend::runtime), and may be dropped at any await.
 
 use super::{
-    Contention, Counted, Cursor, KeyValueStream, KeyVersion, LeaseStatus, Listing, Page,
-    PlannedUndo, ReadConsistency, StoredCommit, Undo, WatchStart, Watcher, WriteRequest,
+    Contention, Counted, Cursor, HeldLeases, KeyValueStream, KeyVersion, LeaseStatus, Listing,
+    Page, PlannedUndo, ReadConsistency, StoredCommit, Undo, WatchStart, Watcher, WriteRequest,
     WriteResult,
 };
 use crate::error::{Error, ErrorOutcome};
@@ -29,6 +29,11 @@ pub(crate) trait Backend: Debug + Send + Sync {
 
     /// Returns the queues in which this backend's conflicting transactions wait.
     fn contention(&self) -> &Contention;
+
+    /// Returns the leases to release at a shutdown. Only a replica has any.
+    fn held_leases(&self) -> Option<&HeldLeases> {
+        None
+    }
 
     /// Returns the length above which a key can be rejected without asking the cluster.
     fn key_bytes_max(&self) -> usize;

@@ -7,11 +7,13 @@
 
 use super::{LeaseStatus, Store};
 use crate::error::Error;
-use crate::runtime::{self, AbortOnDrop};
+use crate::runtime::{self, AbortOnDrop, lock};
 use crate::types::LeaseId;
+use futures_util::future::join_all;
+use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
@@ -20,12 +22,15 @@ use tokio::time::{Instant, Sleep, sleep, sleep_until};
 const RENEWALS: u32 = 3;
 /// The pause after an attempt that failed.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a shutdown waits for the holders of lost leases to drop them, before it revokes them.
+const DROP_GRACE: Duration = Duration::from_millis(250);
 
 /// A lease that is kept alive for as long as this process holds it. Created by [`Store::lease`].
 /// Cheap to clone.
 ///
 /// * When the last clone is dropped, the lease is revoked in the background, and its keys are
 ///   removed. If the process dies instead, the lease ends after its time to live.
+/// * When its replica is shut down, the lease is lost first, and revoked afterwards.
 /// * The lease is [lost](Self::lost) when it was revoked, or could not be kept alive for its time
 ///   to live. This process notices that before the cluster ends the lease, unless its own clock
 ///   stands still. See [`Store::lock`] for writes that must not happen after the loss.
@@ -87,9 +92,23 @@ impl Store {
     /// # Ok(()) }
     /// ```
     pub async fn lease(&self, ttl: Duration) -> Result<Lease, Error> {
+        self.check_not_shutting_down()?;
         let requested_at = self.runtime().poll(runtime::now);
         let id = self.leases().grant(None, ttl).await?;
-        Ok(self.keep(id, ttl, requested_at, Keeping::Own))
+
+        let lease = self.keep(id, ttl, requested_at, Keeping::Own);
+        if let Some(held) = self.backend.held_leases() {
+            held.insert(&lease)?;
+        }
+        Ok(lease)
+    }
+
+    /// Fails once the replica has begun to [give up its leases](HeldLeases::release_all).
+    pub(super) fn check_not_shutting_down(&self) -> Result<(), Error> {
+        match self.backend.held_leases() {
+            Some(held) if lock(&held.leases).is_none() => Err(Error::ShutDown),
+            _ => Ok(()),
+        }
     }
 
     /// Returns the lease of all calls with the idempotency key of this store, which the first of
@@ -256,6 +275,12 @@ impl Lease {
 
 impl Drop for LeaseInner {
     fn drop(&mut self) {
+        if let Some(held) = self.store.backend.held_leases()
+            && self.keeping == Keeping::Own
+        {
+            held.remove(self.id);
+        }
+
         if *self.revokes_on_drop.get_mut() {
             let store = self.store.clone();
             let id = self.id;
@@ -263,6 +288,50 @@ impl Drop for LeaseInner {
             // If this fails, the lease expires by itself.
             drop(self.store.runtime().spawn(async move { drop(store.leases().revoke(id).await) }));
         }
+    }
+}
+
+/// The leases that only the handles of one replica keep alive.
+pub(crate) struct HeldLeases {
+    /// `None` once the replica is shutting down.
+    leases: Mutex<Option<BTreeMap<LeaseId, Weak<LeaseInner>>>>,
+}
+
+impl HeldLeases {
+    pub(crate) fn new() -> Self {
+        Self { leases: Mutex::new(Some(BTreeMap::new())) }
+    }
+
+    fn insert(&self, lease: &Lease) -> Result<(), Error> {
+        let mut leases = lock(&self.leases);
+        leases.as_mut().ok_or(Error::ShutDown)?.insert(lease.id(), Arc::downgrade(&lease.0));
+        Ok(())
+    }
+
+    fn remove(&self, id: LeaseId) {
+        if let Some(leases) = &mut *lock(&self.leases) {
+            leases.remove(&id);
+        }
+    }
+
+    /// Tells all holders that their leases are lost, and then revokes those that are not detached.
+    /// So the holder of a lock learns of its loss before its successor starts.
+    ///
+    /// A lease that cannot be revoked within `timeout` expires by itself.
+    pub(crate) async fn release_all(&self, timeout: Duration) {
+        let held = lock(&self.leases).take().unwrap_or_default();
+        let mut leases: Vec<Lease> = held.values().filter_map(Weak::upgrade).map(Lease).collect();
+        leases.iter().for_each(Lease::abandon);
+        join_all(leases.iter().map(Lease::lost)).await;
+
+        let lost_at = runtime::now();
+        while leases.iter().any(Lease::is_shared) && lost_at.elapsed() < DROP_GRACE {
+            sleep(DROP_GRACE / 10).await;
+        }
+
+        leases.retain(|lease| lease.0.revokes_on_drop.load(Ordering::Relaxed));
+        let revoking = join_all(leases.into_iter().map(Lease::revoke));
+        let _ = tokio::time::timeout(timeout, revoking).await;
     }
 }
 

@@ -53,6 +53,7 @@ pub use conditional::{Expect, Swap};
 pub use cursor::Cursor;
 pub use election::{Election, Leadership};
 pub use lease_by_id::{LEASE_LIMIT_MAX, LeaseStatus, Leases};
+pub(crate) use lease_handle::HeldLeases;
 pub use lease_handle::Lease;
 pub use live::{Index, Live};
 pub use lock::{LockGuard, LockRequest};

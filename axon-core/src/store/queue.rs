@@ -307,6 +307,7 @@ impl Place {
                 read => read?,
             };
 
+            self.store.check_not_shutting_down()?;
             let mine = self.position_in(&places)?;
             let Some(before) = mine.checked_sub(1) else { return Ok(()) };
 
