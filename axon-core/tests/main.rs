@@ -16,6 +16,7 @@ mod golden;
 mod health;
 mod history;
 mod interactions;
+mod join_by_name;
 mod large_requests;
 mod leases;
 mod log;

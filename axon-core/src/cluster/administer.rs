@@ -312,8 +312,8 @@ async fn ask_until_decided(
 ) -> Result<Reply, Error> {
     let begun = runtime::now();
     loop {
-        let join_addresses = &[];
-        let reply = announce::ask_leader(replica, request, join_addresses).await;
+        let seeds = &[];
+        let reply = announce::ask_leader(replica, request, seeds).await;
         let timed_out = begun.elapsed() >= timeout;
 
         match reply {

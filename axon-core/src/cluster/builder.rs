@@ -143,6 +143,9 @@ impl Builder {
 
     /// With an empty data directory, sends join requests to these peer addresses until a member
     /// accepts; resumes otherwise. It never creates a cluster.
+    ///
+    /// An address may be a DNS name that resolves to all processes of your service, including this
+    /// one. The replica then tries each of them.
     pub fn join<A: Into<String>>(self, members: impl IntoIterator<Item = A>) -> Self {
         self.origin("join", Origin::Join(members.into_iter().map(Into::into).collect()))
     }

@@ -40,13 +40,8 @@ impl GossipHandle {
     }
 }
 
-/// Starts the gossip, first with the addresses in `join`. It ends with the replica.
-pub(crate) fn start(
-    replica: &Arc<Replica>,
-    config: &Config,
-    member: &Member,
-    join: Vec<String>,
-) -> GossipHandle {
+/// Starts the gossip with the members and the seeds. It ends with the replica.
+pub(crate) fn start(replica: &Arc<Replica>, config: &Config, member: &Member) -> GossipHandle {
     let myself = replica.peers().myself();
     let (discovery, queue) = Discovery::new(LocalNode {
         cluster_id: myself.cluster_id,
@@ -75,7 +70,6 @@ pub(crate) fn start(
     let host = ReplicaHost {
         replica: replica.clone(),
         from: member.peer_address.clone(),
-        join,
         in_flight: Arc::new(Semaphore::new(IN_FLIGHT_MAX)),
     };
     replica.spawn(discovery.clone().run(runtime::wall_clock_millis(), queue, Arc::new(host)));
@@ -87,8 +81,6 @@ struct ReplicaHost {
     replica: Arc<Replica>,
     /// The peer address of this replica.
     from: String,
-    /// Addresses to gossip with besides those of the members.
-    join: Vec<String>,
     in_flight: Arc<Semaphore>,
 }
 
@@ -114,7 +106,7 @@ impl Host for ReplicaHost {
     fn addresses(&self) -> Vec<String> {
         let members = self.replica.members().into_iter();
         let members = members.map(|entry| self.replica.peers().address_of(entry.id, &entry.member));
-        self.join.iter().cloned().chain(members).collect()
+        self.replica.peers().seeds().into_iter().chain(members).collect()
     }
 
     fn update(&self, nodes: &[NodeInfo]) {

@@ -12,13 +12,14 @@
 
 use super::bootstrap::{self, BootstrapPoll, JoiningNode, RoundResult};
 use super::startup::{self, Environment, OpenedReplica};
-use crate::config::Config;
+use crate::config::{Config, Origin};
 use crate::error::{Error, StorageError};
 use crate::raft::peers;
 use crate::raft::peers::message::{JoinRequest, Reply, Request};
 use crate::runtime;
 use crate::storage::identity::quarantine::Quarantine;
 use crate::storage::identity::{Identity, IdentityOrigin};
+use crate::transport::{self, Transport};
 use crate::types::{ClusterId, Member, NodeId};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -130,7 +131,12 @@ impl Joiner<'_> {
         let mut poll = BootstrapPoll::new(self.config, &self.environment.member.peer_address);
         let mut pause = JOIN_PAUSE_MIN;
         loop {
+            // The answers of listed replicas are counted by their listed addresses.
+            if !matches!(self.config.origin, Origin::Members(_)) {
+                targets.resolve(&*self.environment.transport).await;
+            }
             targets.learn(joining_node.introduced_member().into_iter().collect());
+
             let round = match self.ask_each(targets, &request, joining_node, &mut poll).await {
                 Ok(accepted) => match self.accept(&accepted, nonce) {
                     Ok(identity) => return identity,
@@ -240,6 +246,7 @@ impl Joiner<'_> {
             match reply {
                 Ok(Reply::Joined { cluster_id, id }) => {
                     if joining_node.try_decide_to_join(denials) {
+                        targets.learn(vec![address]);
                         return Ok(Accepted { cluster_id, node_id: id });
                     }
                     reason = format!("retrying the join request to {address}");
@@ -280,6 +287,8 @@ impl Joiner<'_> {
 /// The addresses that a joining node asks: the configured ones, and those learned from members.
 struct JoinTargets {
     configured: Vec<String>,
+    /// What the configured addresses stand for.
+    resolved: Vec<String>,
     /// The latest first. Retained between rounds, in case the members that sent them are gone.
     learned: VecDeque<String>,
     own_address: String,
@@ -288,8 +297,14 @@ struct JoinTargets {
 impl JoinTargets {
     fn new<'a>(addresses: impl Iterator<Item = &'a String>, member: &Member) -> Self {
         let own_address = member.peer_address.clone();
-        let configured = addresses.filter(|address| **address != own_address);
-        Self { configured: configured.cloned().collect(), learned: VecDeque::new(), own_address }
+        let configured: Vec<_> =
+            addresses.filter(|address| **address != own_address).cloned().collect();
+        Self { resolved: configured.clone(), configured, learned: VecDeque::new(), own_address }
+    }
+
+    async fn resolve(&mut self, transport: &dyn Transport) {
+        self.resolved =
+            transport::resolve_others(transport, &self.configured, &self.own_address).await;
     }
 
     /// Puts `addresses`, in their order, before those that were learned earlier.
@@ -306,7 +321,7 @@ impl JoinTargets {
 
     /// Returns the first address that is not among the `tried` ones.
     fn next(&self, tried: &[String]) -> Option<String> {
-        let mut all = self.configured.iter().chain(&self.learned);
+        let mut all = self.resolved.iter().chain(&self.learned);
         all.find(|address| !tried.contains(address)).cloned()
     }
 }

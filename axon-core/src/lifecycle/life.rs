@@ -364,10 +364,9 @@ impl Lifecycle {
             replica.spawn(repair::maintain(replica.clone(), directory.clone(), identity.clone()));
         }
 
-        let configured = config.origin.addresses().iter();
-        let others = configured.filter(|address| **address != member.peer_address);
-        let addresses: Vec<String> = others.cloned().chain(addresses).collect();
-        let gossip = gossip::start(&replica, &config, member, addresses.clone());
+        let addresses = [&addresses, config.origin.addresses()].concat();
+        replica.spawn(replica.peers().clone().resolve_seeds(addresses, replica.ticks()));
+        let gossip = gossip::start(&replica, &config, member);
 
         let hub = Hub::new(replica.reader().clone());
         replica.spawn(hub.clone().run());
@@ -375,8 +374,7 @@ impl Lifecycle {
 
         // These run while `serve` waits for the end of the replica.
         let member = member.clone();
-        let departure =
-            announce::run(replica.clone(), identity.nonce(), member, config.promotion, addresses);
+        let departure = announce::run(replica.clone(), identity.nonce(), member, config.promotion);
         let ended =
             Box::pin(end::wait(replica.clone(), config, directory.clone(), identity, departure));
 

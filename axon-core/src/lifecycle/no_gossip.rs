@@ -18,6 +18,6 @@ impl GossipHandle {
     pub(crate) fn retire(&self) {}
 }
 
-pub(crate) fn start(_: &Arc<Replica>, _: &Config, _: &Member, _: Vec<String>) -> GossipHandle {
+pub(crate) fn start(_: &Arc<Replica>, _: &Config, _: &Member) -> GossipHandle {
     GossipHandle
 }

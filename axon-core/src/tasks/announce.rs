@@ -33,7 +33,6 @@ pub(crate) async fn run(
     nonce: u128,
     member: Member,
     promotion: Promotion,
-    join_addresses: Vec<String>,
 ) -> Departure {
     let announcement = Announcement { id: replica.id(), nonce, member };
     let mut confirmed_at = runtime::now();
@@ -45,12 +44,14 @@ pub(crate) async fn run(
             continue;
         };
 
+        let seeds = replica.peers().seeds();
+
         // A leader without a quorum may have been replaced and removed. Nobody tells it of the new
         // term then, so it must not ask itself.
         let reply = if replica.peers().quorum().lost {
-            ask_peers(&replica, &request, &join_addresses).await
+            ask_peers(&replica, &request, &seeds).await
         } else {
-            ask_leader(&replica, &request, &join_addresses).await
+            ask_leader(&replica, &request, &seeds).await
         };
 
         match reply {
@@ -91,22 +92,18 @@ fn next_request(
 }
 
 /// Sends a request to the leader, which may be this replica.
-pub(crate) async fn ask_leader(
-    replica: &Replica,
-    request: &Request,
-    join_addresses: &[String],
-) -> Reply {
+pub(crate) async fn ask_leader(replica: &Replica, request: &Request, seeds: &[String]) -> Reply {
     if replica.is_leader() {
         return replica.submit_change(request.clone()).await;
     }
-    ask_peers(replica, request, join_addresses).await
+    ask_peers(replica, request, seeds).await
 }
 
 /// Sends a request to other replicas, one after the other, until the leader answers.
-async fn ask_peers(replica: &Replica, request: &Request, join_addresses: &[String]) -> Reply {
+async fn ask_peers(replica: &Replica, request: &Request, seeds: &[String]) -> Reply {
     let mut last = Reply::Unavailable("no member is reachable".into());
 
-    for Target { id, address } in targets(replica, join_addresses) {
+    for Target { id, address } in targets(replica, seeds) {
         match replica.ask(id, &address, request).await {
             // Follow one redirect, unless it points back.
             Some(Reply::NotLeader(Some((leader, address))))
@@ -133,8 +130,8 @@ struct Target {
 }
 
 /// Returns where to look for the leader: at the known leader, the members, the replicas known by
-/// gossip, and `join_addresses`.
-fn targets(replica: &Replica, join_addresses: &[String]) -> Vec<Target> {
+/// gossip, and `seeds`.
+fn targets(replica: &Replica, seeds: &[String]) -> Vec<Target> {
     let members = replica.leader().into_iter().chain(replica.members());
     let mut known: Vec<_> = members.map(|entry| (entry.id, entry.member.peer_address)).collect();
 
@@ -143,8 +140,7 @@ fn targets(replica: &Replica, join_addresses: &[String]) -> Vec<Target> {
     known.extend(replica.gossip().alive_members());
 
     let known = known.into_iter().map(|(id, address)| Target { id: Some(id), address });
-    let unknown =
-        join_addresses.iter().map(|address| Target { id: None, address: address.clone() });
+    let unknown = seeds.iter().map(|address| Target { id: None, address: address.clone() });
     let mut targets: Vec<Target> = known.chain(unknown).collect();
 
     let mut seen = BTreeSet::new();

@@ -37,6 +37,7 @@ use crate::transport::certificate::Certificate;
 use crate::transport::secret::Secret;
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures_util::future::join_all;
 use futures_util::{Sink, Stream};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -55,6 +56,18 @@ pub(crate) async fn with_step_deadline<T>(
 ) -> Result<T, TransportError> {
     let timeout = TransportError::Timeout { waited: STEP_DEADLINE };
     tokio::time::timeout(STEP_DEADLINE, step).await.map_err(|_| timeout)
+}
+
+/// [Resolves](Transport::resolve) `addresses`, and leaves out the replica's `own` one.
+pub(crate) async fn resolve_others(
+    transport: &dyn Transport,
+    addresses: &[String],
+    own: &str,
+) -> Vec<String> {
+    let others = addresses.iter().filter(|address| *address != own);
+    let mut resolved = join_all(others.map(|address| transport.resolve(address))).await.concat();
+    resolved.retain(|address| address != own);
+    resolved
 }
 
 /// Rejects a frame that exceeds the limit; for sinks.
@@ -121,6 +134,14 @@ pub trait Transport: Send + Sync + 'static {
     /// [`TransportError::Unreachable`] if nobody listens there, [`TransportError::Refused`] if the
     /// peer rejects this replica.
     async fn connect(&self, address: &str, lane: Lane) -> Result<Channel, TransportError>;
+
+    /// Returns the addresses of all replicas that `address` stands for, such as those of a DNS name
+    /// with several records. By default, and if the lookup fails, that is `address` itself.
+    ///
+    /// Cancel safe. It must return within a few seconds.
+    async fn resolve(&self, address: &str) -> Vec<String> {
+        vec![address.to_owned()]
+    }
 
     /// Waits for the next channel from a peer. Called by one task only. Cancel safe.
     ///

@@ -160,6 +160,14 @@ impl Transport for TcpTransport {
         }
     }
 
+    async fn resolve(&self, address: &str) -> Vec<String> {
+        match self.resolver.resolve(address).await {
+            Ok(found) if found.len() > 1 => found.iter().map(ToString::to_string).collect(),
+            // The name of one peer is kept, so that errors show it, and its address is remembered.
+            _ => vec![address.to_owned()],
+        }
+    }
+
     async fn accept(&self) -> Result<Channel, TransportError> {
         let ended = || TransportError::closed("no longer listening");
         self.accepted.lock().await.recv().await.ok_or_else(ended)

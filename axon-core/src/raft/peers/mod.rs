@@ -21,6 +21,7 @@ pub(crate) mod network;
 mod peer;
 mod ping;
 mod rollbacks;
+mod seeds;
 pub(crate) mod timing;
 pub(crate) mod votes;
 
@@ -82,6 +83,8 @@ pub(crate) struct Peers {
     pub(super) transport: Arc<dyn Transport>,
     table: Mutex<BTreeMap<NodeId, Peer>>,
     addresses: Mutex<PeerAddresses>,
+    /// Where else members may be found: what the configured addresses have last resolved to.
+    seeds: Mutex<Vec<String>>,
     /// Clients by address, for addresses of no member.
     other_clients: Mutex<BTreeMap<String, Arc<Client>>>,
     quorum: watch::Sender<Quorum>,
@@ -100,6 +103,7 @@ impl Peers {
             transport,
             table: Mutex::default(),
             addresses: Mutex::default(),
+            seeds: Mutex::default(),
             other_clients: Mutex::default(),
             quorum: watch::Sender::new(SINGLE_VOTER),
             timing: Timing::new(config),
