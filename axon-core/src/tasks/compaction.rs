@@ -128,12 +128,16 @@ async fn round(
 ) -> Result<(), Error> {
     let now = ClusterTime::at(replica.cluster_clock().now_millis());
     let last_expired = replica.reader().metadata().older_than(age, now).unwrap_or_default();
+    let newest = replica.reader().view().revision();
     let mut verified = Revision(0);
 
     while replica.is_leader() {
         let extent = HistoryExtent::of(&replica.reader().view());
         let steps = extent.next(last_expired, budget, progress);
-        if steps.is_empty() {
+
+        // The budget may be that of a shortage which is over by now. So a round does not chase a
+        // fast writer, and leaves what was written since it began to the next one.
+        if steps.is_empty() || extent.swept >= newest {
             break;
         }
 
