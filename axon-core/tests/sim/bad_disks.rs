@@ -126,6 +126,10 @@ impl Run {
             }
         }
         load.abort();
+
+        // A sync that has begun stays slow, and could outlast the timeouts of the final reads.
+        finish::end_faults(sim);
+        sleep(Duration::from_millis(SYNC_MILLIS_MAX)).await;
     }
 
     async fn flip_and_recover(&mut self) {

@@ -411,8 +411,11 @@ impl Writes {
 
             let store = instance.cluster.store();
             let get = async move { store.get(number.to_string()).await };
-            if !matches!(instance.run(CALL_DEADLINE, get).await, Some(Ok(Some(_)))) {
-                return self.sim.fail("data", format!("the acknowledged write {number} is lost"));
+            let read = instance.run(CALL_DEADLINE, get).await;
+            if !matches!(read, Some(Ok(Some(_)))) {
+                return self
+                    .sim
+                    .fail("data", format!("the acknowledged write {number} reads {read:?}"));
             }
         }
     }
