@@ -152,6 +152,9 @@ fn the_next_leader_finishes_a_replacement_and_keeps_learners() {
         cluster.kill(2);
         cluster.until_dead(1, 2).await;
         cluster.start(7, "node2", Promotion::Manual).await;
+
+        // Replica 7 may be the next leader, and records only changes to what it has observed.
+        tokio::time::sleep(Duration::from_secs(1)).await;
         cluster.replica(1).enter_joint_config(set(&[1, 3, 4, 5, 7])).await;
         cluster.kill(1);
         for survivor in [3, 4, 5, 6, 7] {
@@ -164,7 +167,9 @@ fn the_next_leader_finishes_a_replacement_and_keeps_learners() {
         let configs = cluster.replica(3).configs_in_log().await;
         assert!(configs.iter().flatten().all(|voters| voters.len() <= 5), "{configs:?}");
 
-        let recorded = |cluster: &TestCluster| cluster.events(3, &["promoted", "removed"]);
+        let is_leader = |number: &u64| cluster.replica(*number).is_leader();
+        let leader = (3..=7).find(is_leader).unwrap();
+        let recorded = |cluster: &TestCluster| cluster.events(leader, &["promoted", "removed"]);
         cluster.until("it is recorded", |cluster| !recorded(cluster).is_empty()).await;
         assert_eq!(recorded(&cluster), ["node2 (id 7) was promoted to voter, in place of id 2"]);
 
@@ -239,7 +244,8 @@ fn a_member_whose_removal_was_never_committed_is_accepted_as_leader() {
         let deposed = cluster.replica(1);
         tokio::time::sleep(Duration::from_secs(1)).await;
 
-        cluster.network.isolate("n1", Some(Cut::Break));
+        // After a silence, the shorter election timeout of replica 2 makes it the leader.
+        cluster.network.isolate("n1", Some(Cut::Stall));
         let removal = change_membership(&deposed, ChangeMembers::ReplaceAllVoters(set(&[1, 3])));
         assert!(tokio::time::timeout(Duration::from_secs(3), removal).await.is_err());
         assert_eq!(cluster.members(1), [1, 3]);
