@@ -151,9 +151,7 @@ impl Lifecycle {
         let mut caller = Starter(Some(started));
         let result = self.serve(&environment, &mut caller).await;
         let _ = tokio::time::timeout(CLOSE_DEADLINE, environment.transport.close()).await;
-
-        // Nothing writes to the directory any more, so its lock can go.
-        drop(environment);
+        environment.unlock().await;
 
         let stopped = match result {
             Ok(stopped) => stopped,

@@ -8,6 +8,7 @@
 //!   listed replica that `bootstrap.rs` chooses. Any other empty replica joins (`join.rs`).
 //! * Everything that can be rejected is rejected before anything is changed.
 
+use std::time::Duration;
 use super::plugins::Plugins;
 use crate::config::{Config, Origin};
 use crate::error::{Error, StorageError};
@@ -26,6 +27,9 @@ use std::sync::Arc;
 
 /// The id of the replica that creates a cluster.
 const FIRST_NODE_ID: NodeId = NodeId(1);
+/// How long a stop waits for the last write to the data directory, and how often it checks.
+const UNLOCK_DEADLINE: Duration = Duration::from_secs(5);
+const UNLOCK_INTERVAL: Duration = Duration::from_millis(2);
 
 /// What outlasts the repairs of a replica.
 pub(super) struct Environment {
@@ -48,6 +52,20 @@ impl Environment {
             identity.map(|identity| open(directory, identity, engine)).transpose()
         });
         opening.await
+    }
+
+    /// Releases the lock on the data directory. Aborting a task does not stop a write that it has
+    /// begun on another thread, so this waits for such writes.
+    pub(super) async fn unlock(self) {
+        let Some(mut directory) = self.directory else { return };
+        let begun = runtime::now();
+
+        while let Err(shared) = Arc::try_unwrap(directory)
+            && begun.elapsed() < UNLOCK_DEADLINE
+        {
+            directory = shared;
+            tokio::time::sleep(UNLOCK_INTERVAL).await;
+        }
     }
 
     /// Runs `work` with the directory and the engine, on a thread that may block.
