@@ -17,7 +17,7 @@
 //! * Different lists create nothing. An answer names the creator according to the sender's own
 //!   list, and only that replica may count the answer.
 //!
-//! Members that are not listed cannot be asked, so they introduce themselves (`tasks/introduce.rs`).
+//! Unlisted members cannot be asked, so they introduce themselves (`tasks/introduce.rs`).
 //! The creator waits for that a moment, and a replica that has heard from one denies nothing.
 
 use crate::config::{Config, Origin};
