@@ -146,11 +146,8 @@ async fn a_joining_node_catches_up_by_snapshot_during_writes() {
         async move { store.put(format!("fill {number}"), vec![b'x'; 16 << 10]).await.unwrap() }
     });
     futures_util::future::join_all(filling).await;
-    let mut most = 0;
     until("the log's beginning is purged", async || {
-        let bytes = first.metrics().log.disk_bytes;
-        most = most.max(bytes);
-        (bytes < most).then_some(())
+        (first.status().unwrap().purged_index.0 > 0).then_some(())
     })
     .await;
 
