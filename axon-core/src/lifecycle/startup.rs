@@ -8,7 +8,6 @@
 //!   listed replica that `bootstrap.rs` chooses. Any other empty replica joins (`join.rs`).
 //! * Everything that can be rejected is rejected before anything is changed.
 
-use std::time::Duration;
 use super::plugins::Plugins;
 use crate::config::{Config, Origin};
 use crate::error::{Error, StorageError};
@@ -24,6 +23,7 @@ use crate::transport::tcp::TcpTransport;
 use crate::types::{ClusterId, Member, NodeId};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The id of the replica that creates a cluster.
 const FIRST_NODE_ID: NodeId = NodeId(1);

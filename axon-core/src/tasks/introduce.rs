@@ -23,7 +23,8 @@ pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
             continue;
         }
 
-        for address in config.origin.addresses().iter().cloned() {
+        for address in config.origin.addresses() {
+            let address = address.clone();
             let peers = replica.peers().clone();
             let request = Request::Introduce(peers.myself().peer_address.clone());
             replica.spawn(async move { peers.notify(&address, &request).await });
