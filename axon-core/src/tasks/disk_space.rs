@@ -35,7 +35,7 @@ use crate::status::events::{EventKind, Events};
 use crate::storage::disk::DiskSpace;
 use crate::storage::space::{Headroom, Reserve, SpaceLevel};
 use crate::types::NodeId;
-use std::cmp::Reverse;
+use std::cmp::{Reverse, min_by_key};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -322,9 +322,12 @@ fn among_voters(replica: &Replica, policy: WritePolicy) -> WritePolicy {
     let is_dispensable = !replica.is_leader() && is_majority(&configs, other_has_space);
     let may_have_space = |id| disks.get(&id).is_none_or(|disk| disk.level < SpaceLevel::Tight);
 
+    // Entries may still be committed for a moment while no majority answers pings. The disks have
+    // become no larger then, so the last known limit stays.
+    let last_known = min_by_key(policy.majority, policy.own, |disk| disk.room);
+
     WritePolicy {
-        // Without a reachable majority, writes fail for another reason, with another error.
-        majority: of_majority(&configs, &disks).unwrap_or_default(),
+        majority: of_majority(&configs, &disks).unwrap_or(last_known),
         pauses_replication: is_full && is_dispensable,
         shortens_history: !is_majority(&configs, may_have_space),
         ..policy
