@@ -119,12 +119,12 @@ async fn a_stream_ends_with_its_permission_or_its_token() {
     };
     let (mut first, mut second) = (open("reader").await, open("reader").await);
     guarded.server.cluster.store().as_user("ada").put("a/1", "v").await.unwrap();
-    assert_eq!(first.event().await.unwrap().name, "change");
-    assert_eq!(second.event().await.unwrap().name, "change");
+    assert_eq!(first.skip_progress().await.name, "change");
+    assert_eq!(second.skip_progress().await.name, "change");
     let role = r#"{"permissions":[{"allow":"read","prefix":"a/b/"}]}"#;
     assert_eq!(guarded.call("root", "PUT", "/v1/roles/reader", role).await.status, 200);
     for stream in [&mut first, &mut second] {
-        let Event { name, data: problem, .. } = stream.event().await.unwrap();
+        let Event { name, data: problem, .. } = stream.skip_progress().await;
         assert_eq!((name.as_str(), &problem["code"]), ("error", &json!("forbidden")));
         assert!(stream.event().await.is_none());
     }
@@ -132,7 +132,7 @@ async fn a_stream_ends_with_its_permission_or_its_token() {
     assert_eq!(guarded.call("root", "PUT", "/v1/roles/reader", role).await.status, 200);
     let mut third = open("reader").await;
     assert_eq!(guarded.call("reader", "POST", "/v1/logout", "").await.status, 200);
-    let Event { name, data: problem, .. } = third.event().await.unwrap();
+    let Event { name, data: problem, .. } = third.skip_progress().await;
     assert_eq!((name.as_str(), &problem["code"]), ("error", &json!("unauthorized")));
 }
 
@@ -180,7 +180,7 @@ async fn a_stream_outlasts_its_session() {
     guarded.add_sessions("reader", 1_000).await;
     assert_eq!(guarded.call("reader", "GET", "/v1/me", "").await.status, 401);
     guarded.server.cluster.store().put("a/1", "v").await.unwrap();
-    assert_eq!(stream.event().await.unwrap().name, "change");
+    assert_eq!(stream.skip_progress().await.name, "change");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -214,7 +214,7 @@ async fn the_first_user_ends_open_access() {
     assert_eq!(server.call("PUT", "/v1/users/ada", &user(PASSWORD)).await.status, 200);
     server.call("GET", "/v1/users", "").await.assert_problem(401, "unauthorized");
     server.call("GET", "/kv/a", "").await.assert_problem(401, "unauthorized");
-    let Event { name, data: problem, .. } = watch.event().await.unwrap();
+    let Event { name, data: problem, .. } = watch.skip_progress().await;
     assert_eq!((name.as_str(), &problem["code"]), ("error", &json!("unauthorized")));
     let wrong = json!({"user": "ada", "password": "wrong password"}).to_string();
     server.call("POST", "/v1/login", &wrong).await.assert_problem(401, "unauthorized");

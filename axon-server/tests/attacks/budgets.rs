@@ -268,7 +268,7 @@ async fn assert_unharmed(site: &Site, mebibytes: usize) {
     let (head, mut watch) = client.open("/v1/watch?key=b/1", &site.headers("other")).await;
     assert_eq!(head.status, 200);
     site.ok("other", "PUT", "/v1/kv/b/1", &json!("v".repeat(1_000_000))).await;
-    assert_eq!(watch.event().await.unwrap().name, "change");
+    assert_eq!(watch.skip_progress().await.name, "change");
     let (peak, threads) = (status(site, "VmHWM:") >> 10, status(site, "Threads:"));
     println!("{peak} MiB, {threads} threads");
     assert!(peak < mebibytes && threads < 64, "{peak} MiB, {threads} threads");

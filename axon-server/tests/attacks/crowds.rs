@@ -112,7 +112,7 @@ async fn a_change_is_encoded_once_for_all_its_watchers() {
         let before = cpu(site.node.pid()).unwrap();
         site.ok("root", "PUT", &format!("/v1/kv/{watchers}"), &json!("v".repeat(1 << 20))).await;
         for (_, watch) in &mut watches {
-            assert_eq!(watch.event().await.unwrap().name, "change");
+            assert_eq!(watch.skip_progress().await.name, "change");
         }
         cpu(site.node.pid()).unwrap().saturating_sub(before)
     };

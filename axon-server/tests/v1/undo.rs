@@ -24,7 +24,7 @@ async fn histories_watches_and_revisions_have_the_same_time() {
         );
     }
     let (_, mut events) = server.client().open("/v1/watch?from=2&time=true", &[]).await;
-    assert_eq!(events.event().await.unwrap().data["time"], time);
+    assert_eq!(events.skip_progress().await.data["time"], time);
 }
 
 #[tokio::test]

@@ -97,6 +97,12 @@ impl<Id: FromStr + Debug> Events<Id> {
         timeout(wait_max, self.try_event()).await.expect("an event in time").unwrap()
     }
 
+    /// Returns the next event that is not `progress`, which a watch sends whenever a test is slow.
+    pub async fn skip_progress(&mut self) -> Event<Id> {
+        let mut seen = self.until("more than progress", |event| event.name != "progress").await;
+        seen.pop().expect("the wanted event is the last one")
+    }
+
     /// Reads events until one is `wanted`, and returns all of them, that one last. Panics if the
     /// event does not arrive in time.
     pub async fn until(
