@@ -99,6 +99,11 @@ impl Checkpointer {
         self.inner.moment().footprint().needed_bytes()
     }
 
+    /// Returns the size of the engine's files. Blocks on the disk.
+    pub(crate) fn file_bytes(&self) -> u64 {
+        self.inner.store.disk_bytes()
+    }
+
     /// Returns the unused space inside of the engine's files.
     pub(crate) fn reusable_bytes(&self) -> u64 {
         self.inner.store.reusable_bytes()

@@ -50,6 +50,8 @@ const ABSENCE_GRACE: Duration = Duration::from_mins(10);
 /// A peer's state counts as smaller if it is below this replica's by more than one part in this
 /// many. Without a margin, any write that frees a few bytes would make a full replica replicate.
 const SMALLER_DIVISOR: u64 = 32;
+/// A fresh copy is worthwhile if the files exceed the leader's by more than one part in this many.
+const BLOATED_DIVISOR: u64 = 8;
 /// Unused bytes in the state file that are normal even on a full disk.
 const UNUSED_BYTES_MAX: u64 = 128 << 20;
 /// On a small disk, that limit is the size of the disk divided by this.
@@ -132,12 +134,9 @@ struct OwnDisk {
 }
 
 impl OwnDisk {
-    /// Measures the disk, and creates or releases the reserve. `before` is its level at the
-    /// previous check. Blocks on the disk.
-    fn measure_and_adjust(
-        &self,
-        before: SpaceLevel,
-    ) -> Result<(DiskSpace, Headroom), StorageError> {
+    /// Measures the disk, and creates or releases the reserve. Returns `policy` with the
+    /// results. Blocks on the disk.
+    fn measure_and_adjust(&self, policy: WritePolicy) -> Result<WritePolicy, StorageError> {
         let disk = Measurement {
             space: self.reserve.space()?,
             reserved: self.reserve.bytes()?,
@@ -145,7 +144,7 @@ impl OwnDisk {
             is_postponed: self.checkpointer.is_postponed(),
         };
         let marks = Watermarks::of(&self.config, disk.space.total);
-        let level = marks.level(disk, before);
+        let level = marks.level(disk, policy.own.level);
 
         if level >= SpaceLevel::Scarce {
             self.checkpointer.release_costly_pins();
@@ -174,14 +173,21 @@ impl OwnDisk {
         let capacity = usable.saturating_sub(COMMIT_BYTES);
         let room = usable.saturating_sub(self.checkpointer.needed_bytes());
         let shortfall = marks.low.saturating_sub(disk.space.free + disk.reserved + disk.reusable);
-        Ok((DiskSpace { free, ..disk.space }, Headroom { level, capacity, room, shortfall }))
+
+        Ok(WritePolicy {
+            space: Some(DiskSpace { free, ..disk.space }),
+            state_disk_bytes: self.checkpointer.file_bytes().saturating_sub(disk.reusable),
+            reserve_bytes: wanted,
+            own: Headroom { level, capacity, room, shortfall },
+            ..policy
+        })
     }
 
     /// Returns `policy` with the current state of this disk.
     async fn update(&self, policy: WritePolicy, events: &Events) -> WritePolicy {
         let disk = self.clone();
-        let measure = move || disk.measure_and_adjust(policy.own.level);
-        let (space, own) = match runtime::blocking(measure).await {
+        let measure = move || disk.measure_and_adjust(policy);
+        let measured = match runtime::blocking(measure).await {
             Ok(measured) => measured,
             Err(error) if error.is_shortage() => return policy,
             // The finding `directory_deleted` reports this.
@@ -192,10 +198,12 @@ impl OwnDisk {
             }
         };
 
-        if own.is_low() != policy.own.is_low() {
-            record_change(events, space, own);
+        if let Some(space) = measured.space
+            && measured.own.is_low() != policy.own.is_low()
+        {
+            record_change(events, space, measured.own);
         }
-        WritePolicy { space: Some(space), own, ..policy }
+        measured
     }
 }
 
@@ -258,22 +266,26 @@ pub(super) fn unreclaimed_bytes(replica: &Replica) -> Option<u64> {
 /// Reports whether this replica lacks the space to catch up or to shrink its files, but would have
 /// enough for the leader's state if it gave up its own.
 pub(super) fn fits_only_afresh(replica: &Replica, config: &Config) -> bool {
-    let is_stuck = replica.refused_snapshot_bytes().is_some()
-        || replica.checkpointer().is_postponed()
-        || unreclaimed_bytes(replica).is_some();
-    if !is_stuck {
-        return false;
-    }
-
     let leader = replica.leader().and_then(|leader| replica.peers().report(leader.id));
     let Some(leader) = leader else { return false };
     let Some(disk) = replica.disk_status() else { return false };
 
-    let own_bytes = replica.reader().view().totals().disk_bytes()
-        + replica.checkpointer().reusable_bytes()
-        + replica.log_metrics().disk_bytes;
-    let needed_bytes = leader.pong.state_bytes / 2 * 3 + Watermarks::of(config, disk.total).ok;
-    disk.free < needed_bytes && disk.free + own_bytes >= needed_bytes
+    // These are the real sizes of files. With a cautious estimate, a state that fits on the
+    // leader's disk would not fit on an equal one, and this replica would stay behind for good.
+    let policy = replica.admission().policy();
+    let own_bytes = policy.state_disk_bytes + replica.checkpointer().reusable_bytes();
+    let copy_bytes = leader.pong.state_disk_bytes.max(leader.pong.state_bytes);
+
+    let is_bloated = own_bytes > copy_bytes + copy_bytes / BLOATED_DIVISOR;
+    let is_stuck = replica.refused_snapshot_bytes().is_some()
+        || replica.checkpointer().is_postponed()
+        || unreclaimed_bytes(replica).is_some()
+        || (policy.pauses_replication && is_bloated);
+
+    // The log does not count as freed, because the new replica needs one, too.
+    let needed_bytes = copy_bytes + Watermarks::of(config, disk.total).ok;
+    let freed_bytes = own_bytes + policy.reserve_bytes;
+    is_stuck && disk.free < needed_bytes && disk.free + freed_bytes >= needed_bytes
 }
 
 fn record_change(events: &Events, space: DiskSpace, own: Headroom) {

@@ -51,6 +51,10 @@ const ROOM_DIVISOR: u64 = 4;
 pub(crate) struct WritePolicy {
     /// The space of this replica's disk; `None` if it is not monitored.
     pub(crate) space: Option<DiskSpace>,
+    /// The bytes that its state takes there, without unused pages.
+    pub(crate) state_disk_bytes: u64,
+    /// The current size of its reserve.
+    pub(crate) reserve_bytes: u64,
     /// The headroom of this replica's disk.
     pub(crate) own: Headroom,
     /// The headroom that a majority of the voters has at least.

@@ -100,6 +100,7 @@ fn replies() -> Vec<Reply> {
             is_damaged: true,
             disk: Headroom { level: SpaceLevel::Tight, capacity: 9, room: 7, shortfall: 5 },
             state_bytes: 3,
+            state_disk_bytes: 4,
             sync_p99_micros: 5,
             clock_millis: 6,
             archive: Some(8),

@@ -216,6 +216,8 @@ pub(crate) struct Pong {
     pub(crate) disk: Headroom,
     /// The bytes of its rows.
     pub(crate) state_bytes: u64,
+    /// What they take on its disk; 0 if that is not monitored.
+    pub(crate) state_disk_bytes: u64,
     /// The 99th percentile of its log's latest syncs, in microseconds.
     pub(crate) sync_p99_micros: u64,
     /// Its wall clock, in milliseconds since 1970.

@@ -158,6 +158,7 @@ impl Replica {
             is_damaged: self.damage().is_some(),
             disk: self.leader_client.admission.policy().own,
             state_bytes: self.reader.view().totals().all_bytes(),
+            state_disk_bytes: self.admission().policy().state_disk_bytes,
             sync_p99_micros: self.log_metrics().sync_p99_micros,
             clock_millis: runtime::wall_clock_millis(),
             archive,

@@ -277,8 +277,7 @@ impl StateStore for RedbState {
     }
 
     fn disk_bytes(&self) -> u64 {
-        let view = self.shared.current();
-        view.tables.database.file.len().unwrap_or_default() + view.manifest.bytes()
+        self.allocated_bytes() + self.shared.current().manifest.bytes()
     }
 
     fn close(&self) {

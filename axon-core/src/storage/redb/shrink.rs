@@ -441,7 +441,7 @@ mod tests {
         snapshot.put(Space::Kv, b"k", b"v").unwrap();
         snapshot.finish().unwrap();
         assert_eq!(rows(&store).len(), 1);
-        let len = std::fs::metadata(directory.path().join(FILE_NAME)).unwrap().len();
-        assert_eq!(len, store.disk_bytes());
+        let file = std::fs::File::open(directory.path().join(FILE_NAME)).unwrap();
+        assert_eq!(runtime::system::allocated(&file).unwrap(), store.disk_bytes());
     }
 }
