@@ -16,9 +16,13 @@ use openraft::raft::SnapshotResponse;
 use openraft::rt::WatchReceiver;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// The disk space that a snapshot leaves free, for the log.
 const FREE_BYTES_MIN: u64 = 2 << 20;
+/// How long a snapshot that has filled the disk is refused, unless there is more space for it.
+const REFUSED_FOR: Duration = Duration::from_mins(1);
 
 /// Receives a snapshot, installs it, and sends the result back.
 pub(crate) async fn receive(
@@ -63,12 +67,11 @@ async fn receive_and_install(
         return install(SnapshotData::Covered).await;
     }
     check_consistent(replica, last)?;
-    let received_bytes = 0;
-    check_disk_space(replica, header.bytes, received_bytes)?;
+    let attempt = Attempt::begin(replica, header.bytes)?;
 
     let permit = with_step_deadline(replica.incoming_snapshots.begin(vote)).await?;
     let permit = permit.ok_or_else(|| failed("a newer leader is already sending a snapshot"))?;
-    let (snapshot, bytes) = load(replica, leader, channel, &header, permit).await?;
+    let (snapshot, bytes) = load(replica, leader, channel, &header, attempt, permit).await?;
 
     // More may have been committed during the transfer.
     check_consistent(replica, last)?;
@@ -84,6 +87,7 @@ async fn load(
     leader: Option<NodeId>,
     channel: &mut Channel,
     header: &SnapshotHeader,
+    attempt: Attempt,
     permit: ReceivePermit,
 ) -> Result<(SnapshotData, u64), TransportError> {
     // The permit moves to each blocking thread along with the sink. So it stays taken while that
@@ -107,7 +111,10 @@ async fn load(
             break;
         }
 
-        check_disk_space(replica, header.bytes, bytes)?;
+        // Chunks lower the free space as they are written, so only the minimum is needed.
+        if !attempt.has_space(replica, 0) {
+            return Err(attempt.abort(replica));
+        }
         bytes += chunk.len() as u64;
         replica.incoming_snapshots.received_bytes.fetch_add(chunk.len() as u64, Ordering::Relaxed);
 
@@ -116,41 +123,80 @@ async fn load(
     }
 
     let verify = move || sink.try_map(SnapshotSink::verify);
-    let verified = runtime::blocking(verify).await.map_err(failed)?;
+    let verified = match runtime::blocking(verify).await {
+        Err(error) if error.is_disk_full() => return Err(attempt.abort(replica)),
+        verified => verified.map_err(failed)?,
+    };
     if *verified.data.position() != header.position {
         return Err(failed("the snapshot's log position does not match its header"));
     }
     Ok((SnapshotData::Verified(Box::new(verified.data), Some(verified.permit)), bytes))
 }
 
-/// Fails unless the disk has space for a snapshot of `bytes`, of which some are `received`. Until
-/// it is installed, a snapshot takes space in addition to the state.
-///
-/// Remembers a refusal, which `tasks/findings.rs` reports to operators.
-fn check_disk_space(replica: &Replica, bytes: u64, received: u64) -> Result<(), TransportError> {
-    let policy = replica.leader_client.admission.policy();
-    let free = policy.space.map_or(u64::MAX, |space| space.free);
+/// An attempt to fit a snapshot on the disk. Until it is installed, a snapshot takes space in
+/// addition to the state.
+#[derive(Clone, Copy)]
+struct Attempt {
+    /// The bytes of the snapshot's rows. Its files may take more.
+    bytes: u64,
+    /// The free space beyond `bytes`, before the first chunk.
+    spare_bytes: u64,
+}
 
-    // Once chunks are written, they lower the free space themselves. Then only the minimum counts.
-    let needed = if received == 0 { bytes } else { 0 };
-    let has_space = free.saturating_sub(needed) > FREE_BYTES_MIN;
+impl Attempt {
+    /// Fails unless the disk may have space for a snapshot of `bytes`.
+    fn begin(replica: &Replica, bytes: u64) -> Result<Self, TransportError> {
+        let attempt = Self { bytes, spare_bytes: free_bytes(replica).saturating_sub(bytes) };
 
-    // A disk that is low keeps its last space for deletes. A snapshot that is smaller than the
-    // state may use that space, since it frees more once it is installed.
-    let is_smaller = bytes < replica.reader.view().totals().all_bytes();
-    if has_space && (is_smaller || !policy.own.is_low()) {
-        return Ok(());
+        // Filling the disk again and again would hide from `tasks/repair.rs` how much space there
+        // is for a fresh start.
+        if let Some(last) = *lock(&replica.refused_snapshot)
+            && last.aborted_at.is_some_and(|at| at.elapsed() < REFUSED_FOR)
+            && attempt.spare_bytes <= last.attempt.spare_bytes.saturating_add(FREE_BYTES_MIN)
+        {
+            return Err(failed("low on disk space"));
+        }
+
+        if !attempt.has_space(replica, bytes) {
+            return Err(attempt.refuse(replica, None));
+        }
+        Ok(attempt)
     }
 
-    let applied = *replica.reader.applied().borrow();
-    *lock(&replica.refused_snapshot) = Some(RefusedSnapshot { bytes, applied });
-    Err(failed("low on disk space"))
+    /// Reports whether the snapshot may take `needed` more bytes.
+    fn has_space(self, replica: &Replica, needed: u64) -> bool {
+        let fits = free_bytes(replica).saturating_sub(needed) > FREE_BYTES_MIN;
+
+        // A disk that is low keeps its last space for deletes. A snapshot that is smaller than the
+        // state may use that space, since it frees more once it is installed.
+        let is_smaller = self.bytes < replica.reader.view().totals().all_bytes();
+        fits && (is_smaller || !replica.admission().policy().own.is_low())
+    }
+
+    /// Refuses a snapshot that has run out of space during its transfer.
+    fn abort(self, replica: &Replica) -> TransportError {
+        self.refuse(replica, Some(runtime::now()))
+    }
+
+    /// Remembers the refusal, which `tasks/findings.rs` reports to operators.
+    fn refuse(self, replica: &Replica, aborted_at: Option<Instant>) -> TransportError {
+        let applied = *replica.reader.applied().borrow();
+        *lock(&replica.refused_snapshot) =
+            Some(RefusedSnapshot { attempt: self, aborted_at, applied });
+        failed("low on disk space")
+    }
+}
+
+fn free_bytes(replica: &Replica) -> u64 {
+    replica.admission().policy().space.map_or(u64::MAX, |space| space.free)
 }
 
 /// The last snapshot for which the disk had no space.
 #[derive(Clone, Copy)]
 pub(super) struct RefusedSnapshot {
-    bytes: u64,
+    attempt: Attempt,
+    /// When its transfer was aborted; `None` if it was refused beforehand.
+    aborted_at: Option<Instant>,
     /// The last entry that the replica had applied then.
     applied: LogIndex,
 }
@@ -159,7 +205,7 @@ impl Replica {
     /// Returns the size of a snapshot that did not fit, if this replica has made no progress since.
     pub(crate) fn refused_snapshot_bytes(&self) -> Option<u64> {
         let refused = (*lock(&self.refused_snapshot))?;
-        (refused.applied == *self.reader.applied().borrow()).then_some(refused.bytes)
+        (refused.applied == *self.reader.applied().borrow()).then_some(refused.attempt.bytes)
     }
 }
 
