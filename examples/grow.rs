@@ -33,14 +33,14 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 }
 
 async fn grow(root: &Path) -> Result<Vec<Cluster>, Error> {
-    let alone = Cluster::open(root.join("node1")).await?;
+    let alone = Cluster::open(root.join("orders-1")).await?;
     alone.store().put("since", "the first day").await?;
     alone.shutdown().await?;
 
-    // The same directory, and the name that `open` gave it: `node1`. Now with a listen address.
+    // The same directory, now with a name and a listen address.
     let first = Cluster::builder()
-        .name("node1")
-        .data_dir(root.join("node1"))
+        .name("orders-1")
+        .data_dir(root.join("orders-1"))
         .listen("127.0.0.1:0")
         .start()
         .await?;
@@ -48,7 +48,7 @@ async fn grow(root: &Path) -> Result<Vec<Cluster>, Error> {
     let address = first.members()?.swap_remove(0).member.peer_address;
 
     let mut replicas = vec![first];
-    for name in ["node2", "node3"] {
+    for name in ["orders-2", "orders-3"] {
         let joining = Cluster::builder().name(name).data_dir(root.join(name));
         let joined = joining.listen("127.0.0.1:0").join([&address]).start().await?;
         joined.wait_ready(DEADLINE).await?;

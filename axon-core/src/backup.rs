@@ -22,6 +22,7 @@
 //!   one cluster: all but one would have to discard a state, and may have taken writes.
 
 mod foreign;
+mod format_1;
 
 pub use foreign::{ForeignStore, restore_foreign};
 
@@ -52,7 +53,7 @@ const MAGIC: &[u8; 8] = b"AXONBKUP";
 /// How backups began in builds before format 1, whose data this Axon cannot read.
 const EARLIER_BUILD: &[u8; 8] = b"AXONBACK";
 /// The newest supported format.
-const FORMAT: u16 = 1;
+const FORMAT: u16 = 2;
 /// The magic bytes at the start of an encrypted backup.
 pub(crate) const ENCRYPTED: &[u8; 8] = b"AXONBENC";
 /// A backup that `etcdctl` has saved is padded to a multiple of this, before its digest.
@@ -249,12 +250,15 @@ pub struct Restored {
 /// # Ok(()) }
 /// ```
 pub fn restore(mut source: impl Read, options: &RestoreOptions) -> Result<Restored, Error> {
-    check_head(&mut source)?;
+    let format = check_head(&mut source)?;
     let restore = PendingRestore::begin(options)?;
 
     let any_cluster = None;
     let sink = SnapshotSink::begin(&*restore.storage.state, any_cluster)?;
     load(sink, || next_chunk(&mut source))?;
+    if format == 1 {
+        format_1::convert(&*restore.storage.state)?;
+    }
     restore.finish()
 }
 
@@ -278,8 +282,8 @@ fn read_error(error: &io::Error) -> Error {
     StorageError::io("cannot read", "the backup", error).into()
 }
 
-/// Reads the magic bytes and the format, and checks that this Axon can read what follows.
-fn check_head(source: &mut impl Read) -> Result<(), Error> {
+/// Reads the magic bytes, and returns the format if this Axon can read what follows.
+fn check_head(source: &mut impl Read) -> Result<u16, Error> {
     let mut head = [0; MAGIC.len() + 2];
     source.read_exact(&mut head).map_err(|error| read_error(&error))?;
     let [magic @ .., low, high] = head;
@@ -299,7 +303,7 @@ fn check_head(source: &mut impl Read) -> Result<(), Error> {
     }
 
     match u16::from_le_bytes([low, high]) {
-        FORMAT => Ok(()),
+        format @ 1..=FORMAT => Ok(format),
         0 => Err(unusable("header is corrupt")),
         found => Err(Error::from(StorageError::NewerFormat {
             path: "the backup".into(),

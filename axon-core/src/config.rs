@@ -5,29 +5,15 @@ pub use crate::runtime::memory::memory_limit;
 pub use crate::transport::certificate::Certificate;
 #[cfg(feature = "tcp")]
 pub use crate::transport::secret::Secret;
-pub use crate::types::Limits;
+pub use crate::types::{Limits, Promotion};
 
 use crate::settings::Allowed::{AtLeast, Between};
-use crate::settings::{Settings, check_duration, check_size, invalid};
+use crate::settings::{NAME_BYTES_MAX, Settings, VOTERS_MAX, check_duration, check_size, invalid};
 use crate::types::ClusterId;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
-
-/// Decides when a learner becomes a voter.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-#[non_exhaustive]
-pub enum Promotion {
-    /// As soon as it has caught up.
-    #[default]
-    Auto,
-    /// When an operator promotes it.
-    Manual,
-    /// Never: it is a read replica. It serves reads and watches, forwards writes, and is not missed
-    /// when it is gone.
-    Never,
-}
 
 /// How a replica gets into a cluster if its data directory is empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -36,12 +22,12 @@ pub enum Origin {
     /// The replica resumes from its directory, and fails to start on an empty one.
     #[default]
     Resume,
-    /// The peer addresses of all replicas, including this one's. The list is the same for each
-    /// replica, and safe on every start.
+    /// The peer addresses of the replicas that create the cluster. The list is the same for each
+    /// replica, listed or not, and safe on every start.
     ///
     /// With an empty directory, the replica joins the cluster of any listed replica that belongs to
     /// one. A new cluster is created by the replica whose address sorts first, and only when all
-    /// others have answered that they have none. Every voter must be listed.
+    /// others have answered that they have none.
     ///
     /// A replica that finds another cluster at a listed address is not ready and takes no writes,
     /// unless its own cluster has several voters.
@@ -141,16 +127,21 @@ pub struct Config {
     /// that member had another peer address. Set it only if that member is gone for good. Default
     /// `false`: it replaces only a member at its own address.
     pub replace: bool,
-    /// When it becomes a voter after joining.
+    /// The number of voters, if it creates a cluster. Afterwards that is among the cluster's
+    /// [`Settings`]. Default `None`: the number of listed members, and at least three.
+    pub voters: Option<usize>,
+    /// Its failure domain, such as an availability zone. The cluster spreads its votes over the
+    /// zones. Up to 64 bytes; default empty.
+    pub zone: String,
+    /// Who may give it a vote.
     pub promotion: Promotion,
     /// Whether it hands leadership to another voter that has caught up: for a small or distant
     /// machine. It leads only while no other voter can. Default `false`.
     pub prefer_follower: bool,
-    /// A member that no other has reached for this long is removed: at least 5 s. The leader's
-    /// setting applies. Default `None`: no member is removed automatically.
+    /// How long a member without a vote may be gone before it is removed: at least 5 s. If it
+    /// returns later, it rejoins by itself. The leader's setting applies. Default `None`: ten
+    /// minutes for a standby, and never for other learners and for invited nodes.
     pub remove_after: Option<Duration>,
-    /// No voter is removed automatically if fewer than this many would be left. Default 3.
-    pub voters_min: usize,
     /// Size limits of keys and values, if it creates a cluster. Afterwards they are among the
     /// cluster's [`Settings`].
     pub limits: Limits,
@@ -224,7 +215,7 @@ pub struct Config {
 impl Default for Config {
     fn default() -> Self {
         Self {
-            name: "node1".into(),
+            name: Self::NAME_DEFAULT.into(),
             data_dir: None,
             in_memory: false,
             listen: None,
@@ -232,10 +223,11 @@ impl Default for Config {
             api_address: String::new(),
             origin: Origin::default(),
             replace: false,
+            voters: None,
+            zone: String::new(),
             promotion: Promotion::default(),
             prefer_follower: false,
             remove_after: None,
-            voters_min: 3,
             limits: Limits::default(),
             request_timeout: Duration::from_secs(5),
             heartbeat_interval: Duration::from_millis(125),
@@ -281,7 +273,13 @@ impl Config {
 
     /// Returns the settings of a cluster that it creates.
     pub(crate) fn initial_settings(&self) -> Settings {
-        let defaults = Settings { limits: self.limits, ..Settings::default() };
+        let listed = match &self.origin {
+            Origin::Members(members) => members.iter().collect::<BTreeSet<_>>().len(),
+            _ => 0,
+        };
+        let voters = self.voters.unwrap_or(listed.clamp(Settings::VOTERS_DEFAULT, VOTERS_MAX));
+
+        let defaults = Settings { voters, limits: self.limits, ..Settings::default() };
         match self.history {
             History::Keep { bytes, age } => {
                 Settings { history_bytes: bytes, history_age: age, ..defaults }
@@ -315,6 +313,15 @@ impl Config {
         self.prefer_follower || self.promotion == Promotion::Never
     }
 
+    /// Reports whether its own address is in [`Origin::Members`].
+    pub(crate) fn is_listed(&self) -> bool {
+        let Origin::Members(members) = &self.origin else { return false };
+        self.peer_address().is_some_and(|own| members.contains(own))
+    }
+
+    /// The name of a replica that was given none.
+    pub(crate) const NAME_DEFAULT: &str = "node1";
+
     /// The longest list of [`Origin::Members`]: a start may ask all of them.
     pub const MEMBERS_MAX: usize = 32;
 
@@ -340,8 +347,8 @@ impl Config {
                 "must be greater than election_timeout_min, or candidates keep splitting the vote",
             );
         }
-        if self.voters_min == 0 {
-            return invalid("voters_min", "must be at least 1");
+        if self.zone.len() > NAME_BYTES_MAX || self.zone.contains(char::is_control) {
+            return invalid("zone", "must have at most 64 bytes, and no control characters");
         }
 
         match &self.origin {
@@ -435,13 +442,6 @@ impl Config {
             let reason = format!(
                 "the first address, {own}, creates the cluster, which a read replica cannot: list \
                  only the voters"
-            );
-            return invalid("members", reason);
-        }
-        if !is_read_replica && !members.contains(own) {
-            let reason = format!(
-                "this replica's own address, {own}, is not listed: add it, or set `advertise` to \
-                 a listed address"
             );
             return invalid("members", reason);
         }

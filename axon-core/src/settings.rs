@@ -17,6 +17,8 @@ use std::time::Duration;
 
 /// The longest display name, in bytes.
 pub const NAME_BYTES_MAX: usize = 64;
+/// The most voters.
+pub const VOTERS_MAX: usize = 32;
 /// The most quotas.
 pub const QUOTAS_MAX: usize = 1_000;
 /// The longest prefix of a quota, in bytes.
@@ -47,6 +49,9 @@ pub struct Settings {
     /// Whether a replica without an archive reports `archive_missing`. It becomes true once all
     /// members have one.
     pub archive_expected: bool,
+    /// How many members vote: 1 to [`VOTERS_MAX`]. Further replicas are standbys, which take over
+    /// the votes of those that stop or fail. Default 3.
+    pub voters: usize,
 }
 
 impl Default for Settings {
@@ -59,11 +64,14 @@ impl Default for Settings {
             idempotency_bytes: 128 << 20,
             leases_per_user: 100_000,
             archive_expected: false,
+            voters: Self::VOTERS_DEFAULT,
         }
     }
 }
 
 impl Settings {
+    /// The default of [`voters`](Self::voters).
+    pub const VOTERS_DEFAULT: usize = 3;
     /// The default of [`history_bytes`](Self::history_bytes).
     pub const HISTORY_BYTES_DEFAULT: u64 = 1 << 30;
     /// The default of [`history_age`](Self::history_age).
@@ -95,7 +103,7 @@ impl Settings {
         if self.leases_per_user == 0 {
             return invalid("leases_per_user", "must be at least 1");
         }
-        Ok(())
+        check_range("voters", self.voters, Between(1, VOTERS_MAX), |count| count.to_string())
     }
 }
 
@@ -136,6 +144,8 @@ pub enum Change {
         /// What the change of the quota is meant to do.
         intent: Intent,
     },
+    /// Sets [`Settings::voters`].
+    Voters(usize),
 }
 
 /// The limits for the keys with a prefix. History does not count.

@@ -177,6 +177,12 @@ impl std::str::FromStr for ClusterId {
     }
 }
 
+#[cfg(feature = "replica")]
+impl NodeId {
+    /// The id of the replica that creates an empty cluster.
+    pub(crate) const FIRST: Self = Self(1);
+}
+
 /// A replica listed in the membership.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -190,6 +196,26 @@ pub struct Member {
     pub peer_address: String,
     /// The newest cluster version that it supports ([`CLUSTER_VERSION`](crate::serve::CLUSTER_VERSION)).
     pub cluster_version: u16,
+    /// Its failure domain ([`Config::zone`](crate::Config::zone)); may be empty.
+    pub zone: String,
+    /// Who may give it a vote.
+    pub promotion: Promotion,
+    /// Whether it has a certificate in place of the cluster's secret.
+    pub is_invited: bool,
+}
+
+/// Who may give a replica a vote.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+#[cfg(feature = "replica")]
+pub enum Promotion {
+    /// The cluster, whenever it needs a voter. Without a vote, the replica is a *standby*.
+    #[default]
+    Auto,
+    /// Only an operator, as with a learner in etcd.
+    Manual,
+    /// Nobody: it is a read replica. It serves reads and watches, and forwards writes.
+    Never,
 }
 
 /// A key with its value and its versions. [`Typed`](crate::Typed) returns both decoded.

@@ -258,8 +258,8 @@ fn contents(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_mismatched_directory_is_rejected_and_left_unchanged() {
     let dir = tempfile::tempdir().unwrap();
-    let path = dir.path().join("node1");
-    let fitting = || config(dir.path(), "node1", Origin::Resume);
+    let path = dir.path().join("first");
+    let fitting = || config(dir.path(), "first", Origin::Resume);
     Cluster::builder().config(fitting()).create_cluster().await.unwrap();
     let replica = Cluster::builder().config(fitting()).start().await.unwrap();
     replica.wait_ready(DEADLINE).await.unwrap();
@@ -279,9 +279,9 @@ async fn a_mismatched_directory_is_rejected_and_left_unchanged() {
     let another = config(dir.path(), "node2", Origin::Resume);
     let another = fill!(Config { data_dir: Some(path.clone()), ..another });
     let text = start_error(another).await.to_string();
-    assert!(text.contains("belongs to node1"), "{text}");
+    assert!(text.contains("belongs to first"), "{text}");
 
-    let another = config(dir.path(), "node1", Origin::Init(Some(ClusterId(7))));
+    let another = config(dir.path(), "first", Origin::Init(Some(ClusterId(7))));
     let text = start_error(another).await.to_string();
     assert!(text.contains("belongs to cluster"), "{text}");
     assert_eq!(contents(&path), before);
@@ -298,6 +298,17 @@ async fn a_mismatched_directory_is_rejected_and_left_unchanged() {
     let replica = Cluster::builder().config(fitting()).start().await.unwrap();
     replica.wait_ready(DEADLINE).await.unwrap();
     assert_eq!(replica.store().get("k").await.unwrap().unwrap().value.as_ref(), b"v");
+}
+
+#[tokio::test]
+async fn a_store_with_the_default_name_can_be_renamed() {
+    let dir = tempfile::tempdir().unwrap();
+    Cluster::open(dir.path()).await.unwrap().shutdown().await.unwrap();
+
+    let renamed = Cluster::builder().name("orders-0").data_dir(dir.path()).start().await.unwrap();
+    renamed.wait_ready(DEADLINE).await.unwrap();
+    assert_eq!(renamed.members().unwrap()[0].member.name, "orders-0");
+    renamed.shutdown().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -74,6 +74,9 @@ impl Nodes {
         let builder = self.describe(self.replicas.len()).join(["n1"]);
         let joined = builder.settings(|config| config.promotion = promotion).start().await.unwrap();
         joined.wait_ready(DEADLINE).await.unwrap();
+        if promotion == Promotion::Auto {
+            joined.promote(joined.status().unwrap().node_id).await.unwrap();
+        }
         self.replicas.push(joined);
     }
 

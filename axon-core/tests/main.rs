@@ -28,6 +28,7 @@ mod proposals;
 mod queries;
 mod recovery;
 mod slow_disks;
+mod standbys;
 mod state;
 mod transactions;
 mod transport;

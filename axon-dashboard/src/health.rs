@@ -188,8 +188,13 @@ impl<'a> Reports<'a> {
             node.membership = Some(Membership::None.as_str().into());
             return;
         };
-        let membership =
-            if view.is_voter(member.id) { Membership::Voter } else { Membership::Learner };
+        let membership = if view.is_voter(member.id) {
+            Membership::Voter
+        } else if member.is_standby {
+            Membership::Standby
+        } else {
+            Membership::Learner
+        };
         node.membership = Some(membership.as_str().into());
         node.node_id = Some(member.id.0);
 

@@ -183,7 +183,7 @@ impl ClusterState {
             name: node.id.clone(),
             id: if node.is(Membership::None) { None } else { node.node_id.map(NodeId) },
             managed: node.managed,
-            membership: [Membership::Voter, Membership::Learner]
+            membership: [Membership::Voter, Membership::Standby, Membership::Learner]
                 .into_iter()
                 .find(|membership| node.is(*membership))
                 .unwrap_or(Membership::None),
@@ -354,7 +354,7 @@ fn why_inapplicable(action: Action, node: &NodeState) -> Option<String> {
     let reason = match (action, node.membership) {
         (Action::Promote, Membership::Voter) => format!("{name} is already a voter"),
         (Action::Promote, Membership::None) => format!("{name} has not joined as a learner yet"),
-        (Action::Transfer, Membership::Learner | Membership::None) => {
+        (Action::Transfer, Membership::Standby | Membership::Learner | Membership::None) => {
             format!("{name} is not a voter, so it cannot be the leader; promote it first")
         }
         (Action::Transfer, _) if !node.online => {

@@ -67,7 +67,7 @@ pub struct Node {
     pub pid: Option<u32>,
     /// When its process was started.
     pub started: Option<u64>,
-    /// `voter`, `learner` or `none`, according to the most up-to-date node.
+    /// `voter`, `standby`, `learner` or `none`, according to the most up-to-date node.
     pub membership: Option<String>,
     /// `leader`, `follower`, `candidate` or `learner`, as the node itself reports.
     pub role: Option<String>,

@@ -108,9 +108,12 @@ impl Launcher {
     }
 }
 
-/// Saves the ids of new nodes and continues interrupted decommissions, until the launcher stops.
+/// Saves the ids of new nodes, lets them vote, and continues interrupted decommissions, until the
+/// launcher stops.
 async fn reconcile(supervisor: Supervisor) {
     let mut ticks = tokio::time::interval(RECONCILE_EVERY);
+    let mut voters_set = None;
+
     loop {
         ticks.tick().await;
         if supervisor.nodes.is_stopping() {
@@ -119,6 +122,14 @@ async fn reconcile(supervisor: Supervisor) {
 
         if let Err(error) = supervisor.save_ids().await {
             tracing::warn!(%error, "cannot save the node ids");
+        }
+
+        let voters = supervisor.manifest.get().voters();
+        if voters_set != Some(voters) {
+            match supervisor.set_voters(voters).await {
+                Ok(()) => voters_set = Some(voters),
+                Err(error) => tracing::debug!(%error, "cannot set the number of voters yet"),
+            }
         }
 
         let nodes = supervisor.manifest.get().nodes;

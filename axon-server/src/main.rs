@@ -53,8 +53,6 @@ static MALLOC_CONF: &u8 = &concat!(
 /// How long a replica may take to transfer leadership and write its checkpoint. The log has
 /// whatever a checkpoint misses.
 const REPLICA_SHUTDOWN_MAX: Duration = Duration::from_secs(10);
-/// How long a replica may try to leave its cluster.
-const LEAVE_MAX: Duration = Duration::from_secs(10);
 
 /// A fatal error: the exit code and one line of explanation.
 #[derive(Debug)]
@@ -303,7 +301,7 @@ async fn serve(
         signal = signals.next() => {
             tracing::info!(signal, "stopping: finishing requests in flight");
             let _ = stop_server.send(());
-            stop_unless_interrupted(settings, cluster, server, &mut signals).await
+            stop_unless_interrupted(cluster, server, &mut signals).await
         }
         reason = cluster.stopped() => {
             // Let the requests in flight finish: one of them may have removed this member.
@@ -320,13 +318,12 @@ async fn serve(
 
 /// Stops gracefully, or at once if a second signal arrives.
 async fn stop_unless_interrupted(
-    settings: &Settings,
     cluster: &Cluster,
     server: JoinHandle<usize>,
     signals: &mut StopSignals,
 ) -> Result<(), Failure> {
     tokio::select! {
-        result = stop_gracefully(settings, cluster, server) => result,
+        result = stop_gracefully(cluster, server) => result,
         signal = signals.next() => Err(Failure::new(format!(
             "a second {signal}: stopped immediately; the next start recovers from the log"
         ))),
@@ -335,19 +332,12 @@ async fn stop_unless_interrupted(
 
 /// Transfers leadership while `server` finishes its requests, and then stops the replica. `server`
 /// returns the number of connections that it had to cut off.
-async fn stop_gracefully(
-    settings: &Settings,
-    cluster: &Cluster,
-    server: JoinHandle<usize>,
-) -> Result<(), Failure> {
+async fn stop_gracefully(cluster: &Cluster, server: JoinHandle<usize>) -> Result<(), Failure> {
     let (cut_off, ()) = tokio::join!(server, cluster.step_down());
     if let Ok(connections @ 1..) = cut_off {
         tracing::warn!(connections, "closed connections after the shutdown grace period");
     }
 
-    if settings.leave_on_stop {
-        leave(cluster).await;
-    }
     shut_down(cluster).await
 }
 
@@ -359,18 +349,6 @@ fn halt_failure(cluster: &Cluster, reason: Error) -> Failure {
         failure.code = exit_code::DISK_FULL;
     }
     failure
-}
-
-async fn leave(cluster: &Cluster) {
-    let error = match timeout(LEAVE_MAX, cluster.leave()).await {
-        Ok(Ok(())) => {
-            tracing::info!("left the cluster");
-            return;
-        }
-        Ok(Err(error)) => error.to_string(),
-        Err(_) => "timed out".to_owned(),
-    };
-    tracing::warn!("cannot leave the cluster, and may still be a member: {error}");
 }
 
 async fn shut_down(cluster: &Cluster) -> Result<(), Failure> {

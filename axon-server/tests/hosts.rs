@@ -158,24 +158,21 @@ fn clusters_behind_one_list_take_no_writes_until_one_is_left() {
 }
 
 #[test]
-fn members_leave_are_removed_by_name_and_are_missed() {
+fn members_are_promoted_removed_by_name_and_missed() {
     let site = Site::new();
     let [first, mut second, mut third] = site.three("");
     let join = format!("--join {}", site.address(1, 1));
     let mut fourth = site.run(4, &join);
+    until_status(&fourth, "a standby", |status| status["membership"] == "standby");
+    second.call("POST", "/v1/members/node4/promote", "");
     until_voters(&first, 4);
-    until_finding(&first, "membership_differs", "node4 at");
     fourth.kill();
     until_finding(&first, "no_fault_tolerance", "node4 cannot write");
     second.call("DELETE", "/v1/members/node4", "");
     until_status(&first, "healthy", |status| status["health"]["state"] == "healthy");
-
-    let mut fifth = site.run(5, &format!("{join} --leave-on-stop"));
-    until_voters(&fifth, 4);
-    fifth.call("POST", "/v1/leader/transfer", r#"{"to":5}"#);
-    fifth.signal(Signal::TERM);
-    assert_eq!(fifth.exit_code(), Some(0));
-    until_voters(&first, 3);
+    until_status(&first, "a vacancy", |status| {
+        status["health"]["findings"].to_string().contains("3 of 4 voters")
+    });
 
     // A member that is removed through itself answers first, in both APIs.
     let id = |node: &Running| until_status(node, "a status", |_| true)["node_id"].clone();
@@ -370,5 +367,5 @@ fn a_read_replica_never_votes_a_reluctant_voter_follows_and_the_dead_are_removed
     third.kill();
     reader.kill();
     let status = until_status(&second, "the learner is removed", |it| it["learners"] == json!([]));
-    assert_eq!(status["voters"].as_array().unwrap().len(), 3, "no fewer than --voters-min");
+    assert_eq!(status["voters"].as_array().unwrap().len(), 3, "a dead voter stays");
 }

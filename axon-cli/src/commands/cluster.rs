@@ -5,7 +5,7 @@ use crate::failure::{Exit, Result, malformed};
 use crate::terminal::{self, Table, cell};
 use crate::values::{encoded, escaped, size, timestamp};
 use axon_core::NodeId;
-use axon_core::status::{Health, HealthState, Status};
+use axon_core::status::{Health, HealthState, Membership, Status};
 use axon_core::wire::kv::time;
 use axon_server::wire::cluster::MemberStatus;
 use axon_server::wire::{self, Invitations, ListedInvitation, Members, NodeStatus};
@@ -123,7 +123,13 @@ impl ClusterView {
         };
         let voters =
             format!("{} of {} voters up", self.health.voters.online, self.health.voters.total);
-        format!("cluster {cluster_id}, revision {revision}, {leader}, {voters}{outage}")
+        let members = self.members.iter().map(|view| &view.member);
+        let standbys = members.filter(|member| member.membership == Membership::Standby.as_str());
+        let standbys = match standbys.filter(|member| self.is_alive(member)).count() {
+            0 => String::new(),
+            count => format!(", {count} standing by"),
+        };
+        format!("cluster {cluster_id}, revision {revision}, {leader}, {voters}{standbys}{outage}")
     }
 }
 
@@ -294,7 +300,7 @@ pub enum Member {
         /// Its id
         id: String,
     },
-    /// Make a learner a voter
+    /// Make a learner or a standby an additional voter
     Promote {
         /// The name or the id
         member: String,

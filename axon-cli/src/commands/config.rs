@@ -53,6 +53,8 @@ pub enum Setting {
     LeasesPerUser,
     /// Whether a node without an archive warns of it: true or false
     ArchiveExpected,
+    /// Number of members that vote; further nodes are standbys
+    Voters,
 }
 
 impl Setting {
@@ -74,6 +76,7 @@ impl Setting {
             Self::IdempotencyBytes => format_size(settings.idempotency_bytes),
             Self::LeasesPerUser => settings.leases_per_user.to_string(),
             Self::ArchiveExpected => settings.archive_expected.to_string(),
+            Self::Voters => settings.voters.to_string(),
         }
     }
 
@@ -94,6 +97,7 @@ impl Setting {
             Self::LeasesPerUser => {
                 change.leases_per_user = Some(text.parse().map_err(|_| "expected a number")?);
             }
+            Self::Voters => change.voters = Some(text.parse().map_err(|_| "expected a number")?),
             Self::ArchiveExpected => {
                 change.archive_expected = Some(text.parse().map_err(|_| "expected true or false")?);
             }

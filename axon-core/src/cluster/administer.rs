@@ -17,7 +17,9 @@ use std::time::Duration;
 const CATCH_UP_DEADLINE: Duration = Duration::from_secs(1);
 
 impl Cluster {
-    /// Promotes a learner to voter. Any replica forwards the request to the leader.
+    /// Promotes a learner or a standby to voter, and raises
+    /// [`Settings::voters`](crate::settings::Settings::voters) if the cluster has enough voters
+    /// already. Any replica forwards the request to the leader.
     ///
     /// Not cancel safe: if the future is dropped, the learner may still be promoted.
     ///
@@ -53,7 +55,8 @@ impl Cluster {
         self.ask_leader(Request::Promote(id)).await.map(drop)
     }
 
-    /// Removes a member. Any replica forwards the request to the leader.
+    /// Removes a member for good: it needs an empty data directory to join again. If it was a
+    /// voter, a standby takes its place. Any replica forwards the request to the leader.
     ///
     /// Not cancel safe: if the future is dropped, the member may still be removed.
     ///
@@ -111,26 +114,6 @@ impl Cluster {
             }
         };
         self.inner.run(finding).await
-    }
-
-    /// Removes this replica from its cluster, and shuts it down: for a host that does not come
-    /// back. Its data directory cannot be used again.
-    ///
-    /// Not cancel safe: if the future is dropped, the replica may still be removed.
-    ///
-    /// # Errors
-    /// As [`remove`](Self::remove), for example if it is the only voter; the replica then keeps
-    /// running. And as [`shutdown`](Self::shutdown).
-    pub async fn leave(&self) -> Result<(), Error> {
-        // A replica that was removed earlier fails with `Removed`, and only has to shut down.
-        let removal = match self.inner.replica() {
-            Ok(replica) => self.remove(replica.id()).await,
-            Err(error) => Err(error),
-        };
-        match removal {
-            Ok(()) | Err(Error::Removed { .. }) => self.shutdown().await,
-            Err(error) => Err(error),
-        }
     }
 
     /// Hands leadership to another voter if this replica is the leader and one can take over.

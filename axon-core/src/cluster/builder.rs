@@ -95,7 +95,9 @@ impl Builder {
     }
 
     /// Sets the replica's name: any [host name](crate::config::validate_name), by default `node1`.
-    /// The name belongs to the data directory and cannot be changed later.
+    ///
+    /// The name belongs to the data directory. You can change only the default name, and only while
+    /// the replica is the single voter of its cluster. [`Cluster::open`] then no longer opens it.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.config.name = name.into();
         self
@@ -126,17 +128,17 @@ impl Builder {
         self
     }
 
-    /// Lists the peer addresses of all replicas of the cluster, including this one's. Use the same
-    /// list for every replica and every start, including the first start after a disk was lost.
+    /// Lists the peer addresses of the first replicas of the cluster, usually three. Use the same
+    /// list for every replica and every start, including the first start after a disk was lost. A
+    /// replica that is not on the list joins those that are.
     ///
     /// A replica with data resumes. With an empty directory, it joins the cluster of any listed
     /// replica that belongs to one. A new cluster is created by the replica whose address sorts
     /// first, and only when all others have answered that they have none. Until then the replicas
     /// wait, and [`Cluster::readiness`] names those that have not answered.
     ///
-    /// This prevents a second cluster as long as every replica with data is in the lists of those
-    /// without. Add a new replica to the lists before you start it. A list of one creates a cluster
-    /// on any empty disk.
+    /// This prevents a second cluster as long as a listed replica has its data, or an unlisted
+    /// member is running. A list of one creates a cluster on any empty disk.
     pub fn members<A: Into<String>>(self, members: impl IntoIterator<Item = A>) -> Self {
         self.origin("members", Origin::Members(members.into_iter().map(Into::into).collect()))
     }
@@ -158,6 +160,24 @@ impl Builder {
     /// for such a replica.
     pub fn init(self) -> Self {
         self.origin("init", Origin::Init(None))
+    }
+
+    /// Sets how many replicas of a new cluster vote. The default is the number of listed
+    /// [`members`](Self::members), and at least three.
+    ///
+    /// All other replicas are *standbys*. They serve reads and writes like voters, and take over
+    /// the vote of a replica that shuts down or fails. To change the number in an existing cluster,
+    /// use [`Cluster::change_settings`].
+    pub fn voters(mut self, count: usize) -> Self {
+        self.config.voters = Some(count);
+        self
+    }
+
+    /// Sets the replica's failure domain, such as its availability zone. The cluster spreads its
+    /// votes over as many zones as it can.
+    pub fn zone(mut self, zone: impl Into<String>) -> Self {
+        self.config.zone = zone.into();
+        self
     }
 
     fn origin(mut self, method: &'static str, origin: Origin) -> Self {

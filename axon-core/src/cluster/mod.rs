@@ -140,13 +140,15 @@ impl Cluster {
         }
     }
 
-    /// Hands over locks, elections and leadership, finishes the requests in flight, writes a
-    /// checkpoint and stops.
+    /// Hands over locks, elections, leadership and the vote, finishes the requests in flight,
+    /// writes a checkpoint and stops. Use it both for a restart and for a scale-down.
+    ///
+    /// A voter waits up to 5 s for a standby to take its vote. Without one, it stays a voter.
     ///
     /// Every [`Lease`](crate::Lease) of this replica, and every guard that has one, is reported as
     /// lost first. The leases are revoked once you have dropped them, or after 250 ms. Calls that
-    /// wait for a lock fail with [`Error::ShutDown`]. Detached leases and the leases of remote
-    /// clients are not affected.
+    /// wait for a lock fail with [`Error::ShutDown`]. Detached leases, locks that were taken with an
+    /// idempotency key, and the leases of remote clients are not affected.
     ///
     /// Cancel safe: the replica stops even if the future is dropped, and another call waits until
     /// it has.

@@ -133,9 +133,9 @@ impl Cluster {
 
     /// Returns `Ok` if the replica can serve linearizable reads now, and the reason otherwise.
     ///
-    /// The replica is ready once it has applied what its leader has committed, and votes (unless
-    /// [`Config::promotion`](crate::Config::promotion) keeps it a learner). It is not ready:
+    /// The replica is ready once it has applied what its leader has committed. It is not ready:
     ///
+    /// * while it is about to get a vote that the cluster lacks,
     /// * while it is more than 2 s behind the leader,
     /// * when it has not heard from the leader for an election timeout, or cannot reach it,
     /// * while its disk I/O is stalled,

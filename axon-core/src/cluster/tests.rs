@@ -15,6 +15,7 @@ use crate::raft::peers::message::{self, Announcement, Claim, JoinRequest, Reply,
 use crate::raft::replica::Replica;
 use crate::raft::replica::change::change_membership;
 use crate::runtime::{self, simulation};
+use crate::tasks::membership::ban;
 use crate::transport::memory::{Cut, MemNetwork};
 use crate::transport::rpc::{Handler, Hello};
 use crate::transport::{Lane, rpc};
@@ -34,6 +35,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 struct TestCluster {
     network: MemNetwork,
     replicas: BTreeMap<u64, Cluster>,
+    voters: Option<usize>,
 }
 
 impl TestCluster {
@@ -45,6 +47,7 @@ impl TestCluster {
             name: name.into(),
             listen: Some(format!("n{number}")),
             origin: if number == 1 { Origin::Init(None) } else { join },
+            voters: self.voters,
             promotion,
             replace: true,
             in_memory: true,
@@ -61,6 +64,7 @@ impl TestCluster {
     }
 
     async fn start_voters(&mut self, count: u64) {
+        self.voters = Some(count as usize);
         for number in 1..=count {
             self.start(number, &format!("node{number}"), Promotion::Auto).await;
             self.until_voters(number, &(1..=number).collect::<Vec<_>>()).await;
@@ -182,6 +186,7 @@ fn the_next_leader_finishes_a_replacement_and_keeps_learners() {
 fn the_next_leader_finishes_a_removal() {
     simulated(async |mut cluster| {
         cluster.start_voters(4).await;
+        ban(&cluster.replica(1), NodeId(4)).await.unwrap();
         cluster.replica(1).enter_joint_config(set(&[1, 2, 3])).await;
         cluster.kill(1);
         cluster.until_voters(2, &[1, 2, 3]).await;
@@ -196,8 +201,9 @@ fn a_leader_finishes_what_it_left_half_done_itself() {
     simulated(async |mut cluster| {
         cluster.start_voters(3).await;
         cluster.start(4, "node4", Promotion::Manual).await;
-        cluster.replica(1).enter_joint_config(set(&[1, 2, 3, 4])).await;
-        cluster.until_voters(2, &[1, 2, 3, 4]).await;
+        cluster.replica(1).enter_joint_config(set(&[1, 2, 4])).await;
+        cluster.until_voters(2, &[1, 2, 4]).await;
+        assert_eq!(cluster.members(2), [1, 2, 3, 4], "the former voter is a standby");
         assert!(cluster.replica(1).is_leader());
     });
 }
@@ -212,6 +218,7 @@ fn a_member_that_moves_during_its_removal_does_not_undo_it() {
         let mut moved = replica.member(id).unwrap().member;
         moved.address = "elsewhere:9000".into();
 
+        ban(&replica, NodeId(4)).await.unwrap();
         replica.enter_joint_config(set(&[1, 2, 3])).await;
         let announcement = Announcement { id, nonce: 0, member: moved };
         let reply = replica.submit_change(Request::Announce(announcement)).await;
@@ -225,6 +232,7 @@ fn a_member_that_moves_during_its_removal_does_not_undo_it() {
 fn a_leader_that_is_removed_hands_over_before_the_second_half() {
     simulated(async |mut cluster| {
         cluster.start_voters(4).await;
+        ban(&cluster.replica(1), NodeId(1)).await.unwrap();
         cluster.replica(1).enter_joint_config(set(&[2, 3, 4])).await;
         cluster.until_voters(2, &[2, 3, 4]).await;
         assert_eq!(cluster.members(2), [2, 3, 4]);
@@ -311,6 +319,7 @@ fn all_requests(id: NodeId, replica: &Replica) -> Vec<Request> {
         Request::Promote(nobody),
         Request::Remove(nobody),
         Request::FinishUpgrade,
+        Request::Release(id),
         Request::Transfer(Some(nobody)),
         Request::Gossip { from: String::new(), message: "".into() },
         Request::NotedHash(LogIndex(1)),
@@ -339,6 +348,7 @@ fn senders(request: &Request) -> &'static [&'static str] {
         | Request::Ping
         | Request::Promote(_)
         | Request::Remove(_)
+        | Request::Release(_)
         | Request::FinishUpgrade
         | Request::Transfer(_)
         | Request::Gossip { .. }

@@ -296,6 +296,14 @@ impl BootstrapPoll {
             );
         }
 
+        // The list may name this replica by another address than the one that it advertises.
+        if !self.listed.contains(&self.own_address) {
+            return RoundResult::Wait(format!(
+                "no listed member has a cluster yet, and this replica's address, {}, is not listed",
+                self.own_address
+            ));
+        }
+
         if *creator == self.own_address && is_confirmed {
             return RoundResult::Create;
         }

@@ -5,7 +5,7 @@ use crate::config::Config;
 use crate::error::{ConfigError, Error, StorageError};
 use crate::raft::replica::Replica;
 use crate::runtime;
-use crate::storage::identity::quarantine::{Quarantine, Resolution};
+use crate::storage::identity::quarantine::{Cause, Quarantine, Resolution};
 use crate::storage::identity::{DataDir, Identity};
 use crate::tasks::announce::Departure;
 use crate::tasks::{self, integrity};
@@ -58,10 +58,16 @@ pub(super) async fn wait(
                 _ => End::Repair(quarantine),
             }
         }
-        departure = departure => End::Halt(match departure {
-            Departure::Removed => Error::Removed { id: replica.id() },
-            Departure::Duplicate(other) => replica.halt_as_duplicate(&other).await,
-        }),
+        departure = departure => match departure {
+            Departure::Removed => End::Halt(Error::Removed { id: replica.id() }),
+            Departure::Duplicate(other) => End::Halt(replica.halt_as_duplicate(&other).await),
+            Departure::Forgotten(leader) => {
+                let peers = [vec![leader], replica.rejoin_addresses()].concat();
+                let reason = "the cluster has removed this replica while it was gone".into();
+                let rejoin = repair::plan(&identity, peers, reason);
+                End::Repair(Quarantine { cause: Cause::Forgotten, ..rejoin })
+            }
+        },
         cause = users_without_secret(&replica), if config.admits_any_peer() => {
             replica.stop_core().await;
             End::Halt(cause)

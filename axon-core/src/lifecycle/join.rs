@@ -67,8 +67,10 @@ impl Joiner<'_> {
                 reason: "no member address to join: set `join` or `members`".into(),
             });
         }
-        let mut targets =
-            JoinTargets::new(configured.iter().chain(recorded), &self.environment.member);
+
+        // The first recorded address is the leader's, if that is known. The others may be outdated.
+        let addresses = recorded.iter().take(1).chain(configured).chain(recorded.iter().skip(1));
+        let mut targets = JoinTargets::new(addresses, &self.environment.member);
 
         // Other empty replicas ask this one meanwhile, and need its answer to create a cluster.
         let reason = self.quarantine.map(|quarantine| quarantine.reason.clone());

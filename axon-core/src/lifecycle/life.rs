@@ -18,6 +18,7 @@ use crate::config::{Config, Origin};
 use crate::error::{ConfigError, Error};
 use crate::machine::commands::CLUSTER_VERSION;
 use crate::mvcc::watch::Hub;
+use crate::raft::engine::members::MemberEntry;
 use crate::raft::peers::Myself;
 use crate::raft::peers::claims;
 use crate::raft::peers::host::Host;
@@ -26,12 +27,12 @@ use crate::raft::{self, Parts};
 use crate::runtime;
 use crate::settings::Settings;
 use crate::status::events::EventKind;
-use crate::storage::identity::quarantine::Quarantine;
+use crate::storage::identity::quarantine::{Cause, Quarantine};
 use crate::storage::identity::{DataDir, Identity};
 use crate::store::HeldLeases;
 use crate::tasks::{
-    self, announce, compaction, dead_members, disk_space, findings, integrity, introduce,
-    leadership, membership, other_clusters, scrub, settings, stale_watches,
+    self, announce, compaction, disk_space, findings, integrity, introduce, leadership, membership,
+    other_clusters, scrub, settings, stale_watches,
 };
 use crate::transport::Transport;
 use crate::types::Member;
@@ -46,6 +47,8 @@ use tokio::sync::{oneshot, watch};
 const RELEASE_DEADLINE: Duration = Duration::from_secs(30);
 /// How long a shutdown tries to revoke the leases of this process, on a fast network.
 const REVOKE_DEADLINE: Duration = Duration::from_secs(2);
+/// How long a start waits to learn whether its replica is still a member.
+const RECOGNIZED_WITHIN: Duration = Duration::from_secs(2);
 /// How long the transport may take to close.
 const CLOSE_DEADLINE: Duration = Duration::from_secs(1);
 
@@ -184,25 +187,37 @@ impl Lifecycle {
         };
 
         loop {
-            let StartedReplica { running, ended } = started;
-            let _ = self.phase.send_replace(Phase::Running(running.clone()));
-            caller.notify(Ok(environment.transport.clone()));
-
-            let end = tokio::select! {
-                _ = stop_requested(&mut self.stop) => None,
-                end = ended => Some(end),
+            let StartedReplica { running, mut ended } = started;
+            let mut end = tokio::select! {
+                biased;
+                () = wait_until_recognized(&running.replica) => None,
+                end = &mut ended => Some(end),
             };
+
+            if end.is_none() {
+                let _ = self.phase.send_replace(Phase::Running(running.clone()));
+                caller.notify(Ok(environment.transport.clone()));
+                end = tokio::select! {
+                    _ = stop_requested(&mut self.stop) => None,
+                    end = ended => Some(end),
+                };
+            }
+
             let quarantine = match end {
                 Some(End::Repair(quarantine)) => quarantine,
                 Some(End::Halt(cause)) => {
                     running.retire(&cause);
                     let _ = self.phase.send_replace(Phase::Halted(cause.clone()));
+                    caller.notify(Ok(environment.transport.clone()));
                     return Ok(self.stop_on_request(&running.replica, cause).await);
                 }
                 None => return Ok(self.stop_on_request(&running.replica, Error::ShutDown).await),
             };
 
-            let reason = format!("repairing: {}", quarantine.reason);
+            let reason = match quarantine.cause {
+                Cause::Damaged => format!("repairing: {}", quarantine.reason),
+                Cause::Forgotten => format!("rejoining: {}", quarantine.reason),
+            };
             running.replica.state_health().mark_corrupt(&reason);
             running.retire(&Error::NotReady { reason: reason.clone() });
             let _ = self.phase.send_replace(Phase::Joining(reason));
@@ -217,7 +232,9 @@ impl Lifecycle {
     async fn stop_on_request(&mut self, replica: &Replica, cause: Error) -> Phase {
         let mode = stop_requested(&mut self.stop).await;
         if mode == StopMode::Orderly {
+            replica.mark_stopping();
             self.held_leases.release_all(replica.deadline(REVOKE_DEADLINE)).await;
+            announce::hand_over_vote(replica).await;
             replica.step_down("shutting down").await;
             replica.finish_commands().await;
             replica.archiving().finish().await;
@@ -252,6 +269,9 @@ impl Lifecycle {
             address: config.api_address.clone(),
             peer_address,
             cluster_version: CLUSTER_VERSION,
+            zone: config.zone.clone(),
+            promotion: config.promotion,
+            is_invited: config.certificate().is_some(),
         };
 
         let lock = move || config.data_dir.as_deref().map(DataDir::lock).transpose();
@@ -304,7 +324,11 @@ impl Lifecycle {
         if let Some(former) = quarantine {
             let replica = &started.running.replica;
             let text = former.repaired_text(&config.name, replica.id());
-            replica.events().record(EventKind::Quarantined, text);
+            let kind = match former.cause {
+                Cause::Damaged => EventKind::Quarantined,
+                Cause::Forgotten => EventKind::MembershipAdjusted,
+            };
+            replica.events().record(kind, text);
         }
         Ok(started)
     }
@@ -347,7 +371,12 @@ impl Lifecycle {
 
         self.enter_cluster(&replica, &identity, member, directory.as_ref()).await?;
 
-        replica.spawn(membership::serve(replica.clone(), changes, member.clone()));
+        replica.spawn(membership::serve(
+            replica.clone(),
+            changes,
+            member.clone(),
+            config.remove_after,
+        ));
         replica.spawn(compaction::run(replica.clone()));
         replica.spawn(settings::run(replica.clone()));
         replica.spawn(integrity::compare(replica.clone(), config.compare_revisions));
@@ -355,7 +384,6 @@ impl Lifecycle {
         replica.spawn(tasks::repair::check_current_data(replica.clone(), config.clone()));
         replica.spawn(disk_space::watch(replica.clone(), reserve, config.clone()));
         replica.spawn(leadership::run(replica.clone(), config.clone()));
-        replica.spawn(dead_members::run(replica.clone(), config.clone()));
         replica.spawn(introduce::run(replica.clone(), config.clone()));
         replica.spawn(findings::run(replica.clone(), config.clone()));
         if let Some(directory) = directory {
@@ -372,7 +400,7 @@ impl Lifecycle {
 
         // These run while `serve` waits for the end of the replica.
         let member = member.clone();
-        let departure = announce::run(replica.clone(), identity.nonce(), member, config.promotion);
+        let departure = announce::run(replica.clone(), identity.nonce(), member);
         let ended =
             Box::pin(end::wait(replica.clone(), config, directory.clone(), identity, departure));
 
@@ -392,9 +420,15 @@ impl Lifecycle {
         let config = &self.config;
         let initializes = identity.created_cluster() && replica.is_pristine();
 
-        if let Origin::Members(listed) = &config.origin {
+        let may_be_second = match config.origin {
+            Origin::Members(_) => true,
+            // The cluster may have been created again, beside the one that is running.
+            Origin::Join(_) => identity.created_cluster(),
+            Origin::Resume | Origin::Init(_) => false,
+        };
+        if may_be_second {
             let is_alone = initializes || replica.voter_count() == 1;
-            other_clusters::start(replica, listed, directory.cloned(), is_alone).await;
+            other_clusters::start(replica, &config.origin, directory.cloned(), is_alone).await;
         }
 
         // A replica that has lost its disk may have made a second cluster beside its old one. The
@@ -408,6 +442,19 @@ impl Lifecycle {
             replica.initialize(member.clone()).await?;
         }
         Ok(())
+    }
+}
+
+/// Waits a moment for a leader, if the cluster may have forgotten `replica` while it was down. It
+/// would then rejoin, and calls that had begun on the old replica would fail.
+async fn wait_until_recognized(replica: &Replica) {
+    if !replica.members().iter().any(MemberEntry::is_standby) {
+        return;
+    }
+
+    let begun = runtime::now();
+    while !replica.peers().has_leader() && begun.elapsed() < RECOGNIZED_WITHIN {
+        tokio::time::sleep(RECOGNIZED_WITHIN / 100).await;
     }
 }
 

@@ -16,7 +16,7 @@ use crate::raft::engine::offline;
 use crate::raft::replica::Replica;
 use crate::runtime;
 use crate::storage::Storage;
-use crate::storage::identity::quarantine::{Quarantine, Resolution};
+use crate::storage::identity::quarantine::{Cause, Quarantine, Resolution};
 use crate::storage::identity::{DataDir, Identity};
 use crate::storage::space::SpaceLevel;
 use std::sync::Arc;
@@ -28,7 +28,13 @@ pub(super) fn plan(identity: &Identity, peers: Vec<String>, reason: String) -> Q
     } else {
         Resolution::Rejoin { addresses: peers, cleared: false }
     };
-    Quarantine { cluster_id: identity.cluster_id, node_id: identity.node_id, reason, resolution }
+    Quarantine {
+        cluster_id: identity.cluster_id,
+        node_id: identity.node_id,
+        cause: Cause::Damaged,
+        reason,
+        resolution,
+    }
 }
 
 /// Like [`plan`], for a replica that `damage` keeps from starting.

@@ -25,8 +25,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The id of the replica that creates a cluster.
-const FIRST_NODE_ID: NodeId = NodeId(1);
 /// How long a stop waits for the last write to the data directory, and how often it checks.
 const UNLOCK_DEADLINE: Duration = Duration::from_secs(5);
 const UNLOCK_INTERVAL: Duration = Duration::from_millis(2);
@@ -93,7 +91,7 @@ impl Identity {
     /// Reports whether this replica created its cluster empty. The first replica of a recovered or
     /// restored cluster has the same origin, but a node id that the old cluster never used.
     pub(crate) fn created_cluster(&self) -> bool {
-        self.origin == identity::IdentityOrigin::Init && self.node_id == FIRST_NODE_ID
+        self.origin == identity::IdentityOrigin::Init && self.node_id == NodeId::FIRST
     }
 
     /// Returns the nonce with which this replica joined; 0 if it began its cluster.
@@ -139,7 +137,7 @@ pub(crate) fn init(config: &Config, engine: &dyn StorageEngine) -> Result<Cluste
 pub(super) fn first_identity(config: &Config, requested: Option<ClusterId>) -> Identity {
     Identity {
         cluster_id: requested.unwrap_or_else(|| ClusterId(runtime::random_u128())),
-        node_id: FIRST_NODE_ID,
+        node_id: NodeId::FIRST,
         name: config.name.clone(),
         log_id: runtime::random_u128(),
         origin: identity::IdentityOrigin::Init,
@@ -241,6 +239,12 @@ fn find_or_create(
     let stored = directory.map(DataDir::identity).transpose()?.flatten();
 
     match (stored, &config.origin, directory) {
+        (Some(identity), _, Some(directory)) if is_renamed(&identity, config, directory) => {
+            let renamed = Identity { name: config.name.clone(), ..identity };
+            check_identity(&renamed, config)?;
+            directory.write_identity(&renamed)?;
+            Ok(Some(renamed))
+        }
         (Some(identity), _, _) => {
             check_identity(&identity, config)?;
             Ok(Some(identity))
@@ -258,6 +262,14 @@ fn find_or_create(
         // With any other origin, an empty replica joins.
         _ => Ok(None),
     }
+}
+
+/// Reports whether a store that began alone, with the default name, gets a name in order to grow.
+/// Any other change of the name is more likely a mix-up of directories.
+fn is_renamed(identity: &Identity, config: &Config, directory: &DataDir) -> bool {
+    let has_new_name = identity.name == Config::NAME_DEFAULT && identity.name != config.name;
+    let began_cluster = identity.origin == identity::IdentityOrigin::Init;
+    has_new_name && began_cluster && directory.peers().is_none_or(|peers| peers.is_empty())
 }
 
 /// Checks that the settings are meant for the replica that is stored in the directory.

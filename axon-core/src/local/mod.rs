@@ -43,7 +43,7 @@ use crate::store::{
     LeaseStatus, Listing, Page, PlannedUndo, RangeRead, ReadConsistency, ReadOptions, StoredCommit,
     Undo, WatchStart, Watcher, WriteRequest, WriteResult, unexpected,
 };
-use crate::types::{KeyRange, KeyValue, LeaseId, Revision, key_bytes};
+use crate::types::{KeyRange, KeyValue, LeaseId, NodeId, Revision, key_bytes};
 use crate::watch::Interest;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -143,7 +143,13 @@ impl Local {
                 }
             }
             ReadConsistency::AtLeast(revision) => await_revision(&replica, revision, left).await?,
-            ReadConsistency::Local => {}
+            ReadConsistency::Local if replica.has_joined() || replica.id() == NodeId::FIRST => {}
+            // While a replica copies the state, existing keys would look absent.
+            ReadConsistency::Local => {
+                return Err(Error::NotReady {
+                    reason: "still catching up with the cluster".into(),
+                });
+            }
         }
         Ok(LocalSnapshot::new(newest_view(&replica)?))
     }

@@ -3,22 +3,31 @@
 //! A join request that is repeated with the same nonce gets the same id, so that a lost response
 //! does not use up another one. The table of nonces is bounded: the oldest is dropped first, and
 //! its node gets a new id if it asks again.
+//!
+//! The same row lists the *banned* ids: those that an operator has removed. Any other removed
+//! replica may rejoin under a new id.
 
 use super::rows::{Reader, put_varint};
 use crate::storage::Result;
 use crate::types::NodeId;
 use bytes::{BufMut, Bytes, BytesMut};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The most nonces that are stored.
 pub const JOINERS_MAX: usize = 1_024;
 
-const FORMAT: u8 = 1;
+/// The most banned ids that are stored. The lowest is dropped first.
+const BANNED_MAX: usize = 1_024;
 
-/// The nodes that have an id and have not joined yet.
+const FORMAT: u8 = 1;
+/// Follows the last nonce in the row. No node has this id.
+const END_OF_NONCES: u64 = 0;
+
+/// The nodes that have an id and have not joined yet, and those that must not rejoin.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Joiners {
     nonces: BTreeMap<NodeId, u128>,
+    banned: BTreeSet<NodeId>,
 }
 
 impl Joiners {
@@ -58,6 +67,21 @@ impl Joiners {
         self.nonces.remove(&id);
     }
 
+    /// Forgets the nonce of a node, and bans its id.
+    pub fn ban(&mut self, id: NodeId) {
+        self.settle(id);
+        self.banned.insert(id);
+        if self.banned.len() > BANNED_MAX {
+            self.banned.pop_first();
+        }
+    }
+
+    /// Reports whether an operator has asked for the removal of `id`.
+    #[must_use]
+    pub fn is_banned(&self, id: NodeId) -> bool {
+        self.banned.contains(&id)
+    }
+
     /// Encodes the table as a row.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(16 + self.nonces.len() * 24);
@@ -65,6 +89,11 @@ impl Joiners {
         for (id, nonce) in &self.nonces {
             put_varint(&mut out, id.0);
             out.put_u128(*nonce);
+        }
+
+        put_varint(&mut out, END_OF_NONCES);
+        for id in &self.banned {
+            put_varint(&mut out, id.0);
         }
         out.freeze()
     }
@@ -75,10 +104,18 @@ impl Joiners {
         let mut nonces = BTreeMap::new();
         while reader.remaining() > 0 {
             let id = NodeId(reader.varint()?);
+            if id.0 == END_OF_NONCES {
+                break;
+            }
             let nonce = u128::from_be_bytes(reader.array()?);
             nonces.insert(id, nonce);
         }
-        Ok(Self { nonces })
+
+        let mut banned = BTreeSet::new();
+        while reader.remaining() > 0 {
+            banned.insert(NodeId(reader.varint()?));
+        }
+        Ok(Self { nonces, banned })
     }
 }
 
@@ -96,6 +133,7 @@ mod tests {
         assert_eq!(joiners.allocate(&mut last, 8), NodeId(5));
 
         joiners.settle(NodeId(4));
+        joiners.ban(NodeId(2));
         assert_eq!(joiners.allocate(&mut last, 7), NodeId(6));
         assert_eq!(Joiners::decode(&joiners.encode()).unwrap(), joiners);
     }

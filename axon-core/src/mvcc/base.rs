@@ -168,6 +168,28 @@ impl Summary {
         store.commit(&mut missing.into_iter().map(|(key, value)| RowChange { space, key, value }))
     }
 
+    /// Rewrites a row of `sessions`, if it exists, in a state that no replica has open.
+    pub(crate) fn rewrite_row(
+        store: &dyn StateStore,
+        key: &'static [u8],
+        rewrite: impl FnOnce(&Bytes) -> Result<Bytes>,
+    ) -> Result<()> {
+        let space = Space::Sessions;
+        let view = store.view()?;
+        let Some(sealed) = view.get(space, key)? else { return Ok(()) };
+        let old = unseal(space, key, sealed)?;
+        let new = rewrite(&old)?;
+
+        let mut summary = Self::read(&*view)?.unwrap_or_default();
+        let mut hasher = RowHasher::default();
+        summary.totals.remove(&mut hasher, space, key, &old);
+        summary.totals.add(&mut hasher, space, key, &new);
+
+        let value = Some(seal(space, key, &new, &mut BytesMut::new()));
+        let row = RowChange { space, key: Bytes::from_static(key), value };
+        store.commit(&mut [row].into_iter().chain(summary.rows()))
+    }
+
     /// Reads the users, roles and tokens of a state.
     pub(crate) fn access(view: &dyn StateView) -> Result<Access> {
         let mut found = Access::default();

@@ -189,6 +189,11 @@ impl StateReader {
         self.inner.core().machine.joiners.is_joining(id)
     }
 
+    /// Reports whether an operator has asked for the removal of `id`.
+    pub(crate) fn is_banned(&self, id: NodeId) -> bool {
+        self.inner.core().machine.joiners.is_banned(id)
+    }
+
     /// Returns the ids of the joining nodes.
     pub(crate) fn joining(&self) -> Vec<NodeId> {
         self.inner.core().machine.joiners.ids().collect()

@@ -42,6 +42,10 @@ pub enum EventKind {
     MemberJoined,
     /// A learner became a voter.
     MemberPromoted,
+    /// A voter gave up its vote, and stays a member.
+    MemberDemoted,
+    /// The cluster changed its membership by itself; the text says how and why.
+    MembershipAdjusted,
     /// A member was removed.
     MemberRemoved,
     /// A member changed its address.
@@ -88,6 +92,8 @@ impl EventKind {
             Self::ClockBack => "clock_back",
             Self::MemberJoined => "joined",
             Self::MemberPromoted => "promoted",
+            Self::MemberDemoted => "demoted",
+            Self::MembershipAdjusted => "membership_adjusted",
             Self::MemberRemoved => "removed",
             Self::MemberMoved => "moved",
             Self::SnapshotSent => "snapshot_sent",

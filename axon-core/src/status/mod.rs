@@ -63,7 +63,9 @@ impl RaftState {
 pub enum Membership {
     /// It votes.
     Voter,
-    /// It receives the log without voting.
+    /// It receives the log, and gets a vote when the cluster needs a voter.
+    Standby,
+    /// It receives the log without voting: it is a read replica, or waits for an operator.
     Learner,
     /// It is not a member yet, or no longer.
     #[default]
@@ -71,11 +73,18 @@ pub enum Membership {
 }
 
 impl Membership {
+    /// Reports whether it is a learner in Raft's sense: a member without a vote.
+    #[must_use]
+    pub const fn is_learner(self) -> bool {
+        matches!(self, Self::Standby | Self::Learner)
+    }
+
     /// Returns the name shown to people and programs.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Voter => "voter",
+            Self::Standby => "standby",
             Self::Learner => "learner",
             Self::None => "none",
         }
@@ -135,7 +144,7 @@ pub struct Status {
     pub peers: Vec<PeerStatus>,
     /// The voters, sorted.
     pub voters: Vec<NodeId>,
-    /// The learners, sorted.
+    /// The members without a vote, including standbys, sorted.
     pub learners: Vec<NodeId>,
     /// The hash of the whole state as of `applied_index`.
     #[serde(with = "json")]
@@ -321,7 +330,7 @@ pub struct MemberStatus {
     pub id: NodeId,
     /// Its entry in the membership.
     pub member: Member,
-    /// Voter or learner.
+    /// Its role.
     pub membership: Membership,
     /// Whether this replica considers it the leader.
     pub leader: bool,

@@ -1,10 +1,9 @@
 //! The member's side of membership changes; `membership.rs` has the leader's.
 //!
 //! A replica *announces* its name and addresses to the leader until the membership agrees. That
-//! makes a joining node a learner, which then asks for its promotion. The replies also tell a
-//! replica that it was removed, or that another process has its id.
+//! makes a joining node a learner. The replies also tell a replica that it was removed, or that
+//! another process has its id.
 
-use crate::config::Promotion;
 use crate::raft::peers::message::{Announcement, Reply, Request};
 use crate::raft::replica::Replica;
 use crate::raft::ticker::TICK;
@@ -18,29 +17,29 @@ use tokio::time::Instant;
 /// The interval at which a member asks whether it still is one. A leader stops sending to a removed
 /// replica, which would otherwise keep its last known leader and membership.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(2);
+/// How long a shutdown waits for a standby to take the vote, on a fast network.
+const HANDOVER_DEADLINE: Duration = Duration::from_secs(5);
+const HANDOVER_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Why this replica must stop.
 pub(crate) enum Departure {
     Removed,
+    /// The cluster has removed it while it was gone. It may rejoin at the leader's address.
+    Forgotten(String),
     /// Another process with the same id runs at this address.
     Duplicate(String),
 }
 
 /// Keeps the entry of this replica in the membership equal to `member`. Returns why the replica
 /// must stop.
-pub(crate) async fn run(
-    replica: Arc<Replica>,
-    nonce: u128,
-    member: Member,
-    promotion: Promotion,
-) -> Departure {
+pub(crate) async fn run(replica: Arc<Replica>, nonce: u128, member: Member) -> Departure {
     let announcement = Announcement { id: replica.id(), nonce, member };
     let mut confirmed_at = runtime::now();
     let mut ticks = replica.ticks();
 
     loop {
         ticks.after(TICK).await;
-        let Some(request) = next_request(&replica, &announcement, promotion, confirmed_at) else {
+        let Some(request) = next_request(&replica, &announcement, confirmed_at) else {
             continue;
         };
 
@@ -56,6 +55,7 @@ pub(crate) async fn run(
 
         match reply {
             Reply::Removed => return Departure::Removed,
+            Reply::Forgotten(leader) => return Departure::Forgotten(leader),
             Reply::Duplicate(other) => return Departure::Duplicate(other),
             Reply::Done => confirmed_at = runtime::now(),
             _ => {}
@@ -67,14 +67,12 @@ pub(crate) async fn run(
 fn next_request(
     replica: &Replica,
     announcement: &Announcement,
-    promotion: Promotion,
     confirmed_at: Instant,
 ) -> Option<Request> {
     let announce = || Request::Announce(announcement.clone());
-    let is_voter = match replica.member(replica.id()) {
-        Some(known) if known.member == announcement.member => known.is_voter,
-        _ => return Some(announce()),
-    };
+    if replica.member(replica.id()).is_none_or(|known| known.member != announcement.member) {
+        return Some(announce());
+    }
     if replica.is_leader() && !replica.peers().quorum().lost {
         return None;
     }
@@ -84,11 +82,46 @@ fn next_request(
     if !replica.peers().has_leader() || confirmed_at.elapsed() >= CONFIRM_INTERVAL {
         return Some(announce());
     }
-
-    if !is_voter && promotion == Promotion::Auto {
-        return Some(Request::Promote(replica.id()));
-    }
     None
+}
+
+/// Waits until a replica that is shutting down has no vote, or nobody can take it. A standby asks
+/// as well, since the leader may be promoting it right now.
+pub(crate) async fn hand_over_vote(replica: &Replica) {
+    if !replica.can_reassign_votes() || replica.fault().is_some() {
+        return;
+    }
+
+    let request = Request::Release(replica.id());
+    let asking = async {
+        loop {
+            if let Reply::Done | Reply::Removed = ask_leader(replica, &request, &[]).await {
+                return;
+            }
+            tokio::time::sleep(HANDOVER_RETRY_INTERVAL).await;
+        }
+    };
+
+    // The quorum may be back before the next pings show it.
+    let lasting_outage = async {
+        loop {
+            replica.peers().quorum_lost().await;
+            tokio::time::sleep(3 * TICK).await;
+            if replica.peers().quorum().lost {
+                return;
+            }
+        }
+    };
+
+    tokio::select! {
+        () = asking => {}
+        () = lasting_outage => {}
+        () = tokio::time::sleep(replica.deadline(HANDOVER_DEADLINE)) => {
+            if replica.is_voter() {
+                tracing::warn!("no standby has taken over in time, so this replica stays a voter");
+            }
+        }
+    }
 }
 
 /// Sends a request to the leader, which may be this replica.
@@ -129,19 +162,19 @@ struct Target {
     address: String,
 }
 
-/// Returns where to look for the leader: at the known leader, the members, the replicas known by
-/// gossip, and `seeds`.
+/// Returns where to look for the leader. Silent members come last, because a dial to a machine that
+/// is gone lasts until its deadline.
 fn targets(replica: &Replica, seeds: &[String]) -> Vec<Target> {
     let members = replica.leader().into_iter().chain(replica.members());
-    let mut known: Vec<_> = members.map(|entry| (entry.id, entry.member.peer_address)).collect();
+    let members = members.map(|entry| (entry.id, entry.member.peer_address));
+    let (mut alive, silent): (Vec<_>, Vec<_>) =
+        members.partition(|(id, _)| replica.peers().is_alive(*id));
+    alive.extend(replica.gossip().alive_members());
 
-    // Those that answer come first: a dial to a machine that is gone lasts until its deadline.
-    known.sort_by_key(|(id, _)| !replica.peers().is_alive(*id));
-    known.extend(replica.gossip().alive_members());
-
-    let known = known.into_iter().map(|(id, address)| Target { id: Some(id), address });
-    let unknown = seeds.iter().map(|address| Target { id: None, address: address.clone() });
-    let mut targets: Vec<Target> = known.chain(unknown).collect();
+    let known = |(id, address)| Target { id: Some(id), address };
+    let mut targets: Vec<Target> = alive.into_iter().map(known).collect();
+    targets.extend(seeds.iter().map(|address| Target { id: None, address: address.clone() }));
+    targets.extend(silent.into_iter().map(known));
 
     let mut seen = BTreeSet::new();
     targets.retain(|target| target.id != Some(replica.id()) && !target.address.is_empty());

@@ -4,10 +4,11 @@
 //! A finding is reported once it has lasted for [`ongoing::REPORTED_AFTER`], so that a start or a
 //! join causes none. The task also logs when any finding about the cluster begins and ends.
 
+mod membership;
 mod ongoing;
 
 use super::disk_space::unreclaimed_bytes;
-use crate::config::{Config, Origin, Promotion};
+use crate::config::Config;
 use crate::error::quota_name;
 use crate::raft::engine::members::MemberEntry;
 use crate::raft::health::followers::BEHIND_AFTER;
@@ -58,7 +59,7 @@ const RULES: &[(FindingKind, Check)] = &[
             name: "other_cluster",
             severity: Critical,
             alert_after_seconds: 0,
-            meaning: "An address in `members` belongs to another cluster.",
+            meaning: "An address in `members` or `join` belongs to another cluster.",
             remedy: "keep the cluster with the right data; stop the nodes of the others, move \
                      their directories aside, and start them with a `members` that lists a node \
                      of the cluster to keep; or take them out of the list",
@@ -130,7 +131,17 @@ const RULES: &[(FindingKind, Check)] = &[
             remedy: "make the settings agree with `axon member ls`, and restart the nodes one by \
                      one",
         },
-        Check::Myself(membership_differs),
+        Check::Myself(membership::differs),
+    ),
+    (
+        FindingKind {
+            name: "too_few_voters",
+            severity: Info,
+            alert_after_seconds: 0,
+            meaning: "The cluster has fewer voters than its setting, and no standby to promote.",
+            remedy: "start more replicas, or lower the number with `axon config set voters`",
+        },
+        Check::Cluster(membership::too_few_voters),
     ),
     (
         FindingKind {
@@ -382,6 +393,11 @@ fn member_behind(facts: &Facts<'_>, id: NodeId) -> Option<String> {
         return None;
     }
 
+    // A new standby first copies the state, which may take minutes.
+    if replica.member(id)?.is_standby() && replica.matched_index(id).is_none() {
+        return None;
+    }
+
     let lag = replica.last_log_index().0.saturating_sub(replica.matched_index(id).unwrap_or(0));
     Some(format!("does not keep up with the leader: it lacks {lag} entries"))
 }
@@ -414,34 +430,6 @@ fn repeated_elections(facts: &Facts<'_>) -> Option<String> {
         "leaders fall silent".into()
     };
     Some(format!("{count} elections in the last minute: {cause}"))
-}
-
-fn membership_differs(facts: &Facts<'_>) -> Option<String> {
-    let members = facts.replica.members();
-    let mut differences = Vec::new();
-
-    let votes = members.iter().any(|entry| entry.is_voter && entry.id == facts.replica.id());
-    if votes && facts.config.promotion == Promotion::Never {
-        differences.push("is set to be a read replica, but votes".to_owned());
-    }
-
-    if let Origin::Members(listed) = &facts.config.origin
-        && !members.is_empty()
-    {
-        for MemberEntry { member, is_voter, .. } in &members {
-            let address = &member.peer_address;
-            if *is_voter && !listed.contains(address) {
-                differences.push(format!("does not list the voter {} at {address}", member.name));
-            }
-        }
-        for address in listed {
-            if members.iter().all(|entry| entry.member.peer_address != *address) {
-                differences.push(format!("lists {address}, which is not a member"));
-            }
-        }
-    }
-
-    (!differences.is_empty()).then(|| differences.join("; "))
 }
 
 fn disk_too_small(facts: &Facts<'_>) -> Option<String> {

@@ -34,7 +34,7 @@ use crate::raft::replica::Replica;
 use crate::runtime;
 use crate::status::events::EventKind;
 use crate::storage::identity::DataDir;
-use crate::storage::identity::quarantine::{Quarantine, Resolution};
+use crate::storage::identity::quarantine::{Cause, Quarantine, Resolution};
 use crate::types::{LogIndex, Member, NodeId, Revision};
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
@@ -347,6 +347,7 @@ pub(crate) async fn quarantine(
 
     let rejoins = matches!(resolution, Resolution::Rejoin { .. });
     let quarantine = Quarantine {
+        cause: Cause::Damaged,
         cluster_id: replica.peers().myself().cluster_id,
         node_id: replica.id(),
         reason,

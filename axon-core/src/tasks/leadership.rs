@@ -9,7 +9,7 @@
 
 use super::lasting::Lasting;
 use crate::config::Config;
-use crate::raft::peers::is_majority;
+use crate::raft::peers::{PeerReport, is_majority};
 use crate::raft::replica::Replica;
 use crate::raft::ticker::TICK;
 use crate::runtime;
@@ -336,8 +336,8 @@ impl<'a> Voters<'a> {
     }
 }
 
-/// Reports whether another replica answers, and does not prefer to be a follower.
+/// Reports whether another replica answers, keeps running, and does not prefer to follow.
 pub(super) fn wants_to_lead(replica: &Replica, id: NodeId) -> bool {
-    let report = replica.peers().report(id);
-    report.is_some_and(|report| report.is_alive() && !report.pong.prefers_follower)
+    let report = replica.peers().report(id).filter(PeerReport::is_alive);
+    report.is_some_and(|report| !report.pong.is_stopping && !report.pong.prefers_follower)
 }

@@ -3,12 +3,14 @@
 //! On each replica, one task handles membership changes one at a time. Only the leader's task
 //! decides; the others answer who the leader is. `announce.rs` has the member's side.
 //!
-//! A joining node gets an id from a replicated counter, becomes a learner, catches up, and is
-//! promoted to voter. Its join request has a *nonce*, a number that identifies its directory. The
-//! state keeps the nonce with the id until the node is promoted or removed.
+//! A joining node gets an id from a replicated counter, becomes a learner, and catches up. The
+//! [`planner`] decides whether it gets a vote. Its join request has a *nonce*, a number that
+//! identifies its directory. The state keeps the nonce with the id until the node is promoted or
+//! removed.
 //!
 //! * An id is added to the membership only while its nonce is known, that is, once. An id that was
-//!   removed or replaced never comes back.
+//!   removed or replaced never comes back. A replica that the planner has removed rejoins under a
+//!   new id. One that an operator has removed is *banned*, and stays out.
 //! * A joining node becomes a learner only after it has announced itself with its id, which it does
 //!   when its identity is on disk. So there are no learners that do not exist.
 //! * A member that does not answer may be restarting, so its name stays reserved. A joining node
@@ -23,8 +25,8 @@
 //!   or a promotion that would make the quorum depend on a full disk: that replica has paused
 //!   replication, and would never learn that it is needed.
 //!
-//! Adding or removing one voter takes one log entry (Raft thesis, section 4.1). A replacement goes
-//! through a joint configuration.
+//! Adding or removing one voter takes one log entry (Raft thesis, section 4.1). A replacement or a
+//! swap goes through a joint configuration.
 //!
 //! A leader may die, or give up, between any two steps. Each change is ordered so that it leaves
 //! one of these states, which the next leader handles before any new change ([`Coordinator`]):
@@ -32,29 +34,36 @@
 //! | state | what happens |
 //! |---|---|
 //! | an allocated id that no node announces | nothing: its nonce is deleted when a thousand later ones exist |
-//! | a learner without a nonce, since its promotion had started | it asks for its promotion again |
-//! | a learner without a nonce, since its removal had started | it stays: the client got no confirmation, and repeats the removal. An intended learner looks the same |
-//! | a joint configuration | the leader completes it to the new voters; members that are no longer voters are removed |
+//! | a learner without a nonce, since its promotion had started | the planner decides again |
+//! | a banned member, since its removal had started | it stays: the client got no confirmation, and repeats the removal |
+//! | a joint configuration | the leader completes it to the new voters; a former voter stays a member, unless it is replaced or banned |
 //! | a joint configuration whose new voters do not include the leader | leadership moves to one of them, which completes the change |
 //! | a leader with a wrong address in the membership, or none | the membership is corrected first: nobody is sent to an old address |
 //!
 //! A nonce is deleted before the change that it could undo, never after it. So no removed member
 //! can join again with its old nonce, and no voter counts as a joining node.
 
+mod planner;
+mod probe;
+mod roles;
+
 use super::leadership::wants_to_lead;
 use crate::config::Promotion;
 use crate::error::{Error, ErrorOutcome};
-use crate::machine::commands::{AllocateNode, LoggedCommand, Outcome, SettleNode};
+use crate::machine::commands::{
+    AllocateNode, BanNode, ChangeSettings, LoggedCommand, Outcome, SettleNode,
+};
 use crate::raft::engine::members::MemberEntry;
 use crate::raft::engine::types::ChangeMembers;
 use crate::raft::peers::message::{Announcement, JoinRequest, Reply, Request};
-use crate::raft::replica::change::change_membership;
+use crate::raft::replica::change::{change_membership, reassign_votes};
 use crate::raft::replica::{MembershipChange, Replica};
 use crate::runtime;
+use crate::settings;
 use crate::status::{Change, Majority};
 use crate::types::{Member, NodeId};
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
+use probe::{Until, probe};
+use roles::Roles;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,11 +76,6 @@ const CHANGE_DEADLINE: Duration = Duration::from_secs(10);
 const REPAIR_DEADLINE: Duration = Duration::from_secs(2);
 /// How long a name is reserved for a joining node with a new id, until it announces itself.
 const NAME_RESERVED: Duration = Duration::from_secs(5);
-/// How long a leader waits for members that have not answered yet before it decides that they are
-/// dead. It is longer than a ping takes.
-const ANSWERED_WITHIN: Duration = Duration::from_millis(1_500);
-/// The pause between two rounds of pings during that wait.
-const ANSWERED_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Handles membership changes, one at a time, until the replica stops. `member` is this replica's
 /// intended entry in the membership.
@@ -79,8 +83,11 @@ pub(crate) async fn serve(
     replica: Arc<Replica>,
     mut queue: mpsc::Receiver<MembershipChange>,
     member: Member,
+    remove_after: Option<Duration>,
 ) {
-    let mut coordinator = Coordinator { member, repaired_term: None, reserved: BTreeMap::new() };
+    let roles = Roles::new(remove_after);
+    let mut coordinator =
+        Coordinator { member, roles, repaired_term: None, reserved: BTreeMap::new() };
     let mut ticks = replica.ticks();
 
     loop {
@@ -95,11 +102,7 @@ pub(crate) async fn serve(
                 let timed_out = |_| unavailable("the membership change timed out");
                 let _ = reply.send(answer.unwrap_or_else(timed_out));
             }
-            () = ticks.next() => {
-                if let Err(error) = coordinator.repair(&replica).await {
-                    tracing::debug!("this leader is not ready to change the membership: {error}");
-                }
-            }
+            () = ticks.next() => coordinator.tick(&replica).await,
         }
     }
 }
@@ -121,6 +124,7 @@ fn unavailable(error: impl std::fmt::Display) -> Reply {
 struct Coordinator {
     /// The intended entry of this replica in the membership.
     member: Member,
+    roles: Roles,
     /// The term in which the repair was completed.
     repaired_term: Option<u64>,
     /// The names of the nodes that have just got an id, and may not be members yet.
@@ -141,6 +145,18 @@ enum MayReplace {
 }
 
 impl Coordinator {
+    /// Makes the changes that nobody asks for.
+    async fn tick(&mut self, replica: &Replica) {
+        if let Err(error) = self.repair(replica).await {
+            return tracing::debug!("this leader is not ready to change the membership: {error}");
+        }
+
+        let changing = tokio::time::timeout(CHANGE_DEADLINE, self.roles.tick(replica));
+        if let Ok(Err(reply)) = changing.await {
+            tracing::debug!("a planned change of the membership was postponed: {reply:?}");
+        }
+    }
+
     /// Carries out `request` if this replica is the leader. `why` is the reason for a transfer.
     async fn decide(&mut self, replica: &Replica, request: Request, why: Option<String>) -> Reply {
         if !replica.is_leader() {
@@ -159,7 +175,8 @@ impl Coordinator {
             Request::Join(join) => self.admit(replica, join, MayReplace::AtSameAddress).await,
             Request::Replace(join) => self.admit(replica, join, MayReplace::AtAnyAddress).await,
             Request::Announce(announcement) => handle_announcement(replica, announcement).await,
-            Request::Promote(id) => promote(replica, id).await,
+            Request::Promote(id) => promote_on_request(replica, id).await,
+            Request::Release(id) => self.roles.release(replica, id).await,
             Request::Remove(id) => remove(replica, id).await,
             Request::FinishUpgrade => finish_upgrade(replica).await,
             Request::Transfer(to) => {
@@ -212,6 +229,9 @@ impl Coordinator {
                 ChangeMembers::ReplaceAllVoters(voters) if !voters.contains(&replica.id().0) => {
                     transfer(replica, None, "leader is leaving the cluster").await.map(drop)
                 }
+                ChangeMembers::ReplaceAllVoters(voters) if !removes_voter(replica, &voters) => {
+                    reassign_votes(replica, voters).await
+                }
                 change => {
                     tracing::info!("repairing the membership: {change:?}");
                     change_membership(replica, change).await
@@ -258,7 +278,9 @@ impl Coordinator {
         }
 
         // A bad disk is a common reason for a removal, which a repair must not undo.
-        if let Some(id) = join.former_id.filter(|id| replica.is_removed(*id)) {
+        if let Some(id) = join.former_id.filter(|id| replica.is_removed(*id))
+            && must_stay_out(replica, id, &join.member)
+        {
             return Err(rejected(format!(
                 "{} (id {id}) was removed: to add it again, start it with an empty directory",
                 join.member.name
@@ -326,6 +348,21 @@ impl Coordinator {
     }
 }
 
+/// Reports whether the replica `id` was removed by an operator, or replaced by another member with
+/// its name.
+fn must_stay_out(replica: &Replica, id: NodeId, member: &Member) -> bool {
+    let is_successor = |other: &MemberEntry| other.id > id && other.member.name == member.name;
+    replica.reader().is_banned(id) || replica.members().iter().any(is_successor)
+}
+
+/// Reports whether the change to `new_voters` is a removal or a replacement, rather than a swap.
+fn removes_voter(replica: &Replica, new_voters: &BTreeSet<u64>) -> bool {
+    replica.members().iter().any(|MemberEntry { id, member, is_voter }| {
+        let loses_vote = *is_voter && !new_voters.contains(&id.0);
+        loses_vote && must_stay_out(replica, *id, member)
+    })
+}
+
 /// Handles the announcement of a replica: a joining node becomes a learner, a member that has moved
 /// gets its new address, and a removed one is told so.
 async fn handle_announcement(replica: &Replica, announcement: Announcement) -> Decided {
@@ -343,7 +380,12 @@ async fn handle_announcement(replica: &Replica, announcement: Announcement) -> D
     if replica.member(id).is_some() || replica.reader().is_joining_with(id, nonce) {
         return Err(unavailable("the membership has changed: retry"));
     }
-    Err(Reply::Removed)
+
+    // The certificate of an invited node is valid for no other id.
+    if member.is_invited || must_stay_out(replica, id, &member) {
+        return Err(Reply::Removed);
+    }
+    Err(Reply::Forgotten(replica.peers().myself().peer_address.clone()))
 }
 
 /// Replaces the `known` entry of a member, unless the `announced` one is that of a duplicate.
@@ -385,19 +427,32 @@ async fn add_learner(replica: &Replica, id: NodeId, member: Member) -> Decided {
     Ok(Reply::Done)
 }
 
-/// Promotes a learner that has caught up to voter, and removes dead members with the same name.
-async fn promote(replica: &Replica, id: NodeId) -> Decided {
-    let Some(MemberEntry { member, is_voter, .. }) = replica.member(id) else {
-        return Err(rejected(format!("no member has the id {id}")));
-    };
-    if is_voter {
-        return Ok(Reply::Done);
+/// Promotes a learner for an operator. Its lag was checked before the request was queued.
+async fn promote_on_request(replica: &Replica, id: NodeId) -> Decided {
+    if !find_member(replica, id)?.is_voter {
+        check_promotable(replica, id).await?;
+        promote(replica, id).await?;
     }
 
-    // Its last report may be from before its disk filled up.
-    replica.peers().ping_member(id).await;
-    check_promotable(replica, id, &member)?;
+    // Otherwise the planner would take a vote away again.
+    if replica.voter_count() > replica.voters_wanted() {
+        let changes = vec![settings::Change::Voters(replica.voter_count())];
+        let command = LoggedCommand::repeatable(ChangeSettings { changes });
+        let outcome = replica.propose(&command, CHANGE_DEADLINE).await.map_err(unavailable)?;
+        if let Outcome::Refused(reason) = outcome {
+            return Err(rejected(reason));
+        }
+    }
+    Ok(Reply::Done)
+}
 
+fn find_member(replica: &Replica, id: NodeId) -> Result<MemberEntry, Reply> {
+    replica.member(id).ok_or_else(|| rejected(format!("no member has the id {id}")))
+}
+
+/// Makes a learner a voter, and removes dead members with the same name.
+async fn promote(replica: &Replica, id: NodeId) -> Decided {
+    let member = find_member(replica, id)?.member;
     let members = replica.members();
     let namesakes: Vec<NodeId> = members
         .iter()
@@ -436,21 +491,22 @@ async fn promote(replica: &Replica, id: NodeId) -> Decided {
     Ok(Reply::Done)
 }
 
-/// Rejects the promotion of a learner that must not vote, is unreachable, or is low on disk space.
-/// Its lag was checked before the request was queued.
-fn check_promotable(replica: &Replica, id: NodeId, member: &Member) -> Result<(), Reply> {
-    let name = &member.name;
-    let Some(report) = replica.peers().report(id) else {
-        return Err(unavailable(format!("{name} has not been reachable yet")));
-    };
-
-    if report.pong.promotion == Promotion::Never {
+/// Rejects the promotion of a learner that must not vote, is unreachable or shutting down, or is
+/// low on disk space.
+async fn check_promotable(replica: &Replica, id: NodeId) -> Result<(), Reply> {
+    let Member { name, promotion, .. } = find_member(replica, id)?.member;
+    if promotion == Promotion::Never {
         return Err(rejected(format!(
             "{name} is a read replica and never votes: restart it without that setting first"
         )));
     }
-    if !report.is_alive() {
+
+    let answers = probe(replica, &[id], Until::AllAnswer).await == [id];
+    let Some(report) = replica.peers().report(id).filter(|_| answers) else {
         return Err(unavailable(format!("{name} is unreachable")));
+    };
+    if report.pong.is_stopping {
+        return Err(unavailable(format!("{name} is shutting down")));
     }
     if report.pong.disk.is_low() {
         return Err(rejected(format!("{name} is low on disk space: free some first")));
@@ -487,11 +543,17 @@ async fn delete_nonce(replica: &Replica, id: NodeId) -> Result<(), Reply> {
     replica.propose(&command, CHANGE_DEADLINE).await.map(drop).map_err(unavailable)
 }
 
+/// Deletes the nonce of `id`, and keeps its replica from rejoining after the removal.
+pub(crate) async fn ban(replica: &Replica, id: NodeId) -> Result<(), Reply> {
+    let command = LoggedCommand::repeatable(BanNode { id });
+    replica.propose(&command, CHANGE_DEADLINE).await.map(drop).map_err(unavailable)
+}
+
 /// Removes a member. If it is the leader, leadership moves first.
 async fn remove(replica: &Replica, id: NodeId) -> Decided {
     let Some(MemberEntry { member, is_voter, .. }) = replica.member(id) else {
         // An invited node has its id before it is a member. Without its nonce it cannot join.
-        delete_nonce(replica, id).await?;
+        ban(replica, id).await?;
         return Ok(Reply::Done);
     };
 
@@ -511,9 +573,8 @@ async fn remove(replica: &Replica, id: NodeId) -> Decided {
         ChangeMembers::RemoveNodes(BTreeSet::from([id.0]))
     };
 
-    // The nonce goes first. Otherwise a learner that was never promoted would announce itself as a
-    // joining node, and be added again.
-    delete_nonce(replica, id).await?;
+    // The ban goes first. Otherwise the replica could come back in between.
+    ban(replica, id).await?;
     change_membership(replica, change).await?;
     tracing::info!("{} (id {id}) was removed", member.name);
     Ok(Reply::Done)
@@ -549,50 +610,6 @@ async fn check_quorum_without(
         _ => format!("without {name}, {alive} of {voters} voters {state}, and {needed} are needed"),
     };
     Err(Reply::WouldLoseQuorum { reason, alive, needed, voters })
-}
-
-/// When a [`probe`] has heard enough.
-#[derive(Clone, Copy)]
-enum Until {
-    AnyAnswers,
-    AllAnswer,
-}
-
-/// Returns those of `ids` that answer now. Returns early once `until` is met.
-///
-/// Each one is pinged, since an answer from a second ago is too old for a decision. Members that
-/// have never answered are pinged again for [`ANSWERED_WITHIN`]: they have just joined or moved, or
-/// this replica has just started.
-async fn probe(replica: &Replica, ids: &[NodeId], until: Until) -> Vec<NodeId> {
-    let enough = match until {
-        Until::AnyAnswers => 1,
-        Until::AllAnswer => ids.len(),
-    };
-
-    let began = runtime::now();
-    let peers = replica.peers();
-    let has_answered = |id: &NodeId| *id == replica.id() || peers.has_answered_since(*id, began);
-
-    loop {
-        // One round of concurrent pings. The answers are counted again after each ping ends.
-        let silent = ids.iter().copied().filter(|id| !has_answered(id));
-        let mut pings: FuturesUnordered<_> = silent.map(|id| peers.ping_member(id)).collect();
-        loop {
-            let alive: Vec<NodeId> = ids.iter().copied().filter(has_answered).collect();
-            if alive.len() >= enough || began.elapsed() >= replica.deadline(ANSWERED_WITHIN) {
-                return alive;
-            }
-            if pings.next().await.is_none() {
-                break;
-            }
-        }
-
-        // A member that used to answer, and has missed this ping, counts as dead.
-        if ids.iter().all(|id| has_answered(id) || peers.report(*id).is_some()) {
-            return ids.iter().copied().filter(has_answered).collect();
-        }
-        tokio::time::sleep(ANSWERED_INTERVAL).await;
-    }
 }
 
 /// Transfers leadership to `to`, or to the reachable voter with the shortest lag, and records

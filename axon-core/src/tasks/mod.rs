@@ -3,7 +3,6 @@
 
 pub(crate) mod announce;
 pub(crate) mod compaction;
-pub(crate) mod dead_members;
 pub(crate) mod disk_space;
 pub(crate) mod findings;
 pub(crate) mod integrity;

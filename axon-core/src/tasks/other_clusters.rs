@@ -1,4 +1,4 @@
-//! Finds other clusters at the addresses of [`Origin::Members`](crate::config::Origin::Members).
+//! Finds other clusters at the addresses of a replica's [`Origin`].
 //!
 //! Such clusters result from creating or restoring a cluster on each of the listed nodes, and
 //! clients take them for one. So a single voter that finds another cluster takes no writes.
@@ -6,6 +6,7 @@
 //! A finding lasts, even across restarts, until the address answers for no other cluster or is no
 //! longer listed: silence does not show that the mistake was corrected.
 
+use crate::config::Origin;
 use crate::error::StorageError;
 use crate::raft::replica::Replica;
 use crate::runtime;
@@ -18,20 +19,20 @@ use std::time::Duration;
 /// The pause between two checks.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Checks the `listed` addresses until the replica stops. If the replica `is_alone`, the first
-/// check is complete when this returns, since the only voter would take writes at once.
+/// Checks the addresses of `origin` until the replica stops. If the replica `is_alone`, the
+/// first check is complete when this returns, since the only voter would take writes at once.
 pub(crate) async fn start(
     replica: &Arc<Replica>,
-    listed: &[String],
+    origin: &Origin,
     directory: Option<Arc<DataDir>>,
     is_alone: bool,
 ) {
     // A damaged file must not prevent the start: the next check finds those that run.
     let stored = directory.as_ref().and_then(|directory| directory.other_clusters().ok());
     let mut found = stored.unwrap_or_default();
-    found.retain(|address| listed.contains(address));
+    found.retain(|address| origin.addresses().contains(address));
 
-    let mut search = Search { replica: replica.clone(), listed: listed.into(), directory, found };
+    let mut search = Search { replica: replica.clone(), origin: origin.clone(), directory, found };
     search.publish();
     if is_alone {
         search.check().await;
@@ -48,7 +49,7 @@ pub(crate) async fn start(
 
 struct Search {
     replica: Arc<Replica>,
-    listed: Vec<String>,
+    origin: Origin,
     directory: Option<Arc<DataDir>>,
     /// The addresses of other clusters.
     found: BTreeSet<String>,
@@ -56,10 +57,14 @@ struct Search {
 
 impl Search {
     async fn check(&mut self) {
-        let answers = join_all(self.listed.iter().map(|address| self.is_other(address))).await;
+        let listed = match &self.origin {
+            Origin::Join(names) => self.replica.peers().resolve_others(names).await,
+            origin => origin.addresses().to_vec(),
+        };
+        let answers = join_all(listed.iter().map(|address| self.is_other(address))).await;
 
         let mut found = BTreeSet::new();
-        for (address, answer) in self.listed.iter().zip(answers) {
+        for (address, answer) in listed.iter().zip(answers) {
             // Without an answer, the last result stands.
             if answer.unwrap_or(self.found.contains(address)) {
                 found.insert(address.clone());
@@ -90,9 +95,10 @@ impl Search {
         }
 
         // The cluster id alone would miss a cluster that was given the same one. Such a cluster
-        // begins with the same node id, too, which no other member of this cluster has.
+        // begins with the same node id, too, which no other member of this cluster has. But a
+        // name to join may resolve to this replica itself.
         let peer = peers.hello_at(address).await.ok()?;
-        let is_twin = peer.node_id == Some(myself.id);
+        let is_twin = peer.node_id == Some(myself.id) && matches!(self.origin, Origin::Members(_));
         Some(is_twin || peer.cluster_id.is_some_and(|cluster| cluster != myself.cluster_id))
     }
 

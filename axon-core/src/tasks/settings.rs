@@ -67,6 +67,7 @@ fn all_can_archive(replica: &Replica) -> bool {
 fn log_overridden(own: &Settings, cluster: &Settings) {
     let describe = |settings: &Settings| {
         [
+            ("voters", settings.voters.to_string()),
             ("key-bytes-max", settings.limits.key_bytes_max.to_string()),
             ("value-bytes-max", settings.limits.value_bytes_max.to_string()),
             ("history-bytes", settings.history_bytes.to_string()),

@@ -5,7 +5,8 @@
 //! cluster nodes=3 [disks] [age=60s] [compare=10] [large]  creates a cluster, in memory or on disks; 1 is
 //!                              the leader. age: how long history is retained; compare: after how many
 //!                              revisions states are compared; large: the bases count as large;
-//!                              [remove_after=10s]: when unreachable members are removed
+//!                              [remove_after=10s]: when unreachable standbys are removed;
+//!                              [voters=5]: more voters than nodes
 //! put N k=v, delete N k        writes through N; [once=key]: with that idempotency key
 //! cas N k=v R                  writes through N if k was last changed by revision R
 //! fill N count                 writes that many keys through N
@@ -157,6 +158,8 @@ async fn create_cluster(world: &mut World, words: &Words<'_>) -> String {
         world.compare_revisions = revisions.parse().unwrap();
     }
     world.remove_after = words.setting("remove_after").map(seconds);
+    let voters = words.setting("voters").map(|voters| voters.parse().unwrap());
+    world.voters = voters.or(Some(count.max(3) as usize));
     world.large = words.flag("large");
     for number in 1..=count {
         let origin = if number == 1 { Origin::Init(None) } else { Origin::Join(vec![address(1)]) };

@@ -35,7 +35,7 @@ macro_rules! scripts {
 scripts! {
     a_copied_directory_does_not_run_next_to_the_original
     a_dead_member_is_replaced_under_its_name
-    a_dead_voter_is_removed_after_a_while
+    a_dead_voter_is_replaced_after_a_while
     a_deposed_leader_refuses_linearizable_reads
     a_distant_replica_has_time_to_reach_its_peers
     a_follower_forwards_writes
@@ -78,5 +78,6 @@ scripts! {
     repeated_elections_and_restarts_are_findings
     states_without_a_majority_halt_all_replicas
     two_dead_members_with_one_name_are_replaced_together
+    votes_move_away_from_stopping_replicas
     writes_continue_while_leadership_moves
 }

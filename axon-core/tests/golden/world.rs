@@ -38,6 +38,8 @@ pub struct World {
     pub history: History,
     /// After how many revisions new replicas compare their states; 0: the default.
     pub compare_revisions: u64,
+    /// The number of voters of the cluster.
+    pub voters: Option<usize>,
     /// After how long new replicas remove a member that is unreachable.
     pub remove_after: Option<Duration>,
     /// Whether the bases of new replicas count as too large to be scrubbed when they are opened.
@@ -110,6 +112,7 @@ impl World {
             replace,
             history: self.history,
             remove_after: self.remove_after,
+            voters: self.voters,
             compare_revisions: match self.compare_revisions {
                 0 => Config::default().compare_revisions,
                 revisions => revisions,

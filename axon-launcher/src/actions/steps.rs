@@ -399,7 +399,7 @@ async fn until_shown(
 }
 
 fn is_member(shown: &Node) -> bool {
-    is_voter(shown) || shown.is(Membership::Learner)
+    is_voter(shown) || shown.is(Membership::Standby) || shown.is(Membership::Learner)
 }
 
 /// Returns whether a node can serve, which implies that it has caught up with the leader.

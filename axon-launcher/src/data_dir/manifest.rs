@@ -11,6 +11,7 @@
 //! * A manifest of a newer format is rejected: saving it would drop unknown fields.
 
 use crate::error::{FileError, at};
+use axon_core::settings::Settings;
 use axon_core::{ClusterId, NodeId};
 use axon_dashboard::files::{if_exists, replace_file};
 use rand::RngExt;
@@ -166,6 +167,11 @@ impl Manifest {
             manifest.nodes.push(NodeSpec::new(name, port));
         }
         Ok(manifest)
+    }
+
+    /// Returns the number of voters with which all nodes vote, except those added as learners.
+    pub fn voters(&self) -> usize {
+        self.nodes.iter().filter(|node| !node.learner).count().max(Settings::VOTERS_DEFAULT)
     }
 
     pub fn node(&self, name: &NodeName) -> Option<&NodeSpec> {

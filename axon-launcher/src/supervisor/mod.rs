@@ -25,9 +25,11 @@ use axon_core::status::{Membership, Status};
 use axon_dashboard::events::EventLog;
 use client::NodeClient;
 use futures_util::future::join_all;
+use hyper::Method;
 use node::{Location, MakeLaunch, NodeHandle};
 use parking_lot::RwLock;
 use process::Launch;
+use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::io;
@@ -220,7 +222,10 @@ impl Supervisor {
                 launch.option("--join", peers.join(","));
             }
             if manifest.node(&name).is_some_and(|node| node.learner) {
-                launch.option("--promotion", "manual");
+                launch.args.push("--learner".into());
+            }
+            if !manifest.formed {
+                launch.option("--voters", manifest.voters().to_string());
             }
             Ok(launch)
         })
@@ -250,6 +255,22 @@ impl Supervisor {
                 (_, Some(_)) => {}
             }
         }
+    }
+
+    /// Sets the cluster's number of voters, unless it is `count` already.
+    pub async fn set_voters(&self, count: usize) -> Result<(), ControlError> {
+        const PATH: &str = "/v1/settings";
+        let Some(node) = self.nodes.ready().into_iter().next() else {
+            return Err(ControlError::Unavailable("no node is ready".into()));
+        };
+
+        let port = node.location.api_port;
+        let settings: Value =
+            self.client.get(port, PATH).await.map_err(ControlError::Unavailable)?;
+        if settings["voters"] == count {
+            return Ok(());
+        }
+        self.client.change(Method::PATCH, port, PATH, json!({ "voters": count }).to_string()).await
     }
 
     /// Saves the ids that the nodes report.

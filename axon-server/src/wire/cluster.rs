@@ -84,7 +84,7 @@ pub struct MemberStatus {
     pub id: NodeId,
     /// Its name.
     pub name: String,
-    /// `voter` or `learner`.
+    /// `voter`, `standby` or `learner`.
     pub membership: String,
     /// Whether it is the leader.
     pub leader: bool,

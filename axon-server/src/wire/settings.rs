@@ -30,6 +30,8 @@ pub struct Settings {
     pub leases_per_user: u64,
     /// Whether a node without an archive reports `archive_missing`.
     pub archive_expected: bool,
+    /// How many members vote. Further nodes are standbys.
+    pub voters: usize,
 }
 
 impl From<settings::Settings> for Settings {
@@ -43,6 +45,7 @@ impl From<settings::Settings> for Settings {
             idempotency_bytes: settings.idempotency_bytes,
             leases_per_user: settings.leases_per_user,
             archive_expected: settings.archive_expected,
+            voters: settings.voters,
         }
     }
 }
@@ -67,6 +70,8 @@ pub struct SettingsChange {
     pub leases_per_user: Option<u64>,
     /// Whether a node without an archive reports `archive_missing`.
     pub archive_expected: Option<bool>,
+    /// From 1 to 32. The cluster promotes or demotes members to match it.
+    pub voters: Option<usize>,
 }
 
 impl SettingsChange {
@@ -81,6 +86,7 @@ impl SettingsChange {
             self.idempotency_bytes.map(Change::IdempotencyBytes),
             self.leases_per_user.map(Change::LeasesPerUser),
             self.archive_expected.map(Change::ArchiveExpected),
+            self.voters.map(Change::Voters),
         ];
         changes.into_iter().flatten().collect()
     }

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deleted_user_writes_nothing_at_a_replica_that_was_paused() {
     let site = Site::start(&[]).await;
-    let follower = site.join("n2", &["--promotion", "never"]);
+    let follower = site.join("n2", &["--read-replica"]);
     let head = format!(
         "host: localhost\r\nauthorization: {}\r\ncontent-type: application/json",
         site.tokens["other"]
@@ -55,7 +55,7 @@ async fn a_deleted_user_writes_nothing_at_a_replica_that_was_paused() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_header_of_a_write_at_a_lagging_replica_has_the_writes_before_it() {
     let site = Site::start(&[]).await;
-    let follower = site.join("n2", &["--promotion", "never"]);
+    let follower = site.join("n2", &["--read-replica"]);
     let value = "v".repeat(500 << 10);
     let body = r#"{"TTL":60}"#;
     let grant = format!(

@@ -47,7 +47,7 @@ pub async fn start(count: u64, describe: impl Fn(u64) -> Builder) -> Vec<Cluster
     let mut replicas: Vec<Cluster> = Vec::new();
     for number in 1..=count {
         let builder = match replicas.first() {
-            None => create(describe(number)).await,
+            None => create(describe(number).voters(count.max(3) as usize)).await,
             Some(first) => describe(number).join([peer_address(first).await]),
         };
         let replica = simulation::on_node(number, builder.start()).await.unwrap();

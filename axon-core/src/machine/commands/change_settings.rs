@@ -55,6 +55,7 @@ impl ReplicatedCommand for ChangeSettings {
                 Change::IdempotencyBytes(bytes) => changed.idempotency_bytes = bytes,
                 Change::LeasesPerUser(leases) => changed.leases_per_user = leases,
                 Change::ArchiveExpected(is_expected) => changed.archive_expected = is_expected,
+                Change::Voters(count) => changed.voters = count,
                 Change::SetQuota { prefix, quota } => quotas.set(&prefix, quota),
                 Change::RemoveQuota(prefix) => quotas.remove(&prefix),
                 Change::CheckQuota { prefix, intent } => {

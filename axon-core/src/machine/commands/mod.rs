@@ -15,6 +15,7 @@ mod table;
 
 mod allocate_node;
 mod authorized;
+mod ban_node;
 mod bootstrap;
 mod change_settings;
 mod checkpoint_leases;
@@ -46,6 +47,7 @@ mod upgrade;
 pub use super::metadata::CLUSTER_VERSION;
 pub use allocate_node::AllocateNode;
 pub use authorized::Authorized;
+pub use ban_node::BanNode;
 pub use bootstrap::Bootstrap;
 pub use change_settings::ChangeSettings;
 pub use checkpoint_leases::CheckpointLeases;
@@ -111,6 +113,7 @@ commands! {
     KeyTurn,
     Migrate,
     RecordArchive,
+    BanNode,
 }
 
 outcomes! {
@@ -433,7 +436,7 @@ mod tests {
         let migration = Migration { source: 7, base: Revision(8) };
         let deleted = migration::Change::Delete { key: "k".into(), revision: Revision(2) };
 
-        let commands: [Command; 27] = [
+        let commands: [Command; 28] = [
             OpenSession.into(),
             put("k", "v"),
             Delete { key: "k".into() }.into(),
@@ -464,6 +467,7 @@ mod tests {
             }
             .into(),
             RecordArchive { location: 7, id: 8 }.into(),
+            BanNode { id: NodeId(3) }.into(),
         ];
 
         let encoded = commands.map(|command| {
@@ -478,9 +482,9 @@ mod tests {
             "010901fb2c01020100",
             "010901fb2c01020101016b0176",
             "010901fb2c01020102016b",
-            "010901fb2c010201030400000000",
+            "010901fb2c010201030400000000000000",
             "010901fb2c0102010403",
-            "010901fb2c01020105070100fb0010fc00001800fc00000040fc8051010000fc00000008fca086010000",
+            "010901fb2c01020105070100fb0010fc00001800fc00000040fc8051010000fc00000008fca08601000003",
             "010901fb2c01020106000100016b00",
             "010901fb2c0102010701016b02016c09",
             "010901fb2c010201080601",
@@ -502,6 +506,7 @@ mod tests {
             "010901fb2c0102011900070801",
             "010901fb2c010201190101020101016b02",
             "010901fb2c0102011a0708",
+            "010901fb2c0102011b03",
         ];
         assert_eq!(encoded, known);
     }

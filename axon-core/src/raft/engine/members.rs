@@ -1,7 +1,7 @@
 //! The members of a membership, in Axon's types.
 
 use super::types::Membership;
-use crate::types::{Member, NodeId};
+use crate::types::{Member, NodeId, Promotion};
 use std::collections::BTreeSet;
 
 /// A member as the membership lists it.
@@ -17,6 +17,18 @@ pub struct MemberEntry {
 }
 
 impl MemberEntry {
+    /// Reports whether it has no vote, but the cluster may give it one.
+    pub(crate) fn is_standby(&self) -> bool {
+        !self.is_voter && self.member.promotion == Promotion::Auto
+    }
+
+    /// Returns the member `id` of `membership`.
+    pub(crate) fn find(membership: &Membership, id: NodeId) -> Option<Self> {
+        let member = membership.get_node(&id.0)?.clone();
+        let is_voter = membership.get_joint_config().iter().any(|voters| voters.contains(&id.0));
+        Some(Self { id, member, is_voter })
+    }
+
     /// Returns all members of `membership`, in the order of their ids.
     pub(crate) fn list(membership: &Membership) -> Vec<Self> {
         let voters: BTreeSet<u64> = membership.voter_ids().collect();

@@ -300,14 +300,14 @@ pub(crate) fn start_new_cluster(
     certain: Revision,
 ) -> Result<NewCluster, StorageError> {
     let (cluster, applied) = Summary::start_new_cluster(&*storage.state, certain, |summary| {
-        let (applied, former) = decode_position(&summary.position)?;
-        let applied = applied.ok_or_else(|| mismatch("the state is empty"))?;
-        let metadata = &mut summary.metadata;
+        // The former membership is not decoded, since an old backup has it in another format.
+        if summary.position.is_start() {
+            return Err(mismatch("the state is empty"));
+        }
+        let applied = decode_log_id(&summary.position.log_id)?;
 
-        let highest_member = former.membership().nodes().map(|(id, _)| NodeId(*id)).max();
-        let highest_used =
-            metadata.last_node_id.max(ids_used).max(highest_member.unwrap_or_default());
-        let node_id = highest_used.next();
+        let metadata = &mut summary.metadata;
+        let node_id = metadata.last_node_id.max(ids_used).next();
         metadata.last_node_id = node_id;
 
         // The ancestor stays the first cluster, however often its state is restored.

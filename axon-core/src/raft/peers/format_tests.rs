@@ -25,7 +25,15 @@ const FIXTURE: &str = include_str!("../../../tests/fixtures/peer-messages-1.txt"
 const ID: NodeId = NodeId(7);
 
 fn member() -> Member {
-    Member { name: "n".into(), address: "a".into(), peer_address: "p".into(), cluster_version: 1 }
+    Member {
+        name: "n".into(),
+        address: "a".into(),
+        peer_address: "p".into(),
+        cluster_version: 1,
+        zone: "z".into(),
+        promotion: Promotion::Never,
+        is_invited: true,
+    }
 }
 
 fn report() -> MemberReport {
@@ -77,6 +85,7 @@ fn requests() -> Vec<Request> {
         Request::Host("h".into()),
         Request::FinishUpgrade,
         Request::Introduce("p".into()),
+        Request::Release(ID),
     ]
 }
 
@@ -95,7 +104,8 @@ fn replies() -> Vec<Reply> {
             last_index: 5,
             durable_index: 3,
             snapshot_bytes: 9,
-            promotion: Promotion::Never,
+            is_stopping: true,
+            is_listed: false,
             prefers_follower: true,
             is_damaged: true,
             disk: Headroom { level: SpaceLevel::Tight, capacity: 9, room: 7, shortfall: 5 },
@@ -128,6 +138,7 @@ fn replies() -> Vec<Reply> {
             is_paused: true,
         })]),
         Reply::Host("h".into()),
+        Reply::Forgotten(text()),
     ]
 }
 

@@ -52,9 +52,9 @@ mod tests {
         for number in 0..100 {
             let member = Member {
                 name: format!("node{number}"),
-                address: String::new(),
                 peer_address: format!("{}", number % 50),
                 cluster_version: 1,
+                ..Member::default()
             };
             join_requests.record(&member);
         }

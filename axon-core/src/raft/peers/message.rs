@@ -8,7 +8,6 @@
 //! replica never breaks an older one.
 
 use super::votes::{RequestVote, TimeoutNow, VoteReply};
-use crate::config::Promotion;
 use crate::error::StorageError;
 use crate::machine::commands::{Noted, Outcome};
 use crate::raft::engine::encoding::{EncodedLogId, EncodedVote};
@@ -56,7 +55,7 @@ pub(crate) enum Request {
     /// A member reports its identity and address. A joining node thereby confirms that its identity
     /// is on disk.
     Announce(Announcement),
-    /// A caught-up learner, or an operator, asks for promotion.
+    /// An operator asks for the promotion of a learner.
     Promote(NodeId),
     /// Removes a member.
     Remove(NodeId),
@@ -83,6 +82,8 @@ pub(crate) enum Request {
     FinishUpgrade,
     /// To a node without a cluster: a member runs at this address.
     Introduce(String),
+    /// A member that is shutting down asks the leader to move its vote, if it has one.
+    Release(NodeId),
 }
 
 /// A query about a lease.
@@ -117,7 +118,7 @@ pub(crate) struct Claim {
 pub(crate) struct JoinRequest {
     pub(crate) nonce: u128,
     pub(crate) member: Member,
-    /// The id that the node had, if it joins again to repair itself.
+    /// The id that the node had, if it rejoins.
     pub(crate) former_id: Option<NodeId>,
 }
 
@@ -190,10 +191,14 @@ pub(crate) enum Reply {
     Leases(Vec<Option<LeaseTimes>>),
     /// The response of the peer's host.
     Host(Bytes),
+    /// To a replica that announces itself: the cluster has removed it while it was gone. It may
+    /// rejoin, and the leader has this address.
+    Forgotten(String),
 }
 
 /// The reply to a ping, in which a replica describes itself.
 #[derive(Debug, Clone, Serialize, Deserialize)]
+#[allow(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(crate) struct Pong {
     pub(crate) id: NodeId,
     /// Differs with each start.
@@ -207,8 +212,10 @@ pub(crate) struct Pong {
     pub(crate) durable_index: u64,
     /// The bytes of snapshots that it has received since its start.
     pub(crate) snapshot_bytes: u64,
-    /// When it asks for promotion to voter.
-    pub(crate) promotion: Promotion,
+    /// Whether it is shutting down.
+    pub(crate) is_stopping: bool,
+    /// Whether its address is in its own list of members.
+    pub(crate) is_listed: bool,
     /// It would rather not be the leader.
     pub(crate) prefers_follower: bool,
     /// Whether it has found damage in its history, and waits for its repair.

@@ -1,4 +1,7 @@
-//! Pings all members at each tick, and derives from their replies whether there is a quorum.
+//! Pings the members, and derives from their replies whether there is a quorum.
+//!
+//! At each tick, a voter pings all members. A learner pings the voters, and one of the other
+//! learners in turn, so that its traffic does not grow with the cluster.
 //!
 //! A lost quorum is reported only after [`QUORUM_GRACE`], so that a restart or an election does not
 //! count as one.
@@ -37,12 +40,10 @@ impl Peers {
         let mut no_quorum_since: Option<Instant> = None;
         let mut dialled_at = runtime::now();
 
-        loop {
+        for round in 0.. {
             let (members, configs) = membership();
             self.set_members(&members);
-            for entry in &members {
-                self.start_ping(entry.id, &entry.member);
-            }
+            self.start_pings(&members, round);
             if dialled_at.elapsed() >= TEST_DIAL_INTERVAL {
                 dialled_at = runtime::now();
                 self.start_test_dials(&members);
@@ -97,9 +98,25 @@ impl Peers {
         if is_round_trip_known { self.timing.deadline(QUORUM_GRACE) } else { FIRST_QUORUM_GRACE }
     }
 
-    /// Pings a member in a task, unless it is this replica or has no address.
-    fn start_ping(self: &Arc<Self>, id: NodeId, member: &Member) {
-        if id == self.myself.id || member.peer_address.is_empty() {
+    /// Starts the pings of the tick with the number `round`.
+    fn start_pings(self: &Arc<Self>, members: &[MemberEntry], round: usize) {
+        let is_voter = members.iter().any(|entry| entry.id == self.myself.id && entry.is_voter);
+        let others = members.iter().filter(|entry| entry.id != self.myself.id);
+        let (always, in_turn): (Vec<_>, Vec<_>) =
+            others.partition(|entry| is_voter || entry.is_voter);
+
+        for entry in always {
+            self.start_ping(entry.id, &entry.member, TICK);
+        }
+        if !in_turn.is_empty() {
+            let entry = in_turn[round % in_turn.len()];
+            self.start_ping(entry.id, &entry.member, TICK * in_turn.len() as u32);
+        }
+    }
+
+    /// Pings a member in a task, unless it has no address. The next ping follows after `interval`.
+    fn start_ping(self: &Arc<Self>, id: NodeId, member: &Member, interval: Duration) {
+        if member.peer_address.is_empty() {
             return;
         }
 
@@ -107,7 +124,7 @@ impl Peers {
         let address = self.address_of(id, member);
         let name = member.name.clone();
         runtime::spawn(async move {
-            if peers.ping(id, address.clone()).await == Some(RefusalCode::WrongCluster) {
+            if peers.ping(id, address.clone(), interval).await == Some(RefusalCode::WrongCluster) {
                 peers.send_claim(&address, name).await;
             }
         });
@@ -137,13 +154,13 @@ impl Peers {
     /// Pings a member and records its reply.
     pub(crate) async fn ping_member(&self, id: NodeId) {
         if let Some(address) = self.address(id) {
-            self.ping(id, address).await;
+            self.ping(id, address, TICK).await;
         }
     }
 
     /// Pings `id` at `address` and records the result. Returns the reason if the peer rejects this
     /// replica.
-    async fn ping(&self, id: NodeId, address: String) -> Option<RefusalCode> {
+    async fn ping(&self, id: NodeId, address: String, interval: Duration) -> Option<RefusalCode> {
         let alive_within = ALIVE_WITHIN.max(self.timing.election_timeout().end);
         let begun = runtime::now();
         let sent_millis = runtime::wall_clock_millis();
@@ -168,8 +185,8 @@ impl Peers {
 
                 let clock_offset_millis = clock_offset_millis(&pong, sent_millis);
                 let received = runtime::now();
-                // The next ping begins within a tick, and may take `alive_within`.
-                let alive_until = Some(received + alive_within + TICK);
+                // The next ping begins within `interval`, and may take `alive_within`.
+                let alive_until = Some(received + alive_within + interval);
                 let pong = Arc::from(pong);
                 peer.set_report(PeerReport { received, alive_until, clock_offset_millis, pong });
                 if was_connected {

@@ -18,11 +18,15 @@ impl Peers {
         lock(&self.seeds).clone()
     }
 
+    /// Returns what `addresses` resolve to, without the address of this replica.
+    pub(crate) async fn resolve_others(&self, addresses: &[String]) -> Vec<String> {
+        transport::resolve_others(&*self.transport, addresses, &self.myself.peer_address).await
+    }
+
     /// Resolves `addresses` to the seeds: at once, and again whenever no leader is heard.
     pub(crate) async fn resolve_seeds(self: Arc<Self>, addresses: Vec<String>, mut ticks: Ticks) {
         loop {
-            let own = &self.myself.peer_address;
-            let seeds = transport::resolve_others(&*self.transport, &addresses, own).await;
+            let seeds = self.resolve_others(&addresses).await;
             *lock(&self.seeds) = seeds;
 
             ticks.after(INTERVAL).await;

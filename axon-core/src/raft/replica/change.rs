@@ -12,6 +12,7 @@ use crate::types::{LogIndex, NodeId};
 use openraft::RaftMetrics;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::rt::WatchReceiver;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,13 +26,31 @@ const LIVENESS_INTERVAL: Duration = Duration::from_millis(50);
 /// Changes the membership, and waits until the change is committed and
 /// [`Replica::members`] shows it.
 ///
-/// A removed voter leaves the membership altogether, whichever change completes the joint
-/// configuration. As a learner it would be only half removed.
+/// A voter that loses its vote leaves the membership altogether.
 pub(crate) async fn change_membership(
     replica: &Replica,
     change: ChangeMembers,
 ) -> Result<(), Reply> {
-    let keep_as_learner = false;
+    commit_change(replica, change, FormerVoters::Leave).await
+}
+
+/// Like [`change_membership`], for new `voters`. The former voters stay members.
+pub(crate) async fn reassign_votes(replica: &Replica, voters: BTreeSet<u64>) -> Result<(), Reply> {
+    commit_change(replica, ChangeMembers::ReplaceAllVoters(voters), FormerVoters::Stay).await
+}
+
+#[derive(PartialEq, Eq)]
+enum FormerVoters {
+    Leave,
+    Stay,
+}
+
+async fn commit_change(
+    replica: &Replica,
+    change: ChangeMembers,
+    former_voters: FormerVoters,
+) -> Result<(), Reply> {
+    let keep_as_learner = former_voters == FormerVoters::Stay;
     match without_log(replica.raft.change_membership(change, keep_as_learner)).await {
         Ok(changed) => {
             replica.wait_until_applied(LogIndex(changed.log_id.index)).await;
@@ -228,12 +247,7 @@ pub(in crate::raft) mod tests {
     }
 
     fn member(name: &str) -> Member {
-        Member {
-            name: name.into(),
-            address: String::new(),
-            peer_address: String::new(),
-            cluster_version: 1,
-        }
+        Member { name: name.into(), cluster_version: 1, ..Member::default() }
     }
 
     /// Starts the only replica of a cluster, and waits until it has committed an entry as leader.

@@ -9,6 +9,7 @@
 //! * Only the leader records changes of membership, once they are committed. So the events of all
 //!   replicas together have each change once, even one that a leader completes for its predecessor.
 //! * A member is reported as unreachable only after it was reachable, or had time to become so.
+//!   Learners come and go, so only voters are reported.
 
 use super::Replica;
 use crate::raft::engine::types::StoredMembership;
@@ -262,12 +263,13 @@ impl EventDetector {
 
     fn detect_reachability_changes(&mut self, now: &Observation, events: &mut NewEvents) {
         let none = MemberSet::default();
-        let members = &now.membership.as_ref().unwrap_or(&none).members;
-        self.awaited.retain(|id, _| members.contains_key(id));
+        let MemberSet { members, voters } = now.membership.as_ref().unwrap_or(&none);
+        self.awaited.retain(|id, _| voters.contains(id));
         self.unreachable.retain(|id| members.contains_key(id));
 
         for (id, member) in members {
-            if *id == now.myself {
+            let is_watched = voters.contains(id) || self.unreachable.contains(id);
+            if *id == now.myself || !is_watched {
                 continue;
             }
 
@@ -348,7 +350,9 @@ fn membership_events(before: &MemberSet, after: &MemberSet, events: &mut NewEven
 
     for (id, member) in &after.members {
         let is_promoted = after.voters.contains(id) && !before.voters.contains(id);
+        let is_demoted = before.voters.contains(id) && !after.voters.contains(id);
         let (kind, what) = match before.members.get(id) {
+            _ if is_demoted => (EventKind::MemberDemoted, "is no longer a voter"),
             _ if is_promoted => (EventKind::MemberPromoted, "was promoted to voter"),
             None => (EventKind::MemberJoined, "joined as a learner"),
             Some(known) => {
@@ -391,9 +395,9 @@ mod tests {
     fn member(name: &str, peer_address: &str) -> Member {
         Member {
             name: name.into(),
-            address: String::new(),
             peer_address: peer_address.into(),
             cluster_version: 1,
+            ..Member::default()
         }
     }
 

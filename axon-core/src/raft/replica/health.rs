@@ -4,11 +4,11 @@
 //! `status/health/` judges these reports.
 
 use super::Replica;
-use crate::config::Promotion;
 use crate::error::{Error, ErrorKind, ErrorOutcome, StorageError};
 use crate::raft::engine::members::MemberEntry;
 use crate::raft::leader::halted;
 use crate::raft::peers::PeerReport;
+use crate::raft::peers::message::Pong;
 use crate::runtime::{self, lock};
 use crate::status::{ClusterView, DiskState, Finding, MemberReport, MemberView};
 use crate::types::NodeId;
@@ -50,9 +50,9 @@ impl Replica {
 
         let Some(registered) = registered else { return not_ready("not a member yet") };
 
-        // If learners were ready, a new cluster would look complete while it has a single voter.
+        // If it were ready, a new cluster would look complete while it has a single voter.
         // A restart of that voter would then stop the whole cluster.
-        if !registered.is_voter && self.config.promotion == Promotion::Auto {
+        if registered.is_standby() && self.has_vacant_vote() {
             return not_ready("not promoted to voter yet");
         }
 
@@ -180,13 +180,20 @@ impl Replica {
         let term = self.leader_client.term();
         let leader = self.leader_commit().and(self.active_leader()).map(|leader| leader.id);
 
+        // A learner has current knowledge only of the voters.
+        let voters = self.voters();
+        let watched = |mut peers: Vec<NodeId>| {
+            peers.retain(|id| voters.contains(id) || voters.contains(&self.id()));
+            peers
+        };
+
         MemberReport {
             version: env!("CARGO_PKG_VERSION").into(),
             term,
             leader,
-            reachable: self.peers.reachable(),
-            unreachable: self.peers.unreachable(),
-            undialable: self.peers.undialable(),
+            reachable: watched(self.peers.reachable()),
+            unreachable: watched(self.peers.unreachable()),
+            undialable: watched(self.peers.undialable()),
             unready,
             is_store_full: self.reader.is_store_full(),
             disk,
@@ -211,13 +218,16 @@ impl Replica {
             })
         };
 
+        let voters = self.voters();
         let mut members = Vec::new();
-        for MemberEntry { id, member, .. } in entries {
+        for entry in entries {
+            let id = entry.id;
             let pong = pongs.iter().find(|pong| pong.id == id);
             members.push(MemberView {
                 id,
-                name: member.name,
-                report: pong.map(|pong| pong.health.clone()),
+                report: pong.map(|pong| self.without_old_links(pong, &voters)),
+                is_standby: entry.is_standby(),
+                name: entry.member.name,
                 error: self.peers.failure(id),
                 is_behind: is_behind(id),
             });
@@ -226,5 +236,19 @@ impl Replica {
         let configs = self.configs().into_iter();
         let configs = configs.map(|voters| voters.into_iter().map(NodeId).collect()).collect();
         ClusterView { configs, members }
+    }
+
+    /// Returns the report in `pong`. Learners rarely ping each other (`peers/ping.rs`), so one does
+    /// not know whom another reaches now.
+    fn without_old_links(&self, pong: &Pong, voters: &[NodeId]) -> MemberReport {
+        let mut report = pong.health.clone();
+        let is_current =
+            pong.id == self.id() || voters.contains(&pong.id) || voters.contains(&self.id());
+        if !is_current {
+            report.leader = None;
+            report.reachable.clear();
+            report.unreachable.clear();
+        }
+        report
     }
 }

@@ -356,6 +356,7 @@ impl Replica {
             Request::Announce(_)
             | Request::Promote(_)
             | Request::Remove(_)
+            | Request::Release(_)
             | Request::FinishUpgrade
             | Request::Transfer(_) => self.submit_change(request).await,
         }

@@ -31,7 +31,7 @@ impl Replica {
 
     /// Returns the member `id`, if there is one.
     pub(crate) fn member(&self, id: NodeId) -> Option<MemberEntry> {
-        self.members().into_iter().find(|entry| entry.id == id)
+        self.with_membership(|membership| MemberEntry::find(membership, id))
     }
 
     /// Returns the ids of the voters and the learners, in ascending order.
@@ -46,6 +46,28 @@ impl Replica {
 
     pub(crate) fn voter_count(&self) -> usize {
         self.with_membership(|membership| membership.voter_ids().count())
+    }
+
+    /// Reports whether this replica votes.
+    pub(crate) fn is_voter(&self) -> bool {
+        self.voters().contains(&self.id())
+    }
+
+    /// Returns how many voters the cluster should have.
+    pub(crate) fn voters_wanted(&self) -> usize {
+        self.reader.settings().map_or(self.initial_settings.voters, |stored| stored.current.voters)
+    }
+
+    /// Reports whether there is a choice of voters, because not all members vote or have to.
+    pub(crate) fn can_reassign_votes(&self) -> bool {
+        self.member_ids().len() > self.voter_count().min(self.voters_wanted())
+    }
+
+    /// Reports whether the cluster lacks a voter, or this replica replaces one.
+    pub(super) fn has_vacant_vote(&self) -> bool {
+        let is_namesake =
+            |id| self.member(id).is_some_and(|entry| entry.member.name == self.config.name);
+        self.voter_count() < self.voters_wanted() || self.voters().into_iter().any(is_namesake)
     }
 
     /// Returns the sets of voters: two while a change of membership is in progress.
@@ -64,11 +86,7 @@ impl Replica {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let id = self.leader_client.leadership(&metrics)?.id;
-
-        let membership = metrics.membership_config.membership();
-        let member = membership.get_node(&id.0)?.clone();
-        let is_voter = membership.get_joint_config().iter().any(|voters| voters.contains(&id.0));
-        Some(MemberEntry { id, member, is_voter })
+        MemberEntry::find(metrics.membership_config.membership(), id)
     }
 
     /// Reports whether this replica has applied the entry that made it a member. Until then its

@@ -60,7 +60,7 @@ use openraft::errors::{InitializeError, RaftError};
 use openraft::rt::WatchReceiver;
 use openraft::{RaftMetrics, ServerState};
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -131,6 +131,8 @@ pub(crate) struct Replica {
     changes: mpsc::Sender<MembershipChange>,
     /// `None` once the replica has stopped.
     tasks: Mutex<Option<Vec<JoinHandle<()>>>>,
+    /// Whether an orderly shutdown has begun.
+    stopping: AtomicBool,
     /// Caches [`has_joined`](Self::has_joined).
     joined: AtomicBool,
     /// The last entry that may revoke access, and was not known to be committed at the start.
@@ -399,6 +401,11 @@ impl Replica {
             let transfer = self.queue_change(Request::Transfer(None), Some(why.into()));
             let _ = tokio::time::timeout(self.deadline(STEP_DOWN_DEADLINE), transfer).await;
         }
+    }
+
+    /// Makes the reports of this replica say that it is shutting down, so that it gets no vote.
+    pub(crate) fn mark_stopping(&self) {
+        self.stopping.store(true, Ordering::SeqCst);
     }
 
     /// Waits a moment for the commands in flight, such as those that release locks.

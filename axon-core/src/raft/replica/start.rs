@@ -200,6 +200,7 @@ async fn assemble(
         config,
         changes,
         tasks: Mutex::new(Some(Vec::new())),
+        stopping: AtomicBool::new(false),
         joined: AtomicBool::new(false),
         unsettled_revocation,
         access_known: AtomicBool::new(false),

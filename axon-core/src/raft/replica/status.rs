@@ -29,13 +29,7 @@ impl Replica {
         let configs = members.get_joint_config();
 
         let id = self.id();
-        let membership = if voters.contains(&id) {
-            Membership::Voter
-        } else if learners.contains(&id) {
-            Membership::Learner
-        } else {
-            Membership::None
-        };
+        let membership = MemberEntry::find(members, id).map_or(Membership::None, |own| role(&own));
         let others = members.nodes().map(|(other, _)| NodeId(*other)).filter(|other| *other != id);
 
         // The voters are counted now, but a lost quorum is reported only after a grace period.
@@ -109,12 +103,13 @@ impl Replica {
         let leader = self.leader().map(|leader| leader.id);
 
         let mut statuses = Vec::new();
-        for MemberEntry { id, member, is_voter } in self.members() {
+        for entry in self.members() {
+            let id = entry.id;
             let report = self.report(id);
             statuses.push(MemberStatus {
                 id,
-                member,
-                membership: if is_voter { Membership::Voter } else { Membership::Learner },
+                membership: role(&entry),
+                member: entry.member,
                 leader: leader == Some(id),
                 alive: self.peers.is_alive(id),
                 version: report.as_ref().map(|report| report.pong.health.version.clone()),
@@ -153,7 +148,8 @@ impl Replica {
             // Applied entries are committed. Later ones may still be truncated.
             durable_index: self.log.durable_index().min(applied_index),
             snapshot_bytes: self.incoming_snapshots.received_bytes.load(Ordering::Relaxed),
-            promotion: self.config.promotion,
+            is_stopping: self.stopping.load(Ordering::SeqCst),
+            is_listed: self.config.is_listed(),
             prefers_follower: self.prefers_follower(),
             is_damaged: self.damage().is_some(),
             disk: self.leader_client.admission.policy().own,
@@ -223,6 +219,16 @@ impl Replica {
         let quorum = self.peers.weakest_quorum(&self.configs());
         let committed = own_commit.filter(|log_id| log_id.leader_id.term == term)?;
         (quorum.alive >= quorum.needed).then_some(committed.index)
+    }
+}
+
+fn role(entry: &MemberEntry) -> Membership {
+    if entry.is_voter {
+        Membership::Voter
+    } else if entry.is_standby() {
+        Membership::Standby
+    } else {
+        Membership::Learner
     }
 }
 

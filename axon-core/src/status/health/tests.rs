@@ -32,6 +32,7 @@ fn cluster(description: &str) -> ClusterView {
         MemberReport { leader, reachable, unreachable, disk, ..MemberReport::default() }
     };
     let member = |(id, letter)| MemberView {
+        is_standby: false,
         id,
         name: format!("node{id}"),
         report: is_up(letter).then(|| report(id, letter)),

@@ -89,7 +89,8 @@ const RULES: &[(FindingKind, Check)] = &[
             severity: Info,
             alert_after_seconds: 0,
             meaning: "The cluster has one voter, and stops with it.",
-            remedy: "grow it to three with `axon member invite`",
+            remedy: "add two members with `axon member invite`, or, if there are standbys, run \
+                     `axon config set voters 3`",
         },
         Check::Cluster(single_voter),
     ),
@@ -98,7 +99,7 @@ const RULES: &[(FindingKind, Check)] = &[
             name: "member_unreachable",
             severity: Warning,
             alert_after_seconds: 10,
-            meaning: "No other member reaches this one.",
+            meaning: "No other member reaches this one, and it is not a standby.",
             remedy: "start NAME, or check its network; if it is lost and the others have a quorum, \
                      start an empty node with its settings, with `replace`, and with `join` unless \
                      it has `members`",
@@ -362,7 +363,7 @@ fn single_voter(facts: &Facts<'_>) -> Option<String> {
 }
 
 fn member_unreachable(facts: &Facts<'_>, member: &MemberView) -> Option<String> {
-    if facts.view.is_online(member.id) {
+    if member.is_standby || facts.view.is_online(member.id) {
         return None;
     }
 
@@ -379,6 +380,11 @@ fn partial_partition(facts: &Facts<'_>) -> Option<String> {
 
     let mut cuts = Vec::new();
     for from in &online {
+        let Some(report) = &from.report else { continue };
+        if report.unreachable.is_empty() && report.undialable.is_empty() {
+            continue;
+        }
+
         for to in online.iter().filter(|to| view.is_cut(from.id, to.id)) {
             cuts.push(format!("{} does not reach {}", from.name, to.name));
         }
@@ -390,12 +396,12 @@ fn partial_partition(facts: &Facts<'_>) -> Option<String> {
 }
 
 fn member_not_ready(facts: &Facts<'_>, member: &MemberView) -> Option<String> {
+    let reason = member.report.as_ref()?.unready.as_ref()?;
+
     // In these cases another finding names the cause.
     if facts.outage.is_some() || !facts.view.is_working(member.id) {
         return None;
     }
-
-    let reason = member.report.as_ref()?.unready.as_ref()?;
     Some(format!("{} is not ready: {reason}", member.name))
 }
 

@@ -22,6 +22,8 @@ pub struct MemberView {
     pub id: NodeId,
     /// Its name.
     pub name: String,
+    /// Whether it has no vote, but the cluster may give it one. Its absence is normal.
+    pub is_standby: bool,
     /// What it says about itself; `None` if it does not answer.
     pub report: Option<MemberReport>,
     /// Why it does not answer, if that is known.
@@ -307,7 +309,7 @@ impl ClusterView {
     ///
     /// Only voters that all reach each other count, since any of them may have to lead. With
     /// several broken links the result may be too low, but never too high.
-    pub(super) fn failures_tolerated(&self) -> usize {
+    pub(crate) fn failures_tolerated(&self) -> usize {
         let mut connected: BTreeSet<NodeId> = BTreeSet::new();
         for MemberView { id, .. } in self.voters() {
             // A new leader opens new connections to its followers.

@@ -1,5 +1,5 @@
 //! Quarantine of a replica's files, because they are damaged, rolled back, or differ from the
-//! majority's. The file `quarantine` records it.
+//! majority's, or because the cluster has removed their id. The file `quarantine` records it.
 //!
 //! Usually the replica joins its cluster again as a new node. Once a leader has accepted it, the
 //! old files move into `quarantined-ID`, where ID is the old id.
@@ -43,9 +43,18 @@ pub(crate) struct Quarantine {
     pub(crate) cluster_id: ClusterId,
     /// The old id of the replica.
     pub(crate) node_id: NodeId,
+    pub(crate) cause: Cause,
     /// What was found, in words for an operator.
     pub(crate) reason: String,
     pub(crate) resolution: Resolution,
+}
+
+/// Whether something is wrong with the files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Cause {
+    Damaged,
+    /// They are intact, but the cluster has removed the replica while it was gone.
+    Forgotten,
 }
 
 /// How the quarantine ends.
@@ -76,6 +85,9 @@ impl Quarantine {
     /// Returns the event text for the repaired replica, which has the id `id`.
     pub(crate) fn repaired_text(&self, name: &str, id: NodeId) -> String {
         let Self { node_id, reason, .. } = self;
+        if self.cause == Cause::Forgotten {
+            return format!("{name} (id {node_id}) rejoined as id {id}: {reason}");
+        }
         if self.resolution == Resolution::DropHistory {
             return format!("{name} has dropped its damaged history, and kept all keys: {reason}");
         }
@@ -198,7 +210,13 @@ mod tests {
 
     fn quarantine(resolution: Resolution) -> Quarantine {
         let reason = "its state differs".into();
-        Quarantine { cluster_id: ClusterId(7), node_id: NodeId(3), reason, resolution }
+        Quarantine {
+            cluster_id: ClusterId(7),
+            node_id: NodeId(3),
+            cause: Cause::Damaged,
+            reason,
+            resolution,
+        }
     }
 
     fn rejoin() -> Quarantine {

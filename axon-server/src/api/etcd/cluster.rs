@@ -5,7 +5,7 @@ use super::messages::{Member, MemberListRequest, MemberRequest, MembersResponse}
 use super::status::{Code, Status};
 use crate::service::Call;
 use axon_core::NodeId;
-use axon_core::status::{MemberStatus, Membership};
+use axon_core::status::MemberStatus;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -79,7 +79,7 @@ fn member(status: MemberStatus, is_plaintext: bool) -> Member {
         name: member.name,
         peer_urls: urls(&member.peer_address),
         client_urls: urls(&member.address),
-        is_learner: membership == Membership::Learner,
+        is_learner: membership.is_learner(),
     }
 }
 

@@ -13,7 +13,6 @@ use crate::service::Call;
 use crate::wire::ETCD_VERSION;
 use axon_core::backup::{Backup, PADDING_ALIGNMENT};
 use axon_core::serve::{LocalSnapshot, PageOptions};
-use axon_core::status::Membership;
 use axon_core::{Error, KeyRange, NodeId};
 use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt, stream};
@@ -53,7 +52,7 @@ pub(crate) async fn status(call: Arc<Call>, _: Empty) -> Result<StatusResponse, 
         raft_applied_index: status.applied_index.0,
         errors,
         db_size_in_use: metrics.state_row_bytes.cast_signed(),
-        is_learner: status.membership == Membership::Learner,
+        is_learner: status.membership.is_learner(),
         storage_version: ETCD_VERSION.to_owned(),
         db_size_quota: quota_bytes.try_into().unwrap_or(i64::MAX),
     })

@@ -32,8 +32,6 @@ pub struct Settings {
     pub peer_listen: HostPort,
     /// The advertised address, if it differs from the listen addresses.
     advertise: Option<Advertise>,
-    /// Whether the replica leaves its cluster when the node is stopped.
-    pub leave_on_stop: bool,
     /// The archive, if any.
     pub archive: Option<Archive>,
     /// The filter of the log.
@@ -193,6 +191,8 @@ fn replica_config(values: &Values, peer_listen: &HostPort) -> Result<Config, Arg
     config.runtime = RuntimeChoice::Callers;
     if values.read_replica {
         config.promotion = Promotion::Never;
+    } else if values.learner {
+        config.promotion = Promotion::Manual;
     }
     Ok(config)
 }
@@ -274,7 +274,6 @@ impl Settings {
             listen: values.listen.clone(),
             peer_listen,
             advertise: values.advertise.clone(),
-            leave_on_stop: values.leave_on_stop,
             archive: None,
             log: values.log.clone(),
             log_format: values.log_format,

@@ -6,7 +6,6 @@ use crate::net::parse_network;
 use crate::net::tls::TlsVersion;
 use crate::service::ClientAuth;
 use crate::wire::{HostPort, parse_host};
-use axon_core::config::Promotion;
 use bytesize::{ByteSize, GIB, KIB, MIB};
 use clap::{Arg, ArgAction};
 use ipnet::IpNet;
@@ -159,11 +158,6 @@ pub(super) trait Choice: Copy + PartialEq + 'static {
 
 impl Choice for bool {
     const NAMES: &[(&str, Self)] = &[("true", true), ("false", false)];
-}
-
-impl Choice for Promotion {
-    const NAMES: &[(&str, Self)] =
-        &[("auto", Self::Auto), ("manual", Self::Manual), ("never", Self::Never)];
 }
 
 impl Choice for TlsVersion {

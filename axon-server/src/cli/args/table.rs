@@ -74,10 +74,10 @@ settings! {
         /// Peer addresses of members to join through.
         /// The node retries until it is accepted. Ignored once the replica is a member.
         "join": addresses() => join, common();
-        /// Peer addresses of all replicas, instead of `init` and --join.
-        /// Use the same list on every node. With an empty directory, the replica joins the existing
-        /// cluster. If all replicas report that there is none, the one whose address sorts first
-        /// creates it. A single node lists itself.
+        /// Peer addresses of the first nodes, instead of `init` and --join.
+        /// Use the same list on every node, listed or not. With an empty directory, a node joins
+        /// the existing cluster. If all listed nodes report that there is none, the one whose
+        /// address sorts first creates it. A single node lists itself.
         "members": addresses() => members, common(), conflicts_with(&["join"]);
         /// Invitation printed by `axon-server invite`.
         /// A node with an empty directory uses it to get certificates for its own key, and joins.
@@ -86,25 +86,24 @@ settings! {
         /// When joining, replace an unreachable member with the same --name and another peer
         /// address. That member must never return. Not needed if only the data directory was lost.
         "replace": switch() => config.replace;
-        /// When a learner is promoted to voter: `auto` (once it has caught up), `manual` or
-        /// `never`.
-        "promotion": choice("WHEN") => config.promotion;
-        /// Serve reads and watches and forward writes, but never vote: `--promotion never`.
-        /// The cluster does not wait for a read replica, and does not miss it. It need not be in
-        /// --members.
-        "read-replica": switch() => read_replica, conflicts_with(&["promotion", "prefer-follower"]);
+        /// Number of voters of a new cluster; by default the number of --members, and at least 3.
+        /// Further nodes are standbys: they serve requests, and take over the vote of a node that
+        /// stops or fails. Change it later with `axon config set voters`.
+        "voters": optional("N") => config.voters;
+        /// Failure domain of this node, such as its availability zone.
+        /// The cluster spreads its votes over the zones.
+        "zone": text("NAME") => config.zone;
+        /// Get a vote only through `axon member promote`, like a learner in etcd.
+        "learner": switch() => learner;
+        /// Serve reads and watches and forward writes, but never vote.
+        "read-replica": switch() => read_replica, conflicts_with(&["learner", "prefer-follower"]);
         /// Vote, but hand leadership to another voter once that has caught up: for a small or
         /// distant machine.
         "prefer-follower": switch() => config.prefer_follower;
-        /// Leave the cluster on SIGTERM and SIGINT.
-        /// For hosts that do not come back: the data directory cannot be used again. Stopping takes
-        /// up to 10s longer.
-        "leave-on-stop": switch() => leave_on_stop;
-        /// Remove a member that no other has reached for this long, at least 5s; by default none is
-        /// removed. The leader's setting applies.
+        /// Remove a member without a vote once it has been gone for this long, at least 5s.
+        /// By default 10m for standbys, and never for other learners and invited nodes. The
+        /// leader's setting applies.
         "remove-after": optional_duration() => config.remove_after;
-        /// Number of voters that --remove-after always leaves.
-        "voters-min": text("N") => config.voters_min;
         /// Id of the new cluster, 32 hexadecimal digits; random by default.
         "cluster-id": optional("ID") => cluster_id, hidden();
     }

@@ -92,7 +92,7 @@ fn the_environment_can_name_the_file_and_has_lists_with_commas() {
 }
 
 #[test]
-fn the_list_of_members_must_include_the_replica() {
+fn the_list_of_members_need_not_include_the_replica() {
     let run = ["run", "--name", "n1", "--data-dir", "/d", "--listen", "127.0.0.1:2000"];
     let listed =
         |members: &'static str| parse_with(&[&run[..], &["--members", members]].concat(), &[]);
@@ -102,8 +102,7 @@ fn the_list_of_members_must_include_the_replica() {
     let members = vec!["127.0.0.1:2001".into(), "b:2001".into()];
     assert_eq!(settings.config(2000).origin, Origin::Members(members));
 
-    let Err(ArgsError::Usage(line)) = listed("a:2001,b:2001") else { panic!("accepted") };
-    assert!(line.contains("--members") && line.contains("127.0.0.1:2001"), "{line}");
+    assert!(listed("a:2001,b:2001").is_ok());
 }
 
 #[test]
@@ -503,7 +502,7 @@ fn fragment() -> impl Strategy<Value = String> {
         "value_bytes_max",
         "history_age",
         "insecure",
-        "promotion",
+        "voters",
         "nothing",
         "=",
         "\"n1\"",

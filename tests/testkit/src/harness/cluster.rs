@@ -162,6 +162,11 @@ impl Cluster {
         let port = self.nodes[at - 1].port + ports::STEP;
         self.nodes.push(self.describe(at, port, &[]));
         self.start_node(at)?;
+
+        let raise = Call::new(Method::PATCH, "/v1/settings")
+            .header("content-type", "application/json")
+            .body(format!(r#"{{"voters":{}}}"#, self.nodes.len()));
+        self.http.write(self.nodes[0].address(), &raise).await?;
         self.until_ready().await
     }
 

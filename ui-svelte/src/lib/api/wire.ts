@@ -61,7 +61,7 @@ export type Node = {
 	 */
 	started: number | null;
 	/**
-	 * `voter`, `learner` or `none`, according to the most up-to-date node.
+	 * `voter`, `standby`, `learner` or `none`, according to the most up-to-date node.
 	 */
 	membership: string | null;
 	/**

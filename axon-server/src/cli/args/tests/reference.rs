@@ -65,8 +65,10 @@ fn the_reference_of_settings_is_current() {
 #[test]
 fn every_setting_of_the_library_has_a_flag() {
     /// Fields that the program derives: from `--join` and `--members`, `--advertise`,
-    /// `--secret-file`, and its runtime. A server is never in memory.
-    const DERIVED: [&str; 5] = ["in_memory", "origin", "api_address", "secret", "runtime"];
+    /// `--secret-file`, `--learner` and `--read-replica`, and its runtime. A server is never in
+    /// memory.
+    const DERIVED: [&str; 6] =
+        ["in_memory", "promotion", "origin", "api_address", "secret", "runtime"];
     /// Fields that tests and benchmarks set, and that no operator needs.
     const UNTUNED: [&str; 2] = ["log_cache_bytes", "checkpoint_interval"];
 

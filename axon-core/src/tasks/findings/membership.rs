@@ -1,0 +1,35 @@
+//! The findings that compare the membership with the settings.
+
+use super::Facts;
+use crate::config::{Origin, Promotion};
+
+pub(super) fn differs(facts: &Facts<'_>) -> Option<String> {
+    let members = facts.replica.members();
+    let mut differences = Vec::new();
+
+    let votes = members.iter().any(|entry| entry.is_voter && entry.id == facts.replica.id());
+    if votes && facts.config.promotion == Promotion::Never {
+        differences.push("is set to be a read replica, but votes".to_owned());
+    }
+
+    if let Origin::Members(listed) = &facts.config.origin
+        && !members.is_empty()
+    {
+        for address in listed {
+            if members.iter().all(|entry| entry.member.peer_address != *address) {
+                differences.push(format!("lists {address}, which is not a member"));
+            }
+        }
+    }
+
+    (!differences.is_empty()).then(|| differences.join("; "))
+}
+
+pub(super) fn too_few_voters(facts: &Facts<'_>) -> Option<String> {
+    let count = facts.replica.voter_count();
+    let wanted = facts.replica.voters_wanted();
+
+    // A single voter has the finding `single_voter` instead.
+    let has_too_few = facts.replica.is_leader() && (2..wanted).contains(&count);
+    has_too_few.then(|| format!("the cluster has {count} of {wanted} voters"))
+}

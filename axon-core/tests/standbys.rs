@@ -1,0 +1,64 @@
+//! The moments after a replica has started beside a running cluster, in simulated time.
+
+use axon_core::internals::storage::builtin::MemoryEngine;
+use axon_core::internals::transport::memory::MemNetwork;
+use axon_core::{Builder, Cluster, ReadConsistency};
+use axon_testkit::{DEADLINE, replicas, simulate};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+const STEP: Duration = Duration::from_millis(1);
+
+/// Starts the only voter, and describes a standby for it.
+async fn start_voter() -> (Cluster, Builder) {
+    let network = MemNetwork::new();
+    let voter = replicas::in_memory(&network, 1).voters(1).init().start().await.unwrap();
+    voter.wait_ready(DEADLINE).await.unwrap();
+    voter.store().put("k", "v").await.unwrap();
+    (voter, replicas::in_memory(&network, 2).join(["n1"]))
+}
+
+#[test]
+fn a_standby_can_take_a_vote_before_the_leader_has_pinged_it() {
+    simulate(1, async {
+        let (voter, standby) = start_voter().await;
+        let standby = standby.start().await.unwrap();
+        while voter.members().unwrap().len() < 2 {
+            sleep(STEP).await;
+        }
+
+        voter.shutdown().await.unwrap();
+        standby.store().put("k", "w").await.unwrap();
+    });
+}
+
+#[test]
+fn a_local_read_does_not_show_the_empty_state_of_a_joining_replica() {
+    simulate(1, async {
+        let (_voter, standby) = start_voter().await;
+        let store = standby.start().await.unwrap().store();
+        let local = store.with_consistency(ReadConsistency::Local);
+
+        loop {
+            match local.get("k").await {
+                Ok(found) => return assert!(found.is_some()),
+                Err(_) => sleep(STEP).await,
+            }
+        }
+    });
+}
+
+#[test]
+fn a_cluster_that_was_created_again_finds_the_running_one_and_takes_no_writes() {
+    let dir = tempfile::tempdir().unwrap();
+    simulate(1, async {
+        let (_voter, second) = start_voter().await;
+        let second = second.data_dir(dir.path()).settings(|config| config.in_memory = false);
+        let second = second.listen("n2").storage(Arc::new(MemoryEngine::new()));
+        second.clone().create_cluster().await.unwrap();
+
+        let error = second.start().await.unwrap().store().put("k", "w").await.unwrap_err();
+        assert!(error.to_string().contains("another one was found at n1"), "{error}");
+    });
+}
