@@ -5,6 +5,8 @@
 //!
 //! * The cost does not depend on the number of readers, except that the monitor polls more often
 //!   while there are any.
+//! * On a standby without readers, the monitor polls only its own node, and records no metrics.
+//!   Otherwise the work of each standby would grow with the cluster.
 //! * Nothing waits for the disk. Without a directory, or while it cannot be written, the history is
 //!   in memory only.
 //!
@@ -28,7 +30,7 @@ use crate::wire::{
     AlertSettings, Cluster, Event, Incident, MetricsPage, Node, NodeTick, Operation, Severity,
     Snapshot, State, millis,
 };
-use axon_core::status::{EventKind, HealthState};
+use axon_core::status::{EventKind, HealthState, Membership};
 use axon_core::wire::counters::Counters;
 use futures_util::future::{BoxFuture, join, join_all, join3};
 use parking_lot::Mutex;
@@ -265,6 +267,14 @@ impl Monitor {
         !self.readers.is_empty()
     }
 
+    /// Reports whether this monitor runs on a standby, and has no readers.
+    fn is_resting(&self, memory: &Memory) -> bool {
+        let own = self.source.name().and_then(|name| memory.samples.get(name));
+        let is_standby =
+            own.is_some_and(|own| own.replica.status.membership == Membership::Standby);
+        is_standby && !self.is_watched()
+    }
+
     /// Updates the stream while it has readers. The launcher's processes and operations also change
     /// between polls, and while a poll waits for a member.
     async fn publish(&self) -> Infallible {
@@ -284,8 +294,15 @@ impl Monitor {
 
         loop {
             let second = now() / 1_000;
-            self.refresh().await;
-            if second != ticked_second {
+            let mut names = self.names_to_poll();
+            let is_resting = self.is_resting(&self.memory.lock());
+            if is_resting {
+                names.retain(|name| Some(name.as_str()) == self.source.name());
+                ticked_samples.clear();
+            }
+
+            self.refresh_nodes(names).await;
+            if second != ticked_second && !is_resting {
                 ticked_second = second;
                 ticked_samples = self.add_tick(&ticked_samples);
             }
@@ -299,7 +316,12 @@ impl Monitor {
 
     /// Asks all members for their reports, concurrently. Cancel safe.
     pub async fn refresh(&self) {
-        let names = self.names_to_poll();
+        self.refresh_nodes(self.names_to_poll()).await;
+    }
+
+    /// Asks the nodes `names` for their reports, and forgets the reports of all others.
+    async fn refresh_nodes(&self, names: BTreeSet<String>) {
+        self.memory.lock().samples.retain(|name, _| names.contains(name));
         let lists = join_all(names.into_iter().map(|name| self.exchange(name))).await;
 
         // The lock ensures that concurrent refreshes record an event only once.
@@ -307,8 +329,8 @@ impl Monitor {
         collect(&self.events, lists.into_iter().flatten().collect());
     }
 
-    /// Returns the names of the launcher's nodes, this node and all members. Forgets the samples
-    /// and exchanges of any other node.
+    /// Returns the names of the launcher's nodes, this node and all members. Forgets the exchanges
+    /// with any other node.
     fn names_to_poll(&self) -> BTreeSet<String> {
         let processes = self.source.processes();
         let mut names: BTreeSet<String> = processes.into_iter().map(|node| node.id).collect();
@@ -317,7 +339,6 @@ impl Monitor {
         let mut memory = self.memory.lock();
         names.extend(memory.most_recent.members.iter().map(|(_, member)| member.name.clone()));
 
-        memory.samples.retain(|name, _| names.contains(name));
         memory.exchanged.retain(|name, _| names.contains(name));
         names
     }
@@ -492,7 +513,7 @@ impl Monitor {
             }
         }
 
-        let due = incidents.due_alerts(now(), self.alert_rank(&memory.samples));
+        let due = incidents.due_alerts(now(), self.alert_rank(&memory));
         if !due.is_empty() {
             self.alerts_ready.notify_one();
         }
@@ -504,10 +525,17 @@ impl Monitor {
 
     /// Returns how many monitors get their turn to send an alert before this one: those on the
     /// responding nodes with a lower id. The launcher comes last.
-    fn alert_rank(&self, samples: &Samples) -> usize {
+    fn alert_rank(&self, memory: &Memory) -> usize {
+        let samples = &memory.samples;
         let node_id = |sample: &Sample| sample.replica.status.node_id.0;
         let own_sample = self.source.name().and_then(|name| samples.get(name));
         let own_id = own_sample.map_or(u64::MAX, node_id);
+
+        if self.is_resting(memory) {
+            let view = &memory.most_recent.view;
+            let ids = view.members.iter().map(|member| member.id);
+            return ids.filter(|id| id.0 < own_id && view.is_online(*id)).count();
+        }
         samples.values().filter(|sample| node_id(sample) < own_id).count()
     }
 
