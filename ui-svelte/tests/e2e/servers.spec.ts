@@ -143,7 +143,7 @@ test.describe('on three servers', () => {
 		await expect(page.getByRole('dialog')).toContainText(`--join ${servers.address('n1', 1)}`);
 		await expect(page.getByRole('dialog')).toContainText('--token-file');
 		await page.keyboard.press('Escape');
-		servers.run('n4', ['--join', servers.address('n1', 1), '--promotion', 'manual']);
+		servers.run('n4', ['--join', servers.address('n1', 1), '--learner']);
 		await expect(node(page, 'n4')).toContainText(/Learner\s+Online/, { timeout: 30_000 });
 
 		await act(page, 'n4', 'Promote to voter');

@@ -14,6 +14,7 @@ export interface Settings {
 	idempotency_bytes: number;
 	leases_per_user: number;
 	archive_expected: boolean;
+	voters: number;
 }
 
 export const getSettings = () => request<Settings>('GET', '/v1/settings');

@@ -25,7 +25,7 @@
 			? 'bg-line-strong'
 			: isLeader
 				? 'bg-accent'
-				: node.membership === 'learner'
+				: node.membership === 'learner' || node.membership === 'standby'
 					? 'bg-learn'
 					: 'bg-peer'
 	);

@@ -54,6 +54,7 @@ function lookOf(node: Node | undefined, learner: boolean): Look {
 		case 'removed':
 			return 'stopped';
 		default:
+			if (node?.membership === 'standby' && node.role === null) return 'stopped';
 			// It does not respond: it hangs, or has just started.
 			if (node?.role === null) return 'down';
 			if (node?.role === 'leader') return 'alone';
@@ -86,7 +87,8 @@ export function ringLayout(cluster: Cluster, nodes: readonly Node[]): RingLayout
 	const make = (name: string, learner: boolean, place: { x: number; y: number; r: number }) => {
 		const leads = name === leader;
 		const look = leads ? 'leader' : lookOf(byName.get(name), learner);
-		const text = `${name}, ${learner ? 'learner' : 'voter'}, ${LOOK_TEXT[look]}`;
+		const learnerRole = byName.get(name)?.membership === 'standby' ? 'standby' : 'learner';
+		const text = `${name}, ${learner ? learnerRole : 'voter'}, ${LOOK_TEXT[look]}`;
 		return { name, label: shorten(name), look, text, ...place };
 	};
 	const peers = cluster.voters.filter((name) => name !== leader);

@@ -14,9 +14,14 @@
 
 	/** Returns the label and icon for the state of a node. */
 	export function look(node: Node): Look {
+		// Standbys come and go with their service.
+		if (node.membership === 'standby' && node.state === 'unreachable') {
+			return { label: 'Gone', icon: Square, colour: 'text-ink-3', since: true };
+		}
+
 		switch (node.state) {
 			case 'running':
-				return node.membership === 'learner' && !node.ready
+				return (node.membership === 'learner' || node.membership === 'standby') && !node.ready
 					? { label: 'Catching up', icon: CircleDashed, colour: 'text-learn', since: false }
 					: { label: 'Online', icon: 'dot', colour: 'text-ink-2', since: false };
 			case 'starting':

@@ -8,7 +8,7 @@
 	type Props = {
 		/** As the node reports it: `leader`, `follower`, `candidate`, `learner`. */
 		role: string | null;
-		/** As the cluster reports it: `voter`, `learner`, `none`. */
+		/** As the cluster reports it: `voter`, `standby`, `learner`, `none`. */
 		membership: string | null;
 		/** Whether it considers itself the leader but has no quorum. */
 		alone: boolean;
@@ -23,6 +23,8 @@
 	<Pill tone="accent" icon={Crown} solid>Leader</Pill>
 {:else if role === 'candidate'}
 	<Pill tone="warn" icon={Vote}>Candidate</Pill>
+{:else if membership === 'standby'}
+	<Pill tone="learn" icon={Users}>Standby</Pill>
 {:else if membership === 'learner' || (role === 'learner' && membership === null)}
 	<Pill tone="learn" icon={GraduationCap}>Learner</Pill>
 {:else if membership === 'none'}

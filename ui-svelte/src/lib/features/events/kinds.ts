@@ -54,6 +54,8 @@ const KINDS: Record<string, Look> = {
 	clock_back: { label: 'Clock in sync', group: 'Membership', icon: Clock, tone: 'ok' },
 	joined: { label: 'Joined', group: 'Membership', icon: LogIn, tone: 'learn' },
 	promoted: { label: 'Promoted', group: 'Membership', icon: LogIn, tone: 'learn' },
+	demoted: { label: 'Demoted', group: 'Membership', icon: LogOut },
+	membership_adjusted: { label: 'Membership adjusted', group: 'Membership', icon: LogIn },
 	removed: { label: 'Removed', group: 'Membership', icon: LogOut },
 	moved: { label: 'Address changed', group: 'Membership', icon: LogIn },
 	duplicate_identity: { label: 'Duplicate identity', group: 'Membership', icon: ShieldAlert },

@@ -36,7 +36,7 @@
 				text={joinCommand(live.nodes, `--secret-file FILE --join ${peers.join(',')}`)}
 				label="Copy command"
 			/>
-			<p>It appears here as a learner, and becomes a voter once it has caught up.</p>
+			<p>It appears here as a standby, and gets a vote whenever the cluster needs a voter.</p>
 			{#if session.may('admin')}<Invitations />{/if}
 		{/if}
 	</div>

@@ -84,6 +84,7 @@ function stateReason(action: Action, node: Node): string | null {
 			return node.membership === 'voter' ? 'Already a voter' : null;
 		case 'transfer':
 			if (node.role === 'leader') return 'Already the leader';
+			if (node.membership === 'standby') return 'A standby cannot be the leader';
 			return node.membership === 'learner' ? 'A learner cannot be the leader' : null;
 		case 'replace':
 		case 'decommission':

@@ -79,9 +79,12 @@ export function merged(a: readonly Event[], b: readonly Event[]): Event[] {
 export function membersText(cluster: Cluster, nodes: readonly Node[]): string {
 	const members = new Set([...cluster.voters, ...cluster.learners]);
 	const others = nodes.filter(({ id, state }) => state !== 'removed' && !members.has(id)).length;
+	const standbys = nodes.filter(({ membership }) => membership === 'standby').length;
+	const learners = cluster.learners.length - standbys;
 	return [
 		plural(cluster.voters.length, 'voter'),
-		...(cluster.learners.length > 0 ? [plural(cluster.learners.length, 'learner')] : []),
+		...(standbys > 0 ? [plural(standbys, 'standby')] : []),
+		...(learners > 0 ? [plural(learners, 'learner')] : []),
 		...(others > 0 ? [`${String(others)} not a member yet`] : [])
 	].join(', ');
 }

@@ -11,7 +11,8 @@ const SAVED: Settings = {
 	history_age_seconds: 86_400,
 	idempotency_bytes: 2 ** 64,
 	leases_per_user: 100_000,
-	archive_expected: true
+	archive_expected: true,
+	voters: 3
 };
 
 const rejection = (reason: string) =>

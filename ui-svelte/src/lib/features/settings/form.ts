@@ -39,6 +39,11 @@ export const LIMITS: Record<Limit, { label: string; hint: string; notation: Nota
 		label: 'Leases per user',
 		hint: 'How many one user may hold at a time',
 		notation: COUNT
+	},
+	voters: {
+		label: 'Voters',
+		hint: 'Further nodes stand by, and take over when a voter stops',
+		notation: COUNT
 	}
 };
 
