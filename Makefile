@@ -85,7 +85,7 @@ test-deep: test test-e2e ## Also run the tests that take long
 	+@$(SUBMAKE) slow-tests browser-tests downstream torture fuzz clients sim mutants
 	+@$(SUBMAKE) faults ARGS="hostile paused removed processes network leases clocks flips slow-disk"
 	+@$(SUBMAKE) faults ARGS="--seconds 30 leaders restarts failed-sync blocked-sync overload distance slow-join"
-	+@$(SUBMAKE) faults ARGS="--seconds 30 names proxies client findings cli"
+	+@$(SUBMAKE) faults ARGS="--seconds 30 names scaling lost-voters proxies client findings cli"
 	+@$(SUBMAKE) faults ARGS="--seconds 30 limits large-values costly full-store tenants"
 	+@$(SUBMAKE) etcd-suite etcd-common kubernetes-storage etcd-migrate kubernetes s3
 
@@ -216,7 +216,8 @@ examples:
 
 # The optimised programs, with `faults` and `load`.
 release-harness: tools ui
-	cargo build --release $(PROGRAMS) -p axon-benches -p axon-tests --features axon-tests/faults
+	cargo build --release $(PROGRAMS) -p axon-benches -p axon-tests --features axon-tests/faults \
+		-p axon-examples --bins --example scaled_service
 
 ui: ui-svelte/build/index.html
 

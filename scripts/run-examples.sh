@@ -11,7 +11,7 @@ for source in examples/*.rs; do
     name=$(basename "$source" .rs)
     case $name in
         # The shared code, and those that need a server or run until a signal.
-        lib | client | dashboard | feature_flags) continue ;;
+        lib | client | dashboard | feature_flags | scaled_service) continue ;;
     esac
 
     if ! output=$(timeout 120 "$1/debug/examples/$name" "$scratch/$name" 2>&1); then

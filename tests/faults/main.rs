@@ -30,6 +30,7 @@ mod pairs;
 mod proxies;
 mod remote;
 mod resources;
+mod scaling;
 mod steady;
 mod tenants;
 mod transactions;
@@ -56,7 +57,7 @@ struct Args {
     #[arg(value_enum)]
     tests: Vec<Test>,
     /// How long `processes`, `network`, `leases`, `client`, `distance`, `overload`, `costly`,
-    /// `tenants`, `steady`, `hanging-bucket` and `archive-cost` take, each
+    /// `scaling`, `tenants`, `steady`, `hanging-bucket` and `archive-cost` take, each
     #[arg(long, default_value_t = 60)]
     seconds: u64,
     /// How much a test does: leaders killed, bits flipped, keys, pairs, passes of `hostile`, megabytes of
@@ -143,6 +144,10 @@ enum Test {
     SlowJoin,
     /// Members find each other while the name server is down, also after a restart
     Names,
+    /// No call fails while a service that embeds Axon is scaled, deployed and killed
+    Scaling,
+    /// Writes continue while the three voters of five processes are destroyed, a minute apart
+    LostVoters,
     /// Watches pass through nginx, and gRPC through haproxy
     Proxies,
     /// The Rust client is linearizable, and adds once, while responses are lost and leaders are killed
@@ -246,6 +251,8 @@ impl Run {
             Test::Distance => distance::run(self).await,
             Test::SlowJoin => distance::slow_join(self).await,
             Test::Names => names::run(self).await,
+            Test::Scaling => scaling::run(self).await,
+            Test::LostVoters => scaling::lose_voters(self).await,
             Test::Proxies => proxies::run(self).await,
             Test::Client => remote::run(self).await,
             Test::Findings => Box::pin(findings::run(self)).await,

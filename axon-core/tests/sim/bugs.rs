@@ -6,8 +6,8 @@
 //! They are edits to a copy rather than switches in the library, so that the code that runs in
 //! production is exactly the code that is read.
 
-use crate::liveness;
 use crate::run::{Report, run, run_with_bankers, run_with_lessees};
+use crate::{liveness, scaling};
 
 /// A bug to plant.
 pub struct Bug {
@@ -28,7 +28,27 @@ pub struct Edit {
 }
 
 /// Every bug.
-pub const BUGS: [Bug; 24] = [
+pub const BUGS: [Bug; 26] = [
+    // The planner moves votes even if that improves nothing.
+    Bug {
+        name: "EndlessSwaps",
+        run: scaling::run,
+        edits: &[Edit {
+            file: "tasks/membership/planner.rs",
+            code: "placement >= current",
+            with: "$CODE && !($BUG && placement == current)",
+        }],
+    },
+    // The planner leaves its vote with a voter that is shutting down.
+    Bug {
+        name: "KeepVoteOnStop",
+        run: scaling::run,
+        edits: &[Edit {
+            file: "tasks/membership/planner.rs",
+            code: "_ if hands_over",
+            with: "$CODE && !$BUG",
+        }],
+    },
     // A vote is not synced before it is sent.
     Bug {
         name: "SkipVoteSync",

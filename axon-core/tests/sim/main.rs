@@ -12,6 +12,7 @@
 //! * `liveness`: faults that persist, and what the cluster must still do and report.
 //! * `bad_disks`: syncs that stay slow, and flipped bits that nobody repairs by hand.
 //! * `lost_disks`: three replicas that are killed, wiped and started in any order.
+//! * `scaling`: replicas that come and go with their service, without an operator.
 //!
 //! Their parts:
 //!
@@ -41,6 +42,7 @@ mod plan;
 mod random;
 mod recorder;
 mod run;
+mod scaling;
 mod simulation;
 mod trace;
 mod transport;
@@ -242,6 +244,12 @@ fn a_leader_is_elected_however_slow_the_syncs_are() {
 #[ignore = "slow"]
 fn a_cluster_is_whole_again_after_each_flipped_bit() {
     check_all("with flipped bits", 1, bad_disks::run_with_flips);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_cluster_follows_its_service() {
+    check_all("with scaling", 2, scaling::run);
 }
 
 #[test]

@@ -1,0 +1,308 @@
+//! The example `scaled_service` under load, with an orchestrator that knows nothing of Raft.
+//!
+//! Each process has a loopback address of its own, and a mount namespace whose `/etc/hosts` maps
+//! one name to all of them. As behind a load balancer, a process gets calls from when it is ready
+//! until just before it is stopped. None of these calls may fail.
+
+use crate::{Run, SKIPPED};
+use axon_testkit::harness::http::{Call, Http};
+use axon_testkit::harness::process::Process;
+use axon_testkit::harness::{Check, WAIT_MAX, binary, command};
+use axon_testkit::{ensure, try_until};
+use futures_util::future::try_join_all;
+use hyper::Method;
+use rand::rngs::StdRng;
+use rand::seq::SliceRandom;
+use rand::{RngExt, SeedableRng};
+use rustix::process::Signal;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::{Duration, Instant};
+use tempfile::TempDir;
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+
+const MOUNT: &str = r#"mount --bind "$0" /etc/hosts && exec "$@""#;
+const PEERS: &str = "peers.axon.test";
+const VOTERS: usize = 3;
+const PROCESSES_MAX: usize = 12;
+/// The pause between two calls to one process.
+const CALL_INTERVAL: Duration = Duration::from_millis(100);
+/// How soon after a signal to its holder the job must run elsewhere.
+const HANDOVER_MAX: Duration = Duration::from_secs(1);
+/// The time to live of the job's lock, for which a killed process keeps its place in the queue.
+const LOCK_TTL: Duration = Duration::from_secs(10);
+
+/// Scales, deploys, restarts and kills the processes at random.
+pub async fn run(run: &Run) -> Check<String> {
+    let mut service = Service::create(run).await?;
+    let mut rng = StdRng::seed_from_u64(run.seed);
+    let begun = Instant::now();
+    let mut rounds = 0;
+
+    while begun.elapsed() < run.time() {
+        let mut steps = STEPS;
+        steps.shuffle(&mut rng);
+        for step in steps {
+            service.pods.shuffle(&mut rng);
+            let description = format!("{step:?} with {} processes", service.pods.len());
+            let result = service.perform(step, &mut rng).await;
+            result.map_err(|error| format!("{description}: {error}"))?;
+        }
+        rounds += 1;
+    }
+
+    let handovers = service.handovers.len();
+    let slowest = service.handovers.iter().max().copied().ok_or("the job never moved")?;
+    ensure!(slowest < HANDOVER_MAX, "the job moved only after {slowest:?}");
+
+    let names = service.next_number;
+    Ok(format!(
+        "{rounds} rounds of all steps with {names} names; {} adds, none failed; the job moved \
+         {handovers} times, within {} ms",
+        service.finish().await?,
+        slowest.as_millis()
+    ))
+}
+
+/// Destroys the three voters of five processes, a minute apart.
+pub async fn lose_voters(run: &Run) -> Check<String> {
+    let mut service = Service::create(run).await?;
+    service.add(2).await?;
+
+    // The first three processes were ready before the others started, so they are the voters.
+    for _ in 0..VOTERS {
+        service.stop(1, Signal::KILL).await?;
+        tokio::time::sleep(Duration::from_mins(1)).await;
+    }
+    Ok(format!("{} adds, none failed", service.finish().await?))
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Step {
+    Scale,
+    DeployWithVolumes,
+    DeployWithNewNames,
+    RestartAll,
+    Kill,
+}
+
+const STEPS: [Step; 8] = [
+    Step::Scale,
+    Step::Scale,
+    Step::Scale,
+    Step::Scale,
+    Step::DeployWithVolumes,
+    Step::DeployWithNewNames,
+    Step::RestartAll,
+    Step::Kill,
+];
+
+struct Service {
+    /// The running processes. Declared first, so that they end before their files are removed.
+    pods: Vec<Pod>,
+    root: TempDir,
+    program: PathBuf,
+    http: Http,
+    /// The second byte of all addresses, which keeps concurrent tests apart.
+    network: u8,
+    next_number: u16,
+    /// The acknowledged adds of the clients that have ended.
+    adds: u64,
+    /// How long the job took to move, each time its holder was shut down.
+    handovers: Vec<Duration>,
+}
+
+/// A process with its client. Its number determines its name, its address and its volume.
+struct Pod {
+    number: u16,
+    process: Process,
+    stop_client: oneshot::Sender<()>,
+    client: JoinHandle<Check<u64>>,
+}
+
+impl Service {
+    /// Creates the cluster, and starts its voters.
+    async fn create(run: &Run) -> Check<Self> {
+        command("unshare", &["--mount", "true"]).map_err(|error| format!("{SKIPPED}{error}"))?;
+        let mut service = Self {
+            pods: Vec::new(),
+            root: tempfile::tempdir_in(run.directory()).map_err(|error| error.to_string())?,
+            program: binary(None, "examples/scaled_service")?,
+            http: Http::default(),
+            network: rand::rng().random_range(100..200),
+            next_number: 0,
+            adds: 0,
+            handovers: Vec::new(),
+        };
+        service.root.disable_cleanup(run.args.keep);
+
+        service.publish_addresses(&[0])?;
+        let init = service.spawn(0, &["init"])?;
+        ensure!(init.wait(WAIT_MAX).await?.success(), "init failed: {}", init.output());
+
+        service.add(VOTERS).await?;
+        Ok(service)
+    }
+
+    async fn perform(&mut self, step: Step, rng: &mut StdRng) -> Check {
+        let count = self.pods.len();
+        match step {
+            Step::Scale => {
+                let wanted = rng.random_range(VOTERS..=PROCESSES_MAX);
+                self.add(wanted.saturating_sub(count)).await?;
+                self.stop(count.saturating_sub(wanted), Signal::TERM).await?;
+            }
+            Step::DeployWithVolumes => {
+                for _ in 0..count {
+                    self.restart(1, Signal::TERM).await?;
+                }
+            }
+            Step::DeployWithNewNames => {
+                for _ in 0..count {
+                    self.add(1).await?;
+                    self.stop(1, Signal::TERM).await?;
+                }
+            }
+            // In both cases, a process may leave its place in the lock's queue behind.
+            Step::RestartAll => {
+                self.restart(count, Signal::TERM).await?;
+                tokio::time::sleep(LOCK_TTL + 2 * HANDOVER_MAX).await;
+            }
+            Step::Kill => {
+                self.restart(1, Signal::KILL).await?;
+                tokio::time::sleep(LOCK_TTL + 2 * HANDOVER_MAX).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts `count` processes with new names, new addresses and empty volumes.
+    async fn add(&mut self, count: usize) -> Check {
+        let numbers: Vec<u16> = (self.next_number..).take(count).collect();
+        self.next_number += count as u16;
+        self.start(&numbers).await
+    }
+
+    async fn restart(&mut self, count: usize, signal: Signal) -> Check {
+        let numbers = self.stop(count, signal).await?;
+        self.start(&numbers).await
+    }
+
+    /// Starts processes at once, and waits until all of them are ready.
+    async fn start(&mut self, numbers: &[u16]) -> Check {
+        self.publish_addresses(numbers)?;
+        let processes: Check<Vec<_>> =
+            numbers.iter().map(|number| self.spawn(*number, &[])).collect();
+
+        for (&number, process) in numbers.iter().zip(processes?) {
+            let address = self.address(number);
+            let ready = self.http.until_ready(address).await;
+            ready.map_err(|error| format!("{error}\n{}", process.output()))?;
+
+            let (stop_client, stopped) = oneshot::channel();
+            let client = tokio::spawn(call_until(address, stopped));
+            self.pods.push(Pod { number, process, stop_client, client });
+        }
+        Ok(())
+    }
+
+    /// Stops the first `count` processes at once, and returns their numbers.
+    async fn stop(&mut self, count: usize, signal: Signal) -> Check<Vec<u16>> {
+        let pods: Vec<Pod> = self.pods.drain(..count).collect();
+        let had_job = self.has_job(&pods).await?;
+
+        let mut numbers = Vec::new();
+        let mut processes = Vec::new();
+        for Pod { number, process, stop_client, client } in pods {
+            drop(stop_client);
+            self.adds += client.await.map_err(|error| error.to_string())??;
+            numbers.push(number);
+            processes.push(process);
+        }
+
+        let signalled = Instant::now();
+        processes.iter().try_for_each(|process| process.signal(signal))?;
+        if had_job && signal == Signal::TERM && !self.pods.is_empty() {
+            let has_moved = async || Ok(self.has_job(&self.pods).await?.then_some(()));
+            try_until("another process has the job", WAIT_MAX, has_moved).await?;
+            self.handovers.push(signalled.elapsed());
+        }
+
+        for process in processes {
+            let is_clean = process.wait(WAIT_MAX).await?.success();
+            ensure!(is_clean || signal == Signal::KILL, "a stop failed: {}", process.output());
+        }
+        self.publish_addresses(&[])?;
+        Ok(numbers)
+    }
+
+    /// Ends the load, checks that each add has counted once, and returns their number.
+    async fn finish(mut self) -> Check<u64> {
+        let address = self.address(self.pods[0].number);
+        let mut processes = Vec::new();
+        for Pod { process, stop_client, client, .. } in self.pods {
+            drop(stop_client);
+            self.adds += client.await.map_err(|error| error.to_string())??;
+            processes.push(process);
+        }
+
+        let counted = add(&self.http, address).await? - 1;
+        ensure!(counted == self.adds, "{} adds were counted as {counted}", self.adds);
+        Ok(counted)
+    }
+
+    async fn has_job(&self, pods: &[Pod]) -> Check<bool> {
+        let asking = pods.iter().map(|pod| self.http.get(self.address(pod.number), "/job"));
+        Ok(try_join_all(asking).await?.iter().any(|answer| answer.text() == "true"))
+    }
+
+    /// Makes the name of the service resolve to the running processes, and to the `starting` ones.
+    fn publish_addresses(&self, starting: &[u16]) -> Check {
+        let numbers = self.pods.iter().map(|pod| &pod.number).chain(starting);
+        let lines: Vec<_> =
+            numbers.map(|number| format!("{} {PEERS}\n", self.address(*number).ip())).collect();
+        std::fs::write(self.root.path().join("hosts"), lines.concat())
+            .map_err(|error| error.to_string())
+    }
+
+    fn spawn(&self, number: u16, args: &[&str]) -> Check<Process> {
+        let root = self.root.path();
+        let name = format!("pod-{number}");
+
+        let mut command = Command::new("unshare");
+        command.args(["--mount", "sh", "-c", MOUNT]).arg(root.join("hosts"));
+        command.arg(&self.program).args(args);
+        command.env("POD_NAME", &name).env("POD_IP", self.address(number).ip().to_string());
+        command.env("PEERS", PEERS).env("DATA_DIR", root.join(&name));
+        command.env("CLUSTER_SECRET", "5e1b09c4d7a2f38686a3f7d0c1e95b24");
+        // Otherwise glibc may return only the first address in the file.
+        command.env("RESOLV_MULTI", "on");
+        Process::spawn(&name, &mut command, &root.join(format!("{name}.log")))
+    }
+
+    fn address(&self, number: u16) -> SocketAddr {
+        let [high, low] = number.to_be_bytes();
+        (Ipv4Addr::new(127, self.network, high, low), 8000).into()
+    }
+}
+
+/// Adds through the process at `address` until the sender of `stopped` is dropped. Returns the
+/// number of adds.
+async fn call_until(address: SocketAddr, mut stopped: oneshot::Receiver<()>) -> Check<u64> {
+    let http = Http::default();
+    let mut adds = 0;
+    while tokio::time::timeout(CALL_INTERVAL, &mut stopped).await.is_err() {
+        add(&http, address).await?;
+        adds += 1;
+    }
+    Ok(adds)
+}
+
+/// Adds once, without a retry, and returns the sum.
+async fn add(http: &Http, address: SocketAddr) -> Check<u64> {
+    let sent = http.send(address, Call::new(Method::POST, "/visits")).await;
+    let answer = sent.map_err(|failure| format!("{address}: {}", failure.reason))?;
+    answer.text().parse().map_err(|_| format!("an add failed at {address}: {}", answer.brief()))
+}
