@@ -1,8 +1,10 @@
 image: axon:0.1.0
 imagePullSecrets: []
 
-# Remove a member before you lower this: see docs/deployment.md.
+# Replicas beyond the voters are standbys. You can change their number at any time.
 replicas: 3
+# The voters of a new cluster. To change them later, also run `axon config set voters`.
+voters: 3
 
 # A Secret with the keys `secret` and `token`. If empty, the chart creates one, which needs `helm install`: tools that only render
 # the templates would replace it each time.

@@ -170,12 +170,10 @@ start_writes
 eval "$(documented Kubernetes 3)" >/dev/null
 start_pod axon-3
 probe axon-3
-roll axon-{2,1,0}
-eventually prints "4 of 4 voters up" axon status
-grep -q "one at a time" <(helm upgrade axon deploy/helm --reuse-values --set replicas=2 2>&1)
+eventually prints "3 of 3 voters up, 1 standing by" axon status
+grep -q "fewer replicas than voters" <(helm upgrade axon deploy/helm --reuse-values --set replicas=2 2>&1)
 eval "$(documented Kubernetes 4)" >/dev/null
 stop TERM axon-3
-roll axon-{2,1,0}
 eventually prints "Healthy" axon doctor
 
 # A lost volume, and then an archive: here in a directory that all pods share.

@@ -4,12 +4,13 @@
 {{- $port := int .Values.port }}
 {{- $peerPort := add1 $port }}
 {{- $members := list }}
-{{- range until (int .Values.replicas) }}
+{{- /* Only the first pods are listed, so that scaling does not restart the others. */}}
+{{- range until (int (min .Values.replicas .Values.voters)) }}
 {{- $members = append $members (printf "%s-%d.%s:%d" $name . $peers $peerPort) }}
 {{- end }}
-{{- if not $members }}{{ fail "replicas must be a positive number" }}{{ end }}
+{{- if not $members }}{{ fail "replicas and voters must be positive numbers" }}{{ end }}
 {{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "replicas" 0 }}
-{{- if gt (sub $running (len $members)) 1 }}{{ fail "lower replicas by one at a time, after `axon member remove`: the quorum could be lost" }}{{ end }}
+{{- if lt (int .Values.replicas) (min $running .Values.voters) }}{{ fail "fewer replicas than voters could lose the quorum: first lower voters, also with `axon config set voters`" }}{{ end }}
 {{- if or (lt $port 1024) (gt $port 65534) }}{{ fail "port must be between 1024 and 65534" }}{{ end }}
 {{- if not (kindIs "string" .Values.image) }}{{ fail "image must be NAME:TAG" }}{{ end }}
 {{- if and .Values.archive.keySecret (not .Values.archive.url) }}{{ fail "archive.keySecret needs archive.url" }}{{ end }}
@@ -58,6 +59,7 @@ spec:
             - --listen={{ if .Values.ipv6 }}[::]{{ else }}0.0.0.0{{ end }}:{{ $port }}
             - --advertise=$(POD_NAME).{{ $peers }}
             - --members={{ join "," $members }}
+            - --voters={{ .Values.voters }}
             - --public-hosts={{ $name }},{{ $service }},{{ $service }}.svc,{{ $service }}.svc.{{ .Values.clusterDomain }}
             - --secret-file=/etc/axon/secret
             - --token-file=/etc/axon/token
