@@ -11,6 +11,7 @@ mod compare;
 mod drive;
 mod etcd;
 mod etcd_cluster;
+mod failover;
 mod grpc;
 mod http;
 mod lists;
@@ -56,6 +57,8 @@ enum Command {
     Lists(lists::Args),
     /// Compare Axon and etcd with a large store: latency, memory, restart, join, backup and restore
     Size(size::Args),
+    /// Compare how long writes pause in Axon and etcd when the leader is killed
+    Failover(failover::Args),
     /// Run a replica until it is killed, for `scale`
     #[command(hide = true)]
     Worker(scale::keys::Worker),
@@ -72,6 +75,7 @@ async fn main() -> ExitCode {
         Some(Command::Requests(args)) => requests::run(args).await,
         Some(Command::Lists(args)) => lists::run(args).await,
         Some(Command::Size(args)) => size::run(args).await,
+        Some(Command::Failover(args)) => failover::run(args).await,
         Some(Command::Worker(worker)) => worker.run().await,
     };
     match ended {

@@ -111,13 +111,14 @@ async fn measure(nodes: &mut Nodes, work: &Work, args: &Args, figures: &mut Figu
     Ok(())
 }
 
-enum Nodes {
+/// Three nodes that can be killed and started.
+pub enum Nodes {
     Axon(Box<Cluster>),
     Etcd(EtcdCluster),
 }
 
 impl Nodes {
-    async fn start(target: Target, parent: &Path) -> Check<Self> {
+    pub async fn start(target: Target, parent: &Path) -> Check<Self> {
         Ok(match target {
             Target::Axon => {
                 let server = binary(None, "axon-server")?;
@@ -127,14 +128,14 @@ impl Nodes {
         })
     }
 
-    fn addresses(&self) -> Vec<SocketAddr> {
+    pub fn addresses(&self) -> Vec<SocketAddr> {
         match self {
             Self::Axon(cluster) => cluster.addresses(),
             Self::Etcd(cluster) => cluster.addresses.clone(),
         }
     }
 
-    fn process(&self, at: usize) -> Check<&Process> {
+    pub fn process(&self, at: usize) -> Check<&Process> {
         match self {
             Self::Axon(cluster) => cluster.nodes[at].process(),
             Self::Etcd(cluster) => Ok(&cluster.processes[at]),
@@ -148,7 +149,7 @@ impl Nodes {
         }
     }
 
-    fn start_node(&mut self, at: usize) -> Check {
+    pub fn start_node(&mut self, at: usize) -> Check {
         match self {
             Self::Axon(cluster) => cluster.start_node(at),
             Self::Etcd(cluster) => cluster.start_node(at),

@@ -8,7 +8,7 @@
 //! | `watchers` | three embedded replicas |
 //! | `leases` | three embedded replicas |
 //! | `replicas` | embedded replicas |
-//! | `read-replicas` | `axon-server` processes; the figures are those of the leader |
+//! | `standbys` | `axon-server` processes, three of which vote; the figures are the leader's |
 //!
 //! Each value of an axis has a new cluster.
 
@@ -59,14 +59,14 @@ enum Axis {
     Watchers,
     Leases,
     Replicas,
-    ReadReplicas,
+    Standbys,
 }
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct Args {
     /// The axes to measure
     #[arg(long, value_enum, value_delimiter = ',',
-          default_values = ["keys", "values", "connections", "watchers", "leases", "replicas", "read-replicas"])]
+          default_values = ["keys", "values", "connections", "watchers", "leases", "replicas", "standbys"])]
     only: Vec<Axis>,
     /// Numbers of keys; 10,000,000 need about 8 GiB of disk and a quarter of an hour
     #[arg(long, value_delimiter = ',', default_values_t = [1_000, 10_000, 100_000, 1_000_000])]
@@ -93,7 +93,7 @@ pub async fn run(args: &Args) -> Check {
                 Axis::Watchers => watchers::measure(args, directory, results).await,
                 Axis::Leases => leases::measure(args, directory, results).await,
                 Axis::Replicas => replicas(args, directory, results).await,
-                Axis::ReadReplicas => read_replicas(args, directory, results).await,
+                Axis::Standbys => standbys(args, directory, results).await,
             };
             measured.map_err(|error| format!("{}: {error}", name(axis)))?;
         }
@@ -167,26 +167,31 @@ async fn replicas(args: &Args, directory: &Path, results: &mut Results) -> Check
 }
 
 /// The rate is fixed, and low enough for all processes to share the cores.
-async fn read_replicas(args: &Args, directory: &Path, results: &mut Results) -> Check {
-    const PUTS_PER_SECOND: f64 = 300.0;
+async fn standbys(args: &Args, directory: &Path, results: &mut Results) -> Check {
+    const PUTS_PER_SECOND: f64 = 100.0;
     let (work, server) = (Work::new(KEYS, VALUE_BYTES, 0), binary(None, "axon-server")?);
-    for count in [0, 1, 4, 8] {
+    for count in [1, 9, 27] {
         let mut cluster = Cluster::start(&server, directory, &Setup::default()).await?;
         for number in 0..count {
             let mut node =
-                Node::new(&server, cluster.root(), &format!("reader{number}"), ports::find(1)?);
-            node.args.push("--read-replica".into());
+                Node::new(&server, cluster.root(), &format!("standby{number}"), ports::find(1)?);
             node.start(&[cluster.nodes[0].peer_address()])?;
             cluster.http.until_ready(node.address()).await?;
             cluster.nodes.push(node);
         }
+
+        let standby = cluster.nodes.last().ok_or("there is no standby")?;
+        let idle = System::one_node(standby.address(), standby.process()?);
+        let usage = drive::usage(&idle, args.seconds, args.seconds).await?;
+        results.add("standbys", &count, "an idle standby", usage);
+
         let leader = &cluster.nodes[cluster.until_leader().await?];
         let system = System::one_node(leader.address(), leader.process()?);
         let load = drive::Load::start(system.clients(16, 0), &work, Op::Put, Some(PUTS_PER_SECOND));
         let (elapsed, usage) =
             load.measure(drive::usage(&system, Duration::ZERO, args.seconds)).await;
         results.add(
-            "read replicas",
+            "standbys",
             &count,
             "put",
             [load.end().await?.figures(elapsed), usage?].concat(),
