@@ -177,6 +177,12 @@ impl Roles {
                 reassign_votes(replica, voters).await?;
             }
             Step::Forget(id) => {
+                // It may have returned since the last tick, and already count as ready.
+                replica.peers().ping_member(id).await;
+                if replica.peers().is_alive(id) {
+                    return Err(unavailable(format!("id {id} has returned")));
+                }
+
                 delete_nonce(replica, id).await?;
                 change_membership(replica, ChangeMembers::RemoveNodes([id.0].into())).await?;
             }
