@@ -8,7 +8,7 @@ pub use crate::transport::secret::Secret;
 pub use crate::types::{Limits, Promotion};
 
 use crate::settings::Allowed::{AtLeast, Between};
-use crate::settings::{NAME_BYTES_MAX, Settings, VOTERS_MAX, check_duration, check_size, invalid};
+use crate::settings::{Settings, VOTERS_MAX, check_duration, check_label, check_size, invalid};
 use crate::types::ClusterId;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -347,9 +347,7 @@ impl Config {
                 "must be greater than election_timeout_min, or candidates keep splitting the vote",
             );
         }
-        if self.zone.len() > NAME_BYTES_MAX || self.zone.contains(char::is_control) {
-            return invalid("zone", "must have at most 64 bytes, and no control characters");
-        }
+        check_label("zone", &self.zone)?;
 
         match &self.origin {
             Origin::Init(_) if self.promotion == Promotion::Never => invalid(

@@ -80,9 +80,7 @@ impl Settings {
     /// Rejects values with which a cluster would do little else than housekeeping, or refuse every
     /// write.
     pub(crate) fn validate(&self) -> Result<(), ConfigError> {
-        if self.name.len() > NAME_BYTES_MAX || self.name.contains(char::is_control) {
-            return invalid("name", "must have at most 64 bytes, and no control characters");
-        }
+        check_label("name", &self.name)?;
 
         let key_bytes = self.limits.key_bytes_max as u64;
         let value_bytes = self.limits.value_bytes_max as u64;
@@ -215,6 +213,14 @@ pub(crate) fn invalid(setting: &'static str, reason: impl Into<String>) -> Resul
 pub(crate) enum Allowed<T> {
     AtLeast(T),
     Between(T, T),
+}
+
+/// Checks a short text that is shown to people.
+pub(crate) fn check_label(setting: &'static str, text: &str) -> Result<(), ConfigError> {
+    if text.len() > NAME_BYTES_MAX || text.contains(char::is_control) {
+        return invalid(setting, "must have at most 64 bytes, and no control characters");
+    }
+    Ok(())
 }
 
 pub(crate) fn check_size(

@@ -502,8 +502,9 @@ async fn check_promotable(replica: &Replica, id: NodeId) -> Result<(), Reply> {
     }
 
     let answers = probe(replica, &[id], Until::AllAnswer).await == [id];
-    let Some(report) = replica.peers().report(id).filter(|_| answers) else {
-        return Err(unavailable(format!("{name} is unreachable")));
+    let report = match replica.peers().report(id) {
+        Some(report) if answers => report,
+        _ => return Err(unavailable(format!("{name} is unreachable"))),
     };
     if report.pong.is_stopping {
         return Err(unavailable(format!("{name} is shutting down")));
