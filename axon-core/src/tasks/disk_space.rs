@@ -334,12 +334,19 @@ fn among_voters(replica: &Replica, policy: WritePolicy) -> WritePolicy {
     let is_dispensable = !replica.is_leader() && is_majority(&configs, other_has_space);
     let may_have_space = |id| disks.get(&id).is_none_or(|disk| disk.level < SpaceLevel::Tight);
 
+    // Entries are committed by the voters that keep up, so it is their disks that must hold them.
+    let mut current_disks = disks.clone();
+    for id in replica.followers_behind() {
+        current_disks.remove(&id);
+    }
+    let majority = of_majority(&configs, &current_disks).or_else(|| of_majority(&configs, &disks));
+
     // Entries may still be committed for a moment while no majority answers pings. The disks have
     // become no larger then, so the last known limit stays.
     let last_known = min_by_key(policy.majority, policy.own, |disk| disk.room);
 
     WritePolicy {
-        majority: of_majority(&configs, &disks).unwrap_or(last_known),
+        majority: majority.unwrap_or(last_known),
         pauses_replication: is_full && is_dispensable,
         shortens_history: !is_majority(&configs, may_have_space),
         ..policy

@@ -7,6 +7,7 @@ use crate::raft::engine::snapshot::{SnapshotData, SnapshotHeader, SnapshotReply,
 use crate::raft::engine::types::{LogId, TypeConfig, Vote};
 use crate::raft::replica::Replica;
 use crate::runtime::{self, codec, lock};
+use crate::storage::space::{Headroom, SpaceLevel};
 use crate::transport::{Channel, with_step_deadline};
 use crate::types::{LogIndex, NodeId};
 use bytes::Bytes;
@@ -206,6 +207,16 @@ impl Replica {
     pub(crate) fn refused_snapshot_bytes(&self) -> Option<u64> {
         let refused = (*lock(&self.refused_snapshot))?;
         (refused.applied == *self.reader.applied().borrow()).then_some(refused.attempt.bytes)
+    }
+
+    /// Returns the disk space on which the other members can count. A replica that has no space for
+    /// the snapshot that it needs can take no entry either, however much is free.
+    pub(super) fn headroom_for_peers(&self) -> Headroom {
+        let own = self.admission().policy().own;
+        let Some(bytes) = self.refused_snapshot_bytes() else { return own };
+
+        let shortfall = bytes.saturating_sub(free_bytes(self));
+        Headroom { level: own.level.max(SpaceLevel::Low), capacity: 0, room: 0, shortfall }
     }
 }
 

@@ -152,7 +152,7 @@ impl Replica {
             is_listed: self.config.is_listed(),
             prefers_follower: self.prefers_follower(),
             is_damaged: self.damage().is_some(),
-            disk: self.leader_client.admission.policy().own,
+            disk: self.headroom_for_peers(),
             state_bytes: self.reader.view().totals().all_bytes(),
             state_disk_bytes: self.admission().policy().state_disk_bytes,
             sync_p99_micros: self.log_metrics().sync_p99_micros,
