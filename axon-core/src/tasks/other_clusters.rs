@@ -18,6 +18,8 @@ use std::time::Duration;
 
 /// The pause between two checks.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// The pause once other voters have joined by a name, since each check resolves that name.
+const JOINED_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Checks the addresses of `origin` until the replica stops. If the replica `is_alone`, the
 /// first check is complete when this returns, since the only voter would take writes at once.
@@ -41,7 +43,7 @@ pub(crate) async fn start(
     let mut ticks = replica.ticks();
     replica.spawn(async move {
         loop {
-            ticks.after(INTERVAL).await;
+            ticks.after(search.interval()).await;
             search.check().await;
         }
     });
@@ -56,6 +58,11 @@ struct Search {
 }
 
 impl Search {
+    fn interval(&self) -> Duration {
+        let is_joined = matches!(self.origin, Origin::Join(_)) && self.replica.voter_count() > 1;
+        if is_joined && self.found.is_empty() { JOINED_INTERVAL } else { INTERVAL }
+    }
+
     async fn check(&mut self) {
         let listed = match &self.origin {
             Origin::Join(names) => self.replica.peers().resolve_others(names).await,
