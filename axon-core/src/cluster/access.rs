@@ -30,7 +30,7 @@ impl Cluster {
                               use the node's own token";
                 Err(Error::NotReady { reason: reason.into() })
             }
-            Ok(_) => Err(Error::NotReady { reason: "still catching up with the cluster".into() }),
+            Ok(_) => Err(Error::catching_up()),
             Err(error) => Err(error),
         }
     }

@@ -20,7 +20,7 @@ impl Cluster {
             Some(stored) => Ok(stored.current.clone()),
             // This replica has created the cluster, and is about to record these.
             None if replica.has_joined() => Ok(replica.initial_settings().clone()),
-            None => Err(Error::NotReady { reason: "still catching up with the cluster".into() }),
+            None => Err(Error::catching_up()),
         }
     }
 

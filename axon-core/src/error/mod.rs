@@ -386,6 +386,12 @@ impl Error {
         StorageError::mismatch(path, reason).into()
     }
 
+    /// Returns the error of a replica that has not received the state of its cluster yet.
+    #[cfg(feature = "replica")]
+    pub(crate) fn catching_up() -> Self {
+        Self::NotReady { reason: "still catching up with the cluster".into() }
+    }
+
     /// Wraps this error for a write that was applied at `revision`, but whose result is lost.
     pub(crate) fn after_write(self, revision: Revision) -> Self {
         Self::ResultLost { revision, cause: Box::new(self) }

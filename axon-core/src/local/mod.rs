@@ -145,11 +145,7 @@ impl Local {
             ReadConsistency::AtLeast(revision) => await_revision(&replica, revision, left).await?,
             ReadConsistency::Local if replica.has_joined() || replica.id() == NodeId::FIRST => {}
             // While a replica copies the state, existing keys would look absent.
-            ReadConsistency::Local => {
-                return Err(Error::NotReady {
-                    reason: "still catching up with the cluster".into(),
-                });
-            }
+            ReadConsistency::Local => return Err(Error::catching_up()),
         }
         Ok(LocalSnapshot::new(newest_view(&replica)?))
     }

@@ -56,7 +56,6 @@ fn report() -> MemberReport {
         is_store_full: true,
         disk: DiskState::Stalled,
         is_split: true,
-        is_invited: false,
         findings: vec![finding],
     }
 }

@@ -26,6 +26,7 @@ pub(crate) mod timing;
 pub(crate) mod votes;
 
 pub(crate) use peer::PeerReport;
+pub(crate) use ping::watch_each_other;
 
 use crate::config::Config;
 use crate::error::{RefusalCode, TransportError};

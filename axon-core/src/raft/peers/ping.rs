@@ -100,10 +100,11 @@ impl Peers {
 
     /// Starts the pings of the tick with the number `round`.
     fn start_pings(self: &Arc<Self>, members: &[MemberEntry], round: usize) {
-        let is_voter = members.iter().any(|entry| entry.id == self.myself.id && entry.is_voter);
+        let voters: Vec<_> =
+            members.iter().filter(|entry| entry.is_voter).map(|entry| entry.id).collect();
         let others = members.iter().filter(|entry| entry.id != self.myself.id);
         let (always, in_turn): (Vec<_>, Vec<_>) =
-            others.partition(|entry| is_voter || entry.is_voter);
+            others.partition(|entry| watch_each_other(&voters, self.myself.id, entry.id));
 
         for entry in always {
             self.start_ping(entry.id, &entry.member, TICK);
@@ -218,6 +219,12 @@ impl Peers {
             self.rollbacks.record_witness(pong.id);
         }
     }
+}
+
+/// Reports whether two members ping each other at every tick, and so have current reports of each
+/// other. Two learners do not.
+pub(crate) fn watch_each_other(voters: &[NodeId], one: NodeId, other: NodeId) -> bool {
+    voters.contains(&one) || voters.contains(&other)
 }
 
 /// Returns the least offset of the peer's wall clock that explains `pong`. The peer has read its

@@ -97,7 +97,7 @@ impl Replica {
     pub(crate) async fn local_snapshot(&self, timeout: Duration) -> Result<SnapshotSource, Error> {
         // An empty state must not pass for that of the cluster.
         if !self.has_joined() {
-            return Err(Error::NotReady { reason: "still catching up with the cluster".into() });
+            return Err(Error::catching_up());
         }
 
         // Failing before the first byte lets a client try another replica.

@@ -7,8 +7,8 @@ use super::Replica;
 use crate::error::{Error, ErrorKind, ErrorOutcome, StorageError};
 use crate::raft::engine::members::MemberEntry;
 use crate::raft::leader::halted;
-use crate::raft::peers::PeerReport;
 use crate::raft::peers::message::Pong;
+use crate::raft::peers::{PeerReport, watch_each_other};
 use crate::runtime::{self, lock};
 use crate::status::{ClusterView, DiskState, Finding, MemberReport, MemberView};
 use crate::types::NodeId;
@@ -180,10 +180,9 @@ impl Replica {
         let term = self.leader_client.term();
         let leader = self.leader_commit().and(self.active_leader()).map(|leader| leader.id);
 
-        // A learner has current knowledge only of the voters.
         let voters = self.voters();
         let watched = |mut peers: Vec<NodeId>| {
-            peers.retain(|id| voters.contains(id) || voters.contains(&self.id()));
+            peers.retain(|id| watch_each_other(&voters, self.id(), *id));
             peers
         };
 
@@ -198,7 +197,6 @@ impl Replica {
             is_store_full: self.reader.is_store_full(),
             disk,
             is_split: self.check_split_brain().is_err(),
-            is_invited: self.config.certificate().is_some(),
             findings: lock(&self.findings).clone(),
         }
     }
@@ -227,6 +225,7 @@ impl Replica {
                 id,
                 report: pong.map(|pong| self.without_old_links(pong, &voters)),
                 is_standby: entry.is_standby(),
+                is_invited: entry.member.is_invited,
                 name: entry.member.name,
                 error: self.peers.failure(id),
                 is_behind: is_behind(id),
@@ -238,12 +237,11 @@ impl Replica {
         ClusterView { configs, members }
     }
 
-    /// Returns the report in `pong`. Learners rarely ping each other (`peers/ping.rs`), so one does
-    /// not know whom another reaches now.
+    /// Returns the report in `pong`. If this replica rarely pings the sender, it does not know whom
+    /// the sender reaches now.
     fn without_old_links(&self, pong: &Pong, voters: &[NodeId]) -> MemberReport {
         let mut report = pong.health.clone();
-        let is_current =
-            pong.id == self.id() || voters.contains(&pong.id) || voters.contains(&self.id());
+        let is_current = pong.id == self.id() || watch_each_other(voters, self.id(), pong.id);
         if !is_current {
             report.leader = None;
             report.reachable.clear();

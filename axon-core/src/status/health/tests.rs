@@ -32,12 +32,11 @@ fn cluster(description: &str) -> ClusterView {
         MemberReport { leader, reachable, unreachable, disk, ..MemberReport::default() }
     };
     let member = |(id, letter)| MemberView {
-        is_standby: false,
         id,
         name: format!("node{id}"),
         report: is_up(letter).then(|| report(id, letter)),
-        error: None,
         is_behind: letter == 'b',
+        ..MemberView::default()
     };
 
     let voters = nodes().filter(|(_, letter)| !matches!(letter, 'l' | 'y'));
@@ -139,7 +138,7 @@ fn some_member_must_have_the_secret() {
     for (member, expected) in
         ["healthy 1", "healthy 1", "degraded 1 secret_missing"].iter().enumerate()
     {
-        view.members[member].report.as_mut().unwrap().is_invited = true;
+        view.members[member].is_invited = true;
         assert_eq!(verdict(&view), *expected);
     }
 }

@@ -421,7 +421,7 @@ fn directory_deleted(_: &Facts<'_>, member: &MemberView) -> Option<String> {
 }
 
 fn secret_missing(facts: &Facts<'_>) -> Option<String> {
-    let all_are_invited = facts.view.reports().all(|(_, report)| report.is_invited);
+    let all_are_invited = facts.view.reports().all(|(member, _)| member.is_invited);
     if facts.leader.is_none() || !all_are_invited {
         return None;
     }

@@ -24,6 +24,8 @@ pub struct MemberView {
     pub name: String,
     /// Whether it has no vote, but the cluster may give it one. Its absence is normal.
     pub is_standby: bool,
+    /// Whether it has a certificate in place of the cluster's secret.
+    pub is_invited: bool,
     /// What it says about itself; `None` if it does not answer.
     pub report: Option<MemberReport>,
     /// Why it does not answer, if that is known.
@@ -56,8 +58,6 @@ pub struct MemberReport {
     pub is_split: bool,
     /// Whether the quota of the whole store is used up.
     pub is_store_full: bool,
-    /// Whether it has a certificate in place of the cluster's secret.
-    pub is_invited: bool,
     /// What it has found by itself.
     pub findings: Vec<Finding>,
 }
