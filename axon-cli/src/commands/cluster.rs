@@ -5,7 +5,7 @@ use crate::failure::{Exit, Result, malformed};
 use crate::terminal::{self, Table, cell};
 use crate::values::{encoded, escaped, size, timestamp};
 use axon_core::NodeId;
-use axon_core::status::{Health, HealthState, Membership, Status};
+use axon_core::status::{EventKind, Health, HealthState, Membership, Status};
 use axon_core::wire::kv::time;
 use axon_server::wire::cluster::MemberStatus;
 use axon_server::wire::{self, Invitations, ListedInvitation, Members, NodeStatus};
@@ -19,6 +19,9 @@ use std::time::Duration;
 
 /// How long a single member may take to answer.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(3);
+/// How many changes of the membership `status` and `doctor` show, and for how long.
+const CHANGES_MAX: usize = 5;
+const CHANGE_AGE_MAX: Duration = Duration::from_hours(1);
 
 /// Asks `member` itself, at the address that it advertises.
 pub async fn ask<T: DeserializeOwned>(
@@ -106,6 +109,27 @@ impl ClusterView {
         }
     }
 
+    /// Prints the latest changes that the cluster has made to its membership, with their reasons.
+    pub async fn print_recent_changes(&self, axon: &Axon) -> Result {
+        // Each change is known only to the member that was the leader then.
+        let requests =
+            self.responsive().map(|member| ask::<wire::Events>(axon, member, "/v1/events"));
+        let logs = join_all(requests).await;
+
+        let mut changes: Vec<_> = logs.into_iter().flatten().flat_map(|log| log.events).collect();
+        changes.retain(|event| {
+            let age = time(event.time).elapsed().unwrap_or_default();
+            event.kind == EventKind::MembershipAdjusted.as_str() && age < CHANGE_AGE_MAX
+        });
+        changes.sort_by_key(|event| event.time);
+
+        for event in &changes[changes.len().saturating_sub(CHANGES_MAX)..] {
+            let when = timestamp(time(event.time));
+            terminal::line(format_args!("changed   {when} {}", escaped(&*event.text)))?;
+        }
+        Ok(())
+    }
+
     /// Returns the state of the cluster in one line.
     pub fn headline(&self) -> String {
         let Status { cluster_id, leader, revision, .. } = &self.status;
@@ -144,6 +168,7 @@ pub async fn status(axon: &Axon) -> Result {
     let headings = ["ID", "NAME", "ADDRESS", "ROLE", "STATE", "REVISION", "FREE", "VERSION"];
     let rows = cluster.members.iter().map(|view| status_row(&cluster, view));
     Table::new(headings, rows).print()?;
+    cluster.print_recent_changes(axon).await?;
 
     // If the cluster hears from a member that has not answered, the cause is on this side.
     for MemberView { member, status } in &cluster.members {

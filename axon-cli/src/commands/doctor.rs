@@ -19,6 +19,7 @@ pub async fn run(axon: &Axon) -> Result {
         terminal::line(cluster.headline())?;
         terminal::line(escaped(&cluster.health.summary))?;
         findings.iter().try_for_each(print_finding)?;
+        cluster.print_recent_changes(axon).await?;
         print_archive(&cluster)?;
     }
 
