@@ -2,8 +2,8 @@
 //! file exactly. Run it with `cargo run --example guide [directory]`.
 
 use axon_core::{
-    Cluster, Compare, Error, ErrorOutcome, Expect, KeyLease, Op, ReadConsistency, Store, Swap,
-    Undo, WatchChange, WatchEvent,
+    Cluster, Compare, Error, ErrorOutcome, Expect, Expiry, Op, ReadConsistency, Store, Swap, Undo,
+    WatchChange, WatchEvent,
 };
 use futures_util::StreamExt;
 use std::path::{Path, PathBuf};
@@ -127,7 +127,7 @@ async fn compare_and_swap(store: &Store) -> Result<(), Error> {
     let result = store
         .txn()
         .when([Compare::absent("rate/ann")])
-        .then([Op::put_leased("rate/ann", "1", KeyLease::New { ttl_millis: 60_000 })])
+        .then([Op::put_expiring("rate/ann", "1", Expiry::After { ttl_millis: 60_000 })])
         .or_else([Op::add("rate/ann", 1)])
         .commit()
         .await?;
@@ -237,7 +237,11 @@ async fn indexes(store: &Store) -> Result<(), Error> {
 async fn coordination(store: &Store) -> Result<(), Error> {
     let lease = store.lease(Duration::from_secs(10)).await?;
     store.put("services/web/1", "10.0.0.7:80").lease(&lease).await?;
-    store.put("cache/42", "rendered").ttl(Duration::from_mins(1)).await?;
+
+    store.put("session/7", "ann").ttl(Duration::from_mins(30)).await?;
+    store.set_ttl("session/7", Duration::from_hours(1)).await?;
+    let deadline = store.get("session/7").await?.and_then(|session| session.expires_at);
+    assert!(deadline.is_some());
 
     let lock = store.lock("jobs/nightly").await?;
     store

@@ -34,12 +34,12 @@ async fn a_prefix_comes_back_without_touching_leases_or_newer_changes() {
     let restore = "axon backup restore --prefix app/ --at 5 --archive-key-file key";
     let steps: &[(&str, _, _)] = &[
         (
-            "axon put app/a 1; axon put app/b 2; axon put app/c 3; axon put app/old x --ttl 1h",
+            "axon put app/a 1; axon put app/b 2; axon put app/c 3; axon put app/old x --lease $(axon lease grant 1h)",
             0,
             "",
         ),
         (
-            "axon rm app/a app/old; axon put app/b 20; axon put app/d 4; axon put app/new x --ttl 1h",
+            "axon rm app/a app/old; axon put app/b 20; axon put app/d 4; axon put app/new x --lease $(axon lease grant 1h)",
             0,
             "",
         ),

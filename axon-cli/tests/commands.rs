@@ -27,7 +27,8 @@ const SCRIPT: &[(&str, i32, &str)] = &[
         4,
         "mine",
     ),
-    ("axon put t v --ttl 1h && axon edit t && axon get t --json", 0, r#""lease":"#),
+    ("axon put t v --ttl 1h && axon edit t && axon get t --json", 0, r#""expires_at":"#),
+    ("axon get t --json > t; axon put t v; axon import t -y && axon get t --json", 0, "expires_at"),
     ("axon undo 4 --yes", 4, "skip: changed at revision 5"),
     ("axon diff k --from 3", 0, "- v\n+ theirs"),
     ("axon add k 1", 4, "not a decimal"),
@@ -235,7 +236,7 @@ async fn an_import_is_checked_first_and_its_undo_spares_others() {
 
     let leased = r#"axon put k old --ttl 10m; echo '{"key":"k","value":"new"}' | axon import - -y"#;
     shell.expect(leased, 0, "k (overwritten)").await;
-    assert!(store.get("k").await.unwrap().unwrap().lease.is_some(), "the key is permanent");
+    assert!(store.get("k").await.unwrap().unwrap().expires_at.is_some(), "the key is permanent");
 }
 
 const SIGN_IN: &str = "axon role add r --allow admin,read,write; echo 'long enough' > p; \

@@ -167,7 +167,7 @@ async fn the_examples_move_etcd_to_axon_and_back() {
     // These have more operations than one list of a transaction takes.
     let lease = store.leases().grant(Some(LeaseId(9)), LEASE_TTL).await.unwrap();
     for part in 0..3 {
-        let leased = (0..60).map(|key| Op::put_leased(format!("many/{key}/{part}"), "v", lease));
+        let leased = (0..60).map(|key| Op::put_expiring(format!("many/{key}/{part}"), "v", lease));
         store.txn().then(leased).commit().await.unwrap();
         store.txn().then(puts(&format!("many/{part}"), 60)).commit().await.unwrap();
     }
@@ -346,7 +346,7 @@ async fn back_keeps_leases_alive_and_waits_at_what_etcd_cannot_take() {
     // The second one waits for longer than the lease lasts.
     let back = stores.follow("back").await;
     let lease = store.lease(Duration::from_secs(8)).await.unwrap();
-    store.txn().then([Op::put_leased("held", "1", lease.id())]).commit().await.unwrap();
+    store.txn().then([Op::put_expiring("held", "1", lease.id())]).commit().await.unwrap();
     stores.expect("back", 4, "another `axon migrate back`").await;
     stores.until_equal().await;
 
@@ -438,10 +438,20 @@ async fn a_lease_that_is_granted_again_gets_its_new_time() {
     let leases = stores.store().leases();
     leases.revoke(LeaseId(5)).await.unwrap();
     let lease = leases.grant(Some(LeaseId(5)), LEASE_TTL).await.unwrap();
-    stores.store().txn().then([Op::put_leased("key", "1", lease)]).commit().await.unwrap();
+    stores.store().txn().then([Op::put_expiring("key", "1", lease)]).commit().await.unwrap();
 
     let _back = stores.follow("back").await;
     stores.expect("switch --back --yes", 4, "lasts 3600s in Axon, and 600s in etcd").await;
+
+    // Nor can it expire a key by itself. But it follows until Axon has done so.
+    leases.revoke(lease).await.unwrap();
+    stores.store().put("session", "1").ttl(LEASE_TTL).await.unwrap();
+    stores.expect("switch --back --yes", 4, "1 key with a time to live").await;
+
+    stores.store().set_ttl("session", Duration::from_secs(1)).await.unwrap();
+    let is_gone = async || stores.store().get("session").await.unwrap().is_none().then_some(());
+    until("the key has expired", is_gone).await;
+    stores.expect("switch --back --yes", 0, "switched").await;
 }
 
 #[tokio::test]

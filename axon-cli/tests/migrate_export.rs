@@ -19,7 +19,7 @@ async fn fill(store: &Store) {
     let ttl = Duration::from_hours(1);
     let lease = store.leases().grant(Some(LeaseId(7)), ttl).await.unwrap();
     store.leases().grant(Some(LeaseId(8)), 2 * ttl).await.unwrap();
-    store.txn().then([Op::put_leased("lock", "", lease)]).commit().await.unwrap();
+    store.txn().then([Op::put_expiring("lock", "", lease)]).commit().await.unwrap();
 
     for part in 0..4 {
         let puts = (0..64).map(|key| Op::put(format!("key{key}/{part}"), vec![key; 1_500]));
@@ -50,6 +50,19 @@ async fn the_snapshot_has_all_keys_and_leases() {
 
     let leases = [(LeaseId(7), 3_600_000), (LeaseId(8), 7_200_000), (LeaseId(9), 901_000)];
     assert_eq!(snapshot.leases().unwrap(), leases.into());
+}
+
+#[tokio::test]
+async fn a_deadline_becomes_a_lease() {
+    let axon = Server::start().await;
+    let shell = Shell::new(axon.address);
+    shell.expect(&format!("axon put k v --ttl 1h && {EXPORT}"), 0, "1 key and 1 lease").await;
+
+    let file = File::open(shell.directory.path().join("etcd.db")).unwrap();
+    let snapshot = Snapshot::open(file).unwrap();
+    let change = snapshot.changes().unwrap().next().unwrap().unwrap();
+    let ttl_millis = snapshot.leases().unwrap()[&change.stored().unwrap().lease.unwrap()];
+    assert!((3_000_000..=3_600_000).contains(&ttl_millis), "{ttl_millis}");
 }
 
 #[tokio::test]

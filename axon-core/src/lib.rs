@@ -130,7 +130,7 @@ pub use store::{
     Typed, TypedEvent, TypedQuery, TypedTransaction, TypedWatch, Undo, UndoPlan, Watch, Watcher,
     WholeRange, Written,
 };
-pub use txn::{Compare, KeyLease, Op, Relation, Target, Txn};
+pub use txn::{Compare, Expiry, Op, Relation, Target, Txn};
 pub use types::{ClusterId, KeyRange, KeyValue, LeaseId, LogIndex, NodeId, Revision};
 pub use watch::{WatchChange, WatchEvent};
 

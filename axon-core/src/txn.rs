@@ -18,13 +18,13 @@
 //! An optimistic transaction ends in a [`Commit`] instead, and may take a [`KeyTurn`] before.
 
 use crate::error::Error;
-use crate::types::{KeyRange, LeaseId, Revision, key_bytes};
+use crate::types::{KeyRange, KeyValue, LeaseId, Revision, key_bytes, millis};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::num::IntErrorKind;
 use std::ops::Bound;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 /// The most operations of a transaction, in all its branches.
 pub const OPERATIONS_MAX: usize = 512;
@@ -156,14 +156,14 @@ pub enum Op {
     /// Applies one branch of a nested transaction. Its compares see the store as it was before the
     /// outermost transaction.
     Txn(#[serde(deserialize_with = "crate::runtime::codec::nested")] Box<Txn>),
-    /// Stores `value` under `key`, and attaches the key to a lease.
-    PutLeased {
+    /// Stores `value` under `key`, with a lease or a deadline.
+    PutExpiring {
         /// The key.
         key: Bytes,
         /// The value. `None` keeps the current one, and fails the transaction if the key is absent.
         value: Option<Bytes>,
-        /// The lease.
-        lease: KeyLease,
+        /// When the key expires.
+        expiry: Expiry,
     },
     /// Adds `amount` to the number under `key`; see [`Store::add`](crate::Store::add).
     Add {
@@ -174,29 +174,57 @@ pub enum Op {
     },
 }
 
-/// The lease that a key has after it was stored.
+/// When a key that is stored will be deleted. A key has a lease, a deadline, or neither.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum KeyLease {
-    /// No lease.
+pub enum Expiry {
+    /// The key is permanent.
     #[default]
-    None,
-    /// The same as before; none if the key is new.
+    Never,
+    /// The key keeps its lease or its deadline. A new key is permanent.
     Keep,
-    /// The given lease. The transaction fails if that does not exist.
-    Attached(LeaseId),
-    /// A new lease for this key alone.
-    New {
-        /// Its time to live.
+    /// When this lease ends. The write fails if the lease does not exist.
+    Lease(LeaseId),
+    /// After a time to live.
+    After {
+        /// The time from the write until the deadline; at least 1,000.
         ttl_millis: u64,
     },
-    /// The same as before. The transaction fails if the key is absent, as with etcd's
-    /// `ignore_lease`.
+    /// At a deadline. If that has passed, the key is stored, and deleted a moment later.
+    At {
+        /// The deadline, in milliseconds since 1970.
+        unix_millis: u64,
+    },
+    /// Like `Keep`, but the write fails if the key is absent, as with etcd's `ignore_lease`.
     KeepExisting,
 }
 
-impl From<LeaseId> for KeyLease {
+impl Expiry {
+    /// Returns the expiry after `ttl`.
+    #[must_use]
+    pub fn after(ttl: Duration) -> Self {
+        Self::After { ttl_millis: u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX) }
+    }
+
+    /// Returns the expiry at `deadline`.
+    #[must_use]
+    pub fn at(deadline: SystemTime) -> Self {
+        Self::At { unix_millis: millis(deadline) }
+    }
+
+    /// Returns the expiry that `key_value` has, for example to give it to a copy.
+    #[must_use]
+    pub fn of<V, K>(key_value: &KeyValue<V, K>) -> Self {
+        match (key_value.lease, key_value.expires_at) {
+            (Some(lease), _) => Self::Lease(lease),
+            (None, Some(deadline)) => Self::at(deadline),
+            (None, None) => Self::Never,
+        }
+    }
+}
+
+impl From<LeaseId> for Expiry {
     fn from(lease: LeaseId) -> Self {
-        Self::Attached(lease)
+        Self::Lease(lease)
     }
 }
 
@@ -211,13 +239,13 @@ impl Op {
         Self::Put { key: key_bytes(key), value: value.into() }
     }
 
-    /// Stores `value` under `key`, which is removed when `lease` ends.
-    pub fn put_leased(
+    /// Stores `value` under `key`, which is deleted according to `expiry`.
+    pub fn put_expiring(
         key: impl AsRef<[u8]>,
         value: impl Into<Bytes>,
-        lease: impl Into<KeyLease>,
+        expiry: impl Into<Expiry>,
     ) -> Self {
-        Self::PutLeased { key: key_bytes(key), value: Some(value.into()), lease: lease.into() }
+        Self::PutExpiring { key: key_bytes(key), value: Some(value.into()), expiry: expiry.into() }
     }
 
     /// Adds `amount` to the number under `key`.
@@ -408,7 +436,7 @@ pub(crate) fn written_ranges<'a>(ops: impl IntoIterator<Item = &'a Op>) -> Vec<K
         match op {
             Op::Get { .. } => {}
             Op::Put { key, .. }
-            | Op::PutLeased { key, .. }
+            | Op::PutExpiring { key, .. }
             | Op::Add { key, .. }
             | Op::Delete { key } => ranges.push(KeyRange::key(key)),
             Op::DeleteRange { range } => ranges.push(range.clone()),
@@ -461,7 +489,7 @@ fn changed_directly_by(ops: &[Op]) -> Result<ChangedKeys<'_>, Error> {
     for op in ops {
         match op {
             Op::Get { .. } | Op::Txn(_) => {}
-            Op::Put { key, .. } | Op::PutLeased { key, .. } | Op::Add { key, .. } => {
+            Op::Put { key, .. } | Op::PutExpiring { key, .. } | Op::Add { key, .. } => {
                 if !changed.stored.insert(key) {
                     return Err(duplicate(key));
                 }

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::ops::{Bound, RangeBounds};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Declares a newtype of `u64` that is displayed and serialized as the bare number.
 macro_rules! number {
@@ -233,6 +234,8 @@ pub struct KeyValue<V = Bytes, K = Bytes> {
     pub version: u64,
     /// The lease that removes the key when it ends.
     pub lease: Option<LeaseId>,
+    /// When the key is deleted, if it has a [time to live](crate::PutRequest::ttl).
+    pub expires_at: Option<SystemTime>,
 }
 
 impl KeyValue {
@@ -253,6 +256,17 @@ impl KeyValue {
     pub fn queue(&self) -> Option<&[u8]> {
         self.lease?.queue_of(&self.key)
     }
+}
+
+/// Returns the milliseconds from 1970 to `time`.
+pub fn millis(time: SystemTime) -> u64 {
+    time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
+}
+
+/// Returns the time `millis` after 1970.
+#[must_use]
+pub fn time(millis: u64) -> SystemTime {
+    UNIX_EPOCH.checked_add(Duration::from_millis(millis)).unwrap_or(UNIX_EPOCH)
 }
 
 /// Identifies a request, so that its write is applied once however often it is sent.

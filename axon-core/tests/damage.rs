@@ -3,7 +3,7 @@
 
 use axon_core::config::Promotion;
 use axon_core::internals::transport::memory::MemNetwork;
-use axon_core::{Builder, Cluster, KeyLease, NodeId, Op, Revision, backup, recovery};
+use axon_core::{Builder, Cluster, Expiry, NodeId, Op, Revision, backup, recovery};
 use axon_testkit::{DEADLINE, replicas, simulate, until};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -416,7 +416,7 @@ async fn recovery_reads_around_wiped_pages_and_keeps_leases_consistent() {
     let lease = cluster.store().leases().grant(None, DEADLINE).await.unwrap();
     let put = |number| {
         let value = format!("value {number:03}.").repeat(20);
-        Op::put_leased(format!("key/{number:03}"), value, KeyLease::Attached(lease))
+        Op::put_expiring(format!("key/{number:03}"), value, Expiry::Lease(lease))
     };
     cluster.store().txn().then((0..500).map(put)).commit().await.unwrap();
     cluster.shutdown().await.unwrap();

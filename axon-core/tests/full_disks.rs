@@ -2,7 +2,7 @@
 
 use axon_core::internals::transport::memory::MemNetwork;
 use axon_core::testing::FaultyDisk;
-use axon_core::{Cluster, Error, KeyLease, KeyRange, LeaseId, Op, Store};
+use axon_core::{Cluster, Error, Expiry, KeyRange, LeaseId, Op, Store};
 use axon_testkit::{replicas, simulate, until};
 use std::path::Path;
 use std::time::Duration;
@@ -26,8 +26,8 @@ async fn scatter(store: &Store) -> LeaseId {
     let lease = store.leases().grant(None, Duration::from_hours(1)).await.unwrap();
     let put = |number: &u64| {
         let is_leased = number.is_multiple_of(KEYS_PER_PAGE);
-        let lease = if is_leased { KeyLease::Attached(lease) } else { KeyLease::None };
-        Op::put_leased(format!("small/{number:06}"), vec![0; 500], lease)
+        let lease = if is_leased { Expiry::Lease(lease) } else { Expiry::Never };
+        Op::put_expiring(format!("small/{number:06}"), vec![0; 500], lease)
     };
 
     let numbers: Vec<u64> = (0..PAGES * KEYS_PER_PAGE).collect();

@@ -119,7 +119,7 @@ async fn write(
         }
         Ok::<_, Error>(before)
     };
-    let op = lease.map_or(Op::put(key, "2"), |lease| Op::put_leased(key, "2", lease));
+    let op = lease.map_or(Op::put(key, "2"), |lease| Op::put_expiring(key, "2", lease));
     let increment = |value: &mut u32| *value += 1;
     let refusable =
         |value: &mut u32| value.checked_add(1).map(|sum| *value = sum).ok_or(Error::Overflow);
@@ -216,12 +216,12 @@ async fn a_repeated_update_returns_its_first_result_whatever_its_size() {
 }
 
 #[tokio::test]
-async fn an_update_keeps_the_lease() {
+async fn an_update_keeps_the_deadline() {
     let (_dir, store) = open().await;
     store.put("rate/ann", "1").ttl(MINUTE).await.unwrap();
-    let lease = store.get("rate/ann").await.unwrap().unwrap().lease;
+    let deadline = store.get("rate/ann").await.unwrap().unwrap().expires_at.unwrap();
     store.typed::<u64>("rate/").update("ann", |rate| *rate += 1).await.unwrap();
-    assert_eq!(store.get("rate/ann").await.unwrap().unwrap().lease, lease);
+    assert_eq!(store.get("rate/ann").await.unwrap().unwrap().expires_at, Some(deadline));
 }
 
 #[tokio::test]

@@ -6,8 +6,8 @@ use axon_core::internals::transport::memory::{Cut, Faults, MemNetwork};
 use axon_core::serve::{Commit, Read, RequestId, SessionId, Write, WriteRequest};
 use axon_core::testing::FaultyDisk;
 use axon_core::{
-    Cluster, Compare, Error, ErrorKind, KeyLease, KeyRange, Op, ReadConsistency, Relation,
-    Revision, Store, Target, Txn, WatchEvent,
+    Cluster, Compare, Error, ErrorKind, Expiry, KeyRange, Op, ReadConsistency, Relation, Revision,
+    Store, Target, Txn, WatchEvent,
 };
 use axon_testkit::{replicas, simulate, until};
 use bytes::Bytes;
@@ -69,10 +69,10 @@ impl OnDisk {
 fn keeping_a_value_does_not_copy_it() {
     simulate(1, async {
         OnDisk::assert_touches_no_value("keep_value", async |_, store| {
-            let keep = |key: &'static str| Op::PutLeased {
+            let keep = |key: &'static str| Op::PutExpiring {
                 key: key.into(),
                 value: None,
-                lease: KeyLease::Keep,
+                expiry: Expiry::Keep,
             };
             for _ in 0..8 {
                 store.txn().then([keep("a"), keep("b")]).commit().await.unwrap();

@@ -103,21 +103,6 @@ fn a_revoked_lease_is_lost() {
 }
 
 #[test]
-fn a_key_with_a_time_to_live_expires_unless_it_is_stored_again() {
-    simulate(|world| async move {
-        let store = world.store(3);
-        store.put("a", "1").ttl(TTL).await.unwrap();
-        store.put("b", "1").ttl(TTL).await.unwrap();
-        store.put("b", "2").await.unwrap();
-        tokio::time::sleep(TTL + Duration::from_secs(1)).await;
-        assert_eq!(store.get("a").await.unwrap(), None);
-        assert_eq!(store.get("b").await.unwrap().unwrap().value, "2");
-        assert_eq!(store.put("a", "1").ttl(Duration::ZERO).await, Err(Error::InvalidTtl));
-        assert_eq!(store.leases().list(None, 10).await.unwrap(), []);
-    });
-}
-
-#[test]
 fn a_page_of_leases_is_full_although_some_end_while_it_is_read() {
     simulate(|world| async move {
         let leases = world.store(1).leases();
@@ -210,13 +195,16 @@ fn a_long_lease_keeps_its_remaining_time_in_a_new_term() {
 fn ten_thousand_leases_that_expire_together_do_not_stop_writes() {
     simulate(|world| async move {
         let store = world.store(2);
+        let put = async |key: String| {
+            store.put(key, "v").lease(store.leases().grant(None, TTL).await?).await
+        };
         for _ in 0..10 {
-            let puts = (0..1_000).map(|key| store.put(format!("{key}"), "v").ttl(TTL));
+            let puts = (0..1_000).map(|key| put(format!("{key}")));
             for put in join_all(puts).await {
                 put.unwrap();
             }
         }
-        let puts = (0..1_000).map(|key| store.put(format!("other{key}"), "v").ttl(TTL));
+        let puts = (0..1_000).map(|key| put(format!("other{key}")));
         join_all(puts).await;
         let begun = runtime::now();
         let mut slowest = Duration::ZERO;

@@ -8,6 +8,7 @@ mod damage;
 mod discovery;
 mod disk_space;
 mod exactly_once;
+mod expiry;
 mod failover;
 mod findings;
 mod formats;

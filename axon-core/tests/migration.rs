@@ -45,6 +45,7 @@ fn stored(key: &'static str, created: u64, modified: u64, version: u64) -> KeyVa
         mod_revision: Revision(modified),
         version,
         lease: None,
+        expires_at: None,
     }
 }
 
@@ -67,7 +68,7 @@ async fn write_randomly(store: &Store, random: &mut StdRng) {
         let ops = match random.random_range(0..10) {
             0 => vec![Op::delete_range(KeyRange::from(key.as_str().."key7"))],
             1 => vec![Op::delete(key), Op::put("other", value)],
-            2 | 3 => vec![Op::put_leased(key, value, lease)],
+            2 | 3 => vec![Op::put_expiring(key, value, lease)],
             4 => {
                 store.leases().revoke(lease).await.unwrap();
                 lease = store.leases().grant(None, 1_000 * TTL).await.unwrap();
@@ -276,7 +277,7 @@ fn a_lease_is_lost_when_the_cluster_returns_to_its_source() {
 
         let store = replicas[1].store();
         let lease = store.lease(TTL).await.unwrap();
-        store.txn().then([Op::put_leased("lock", "", lease.id())]).commit().await.unwrap();
+        store.txn().then([Op::put_expiring("lock", "", lease.id())]).commit().await.unwrap();
         step(&replicas[0], begin(2, 2)).await.unwrap();
 
         // By then, the source may have given the lock to another client.

@@ -113,7 +113,8 @@ async fn a_test_cluster_takes_settings_expires_leases_and_survives_crashes() {
     let store = cluster.store(1);
     assert!(matches!(store.put("k", "large").await, Err(Error::TooLarge { limit: 4, .. })));
     store.put("short", "1").ttl(Duration::from_mins(30)).await.unwrap();
-    store.put("long", "1").ttl(Duration::from_mins(50)).await.unwrap();
+    let lease = store.leases().grant(None, Duration::from_mins(50)).await.unwrap();
+    store.put("long", "1").lease(lease).await.unwrap();
     for left in [2, 1, 0] {
         cluster.advance(Duration::from_mins(20)).await.unwrap();
         assert_eq!(store.prefix("").count().await.unwrap().count, left);

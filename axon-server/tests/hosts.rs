@@ -202,7 +202,8 @@ fn a_lease_ends_while_leadership_keeps_moving() {
     let site = Site::new();
     let nodes = site.three("");
     let begun = Instant::now();
-    nodes[0].call("PUT", "/v1/kv/k?ttl=3", "v");
+    nodes[0].call("POST", "/v3/lease/grant", r#"{"ID": 7, "TTL": 3}"#);
+    nodes[0].call("PUT", "/v1/kv/k?lease=7", "v");
     within(WAIT_MAX, "the key is gone", || {
         nodes[0].call("POST", "/v1/leader/transfer", "");
         // The length of a term.

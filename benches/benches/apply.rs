@@ -56,7 +56,7 @@ impl Source {
             let command = Some(packed::single(&command));
             entries.push(StateEntry {
                 index,
-                stamp: Stamp { cluster_millis: self.next / 64, wall_millis: 0 },
+                stamp: Stamp { cluster_millis: self.next / 64, ..Stamp::default() },
                 command,
             });
             self.next += 1;

@@ -180,7 +180,7 @@ impl Values {
         let command = Some(packed::single(&LoggedCommand::repeatable(op)));
         StateEntry {
             index: LogIndex(index),
-            stamp: Stamp { cluster_millis: index / 64, wall_millis: 0 },
+            stamp: Stamp { cluster_millis: index / 64, ..Stamp::default() },
             command,
         }
     }

@@ -3,7 +3,7 @@
 use crate::cli::axon;
 use crate::limits::{connect, noise, text};
 use crate::{Run, SKIPPED};
-use axon_core::{Error, KeyLease, Op, Store};
+use axon_core::{Error, Expiry, Op, Store};
 use axon_testkit::harness::cluster::{Cluster, Setup};
 use axon_testkit::harness::mount::Mount;
 use axon_testkit::harness::proc::state_mib;
@@ -29,7 +29,7 @@ pub async fn run(run: &Run) -> Check<String> {
         let mut figures = Vec::new();
 
         for (what, value_bytes) in [("large values", WRITE_BYTES), ("small values", 400)] {
-            let megabytes = fill(&store, value_bytes, KeyLease::None).await?;
+            let megabytes = fill(&store, value_bytes, Expiry::Never).await?;
             let backup = probe.path().join(value_bytes.to_string());
             succeeds(cluster, &["backup", "save", &backup.to_string_lossy()]).await?;
 
@@ -54,12 +54,12 @@ pub async fn run(run: &Run) -> Check<String> {
 }
 
 /// Stores new keys until the disks stay full. Returns the megabytes that were stored.
-async fn fill(store: &Store, value_bytes: usize, lease: KeyLease) -> Check<usize> {
+async fn fill(store: &Store, value_bytes: usize, expiry: Expiry) -> Check<usize> {
     let value = noise(value_bytes);
     let write = async |writer: usize, number: usize| {
         let key = |key| format!("fill/{writer}/{number:06}/{key:04}");
         let puts = (0..WRITE_BYTES / value_bytes).map(key);
-        let puts = puts.map(|key| Op::put_leased(key, value.clone(), lease));
+        let puts = puts.map(|key| Op::put_expiring(key, value.clone(), expiry));
 
         match store.txn().then(puts).commit().await {
             Ok(_) => Ok(WRITE_BYTES),

@@ -3,7 +3,7 @@
 use crate::Run;
 use axon_core::config::Limits;
 use axon_core::limits::{COMPARES_MAX, DEPTH_MAX, OPERATIONS_MAX};
-use axon_core::{Compare, Error, KeyLease, Op, Relation, Store, Target, Txn};
+use axon_core::{Compare, Error, Expiry, Op, Relation, Store, Target, Txn};
 use axon_testkit::harness::cluster::{Cluster, NODES, Setup, write_private, write_secret};
 use axon_testkit::harness::http::Call;
 use axon_testkit::harness::node::Node;
@@ -122,10 +122,10 @@ impl Extreme {
                 return Ok(is_too_costly(commit(gets(OPERATIONS_MAX)).await.err()));
             }
             Self::KeptValues => {
-                let keep = |number| Op::PutLeased {
+                let keep = |number| Op::PutExpiring {
                     key: large(number).into(),
                     value: None,
-                    lease: KeyLease::Keep,
+                    expiry: Expiry::Keep,
                 };
                 try_join_all((0..1_024).map(|_| commit((0..10).map(keep).collect()))).await?;
             }
@@ -150,7 +150,7 @@ impl Extreme {
                 let lease = store.leases().grant(None, Duration::from_hours(1)).await?;
                 for first in (0..8 * OPERATIONS_MAX).step_by(OPERATIONS_MAX) {
                     let keys = (first..first + OPERATIONS_MAX).map(long_key);
-                    commit(keys.map(|key| Op::put_leased(key, "v", lease)).collect()).await?;
+                    commit(keys.map(|key| Op::put_expiring(key, "v", lease)).collect()).await?;
                 }
 
                 store.leases().revoke(lease).await?;

@@ -1,6 +1,6 @@
 //! `backup status` and `backup restore`.
 
-use super::bulk::{Writer, check_scope, report_leased};
+use super::bulk::{Writer, check_scope, may_have_expired, report_skipped};
 use super::cluster::ClusterView;
 use super::history::Difference;
 use crate::connection::{Axon, Consent};
@@ -10,7 +10,7 @@ use crate::{interrupt, terminal};
 use axon_core::archive::{ArchiveError, ArchivedStore, RestorePoint, Selection};
 use axon_core::status::{self, ArchiveWindow};
 use axon_core::{
-    Bytes, ClusterId, Compare, KeyLease, KeyRange, KeyValue, Relation, Revision, Snapshot,
+    Bytes, ClusterId, Compare, Expiry, KeyRange, KeyValue, Relation, Revision, Snapshot,
 };
 use axon_server::cli::archive::{explain, open, progress_bar};
 use clap::Args;
@@ -110,8 +110,8 @@ impl ArchiveStatus {
 /// Bring a prefix back as it was at an archived moment
 ///
 /// Shows the difference first. Keys that were created since are deleted. Keys that have or had a
-/// lease stay as they are. It writes in steps, and exits with 4 instead of overwriting a change
-/// that is made meanwhile; it may be repeated.
+/// lease, or whose deadline has passed, stay as they are. It writes in steps, and exits with 4
+/// instead of overwriting a change that is made meanwhile; it may be repeated.
 ///
 /// This machine reads the archive itself, and needs space for the whole store below TMPDIR.
 #[derive(Args)]
@@ -162,14 +162,14 @@ struct Plan {
     created: u64,
     changed: u64,
     deleted: u64,
-    /// The keys that differ, but are left alone because they have or had a lease.
-    leased: u64,
+    /// The keys that differ, but are left alone because of a lease or a past deadline.
+    skipped: u64,
 }
 
 impl Plan {
     fn new() -> io::Result<Self> {
         let steps = BufWriter::new(tempfile::tempfile()?);
-        Ok(Self { steps, created: 0, changed: 0, deleted: 0, leased: 0 })
+        Ok(Self { steps, created: 0, changed: 0, deleted: 0, skipped: 0 })
     }
 
     /// Returns the number of keys to write.
@@ -222,7 +222,7 @@ impl RestorePrefix {
             let more = plan.keys() - SHOWN_KEYS;
             terminal::say(format_args!("and {more} more; --dry-run lists all"));
         }
-        report_leased(plan.leased);
+        report_skipped(plan.skipped);
         if plan.keys() == 0 {
             return axon.done(&json!({ "keys": 0, "revision": null }), "nothing to restore");
         }
@@ -312,8 +312,8 @@ impl RestorePrefix {
         if difference.is_empty() || is_spared {
             return Ok(());
         }
-        if difference.from.into_iter().chain(difference.to).any(|side| side.lease.is_some()) {
-            plan.leased += 1;
+        if difference.from.into_iter().chain(difference.to).any(may_have_expired) {
+            plan.skipped += 1;
             return Ok(());
         }
 
@@ -342,7 +342,8 @@ impl RestorePrefix {
             let source = [&self.prefix, &key[self.destination().len()..]].concat();
             let stored = archive.range(&KeyRange::key(source))?.next().transpose()?;
 
-            writer.write(key.clone(), stored.map(|stored| stored.value), KeyLease::None).await?;
+            let expiry = stored.as_ref().map_or(Expiry::Never, Expiry::of);
+            writer.write(key.clone(), stored.map(|stored| stored.value), expiry).await?;
             writer.only_if(Compare::mod_revision(&key, Relation::Equal, mod_revision));
         }
         writer.finish().await

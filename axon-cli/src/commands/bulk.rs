@@ -6,10 +6,11 @@ use crate::failure::{Exit, Failure, Result};
 use crate::values::{Raw, counted, quoted};
 use crate::{interrupt, terminal};
 use axon_core::limits::{COMPARES_MAX, OPERATIONS_MAX};
-use axon_core::{Bytes, Compare, Error, KeyLease, KeyValue, Op, Query, Relation, Revision};
+use axon_core::{Bytes, Compare, Error, Expiry, KeyValue, Op, Query, Relation, Revision};
 use axon_server::wire::access::Me;
 use indicatif::ProgressBar;
 use std::collections::BTreeMap;
+use std::time::SystemTime;
 
 /// The most bytes in a transaction, unless a single key-value is larger.
 const BYTES_MAX: usize = 1 << 20;
@@ -80,7 +81,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Stores a value, or deletes the key if there is none.
-    pub async fn write(&mut self, key: Bytes, value: Option<Bytes>, lease: KeyLease) -> Result {
+    pub async fn write(&mut self, key: Bytes, value: Option<Bytes>, expiry: Expiry) -> Result {
         let bytes = key.len() + value.as_ref().map_or(0, Bytes::len);
 
         // Leave room for the delete and the compare that `take_from` or `only_if` may add: they
@@ -93,7 +94,7 @@ impl<'a> Writer<'a> {
 
         self.expect_key(&key);
         let op = match value {
-            Some(value) => Op::put_leased(&key, value, lease),
+            Some(value) => Op::put_expiring(&key, value, expiry),
             None => Op::delete(&key),
         };
         self.next.ops.insert(key, op);
@@ -248,10 +249,22 @@ pub fn check_scope(prefix: &Raw, all: bool) -> Result {
     Ok(())
 }
 
-/// Tells the user how many keys were skipped because they had a lease.
-pub fn report_leased(keys: u64) {
+/// Reports whether an old version of a key may have expired by now.
+pub fn may_have_expired(old: &KeyValue) -> bool {
+    old.lease.is_some() || is_past_deadline(old)
+}
+
+pub fn is_past_deadline(key_value: &KeyValue) -> bool {
+    key_value.expires_at.is_some_and(|deadline| deadline <= SystemTime::now())
+}
+
+/// Tells the user how many keys were skipped because they had a lease, or have expired.
+pub fn report_skipped(keys: u64) {
     if keys > 0 {
-        terminal::say(format_args!("left out {} with a lease", counted(keys, "key")));
+        terminal::say(format_args!(
+            "left out {} with a lease or a past deadline",
+            counted(keys, "key")
+        ));
     }
 }
 

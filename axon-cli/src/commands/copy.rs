@@ -1,6 +1,8 @@
 //! `rm`, `cp` and `mv`, on single keys and on whole prefixes.
 
-use super::bulk::{Writer, check_scope, preview_query, report_leased};
+use super::bulk::{
+    Writer, check_scope, is_past_deadline, may_have_expired, preview_query, report_skipped,
+};
 use super::scope::{absent_without_prefix, none_below};
 use crate::connection::{Axon, Consent};
 use crate::failure::{Exit, Result};
@@ -8,7 +10,7 @@ use crate::values::{self, Moment, Raw, counted, escaped};
 use crate::{interrupt, terminal};
 use axon_core::limits::{LIMIT_MAX, OPERATIONS_MAX};
 use axon_core::wire::kv;
-use axon_core::{Bytes, Error, KeyLease, KeyRange, KeyValue, Op, OpResult, Revision};
+use axon_core::{Bytes, Error, Expiry, KeyRange, KeyValue, Op, OpResult, Revision};
 use clap::Args;
 use futures_util::TryStreamExt;
 use indicatif::ProgressBar;
@@ -115,7 +117,7 @@ async fn remove_in_steps(axon: &Axon, mut range: KeyRange, count: u64) -> Result
         for found in page.items {
             range.start = Bound::Excluded(found.key.clone());
             if found.create_revision <= began {
-                writer.write(found.key, None, KeyLease::None).await?;
+                writer.write(found.key, None, Expiry::Never).await?;
             }
         }
 
@@ -140,9 +142,9 @@ fn report_deleted(axon: &Axon, deleted: u64, revision: Revision) -> Result {
 
 /// Copy a key or a prefix
 ///
-/// Existing keys are overwritten. A copy gets the lease of its source. With --at, keys that had a
-/// lease are left out of a prefix, and keys that were created since stay. A prefix is read at one
-/// revision, and written in steps.
+/// Existing keys are overwritten. A copy gets the lease or the deadline of its source. With --at,
+/// keys that had a lease or have expired are left out of a prefix, and keys that were created since
+/// stay. A prefix is read at one revision, and written in steps.
 #[derive(Args)]
 pub struct Copy {
     #[command(flatten)]
@@ -160,7 +162,7 @@ impl Copy {
 
 /// Rename a key or a prefix
 ///
-/// Existing keys are overwritten. Each key moves atomically and keeps its lease; a prefix moves in
+/// Existing keys are overwritten. Each key moves atomically and keeps its expiry; a prefix moves in
 /// steps.
 #[derive(Args)]
 pub struct Move {
@@ -213,10 +215,9 @@ impl Mode {
         }
     }
 
-    /// Stores `source` under `key`, with its lease. A move deletes it in the same transaction.
+    /// Stores `source` under `key`, with its expiry. A move deletes it in the same transaction.
     async fn write(self, writer: &mut Writer<'_>, source: &KeyValue, key: Bytes) -> Result {
-        let lease = source.lease.map_or(KeyLease::None, KeyLease::Attached);
-        writer.write(key, Some(source.value.clone()), lease).await?;
+        writer.write(key, Some(source.value.clone()), Expiry::of(source)).await?;
         if self == Self::Move {
             writer.take_from(source);
         }
@@ -241,6 +242,9 @@ impl Transfer {
         let Self { source, destination, .. } = self;
         let found = values::key_at(&axon.store, source, at).await?;
         let found = found.ok_or_else(|| absent_without_prefix(source))?;
+        if is_past_deadline(&found) {
+            return Err(Exit::Absent.because(format!("that version of {source} has expired")));
+        }
 
         // A single key needs no confirmation. In a dry run, `confirm` only prints the action.
         if self.consent.dry_run {
@@ -277,19 +281,18 @@ impl Transfer {
         }
 
         let mut writer = Writer::new(axon, mode.participle(), terminal::progress(count)).await?;
-        let mut leased = 0;
+        let mut skipped = 0;
         let mut keys = query.stream().await?;
         while let Some(found) = keys.try_next().await? {
-            // The lease of an old version may have ended.
-            if at.is_some() && found.lease.is_some() {
-                leased += 1;
+            if at.is_some() && may_have_expired(&found) {
+                skipped += 1;
                 continue;
             }
             mode.write(&mut writer, &found, renamed(&found.key)).await?;
         }
         writer.finish().await?;
 
-        report_leased(leased);
+        report_skipped(skipped);
         Ok(())
     }
 }

@@ -390,7 +390,7 @@ fn describe_skip(reason: &SkipReason) -> String {
         }
         SkipReason::Linked => "changed together with a key that has changed again".into(),
         SkipReason::TooLarge => "changed together with too many keys for one step".into(),
-        SkipReason::LeaseEnded => "its lease has ended".into(),
+        SkipReason::Expired => "it would have expired by now".into(),
         SkipReason::Lock => "part of a lock".into(),
     }
 }

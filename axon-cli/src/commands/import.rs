@@ -1,6 +1,6 @@
 //! `import`: sends the lines of an export to `POST /v1/import`, which decides what they mean.
 
-use super::bulk::{PREVIEW_KEYS, Writer, preview, report_leased};
+use super::bulk::{PREVIEW_KEYS, Writer, preview, report_skipped};
 use super::scope::Scope;
 use crate::connection::{Axon, Consent};
 use crate::failure::{Exit, Failure, Result, malformed};
@@ -23,8 +23,8 @@ const LINE_BYTES_MAX: u64 = 128 << 20;
 /// Store the keys of an export
 ///
 /// The whole file is checked before anything is written. A line needs only "key" and "value".
-/// Existing keys are overwritten, and keep their leases. Keys that had a lease are left out.
-/// You need permission to read the keys, too.
+/// Existing keys are overwritten, and keep their expiry unless the line has a deadline. Keys that
+/// had a lease or have expired are left out. You need permission to read the keys, too.
 #[derive(Args)]
 pub struct Import {
     /// The file; - for standard input
@@ -41,7 +41,7 @@ impl Import {
         let file = self.open().map_err(Failure::of_file(&self.file))?;
 
         let plan = self.check(axon, &file).await?;
-        report_leased(plan.leased);
+        report_skipped(plan.skipped);
         if plan.keys == 0 {
             let message = format!("{} has no keys to import", self.file.display());
             return Err(Exit::Absent.because(message));
@@ -125,8 +125,8 @@ struct Plan {
     keys: u64,
     /// The number of those that have another value now.
     overwritten: u64,
-    /// The number of keys that are left out because they had a lease.
-    leased: u64,
+    /// The number of keys that are left out because they had a lease, or have expired.
+    skipped: u64,
     /// The lines of the preview.
     first_keys: Vec<String>,
     /// The lowest and the highest key. Their common prefix is that of all keys.
@@ -137,7 +137,7 @@ impl Plan {
     fn add(&mut self, checked: Imported<'_>) -> Result {
         self.keys += checked.keys.len() as u64;
         self.overwritten += checked.overwritten as u64;
-        self.leased += checked.leased as u64;
+        self.skipped += checked.skipped as u64;
 
         for imported in checked.keys {
             let key = imported.key.decode("key", imported.key_encoding).map_err(malformed)?;

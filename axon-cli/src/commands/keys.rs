@@ -6,9 +6,7 @@ use crate::failure::{Exit, Result};
 use crate::values::{self, Moment, Raw, escaped};
 use crate::{interrupt, terminal};
 use axon_core::wire::{kv, txn};
-use axon_core::{
-    Bytes, Expect, KeyLease, KeyValue, LeaseId, Op, OpResult, Revision, Swap, Written,
-};
+use axon_core::{Bytes, Expect, Expiry, KeyValue, LeaseId, Op, OpResult, Revision, Swap, Written};
 use clap::Args;
 use console::style;
 use futures_util::TryStreamExt;
@@ -73,7 +71,7 @@ impl Get {
 
 /// Store a value
 ///
-/// Without --ttl or --lease, the key loses the lease that it had.
+/// Without --ttl or --lease, the key becomes permanent.
 #[derive(Args)]
 pub struct Put {
     /// The key
@@ -104,10 +102,10 @@ impl Put {
             Some(Raw(value)) if value != "-" => value,
             _ => terminal::read(self.file.as_deref().unwrap_or(Path::new("-")))?.into(),
         };
-        let lease = match (self.ttl, self.lease) {
-            (Some(ttl), _) => KeyLease::New { ttl_millis: ttl.as_millis() as u64 },
-            (None, Some(lease)) => KeyLease::Attached(lease),
-            (None, None) => KeyLease::None,
+        let expiry = match (self.ttl, self.lease) {
+            (Some(ttl), _) => Expiry::after(ttl),
+            (None, Some(lease)) => Expiry::Lease(lease),
+            (None, None) => Expiry::Never,
         };
         let expected = match self.if_revision {
             Some(revision) => Some(Expect::ModRevision(Revision(revision))),
@@ -117,8 +115,8 @@ impl Put {
 
         let key = &self.key;
         let put = axon.write_once(async |store| match expected {
-            Some(expected) => store.put_if(key, expected, value).key_lease(lease).await,
-            None => store.put(key, value).key_lease(lease).await.map(Swap::Done),
+            Some(expected) => store.put_if(key, expected, value).expiry(expiry).await,
+            None => store.put(key, value).expiry(expiry).await.map(Swap::Done),
         });
         report_put(axon, key, put.await?)
     }
@@ -141,7 +139,7 @@ fn report_put(axon: &Axon, key: &Raw, swap: Swap) -> Result {
 
 /// Change a value in your editor
 ///
-/// The editor is $VISUAL or $EDITOR. The key keeps its lease. If somebody else changes it
+/// The editor is $VISUAL or $EDITOR. The key keeps its expiry. If somebody else changes it
 /// meanwhile, nothing is stored, and your text stays in a file.
 #[derive(Args)]
 pub struct Edit {

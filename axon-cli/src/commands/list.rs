@@ -4,7 +4,7 @@ use super::scope::{ImpliedPrefix, none_below};
 use crate::connection::{Axon, Consistency};
 use crate::failure::{Result, malformed};
 use crate::terminal::{self, Table, cell};
-use crate::values::{Moment, Raw, counted, encoded, escaped, size};
+use crate::values::{Moment, Raw, counted, encoded, escaped, size, timestamp};
 use axon_core::wire::kv::{Envelope, Folder, Page};
 use axon_core::{Bytes, Child, KeyValue};
 use clap::Args;
@@ -62,7 +62,7 @@ pub struct List {
     prefix: Option<Raw>,
     #[command(flatten)]
     _implied: ImpliedPrefix,
-    /// Show sizes, revisions and leases
+    /// Show sizes, revisions, and leases or deadlines
     #[arg(short)]
     long: bool,
     /// List all keys instead of folders
@@ -115,7 +115,9 @@ impl List {
 
             if needs_headings {
                 needs_headings = false;
-                terminal::line(style(columns("SIZE", "REVISION", "LEASE") + "KEY").bold())?;
+                terminal::line(
+                    style(columns("SIZE", "REVISION", "LEASE OR DEADLINE") + "KEY").bold(),
+                )?;
             }
             self.print(page.items, folders)
         };
@@ -162,9 +164,10 @@ impl List {
     }
 
     fn key_line(&self, listed: Listed) -> Line {
-        let KeyValue { key, mod_revision, lease, .. } = listed.key_value;
+        let KeyValue { key, mod_revision, lease, expires_at, .. } = listed.key_value;
         let columns = if self.long {
-            columns(&size(listed.value_bytes), &mod_revision.to_string(), &cell(lease))
+            let expiry = expires_at.map_or_else(|| cell(lease), timestamp);
+            columns(&size(listed.value_bytes), &mod_revision.to_string(), &expiry)
         } else {
             String::new()
         };
@@ -172,8 +175,8 @@ impl List {
     }
 }
 
-fn columns(size: &str, revision: &str, lease: &str) -> String {
-    format!("{size:>12}  {revision:>10}  {lease:>16}  ")
+fn columns(size: &str, revision: &str, expiry: &str) -> String {
+    format!("{size:>12}  {revision:>10}  {expiry:>24}  ")
 }
 
 /// Show which folders and keys take the most space

@@ -91,7 +91,7 @@ fn needed_by_ops<'a>(ops: impl IntoIterator<Item = &'a Op>) -> Vec<Permission> {
     for op in ops {
         match op {
             Op::Get { key } => needed.push(read(key)),
-            Op::Put { key, .. } | Op::PutLeased { key, .. } | Op::Delete { key } => {
+            Op::Put { key, .. } | Op::PutExpiring { key, .. } | Op::Delete { key } => {
                 needed.push(write(key));
             }
             // An add returns the sum, which reveals the value.

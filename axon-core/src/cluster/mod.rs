@@ -84,7 +84,15 @@ impl Cluster {
     /// As [`Builder::start`] and [`wait_ready`](Self::wait_ready).
     pub async fn open(data_dir: impl AsRef<Path>) -> Result<Self, Error> {
         let cluster = Self::builder().data_dir(data_dir.as_ref()).init().start().await?;
-        cluster.wait_ready(cluster.inner.config.request_timeout).await?;
+
+        // Deleting the keys that expired while the store was closed may take several timeouts.
+        let mut expiring_keys = cluster.metrics().expiring_keys;
+        while let Err(error) = cluster.wait_ready(cluster.inner.config.request_timeout).await {
+            let before = std::mem::replace(&mut expiring_keys, cluster.metrics().expiring_keys);
+            if expiring_keys == before {
+                return Err(error);
+            }
+        }
         Ok(cluster)
     }
 
@@ -193,11 +201,21 @@ impl Cluster {
 
 #[cfg(feature = "testing")]
 impl Cluster {
-    /// Advances the replica's clocks of cluster time and of leases. The cluster follows if this
-    /// replica is the leader.
+    /// Advances the replica's clocks of cluster time, expiry and leases. The cluster follows if
+    /// this replica is the leader.
     pub(crate) fn skip_time(&self, time: Duration) {
         if let Ok(running) = self.inner.running() {
             running.replica.cluster_clock().skip(time);
+
+            let clock = running.replica.expiry_clock();
+            clock.advance_to(clock.now_millis() + time.as_millis() as u64);
+        }
+    }
+
+    /// Deletes the expired keys now, if this replica is the leader.
+    pub(crate) async fn delete_expired_keys(&self) {
+        if let Ok(replica) = self.inner.replica() {
+            self.inner.runtime().run(replica.delete_expired_keys()).await;
         }
     }
 

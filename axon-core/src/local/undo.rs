@@ -12,9 +12,11 @@ use crate::error::Error;
 use crate::machine::leases::{self, LeaseRow};
 use crate::machine::rows::KeyChange;
 use crate::mvcc::View;
+use crate::runtime;
 use crate::storage::Space;
 use crate::store::undo::{Start, StepSize};
 use crate::store::{Deadline, PlannedUndo, Restore, SkipReason, Skipped, UNDO_BYTES_MAX, Undo};
+use crate::txn::Expiry;
 use crate::types::{KeyValue, LeaseId, Revision, key_bytes};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -132,9 +134,9 @@ pub(super) fn plan(
     Ok(PlannedUndo { revision: snapshot.revision(), restore, skipped })
 }
 
-/// Returns what an undo restores of a key: its value and its lease.
-fn content(key_value: &KeyValue) -> (&Bytes, Option<LeaseId>) {
-    (&key_value.value, key_value.lease)
+/// Returns what an undo restores of a key: its value and its expiry.
+fn content(key_value: &KeyValue) -> (&Bytes, Expiry) {
+    (&key_value.value, Expiry::of(key_value))
 }
 
 /// Moves the keys of the groups that are `blocked`, or too large, from `restore` to `skipped`.
@@ -265,12 +267,12 @@ fn skip_reason(
         return Ok(Some(SkipReason::Lock));
     }
 
-    if let Some(lease) = old.and_then(|old| old.lease)
-        && has_ended(view, lease)?
-    {
-        return Ok(Some(SkipReason::LeaseEnded));
-    }
-    Ok(None)
+    let has_expired = match old.map(Expiry::of) {
+        Some(Expiry::Lease(lease)) => has_ended(view, lease)?,
+        Some(Expiry::At { unix_millis }) => unix_millis <= runtime::wall_clock_millis(),
+        _ => false,
+    };
+    Ok(has_expired.then_some(SkipReason::Expired))
 }
 
 /// Reports whether `lease` is gone, or is being removed.

@@ -35,7 +35,7 @@ use crate::store::{
     RESULT_BYTES_MAX, StoredCommit, TxnResult, Write, WriteRequest, WriteResult, Written,
     unexpected,
 };
-use crate::txn::{KeyLease, KeyTurn, Op, Txn};
+use crate::txn::{Expiry, KeyTurn, Op, Txn};
 use crate::types::{KeyValue, Limits, RequestId, Revision, SessionId};
 use bytes::Bytes;
 use std::net::IpAddr;
@@ -404,12 +404,12 @@ async fn open_session(replica: &Replica, deadline: Deadline) -> Result<SessionId
     }
 }
 
-/// Returns the command for `write`. A put with a lease becomes a transaction of one operation.
+/// Returns the command for `write`. A put with an expiry becomes a transaction of one operation.
 fn command_for(write: Write) -> Command {
     match write {
-        Write::Put { key, value, lease: KeyLease::None } => Put { key, value }.into(),
-        Write::Put { key, value, lease } => {
-            let put = Op::PutLeased { key, value: Some(value), lease };
+        Write::Put { key, value, expiry: Expiry::Never } => Put { key, value }.into(),
+        Write::Put { key, value, expiry } => {
+            let put = Op::PutExpiring { key, value: Some(value), expiry };
             Txn { then: vec![put], ..Txn::default() }.into()
         }
         Write::Delete { key } => Delete { key }.into(),
@@ -526,7 +526,7 @@ fn op_results(ops: &[Op], outcomes: Vec<OpOutcome>, read: ReadAt) -> Result<Vec<
         Ok(match (op, outcome) {
             (Op::Get { .. }, OpOutcome::Got(found)) => OpResult::Get(found),
             (Op::Get { key }, OpOutcome::GotAt(revision)) => OpResult::Get(read(key, revision)?),
-            (Op::Put { .. } | Op::PutLeased { .. }, OpOutcome::Put { version, previous }) => {
+            (Op::Put { .. } | Op::PutExpiring { .. }, OpOutcome::Put { version, previous }) => {
                 OpResult::Put { version, previous }
             }
             (Op::Add { .. }, OpOutcome::Added(value)) => OpResult::Add { value },

@@ -1,8 +1,8 @@
 //! Cluster time: the time as replicated by the log.
 //!
 //! Leaders stamp entries, and the highest stamp so far is the time. It never decreases, does not
-//! follow jumps of a wall clock, and does not advance without a leader. Expiry in the state machine
-//! uses no other time.
+//! follow jumps of a wall clock, and does not advance without a leader. Sessions, idempotency keys and
+//! the history age by it. Keys with a time to live have [a clock of their own](super::deadlines).
 
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -12,8 +12,10 @@ use std::time::Duration;
 pub struct Stamp {
     /// Cluster time.
     pub cluster_millis: u64,
-    /// The wall clock, in milliseconds since 1970. It is shown to people, and decides nothing.
+    /// The wall clock, in milliseconds since 1970.
     pub wall_millis: u64,
+    /// Expiry time.
+    pub expiry_millis: u64,
 }
 
 /// A moment of cluster time, in milliseconds since the cluster began.

@@ -22,8 +22,8 @@
 
 use super::abort::Result;
 use super::meter::{MeteredRows, keyed_row_cost};
-use super::rows::{self, KeyChange, Kind, Value, ValueRef, Version};
-use super::{Batch, Context, Metadata, corrupt, leases, values};
+use super::rows::{self, KeyChange, KeyDeadline, Kind, Value, ValueRef, Version};
+use super::{Batch, Context, Metadata, corrupt, deadlines, leases, values};
 use crate::migration::Change;
 use crate::storage::Space;
 use crate::types::{KeyRange, LeaseId, Revision};
@@ -65,12 +65,27 @@ pub(crate) struct KeyEdit {
     pub value: ValueEdit,
     /// The lease of the new version, which must exist.
     pub lease: Option<LeaseId>,
+    /// The deadline of the new version.
+    pub deadline: Option<KeyDeadline>,
 }
 
 impl KeyEdit {
+    /// Returns an edit that leaves `key` without a lease or a deadline.
+    pub fn new(key: Bytes, before: Option<Current>, value: ValueEdit) -> Self {
+        Self { key, before, value, lease: None, deadline: None }
+    }
+
+    /// Lets the key keep its lease or its deadline.
+    pub fn keep_expiry(&mut self) {
+        if let Some(before) = &self.before {
+            self.lease = before.version.lease;
+            self.deadline = before.version.deadline;
+        }
+    }
+
     /// Returns the edit that removes `key`.
     pub fn removal(key: Bytes, before: Current) -> Self {
-        Self { key, before: Some(before), value: ValueEdit::Remove, lease: None }
+        Self::new(key, Some(before), ValueEdit::Remove)
     }
 
     /// Returns the revision of the version that it supersedes.
@@ -102,6 +117,7 @@ impl KeyEdit {
             version: before.map_or(1, |before| before.version.saturating_add(1)),
             value,
             lease: self.lease,
+            deadline: self.deadline,
         })
     }
 
@@ -140,6 +156,8 @@ impl KeyEdit {
         if lease_before != self.lease {
             leases::move_key(metadata, batch, &self.key, lease_before, self.lease);
         }
+        let deadline_before = self.before.as_ref().and_then(|before| before.version.deadline);
+        deadlines::move_key(metadata, batch, &self.key, deadline_before, self.deadline);
 
         if let Some(reference) = self.released() {
             values::release(metadata, reference);
@@ -282,6 +300,8 @@ fn overwrite(metadata: &mut Metadata, batch: &mut Batch, before: Option<Current>
     if lease_before != lease {
         leases::move_key(metadata, batch, change.key(), lease_before, lease);
     }
+    let deadline_before = before.as_ref().and_then(|before| before.version.deadline);
+    deadlines::move_key(metadata, batch, change.key(), deadline_before, None);
 
     // No history will refer to the old value, so it is removed at once instead of by a sweep.
     if let Some(before) = &before
@@ -298,6 +318,7 @@ fn overwrite(metadata: &mut Metadata, batch: &mut Batch, before: Option<Current>
             version: stored.version,
             value: values::store(metadata, batch, stored.value.clone()),
             lease,
+            deadline: None,
         })
     });
     if old != new {

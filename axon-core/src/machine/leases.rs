@@ -181,8 +181,7 @@ pub(super) fn is_reserved(lease: LeaseId) -> bool {
     lease.0 & !CHOSEN_BITS == CHOSEN_PREFIX
 }
 
-/// Chooses the id of the `nth` lease that the command at `position` of the entry at `index`
-/// creates.
+/// Chooses the id of the lease that the command at `position` of the entry at `index` creates.
 ///
 /// The id is a hash that includes the cluster's id. So a restored cluster does not choose the ids
 /// that holders of the old cluster's leases still use.
@@ -191,11 +190,9 @@ pub(super) fn choose_id(
     store: &MeteredRows,
     index: LogIndex,
     position: usize,
-    nth: usize,
 ) -> abort::Result<LeaseId> {
     let cluster = metadata.cluster_id.unwrap_or_default().0;
-    let within_entry = (position as u128) << 64 | nth as u128;
-    let numbers = [cluster, u128::from(index.0), within_entry].map(u128::to_be_bytes);
+    let numbers = [cluster, u128::from(index.0), position as u128].map(u128::to_be_bytes);
     let mut number = xxh3_64(numbers.as_flattened());
 
     // After a collision, take the next free id.
@@ -237,13 +234,12 @@ impl LeaseCounts {
     }
 }
 
-/// Creates leases that do not exist, each with its time to live. The author of the command owns
-/// them, if it is a user.
-pub(super) fn grant(context: &mut Context<'_>, leases: &[(LeaseId, u64)]) -> abort::Result<()> {
-    if leases.is_empty() {
-        return Ok(());
-    }
-
+/// Creates a lease that does not exist. The author of the command owns it, if it is a user.
+pub(super) fn grant(
+    context: &mut Context<'_>,
+    lease: LeaseId,
+    ttl_millis: u64,
+) -> abort::Result<()> {
     let author = context.batch.author.clone().unwrap_or_default();
     let is_user = str::from_utf8(&author).is_ok_and(|name| context.access.users.contains_key(name));
     let owner = if is_user {
@@ -257,16 +253,14 @@ pub(super) fn grant(context: &mut Context<'_>, leases: &[(LeaseId, u64)]) -> abo
 
     let held = context.lease_counts.by_owner.get(&owner).copied().unwrap_or_default();
     let limit = context.current_settings().leases_per_user;
-    if is_user && held + leases.len() as u64 > limit {
+    if is_user && held >= limit {
         return Err(Rejection::Refused(format!("a user can have at most {limit} leases")).into());
     }
 
-    for &(lease, ttl_millis) in leases {
-        let row = LeaseRow { ttl_millis, remaining_millis: ttl_millis, owner: owner.clone() };
-        let row = context.batch.row(|out| row.encode(out));
-        context.batch.change(Space::Sessions, row_key(lease), None, Some(row));
-        context.metadata.leases += 1;
-    }
+    let row = LeaseRow { ttl_millis, remaining_millis: ttl_millis, owner };
+    let row = context.batch.row(|out| row.encode(out));
+    context.batch.change(Space::Sessions, row_key(lease), None, Some(row));
+    context.metadata.leases += 1;
     Ok(())
 }
 

@@ -54,6 +54,12 @@ pub struct Metadata {
     pub leased_keys: u64,
     /// The number of leased keys that are in the index of [`places`](super::places).
     pub places: u64,
+    /// Expiry time, in which the [`deadlines`](super::deadlines) of keys are measured.
+    pub expiry_millis: u64,
+    /// The number of keys that have a deadline.
+    pub expiring_keys: u64,
+    /// No key has an earlier deadline than this.
+    pub next_due_millis: u64,
     /// The id of the next value that is stored separately.
     pub next_value_id: u64,
     /// The bytes of the values that are released and not swept yet.
@@ -65,10 +71,10 @@ pub struct Metadata {
 /// The newest cluster version that this Axon supports: the version of the replicated commands.
 pub const CLUSTER_VERSION: u16 = 1;
 
-const METADATA_FORMAT: u8 = 3;
-/// The formats in older backups. The first has no counters of values, and neither has the jumps of
-/// the wall clock or the number of places.
-const BACKUP_METADATA_FORMATS: [u8; 2] = [1, 2];
+const METADATA_FORMAT: u8 = 4;
+/// The formats in older backups. Format 2 added the counters of values, 3 the jumps of the wall
+/// clock and the number of places, and 4 the deadlines.
+const BACKUP_METADATA_FORMATS: [u8; 3] = [1, 2, 3];
 
 impl Default for Metadata {
     /// Returns the counters of an empty store. Like a restored one, it has no history up to its
@@ -93,6 +99,9 @@ impl Default for Metadata {
             leases: 0,
             leased_keys: 0,
             places: 0,
+            expiry_millis: 0,
+            expiring_keys: 0,
+            next_due_millis: 0,
             next_value_id: 0,
             released_value_bytes: 0,
             migration: None,
@@ -111,11 +120,18 @@ impl Metadata {
         matches!(self.migration, Some(MigrationState::Following(_)))
     }
 
-    /// Advances cluster time and the wall clock to the stamp of an entry.
+    /// Advances the clocks to the stamp of an entry.
     pub(super) fn advance_clocks(&mut self, stamp: Stamp) {
         let elapsed = stamp.cluster_millis.saturating_sub(self.clock.millis());
         self.clock.advance(stamp.cluster_millis);
         self.wall_clock.advance(stamp.wall_millis, elapsed, self.revision);
+        self.expiry_millis = self.expiry_millis.max(stamp.expiry_millis);
+    }
+
+    /// Returns the expiry time after a downtime that began with the last entry, and ends when the
+    /// wall clock shows `wall_millis`.
+    pub(crate) fn expiry_millis_at(&self, wall_millis: u64) -> u64 {
+        self.expiry_millis.saturating_add(wall_millis.saturating_sub(self.wall_clock.millis()))
     }
 
     /// Raises the compacted revision to `upto`, or at most to the store's revision.
@@ -170,6 +186,9 @@ impl Metadata {
         put_varint(&mut out, self.released_value_bytes);
         self.wall_clock.encode_jumps(&mut out);
         put_varint(&mut out, self.places);
+        put_varint(&mut out, self.expiry_millis);
+        put_varint(&mut out, self.expiring_keys);
+        put_varint(&mut out, self.next_due_millis);
 
         self.encode_optional_fields(&mut out);
         out.freeze()
@@ -204,7 +223,7 @@ impl Metadata {
             Some(older) if BACKUP_METADATA_FORMATS.contains(older) => *older,
             _ => METADATA_FORMAT,
         };
-        let has_values = format > BACKUP_METADATA_FORMATS[0];
+        let has_values = format >= 2;
         let mut reader = Reader::new("metadata", row, format)?;
 
         // The fields are read in the order in which they stand here.
@@ -219,22 +238,23 @@ impl Metadata {
             revision_times: RevisionTimes::decode(&mut reader)?,
             leases: reader.varint()?,
             leased_keys: reader.varint()?,
-            places: 0,
             wall_clock: WallClock::at(reader.varint()?),
             swept_millis: reader.varint()?,
             requested_compaction: Revision(reader.varint()?),
             deletions: Deletions::decode(&mut reader)?,
             next_value_id: if has_values { reader.varint()? } else { 0 },
             released_value_bytes: if has_values { reader.varint()? } else { 0 },
-            cluster_id: None,
-            ancestor: None,
-            cluster_version: 1,
-            migration: None,
+            ..Self::default()
         };
 
-        if format == METADATA_FORMAT {
+        if format >= 3 {
             metadata.wall_clock.decode_jumps(&mut reader)?;
             metadata.places = reader.varint()?;
+        }
+        if format >= 4 {
+            metadata.expiry_millis = reader.varint()?;
+            metadata.expiring_keys = reader.varint()?;
+            metadata.next_due_millis = reader.varint()?;
         }
         metadata.decode_optional_fields(&mut reader)?;
         reader.end()?;

@@ -31,6 +31,7 @@ mod abort;
 pub mod access;
 pub mod clock;
 pub mod commands;
+pub mod deadlines;
 pub mod deletions;
 mod invariants;
 pub mod key_queues;
@@ -274,10 +275,11 @@ pub struct StateMachine {
 }
 
 impl StateMachine {
-    /// The ranges of `sessions` that [`load`](Self::load) needs: all rows but those of places and
-    /// leased keys, and the outcomes of idempotency keys.
-    pub const LOADED: [Range<&'static [u8]>; 3] = [
-        &[]..&[places::PREFIX],
+    /// The ranges of `sessions` that [`load`](Self::load) needs: all rows but those of deadlines,
+    /// places and leased keys, and the outcomes of idempotency keys.
+    pub const LOADED: [Range<&'static [u8]>; 4] = [
+        &[]..&[deadlines::PREFIX],
+        &[deadlines::PREFIX + 1]..&[places::PREFIX],
         &[places::PREFIX + 1]..&[leases::LEASED_KEY],
         &[key_queues::PREFIX]..&[key_queues::PREFIX + 1],
     ];
@@ -475,6 +477,7 @@ impl StateMachine {
             self.metadata.leases,
             self.metadata.leased_keys,
             self.metadata.places,
+            self.metadata.expiring_keys,
             self.key_queues.entries(),
             self.metadata.idempotency_keys(),
         ];

@@ -3,7 +3,8 @@
 //! If nothing was lost, the result is the same rows.
 
 use super::leases::{self, LeaseRow};
-use super::{Metadata, key_queues, places, quotas};
+use super::rows::Version;
+use super::{Metadata, deadlines, key_queues, places, quotas};
 use crate::storage::Result;
 use crate::types::LeaseId;
 use bytes::{Bytes, BytesMut};
@@ -17,15 +18,25 @@ const FALLBACK_TTL_MILLIS: u64 = 3_600_000;
 pub(crate) struct SessionRows(BTreeMap<Bytes, Bytes>);
 
 impl SessionRows {
-    /// Adds a stored row, unless [`attach`](Self::attach) derives it from a key.
+    /// Adds a stored row, unless [`add_key`](Self::add_key) derives it from a key.
     pub(crate) fn add_row(&mut self, key: Bytes, row: Bytes) {
-        if !matches!(key.first(), Some(&(leases::LEASED_KEY | places::PREFIX))) {
+        if !matches!(key.first(), Some(&(leases::LEASED_KEY | places::PREFIX | deadlines::PREFIX)))
+        {
             self.0.insert(key, row);
         }
     }
 
-    /// Adds the rows that a `key` with a `lease` needs. Call it after all stored rows are added.
-    pub(crate) fn attach(&mut self, lease: LeaseId, key: &[u8]) {
+    /// Adds the rows that the `version` of `key` needs. Call it after all stored rows are added.
+    pub(crate) fn add_key(&mut self, key: &[u8], version: &Version) {
+        if let Some(deadline) = version.deadline {
+            self.0.insert(deadlines::row_key(deadline.due_millis, key), deadlines::ROW);
+        }
+        if let Some(lease) = version.lease {
+            self.attach(lease, key);
+        }
+    }
+
+    fn attach(&mut self, lease: LeaseId, key: &[u8]) {
         self.0.insert(leases::prefixed(leases::LEASED_KEY, lease, key), leases::KEY_ROW);
         if let Some(place) = places::row_key(lease, key) {
             self.0.insert(place, places::ROW);
@@ -61,6 +72,7 @@ impl SessionRows {
         metadata.leases = self.starting_with(leases::LEASE).count() as u64;
         metadata.leased_keys = self.starting_with(leases::LEASED_KEY).count() as u64;
         metadata.places = self.starting_with(places::PREFIX).count() as u64;
+        metadata.expiring_keys = self.starting_with(deadlines::PREFIX).count() as u64;
         self.0
     }
 

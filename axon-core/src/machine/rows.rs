@@ -7,6 +7,7 @@
 //! | changes | revision (big endian) | a header, then one change for each key |
 //! | values | id (big endian) | the value |
 //! | sessions | session id (big endian) | see [`session`](super::session) |
+//! | sessions | `f6`, deadline (big endian), key | see [`deadlines`](super::deadlines) |
 //! | sessions | `f7`, location | see [`RecordArchive`](super::commands::RecordArchive) |
 //! | sessions | `f8`, escaped name, rest of the key | see [`places`](super::places) |
 //! | sessions | `f9`, prefix | see [`quotas`](super::quotas) |
@@ -21,6 +22,8 @@
 //! ```text
 //! version    1 | create revision | mod - create revision | version | lease or 0 | value
 //!            2 | the same four numbers | reference
+//!            with the flag 4 in its first byte, a deadline follows the four numbers
+//! deadline   expiry time | milliseconds since 1970
 //! reference  value id | length | digest (u64, big endian)
 //! header     1 | milliseconds since 1970 | length of the user's name, 0 if unknown | name
 //! change     tag (u8) | previous revision or 0 | length of the key | key
@@ -39,15 +42,17 @@
 
 use super::corrupt;
 use crate::storage::Result;
-use crate::types::{KeyValue, LeaseId, Revision};
+use crate::types::{KeyValue, LeaseId, Revision, time};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 const FORMAT: u8 = 1;
 /// The format of a version whose value is stored separately.
 const FORMAT_SEPARATE: u8 = 2;
+/// A flag in the format of a version.
+const HAS_DEADLINE: u8 = 4;
 
 /// Flags in the tag of a change, for the fields that follow its key. The other bits are its kind.
 const HAS_SUPERSEDED: u8 = 4;
@@ -202,13 +207,25 @@ pub struct Version {
     pub value: Value,
     /// The lease that the key is attached to.
     pub lease: Option<LeaseId>,
+    /// When the key expires. A key with a lease has no deadline.
+    pub deadline: Option<KeyDeadline>,
+}
+
+/// When a key with a time to live expires.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct KeyDeadline {
+    /// In [expiry time](super::deadlines), which decides.
+    pub due_millis: u64,
+    /// In milliseconds since 1970, by the wall clock of the write. This is what callers see.
+    pub wall_millis: u64,
 }
 
 impl Version {
     /// Returns the version together with its key, and with `value` in place of its own.
     pub fn key_value<V>(&self, key: Bytes, value: V) -> KeyValue<V> {
         let Self { create_revision, mod_revision, version, lease, .. } = *self;
-        KeyValue { key, value, create_revision, mod_revision, version, lease }
+        let expires_at = self.deadline.map(|deadline| time(deadline.wall_millis));
+        KeyValue { key, value, create_revision, mod_revision, version, lease, expires_at }
     }
 }
 
@@ -221,11 +238,15 @@ pub fn encode_version(version: &Version) -> Bytes {
     };
 
     let mut row = BytesMut::with_capacity(1 + 4 * VARINT_BYTES_MAX + value_bytes);
-    row.put_u8(format);
+    row.put_u8(if version.deadline.is_some() { format | HAS_DEADLINE } else { format });
     put_varint(&mut row, version.create_revision.0);
     put_varint(&mut row, version.mod_revision.0 - version.create_revision.0);
     put_varint(&mut row, version.version);
     put_varint(&mut row, version.lease.map_or(0, |lease| lease.0));
+    if let Some(deadline) = version.deadline {
+        put_varint(&mut row, deadline.due_millis);
+        put_varint(&mut row, deadline.wall_millis);
+    }
 
     match &version.value {
         Value::Inline(bytes) => row.extend_from_slice(bytes),
@@ -236,9 +257,11 @@ pub fn encode_version(version: &Version) -> Bytes {
 
 /// Decodes a version row; an inline value shares its bytes.
 pub fn version(row: &Bytes) -> Result<Version> {
-    let is_separate = row.first() == Some(&FORMAT_SEPARATE);
+    let first = row.first().copied().unwrap_or_default();
+    let flags = first & HAS_DEADLINE;
+    let is_separate = first == FORMAT_SEPARATE | flags;
     let format = if is_separate { FORMAT_SEPARATE } else { FORMAT };
-    let mut reader = Reader::new("a version", row, format)?;
+    let mut reader = Reader::new("a version", row, format | flags)?;
 
     let create_revision = reader.varint()?;
     let mod_revision = create_revision
@@ -246,6 +269,11 @@ pub fn version(row: &Bytes) -> Result<Version> {
         .ok_or_else(|| corrupt("a version", "a revision out of range"))?;
     let version = reader.varint()?;
     let lease = reader.nonzero_varint()?.map(LeaseId);
+    let deadline = if flags == HAS_DEADLINE {
+        Some(KeyDeadline { due_millis: reader.varint()?, wall_millis: reader.varint()? })
+    } else {
+        None
+    };
 
     let value = if is_separate {
         Value::Separate(ValueRef::decode(&mut reader)?)
@@ -259,6 +287,7 @@ pub fn version(row: &Bytes) -> Result<Version> {
         version,
         value,
         lease,
+        deadline,
     })
 }
 
@@ -402,7 +431,7 @@ pub struct Header {
 impl Header {
     /// Returns the time of the revision.
     pub fn time(&self) -> SystemTime {
-        UNIX_EPOCH + Duration::from_millis(self.millis)
+        time(self.millis)
     }
 }
 

@@ -10,7 +10,7 @@ use super::row_checksums::{RowHasher, Totals, seal, unseal};
 use super::verify;
 use crate::error::StorageError;
 use crate::machine::rebuild::SessionRows;
-use crate::machine::rows::{self, Value, Version};
+use crate::machine::rows::{self, Value};
 use crate::runtime;
 use crate::storage::{Direction, Replacement, Result, Space, StateStore, StateView, space};
 use crate::types::KeyRange;
@@ -137,14 +137,12 @@ impl StateCopy {
         let mut value_ids = Vec::new();
         visit_rows(view, Space::Kv, &mut |key, row| {
             let Some(row) = row else { return Ok(()) };
-            let Version { value, lease, .. } = rows::version(&row)?;
-            if let Value::Separate(reference) = value {
+            let version = rows::version(&row)?;
+            if let Value::Separate(reference) = version.value {
                 self.totals.add_value(reference);
                 value_ids.push(reference.id);
             }
-            if let Some(lease) = lease {
-                sessions.attach(lease, &key);
-            }
+            sessions.add_key(&key, &version);
             self.put(Space::Kv, &key, &row)
         })?;
 

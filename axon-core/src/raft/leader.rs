@@ -8,6 +8,7 @@ use super::engine::apply::Raft;
 use super::engine::clock::ClusterClock;
 use super::engine::log::Log;
 use super::engine::types::{Proposal, TypeConfig, without_log};
+use super::expiry_clock::ExpiryClock;
 use super::health::admission::{Verdict, WriteAdmission};
 use super::health::followers::Followers;
 use super::health::lag::Lag;
@@ -39,6 +40,10 @@ use tokio::time::Instant;
 
 /// The longest time for a step of housekeeping.
 const STEP_DEADLINE: Duration = Duration::from_secs(5);
+/// How long a quorum may take to confirm the leader on a fast network.
+pub(crate) const CONFIRM_DEADLINE: Duration = Duration::from_millis(500);
+/// How long a new leader may take to apply what its predecessors wrote, before it tries again.
+const CATCH_UP_DEADLINE: Duration = Duration::from_secs(5);
 /// How often a request to the leader checks that it is still the leader.
 const LEADER_INTERVAL: Duration = Duration::from_millis(50);
 /// A write with a trace id is logged as slow after this time.
@@ -50,6 +55,7 @@ pub(crate) struct LeaderClient {
     pub(crate) log: Log,
     pub(crate) peers: Arc<Peers>,
     pub(crate) clock: Arc<ClusterClock>,
+    pub(crate) expiry_clock: ExpiryClock,
     pub(crate) reader: StateReader,
     pub(crate) admission: Arc<WriteAdmission>,
     pub(crate) lag: Lag,
@@ -92,6 +98,7 @@ impl LeaderClient {
             log,
             peers,
             clock,
+            expiry_clock: ExpiryClock::new(),
             reader,
             admission: Arc::default(),
             lag: Lag::default(),
@@ -199,7 +206,7 @@ impl LeaderClient {
 
         // Without a quorum, keep the commands out of the log. Their callers then learn that they
         // were not applied, instead of getting an unknown outcome.
-        if !self.peers.is_acknowledged() {
+        if !self.peers.is_acknowledged() || !self.expiry_clock.is_synchronized() {
             return vec![Proposed::NotLeader; total];
         }
 
@@ -236,7 +243,11 @@ impl LeaderClient {
     }
 
     fn stamp(&self) -> Stamp {
-        Stamp { cluster_millis: self.clock.stamp(), wall_millis: self.peers.wall_clock_millis() }
+        Stamp {
+            cluster_millis: self.clock.stamp(),
+            wall_millis: self.peers.wall_clock_millis(),
+            expiry_millis: self.expiry_clock.now_millis(),
+        }
     }
 
     /// Asks a quorum whether this replica is still the leader. Returns `None` if it is unconfirmed.
@@ -251,6 +262,24 @@ impl LeaderClient {
                 Err(halted(&fatal))
             }
             Err(RaftError::APIError(_)) => Ok(None),
+        }
+    }
+
+    /// Waits until this replica is confirmed as the leader, and has applied everything from earlier
+    /// terms. Returns its term.
+    pub(crate) async fn catch_up(&self) -> Result<u64, Error> {
+        let begun = runtime::now();
+        let unavailable = || self.unavailable(begun, ErrorOutcome::NotApplied);
+
+        let deadline = self.peers.timing().deadline(CONFIRM_DEADLINE);
+        let confirmed = tokio::time::timeout(deadline, self.confirm()).await.unwrap_or(Ok(None))?;
+        let Confirmation { term, index } = confirmed.ok_or_else(unavailable)?;
+
+        let mut applied = self.reader.applied();
+        let catching_up = applied.wait_for(|applied| *applied >= index);
+        match tokio::time::timeout(CATCH_UP_DEADLINE, catching_up).await {
+            Ok(Ok(_)) => Ok(term),
+            _ => Err(unavailable()),
         }
     }
 
@@ -293,7 +322,10 @@ impl LeaderClient {
         self.admission.charge_step();
         self.reader.throttle_writes().await;
 
-        if !self.peers.is_acknowledged() {
+        // Any entry ends the downtime, so none may come before the expiry clock has counted it.
+        let may_stamp =
+            self.expiry_clock.is_synchronized() || matches!(step, Command::ExpireKeys(_));
+        if !self.peers.is_acknowledged() || !may_stamp {
             return Ok(None);
         }
         self.write_in_term(self.term(), &LoggedCommand::repeatable(step)).await
@@ -424,6 +456,7 @@ mod tests {
             mod_revision: Revision(1),
             version: 1,
             lease: None,
+            expires_at: None,
         };
         let large = |key_values| {
             let results = vec![OpOutcome::Got(Some(key_value.clone())); key_values];

@@ -12,7 +12,7 @@
 //! The modules, lowest first:
 //!
 //! * [`engine`] adapts openraft to Axon's storage, and [`peers`] adapts it to Axon's transport.
-//! * [`health`] knows whether this replica can serve.
+//! * [`health`] knows whether this replica can serve, and [`expiry_clock`] when keys expire.
 //! * [`leader`] and [`proposer`] are the path of writes, [`read_index`] that of linearizable reads,
 //!   and [`lease`] that of keepalives.
 //! * [`election`] has Raft's timers, and [`ticker`] the timer of all other periodic work.
@@ -21,6 +21,7 @@
 
 mod election;
 pub(crate) mod engine;
+mod expiry_clock;
 pub(crate) mod health;
 pub(crate) mod leader;
 pub(crate) mod lease;

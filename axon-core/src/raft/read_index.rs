@@ -239,6 +239,10 @@ async fn ask_leader(leader_client: &LeaderClient, leader: &Leader) -> Result<Log
 
 /// Confirms with a quorum that this replica is the leader, and returns the read index.
 async fn confirm(leader_client: &LeaderClient) -> Result<LogIndex, RoundError> {
+    if !leader_client.expiry_clock.is_synchronized() {
+        return Err(RoundError::Retry);
+    }
+
     match leader_client.confirm().await {
         Ok(Some(Confirmation { index, .. })) => Ok(index),
         Ok(None) => Err(RoundError::Retry),

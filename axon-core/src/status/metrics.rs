@@ -73,6 +73,10 @@ pub struct Metrics {
     pub cluster_version: u16,
     /// Keys in the store.
     pub keys: u64,
+    /// Keys with a time to live.
+    pub expiring_keys: u64,
+    /// Leases in the store.
+    pub leases: u64,
     /// Bytes of the history: superseded versions and change records.
     pub history_bytes: u64,
     /// History up to this revision is compacted.
@@ -385,6 +389,8 @@ impl List {
             gauge "axon_state_row_bytes", metrics.state_row_bytes, "Size of the rows of the state, keys included.";
             gauge "axon_cluster_version", u64::from(metrics.cluster_version), "The cluster version, which `axon upgrade finish` raises.";
             gauge "axon_keys", metrics.keys, "Keys in the store.";
+            gauge "axon_expiring_keys", metrics.expiring_keys, "Keys with a time to live.";
+            gauge "axon_leases", metrics.leases, "Leases in the store.";
             gauge "axon_history_bytes", metrics.history_bytes, "Size of the stored history.";
             gauge "axon_swept_revision", metrics.swept_revision, "Compacted rows up to this revision are deleted.";
             counter "axon_snapshots_sent_total", sent.micros.count(), "Snapshots sent.";

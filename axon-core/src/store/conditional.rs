@@ -2,7 +2,7 @@
 
 use super::{Deleted, OpResult, PutRequest, Store, TxnResult, Written, unexpected};
 use crate::error::Error;
-use crate::txn::{Compare, KeyLease, Op, Relation};
+use crate::txn::{Compare, Expiry, Op, Relation};
 use crate::types::{KeyValue, Revision, key_bytes};
 use bytes::Bytes;
 
@@ -46,7 +46,7 @@ pub enum Swap<T = Written, V = Bytes, K = Bytes> {
 
 impl Store {
     /// Stores `value` under `key` if `expected` holds. Await the returned request. The key keeps
-    /// its lease, unless the request sets another one.
+    /// its expiry, unless the request sets another one.
     ///
     /// Not cancel safe: if the future is dropped, the write may still be applied.
     ///
@@ -80,8 +80,8 @@ impl Store {
             OpResult::Put { previous, .. } => Some(Written { revision, previous }),
             _ => None,
         };
-        PutRequest::new(KeyLease::Keep, move |lease| async move {
-            let op = Op::put_leased(key.clone(), value, lease);
+        PutRequest::new(Expiry::Keep, move |expiry| async move {
+            let op = Op::put_expiring(key.clone(), value, expiry);
             store.write_if(key, expected, op, convert).await
         })
     }

@@ -39,7 +39,7 @@ pub struct LeaseStatus {
 /// use std::time::Duration;
 ///
 /// let lease = store.leases().grant(None, Duration::from_secs(10)).await?;
-/// store.txn().then([Op::put_leased("worker/1", "10.0.0.7", lease)]).commit().await?;
+/// store.txn().then([Op::put_expiring("worker/1", "10.0.0.7", lease)]).commit().await?;
 /// assert_eq!(store.leases().keys(lease, None, 10).await?, ["worker/1"]);
 /// store.leases().keep_alive(lease).await?;
 ///

@@ -1,9 +1,9 @@
-//! Puts, with or without a lease.
+//! Puts, and when their keys expire.
 
 use super::{Lease, Store, Write, WriteResult, Written, unexpected};
 use crate::error::Error;
-use crate::txn::KeyLease;
-use crate::types::LeaseId;
+use crate::txn::{Expiry, Op};
+use crate::types::{LeaseId, key_bytes};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use std::fmt;
@@ -14,29 +14,29 @@ use std::time::Duration;
 /// A put that is applied when it is awaited. Created by [`Store::put`] and [`Store::put_if`].
 #[must_use = "a put is applied only when it is awaited"]
 pub struct PutRequest<T = Written> {
-    lease: KeyLease,
+    expiry: Expiry,
     state: PutState<T>,
 }
 
 type PutFuture<T> = BoxFuture<'static, Result<T, Error>>;
 
 enum PutState<T> {
-    /// Not polled yet, so the lease can still change. The function creates the future.
-    New(Box<dyn FnOnce(KeyLease) -> PutFuture<T> + Send>),
+    /// Not polled yet, so the expiry can still change. The function creates the future.
+    New(Box<dyn FnOnce(Expiry) -> PutFuture<T> + Send>),
     Running(PutFuture<T>),
     Done,
 }
 
 impl<T> fmt::Debug for PutRequest<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PutRequest").field("lease", &self.lease).finish_non_exhaustive()
+        f.debug_struct("PutRequest").field("expiry", &self.expiry).finish_non_exhaustive()
     }
 }
 
 impl PutRequest {
     pub(super) fn unconditional(store: Store, key: Bytes, value: Bytes) -> Self {
-        Self::new(KeyLease::None, move |lease| async move {
-            let put = Write::Put { key, value, lease };
+        Self::new(Expiry::Never, move |expiry| async move {
+            let put = Write::Put { key, value, expiry };
             match store.runtime().run(store.write(put)).await? {
                 WriteResult::Put(written) => Ok(written),
                 other => Err(unexpected(&other)),
@@ -46,17 +46,14 @@ impl PutRequest {
 }
 
 impl<T> PutRequest<T> {
-    /// Creates a request that calls `apply` when it is first polled. `apply` gets the lease that
-    /// the caller has set by then, or else `lease`.
-    pub(super) fn new<F>(
-        lease: KeyLease,
-        apply: impl FnOnce(KeyLease) -> F + Send + 'static,
-    ) -> Self
+    /// Creates a request that calls `apply` when it is first polled. `apply` gets the expiry that
+    /// the caller has set by then, or else `expiry`.
+    pub(super) fn new<F>(expiry: Expiry, apply: impl FnOnce(Expiry) -> F + Send + 'static) -> Self
     where
         F: Future<Output = Result<T, Error>> + Send + 'static,
     {
-        let state = PutState::New(Box::new(|lease| Box::pin(apply(lease))));
-        Self { lease, state }
+        let state = PutState::New(Box::new(|expiry| Box::pin(apply(expiry))));
+        Self { expiry, state }
     }
 
     /// Attaches the key to `lease`, so that the key is removed when the lease ends. A later
@@ -73,10 +70,14 @@ impl<T> PutRequest<T> {
     /// # Ok(()) }
     /// ```
     pub fn lease(self, lease: impl Into<LeaseId>) -> Self {
-        self.key_lease(KeyLease::Attached(lease.into()))
+        self.expiry(Expiry::Lease(lease.into()))
     }
 
-    /// Removes the key after `ttl` (at least 1 s), unless it is stored again before.
+    /// Deletes the key after `ttl` (at least 1 s), unless it is stored again before. The time
+    /// also passes while the store is closed.
+    ///
+    /// Read the deadline from [`KeyValue::expires_at`](crate::KeyValue::expires_at), and extend it
+    /// with [`Store::set_ttl`].
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -86,12 +87,32 @@ impl<T> PutRequest<T> {
     /// # Ok(()) }
     /// ```
     pub fn ttl(self, ttl: Duration) -> Self {
-        self.key_lease(KeyLease::New { ttl_millis: millis(ttl) })
+        self.expiry(Expiry::after(ttl))
     }
 
-    /// Sets the lease that the key has after the put.
-    pub fn key_lease(self, lease: KeyLease) -> Self {
-        Self { lease, ..self }
+    /// Sets when the key expires.
+    pub fn expiry(self, expiry: Expiry) -> Self {
+        Self { expiry, ..self }
+    }
+}
+
+impl Store {
+    /// Deletes `key` after `ttl` (at least 1 s), in place of its current deadline or lease. Returns
+    /// `false` if the key does not exist.
+    ///
+    /// The key keeps its value, but gets a new version, which watchers see as a put.
+    ///
+    /// Not cancel safe: if the future is dropped, the write may still be applied.
+    ///
+    /// # Errors
+    /// As [`put`](Self::put).
+    pub async fn set_ttl(&self, key: impl AsRef<[u8]>, ttl: Duration) -> Result<bool, Error> {
+        let put = Op::PutExpiring { key: key_bytes(key), value: None, expiry: Expiry::after(ttl) };
+        match self.txn().then([put]).commit().await {
+            Ok(_) => Ok(true),
+            Err(Error::KeyNotFound) => Ok(false),
+            Err(error) => Err(error),
+        }
     }
 }
 
@@ -112,7 +133,7 @@ impl<T> Future for PutRequest<T> {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let mut running = match std::mem::replace(&mut self.state, PutState::Done) {
-            PutState::New(apply) => apply(self.lease),
+            PutState::New(apply) => apply(self.expiry),
             PutState::Running(running) => running,
             PutState::Done => panic!("a put was polled after completion"),
         };

@@ -19,7 +19,7 @@
 use super::{Lease, OpResult, PAGE_BYTES_MAX, Page, Store, Transaction, TxnRequest, TxnResult};
 use crate::error::{Error, ErrorOutcome, check_len};
 use crate::runtime;
-use crate::txn::{Compare, KeyLease, Op, Relation, Target, Txn};
+use crate::txn::{Compare, Expiry, Op, Relation, Target, Txn};
 use crate::types::{KeyRange, KeyValue, LeaseId, Revision, key_bytes};
 use crate::watch::{WatchChange, WatchEvent};
 use bytes::Bytes;
@@ -265,12 +265,12 @@ impl Place {
     /// Stores the key of the place. The first result is the version that the key had before.
     async fn store_key(&self, value: Bytes, sharing: Sharing) -> Result<TxnResult, Error> {
         let key = &self.key;
-        let mut put = Op::put_leased(key.clone(), value, self.lease.id());
+        let mut put = Op::put_expiring(key.clone(), value, self.lease.id());
 
         // A late attempt must not undo a change of the value. It still stores the key, because the
         // new `mod_revision` keeps the first attempt from removing the place.
         if sharing == Sharing::Repeatable {
-            let touch = Op::PutLeased { key: key.clone(), value: None, lease: KeyLease::Keep };
+            let touch = Op::PutExpiring { key: key.clone(), value: None, expiry: Expiry::Keep };
             let when = vec![Compare::present(key)];
             put = Op::Txn(Box::new(Txn { when, then: vec![touch], or_else: vec![put] }));
         }
@@ -379,7 +379,7 @@ impl Place {
 
     /// Changes the value of the place.
     pub(super) async fn set_value(&self, value: Bytes) -> Result<Revision, Error> {
-        let put = Op::put_leased(self.key.clone(), value, self.lease.id());
+        let put = Op::put_expiring(self.key.clone(), value, self.lease.id());
         let done = self.txn().then([put]).commit().await?;
         if !done.succeeded {
             return Err(Error::LeaseNotFound { lease: self.lease.id() });
@@ -519,7 +519,7 @@ pub(super) async fn edit_place(
 
     let op = match edit {
         PlaceEdit::SetValue(value) => {
-            Op::PutLeased { key: key.clone(), value: Some(value), lease: KeyLease::Keep }
+            Op::PutExpiring { key: key.clone(), value: Some(value), expiry: Expiry::Keep }
         }
         PlaceEdit::Remove => Op::delete(key.clone()),
     };

@@ -131,7 +131,7 @@ impl Store {
     /// conflict.
     ///
     /// The number is stored as decimal text, so that any client can read it. An absent key counts
-    /// as 0. The key keeps its lease.
+    /// as 0. The key keeps its expiry.
     ///
     /// Not cancel safe: if the future is dropped, the amount may still be added, but only once.
     ///

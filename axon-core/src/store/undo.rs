@@ -11,7 +11,7 @@
 use super::optimistic::Committed;
 use super::{Store, Transacted, Transaction};
 use crate::error::Error;
-use crate::txn::{KeyLease, OPERATIONS_MAX};
+use crate::txn::{Expiry, OPERATIONS_MAX};
 use crate::types::{KeyRange, KeyValue, LeaseId, Limits, Revision};
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
@@ -156,8 +156,8 @@ pub enum SkipReason {
     /// It was changed together with more keys than one transaction restores: 512, or 8 MiB. A
     /// [`partial`](Undo::partial) undo restores it.
     TooLarge,
-    /// The old value had a lease that has ended: it would be gone by now.
-    LeaseEnded,
+    /// The old value would be gone by now: its lease has ended, or its deadline has passed.
+    Expired,
     /// The key belongs to a lock or an election.
     Lock,
 }
@@ -296,7 +296,7 @@ fn steps(keys: Vec<Restore>) -> Vec<Vec<Restore>> {
 
 /// What a transaction does with a key of the plan.
 enum Restoration {
-    Put { value: Bytes, lease: KeyLease },
+    Put { value: Bytes, expiry: Expiry },
     Delete,
     Skip(SkipReason),
 }
@@ -324,8 +324,8 @@ async fn restore_all(
         let reason = match restoration {
             Restoration::Skip(reason) => Some(reason),
             _ if changed_groups.contains(group) => Some(SkipReason::Linked),
-            Restoration::Put { value, lease } => {
-                tx.put(key, value).key_lease(lease);
+            Restoration::Put { value, expiry } => {
+                tx.put(key, value).expiry(expiry);
                 None
             }
             Restoration::Delete => {
@@ -368,18 +368,18 @@ async fn decide(
     }
 
     let Some(old) = old else { return Ok(Restoration::Delete) };
-    let current_lease = current.and_then(|current| current.lease);
-    let lease = match old.lease {
-        None => KeyLease::None,
+    let current_expiry = current.as_ref().map(Expiry::of);
+    let expiry = match Expiry::of(&old) {
         // Unlike attaching a lease, keeping it needs no permission to use it.
-        Some(lease) if Some(lease) == current_lease => KeyLease::Keep,
-        Some(lease) => match store.leases().get(lease).await {
-            Ok(status) => KeyLease::Attached(status.id),
+        expiry if Some(expiry) == current_expiry => Expiry::Keep,
+        Expiry::Lease(lease) => match store.leases().get(lease).await {
+            Ok(status) => Expiry::Lease(status.id),
             Err(Error::LeaseNotFound { .. }) => {
-                return Ok(Restoration::Skip(SkipReason::LeaseEnded));
+                return Ok(Restoration::Skip(SkipReason::Expired));
             }
             Err(error) => return Err(error),
         },
+        expiry => expiry,
     };
-    Ok(Restoration::Put { value: old.value, lease })
+    Ok(Restoration::Put { value: old.value, expiry })
 }

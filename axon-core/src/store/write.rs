@@ -2,7 +2,7 @@
 
 use super::TxnResult;
 use crate::error::Error;
-use crate::txn::{Commit, KeyLease, KeyTurn, Txn};
+use crate::txn::{Commit, Expiry, KeyTurn, Txn};
 use crate::types::{KeyRange, LeaseId, RequestId, Revision};
 use bytes::Bytes;
 use std::net::IpAddr;
@@ -47,8 +47,8 @@ pub enum Write {
         key: Bytes,
         /// The value.
         value: Bytes,
-        /// The lease that the key has afterwards.
-        lease: KeyLease,
+        /// When the key expires.
+        expiry: Expiry,
     },
     /// Removes a key.
     Delete {

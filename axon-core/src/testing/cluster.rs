@@ -225,9 +225,10 @@ impl TestCluster {
     /// Lets `time` pass at once, as if all clients had been paused meanwhile. Timeouts and
     /// elections keep the usual clock.
     ///
-    /// Leases with less time left are gone when this returns, even if a [`Lease`](crate::Lease) is
-    /// still held. Idempotency keys expire with the next write. History expires a moment later:
-    /// wait for that before the next write, which would make the last revisions count as new.
+    /// Keys and leases with less time left are gone when this returns, even if a
+    /// [`Lease`](crate::Lease) is still held. Idempotency keys expire with the next write. History
+    /// expires a moment later: wait for that before the next write, which would make the last
+    /// revisions count as new.
     ///
     /// Not cancel safe: if the future is dropped, the time may have passed.
     ///
@@ -246,6 +247,9 @@ impl TestCluster {
 
         for number in 0..REPLICAS {
             self.replica(number).skip_time(time);
+        }
+        for number in 0..REPLICAS {
+            self.replica(number).delete_expired_keys().await;
         }
 
         // Page through the leases, and read each page again until its expired leases are gone.

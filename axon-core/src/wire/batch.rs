@@ -282,9 +282,9 @@ impl TryFrom<ActionRequest> for Action {
             ActionRequest::Committed {} => Self::Committed,
             ActionRequest::KeepAlive { id } => Self::KeepAlive(id.parse()?),
             ActionRequest::Lease { id } => Self::Lease(id.parse()?),
-            ActionRequest::Put(Strict(PutOp { key, value, lease })) => {
+            ActionRequest::Put(Strict(PutOp { key, value, expiry })) => {
                 let value = value.ok_or("`keep_value` needs a `txn`")?;
-                Self::Write(Write::Put { key, value, lease })
+                Self::Write(Write::Put { key, value, expiry })
             }
             ActionRequest::Delete(Strict(key)) => Self::Write(Write::Delete { key }),
             ActionRequest::Txn(Strict(txn)) => Self::Write(Write::Txn(txn)),
@@ -313,8 +313,8 @@ impl From<Action> for ActionRequest {
             Action::KeepAlive(id) => Self::KeepAlive { id: id.to_string() },
             Action::Lease(id) => Self::Lease { id: id.to_string() },
             Action::Write(write) => match write {
-                Write::Put { key, value, lease } => {
-                    Self::Put(Strict(PutOp { key, value: Some(value), lease }))
+                Write::Put { key, value, expiry } => {
+                    Self::Put(Strict(PutOp { key, value: Some(value), expiry }))
                 }
                 Write::Delete { key } => Self::Delete(Strict(key)),
                 Write::Txn(txn) => Self::Txn(Strict(txn)),

@@ -2,12 +2,13 @@
 
 use super::text::{Encoding, Text};
 use crate::store::{Child, KeyVersion};
-use crate::txn::KeyLease;
+use crate::txn::Expiry;
 use crate::types::{KeyValue, Revision};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use utoipa::ToSchema;
+
+pub use crate::types::{millis, time};
 
 /// How much of its value an envelope contains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,6 +53,10 @@ pub struct Envelope<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     lease: Option<String>,
+    /// For a key with a time to live: when it is deleted, in milliseconds since 1970.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    expires_at: Option<u64>,
     /// For a place in the queue of a lock or an election: how many bytes of the key are its name.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
@@ -95,6 +100,7 @@ impl<'a> Envelope<'a> {
             mod_revision: key_value.mod_revision.0,
             version: key_value.version,
             lease: key_value.lease.map(|lease| lease.to_string()),
+            expires_at: key_value.expires_at.map(millis),
             queue_bytes: key_value.queue().map(<[u8]>::len),
             user: None,
             time: None,
@@ -117,6 +123,7 @@ impl<'a> Envelope<'a> {
             mod_revision: Revision(self.mod_revision),
             version: self.version,
             lease: self.lease.map(|lease| lease.parse()).transpose()?,
+            expires_at: self.expires_at.map(time),
         })
     }
 }
@@ -157,8 +164,8 @@ pub struct Put {
 }
 
 /// Parses the `lease` of a put: an id, or `keep`.
-pub fn key_lease(text: &str) -> Result<KeyLease, String> {
-    if text == "keep" { Ok(KeyLease::Keep) } else { text.parse().map(KeyLease::Attached) }
+pub fn key_lease(text: &str) -> Result<Expiry, String> {
+    if text == "keep" { Ok(Expiry::Keep) } else { text.parse().map(Expiry::Lease) }
 }
 
 /// The response to `POST /v1/add/{key}`.
@@ -180,17 +187,6 @@ pub struct RevisionTime {
     /// When it was made, in milliseconds since 1970; null for the revision of a new, empty store.
     #[schema(required = true)]
     pub time: Option<u64>,
-}
-
-/// Returns the milliseconds from 1970 to `time`.
-pub fn millis(time: SystemTime) -> u64 {
-    time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
-}
-
-/// Returns the time `millis` after 1970.
-#[must_use]
-pub fn time(millis: u64) -> SystemTime {
-    UNIX_EPOCH.checked_add(Duration::from_millis(millis)).unwrap_or(UNIX_EPOCH)
 }
 
 /// The response to `DELETE /v1/kv/{key}` and `DELETE /v1/kv`.

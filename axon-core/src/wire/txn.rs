@@ -11,7 +11,7 @@ use super::range::{self, bounds, exclusive_end};
 use super::strict::{Convert, Strict, bounded_list};
 use super::text::{EncodedBounds, Encoding, decode, encode, encode_bounds};
 use crate::store::{OpResult, TxnResult};
-use crate::txn::{Compare, KeyLease, Op, Relation, Target, Txn};
+use crate::txn::{Compare, Expiry, Op, Relation, Target, Txn};
 use crate::types::{KeyRange, LeaseId, Revision};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -310,11 +310,11 @@ impl From<OpRequest> for Op {
     fn from(request: OpRequest) -> Self {
         match request {
             OpRequest::Get(Strict(key)) => Self::get(key),
-            OpRequest::Put(Strict(PutOp { key, value: Some(value), lease: KeyLease::None })) => {
+            OpRequest::Put(Strict(PutOp { key, value: Some(value), expiry: Expiry::Never })) => {
                 Self::Put { key, value }
             }
-            OpRequest::Put(Strict(PutOp { key, value, lease })) => {
-                Self::PutLeased { key, value, lease }
+            OpRequest::Put(Strict(PutOp { key, value, expiry })) => {
+                Self::PutExpiring { key, value, expiry }
             }
             OpRequest::Add(Strict((key, amount))) => Self::Add { key, amount },
             OpRequest::Delete(Strict(key)) => Self::delete(key),
@@ -329,9 +329,11 @@ impl From<&Op> for OpRequest {
         match op.clone() {
             Op::Get { key } => Self::Get(Strict(key)),
             Op::Put { key, value } => {
-                Self::Put(Strict(PutOp { key, value: Some(value), lease: KeyLease::None }))
+                Self::Put(Strict(PutOp { key, value: Some(value), expiry: Expiry::Never }))
             }
-            Op::PutLeased { key, value, lease } => Self::Put(Strict(PutOp { key, value, lease })),
+            Op::PutExpiring { key, value, expiry } => {
+                Self::Put(Strict(PutOp { key, value, expiry }))
+            }
             Op::Add { key, amount } => Self::Add(Strict((key, amount))),
             Op::Delete { key } => Self::Delete(Strict(key)),
             Op::DeleteRange { range } => Self::DeleteRange(Strict(range)),
@@ -365,7 +367,7 @@ impl Convert for KeyRequest {
 }
 
 /// A key and its new value.
-#[derive(Serialize, Deserialize, ToSchema)]
+#[derive(Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct PutOpRequest {
     /// The key.
@@ -382,14 +384,17 @@ pub(super) struct PutOpRequest {
     /// The encoding of `value`.
     #[serde(skip_serializing_if = "Option::is_none")]
     encoding: Option<Encoding>,
-    /// Attaches the key to this lease, which deletes it on expiry; `keep` keeps the lease that it
-    /// has. So does `keep_existing`, but the transaction fails if the key is absent.
+    /// Attaches the key to this lease, which deletes it on expiry; `keep` keeps its lease or
+    /// deadline. So does `keep_existing`, but the transaction fails if the key is absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     lease: Option<String>,
     /// Deletes the key after this many milliseconds, at least 1,000, unless it is stored again
     /// before.
     #[serde(skip_serializing_if = "Option::is_none")]
     ttl_ms: Option<u64>,
+    /// Deletes the key at this time, in milliseconds since 1970.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expires_at: Option<u64>,
 }
 
 /// What a [`PutOpRequest`] converts to.
@@ -397,7 +402,7 @@ pub(super) struct PutOp {
     pub(super) key: Bytes,
     /// `None` keeps the current value.
     pub(super) value: Option<Bytes>,
-    pub(super) lease: KeyLease,
+    pub(super) expiry: Expiry,
 }
 
 impl Convert for PutOpRequest {
@@ -412,14 +417,15 @@ impl Convert for PutOpRequest {
             (Some(_), true) => return Err("`value` cannot be combined with `keep_value`".into()),
         };
 
-        let lease = match (self.lease.as_deref(), self.ttl_ms) {
-            (None, None) => KeyLease::None,
-            (None, Some(ttl_millis)) => KeyLease::New { ttl_millis },
-            (Some("keep_existing"), None) => KeyLease::KeepExisting,
-            (Some(lease), None) => key_lease(lease)?,
-            (Some(_), Some(_)) => return Err("`ttl_ms` cannot be combined with `lease`".into()),
+        let expiry = match (self.lease.as_deref(), self.ttl_ms, self.expires_at) {
+            (None, None, None) => Expiry::Never,
+            (None, Some(ttl_millis), None) => Expiry::After { ttl_millis },
+            (None, None, Some(unix_millis)) => Expiry::At { unix_millis },
+            (Some("keep_existing"), None, None) => Expiry::KeepExisting,
+            (Some(lease), None, None) => key_lease(lease)?,
+            _ => return Err("`lease`, `ttl_ms` and `expires_at` cannot be combined".into()),
         };
-        Ok(PutOp { key, value, lease })
+        Ok(PutOp { key, value, expiry })
     }
 
     fn of(put: &PutOp) -> Self {
@@ -430,14 +436,17 @@ impl Convert for PutOpRequest {
         };
         let keep_value = value.is_none();
 
-        let (lease, ttl_ms) = match put.lease {
-            KeyLease::None => (None, None),
-            KeyLease::Keep => (Some("keep".into()), None),
-            KeyLease::KeepExisting => (Some("keep_existing".into()), None),
-            KeyLease::Attached(lease) => (Some(lease.to_string()), None),
-            KeyLease::New { ttl_millis } => (None, Some(ttl_millis)),
-        };
-        Self { key, key_encoding, value, keep_value, encoding, lease, ttl_ms }
+        let mut request =
+            Self { key, key_encoding, value, keep_value, encoding, ..Self::default() };
+        match put.expiry {
+            Expiry::Never => {}
+            Expiry::Keep => request.lease = Some("keep".into()),
+            Expiry::KeepExisting => request.lease = Some("keep_existing".into()),
+            Expiry::Lease(lease) => request.lease = Some(lease.to_string()),
+            Expiry::After { ttl_millis } => request.ttl_ms = Some(ttl_millis),
+            Expiry::At { unix_millis } => request.expires_at = Some(unix_millis),
+        }
+        request
     }
 }
 

@@ -60,7 +60,7 @@ struct SkippedKey<'a> {
     #[schema(nullable = false)]
     key_encoding: Option<Encoding>,
     /// `changed` by a later write that is not undone, `linked` to such a key by a revision, in a
-    /// group that is `too_large` for one transaction, `lease_ended`, or part of a `lock` or an
+    /// group that is `too_large` for one transaction, `expired`, or part of a `lock` or an
     /// election.
     reason: Cow<'a, str>,
     /// For `changed`: the revision of the last change.
@@ -120,7 +120,7 @@ impl SkippedKey<'_> {
             }
             ("linked", _) => SkipReason::Linked,
             ("too_large", _) => SkipReason::TooLarge,
-            ("lease_ended", _) => SkipReason::LeaseEnded,
+            ("expired", _) => SkipReason::Expired,
             ("lock", _) => SkipReason::Lock,
             (other, _) => return Err(format!("unknown reason `{other}`")),
         };
@@ -149,7 +149,7 @@ impl<'a> From<&'a Skipped> for SkippedKey<'a> {
             SkipReason::Changed { .. } => "changed",
             SkipReason::Linked => "linked",
             SkipReason::TooLarge => "too_large",
-            SkipReason::LeaseEnded => "lease_ended",
+            SkipReason::Expired => "expired",
             SkipReason::Lock => "lock",
         };
         let (mod_revision, user) = match &skipped.reason {

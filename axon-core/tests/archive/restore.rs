@@ -29,8 +29,11 @@ fn every_revision_is_restored_also_inside_an_entry_or_a_command() {
         archived(replica).await;
         let (store, before) = (replica.store(), replica.status().unwrap());
         // The puts share an entry, and their leases expire in one command.
-        let expiring = |number| store.put(format!("k{number}"), "v").ttl(Duration::from_secs(2));
-        join_all((0..8).map(expiring).map(IntoFuture::into_future)).await;
+        let expiring = async |number| {
+            let lease = store.leases().grant(None, Duration::from_secs(2)).await.unwrap();
+            store.put(format!("k{number}"), "v").lease(lease).await.unwrap();
+        };
+        join_all((0..8).map(expiring)).await;
         sleep(Duration::from_secs(5)).await;
         let after = replica.status().unwrap();
         assert_eq!(after.revision.0 - before.revision.0, 16);
@@ -357,6 +360,7 @@ fn a_step_of_a_migration_is_restored_whole_or_not_at_all() {
                 mod_revision: revision,
                 version: 1,
                 lease: None,
+                expires_at: None,
             })
         };
         let apply = |changes: Vec<Change>| Step::Apply {

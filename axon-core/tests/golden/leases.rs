@@ -14,7 +14,7 @@ pub async fn run(store: Store, words: &[&str]) -> Result<String, Error> {
         }
         ["attach", _, pair, id] => {
             let (key, value) = pair.split_once('=').expect("attach N k=v lease");
-            let put = Op::put_leased(key, value.to_owned(), lease(id));
+            let put = Op::put_expiring(key, value.to_owned(), lease(id));
             let done = store.txn().then([put]).commit().await?;
             Ok(format!("ok @rev {}", done.revision))
         }

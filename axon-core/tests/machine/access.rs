@@ -5,7 +5,7 @@ use axon_core::access::{Edit, NewToken, PasswordChange, Permission, TokenDigest}
 use axon_core::internals::machine::commands::{
     EditAccess, ExpireLeases, GrantLease, Idempotent, RevokeLease,
 };
-use axon_core::{KeyLease, KeyRange, Op as TxnOp, Txn};
+use axon_core::{Expiry, KeyRange, Op as TxnOp, Txn};
 
 fn trusted(edit: Edit) -> Command {
     EditAccess { edit, author: Author::Trusted }.into()
@@ -126,7 +126,7 @@ fn as_user(name: &str, command: impl Into<Command>) -> Command {
 fn the_use_of_a_lease_is_authorized_at_its_place_in_the_log() {
     let lease = LeaseId(7);
     let attach = |key: &'static str| {
-        Command::Txn(Txn { then: vec![TxnOp::put_leased(key, "v", lease)], ..Txn::default() })
+        Command::Txn(Txn { then: vec![TxnOp::put_expiring(key, "v", lease)], ..Txn::default() })
     };
 
     for (user, keys, is_allowed) in [
@@ -181,7 +181,7 @@ fn a_lease_that_expires_removes_its_keys_for_the_user_who_attached_them() {
     replica.apply(None, trusted(set_role()));
     replica.apply(None, trusted(set_user(&["admin"])));
     let attach = |key: &'static str, lease| {
-        let then = vec![TxnOp::put_leased(key, "v", lease)];
+        let then = vec![TxnOp::put_expiring(key, "v", lease)];
         Command::Txn(Txn { then, ..Txn::default() })
     };
     let leases = [1, 2].map(LeaseId);
@@ -213,7 +213,7 @@ fn leases_that_were_attached_by_a_huge_revision_expire_together() {
     }
 
     // Its row of changes is larger than a step.
-    let attached = leases.iter().map(|lease| TxnOp::put_leased(lease.to_string(), "", *lease));
+    let attached = leases.iter().map(|lease| TxnOp::put_expiring(lease.to_string(), "", *lease));
     let long_keys = (0..400).map(|number| TxnOp::put(format!("{number:012000}"), ""));
     let txn = Txn { then: attached.chain(long_keys).collect(), ..Txn::default() };
     replica.apply(None, by("ada", txn));
@@ -246,14 +246,14 @@ fn a_user_has_a_limited_number_of_leases() {
     replica.change_settings(SettingsChange::LeasesPerUser(2));
 
     let grant = |id| GrantLease { lease: Some(LeaseId(id)), ttl_millis: 1_000 };
-    let with_ttl = |key| TxnOp::put_leased(key, "v", KeyLease::New { ttl_millis: 1_000 });
-    let two_more = Txn { then: vec![with_ttl("a"), with_ttl("b")], ..Txn::default() };
+    let with_ttl = TxnOp::put_expiring("k", "v", Expiry::After { ttl_millis: 1_000 });
+    let with_ttl = Txn { then: vec![with_ttl], ..Txn::default() };
 
     for (command, is_refused) in [
         (by("ada", grant(1)), false),
-        (by("ada", two_more), true),
         (by("ada", grant(2)), false),
         (by("ada", grant(3)), true),
+        (by("ada", with_ttl), false),
         (grant(4).into(), false),
         (ExpireLeases { leases: vec![LeaseId(1)] }.into(), false),
         (by("ada", grant(3)), false),

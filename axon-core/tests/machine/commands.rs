@@ -2,14 +2,15 @@
 
 use super::{delete, put};
 use axon_core::internals::machine::commands::{
-    AllocateNode, CheckpointLeases, Command, Compact, Delete, DeleteRange, ExpireLeases,
-    GrantLease, Idempotent, LoggedCommand, OpenSession, Put, RevokeLease, SettleNode, Sweep,
+    AllocateNode, CheckpointLeases, Command, Compact, Delete, DeleteRange, ExpireKeys,
+    ExpireLeases, GrantLease, Idempotent, LoggedCommand, OpenSession, Put, RevokeLease, SettleNode,
+    Sweep,
 };
 use axon_core::internals::sizes::Sizes;
 use axon_core::internals::types::{RequestId, SessionId};
 use axon_core::status::Member;
 use axon_core::{
-    Compare, KeyLease, KeyRange, LeaseId, NodeId, Op as TxnOp, Relation, Revision, Target, Txn,
+    Compare, Expiry, KeyRange, LeaseId, NodeId, Op as TxnOp, Relation, Revision, Target, Txn,
 };
 use bytes::Bytes;
 use proptest::collection::vec;
@@ -104,20 +105,21 @@ pub fn any_lease() -> impl Strategy<Value = LeaseId> {
     (1_u64..5).prop_map(LeaseId)
 }
 
-/// A write that uses leases, or ends them.
+/// A write that uses leases or deadlines, or ends them.
 pub fn any_lease_write() -> impl Strategy<Value = Command> {
-    let key_lease = prop_oneof![
-        4 => any_lease().prop_map(KeyLease::Attached),
-        1 => Just(KeyLease::Keep),
-        1 => Just(KeyLease::KeepExisting),
-        1 => Just(KeyLease::None),
-        1 => Just(KeyLease::New { ttl_millis: 1_000 }),
+    let expiry = prop_oneof![
+        4 => any_lease().prop_map(Expiry::Lease),
+        1 => Just(Expiry::Keep),
+        1 => Just(Expiry::KeepExisting),
+        1 => Just(Expiry::Never),
+        1 => Just(Expiry::After { ttl_millis: 1_000 }),
+        1 => any_number().prop_map(|unix_millis| Expiry::At { unix_millis }),
     ];
     let value = proptest::option::weighted(0.9, any_value());
-    let put = (any_key(), value, key_lease).prop_map(|(key, value, lease)| TxnOp::PutLeased {
+    let put = (any_key(), value, expiry).prop_map(|(key, value, expiry)| TxnOp::PutExpiring {
         key,
         value,
-        lease,
+        expiry,
     });
     let txn = vec(put, 1..3).prop_map(|then| Command::Txn(Txn { then, ..Txn::default() }));
     let grant = |lease| Command::GrantLease(GrantLease { lease, ttl_millis: 2_000 });
@@ -125,6 +127,7 @@ pub fn any_lease_write() -> impl Strategy<Value = Command> {
     let checkpoint = |remaining| Command::CheckpointLeases(CheckpointLeases { remaining });
     prop_oneof![
         6 => txn,
+        1 => Just(ExpireKeys.into()),
         3 => proptest::option::weighted(0.9, any_lease()).prop_map(grant),
         1 => any_lease().prop_map(|lease| Command::RevokeLease(RevokeLease { lease })),
         1 => vec(any_lease(), 0..4).prop_map(expire),

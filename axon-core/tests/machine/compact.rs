@@ -8,7 +8,7 @@ use axon_core::internals::machine::commands::{
 use axon_core::internals::runtime::{codec, simulation};
 use axon_core::internals::sizes::SHRINK_MAX;
 use axon_core::storage::{Result, Space};
-use axon_core::{KeyLease, KeyRange, Op, Revision, Txn};
+use axon_core::{Expiry, KeyRange, Op, Revision, Txn};
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -111,7 +111,7 @@ fn a_sweep_is_bounded_but_completes_its_first_revision() {
 fn a_shared_value_is_removed_with_its_last_version() {
     let mut replica = Replica::default();
     replica.put("k", vec![7; LARGE_BYTES]);
-    let keep = Op::PutLeased { key: "k".into(), value: None, lease: KeyLease::Keep };
+    let keep = Op::PutExpiring { key: "k".into(), value: None, expiry: Expiry::Keep };
     replica.apply(None, Command::Txn(Txn { then: vec![keep], ..Txn::default() }));
     replica.put("k", "small");
     replica.compact(u64::MAX);

@@ -4,14 +4,13 @@ use super::commands::{any_lease_write, any_write};
 use super::{Replica, hex, put};
 use axon_core::internals::machine::commands::{
     CheckpointLeases, Command, ExpireLeases, GrantLease, Outcome, RevokeLease, RevokeLeaseOutcome,
-    TxnOutcome,
 };
 use axon_core::internals::machine::leases::{self, LeaseRow};
 use axon_core::internals::machine::rows::{self, Value};
 use axon_core::internals::runtime::simulation;
 use axon_core::internals::sizes::SHRINK_MAX;
 use axon_core::storage::Space;
-use axon_core::{KeyLease, LeaseId, Op as TxnOp, Revision, Txn};
+use axon_core::{Expiry, LeaseId, Op as TxnOp, Revision, Txn};
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -32,8 +31,8 @@ fn txn(then: Vec<TxnOp>) -> Command {
     Command::Txn(Txn { then, ..Txn::default() })
 }
 
-fn attach(key: &'static str, lease: impl Into<KeyLease>) -> Command {
-    txn(vec![TxnOp::put_leased(key, "v", lease)])
+fn attach(key: &'static str, lease: impl Into<Expiry>) -> Command {
+    txn(vec![TxnOp::put_expiring(key, "v", lease)])
 }
 
 fn expire(leases: &[LeaseId]) -> Command {
@@ -129,10 +128,10 @@ fn a_lease_is_created_once_and_a_missing_one_changes_nothing() {
     assert_eq!(replica.apply(None, grant(A)), Outcome::LeaseGranted(A));
     assert_eq!(replica.apply(None, grant(A)), Outcome::LeaseExists(A));
     assert_eq!(replica.apply(None, revoke(B)), Outcome::LeaseNotFound(B));
-    let ops = vec![TxnOp::put("other", "v"), TxnOp::put_leased("k", "v", B)];
+    let ops = vec![TxnOp::put("other", "v"), TxnOp::put_expiring("k", "v", B)];
     assert_eq!(replica.apply(None, txn(ops)), Outcome::LeaseNotFound(B));
-    assert_eq!(replica.apply(None, attach("k", KeyLease::KeepExisting)), Outcome::KeyNotFound);
-    let keep_value = TxnOp::PutLeased { key: "k".into(), value: None, lease: A.into() };
+    assert_eq!(replica.apply(None, attach("k", Expiry::KeepExisting)), Outcome::KeyNotFound);
+    let keep_value = TxnOp::PutExpiring { key: "k".into(), value: None, expiry: A.into() };
     assert_eq!(replica.apply(None, txn(vec![keep_value])), Outcome::KeyNotFound);
     assert_eq!(replica.machine.metadata.revision, Revision(1));
 }
@@ -144,9 +143,9 @@ fn a_put_detaches_its_key_and_the_lease_or_the_value_can_be_kept() {
     replica.apply(None, grant(B));
     replica.apply(None, attach("k", A));
     let lease = |replica: &Replica| replica.leases_of_keys().get(b"k".as_slice()).copied();
-    replica.apply(None, attach("k", KeyLease::Keep));
+    replica.apply(None, attach("k", Expiry::Keep));
     assert_eq!(lease(&replica), Some(A));
-    let keep_value = TxnOp::PutLeased { key: "k".into(), value: None, lease: B.into() };
+    let keep_value = TxnOp::PutExpiring { key: "k".into(), value: None, expiry: B.into() };
     replica.apply(None, txn(vec![keep_value, TxnOp::get("k")]));
     assert_eq!(lease(&replica), Some(B));
     let row = &replica.store.0[&(Space::Kv, Bytes::from("k"))];
@@ -157,16 +156,13 @@ fn a_put_detaches_its_key_and_the_lease_or_the_value_can_be_kept() {
 }
 
 #[test]
-fn a_new_lease_of_a_put_has_an_id_of_its_own() {
+fn the_cluster_chooses_distinct_ids_that_are_valid_in_etcd() {
     let mut replica = Replica::default();
-    let new = KeyLease::New { ttl_millis: 1_000 };
-    let ops = vec![TxnOp::put_leased("a", "v", new), TxnOp::put_leased("b", "v", new)];
-    let outcome = replica.apply(None, txn(ops));
-    assert!(matches!(outcome, Outcome::Txn(TxnOutcome { succeeded: true, .. })), "{outcome:?}");
-    replica.apply(None, Command::GrantLease(GrantLease { lease: None, ttl_millis: 1_000 }));
-    let (known, keys) = replica.lease_rows();
-    assert_eq!((known.len(), keys.len()), (3, 2));
-    assert_ne!(keys[b"a".as_slice()], keys[b"b".as_slice()]);
+    for _ in 0..3 {
+        replica.apply(None, Command::GrantLease(GrantLease { lease: None, ttl_millis: 1_000 }));
+    }
+    let (known, _) = replica.lease_rows();
+    assert_eq!(known.len(), 3);
     assert!(known.keys().all(|lease| i64::try_from(lease.0).is_ok_and(|id| id > 0)));
 }
 
@@ -175,7 +171,7 @@ fn a_lease_with_very_many_keys_ends_in_steps_and_accepts_no_more() {
     let mut replica = Replica::default();
     replica.apply(None, grant(A));
     replica.apply(None, grant(B));
-    let puts = (0..20).map(|number| TxnOp::put_leased(format!("{number:06}"), "v", A));
+    let puts = (0..20).map(|number| TxnOp::put_expiring(format!("{number:06}"), "v", A));
     replica.apply(None, txn(puts.collect()));
 
     simulation::set_shrink(SHRINK_MAX);

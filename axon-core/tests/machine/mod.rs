@@ -110,7 +110,7 @@ impl Replica {
     fn apply_bytes(&mut self, command: Option<&[u8]>) -> Result<Outcome> {
         self.index += 1;
         let Self { machine, store, batch, index, stamp } = self;
-        let stamp = Stamp { cluster_millis: *stamp, wall_millis: *stamp };
+        let stamp = Stamp { cluster_millis: *stamp, wall_millis: *stamp, expiry_millis: *stamp };
         let outcome = machine.apply(store, batch, LogIndex(*index), stamp, command)?;
         self.take_changes();
         Ok(outcome)
@@ -265,12 +265,14 @@ proptest! {
         value in vec(any::<u8>(), 0..40),
         id in any::<Option<u64>>(),
         lease in prop::option::of(1..=u64::MAX),
+        deadline in any::<Option<[u64; 2]>>(),
     ) {
         let (created, modified) = (revisions.0.min(revisions.1), revisions.0.max(revisions.1));
         let (create_revision, mod_revision) = (Revision(created), Revision(modified));
         let value = id.map_or(Value::Inline(value.clone().into()), |id| Value::Separate(ValueRef::new(id, &value)));
         let lease = lease.map(LeaseId);
-        let version = Version { create_revision, mod_revision, version, value, lease };
+        let deadline = deadline.map(|[due_millis, wall_millis]| rows::KeyDeadline { due_millis, wall_millis });
+        let version = Version { create_revision, mod_revision, version, value, lease, deadline };
         prop_assert_eq!(rows::version(&rows::encode_version(&version)).unwrap(), version);
     }
 

@@ -123,7 +123,15 @@ impl Model {
                 let create_revision = before.map_or(mod_revision, |pair| pair.create_revision);
                 let (key, value) = (key.clone(), value.clone());
                 let lease = None;
-                let pair = KeyValue { value, create_revision, mod_revision, version, lease, key };
+                let pair = KeyValue {
+                    value,
+                    create_revision,
+                    mod_revision,
+                    version,
+                    lease,
+                    key,
+                    expires_at: None,
+                };
                 self.now.insert(pair.key.clone(), pair);
                 OpOutcome::Put { version, previous }
             }
@@ -140,7 +148,7 @@ impl Model {
                 let (succeeded, results) = self.branch(inner, before);
                 OpOutcome::Txn { succeeded, results }
             }
-            TxnOp::PutLeased { .. } => unreachable!("leases have a model of their own"),
+            TxnOp::PutExpiring { .. } => unreachable!("leases have a model of their own"),
             TxnOp::Add { .. } => unreachable!("not generated"),
         }
     }

@@ -6,7 +6,7 @@ use axon_core::internals::machine::commands::{CountUsage, Idempotent};
 use axon_core::internals::runtime::simulation;
 use axon_core::internals::sizes::SHRINK_MAX;
 use axon_core::settings::Quota;
-use axon_core::{KeyLease, Op, Txn};
+use axon_core::{Expiry, Op, Txn};
 
 fn set_quota(prefix: &[u8], bytes: Option<u64>, keys: Option<u64>) -> SettingsChange {
     SettingsChange::SetQuota { prefix: prefix.to_vec().into(), quota: Quota { bytes, keys } }
@@ -46,7 +46,7 @@ fn a_lower_limit_rejects_only_what_is_new() {
     replica.change_settings(SettingsChange::ValueBytesMax(4));
     assert_eq!(replica.apply(None, once), first, "the repetition is answered");
 
-    let keep_value = Op::PutLeased { key: "long key".into(), value: None, lease: KeyLease::Keep };
+    let keep_value = Op::PutExpiring { key: "long key".into(), value: None, expiry: Expiry::Keep };
     for (command, is_too_large) in [
         (put(b"other key", b"v"), true),
         (put(b"k", b"value"), true),

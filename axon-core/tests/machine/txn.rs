@@ -48,7 +48,7 @@ fn changed_twice(txn: &Txn) -> BTreeSet<Bytes> {
                 TxnOp::Get { key } | TxnOp::Put { key, .. } | TxnOp::Delete { key } => {
                     [Bound::Included(key.clone()), Bound::Unbounded]
                 }
-                TxnOp::Txn(_) | TxnOp::PutLeased { .. } | TxnOp::Add { .. } => {
+                TxnOp::Txn(_) | TxnOp::PutExpiring { .. } | TxnOp::Add { .. } => {
                     unreachable!("not generated, or flattened")
                 }
             };
@@ -225,7 +225,15 @@ fn reads_see_earlier_operations_and_compares_do_not() {
     let pair = |value: &'static str, version: u64| {
         let (create_revision, mod_revision) = (Revision(2), Revision(version + 1));
         let (key, value) = (Bytes::from("k"), Bytes::from(value));
-        KeyValue { key, value, create_revision, mod_revision, version, lease: None }
+        KeyValue {
+            key,
+            value,
+            create_revision,
+            mod_revision,
+            version,
+            lease: None,
+            expires_at: None,
+        }
     };
     let results = vec![
         OpOutcome::Got(Some(pair("old", 1))),

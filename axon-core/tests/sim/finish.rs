@@ -187,7 +187,7 @@ pub async fn join_new_replica(sim: &Simulation) {
     wait_until_serving(sim).await;
 }
 
-/// Waits until all leases have ended. Nobody keeps them alive any more.
+/// Waits until all leases have ended, and all keys have expired. Nobody renews them any more.
 pub async fn wait_until_leases_end(sim: &Simulation) {
     let deadline = runtime::now() + TTL_MAX + LEASE_DELAY_MAX;
     loop {
@@ -195,9 +195,10 @@ pub async fn wait_until_leases_end(sim: &Simulation) {
         if let Some(instance) = sim.running().first() {
             let store = instance.cluster.store();
             let list = async move { store.leases().list(None, 10).await };
+            let keys = instance.cluster.metrics().expiring_keys;
             match instance.run(CALL_DEADLINE, list).await {
-                Some(Ok(leases)) if leases.is_empty() => return,
-                other => remaining = format!("{other:?}"),
+                Some(Ok(leases)) if leases.is_empty() && keys == 0 => return,
+                other => remaining = format!("{other:?}, and {keys} expiring keys"),
             }
         }
 

@@ -238,6 +238,10 @@ impl Plan {
         }
         FaultKind::Crash
     }
+
+    pub fn may_inject(&self, kind: FaultKind) -> bool {
+        self.weights.iter().any(|(weighted, weight)| *weighted == kind && *weight > 0)
+    }
 }
 
 fn random_config(rng: &mut Rng) -> Config {

@@ -63,6 +63,7 @@ impl Model {
             mod_revision: revision,
             version: former.map_or(1, |former| former.version + 1),
             lease: None,
+            expires_at: None,
         };
         next.insert(key.clone(), pair);
         self.0.push(next);

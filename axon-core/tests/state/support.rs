@@ -111,7 +111,7 @@ impl Replica {
             .zip(commands)
             .map(|(index, command)| StateEntry {
                 index: LogIndex(index),
-                stamp: Stamp { cluster_millis: index * 300, wall_millis: 0 },
+                stamp: Stamp { cluster_millis: index * 300, ..Stamp::default() },
                 command: Some(packed::single(command)),
             })
             .collect();

@@ -49,6 +49,7 @@ impl Model {
             mod_revision: revision,
             version: previous.as_ref().map_or(1, |key_value| key_value.version + 1),
             lease: None,
+            expires_at: None,
         };
         self.pairs.insert(key, key_value.clone());
         WatchChange::Put { key_value, previous }

@@ -20,6 +20,8 @@ pub struct Line {
     pub encoding: Option<Encoding>,
     /// The lease that the key had. A line with one is left out.
     pub lease: Option<String>,
+    /// When the key expires, in milliseconds since 1970. If that has passed, the line is left out.
+    pub expires_at: Option<u64>,
     /// Ignored.
     #[schema(value_type = Option<u64>)]
     pub create_revision: Option<IgnoredAny>,
@@ -42,8 +44,8 @@ pub struct Imported<'a> {
     pub overwritten: usize,
     /// The number of keys that had the same value.
     pub unchanged: usize,
-    /// The number of lines that are left out because they have a lease.
-    pub leased: usize,
+    /// The number of lines that are left out because they have a lease, or have expired.
+    pub skipped: usize,
     /// The keys that are written, in order.
     pub keys: Vec<ImportedKey<'a>>,
 }
@@ -78,7 +80,7 @@ pub enum Action {
 impl<'a> Imported<'a> {
     /// Creates the response for the keys with their `actions`.
     #[must_use]
-    pub fn new(revision: u64, actions: &'a [(bytes::Bytes, Action)], leased: usize) -> Self {
+    pub fn new(revision: u64, actions: &'a [(bytes::Bytes, Action)], skipped: usize) -> Self {
         let count = |wanted| actions.iter().filter(|(_, action)| *action == wanted).count();
 
         let mut keys = Vec::new();
@@ -92,7 +94,7 @@ impl<'a> Imported<'a> {
             created: count(Action::Create),
             overwritten: count(Action::Overwrite),
             unchanged: count(Action::Unchanged),
-            leased,
+            skipped,
             keys,
         }
     }

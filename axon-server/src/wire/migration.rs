@@ -4,6 +4,7 @@ use super::Base64;
 use super::access::PermissionDocument;
 use axon_core::access::{Account, Accounts};
 use axon_core::migration::{self, MigrationState, Step};
+use axon_core::status::Metrics;
 use axon_core::{KeyValue, LeaseId, Revision};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -19,6 +20,8 @@ pub struct MigrationStatus {
     pub revision: Revision,
     /// Its oldest readable revision.
     pub compacted_revision: Revision,
+    /// The number of keys with a time to live. They prevent a switch back to etcd.
+    pub expiring_keys: u64,
     /// The store that the cluster follows, or has taken over from; null in the phase `none`.
     #[schema(required = true)]
     pub source: Option<Source>,
@@ -28,7 +31,7 @@ impl MigrationStatus {
     pub(crate) fn new(
         state: Option<MigrationState>,
         revision: Revision,
-        compacted_revision: Revision,
+        metrics: &Metrics,
     ) -> Self {
         let (phase, source) = match state {
             None => (Phase::None, None),
@@ -38,7 +41,8 @@ impl MigrationStatus {
             Some(MigrationState::Following(source)) => (Phase::Following, Some(source)),
             Some(MigrationState::Finished(source)) => (Phase::Switched, Some(source)),
         };
-        Self { phase, revision, compacted_revision, source: source.map(Into::into) }
+        let Metrics { compacted_revision, expiring_keys, .. } = *metrics;
+        Self { phase, revision, compacted_revision, expiring_keys, source: source.map(Into::into) }
     }
 }
 
@@ -222,6 +226,7 @@ impl TryFrom<Change> for migration::Change {
             mod_revision: change.revision,
             version: put.version,
             lease: put.lease.as_deref().map(parse_lease_id).transpose()?,
+            expires_at: None,
         }))
     }
 }

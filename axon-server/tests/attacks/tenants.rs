@@ -51,7 +51,7 @@ async fn the_leases_of_a_removed_user_last_until_they_expire() {
     site.ok("other", "PUT", "/v1/kv/b/short?ttl=1", &json!(1)).await;
 
     site.ok("root", "DELETE", "/v1/users/other", &Value::Null).await;
-    until("the short lease has expired", async || {
+    until("the short-lived key has expired", async || {
         (site.call("root", "GET", "/v1/kv/b/short", "").await.status == 404).then_some(())
     })
     .await;

@@ -13,6 +13,7 @@ fn pair(key: &'static [u8], value: &'static [u8]) -> KeyValue {
         mod_revision: Revision(17),
         version: 4,
         lease: None,
+        expires_at: None,
     }
 }
 

@@ -154,6 +154,7 @@ fn responses_are_encoded_as_documented() {
         mod_revision: Revision(17),
         version: 4,
         lease: None,
+        expires_at: None,
     };
     let results = vec![
         OpResult::Get(Some(pair)),

@@ -1,15 +1,18 @@
 //! Leases, locks and elections.
 
-use axon_core::{Error, Op, Store};
+use axon_core::{Error, Expiry, Op, Store, WatchEvent};
 use axon_testkit::until;
 use futures_util::StreamExt;
 use std::time::Duration;
+use std::time::SystemTime;
 
 const MINUTE: Duration = Duration::from_mins(1);
 
 on_both_backends! {
     a_lease_owns_its_keys_until_it_is_revoked,
     a_lease_is_kept_alive_and_a_ttl_is_not,
+    a_deadline_can_be_read_and_extended,
+    keys_with_the_same_deadline_expire_under_one_revision,
     a_lock_passes_on_and_fences_its_former_holder,
     a_lock_whose_key_is_detached_from_its_lease_is_lost,
     a_detached_place_is_entered_again_at_the_end,
@@ -32,6 +35,29 @@ async fn a_lease_owns_its_keys_until_it_is_revoked(store: Store) {
     assert_eq!(leases.revoke(lease).await.unwrap().deleted, 3);
     assert_eq!(leases.keep_alive(lease).await, Err(Error::LeaseNotFound { lease }));
     assert_eq!(leases.revoke(lease).await, Err(Error::LeaseNotFound { lease }));
+}
+
+async fn a_deadline_can_be_read_and_extended(store: Store) {
+    let begun = SystemTime::now();
+    assert_eq!(store.set_ttl("k", MINUTE).await, Ok(false));
+    store.put("k", "v").ttl(MINUTE).await.unwrap();
+    assert_eq!(store.set_ttl("k", 10 * MINUTE).await, Ok(true));
+
+    let found = store.get("k").await.unwrap().unwrap();
+    let ttl = found.expires_at.unwrap().duration_since(begun).unwrap();
+    assert!(ttl.abs_diff(10 * MINUTE) < MINUTE, "{ttl:?}");
+    assert_eq!(found.value, "v");
+    assert_eq!(store.leases().list(None, 10).await.unwrap(), []);
+}
+
+async fn keys_with_the_same_deadline_expire_under_one_revision(store: Store) {
+    let put = |key| Op::put_expiring(key, "v", Expiry::After { ttl_millis: 1_000 });
+    let revision = store.txn().then([put("a"), put("b")]).commit().await.unwrap().revision.next();
+
+    let mut watcher = store.prefix("").watch().from(revision).start().await.unwrap();
+    let event = watcher.next().await.unwrap().unwrap();
+    assert!(matches!(&event, WatchEvent::Batch { changes, .. } if changes.len() == 2), "{event:?}");
+    assert_eq!(store.prefix("").count().await.unwrap().count, 0);
 }
 
 async fn a_lease_is_kept_alive_and_a_ttl_is_not(store: Store) {

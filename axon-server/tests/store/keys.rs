@@ -1,7 +1,7 @@
 //! Single keys, `txn`, idempotency keys, streams and watches.
 
 use axon_core::{
-    Bytes, Compare, Error, ErrorOutcome, Expect, KeyLease, KeyRange, Op, OpResult, Relation,
+    Bytes, Compare, Error, ErrorOutcome, Expect, Expiry, KeyRange, Op, OpResult, Relation,
     Revision, Store, Swap, Txn, WatchChange, WatchEvent, Watcher,
 };
 use futures_util::{StreamExt, TryStreamExt};
@@ -36,7 +36,7 @@ async fn any_bytes_are_a_key_or_a_value(store: Store) {
 
 async fn invalid_writes_are_rejected_with_their_reason(store: Store) {
     let commit = async |ops: Vec<Op>| store.txn().then(ops).commit().await.unwrap_err();
-    let keep = Op::PutLeased { key: "k".into(), value: None, lease: KeyLease::Keep };
+    let keep = Op::PutExpiring { key: "k".into(), value: None, expiry: Expiry::Keep };
     let lease = "2a".parse().unwrap();
     for (error, expected) in [
         (store.put("", "v").await.unwrap_err(), Error::EmptyKey),

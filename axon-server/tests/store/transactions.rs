@@ -169,7 +169,7 @@ async fn typed_values_have_revisions_conditions_and_scans(store: Store) {
     let written = numbers.put("a", &1).ttl(Duration::from_mins(1)).await.unwrap();
     let entry = numbers.entry("a").await.unwrap().unwrap();
     assert_eq!((entry.key.as_str(), entry.value, entry.mod_revision), ("a", 1, written.revision));
-    assert!(entry.lease.is_some());
+    assert!(entry.expires_at.is_some());
     let conflict = Some(entry);
     assert_eq!(numbers.put_if("a", Expect::Absent, &2).await, Ok(Swap::Conflict(conflict.clone())));
     assert_eq!(numbers.delete_if("a", Expect::Version(2)).await, Ok(Swap::Conflict(conflict)));

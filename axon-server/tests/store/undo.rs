@@ -53,15 +53,18 @@ async fn an_undo_keeps_leases_and_leaves_locks_alone(store: Store) {
     let (alive, ended) = (store.lease(minute).await.unwrap(), store.lease(minute).await.unwrap());
     store.put("alive", "1").lease(&alive).await.unwrap();
     store.put("ended", "1").lease(&ended).await.unwrap();
+    store.put("expiring", "1").ttl(minute).await.unwrap();
+    let deadline = store.get("expiring").await.unwrap().unwrap().expires_at.unwrap();
     let since = moment().await;
     store.prefix("").delete().await.unwrap();
     ended.revoke().await.unwrap();
     let _lock = store.lock("lock").await.unwrap();
     let done = store.undo(Undo::since(since)).await.unwrap().apply().await.unwrap();
     assert!(
-        done.skipped.into_iter().map(|it| it.reason).eq([SkipReason::LeaseEnded, SkipReason::Lock])
+        done.skipped.into_iter().map(|it| it.reason).eq([SkipReason::Expired, SkipReason::Lock])
     );
     assert_eq!(store.get("alive").await.unwrap().unwrap().lease, Some(alive.id()));
+    assert_eq!(store.get("expiring").await.unwrap().unwrap().expires_at, Some(deadline));
 }
 
 async fn an_undo_takes_back_no_half_of_a_transfer(store: Store) {
@@ -92,7 +95,7 @@ async fn an_undo_takes_back_no_half_of_a_transfer(store: Store) {
 
     // A key with a lease does not only end with that.
     let lease = store.lease(Duration::from_mins(1)).await.unwrap();
-    let issue = [Op::put("ann", "4"), Op::put_leased("voucher", "5", lease.id())];
+    let issue = [Op::put("ann", "4"), Op::put_expiring("voucher", "5", lease.id())];
     let issued = store.txn().then(issue).commit().await.unwrap().revision;
     store.txn().then([Op::delete("voucher"), Op::put("bob", "5")]).commit().await.unwrap();
     assert_eq!(store.undo(issued).await.unwrap().restore, []);

@@ -13,7 +13,7 @@ const LINES: &str = r#"{"key":"a/leased","value":"new"}
 "#;
 
 #[tokio::test]
-async fn an_import_keeps_leases_and_does_what_its_dry_run_says() {
+async fn an_import_keeps_deadlines_and_does_what_its_dry_run_says() {
     let server = Server::start().await;
     let store = server.cluster.store();
     server.call("PUT", "/v1/kv/a/leased?ttl=600", "old").await;
@@ -21,7 +21,7 @@ async fn an_import_keeps_leases_and_does_what_its_dry_run_says() {
     let before = store.get("a/leased").await.unwrap().unwrap();
 
     let mut expected = json!({
-        "revision": 3, "created": 1, "overwritten": 1, "unchanged": 1, "leased": 1,
+        "revision": 3, "created": 1, "overwritten": 1, "unchanged": 1, "skipped": 1,
         "keys": [
             {"key": "a/leased", "action": "overwrite"},
             {"key": "a/same", "action": "unchanged"},
@@ -44,7 +44,7 @@ async fn an_import_keeps_leases_and_does_what_its_dry_run_says() {
 
     let after = store.get("a/leased").await.unwrap().unwrap();
     assert_eq!(after.value, "new");
-    assert!(after.lease.is_some() && after.lease == before.lease);
+    assert!(after.expires_at.is_some() && after.expires_at == before.expires_at);
     assert_eq!(store.get(b"a/\xff").await.unwrap().unwrap().value, "last");
     assert_eq!(store.prefix("").count().await.unwrap().count, 3);
 }

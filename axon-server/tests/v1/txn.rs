@@ -147,7 +147,7 @@ async fn an_add_returns_the_sum_and_a_put_can_keep_the_lease() {
     let server = Server::start().await;
     server.call("PUT", "/v1/kv/n?ttl=600", "1").await;
     let store = server.cluster.store();
-    let lease = store.get("n").await.unwrap().unwrap().lease;
+    let deadline = store.get("n").await.unwrap().unwrap().expires_at.unwrap();
     assert_eq!(
         server.call("POST", "/v1/add/n?amount=-3", "").await.json(),
         json!({"value": -2, "revision": 3})
@@ -158,7 +158,7 @@ async fn an_add_returns_the_sum_and_a_put_can_keep_the_lease() {
     let ops = json!([{"put": {"key": "n", "value": "1", "lease": "keep"}}, {"add": {"key": "m", "amount": 2}}]);
     let done = commit(&server, &json!({ "success": ops }).to_string()).await.json();
     assert_eq!(done["results"][1], json!({"add": {"value": 2}}));
-    assert_eq!(store.get("n").await.unwrap().unwrap().lease, lease);
+    assert_eq!(store.get("n").await.unwrap().unwrap().expires_at, Some(deadline));
     server
         .call("POST", &format!("/v1/add/m?amount={}", i64::MAX), "")
         .await

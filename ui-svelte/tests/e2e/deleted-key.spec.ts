@@ -71,7 +71,7 @@ test('an expired key does not come back without its lease', async ({ page, clust
 	await expect(restore(page)).toBeVisible();
 
 	await restore(page).click();
-	await page.getByRole('button', { name: 'Restore value and lease' }).click();
+	await page.getByRole('button', { name: 'Restore value and expiry' }).click();
 	await expect(page.getByText('The lease of that version has ended')).toBeVisible();
 	expect(await cluster.get('expired')).toBeNull();
 });

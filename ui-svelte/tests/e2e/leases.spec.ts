@@ -73,7 +73,7 @@ test('a restored version has the lease that it had', async ({ page, cluster }) =
 	await cluster.put('expiring', '2');
 	await page.goto('/data?key=expiring&view=history');
 
-	const confirm = page.getByRole('button', { name: 'Restore value and lease' });
+	const confirm = page.getByRole('button', { name: 'Restore value and expiry' });
 	await page.getByRole('button', { name: 'Restore version 1' }).click();
 	await expect(page.getByRole('dialog')).toContainText('will be deleted when that lease ends');
 	await confirm.click();
@@ -161,8 +161,6 @@ test('a key keeps its lease through every kind of write @smoke', async ({
 	await expect(page.getByRole('button', { name: 'Recreate key' })).toBeDisabled();
 	await page.getByLabel('Time to live').fill('60');
 	await click('Recreate key');
-	await cluster.json(
-		'DELETE',
-		`/v1/leases/${await until('it has a lease', async () => (await stored())?.lease)}`
-	);
+	await expect(page.getByTestId('deadline')).toContainText('Expires in');
+	await cluster.json('DELETE', '/v1/kv/leased/a');
 });

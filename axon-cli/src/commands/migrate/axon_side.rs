@@ -6,7 +6,9 @@ use crate::failure::{Exit, Failure, Result};
 use crate::interrupt;
 use axon_core::limits::LEASE_LIMIT_MAX;
 use axon_core::migration::{Batcher, Change, Step};
-use axon_core::{Error, ErrorOutcome, KeyRange, KeyValue, LeaseId, Revision, WatchEvent};
+use axon_core::{
+    Error, ErrorOutcome, KeyRange, KeyValue, LeaseId, Revision, WatchChange, WatchEvent,
+};
 use axon_server::wire::migration::{self, MigrationStatus, Phase};
 use futures_util::stream::LocalBoxStream;
 use futures_util::{StreamExt, TryStreamExt};
@@ -114,6 +116,19 @@ fn by_name(list: &Value, field: &str) -> BTreeMap<String, Value> {
         .collect()
 }
 
+/// etcd has no deadlines. While it follows, it gets such a key as a permanent one, and its expiry
+/// as a delete.
+fn without_deadline(key_value: KeyValue) -> KeyValue {
+    KeyValue { expires_at: None, ..key_value }
+}
+
+fn change_for_etcd(change: WatchChange) -> Change {
+    match Change::from(change) {
+        Change::Put(key_value) => Change::Put(without_deadline(key_value)),
+        delete @ Change::Delete { .. } => delete,
+    }
+}
+
 impl Side for Axon {
     const NAME: &str = "Axon";
     const FOLLOW_COMMAND: &str = "axon migrate copy";
@@ -132,7 +147,7 @@ impl Side for Axon {
 
     async fn keys(&self, at: Revision) -> Result<LocalBoxStream<'_, Result<KeyValue>>> {
         let keys = self.store.range(KeyRange::all()).at(at).stream().await?;
-        Ok(keys.map_err(Failure::from).boxed_local())
+        Ok(keys.map_ok(without_deadline).map_err(Failure::from).boxed_local())
     }
 
     async fn revisions(&self, from: Revision) -> Result<LocalBoxStream<'_, Result<Vec<Change>>>> {
@@ -148,7 +163,7 @@ impl Side for Axon {
         let revisions = watcher.map_err(Failure::from).try_filter_map(move |event| {
             ready(match event {
                 WatchEvent::Batch { changes, .. } => {
-                    Ok(Some(changes.into_iter().map(Change::from).collect()))
+                    Ok(Some(changes.into_iter().map(change_for_etcd).collect()))
                 }
                 WatchEvent::Progress(_) => Ok(None),
                 WatchEvent::Resync { from, .. } => Err(lost(from)),

@@ -3,30 +3,35 @@
 //! It writes a file because no call of etcd sets a revision. Keys that are put into an empty etcd
 //! would start again at revision 2, and a watch that resumes there would silently miss changes.
 
-use super::mirror::Side;
+use super::mirror::{Side, Ttls};
 use super::switch::QUIET_TIME;
 use crate::connection::Axon;
 use crate::failure::{Exit, Failure, Result};
 use crate::values::counted;
 use crate::{interrupt, terminal};
-use axon_core::Revision;
+use axon_core::{KeyRange, LeaseId, Revision};
 use axon_server::etcd_snapshot::SnapshotWriter;
 use clap::Args;
 use futures_util::TryStreamExt;
 use serde_json::json;
+use std::collections::BTreeMap;
 use std::io::BufWriter;
 use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
 use tokio::time::sleep;
 
 /// How far etcd's first revision is ahead of the exported one. Axon makes further revisions as long
 /// as it runs, and a client may see them. etcd's manual suggests this number for a restore.
 const REVISION_GAP: u64 = 1_000_000_000;
+/// Where the ids of the leases for deadlines begin, far from those that clients choose.
+const DEADLINE_LEASE_IDS: u64 = 0x7a0f << 48;
 
 /// Write all keys and leases to a snapshot file, from which you restore a new etcd
 ///
 /// Stop all clients first. Keys keep their revisions, versions and leases. etcd continues at a
 /// higher revision, so watches fail as compacted and their clients list again. The history, users,
-/// roles, tokens, quotas, settings and idempotency keys are not exported.
+/// roles, tokens, quotas, settings and idempotency keys are not exported. A key with a time to live
+/// gets a lease with the time that it has left.
 #[derive(Args)]
 pub struct Export {
     /// The file for `etcdutl snapshot restore`, which is replaced only by a complete snapshot
@@ -44,16 +49,20 @@ impl Export {
         interrupt::set_state("no file was written");
 
         // The stopped clients send no keepalives, so their leases could expire during the export.
-        let leases = axon.renew_leases().await?;
+        let mut leases = axon.renew_leases().await?;
+        let mut deadline_leases = DeadlineLeases::new();
         let revision = axon.store.snapshot().await?.revision();
 
         let count = axon.count(revision).await?;
         let bar = terminal::progress(count);
-        let mut keys = axon.keys(revision).await?;
-        while let Some(key_value) = keys.try_next().await? {
+        let mut keys = axon.store.range(KeyRange::all()).at(revision).stream().await?;
+        while let Some(mut key_value) = keys.try_next().await? {
             // The lease is new or has just expired. Without it, etcd would keep the key forever.
             if key_value.lease.is_some_and(|lease| !leases.contains_key(&lease)) {
                 return Err(changed());
+            }
+            if let Some(deadline) = key_value.expires_at {
+                key_value.lease = Some(deadline_leases.ending_at(deadline, &mut leases));
             }
             writer.add(key_value).map_err(Failure::of_file(path))?;
             bar.inc(1);
@@ -90,8 +99,33 @@ impl Export {
     }
 }
 
+/// The leases that stand in for the deadlines of keys, which etcd does not have.
+struct DeadlineLeases {
+    begun: SystemTime,
+    by_seconds_left: BTreeMap<u64, LeaseId>,
+}
+
+impl DeadlineLeases {
+    fn new() -> Self {
+        Self { begun: SystemTime::now(), by_seconds_left: BTreeMap::new() }
+    }
+
+    /// Returns a lease with the time that is left until `deadline`, and adds it to `leases`.
+    fn ending_at(&mut self, deadline: SystemTime, leases: &mut Ttls) -> LeaseId {
+        let seconds = deadline.duration_since(self.begun).unwrap_or_default().as_secs() + 1;
+        *self.by_seconds_left.entry(seconds).or_insert_with(|| {
+            let mut lease = LeaseId(DEADLINE_LEASE_IDS + seconds);
+            while leases.contains_key(&lease) {
+                lease.0 += 1;
+            }
+            leases.insert(lease, Duration::from_secs(seconds));
+            lease
+        })
+    }
+}
+
 fn changed() -> Failure {
     Exit::Condition
-        .because("Axon changed during the export: a client wrote to it, or a lease expired")
+        .because("Axon changed during the export: a client wrote to it, or a key expired")
         .hint("stop all clients, and repeat the command")
 }

@@ -12,7 +12,7 @@ use crate::connection::{Axon, Consent};
 use crate::failure::{Exit, Failure, Result};
 use crate::terminal;
 use crate::values::{Raw, counted, quoted};
-use axon_core::{KeyLease, KeyValue, Revision};
+use axon_core::{Expiry, KeyValue, Revision};
 use clap::Args;
 use futures_util::TryStreamExt;
 use std::cmp::Ordering;
@@ -174,10 +174,10 @@ impl Import<'_> {
         match (wanted, present) {
             (Some(wanted), Some(present)) if wanted.value == present.value => Ok(()),
             (Some(wanted), _) => {
-                self.writer.write(wanted.key, Some(wanted.value), KeyLease::None).await
+                self.writer.write(wanted.key, Some(wanted.value), Expiry::Never).await
             }
             (None, Some(present)) if self.options.delete => {
-                self.writer.write(present.key, None, KeyLease::None).await
+                self.writer.write(present.key, None, Expiry::Never).await
             }
             (None, Some(present)) => {
                 let text =

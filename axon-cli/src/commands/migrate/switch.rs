@@ -140,7 +140,10 @@ impl Switch {
             warn_of_differences(&accounts, axon).await?;
         }
 
+        // The first check spares the clients a pause. The second one covers their last writes.
+        check_no_deadlines(axon).await?;
         let revision = self.hand_over(Mirror::new(axon, etcd)).await?;
+        check_no_deadlines(axon).await?;
 
         // Axon begins to follow etcd again. That step fails if Axon has taken a write after
         // `revision`, and makes it refuse all further ones.
@@ -241,6 +244,18 @@ async fn drain<Source: Side, Target: Side>(
     tokio::try_join!(stays_quiet, is_copied)?;
 
     Ok((ttls, revision))
+}
+
+/// Fails if Axon has keys with a time to live.
+async fn check_no_deadlines(axon: &Axon) -> Result {
+    let keys = axon.migration().await?.expiring_keys;
+    if keys == 0 {
+        return Ok(());
+    }
+
+    let text = format!("{} with a time to live would never expire in etcd", counted(keys, "key"));
+    let hint = "let them expire, attach them to a lease, or use `axon migrate export`";
+    Err(Exit::Condition.because(text).hint(hint))
 }
 
 /// Fails if `source` has left `revision`.

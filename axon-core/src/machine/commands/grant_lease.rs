@@ -39,13 +39,10 @@ impl ReplicatedCommand for GrantLease {
                 return Ok(Outcome::LeaseExists(lease).into());
             }
             Some(lease) => lease,
-            None => {
-                let nth = 0;
-                leases::choose_id(metadata, store, *index, batch.position, nth)?
-            }
+            None => leases::choose_id(metadata, store, *index, batch.position)?,
         };
 
-        leases::grant(context, &[(lease, self.ttl_millis)])?;
+        leases::grant(context, lease, self.ttl_millis)?;
         Ok(Outcome::LeaseGranted(lease).into())
     }
 }

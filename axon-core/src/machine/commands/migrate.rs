@@ -199,9 +199,10 @@ fn replay(context: &mut Context<'_>, written: &mut Written, changes: &[Change]) 
 
         let before = written.current(context, &key)?;
         let edit = match (change.stored(), before) {
-            (Some(KeyValue { value, lease, .. }), before) => {
-                KeyEdit { key, before, value: ValueEdit::Put(value.clone()), lease: *lease }
-            }
+            (Some(KeyValue { value, lease, .. }), before) => KeyEdit {
+                lease: *lease,
+                ..KeyEdit::new(key, before, ValueEdit::Put(value.clone()))
+            },
             (None, Some(before)) => KeyEdit::removal(key, before),
             (None, None) => return Err(diverged(revision)),
         };

@@ -25,6 +25,7 @@ mod count_usage;
 mod delete;
 mod delete_range;
 mod edit_access;
+mod expire_keys;
 mod expire_leases;
 mod grant_lease;
 mod hashes;
@@ -57,6 +58,7 @@ pub use count_usage::CountUsage;
 pub use delete::{Delete, DeleteOutcome};
 pub use delete_range::{DeleteRange, DeleteRangeOutcome};
 pub use edit_access::EditAccess;
+pub use expire_keys::ExpireKeys;
 pub use expire_leases::ExpireLeases;
 pub use grant_lease::GrantLease;
 pub use hashes::{CompareHashes, Comparison, HashReport, NoteHash, Noted};
@@ -114,6 +116,7 @@ commands! {
     Migrate,
     RecordArchive,
     BanNode,
+    ExpireKeys,
 }
 
 outcomes! {
@@ -174,9 +177,9 @@ outcomes! {
     26 => Migrating,
 }
 
-/// The shortest time to live of a lease.
+/// The shortest time to live of a lease or a key.
 const TTL_MILLIS_MIN: u64 = 1_000;
-/// The longest time to live of a lease: etcd's limit.
+/// The longest time to live of a lease or a key: etcd's limit.
 const TTL_MILLIS_MAX: u64 = 9_000_000_000 * 1_000;
 
 /// The result of a check of a command.
@@ -312,7 +315,7 @@ fn check_lease(lease: LeaseId) -> Checked {
     if lease.0 > 0 { Ok(()) } else { Err(refused("a lease id must not be 0")) }
 }
 
-/// Checks the time to live of a lease.
+/// Checks the time to live of a lease or a key.
 fn check_ttl(millis: u64) -> Checked {
     let valid = (TTL_MILLIS_MIN..=TTL_MILLIS_MAX).contains(&millis);
     if valid { Ok(()) } else { Err(Error::InvalidTtl) }
@@ -385,7 +388,7 @@ mod tests {
             (GrantLease { lease: None, ttl_millis: 999 }.into(), "from 1 to 9,000,000,000 seconds"),
             (GrantLease { lease: Some(LeaseId(0)), ttl_millis: 1_000 }.into(), "must not be 0"),
             (
-                txn(txn::Op::put_leased("k", "v", txn::KeyLease::New { ttl_millis: 0 })),
+                txn(txn::Op::put_expiring("k", "v", txn::Expiry::After { ttl_millis: 0 })),
                 "from 1 to 9,000,000,000 seconds",
             ),
         ] {
@@ -426,7 +429,7 @@ mod tests {
         });
         let comparison = Comparison { index: LogIndex(5), reports: reports.collect() };
         let get = Txn { then: vec![txn::Op::get("k")], ..Txn::default() };
-        let leased = txn::Op::put_leased("k", "v", LeaseId(9));
+        let leased = txn::Op::put_expiring("k", "v", LeaseId(9));
         let leased = Txn { then: vec![leased], ..Txn::default() };
         let reads = vec![crate::txn::Read::Key { key: "k".into(), existed: true }];
         let writes = vec![txn::Op::add("k", -1)];
@@ -436,7 +439,7 @@ mod tests {
         let migration = Migration { source: 7, base: Revision(8) };
         let deleted = migration::Change::Delete { key: "k".into(), revision: Revision(2) };
 
-        let commands: [Command; 28] = [
+        let commands: [Command; 29] = [
             OpenSession.into(),
             put("k", "v"),
             Delete { key: "k".into() }.into(),
@@ -468,6 +471,7 @@ mod tests {
             .into(),
             RecordArchive { location: 7, id: 8 }.into(),
             BanNode { id: NodeId(3) }.into(),
+            ExpireKeys.into(),
         ];
 
         let encoded = commands.map(|command| {
@@ -507,6 +511,7 @@ mod tests {
             "010901fb2c010201190101020101016b02",
             "010901fb2c0102011a0708",
             "010901fb2c0102011b03",
+            "010901fb2c0102011c",
         ];
         assert_eq!(encoded, known);
     }

@@ -40,7 +40,7 @@ impl ReplicatedCommand for Put {
         let Self { key, value } = self;
 
         let before = kv::current(context.metadata, context.rows, &key)?;
-        let edit = KeyEdit { key, before, value: ValueEdit::Put(value), lease: None };
+        let edit = KeyEdit::new(key, before, ValueEdit::Put(value));
         let previous = edit.previous();
 
         let revision = kv::commit(context.metadata, context.batch, [edit]);

@@ -11,18 +11,18 @@
 
 use super::outcome::Stored;
 use super::{
-    Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, check_bound, check_key_value,
-    check_lease, check_range, check_ttl,
+    Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, TTL_MILLIS_MAX, check_bound,
+    check_key_value, check_lease, check_range, check_ttl,
 };
 use crate::error::Error;
 use crate::machine::abort::{Rejection, Result};
 use crate::machine::kv::{self, Current, KeyEdit, ValueEdit};
 use crate::machine::meter::{MeteredRows, returned_cost};
 use crate::machine::rows::{Reader, Version, put_varint};
-use crate::machine::{Batch, Context, Metadata, corrupt, leases, values};
+use crate::machine::{Batch, Context, Metadata, corrupt, deadlines, leases, values};
 use crate::storage;
-use crate::txn::{Compare, DEPTH_MAX, KeyLease, OPERATIONS_MAX, Op, Relation, Target, Txn, sum};
-use crate::types::{KeyRange, KeyValue, LeaseId, Limits, LogIndex, Revision};
+use crate::txn::{Compare, DEPTH_MAX, Expiry, OPERATIONS_MAX, Op, Relation, Target, Txn, sum};
+use crate::types::{KeyRange, KeyValue, LeaseId, Limits, Revision};
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -106,16 +106,14 @@ impl ReplicatedCommand for Txn {
         }
 
         // Run the operations. They only read, and collect their edits.
-        let mut execution =
-            Execution::new(context.metadata, context.rows, context.index, context.batch);
+        let mut execution = Execution::new(context.metadata, context.rows, context.batch);
         let BranchOutcome { succeeded, results } = execution.run(self)?;
-        let Execution { edits, granted, attached, reads, answer_bytes_left, .. } = execution;
+        let Execution { edits, attached, reads, answer_bytes_left, .. } = execution;
         context.batch.answer_bytes_left = answer_bytes_left;
 
         for lease in attached {
             leases::authorize(context, lease)?;
         }
-        leases::grant(context, &granted)?;
 
         let revision = kv::commit(context.metadata, context.batch, edits);
         let stored = Outcome::Txn(TxnOutcome { succeeded, revision, results });
@@ -126,7 +124,7 @@ impl ReplicatedCommand for Txn {
 /// Returns what `ops` may do to the disk space, whichever branches are chosen.
 pub(super) fn space_use<'a>(ops: impl IntoIterator<Item = &'a Op>) -> SpaceUse {
     let may_store = |op: &Op| match op {
-        Op::Put { .. } | Op::PutLeased { .. } | Op::Add { .. } => true,
+        Op::Put { .. } | Op::PutExpiring { .. } | Op::Add { .. } => true,
         Op::Get { .. } | Op::Delete { .. } | Op::DeleteRange { .. } => false,
         Op::Txn(inner) => inner.space_use() == SpaceUse::Takes,
     };
@@ -148,12 +146,12 @@ pub(super) fn check_arguments(txn: &Txn, limits: &Limits) -> Checked {
                 check_key_value(key, &[], limits)?;
             }
             Op::Put { key, value } => check_key_value(key, value, limits)?,
-            Op::PutLeased { key, value, lease } => {
+            Op::PutExpiring { key, value, expiry } => {
                 check_key_value(key, value.as_deref().unwrap_or_default(), limits)?;
-                match lease {
-                    KeyLease::None | KeyLease::Keep | KeyLease::KeepExisting => {}
-                    KeyLease::Attached(lease) => check_lease(*lease)?,
-                    KeyLease::New { ttl_millis } => check_ttl(*ttl_millis)?,
+                match expiry {
+                    Expiry::Never | Expiry::Keep | Expiry::KeepExisting | Expiry::At { .. } => {}
+                    Expiry::Lease(lease) => check_lease(*lease)?,
+                    Expiry::After { ttl_millis } => check_ttl(*ttl_millis)?,
                 }
             }
             Op::DeleteRange { range } => check_range(range, limits)?,
@@ -175,16 +173,11 @@ fn describe(error: &Error) -> String {
 struct Execution<'a> {
     metadata: &'a Metadata,
     store: &'a MeteredRows<'a>,
-    /// The log entry of the command, and its position in it. New lease ids are derived from them.
-    index: LogIndex,
-    position: usize,
     /// In the order of the operations.
     edits: Vec<KeyEdit>,
     /// The position in `edits` of each key.
     edited: BTreeMap<Bytes, usize>,
-    /// The new leases, each with its time to live.
-    granted: Vec<(LeaseId, u64)>,
-    /// The existing leases to which it attaches keys.
+    /// The leases to which it attaches keys.
     attached: BTreeSet<LeaseId>,
     /// One for each `GotAt` of the results, in their order: the key-value, or `GotAt` again if that
     /// is too large.
@@ -203,20 +196,12 @@ struct BranchOutcome {
 }
 
 impl<'a> Execution<'a> {
-    fn new(
-        metadata: &'a Metadata,
-        store: &'a MeteredRows<'a>,
-        index: LogIndex,
-        batch: &Batch,
-    ) -> Self {
+    fn new(metadata: &'a Metadata, store: &'a MeteredRows<'a>, batch: &Batch) -> Self {
         Self {
             metadata,
             store,
-            index,
-            position: batch.position,
             edits: Vec::new(),
             edited: BTreeMap::new(),
-            granted: Vec::new(),
             attached: BTreeSet::new(),
             reads: Vec::new(),
             answer_bytes_left: batch.answer_bytes_left,
@@ -238,9 +223,9 @@ impl<'a> Execution<'a> {
             Op::Get { key } => self.get(key),
             Op::Put { key, value } => {
                 let before = kv::current(self.metadata, self.store, &key)?;
-                Ok(self.put(KeyEdit { key, before, value: ValueEdit::Put(value), lease: None }))
+                Ok(self.put(KeyEdit::new(key, before, ValueEdit::Put(value))))
             }
-            Op::PutLeased { key, value, lease } => self.put_leased(key, value, lease),
+            Op::PutExpiring { key, value, expiry } => self.put_expiring(key, value, expiry),
             Op::Add { key, amount } => self.add(key, amount),
             Op::Delete { key } => self.delete(key),
             Op::DeleteRange { range } => self.delete_range(&range),
@@ -266,19 +251,19 @@ impl<'a> Execution<'a> {
         OpOutcome::Put { version: version.saturating_add(1), previous }
     }
 
-    /// Stores a key with a lease. Without a `value`, the key keeps its current one.
-    fn put_leased(
+    /// Stores a key with an `expiry`. Without a `value`, the key keeps its current one.
+    fn put_expiring(
         &mut self,
         key: Bytes,
         value: Option<Bytes>,
-        lease: KeyLease,
+        expiry: Expiry,
     ) -> Result<OpOutcome> {
         let before = kv::current(self.metadata, self.store, &key)?;
         let current = before.as_ref().map(|before| &before.version);
 
         let value = match (value, current) {
             (None, None) => return Err(Rejection::KeyNotFound.into()),
-            (Some(_), None) if lease == KeyLease::KeepExisting => {
+            (Some(_), None) if expiry == Expiry::KeepExisting => {
                 return Err(Rejection::KeyNotFound.into());
             }
             (Some(bytes), _) => ValueEdit::Put(bytes),
@@ -289,40 +274,36 @@ impl<'a> Execution<'a> {
             }
         };
 
-        let lease = self.resolve_lease(lease, current.and_then(|current| current.lease))?;
-        Ok(self.put(KeyEdit { key, before, value, lease }))
+        let mut edit = KeyEdit::new(key, before, value);
+        self.set_expiry(&mut edit, expiry)?;
+        Ok(self.put(edit))
     }
 
-    /// Returns the lease that a key will have. `current` is the one that it has now.
-    fn resolve_lease(
-        &mut self,
-        lease: KeyLease,
-        current: Option<LeaseId>,
-    ) -> Result<Option<LeaseId>> {
-        match lease {
-            KeyLease::None => Ok(None),
-            KeyLease::Keep | KeyLease::KeepExisting => Ok(current),
-            KeyLease::Attached(lease) => {
+    fn set_expiry(&mut self, edit: &mut KeyEdit, expiry: Expiry) -> Result<()> {
+        match expiry {
+            Expiry::Never => {}
+            Expiry::Keep | Expiry::KeepExisting => edit.keep_expiry(),
+            Expiry::Lease(lease) => {
                 if leases::read(self.store, lease)?.is_none_or(|known| known.is_ending()) {
                     return Err(Rejection::LeaseNotFound(lease).into());
                 }
                 self.attached.insert(lease);
-                Ok(Some(lease))
+                edit.lease = Some(lease);
             }
-            KeyLease::New { ttl_millis } => {
-                let nth = self.granted.len();
-                let lease =
-                    leases::choose_id(self.metadata, self.store, self.index, self.position, nth)?;
-                self.granted.push((lease, ttl_millis));
-                Ok(Some(lease))
+            Expiry::After { ttl_millis } => {
+                edit.deadline = Some(deadlines::after(self.metadata, ttl_millis));
+            }
+            Expiry::At { unix_millis } => {
+                let left = unix_millis.saturating_sub(self.metadata.wall_clock.millis());
+                edit.deadline = Some(deadlines::after(self.metadata, left.min(TTL_MILLIS_MAX)));
             }
         }
+        Ok(())
     }
 
     fn add(&mut self, key: Bytes, amount: i64) -> Result<OpOutcome> {
         let before = kv::current(self.metadata, self.store, &key)?;
         let current = before.as_ref().map(|before| &before.version);
-        let lease = current.and_then(|current| current.lease);
 
         let number = match current {
             Some(current) => Some(values::read_metered(self.store, &current.value)?),
@@ -334,7 +315,9 @@ impl<'a> Execution<'a> {
             Err(_) => return Err(Rejection::NotANumber.into()),
         };
 
-        self.edit(KeyEdit { key, before, value: ValueEdit::Put(sum.to_string().into()), lease });
+        let mut edit = KeyEdit::new(key, before, ValueEdit::Put(sum.to_string().into()));
+        edit.keep_expiry();
+        self.edit(edit);
         Ok(OpOutcome::Added(sum))
     }
 
@@ -609,6 +592,7 @@ mod tests {
             mod_revision: Revision(3),
             version: 2,
             lease,
+            expires_at: None,
         };
         for found in [None, Some(pair(None)), Some(pair(Some(LeaseId(9))))] {
             let got = OpOutcome::Got(found);

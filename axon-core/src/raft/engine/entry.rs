@@ -3,7 +3,7 @@
 //! An entry begins with `[version u8][kind u8][term u64]`, in little endian. The rest depends on
 //! its kind:
 //!
-//! * commands: `[cluster time u64][wall clock u64][packed commands]`;
+//! * commands: `[cluster time u64][wall clock u64][expiry time u64][packed commands]`;
 //! * a membership: its [`EncodedMembership`];
 //! * a blank entry: nothing.
 //!
@@ -26,7 +26,7 @@ const COMMAND: u8 = 1;
 const MEMBERSHIP: u8 = 2;
 
 const HEADER_BYTES: usize = 10;
-const STAMP_BYTES: usize = 16;
+const STAMP_BYTES: usize = 24;
 /// The estimated size of an encoded membership.
 const MEMBERSHIP_BYTES: usize = 1024;
 
@@ -60,6 +60,7 @@ pub(crate) fn encode_into(entry: &Entry, out: &mut Vec<u8>) {
         EntryPayload::Normal(proposal) => {
             out.extend_from_slice(&proposal.stamp.cluster_millis.to_le_bytes());
             out.extend_from_slice(&proposal.stamp.wall_millis.to_le_bytes());
+            out.extend_from_slice(&proposal.stamp.expiry_millis.to_le_bytes());
             out.extend_from_slice(&proposal.command);
         }
         EntryPayload::Membership(membership) => {
@@ -103,7 +104,8 @@ pub(crate) fn decode(index: u64, mut bytes: Bytes) -> Result<Entry, StorageError
         COMMAND if bytes.len() >= STAMP_BYTES => {
             let cluster_millis = bytes.get_u64_le();
             let wall_millis = bytes.get_u64_le();
-            let stamp = Stamp { cluster_millis, wall_millis };
+            let expiry_millis = bytes.get_u64_le();
+            let stamp = Stamp { cluster_millis, wall_millis, expiry_millis };
             EntryPayload::Normal(Proposal { stamp, command: bytes })
         }
         MEMBERSHIP => EntryPayload::Membership(
@@ -134,10 +136,10 @@ mod tests {
     proptest! {
         #[test]
         fn a_proposal_round_trips(
-            (term, index, cluster_millis, wall_millis) in any::<(u64, u64, u64, u64)>(),
+            (term, index, cluster_millis, wall_millis, expiry_millis) in any::<(u64, u64, u64, u64, u64)>(),
             command in prop::collection::vec(any::<u8>(), 0..500),
         ) {
-            let proposal = Proposal { stamp: Stamp { cluster_millis, wall_millis }, command: command.into() };
+            let proposal = Proposal { stamp: Stamp { cluster_millis, wall_millis, expiry_millis }, command: command.into() };
             let entry = Entry { log_id: log_id(term, index), payload: EntryPayload::Normal(proposal) };
             prop_assert_eq!(decode(index, encoded(&entry)).unwrap(), entry);
         }

@@ -262,7 +262,7 @@ impl Replayer {
         state.wait_for_capacity().await;
 
         let index = state.position().index.next();
-        let stamp = Stamp { cluster_millis: 0, wall_millis: runtime::wall_clock_millis() };
+        let stamp = Stamp { wall_millis: runtime::wall_clock_millis(), ..Stamp::default() };
         let command = Some(packed::single(&LoggedCommand::repeatable(command)));
 
         let term = self.applier.applied.map_or(1, |applied| applied.leader_id.term);

@@ -26,7 +26,7 @@ use crate::error::Error;
 use crate::machine::commands::{CheckpointLeases, Command, ExpireLeases, LoggedCommand};
 use crate::machine::leases::{self, LeaseRow};
 use crate::mvcc::{StateReader, View};
-use crate::raft::leader::{Confirmation, LeaderClient};
+use crate::raft::leader::{CONFIRM_DEADLINE, LeaderClient};
 use crate::raft::peers::message::{LeaseQuery, LeaseTimes};
 use crate::raft::ticker::Ticks;
 use crate::runtime;
@@ -50,10 +50,6 @@ const EXPIRY_DELAY: Duration = Duration::from_millis(50);
 const PAUSE_PER_QUERY: Duration = Duration::from_millis(1);
 /// The longest such pause.
 const PAUSE_MAX: Duration = Duration::from_millis(25);
-/// How long a quorum may take to confirm the leader on a fast network.
-const CONFIRM_DEADLINE: Duration = Duration::from_millis(500);
-/// How long a new leader may take to apply what its predecessors wrote, before it tries again.
-const CATCH_UP_DEADLINE: Duration = Duration::from_secs(5);
 /// The most leases that expire in one command: a put behind it in the log waits for all of them.
 const EXPIRED_PER_COMMAND: usize = 100;
 /// When a new leader first checks the remaining times in the log.
@@ -75,8 +71,8 @@ pub(crate) async fn run(
     mut calls: mpsc::Receiver<LeaseCall>,
 ) {
     loop {
-        if leader_client.is_leader() {
-            if let Ok(Some(mut lessor)) = Lessor::start(&leader_client, &reader).await {
+        if leader_client.is_leader() && leader_client.expiry_clock.is_synchronized() {
+            if let Ok(mut lessor) = Lessor::start(&leader_client, &reader).await {
                 let _ = lessor.serve(&mut ticks, &mut calls).await;
             }
 
@@ -110,23 +106,13 @@ struct Lessor<'a> {
 }
 
 impl<'a> Lessor<'a> {
-    /// Reads all leases, once this replica has applied everything from earlier terms. Returns
-    /// `None` if it is not confirmed as the leader, or does not catch up in time.
+    /// Reads all leases, once this replica has applied everything from earlier terms. Fails
+    /// if it is not confirmed as the leader, or does not catch up in time.
     async fn start(
         leader_client: &'a LeaderClient,
         reader: &'a StateReader,
-    ) -> Result<Option<Self>, Error> {
-        let deadline = leader_client.peers.timing().deadline(CONFIRM_DEADLINE);
-        let Ok(confirmed) = tokio::time::timeout(deadline, leader_client.confirm()).await else {
-            return Ok(None);
-        };
-        let Some(Confirmation { term, index }) = confirmed? else { return Ok(None) };
-
-        let mut applied = reader.applied();
-        let catching_up = applied.wait_for(|applied| *applied >= index);
-        if !matches!(tokio::time::timeout(CATCH_UP_DEADLINE, catching_up).await, Ok(Ok(_))) {
-            return Ok(None);
-        }
+    ) -> Result<Self, Error> {
+        let term = leader_client.catch_up().await?;
 
         // The view has the leases so far. `adopt_changes` gets every change after it.
         let view = reader.follow_leases();
@@ -137,7 +123,7 @@ impl<'a> Lessor<'a> {
         // Time that a test has skipped so far was counted by the previous leader.
         leader_client.clock.take_skipped();
 
-        Ok(Some(Self {
+        Ok(Self {
             leader_client,
             reader,
             term,
@@ -146,7 +132,7 @@ impl<'a> Lessor<'a> {
             is_paused,
             checkpoint_at: FIRST_CHECKPOINT_MILLIS,
             answer_at: runtime::now(),
-        }))
+        })
     }
 
     /// Serves keepalives and expires leases until the lessor must stop.

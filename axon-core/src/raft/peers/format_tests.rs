@@ -112,6 +112,7 @@ fn replies() -> Vec<Reply> {
             state_disk_bytes: 4,
             sync_p99_micros: 5,
             clock_millis: 6,
+            expiry_millis: Some(7),
             archive: Some(8),
             behind: vec![ID],
             rolled_back: vec![ID],
@@ -142,7 +143,7 @@ fn replies() -> Vec<Reply> {
 }
 
 fn append() -> AppendEntriesRequest<crate::raft::engine::types::TypeConfig> {
-    let stamp = Stamp { cluster_millis: 8, wall_millis: 9 };
+    let stamp = Stamp { cluster_millis: 8, wall_millis: 9, expiry_millis: 10 };
     let payloads = [
         EntryPayload::Blank,
         EntryPayload::Normal(Proposal { stamp, command: "c".into() }),

@@ -229,6 +229,8 @@ pub(crate) struct Pong {
     pub(crate) sync_p99_micros: u64,
     /// Its wall clock, in milliseconds since 1970.
     pub(crate) clock_millis: u64,
+    /// Its expiry clock, if that is synchronized.
+    pub(crate) expiry_millis: Option<u64>,
     /// The id of the archive that it can write.
     pub(crate) archive: Option<u128>,
     /// The followers that do not keep up, if it is the leader.

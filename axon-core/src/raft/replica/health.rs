@@ -61,6 +61,11 @@ impl Replica {
             return not_ready("the membership does not have this replica's current address yet");
         }
 
+        let is_resuming = self.is_leader() && !self.expiry_clock().is_synchronized();
+        if is_resuming && self.reader.view().metadata().expiring_keys > 0 {
+            return not_ready("deleting the keys that expired while the cluster was down");
+        }
+
         match self.measure_lag() {
             Some(reason) => not_ready(&reason),
             None => Ok(()),

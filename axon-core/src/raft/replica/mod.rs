@@ -8,6 +8,7 @@ pub(crate) mod archiving;
 pub(crate) mod change;
 mod duplicate;
 pub(crate) mod event_detector;
+mod expiry;
 mod health;
 mod inbound;
 mod members;
@@ -45,6 +46,7 @@ use crate::error::{Error, ErrorOutcome};
 use crate::limiter::Permit;
 use crate::machine::commands::{Bootstrap, CLUSTER_VERSION, Command, LoggedCommand, Outcome};
 use crate::mvcc::{Checkpointer, StateReader};
+use crate::raft::expiry_clock::ExpiryClock;
 use crate::runtime::codec;
 use crate::runtime::trace::Trace;
 use crate::runtime::{self, lock};
@@ -185,6 +187,10 @@ impl Replica {
 
     pub(crate) fn cluster_clock(&self) -> &ClusterClock {
         &self.leader_client.clock
+    }
+
+    pub(crate) fn expiry_clock(&self) -> &ExpiryClock {
+        &self.leader_client.expiry_clock
     }
 
     pub(crate) fn lease_client(&self) -> &LeaseClient {
@@ -493,6 +499,8 @@ impl Replica {
         metrics.state_row_bytes = view.totals().all_bytes();
         metrics.cluster_version = self.reader.cluster_version();
         metrics.keys = view.totals().rows[Space::Kv.index()];
+        metrics.expiring_keys = view.metadata().expiring_keys;
+        metrics.leases = view.metadata().leases;
         metrics.history_bytes = view.history_bytes();
         metrics.compacted_revision = view.compacted_revision();
         metrics.swept_revision = view.swept_revision();

@@ -2,7 +2,7 @@
 
 use super::archiving::Archiving;
 use super::{MembershipChange, Replica};
-use super::{duplicate, event_detector, inbound, purge, revocations};
+use super::{duplicate, event_detector, expiry, inbound, purge, revocations};
 use crate::config::Config;
 use crate::error::{Error, StorageError};
 use crate::mvcc::{State, StateReader};
@@ -213,7 +213,8 @@ async fn assemble(
     Ok((replica, queued_changes))
 }
 
-/// Spawns the tasks that serve peers, ping them, purge the log, expire leases and detect events.
+/// Spawns the tasks that serve peers, ping them, purge the log, expire leases and keys, and detect
+/// events.
 fn spawn_tasks(replica: &Arc<Replica>, lease_calls: mpsc::Receiver<LeaseCall>) {
     replica.spawn(inbound::accept(replica.clone()));
 
@@ -225,6 +226,7 @@ fn spawn_tasks(replica: &Arc<Replica>, lease_calls: mpsc::Receiver<LeaseCall>) {
 
     let leader_client = replica.leader_client.clone();
     replica.spawn(lessor::run(leader_client, replica.reader.clone(), replica.ticks(), lease_calls));
+    replica.spawn(expiry::run(replica.clone()));
 
     replica.spawn(event_detector::run(replica.clone()));
 }

@@ -137,6 +137,7 @@ impl Replica {
     pub(super) fn pong(&self) -> Pong {
         let archive = self.archiving.state().writable_id;
         let applied_index = self.reader.applied().borrow().0;
+        let expiry_clock = self.expiry_clock();
 
         Pong {
             id: self.id(),
@@ -157,6 +158,7 @@ impl Replica {
             state_disk_bytes: self.admission().policy().state_disk_bytes,
             sync_p99_micros: self.log_metrics().sync_p99_micros,
             clock_millis: runtime::wall_clock_millis(),
+            expiry_millis: expiry_clock.is_synchronized().then(|| expiry_clock.now_millis()),
             archive,
             behind: self.followers_behind(),
             rolled_back: self.peers.rollbacks().rolled_back_peers(),

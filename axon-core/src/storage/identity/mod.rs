@@ -97,7 +97,7 @@ const VACANT_FILES: [&str; 12] = [
 pub(crate) const SCRATCH: &str = "scratch";
 /// The format of data directories and archives. Raise it with any change to the log or the state,
 /// so that older ones are refused before they are touched.
-pub(crate) const FORMAT: u32 = 8;
+pub(crate) const FORMAT: u32 = 9;
 
 /// How a replica got into its cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

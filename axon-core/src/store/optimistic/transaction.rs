@@ -3,9 +3,8 @@
 use super::write_buffer::WriteBuffer;
 use crate::error::{Error, check_len};
 use crate::runtime::lock;
-use crate::store::put::millis;
 use crate::store::{LIMIT_MAX, Snapshot};
-use crate::txn::{Commit, KeyLease, Read};
+use crate::txn::{Commit, Expiry, Read};
 use crate::types::{KeyRange, KeyValue, LeaseId, Revision, key_bytes};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -135,7 +134,7 @@ impl Transaction {
         self.select(selection).await
     }
 
-    /// Stores `value` under `key`. The key keeps its lease, unless the returned put sets another.
+    /// Stores `value` under `key`. The key keeps its expiry, unless the returned put sets another.
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> PendingPut<'_> {
         let key = key_bytes(key);
         lock(&self.attempt.writes).put(key.clone(), value.into());
@@ -283,7 +282,7 @@ impl Selection {
     }
 }
 
-/// A put of a transaction, whose lease can still be set. Returned by [`Transaction::put`].
+/// A put of a transaction, whose expiry can still be set. Returned by [`Transaction::put`].
 #[derive(Debug)]
 pub struct PendingPut<'a> {
     transaction: &'a Transaction,
@@ -294,16 +293,16 @@ impl PendingPut<'_> {
     /// Attaches the key to `lease`. If the lease has ended, the commit fails with
     /// [`Error::LeaseNotFound`].
     pub fn lease(self, lease: impl Into<LeaseId>) {
-        self.key_lease(KeyLease::Attached(lease.into()));
+        self.expiry(Expiry::Lease(lease.into()));
     }
 
     /// Removes the key `ttl` (at least 1 s) after the commit.
     pub fn ttl(self, ttl: Duration) {
-        self.key_lease(KeyLease::New { ttl_millis: millis(ttl) });
+        self.expiry(Expiry::after(ttl));
     }
 
-    /// Sets the lease that the key has after the put. [`KeyLease::None`] makes it permanent.
-    pub fn key_lease(self, lease: KeyLease) {
-        lock(&self.transaction.attempt.writes).set_lease(&self.key, lease);
+    /// Sets when the key expires. [`Expiry::Never`] makes it permanent.
+    pub fn expiry(self, expiry: Expiry) {
+        lock(&self.transaction.attempt.writes).set_expiry(&self.key, expiry);
     }
 }

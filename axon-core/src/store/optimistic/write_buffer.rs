@@ -1,8 +1,8 @@
 //! The writes of a transaction until its commit, combined into one for each key.
 
 use crate::error::Error;
-use crate::txn::{KeyLease, Op, sum};
-use crate::types::{KeyRange, KeyValue, Revision};
+use crate::txn::{Expiry, Op, sum};
+use crate::types::{KeyRange, KeyValue, Revision, time};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -18,22 +18,22 @@ pub(super) struct WriteBuffer {
 /// The combined effect of all writes of a key.
 #[derive(Debug, Clone)]
 enum BufferedWrite {
-    Put { value: Bytes, lease: KeyLease },
+    Put { value: Bytes, expiry: Expiry },
     Add(i64),
     Delete,
 }
 
 impl WriteBuffer {
-    /// Stores `value` under `key`, which keeps the lease that the earlier writes have left it.
+    /// Stores `value` under `key`, which keeps the expiry that the earlier writes have left it.
     pub(super) fn put(&mut self, key: Bytes, value: Bytes) {
-        let lease = self.get(&key).map_or(KeyLease::Keep, BufferedWrite::lease);
-        self.keys.insert(key, BufferedWrite::Put { value, lease });
+        let expiry = self.get(&key).map_or(Expiry::Keep, BufferedWrite::expiry);
+        self.keys.insert(key, BufferedWrite::Put { value, expiry });
     }
 
-    /// Sets the lease of the put of `key`, unless the key was deleted since.
-    pub(super) fn set_lease(&mut self, key: &[u8], new: KeyLease) {
-        if let Some(BufferedWrite::Put { lease, .. }) = self.keys.get_mut(key) {
-            *lease = new;
+    /// Sets the expiry of the put of `key`, unless the key was deleted since.
+    pub(super) fn set_expiry(&mut self, key: &[u8], new: Expiry) {
+        if let Some(BufferedWrite::Put { expiry, .. }) = self.keys.get_mut(key) {
+            *expiry = new;
         }
     }
 
@@ -44,8 +44,8 @@ impl WriteBuffer {
             Some(BufferedWrite::Add(earlier)) => {
                 BufferedWrite::Add(earlier.checked_add(amount).ok_or(Error::Overflow)?)
             }
-            Some(BufferedWrite::Put { value, lease }) => put_sum(Some(value), amount, *lease)?,
-            Some(BufferedWrite::Delete) => put_sum(None, amount, KeyLease::None)?,
+            Some(BufferedWrite::Put { value, expiry }) => put_sum(Some(value), amount, *expiry)?,
+            Some(BufferedWrite::Delete) => put_sum(None, amount, Expiry::Never)?,
         };
         self.keys.insert(key, write);
         Ok(())
@@ -81,11 +81,15 @@ impl WriteBuffer {
             }
             BufferedWrite::Delete => return Ok(None),
         };
-        let lease = match write.lease() {
-            KeyLease::Keep | KeyLease::KeepExisting => stored.and_then(|stored| stored.lease),
-            KeyLease::Attached(lease) => Some(lease),
-            KeyLease::None | KeyLease::New { .. } => None,
+        let expiry = match write.expiry() {
+            Expiry::Keep | Expiry::KeepExisting => stored.map_or(Expiry::Never, Expiry::of),
+            expiry => expiry,
         };
+        let lease = if let Expiry::Lease(lease) = expiry { Some(lease) } else { None };
+
+        // The deadline of a new time to live is known only at the commit.
+        let expires_at =
+            if let Expiry::At { unix_millis } = expiry { Some(time(unix_millis)) } else { None };
 
         let create_revision = stored.map_or(Revision(0), |stored| stored.create_revision);
         let version = stored.map_or(1, |stored| stored.version + 1);
@@ -96,6 +100,7 @@ impl WriteBuffer {
             mod_revision: Revision(0),
             version,
             lease,
+            expires_at,
         }))
     }
 
@@ -115,7 +120,9 @@ impl WriteBuffer {
         ranges.retain(|range| !range.is_empty());
 
         let writes = self.keys.into_iter().map(|(key, write)| match write {
-            BufferedWrite::Put { value, lease } => Op::PutLeased { key, value: Some(value), lease },
+            BufferedWrite::Put { value, expiry } => {
+                Op::PutExpiring { key, value: Some(value), expiry }
+            }
             BufferedWrite::Add(amount) => Op::Add { key, amount },
             BufferedWrite::Delete => Op::Delete { key },
         });
@@ -136,18 +143,18 @@ impl WriteBuffer {
 }
 
 /// Returns the put of the number in `value` plus `amount`. An absent value counts as 0.
-fn put_sum(value: Option<&Bytes>, amount: i64, lease: KeyLease) -> Result<BufferedWrite, Error> {
+fn put_sum(value: Option<&Bytes>, amount: i64, expiry: Expiry) -> Result<BufferedWrite, Error> {
     let value = sum(value, amount)?.to_string().into();
-    Ok(BufferedWrite::Put { value, lease })
+    Ok(BufferedWrite::Put { value, expiry })
 }
 
 impl BufferedWrite {
-    /// Returns the lease that the key has after this write.
-    fn lease(&self) -> KeyLease {
+    /// Returns the expiry that the key has after this write.
+    fn expiry(&self) -> Expiry {
         match self {
-            Self::Put { lease, .. } => *lease,
-            Self::Add(_) => KeyLease::Keep,
-            Self::Delete => KeyLease::None,
+            Self::Put { expiry, .. } => *expiry,
+            Self::Add(_) => Expiry::Keep,
+            Self::Delete => Expiry::Never,
         }
     }
 }

@@ -19,12 +19,13 @@ use super::{
 use crate::error::Error;
 use crate::key::{self, AsKey, Key};
 use crate::runtime::lock;
-use crate::txn::KeyLease;
+use crate::txn::Expiry;
 use crate::types::{KeyValue, Revision, key_bytes};
 use bytes::Bytes;
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Mutex;
+use std::time::Duration;
 
 // Under an idempotency key, an update stores a memo from which a repeated call gets the same
 // result. The memo is empty if the key was absent. Otherwise it starts with one of these tags.
@@ -103,7 +104,7 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
         found.map(|stored| Self::value_of(&stored)).transpose()
     }
 
-    /// Reads the value of `key` with its revisions and its lease.
+    /// Reads the value of `key` with its revisions and its expiry.
     ///
     /// Cancel safe.
     ///
@@ -124,9 +125,9 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
         let key = self.stored_key(key);
         let value = Self::encode(&key, value);
 
-        PutRequest::new(KeyLease::None, move |lease| async move {
-            check_is_data(&key, lease)?;
-            store.put(key, value?).key_lease(lease).await
+        PutRequest::new(Expiry::Never, move |expiry| async move {
+            check_is_data(&key, expiry)?;
+            store.put(key, value?).expiry(expiry).await
         })
     }
 
@@ -145,11 +146,21 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
         let key = self.stored_key(key);
         let value = Self::encode(&key, value);
 
-        PutRequest::new(KeyLease::Keep, move |lease| async move {
-            check_is_data(&key, lease)?;
-            let swap = typed.store.put_if(key, expected, value?).key_lease(lease).await?;
+        PutRequest::new(Expiry::Keep, move |expiry| async move {
+            check_is_data(&key, expiry)?;
+            let swap = typed.store.put_if(key, expected, value?).expiry(expiry).await?;
             typed.swap_of(swap)
         })
+    }
+
+    /// Gives `key` a new time to live, like [`Store::set_ttl`]. Returns `false` if it is absent.
+    ///
+    /// Not cancel safe: if the future is dropped, the write may still be applied.
+    ///
+    /// # Errors
+    /// As [`Store::put`].
+    pub async fn set_ttl(&self, key: impl AsKey<K>, ttl: Duration) -> Result<bool, Error> {
+        self.store.set_ttl(self.stored_key(key), ttl).await
     }
 
     /// Removes `key`, if it exists.
@@ -178,7 +189,7 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
     }
 
     /// Changes the value of `key` in a [transaction](Store::transact): after a conflict, `change`
-    /// is called again with the new value. The key keeps its lease. Returns the changed value, or
+    /// is called again with the new value. The key keeps its expiry. Returns the changed value, or
     /// `None` if the key does not exist.
     ///
     /// Under an idempotency key, a repeated call returns the first result. A value over
@@ -375,8 +386,8 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
         let key = self.key_of(&stored.key)?;
         let value = Self::value_of(stored)?;
 
-        let KeyValue { create_revision, mod_revision, version, lease, .. } = *stored;
-        Ok(KeyValue { key, value, create_revision, mod_revision, version, lease })
+        let KeyValue { create_revision, mod_revision, version, lease, expires_at, .. } = *stored;
+        Ok(KeyValue { key, value, create_revision, mod_revision, version, lease, expires_at })
     }
 
     fn entries(&self, stored: &[KeyValue]) -> Result<Vec<KeyValue<T, K>>, Error> {
@@ -400,9 +411,9 @@ fn infallible<T>(mut change: impl FnMut(&mut T)) -> impl FnMut(&mut T) -> Result
 }
 
 /// Rejects a key that would pass for that of a lock, because range reads would leave it out.
-fn check_is_data(key: &Bytes, lease: KeyLease) -> Result<(), Error> {
-    match lease {
-        KeyLease::Attached(lease) if lease.queue_of(key).is_some() => Err(invalid(
+fn check_is_data(key: &Bytes, expiry: Expiry) -> Result<(), Error> {
+    match expiry {
+        Expiry::Lease(lease) if lease.queue_of(key).is_some() => Err(invalid(
             key,
             "a key that is named after its lease belongs to a lock: add something to its name",
         )),

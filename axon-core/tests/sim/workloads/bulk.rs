@@ -18,7 +18,7 @@ use axon_core::internals::sizes::Sizes;
 use axon_core::serve::{RequestId, SessionId, Write, WriteRequest};
 use axon_core::settings::{Change, Quota};
 use axon_core::{
-    Cluster, Compare, Error, KeyLease, KeyRange, Op, Relation, Revision, Snapshot, Store, Target,
+    Cluster, Compare, Error, Expiry, KeyRange, Op, Relation, Revision, Snapshot, Store, Target,
     Txn, WatchChange, WatchEvent,
 };
 use bytes::Bytes;
@@ -277,7 +277,7 @@ impl BulkWriter {
 
         match op {
             Op::Put { key, value } => cost(key, value),
-            Op::Get { key } | Op::PutLeased { key, .. } => cost(key, &self.keys[key]),
+            Op::Get { key } | Op::PutExpiring { key, .. } => cost(key, &self.keys[key]),
             // A range, which reads no values.
             _ => self.keys.keys().map(|key| cost(key, &Bytes::new())).sum(),
         }
@@ -414,7 +414,7 @@ fn write_bytes_max() -> u64 {
 
 /// Returns a put that creates a new version of `key` with the same value.
 fn keep_value(key: Bytes) -> Op {
-    Op::PutLeased { key, value: None, lease: KeyLease::Keep }
+    Op::PutExpiring { key, value: None, expiry: Expiry::Keep }
 }
 
 /// Returns a nested transaction that visits each key of `group`.

@@ -9,7 +9,7 @@ use crate::simulation::Simulation;
 use axon_core::internals::Rng;
 use axon_core::internals::runtime;
 use axon_core::internals::sizes::Sizes;
-use axon_core::{Cluster, Error, KeyLease, KeyRange, LeaseId, Op, Store};
+use axon_core::{Cluster, Error, Expiry, KeyRange, LeaseId, Op, Store};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -31,7 +31,7 @@ enum Filling {
     /// Values that are stored in the rows of their keys.
     SmallValues,
     /// Large values that are left to expire, instead of being deleted.
-    LeasedKeys,
+    ExpiringKeys,
     /// Small values, of which about one in each page is attached to a lease, and then large ones.
     /// The lease is revoked first.
     Scattered(LeaseId),
@@ -43,18 +43,18 @@ impl Filling {
         let is_small = match self {
             Self::SmallValues => true,
             Self::Scattered(_) => write < WRITES_MAX / 8,
-            Self::LargeValues | Self::LeasedKeys => false,
+            Self::LargeValues | Self::ExpiringKeys => false,
         };
         let value_bytes =
             if is_small { Sizes::current().inline_value_bytes_max } else { WRITE_BYTES };
 
         (0..WRITE_BYTES / value_bytes).map(move |number| {
-            let lease = match self {
-                Self::LeasedKeys => KeyLease::New { ttl_millis: TTL.as_millis() as u64 },
-                Self::Scattered(lease) if number % KEYS_PER_PAGE == 1 => KeyLease::Attached(lease),
-                _ => KeyLease::None,
+            let expiry = match self {
+                Self::ExpiringKeys => Expiry::after(TTL),
+                Self::Scattered(lease) if number % KEYS_PER_PAGE == 1 => Expiry::Lease(lease),
+                _ => Expiry::Never,
             };
-            Op::put_leased(format!("{PREFIX}{write}/{number}"), vec![0; value_bytes], lease)
+            Op::put_expiring(format!("{PREFIX}{write}/{number}"), vec![0; value_bytes], expiry)
         })
     }
 }
@@ -85,7 +85,7 @@ impl DiskFiller {
 
     async fn choose_filling(&mut self) -> Option<Filling> {
         if self.rng.once_in(2) {
-            let fillings = [Filling::LargeValues, Filling::SmallValues, Filling::LeasedKeys];
+            let fillings = [Filling::LargeValues, Filling::SmallValues, Filling::ExpiringKeys];
             return Some(one_of(&mut self.rng, &fillings));
         }
 
@@ -97,7 +97,7 @@ impl DiskFiller {
     /// Deletes the keys, or waits until they have expired.
     async fn empty(&mut self, filling: Filling) {
         let empty = |store: Store| async move {
-            if matches!(filling, Filling::LeasedKeys) {
+            if matches!(filling, Filling::ExpiringKeys) {
                 while store.prefix(PREFIX).count().await?.count > 0 {
                     tokio::time::sleep(Duration::from_secs(1)).await;
                 }

@@ -2,11 +2,13 @@
 //!
 //! * A lease lasts at least its time to live, counted from when the last successful grant or
 //!   keepalive was sent.
+//! * A key with a time to live lasts that long, unless wall clocks are wrong.
 //! * Writes under a lock are accepted in the order of their fencing tokens, so never from two
 //!   holders at once.
 //!
-//! `finish` checks that all leases end once nobody keeps them alive.
+//! `finish` checks that all leases end once nobody keeps them alive, and that all keys expire.
 
+use crate::plan::FaultKind;
 use crate::random::millis_between;
 use crate::simulation::{CALL_DEADLINE, Instance, Simulation};
 use axon_core::internals::{Rng, runtime};
@@ -22,6 +24,8 @@ pub const TTL_MAX: Duration = Duration::from_secs(4);
 const PAUSE_MAX_MILLIS: u64 = 400;
 /// How long before its end a lease is checked once more.
 const LAST_MOMENT: Duration = Duration::from_millis(50);
+/// How far the expiry clocks of two leaders may differ: the longest delay of a reply to a ping.
+const CLOCK_ERROR: Duration = Duration::from_secs(1);
 
 /// The fencing token of each write that was accepted under the lock, by the write's revision.
 pub type AcceptedWrites = Arc<Mutex<BTreeMap<Revision, Revision>>>;
@@ -40,10 +44,11 @@ impl Lessee {
         let mut round = 0;
         while !self.sim.is_ending() {
             round += 1;
-            if self.rng.once_in(2) {
-                self.hold_lease(format!("lease/{}-{round}", self.number)).await;
-            } else {
-                self.hold_lock().await;
+            let key = format!("lease/{}-{round}", self.number);
+            match self.rng.below(5) {
+                0 | 1 => self.hold_lease(key).await,
+                2 | 3 => self.hold_lock().await,
+                _ => self.put_expiring(key).await,
             }
             self.pause(PAUSE_MAX_MILLIS).await;
         }
@@ -102,6 +107,31 @@ impl Lessee {
             && is_gone(&other, &key).await
         {
             self.check_not_early(lease, valid_until, "its key is gone at the last moment");
+        }
+    }
+
+    /// Stores `key` with a time to live, extends that, and checks that it does not expire early.
+    async fn put_expiring(&mut self, key: String) {
+        let Some(instance) = self.sim.random_instance(&mut self.rng) else { return };
+        let mut valid_until = runtime::now();
+        for ttl in [self.random_ttl(), TTL_MAX] {
+            valid_until = runtime::now() + ttl - CLOCK_ERROR;
+            let put = instance.cluster.store().put(&key, "v").ttl(ttl);
+            let Some(Ok(_)) = instance.run(CALL_DEADLINE, put).await else { return };
+        }
+
+        // The wall clocks measure a downtime of all replicas.
+        if self.sim.plan.may_inject(FaultKind::Clock) {
+            return;
+        }
+        while runtime::now() < valid_until {
+            if let Some(other) = self.sim.random_instance(&mut self.rng)
+                && is_gone(&other, &key).await
+                && runtime::now() < valid_until
+            {
+                return self.sim.fail("expiry", format!("{key} has expired early"));
+            }
+            self.pause(PAUSE_MAX_MILLIS).await;
         }
     }
 

@@ -12,10 +12,11 @@ use crate::simulation::Simulation;
 use axon_core::access::{Author, Authorization, Edit, PasswordChange, Permission, reason};
 use axon_core::internals::Rng;
 use axon_core::settings::Change;
-use axon_core::{Cluster, Error, KeyLease, KeyRange, LeaseId, Op, OpResult, Store};
+use axon_core::{Cluster, Error, KeyRange, LeaseId, Op, OpResult, Store};
 use futures_util::future::try_join_all;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 const PREFIX: &str = "tenants/";
 const ROLE: &str = "tenant";
@@ -29,7 +30,7 @@ const FLOOD_KEY_BYTES: usize = 128;
 /// How many of them are stored at once.
 const FLOOD_WIDTH: usize = 10;
 /// The time to live of a lease: longer than any run.
-const TTL_MILLIS: u64 = 3_600_000;
+const TTL: Duration = Duration::from_hours(1);
 
 pub struct Tenants {
     pub sim: Arc<Simulation>,
@@ -76,8 +77,8 @@ impl Tenants {
         let leased = format!("{PREFIX}{user}/leased");
         self.edit(set_user(&user, ROLE)).await;
 
-        let lease = KeyLease::New { ttl_millis: TTL_MILLIS };
-        let work = vec![Op::add(&counter, 1), Op::put_leased(leased.clone(), "", lease)];
+        let lease = self.grant(&user).await?;
+        let work = vec![Op::add(&counter, 1), Op::put_expiring(leased.clone(), "", lease)];
         let first = self.commit(&user, PREFIX, work.clone()).await?;
         self.flood(round).await;
         self.sim.trace.note(format!("{user} repeats its work after a flood"));
@@ -126,6 +127,14 @@ impl Tenants {
             }
         };
         self.sim.retry_on_cluster(&mut self.rng, read).await
+    }
+
+    async fn grant(&mut self, user: &str) -> Option<LeaseId> {
+        let grant = |cluster: Cluster| {
+            let store = store_of(&cluster, user, PREFIX).with_idempotency_key("lease").unwrap();
+            async move { store.leases().grant(None, TTL).await }
+        };
+        self.sim.retry_on_cluster(&mut self.rng, grant).await
     }
 
     async fn revoke(&mut self, lease: LeaseId) -> Option<()> {

@@ -88,6 +88,7 @@ impl From<messages::KeyValue> for KeyValue {
             mod_revision: Revision(message.mod_revision.cast_unsigned()),
             version: message.version.cast_unsigned(),
             lease: lease(message.lease),
+            expires_at: None,
         }
     }
 }

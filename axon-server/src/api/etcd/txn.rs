@@ -23,9 +23,7 @@ use crate::net::{Permit, receive};
 use crate::service::Call;
 use axon_core::limits::PAGE_BYTES_MAX;
 use axon_core::serve::LocalSnapshot;
-use axon_core::{
-    Error, KeyLease, KeyRange, KeyValue, Op, OpResult, Relation, Revision, Target, Txn,
-};
+use axon_core::{Error, Expiry, KeyRange, KeyValue, Op, OpResult, Relation, Revision, Target, Txn};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::vec;
@@ -268,18 +266,18 @@ impl Plan {
     }
 }
 
-/// Converts a put. Only `Op::PutLeased` can keep the current value, so `ignore_value` needs it even
+/// Converts a put. Only `Op::PutExpiring` can keep the current value, so `ignore_value` needs it even
 /// without a lease.
 fn convert_put(put: &PutRequest) -> Op {
-    let lease = match convert::lease(put.lease) {
-        _ if put.ignore_lease => KeyLease::KeepExisting,
-        Some(lease) => KeyLease::Attached(lease),
-        None if put.ignore_value => KeyLease::None,
+    let expiry = match convert::lease(put.lease) {
+        _ if put.ignore_lease => Expiry::KeepExisting,
+        Some(lease) => Expiry::Lease(lease),
+        None if put.ignore_value => Expiry::Never,
         None => return Op::put(put.key.clone(), put.value.clone()),
     };
 
     let value = if put.ignore_value { None } else { Some(put.value.clone()) };
-    Op::PutLeased { key: put.key.clone(), value, lease }
+    Op::PutExpiring { key: put.key.clone(), value, expiry }
 }
 
 /// A number and a relation that never hold for a key's number.

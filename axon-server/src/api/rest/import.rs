@@ -8,15 +8,17 @@ use super::{Answer, Request, conditions, json, txn, with_revision};
 use crate::service::Call;
 use crate::wire::import::{Action, Imported, Line};
 use crate::wire::json::parse_object;
+use crate::wire::kv::millis;
 use crate::wire::problem::{Code, Problem};
 use crate::wire::text::decode;
 use axon_core::access::Permission;
 use axon_core::limits::OPERATIONS_MAX;
 use axon_core::serve::LocalSnapshot;
-use axon_core::{Error, KeyLease, KeyRange, Op, Revision};
+use axon_core::{Error, Expiry, KeyRange, Op, Revision};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::SystemTime;
 use utoipa::IntoParams;
 
 problems! {
@@ -51,9 +53,9 @@ impl Query {
 
 /// Stores up to 512 lines of an export, under one revision.
 ///
-/// Needs `read` and `write` for the keys. An existing key is overwritten, and keeps its lease. A
-/// line with a `lease` is left out, because its key would outlive its owner. If a key has several
-/// lines, the last one counts.
+/// Needs `read` and `write` for the keys. An existing key is overwritten, and keeps its expiry
+/// unless the line has `expires_at`. A line that has expired is left out. So is one with a `lease`,
+/// because its key would outlive its owner. If a key has several lines, the last one counts.
 ///
 /// If a line is invalid, nothing is written, and `details.line` has its number. To import a larger
 /// file, send all its parts with `dry_run` first.
@@ -77,7 +79,7 @@ pub(crate) async fn import(call: Arc<Call>, request: Request) -> Answer {
     let store = conditions::idempotent(&call.store, request.headers())?;
 
     let received = call.receive(request.into_body(), txn::body_limit(&call)).await?;
-    let Entries { values, leased } = Entries::parse(&call, received.bytes(), &query)?;
+    let Entries { values, skipped } = Entries::parse(&call, received.bytes(), &query)?;
     call.authorize(&needed_permissions(&values)).await?;
 
     call.reserve_page().await?;
@@ -91,7 +93,7 @@ pub(crate) async fn import(call: Arc<Call>, request: Request) -> Answer {
     let mut revision = compared_at;
     if !query.dry_run && !values.is_empty() {
         let puts =
-            values.iter().map(|(key, value)| Op::put_leased(key, value.clone(), KeyLease::Keep));
+            values.iter().map(|(key, new)| Op::put_expiring(key, new.value.clone(), new.expiry));
         revision = store.txn().then(puts).commit().await?.revision;
 
         // A repeated request reports what the first one did. If that can no longer be read, the
@@ -102,16 +104,22 @@ pub(crate) async fn import(call: Arc<Call>, request: Request) -> Answer {
             actions = plan(&call, before, &values).await.unwrap_or(actions);
         }
     }
-    Ok(with_revision(revision, json(&Imported::new(revision.0, &actions, leased))))
+    Ok(with_revision(revision, json(&Imported::new(revision.0, &actions, skipped))))
 }
 
 /// What the lines of a body say.
 #[derive(Default)]
 struct Entries {
     /// The values to store, by key.
-    values: BTreeMap<Bytes, Bytes>,
-    /// The number of lines that are left out because they have a lease.
-    leased: usize,
+    values: BTreeMap<Bytes, NewValue>,
+    /// The number of lines that are left out because they have a lease, or have expired.
+    skipped: usize,
+}
+
+#[derive(Clone)]
+struct NewValue {
+    value: Bytes,
+    expiry: Expiry,
 }
 
 impl Entries {
@@ -147,13 +155,15 @@ impl Entries {
         if !keys.contains(&key) {
             return Ok(());
         }
-        if line.lease.is_some() {
-            self.leased += 1;
+        let has_expired = line.expires_at.is_some_and(|at| at <= millis(SystemTime::now()));
+        if line.lease.is_some() || has_expired {
+            self.skipped += 1;
             return Ok(());
         }
 
         call.cluster.check_put(&key, &value)?;
-        self.values.insert(key, value);
+        let expiry = line.expires_at.map_or(Expiry::Keep, |unix_millis| Expiry::At { unix_millis });
+        self.values.insert(key, NewValue { value, expiry });
         Ok(())
     }
 }
@@ -164,7 +174,7 @@ fn parse_line(line: &[u8]) -> Result<Line, String> {
 }
 
 /// Returns the permissions for `values`. An import reveals whether a key has a value, so it reads.
-fn needed_permissions(values: &BTreeMap<Bytes, Bytes>) -> Vec<Permission> {
+fn needed_permissions(values: &BTreeMap<Bytes, NewValue>) -> Vec<Permission> {
     let mut needed = Vec::new();
     for key in values.keys() {
         needed.push(Permission::Write(KeyRange::key(key)));
@@ -177,7 +187,7 @@ fn needed_permissions(values: &BTreeMap<Bytes, Bytes>) -> Vec<Permission> {
 async fn plan(
     call: &Call,
     snapshot: LocalSnapshot,
-    values: &BTreeMap<Bytes, Bytes>,
+    values: &BTreeMap<Bytes, NewValue>,
 ) -> Result<Vec<(Bytes, Action)>, Error> {
     let values = values.clone();
     call.cluster.scan(move || compare(&snapshot, values)).await
@@ -186,11 +196,11 @@ async fn plan(
 /// Returns each key of `values` with what storing its value would do. May block on the disk.
 fn compare(
     snapshot: &LocalSnapshot,
-    values: BTreeMap<Bytes, Bytes>,
+    values: BTreeMap<Bytes, NewValue>,
 ) -> Result<Vec<(Bytes, Action)>, Error> {
     let mut actions = Vec::new();
 
-    for (key, value) in values {
+    for (key, NewValue { value, .. }) in values {
         // Only a value of the same size is read, so a request reads no more than it has sent.
         let stored = snapshot.value_sizes(&KeyRange::key(&key))?.next().transpose()?;
         let action = match stored {

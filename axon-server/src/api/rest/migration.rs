@@ -26,8 +26,8 @@ problems! {
 pub(crate) async fn status(call: Arc<Call>, _: Request) -> Answer {
     call.read_barrier().await?;
     let snapshot = call.local_snapshot().await?;
-    let compacted = call.cluster.status()?.compacted_revision;
-    Ok(json(&MigrationStatus::new(snapshot.migration()?, snapshot.revision(), compacted)))
+    let metrics = call.cluster.metrics();
+    Ok(json(&MigrationStatus::new(snapshot.migration()?, snapshot.revision(), &metrics)))
 }
 
 /// Makes the cluster follow another store.

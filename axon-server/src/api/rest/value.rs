@@ -9,7 +9,7 @@ use crate::service::Call;
 use crate::wire::kv;
 use crate::wire::lease::TTL_SECONDS_MAX;
 use crate::wire::problem::{Code, Problem};
-use axon_core::{Compare, KeyLease, KeyRange, KeyValue, Op, OpResult, Revision, Store, Written};
+use axon_core::{Compare, Expiry, KeyRange, KeyValue, Op, OpResult, Revision, Store, Written};
 use axum::body::Body;
 use axum::http::header::{
     CACHE_CONTROL, CONTENT_ENCODING, CONTENT_RANGE, ETAG, VARY, X_CONTENT_TYPE_OPTIONS,
@@ -117,6 +117,7 @@ fn raw(key_value: &KeyValue) -> Response<Body> {
     params(
         ("key" = String, Path, min_length = 1, description = "Any bytes, percent-encoded; may contain slashes."),
         ("ttl" = Option<u64>, Query, minimum = 1, maximum = 31_536_000, description = "Deletes the key after this many seconds, unless it is stored again before."),
+        ("expires_at" = Option<u64>, Query, description = "Deletes the key at this time, in milliseconds since 1970."),
         ("lease" = Option<String>, Query, description = "Attaches the key to this lease, which deletes it on expiry. `keep` keeps the lease or the `ttl` that it has; by default a put removes them."),
         ("If-Match" = Option<String>, Header, description = "The entity tag that the key must have, or `*` if it must exist."),
         ("If-None-Match" = Option<String>, Header, description = "`*` if the key must not exist."),
@@ -139,7 +140,7 @@ fn raw(key_value: &KeyValue) -> Response<Body> {
 )]
 pub(crate) async fn put(call: Arc<Call>, request: Request) -> Answer {
     let key = Bytes::from(path_key(&call, &request)?.into_owned());
-    let lease = parse_lease(request.uri().query())?;
+    let expiry = parse_expiry(request.uri().query())?;
     let condition = conditions::compare_of_write(request.headers(), &key)?;
     authorize_change(&call, &key, condition.as_ref()).await?;
 
@@ -152,9 +153,9 @@ pub(crate) async fn put(call: Arc<Call>, request: Request) -> Answer {
     let value = received.keep(received.bytes());
 
     let written = match condition {
-        None => store.put(key, value).key_lease(lease).await?,
+        None => store.put(key, value).expiry(expiry).await?,
         // Boxed, so that the future of a plain put stays small.
-        Some(compare) => Box::pin(put_if(&store, compare, value, lease)).await?,
+        Some(compare) => Box::pin(put_if(&store, compare, value, expiry)).await?,
     };
 
     let mut response =
@@ -166,21 +167,22 @@ pub(crate) async fn put(call: Arc<Call>, request: Request) -> Answer {
     Ok(with_revision(written.revision, response))
 }
 
-/// Parses the query of a put, which says what lease the key has afterwards.
-fn parse_lease(query: Option<&str>) -> Result<KeyLease, Problem> {
+/// Parses the query of a put, which says when the key expires.
+fn parse_expiry(query: Option<&str>) -> Result<Expiry, Problem> {
     let mut params = Params::parse(query)?;
     let ttl = params.count("ttl", TTL_SECONDS_MAX as usize)?;
     let expected = "`keep`, or the id of a lease: hexadecimal digits";
     let lease = params.parsed("lease", kv::key_lease, expected)?;
-
-    let lease = match (lease, ttl) {
-        (Some(_), Some(_)) => return Err(invalid("ttl", "cannot be combined with `lease`")),
-        (Some(lease), None) => lease,
-        (None, Some(seconds)) => KeyLease::New { ttl_millis: seconds as u64 * 1_000 },
-        (None, None) => KeyLease::None,
-    };
+    let expires_at = params.number("expires_at")?;
     params.finish()?;
-    Ok(lease)
+
+    match (lease, ttl, expires_at) {
+        (lease, None, None) => Ok(lease.unwrap_or_default()),
+        (None, Some(seconds), None) => Ok(Expiry::After { ttl_millis: seconds as u64 * 1_000 }),
+        (None, None, Some(unix_millis)) => Ok(Expiry::At { unix_millis }),
+        (_, _, None) => Err(invalid("ttl", "cannot be combined with `lease`")),
+        _ => Err(invalid("expires_at", "cannot be combined with `lease` or `ttl`")),
+    }
 }
 
 /// Stores `value` under the key of `compare`, if that holds.
@@ -188,11 +190,11 @@ async fn put_if(
     store: &Store,
     compare: Compare,
     value: Bytes,
-    lease: KeyLease,
+    expiry: Expiry,
 ) -> Result<Written, Problem> {
-    let op = match lease {
-        KeyLease::None => Op::put(&compare.key, value),
-        lease => Op::put_leased(&compare.key, value, lease),
+    let op = match expiry {
+        Expiry::Never => Op::put(&compare.key, value),
+        expiry => Op::put_expiring(&compare.key, value, expiry),
     };
 
     match apply_if(store, compare, op).await? {
@@ -236,7 +238,7 @@ pub(crate) async fn delete(call: Arc<Call>, request: Request) -> Answer {
 
 /// Adds to the number under a key, atomically.
 ///
-/// The number is decimal text, and 0 if the key is absent. The key keeps its lease. Needs `read`
+/// The number is decimal text, and 0 if the key is absent. The key keeps its expiry. Needs `read`
 /// and `write`.
 #[utoipa::path(
     post, path = "/v1/add/{*key}", tag = "data", operation_id = "add",

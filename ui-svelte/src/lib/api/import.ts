@@ -21,8 +21,8 @@ export interface Imported {
 	created: number;
 	overwritten: number;
 	unchanged: number;
-	/** The number of lines that are left out because they have a lease. */
-	leased: number;
+	/** The number of lines that are left out because they have a lease, or have expired. */
+	skipped: number;
 	/** The keys that are written. */
 	keys: { key: string; key_encoding?: Encoding; action: 'create' | 'overwrite' | 'unchanged' }[];
 }

@@ -53,6 +53,8 @@ export interface Entry {
 	version: number;
 	/** The lease that deletes the key when it ends. */
 	lease: string | null;
+	/** For a key with a time to live: its deadline, in milliseconds since 1970. */
+	expires_at?: number | undefined;
 	/** The lock or the election in whose queue it is a place. */
 	queue?: Uint8Array | undefined;
 }
@@ -119,6 +121,11 @@ function readOf(headers: Headers): ReadInfo {
 	};
 }
 
+/** Whether the key has a lease or a deadline. */
+export function expires(entry: Entry | null | undefined): boolean {
+	return Boolean(entry?.lease ?? entry?.expires_at);
+}
+
 function entryOf(wire: KeyValue): Entry {
 	const value = wire.value === undefined ? null : decodeText(wire.value, wire.encoding);
 	const key = decodeText(wire.key, wire.key_encoding);
@@ -130,6 +137,7 @@ function entryOf(wire: KeyValue): Entry {
 		mod_revision: wire.mod_revision,
 		version: wire.version,
 		lease: wire.lease ?? null,
+		expires_at: wire.expires_at,
 		queue: wire.queue_bytes ? key.slice(0, wire.queue_bytes) : undefined
 	};
 }
@@ -261,10 +269,12 @@ export interface PutOptions {
 	ifNoneMatch?: '*' | undefined;
 	/** Requests with the same idempotency key are applied once. */
 	idempotencyKey?: string | undefined;
-	/** A new time to live in seconds, or 0 for none. Default: the key keeps its lease. */
+	/** A new time to live in seconds, or 0 for none. Default: the key keeps its expiry. */
 	ttl?: number | undefined;
 	/** The lease to attach the key to instead. */
 	lease?: string | undefined;
+	/** The deadline to give the key instead. */
+	expires_at?: number | undefined;
 }
 
 function conditions({ ifMatch, ifNoneMatch, idempotencyKey }: PutOptions): Record<string, string> {
@@ -280,8 +290,9 @@ export async function putKey(
 	value: Uint8Array,
 	options: PutOptions = {}
 ): Promise<Put> {
-	const { ttl, lease = 'keep' } = options;
-	const keep = ttl === undefined ? { lease } : {};
+	const { ttl, expires_at, lease = 'keep' } = options;
+	const expiry = expires_at === undefined ? { lease } : { expires_at };
+	const keep = ttl === undefined ? expiry : {};
 	if (hasNoPath(key)) {
 		if (ttl) throw noPath('set the time to live');
 		const done = await changeOne(
@@ -376,7 +387,7 @@ export type TxnCompare = KeyFields & { op: '=' | '!=' | '<' | '>' } & (
 
 export type TxnOp =
 	| { get: KeyFields }
-	| { put: KeyFields & ValueFields & { lease?: string } }
+	| { put: KeyFields & ValueFields & { lease?: string; expires_at?: number } }
 	| { delete: KeyFields }
 	| { delete_range: { prefix: string; key_encoding?: 'base64' } }
 	| { txn: TxnBody };

@@ -18,6 +18,7 @@ export interface KeyValue {
 	mod_revision: number;
 	version: number;
 	lease?: string;
+	expires_at?: number;
 	/** For a place in a lock or an election: how many bytes of the key are the name of that. */
 	queue_bytes?: number;
 }

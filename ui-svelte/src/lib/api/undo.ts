@@ -26,13 +26,13 @@ export interface Undo {
 	/** The number of keys to restore that were absent, and are deleted. */
 	delete_count: number;
 	skipped_count: number;
-	/** The first keys. Each gets the value and the lease that it had at the revision `to`. */
+	/** The first keys. Each gets the value and the expiry that it had at the revision `to`. */
 	restore: (Key & { to: number; deletes: boolean })[];
 	skipped: Skipped[];
 }
 
 export interface Skipped extends Key {
-	reason: 'changed' | 'linked' | 'too_large' | 'lease_ended' | 'lock';
+	reason: 'changed' | 'linked' | 'too_large' | 'expired' | 'lock';
 	user?: string;
 }
 

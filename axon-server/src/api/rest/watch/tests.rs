@@ -15,6 +15,7 @@ fn pair(key: &'static str, value: impl Into<Bytes>, revision: u64) -> KeyValue {
         mod_revision: Revision(revision),
         version: 1,
         lease: None,
+        expires_at: None,
     }
 }
 

@@ -7,11 +7,13 @@
 //! | `connections` | three `axon-server` processes |
 //! | `watchers` | three embedded replicas |
 //! | `leases` | three embedded replicas |
+//! | `expiry` | three `axon-server` processes |
 //! | `replicas` | embedded replicas |
 //! | `standbys` | `axon-server` processes, three of which vote; the figures are the leader's |
 //!
 //! Each value of an axis has a new cluster.
 
+mod expiry;
 pub mod keys;
 mod leases;
 mod watchers;
@@ -58,6 +60,7 @@ enum Axis {
     Connections,
     Watchers,
     Leases,
+    Expiry,
     Replicas,
     Standbys,
 }
@@ -66,7 +69,7 @@ enum Axis {
 pub struct Args {
     /// The axes to measure
     #[arg(long, value_enum, value_delimiter = ',',
-          default_values = ["keys", "values", "connections", "watchers", "leases", "replicas", "standbys"])]
+          default_values = ["keys", "values", "connections", "watchers", "leases", "expiry", "replicas", "standbys"])]
     only: Vec<Axis>,
     /// Numbers of keys; 10,000,000 need about 8 GiB of disk and a quarter of an hour
     #[arg(long, value_delimiter = ',', default_values_t = [1_000, 10_000, 100_000, 1_000_000])]
@@ -92,6 +95,7 @@ pub async fn run(args: &Args) -> Check {
                 Axis::Connections => connections(args, directory, results).await,
                 Axis::Watchers => watchers::measure(args, directory, results).await,
                 Axis::Leases => leases::measure(args, directory, results).await,
+                Axis::Expiry => expiry::measure(args, directory, results).await,
                 Axis::Replicas => replicas(args, directory, results).await,
                 Axis::Standbys => standbys(args, directory, results).await,
             };

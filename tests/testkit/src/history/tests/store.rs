@@ -123,6 +123,7 @@ impl Store {
                         mod_revision: revision,
                         version: before.map_or(0, |before| before.version) + 1,
                         lease: None,
+                        expires_at: None,
                     };
                     change(Some(pair.clone().into()));
                     pairs.insert(key.clone(), pair);

@@ -53,7 +53,7 @@
 				>{'{"key":"a","value":"b"}'}</code
 			>, with <code class="num text-xs">"key_encoding"</code> or
 			<code class="num text-xs">"encoding":"base64"</code> for binary data. Existing keys are overwritten,
-			and keep their leases.
+			and keep their expiry unless the line has a deadline.
 		</p>
 		<div class="flex items-center gap-3">
 			<Button
@@ -96,7 +96,7 @@
 					<b class={plan.overwritten > 0 ? 'font-semibold text-warn' : 'font-normal'}
 						>{count(plan.overwritten)} overwritten</b
 					>, {count(plan.unchanged)} unchanged.
-					{#if plan.leased > 0}{plural(plan.leased, 'key')} with a lease would be left out.{/if}
+					{#if plan.skipped > 0}{plural(plan.skipped, 'key')} with a lease or a past deadline would be left out.{/if}
 					{#if plan.unchanged > 0}Unchanged keys get a new version too.{/if}
 				</p>
 				{#if plan.overwritten > 0}

@@ -18,7 +18,7 @@ class Pass {
 	created = $state(0);
 	overwritten = $state(0);
 	unchanged = $state(0);
-	leased = $state(0);
+	skipped = $state(0);
 	/** The first of the overwritten keys. */
 	overwrittenKeys = $state.raw<readonly Bytes[]>([]);
 
@@ -46,7 +46,7 @@ class Pass {
 		this.created += done.created;
 		this.overwritten += done.overwritten;
 		this.unchanged += done.unchanged;
-		this.leased += done.leased;
+		this.skipped += done.skipped;
 
 		const listed = done.keys
 			.filter(({ action }) => action === 'overwrite')

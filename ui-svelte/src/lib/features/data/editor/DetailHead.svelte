@@ -3,6 +3,7 @@
 	import { bytes } from '$lib/format/bytes';
 	import { count } from '$lib/format/count';
 	import type { OpenKey } from './detail.svelte';
+	import KeyDeadline from './KeyDeadline.svelte';
 	import KeyLease from './KeyLease.svelte';
 
 	let { open }: { open: OpenKey } = $props();
@@ -34,6 +35,7 @@
 		lease={open.entry.lease}
 		past={open.past !== null}
 	/>{/if}
+{#if open.entry?.expires_at}<KeyDeadline deadline={open.entry.expires_at} />{/if}
 {#if open.read === 'local' && open.source}
 	<p class="mt-2 text-2xs text-warn">
 		Local read, served by <span class="num">{open.source.servedBy ?? 'an unknown node'}</span> at

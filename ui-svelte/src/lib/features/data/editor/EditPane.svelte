@@ -1,5 +1,6 @@
 <script lang="ts">
 	// Edits the value of an existing key in place.
+	import { expires } from '$lib/api/kv';
 	import { live } from '$lib/live/cluster.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import ChangedBanner from './ChangedBanner.svelte';
@@ -21,7 +22,7 @@
 
 	/** Whether a text that is not valid JSON was about to be saved. */
 	let stopped = $state(false);
-	const lease = $derived(open.entry?.lease ?? null);
+	const expiring = $derived(expires(open.entry));
 	const reason = $derived(live.canWrite.reason ?? draft.invalid);
 
 	async function finish(attempt: Promise<number | null>) {
@@ -45,12 +46,12 @@
 <div class="min-h-28 flex-1"><ValueEditor {draft} focus onsave={save} /></div>
 <!-- Shrinks and scrolls, so that the buttons below stay in view. -->
 <div class="min-h-0 space-y-3 overflow-y-auto px-3 pt-3 empty:hidden">
-	{#if !open.entry?.queue}<TtlField {draft} leased={lease !== null} />{/if}
+	{#if !open.entry?.queue}<TtlField {draft} {expiring} />{/if}
 	{#if stopped && draft.jsonError !== null}
 		<InvalidJson error={draft.jsonError} onsave={() => save(true)} />
 	{/if}
 	<SaveError
-		leased={lease !== null}
+		{expiring}
 		{draft}
 		disabledReason={live.canWrite.reason}
 		onreload={ondiscard}

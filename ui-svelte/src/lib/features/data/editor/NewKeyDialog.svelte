@@ -111,7 +111,7 @@
 				{#key draft}<ValueEditor {draft} onsave={save} />{/key}
 			</div>
 		</div>
-		<TtlField {draft} leased={false} />
+		<TtlField {draft} expiring={false} />
 		{#if stopped && draft.jsonError !== null}
 			<InvalidJson error={draft.jsonError} onsave={() => save(true)} />
 		{/if}

@@ -11,8 +11,8 @@
 
 	type Props = {
 		draft: Draft;
-		/** Whether the key had a lease when it was opened. */
-		leased?: boolean;
+		/** Whether the key had a lease or a deadline when it was opened. */
+		expiring?: boolean;
 		disabledReason: string | null;
 		onreload: () => void;
 		onoverwrite: () => void;
@@ -22,7 +22,7 @@
 
 	let {
 		draft,
-		leased = false,
+		expiring = false,
 		disabledReason,
 		onreload,
 		onoverwrite,
@@ -47,7 +47,7 @@
 			Not saved.
 			{#if current === null}
 				The key no longer exists.
-				{#if leased}It had a lease: to recreate it, it needs a new time to live, or 0 for none.{/if}
+				{#if expiring}It was set to expire: to recreate it, it needs a new time to live, or 0 for none.{/if}
 			{:else if draft.base === null}
 				The key already exists: version {count(current.version)}, revision
 				<span class="num">{count(current.modRevision)}</span>.
@@ -67,7 +67,7 @@
 			<Button
 				size="sm"
 				variant="danger"
-				disabledReason={current === null && leased && draft.ttl === ''
+				disabledReason={current === null && expiring && draft.ttl === ''
 					? 'Enter a time to live'
 					: disabledReason}
 				onclick={onoverwrite}

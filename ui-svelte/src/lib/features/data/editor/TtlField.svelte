@@ -2,8 +2,8 @@
 	import Input from '$lib/ui/Input.svelte';
 	import type { Draft } from './draft.svelte';
 
-	/** `leased`: whether the key has a lease now. */
-	let { draft, leased }: { draft: Draft; leased: boolean } = $props();
+	/** `expiring`: whether the key has a lease or a deadline now. */
+	let { draft, expiring }: { draft: Draft; expiring: boolean } = $props();
 
 	const id = $props.id();
 </script>
@@ -12,6 +12,6 @@
 	<label for={id} class="font-medium">Time to live</label>
 	<Input {id} bind:value={draft.ttl} mono inputmode="numeric" placeholder="seconds" class="w-24" />
 	<span class="text-ink-3">
-		{leased ? 'Empty keeps the lease, 0 removes it' : 'Empty: it never expires'}
+		{expiring ? 'Empty keeps the expiry, 0 removes it' : 'Empty: it never expires'}
 	</span>
 </div>

@@ -5,7 +5,7 @@
  * * A save succeeds only if the key has not changed since it was opened.
  * * A save without a response is retried only by the user, with the same idempotency key, so that it is
  *   applied once.
- * * A save keeps the key's lease, and the layout of its value. Only JSON without whitespace is edited with
+ * * A save keeps the key's expiry, and the layout of its value. Only JSON without whitespace is edited with
  *   indentation, and saved without it again.
  */
 import { decodeText, encodeText } from '$lib/api/base64';
@@ -61,7 +61,7 @@ export class Draft {
 	mode = $state<DraftMode>('text');
 	/** The edited text or hexadecimal digits. */
 	text = $state('');
-	/** The new time to live in seconds; empty: the key keeps its lease. */
+	/** The new time to live in seconds; empty: the key keeps its expiry. */
 	ttl = $state('');
 	file = $state.raw<{ name: string; bytes: Bytes } | null>(null);
 	saving = $state.raw<Saving>({ state: 'editing' });

@@ -15,7 +15,7 @@
 	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
 	import Diff, { type Named } from '../value/Diff.svelte';
 	import ValueView, { bestForm } from '../value/ValueView.svelte';
-	import { restore } from './restore';
+	import { describeExpiry, hasSameExpiry, restore } from './restore';
 
 	type Props = {
 		key: Bytes;
@@ -42,7 +42,7 @@
 	let chosen = $state.raw<readonly number[]>([]);
 	let compared = $state.raw<{ before: Named; after: Named } | null>(null);
 	let busy = $state<number | null>(null);
-	/** The version to restore, while the user confirms that this changes the lease of the key. */
+	/** The version to restore, while the user confirms that this changes the expiry of the key. */
 	let confirming = $state.raw<{ old: Entry; now: Entry | null } | null>(null);
 
 	const revisionOf = (version: Version) =>
@@ -135,7 +135,7 @@
 			const old = await entryAt(revision);
 			if (old === null) return;
 
-			if (old.lease === (current?.lease ?? null)) await restore(old, current, onchanged);
+			if (hasSameExpiry(old, current)) await restore(old, current, onchanged);
 			else confirming = { old, now: current };
 		});
 	}
@@ -260,7 +260,7 @@
 	</Dialog>
 {/if}
 {#if confirming !== null}
-	{@const { version, lease } = confirming.old}
+	{@const { version } = confirming.old}
 	<Dialog
 		open
 		title="Restore version {count(version)}?"
@@ -268,14 +268,12 @@
 		onclose={() => (confirming = null)}
 	>
 		<p class="text-ink-2">
-			{lease === null
-				? 'That version had no lease, so the key will no longer expire.'
-				: `That version had the lease ${lease}. The key will be deleted when that lease ends.`}
+			{describeExpiry(confirming.old)}
 			To get only the value back, {confirming.now ? 'edit' : 'create'} the key instead.
 		</p>
 		{#snippet footer()}
 			<Button variant="ghost" onclick={() => (confirming = null)}>Cancel</Button>
-			<Button variant="danger" onclick={confirm}>Restore value and lease</Button>
+			<Button variant="danger" onclick={confirm}>Restore value and expiry</Button>
 		{/snippet}
 	</Dialog>
 {/if}

@@ -101,7 +101,7 @@
 	bind:open
 	size="lg"
 	{title}
-	description="Keys get back their values and leases. A revision is skipped if one of its keys was changed again later."
+	description="Keys get back their values, leases and deadlines. A revision is skipped if one of its keys was changed again later."
 >
 	<form id={form} class="space-y-4" onsubmit={preview}>
 		{#if revisions}

@@ -1,17 +1,33 @@
-/** Restores a version of a key as `axon cp KEY KEY --at REV` does: with the lease that it had. */
+/** Restores a version of a key as `axon cp KEY KEY --at REV` does: with the expiry that it had. */
 import { ApiError } from '$lib/api/client';
-import { newIdempotencyKey, putKey, type Entry, type PutOptions } from '$lib/api/kv';
+import { expires, newIdempotencyKey, putKey, type Entry, type PutOptions } from '$lib/api/kv';
 import { isConflict, isUnknown, problemText } from '$lib/api/problem';
 import { count } from '$lib/format/count';
 import { keyLabel } from '$lib/keys/shorten';
+import { clock } from '$lib/live/clock.svelte';
 import { toasts } from '$lib/ui/toasts.svelte';
 import { offerUndo } from './undo';
 
-function leaseOptions(old: Entry, now: Entry | null): PutOptions {
-	// Unlike attaching a lease, keeping it needs no permission to use it.
-	if (old.lease === now?.lease) return {};
+export function hasSameExpiry(old: Entry, now: Entry | null): boolean {
+	return old.lease === (now?.lease ?? null) && old.expires_at === now?.expires_at;
+}
 
-	// A time to live of 0 detaches the key from its lease.
+/** Says when the key will expire once the version `old` is restored. */
+export function describeExpiry({ lease, expires_at }: Entry): string {
+	if (lease !== null) {
+		return `That version had the lease ${lease}. The key will be deleted when that lease ends.`;
+	}
+	return expires_at === undefined
+		? 'That version was permanent, so the key will no longer expire.'
+		: 'That version had a time to live. The key will be deleted at its original deadline.';
+}
+
+function expiryOptions(old: Entry, now: Entry | null): PutOptions {
+	// Unlike attaching a lease, keeping it needs no permission to use it.
+	if (hasSameExpiry(old, now)) return {};
+	if (old.expires_at !== undefined) return { expires_at: old.expires_at };
+
+	// A time to live of 0 makes the key permanent.
 	return old.lease === null ? { ttl: 0 } : { lease: old.lease };
 }
 
@@ -30,16 +46,22 @@ function failure(error: unknown): string {
 export async function restore(old: Entry, now: Entry | null, onchanged: () => void): Promise<void> {
 	const { key } = old;
 	const name = keyLabel(key);
+	if (old.expires_at !== undefined && old.expires_at <= clock.now) {
+		const text = 'That version has expired. Copy the old value, and edit or create the key.';
+		toasts.add({ tone: 'crit', title: `${name} was not restored`, text });
+		return;
+	}
+
 	const options: PutOptions = {
-		...leaseOptions(old, now),
+		...expiryOptions(old, now),
 		...(now === null ? { ifNoneMatch: '*' } : { ifMatch: now.mod_revision }),
 		idempotencyKey: newIdempotencyKey()
 	};
 
 	try {
 		const { revision } = await putKey(key, old.value ?? new Uint8Array(), options);
-		const losesLease = old.lease === null && Boolean(now?.lease);
-		const text = `To version ${count(old.version)}${losesLease ? ', which does not expire' : ''}`;
+		const losesExpiry = !expires(old) && expires(now);
+		const text = `To version ${count(old.version)}${losesExpiry ? ', which does not expire' : ''}`;
 		offerUndo({ title: `Restored ${name}`, text }, { key, revision }, onchanged);
 		onchanged();
 	} catch (error) {

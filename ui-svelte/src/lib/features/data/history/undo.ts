@@ -12,7 +12,7 @@ const SKIPPED = {
 	changed: 'changed again later',
 	linked: 'changed together with a key that was changed again',
 	too_large: 'its revision is too large for one step',
-	lease_ended: 'its lease has ended',
+	expired: 'it would have expired by now',
 	lock: 'part of a lock'
 };
 

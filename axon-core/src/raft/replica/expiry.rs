@@ -1,0 +1,134 @@
+//! Keeps the expiry clock in step with the cluster, and deletes expired keys on the leader.
+//!
+//! * A replica takes the time from the leader's replies to its pings. After its start, it takes the
+//!   time from any member that knows it.
+//! * If nobody knows it, all replicas were down. Only then are wall clocks used: the first leader
+//!   adds the downtime that they show. It deletes the keys that expired meanwhile before it serves.
+//! * The state has a bound for the next deadline, so keys that are not due cost no memory, no reads
+//!   and no log entries.
+
+use super::Replica;
+use crate::error::Error;
+use crate::machine::commands::ExpireKeys;
+use crate::raft::peers::PeerReport;
+use crate::runtime;
+use crate::storage::space::SpaceLevel;
+use futures_util::future::join_all;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// How long an expired key waits for others, to be deleted by the same command.
+const EXPIRY_DELAY: Duration = Duration::from_millis(20);
+/// The pause before a leader that could not synchronize its clock tries again.
+const RETRY_INTERVAL: Duration = Duration::from_millis(5);
+
+pub(super) async fn run(replica: Arc<Replica>) {
+    let clock = replica.expiry_clock();
+    let mut ticks = replica.ticks();
+
+    loop {
+        follow_peers(&replica);
+        if !replica.is_leader() {
+            ticks.next().await;
+            continue;
+        }
+
+        if !clock.is_synchronized() {
+            match resume_after_downtime(&replica).await {
+                Ok(()) => clock.set_synchronized(),
+                Err(_) => sleep(RETRY_INTERVAL).await,
+            }
+            continue;
+        }
+
+        // The previous leader's clock may have been ahead of this one.
+        clock.advance_to(replica.reader.view().metadata().expiry_millis);
+
+        match time_until_due(&replica) {
+            Some(Duration::ZERO) => {
+                if expire_some(&replica).await.is_err() {
+                    ticks.next().await;
+                }
+            }
+            Some(idle) => {
+                let _ = timeout(idle.min(runtime::TIMEOUT_MAX) + EXPIRY_DELAY, ticks.next()).await;
+            }
+            None => ticks.next().await,
+        }
+    }
+}
+
+/// Sets the clock to the leader's. Until it is synchronized, that of any member will do.
+fn follow_peers(replica: &Replica) {
+    let clock = replica.expiry_clock();
+    let mut sources = Vec::from_iter(replica.leader().map(|leader| leader.id));
+    if !clock.is_synchronized() {
+        sources.extend(replica.member_ids());
+    }
+
+    for id in sources {
+        if let Some(report) = replica.peers.report(id).filter(PeerReport::is_alive)
+            && let Some(millis) = report.pong.expiry_millis
+        {
+            clock.set(millis, report.received);
+            clock.set_synchronized();
+            return;
+        }
+    }
+}
+
+/// Advances the clock by the time since the last entry, and deletes the keys that are due by then.
+async fn resume_after_downtime(replica: &Replica) -> Result<(), Error> {
+    let clock = replica.expiry_clock();
+    replica.leader_client.catch_up().await?;
+
+    // A voter may know the time after all. If not, its wall clock can outvote a wrong one here.
+    if next_due_millis(replica).is_some() {
+        let others = replica.voters().into_iter().filter(|id| *id != replica.id());
+        join_all(others.map(|id| replica.peers.ping_member(id))).await;
+        follow_peers(replica);
+    }
+    if clock.is_synchronized() {
+        return Ok(());
+    }
+
+    let wall_millis = replica.peers.wall_clock_millis();
+    let resumed_millis = replica.reader.view().metadata().expiry_millis_at(wall_millis);
+    clock.set(resumed_millis, runtime::now());
+
+    // On full disks, expiry may have to wait for the very writes that are held up here.
+    let has_space = || replica.admission().policy().majority.level < SpaceLevel::Tight;
+    while next_due_millis(replica).is_some_and(|due| due <= resumed_millis) && has_space() {
+        expire_some(replica).await?;
+    }
+    Ok(())
+}
+
+async fn expire_some(replica: &Replica) -> Result<(), Error> {
+    replica.leader_client.write_step(ExpireKeys.into()).await
+}
+
+/// Returns a lower bound for the next deadline; `None` if no key can expire.
+fn next_due_millis(replica: &Replica) -> Option<u64> {
+    let view = replica.reader.view();
+    let metadata = view.metadata();
+    (metadata.expiring_keys > 0 && !metadata.is_migrating()).then_some(metadata.next_due_millis)
+}
+
+fn time_until_due(replica: &Replica) -> Option<Duration> {
+    let now_millis = replica.expiry_clock().now_millis();
+    Some(Duration::from_millis(next_due_millis(replica)?.saturating_sub(now_millis)))
+}
+
+#[cfg(feature = "testing")]
+impl Replica {
+    /// Deletes the expired keys without waiting for a tick. Has no effect on a follower.
+    pub(crate) async fn delete_expired_keys(&self) {
+        while self.is_leader() && time_until_due(self) == Some(Duration::ZERO) {
+            if expire_some(self).await.is_err() {
+                return;
+            }
+        }
+    }
+}
