@@ -123,12 +123,12 @@ pub use bytes::Bytes;
 pub use error::{Error, ErrorKind, ErrorOutcome, Stage};
 pub use runtime::block_on;
 pub use store::{
-    Child, Codec, Counted, Cursor, Deleted, DeletedRange, Election, Expect, Index, Json,
-    KeyValueStream, KeyVersion, Leadership, Lease, LeaseStatus, Leases, Listing, Live, LockGuard,
-    LockRequest, OpResult, Page, PendingPut, PutRequest, Query, ReadConsistency, ReadOnly, Restore,
-    SkipReason, Skipped, Snapshot, Store, Swap, Transacted, Transaction, TxnRequest, TxnResult,
-    Typed, TypedEvent, TypedQuery, TypedTransaction, TypedWatch, Undo, UndoPlan, Watch, Watcher,
-    WholeRange, Written,
+    Child, Codec, Counted, Cursor, Deleted, DeletedRange, Election, Entries, Expect, Index,
+    IndexEntries, Json, KeyValueStream, KeyVersion, Leadership, Lease, LeaseStatus, Leases,
+    Listing, Live, LockGuard, LockRequest, OpResult, Page, PendingPut, PutRequest, Query,
+    ReadConsistency, ReadOnly, Restore, SkipReason, Skipped, Snapshot, Store, Swap, Transacted,
+    Transaction, TxnRequest, TxnResult, Typed, TypedEvent, TypedQuery, TypedTransaction,
+    TypedWatch, Undo, UndoPlan, Watch, Watcher, WholeRange, Written,
 };
 pub use txn::{Compare, Expiry, Op, Relation, Target, Txn};
 pub use types::{ClusterId, KeyRange, KeyValue, LeaseId, LogIndex, NodeId, Revision};

@@ -1,9 +1,10 @@
 //! Typed values, live views and the cluster for tests of services.
 
 use axon_core::testing::TestCluster;
-use axon_core::{Cluster, Error, Live, Op};
+use axon_core::{Cluster, Error, Live, Op, ReadConsistency};
 use futures_util::StreamExt;
 use std::collections::BTreeMap;
+use std::sync::{Arc, Barrier};
 use std::time::Duration;
 
 const DEADLINE: Duration = Duration::from_secs(20);
@@ -166,4 +167,60 @@ async fn a_view_on_a_replica_that_is_cut_off_says_so_and_catches_up() {
     cluster.heal().await.unwrap();
     view.barrier(written.revision).await.unwrap();
     assert_eq!((view.readiness(), values(&view)), (Ok(()), pairs([("a", 1)])));
+}
+
+#[tokio::test]
+async fn a_local_view_starts_without_a_quorum() {
+    let cluster = TestCluster::start().await.unwrap();
+    let store = cluster.store(2).with_consistency(ReadConsistency::Local);
+    store.put("flag/a", "1").await.unwrap();
+    cluster.store(2).get("flag/a").await.unwrap();
+    cluster.stop(2).await.unwrap();
+    cluster.crash(0).await;
+    cluster.crash(1).await;
+
+    cluster.restart(2).await.unwrap();
+    let is_stale = async || store.watch("flag/a").start().await.err();
+    axon_testkit::until("watches are rejected", is_stale).await;
+    let view = store.typed::<u32>("flag/").live().await.unwrap();
+    assert_eq!(values(&view), pairs([("a", 1)]));
+    assert!(view.readiness().is_err());
+
+    cluster.restart(0).await.unwrap();
+    view.barrier(store.put("flag/b", "2").await.unwrap().revision).await.unwrap();
+    assert_eq!(view.range("b".to_owned()..), [("b".to_owned(), 2.into())]);
+}
+
+#[tokio::test]
+async fn index_functions_that_block_do_not_stop_the_replica() {
+    const VIEWS: usize = 16;
+    let store = Cluster::builder().in_memory().init().start().await.unwrap().store();
+    let barrier = Arc::new(Barrier::new(VIEWS + 1));
+
+    let mut indexes = Vec::new();
+    for _ in 0..VIEWS {
+        let barrier = barrier.clone();
+        let view = store.typed::<u32>("n/").live().await.unwrap();
+        indexes.push(view.index(move |_| barrier.wait().is_leader()));
+    }
+
+    for number in 0..20 {
+        let key = if number == 0 { "n/a" } else { "other" };
+        tokio::time::timeout(DEADLINE, store.put(key, "1")).await.unwrap().unwrap();
+    }
+    barrier.wait();
+}
+
+#[tokio::test]
+async fn a_change_beside_a_reader_copies_no_other_entry() {
+    let store = Cluster::builder().in_memory().init().start().await.unwrap().store();
+    store.put("n/a", "1").await.unwrap();
+    let view = store.typed::<u32>("n/").live().await.unwrap();
+    let index = view.index(|value| *value);
+    let value = view.get("a").unwrap();
+    let owners = Arc::strong_count(&value);
+
+    let _held = (view.entries(), index.entries());
+    view.barrier(store.put("n/b", "2").await.unwrap().revision).await.unwrap();
+    assert_eq!(Arc::strong_count(&value), owners);
 }

@@ -55,7 +55,7 @@ pub use election::{Election, Leadership};
 pub use lease_by_id::{LEASE_LIMIT_MAX, LeaseStatus, Leases};
 pub(crate) use lease_handle::HeldLeases;
 pub use lease_handle::Lease;
-pub use live::{Index, Live};
+pub use live::{Entries, Index, IndexEntries, Live};
 pub use lock::{LockGuard, LockRequest};
 pub(crate) use optimistic::Contention;
 pub use optimistic::{PendingPut, RESULT_BYTES_MAX, Transacted, Transaction};

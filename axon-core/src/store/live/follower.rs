@@ -1,24 +1,31 @@
 //! The task that keeps a live view up to date.
 //!
 //! After a resync or an error it reads the whole range again. It ends only with its replica.
+//!
+//! Decoders and index functions are the service's code, and may be slow. So they run on threads
+//! that may block, never on those that send Raft's heartbeats.
 
 use super::{LiveChange, LiveState, Update, is_final};
-use crate::error::Error;
+use crate::error::{Error, ErrorKind};
 use crate::key::Key;
 use crate::runtime::{self, catch_panic};
-use crate::store::{Codec, Typed, Watcher};
-use crate::types::KeyRange;
+use crate::store::{Codec, ReadConsistency, Typed, Watcher};
+use crate::types::{KeyRange, KeyValue, Revision};
 use crate::watch::{WatchChange, WatchEvent};
 use bytes::Bytes;
-use futures_util::StreamExt;
+use futures_util::{StreamExt, TryStreamExt};
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::task::JoinHandle;
 
 /// How long a barrier waits for a revision that changed nothing in the view.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 /// The pause before the range is read again after an error. It doubles with each further error.
 const RETRY_INTERVAL_MIN: Duration = Duration::from_millis(50);
 const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(1);
+/// The most events, or keys of a stream, that are handed to a blocking thread at once.
+const CHUNK_MAX: usize = 64;
 
 /// Watches `range`, and applies its changes to `view`.
 pub(super) struct Follower<T, K, C> {
@@ -28,8 +35,25 @@ pub(super) struct Follower<T, K, C> {
 }
 
 impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> Follower<T, K, C> {
+    /// Fills the view, and spawns the task that keeps it up to date.
+    pub(super) async fn start(self: Arc<Self>) -> Result<JoinHandle<()>, Error> {
+        let store = self.typed.store.clone();
+        let loaded = self.load().await;
+
+        if let Err(cause) = &loaded {
+            // A replica without a leader rejects watches, but still serves local reads.
+            if store.consistency != ReadConsistency::Local || cause.kind() != ErrorKind::Unavailable
+            {
+                return Err(cause.clone());
+            }
+            self.load_without_watch().await?;
+            self.record_interruption(cause);
+        }
+        Ok(store.runtime().spawn(self.run(loaded)))
+    }
+
     /// Reads the whole range into the view, and returns the watcher of what follows.
-    pub(super) async fn load(&self) -> Result<Watcher, Error> {
+    async fn load(self: &Arc<Self>) -> Result<Watcher, Error> {
         let watch = self.typed.store.range(self.range.clone()).watch().with_initial_state();
         let mut watcher = watch.progress_interval(PROGRESS_INTERVAL).start().await?;
 
@@ -38,10 +62,10 @@ impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> Follower<T, K, C> {
         loop {
             match watcher.next().await.unwrap_or(Err(Error::ShutDown))? {
                 WatchEvent::Batch { changes: part, .. } => {
-                    changes.extend(part.iter().map(|change| self.decode(change)));
+                    changes.extend(self.blocking(move |this| this.decode_all(&part)).await);
                 }
                 WatchEvent::Progress(revision) => {
-                    self.view.apply(&Update { revision, changes, is_complete: true });
+                    self.replace_content(revision, changes).await;
                     return Ok(watcher);
                 }
                 WatchEvent::Resync { .. } => changes.clear(),
@@ -49,10 +73,38 @@ impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> Follower<T, K, C> {
         }
     }
 
+    async fn load_without_watch(self: &Arc<Self>) -> Result<(), Error> {
+        let snapshot = self.typed.store.snapshot().await?;
+        let mut parts = snapshot.range(self.range.clone()).stream().await?.try_chunks(CHUNK_MAX);
+
+        let mut changes = Vec::new();
+        while let Some(part) = parts.try_next().await.map_err(|error| error.1)? {
+            let decode = move |this: &Self| -> Vec<_> {
+                part.iter().map(|stored| this.decode(&stored.key, Some(stored))).collect()
+            };
+            changes.extend(self.blocking(decode).await);
+        }
+        self.replace_content(snapshot.revision(), changes).await;
+        Ok(())
+    }
+
+    async fn replace_content(self: &Arc<Self>, revision: Revision, changes: Vec<LiveChange<T, K>>) {
+        let update = Update { revision, changes, is_complete: true };
+        self.blocking(move |this| this.view.apply(&update)).await;
+    }
+
+    async fn blocking<R: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Self) -> R + Send + 'static,
+    ) -> R {
+        let this = self.clone();
+        runtime::blocking(move || work(&this)).await
+    }
+
     /// Applies all changes to the view until the replica stops.
-    pub(super) async fn run(self, watcher: Watcher) {
-        // The result of the latest `load`. Its error is handled like one of the watch.
-        let mut loaded = Ok(watcher);
+    ///
+    /// `loaded` is the result of the latest `load`. Its error is handled like one of the watch.
+    async fn run(self: Arc<Self>, mut loaded: Result<Watcher, Error>) {
         let mut pause = RETRY_INTERVAL_MIN;
 
         loop {
@@ -79,19 +131,31 @@ impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> Follower<T, K, C> {
     }
 
     /// Applies changes until the watcher has missed some.
-    async fn follow(&self, mut watcher: Watcher) -> Result<(), Error> {
-        loop {
-            match watcher.next().await.unwrap_or(Err(Error::ShutDown))? {
+    async fn follow(self: &Arc<Self>, watcher: Watcher) -> Result<(), Error> {
+        let mut chunks = watcher.ready_chunks(CHUNK_MAX);
+        while let Some(events) = chunks.next().await {
+            if self.blocking(move |this| this.apply(events)).await?.is_break() {
+                return Ok(());
+            }
+        }
+        Err(Error::ShutDown)
+    }
+
+    /// Applies `events` to the view. Breaks if the watcher has missed changes.
+    fn apply(&self, events: Vec<Result<WatchEvent, Error>>) -> Result<ControlFlow<()>, Error> {
+        for event in events {
+            match event? {
                 WatchEvent::Batch { revision, changes, .. } => {
-                    let changes = changes.iter().map(|change| self.decode(change)).collect();
+                    let changes = self.decode_all(&changes);
                     self.view.apply(&Update { revision, changes, is_complete: false });
                 }
                 WatchEvent::Progress(revision) => {
                     self.view.progress.send_modify(|progress| progress.revision = revision);
                 }
-                WatchEvent::Resync { .. } => return Ok(()),
+                WatchEvent::Resync { .. } => return Ok(ControlFlow::Break(())),
             }
         }
+        Ok(ControlFlow::Continue(()))
     }
 
     /// Publishes why the view is stale. Logs only the first of consecutive errors.
@@ -105,13 +169,21 @@ impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> Follower<T, K, C> {
         self.view.progress.send_modify(|progress| progress.interrupted = Some(cause.clone()));
     }
 
-    /// Decodes the key and the value of `change`. The put of a lock's key counts as a removal.
-    fn decode(&self, change: &WatchChange) -> LiveChange<T, K> {
-        let stored_key = change.key().clone();
+    fn decode_all(&self, changes: &[WatchChange]) -> Vec<LiveChange<T, K>> {
+        let decode = |change: &WatchChange| match change {
+            WatchChange::Put { key_value, .. } => self.decode(&key_value.key, Some(key_value)),
+            WatchChange::Delete { key, .. } => self.decode(key, None),
+        };
+        changes.iter().map(decode).collect()
+    }
+
+    /// Decodes a key and its new version, if any. The put of a lock's key counts as a removal.
+    fn decode(&self, stored_key: &Bytes, stored: Option<&KeyValue>) -> LiveChange<T, K> {
+        let stored_key = stored_key.clone();
         let key = catch_decoder_panic(&stored_key, || self.typed.key_of(&stored_key));
 
-        let value = match change {
-            WatchChange::Put { key_value, .. } if !key_value.is_place() => {
+        let value = match stored {
+            Some(key_value) if !key_value.is_place() => {
                 let value =
                     catch_decoder_panic(&stored_key, || Typed::<T, K, C>::value_of(key_value));
                 match &key {

@@ -1,16 +1,14 @@
 //! Secondary indexes of a live view.
 
+use super::entries::{SharedMap, copied, within};
 use super::{Live, Update};
 use crate::key::Key;
 use crate::runtime::{catch_panic, lock, read_lock, write_lock};
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::ops::{Bound, RangeBounds};
+use std::ops::RangeBounds;
 use std::sync::{Arc, RwLock};
-
-/// The entries of a view by their index keys.
-type Groups<I, T, K> = BTreeMap<I, BTreeMap<K, Arc<T>>>;
 
 /// The values of a [`Live`] view, ordered by something that is derived from each of them. Created
 /// by [`Live::index`]. Cheap to clone.
@@ -29,10 +27,20 @@ struct IndexState<I, T, K> {
 }
 
 struct IndexContent<I, T, K> {
-    /// Copied on write while a reader has it.
-    groups: Arc<Groups<I, T, K>>,
+    groups: SharedMap<I, Group<T, K>>,
     /// The group of each key. Deriving it from the old value again might give another result.
     group_of: BTreeMap<K, I>,
+}
+
+/// The content of an [`Index`] at one revision. Like [`Entries`](super::Entries), it never changes,
+/// and shares its memory with the index.
+pub struct IndexEntries<I, T, K = String>(SharedMap<I, Group<T, K>>);
+
+/// The entries that have the same index key.
+enum Group<T, K> {
+    /// The usual case in a unique index, which needs no map of its own.
+    One(K, Arc<T>),
+    Many(SharedMap<K, Arc<T>>),
 }
 
 /// An index with the type of its index keys erased, so that a view can hold several.
@@ -46,9 +54,9 @@ impl<T: Send + Sync + 'static, K: Key> Live<T, K> {
     /// Creates an index by what `derive` returns for each value. Several values may have the same
     /// index key.
     ///
-    /// `derive` is called for all values now, and for each new one in the task that follows the
-    /// store, so it must be quick. A value for which it panics is left out of the index, and a
-    /// warning is logged.
+    /// `derive` is called for all values now, and for each new one before the view shows it, so a
+    /// slow function makes the view lag. A value for which it panics is left out of the index, and
+    /// a warning is logged.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -88,32 +96,29 @@ impl<T: Send + Sync + 'static, K: Key> Live<T, K> {
     }
 }
 
-impl<I: Ord, T, K: Clone> Index<I, T, K> {
+impl<I: Ord, T, K: Key> Index<I, T, K> {
     /// Returns the keys and values that have `index_key`, in the order of their keys.
     #[must_use]
     pub fn get<Q: Ord + ?Sized>(&self, index_key: &Q) -> Vec<(K, Arc<T>)>
     where
         I: Borrow<Q>,
     {
-        self.read(|groups| copied(groups.get(index_key)))
+        copied(self.entries().0.get(index_key).into_iter().flat_map(Group::iter))
     }
 
     /// Returns the keys and values whose index keys are in `range`, ordered by index key.
     #[must_use]
     pub fn range(&self, range: impl RangeBounds<I>) -> Vec<(K, Arc<T>)> {
-        self.read(|groups| {
-            // `BTreeMap::range` panics if the range ends before its start, so pass only the start.
-            let from_start = groups.range((range.start_bound(), Bound::Unbounded));
-            let within = from_start.take_while(|(index_key, _)| range.contains(index_key));
-            copied(within.map(|(_, group)| group))
-        })
+        copied(self.entries().range(range))
     }
 
     /// Returns the whole index, of one revision, without copying it: for the first few entries of a
     /// large range, or a reverse order. See [`Live::entries`].
     #[must_use]
-    pub fn entries(&self) -> Arc<Groups<I, T, K>> {
-        self.read(Arc::clone)
+    pub fn entries(&self) -> IndexEntries<I, T, K> {
+        // An update holds this lock until the view and all its indexes have the new revision.
+        let _view = self.live.view.read();
+        IndexEntries(read_lock(&self.state.content).groups.clone())
     }
 
     /// Returns the view that this is an index of.
@@ -121,18 +126,52 @@ impl<I: Ord, T, K: Clone> Index<I, T, K> {
     pub fn view(&self) -> &Live<T, K> {
         &self.live
     }
+}
 
-    fn read<R>(&self, read: impl FnOnce(&Arc<Groups<I, T, K>>) -> R) -> R {
-        // An update holds this lock until the view and all its indexes have the new revision.
-        let _view = self.live.view.read();
-        read(&read_lock(&self.state.content).groups)
+impl<I: Ord, T, K: Key> IndexEntries<I, T, K> {
+    /// Iterates over the keys and values whose index keys are in `range`, ordered by index key.
+    pub fn range(
+        &self,
+        range: impl RangeBounds<I>,
+    ) -> impl DoubleEndedIterator<Item = (&K, &Arc<T>)> {
+        within(&self.0, range).flat_map(|(_, group)| group.iter())
+    }
+
+    /// Iterates over the distinct index keys, in order.
+    pub fn keys(&self) -> impl DoubleEndedIterator<Item = &I> {
+        self.0.keys()
     }
 }
 
-fn copied<'a, T: 'a, K: Clone + 'a>(
-    groups: impl IntoIterator<Item = &'a BTreeMap<K, Arc<T>>>,
-) -> Vec<(K, Arc<T>)> {
-    groups.into_iter().flatten().map(|(key, value)| (key.clone(), value.clone())).collect()
+impl<I, T, K> fmt::Debug for IndexEntries<I, T, K> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("IndexEntries").finish_non_exhaustive()
+    }
+}
+
+impl<T, K: Key> Group<T, K> {
+    fn iter(&self) -> impl DoubleEndedIterator<Item = (&K, &Arc<T>)> {
+        let one = if let Self::One(key, value) = self { Some((key, value)) } else { None };
+        let many = if let Self::Many(map) = self { Some(map) } else { None };
+        one.into_iter().chain(many.into_iter().flatten())
+    }
+
+    fn with(&self, key: K, value: Arc<T>) -> Self {
+        let mut map = match self {
+            Self::One(key, value) => SharedMap::default().insert(key.clone(), value.clone()),
+            Self::Many(map) => map.clone(),
+        };
+        map.insert_mut(key, value);
+        Self::Many(map)
+    }
+
+    /// Returns the group without `key`, which it must have; `None` if nothing is left.
+    fn without(&self, key: &K) -> Option<Self> {
+        match self {
+            Self::Many(map) if map.size() > 1 => Some(Self::Many(map.remove(key))),
+            _ => None,
+        }
+    }
 }
 
 impl<I, T, K> Clone for Index<I, T, K> {
@@ -141,7 +180,7 @@ impl<I, T, K> Clone for Index<I, T, K> {
     }
 }
 
-impl<I, T, K> fmt::Debug for Index<I, T, K> {
+impl<I, T, K: Key> fmt::Debug for Index<I, T, K> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Index").field(&self.live).finish()
     }
@@ -193,25 +232,26 @@ where
 
 impl<I: Ord + Clone, T, K: Key> IndexContent<I, T, K> {
     fn new() -> Self {
-        Self { groups: Arc::default(), group_of: BTreeMap::new() }
+        Self { groups: SharedMap::default(), group_of: BTreeMap::new() }
     }
 
     /// Moves `key` to the group of `entry`; with `None`, removes it.
     fn set(&mut self, key: K, entry: Option<(I, Arc<T>)>) {
-        let groups = Arc::make_mut(&mut self.groups);
-
-        if let Some(old) = self.group_of.remove(&key)
-            && let Some(group) = groups.get_mut(&old)
-        {
-            group.remove(&key);
-            if group.is_empty() {
-                groups.remove(&old);
+        if let Some(old) = self.group_of.remove(&key) {
+            if let Some(rest) = self.groups.get(&old).and_then(|group| group.without(&key)) {
+                self.groups.insert_mut(old, rest);
+            } else {
+                self.groups.remove_mut(&old);
             }
         }
 
         if let Some((index_key, value)) = entry {
             self.group_of.insert(key.clone(), index_key.clone());
-            groups.entry(index_key).or_default().insert(key, value);
+            let group = match self.groups.get(&index_key) {
+                Some(group) => group.with(key, value),
+                None => Group::One(key, value),
+            };
+            self.groups.insert_mut(index_key, group);
         }
     }
 }

@@ -7,10 +7,12 @@
 //! with an invalid value is left out instead of keeping its former value: a restarted process could
 //! not know that value, and would differ from the others.
 
+mod entries;
 mod follower;
 mod index;
 
-pub use index::Index;
+pub use entries::Entries;
+pub use index::{Index, IndexEntries};
 
 use super::{Codec, Store, Typed};
 use crate::error::{Error, ErrorKind, ErrorOutcome};
@@ -18,12 +20,14 @@ use crate::key::Key;
 use crate::runtime::{AbortOnDrop, lock, read_lock, write_lock};
 use crate::types::{KeyRange, Revision};
 use bytes::Bytes;
+use entries::{SharedMap, copied};
 use follower::Follower;
 use futures_util::stream::{self, BoxStream};
 use index::Derived;
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::RangeBounds;
 use std::sync::{Arc, Mutex, RwLock, RwLockReadGuard, Weak};
 use tokio::sync::watch;
 
@@ -43,6 +47,8 @@ type ChangedKeys<K> = Mutex<BTreeMap<K, bool>>;
 ///   are left out silently.
 /// * While it cannot follow, as without a quorum or a permission, the values remain, and
 ///   [`readiness`](Self::readiness) says why they may be stale. It catches up by itself afterwards.
+/// * On a store with [`Local`](super::ReadConsistency::Local) consistency, it also starts without a
+///   quorum.
 /// * It keeps the replica running, like a [`Store`]. When the replica stops, the values remain.
 pub struct Live<T, K = String> {
     view: Arc<LiveState<T, K>>,
@@ -60,8 +66,7 @@ struct LiveState<T, K> {
 }
 
 struct Content<T, K> {
-    /// Copied on write while a reader has it.
-    values: Arc<BTreeMap<K, Arc<T>>>,
+    values: SharedMap<K, Arc<T>>,
     /// The stored keys that are left out, and why.
     invalid: BTreeMap<Bytes, Error>,
 }
@@ -102,7 +107,7 @@ impl<T, K> Clone for Live<T, K> {
     }
 }
 
-impl<T, K> fmt::Debug for Live<T, K> {
+impl<T, K: Key> fmt::Debug for Live<T, K> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Live")
             .field("revision", &self.revision())
@@ -125,9 +130,8 @@ impl<T: Send + Sync + 'static, K: Key> Live<T, K> {
             progress: watch::Sender::default(),
         });
 
-        let follower = Follower { typed, range, view: view.clone() };
-        let watcher = follower.load().await?;
-        let following = store.runtime().spawn(follower.run(watcher));
+        let follower = Arc::new(Follower { typed, range, view: view.clone() });
+        let following = store.runtime().run(follower.start()).await?;
         Ok(Self { view, following: Arc::new(AbortOnDrop::new(following)), store })
     }
 
@@ -183,12 +187,18 @@ impl<T: Send + Sync + 'static, K: Key> Live<T, K> {
     }
 }
 
-impl<T, K> Live<T, K> {
-    /// Returns all values, of one revision, without copying them. The map does not change. If the
-    /// view changes while the map is held, the view copies its keys once.
+impl<T, K: Key> Live<T, K> {
+    /// Returns the keys in `range` with their values, in key order.
     #[must_use]
-    pub fn entries(&self) -> Arc<BTreeMap<K, Arc<T>>> {
-        self.view.read().values.clone()
+    pub fn range(&self, range: impl RangeBounds<K>) -> Vec<(K, Arc<T>)> {
+        copied(self.entries().range(range))
+    }
+
+    /// Returns all keys and values of one revision, without copying them. Use it for several reads
+    /// that must agree, for the first few entries of a large range, or for a reverse order.
+    #[must_use]
+    pub fn entries(&self) -> Entries<T, K> {
+        Entries(self.view.read().values.clone())
     }
 
     /// Returns the stored keys that are left out because they or their values cannot be decoded,
@@ -201,7 +211,7 @@ impl<T, K> Live<T, K> {
     /// Returns the number of keys.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.view.read().values.len()
+        self.view.read().values.size()
     }
 
     /// Reports whether there are no keys.
@@ -338,11 +348,10 @@ impl<T, K: Key> LiveState<T, K> {
 
 impl<T, K: Key> Content<T, K> {
     fn new() -> Self {
-        Self { values: Arc::default(), invalid: BTreeMap::new() }
+        Self { values: SharedMap::default(), invalid: BTreeMap::new() }
     }
 
     fn apply(&mut self, changes: &[LiveChange<T, K>]) {
-        let values = Arc::make_mut(&mut self.values);
         for change in changes {
             if let Some(Err(error)) = &change.value {
                 self.invalid.insert(change.stored_key.clone(), error.clone());
@@ -351,10 +360,11 @@ impl<T, K: Key> Content<T, K> {
             }
 
             let Some(key) = &change.key else { continue };
-            match change.valid_value() {
-                Some(value) => values.insert(key.clone(), value.clone()),
-                None => values.remove(key),
-            };
+            if let Some(value) = change.valid_value() {
+                self.values.insert_mut(key.clone(), value.clone());
+            } else {
+                self.values.remove_mut(key);
+            }
         }
     }
 }
