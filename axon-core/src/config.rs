@@ -191,7 +191,8 @@ pub struct Config {
     /// The interval between gossip rounds. Default 500 ms.
     pub gossip_interval: Duration,
     /// Bytes reserved on its disk, and released for deletes when the disk is full; at most a tenth
-    /// of the disk. Default 64 MiB, which is enough for the largest delete.
+    /// of the disk. Default 64 MiB, which is enough for the largest delete. The reserve of a small
+    /// store starts at 8 MiB, and grows with its data.
     pub disk_reserve_bytes: u64,
     /// Free bytes on its disk below which it accepts no more data; at most 5 % of the disk. It is
     /// raised to what a delete needs, up to 36 MiB. Default 512 MiB.

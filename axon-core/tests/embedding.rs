@@ -299,6 +299,24 @@ fn every_call_works_on_a_thread_without_a_runtime() {
     assert_no_panic();
 }
 
+#[test]
+fn every_call_works_with_block_on_inside_a_task() {
+    let (sender, done) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        runtime.block_on(async {
+            let dir = tempfile::tempdir().unwrap();
+            let cluster = block_on(Cluster::open(dir.path())).unwrap();
+            for _ in 0..200 {
+                block_on(cluster.store().get("k")).unwrap();
+            }
+            block_on(call_everything(&cluster));
+            sender.send(()).unwrap();
+        });
+    });
+    done.recv_timeout(axon_testkit::DEADLINE).expect("a call hangs");
+}
+
 #[tokio::test(start_paused = true)]
 async fn every_call_works_while_the_clock_of_the_caller_is_paused() {
     count_panics();

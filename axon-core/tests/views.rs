@@ -129,7 +129,9 @@ async fn a_test_cluster_takes_settings_expires_leases_and_survives_crashes() {
 
     let down = store.with_timeout(Duration::from_millis(50)).get("kept").await;
     assert!(down.unwrap_err().is_retryable());
-    tokio::try_join!(cluster.restart(0), cluster.restart(1), cluster.restart(2)).unwrap();
+    for number in 0..3 {
+        cluster.restart(number).await.unwrap();
+    }
 
     // The store and its view outlive the crash.
     let written = store.put("new", "2").await.unwrap();

@@ -137,8 +137,8 @@ impl<F: Future> Future for InRuntime<'_, F> {
 
 /// Runs `future` to completion on this thread, and returns its output.
 ///
-/// This is for threads without a runtime. Inside an async task it would block all other tasks of
-/// that thread.
+/// This is for threads without a runtime. It also works inside an async task, but blocks all other
+/// tasks of that thread, so the replica must run on [its own](crate::Config::runtime) threads.
 ///
 /// ```
 /// # let dir = tempfile::tempdir().expect("a directory");
@@ -159,13 +159,29 @@ pub fn block_on<F: IntoFuture>(future: F) -> F::Output {
     }
 
     let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
-    let mut future = std::pin::pin!(future.into_future());
+
+    // Inside a tokio task, the cooperative budget would run out: only yielding renews it.
+    let mut future = std::pin::pin!(tokio::task::unconstrained(future.into_future()));
     loop {
         match future.as_mut().poll(&mut Context::from_waker(&waker)) {
             Poll::Ready(output) => return output,
             Poll::Pending => std::thread::park(),
         }
     }
+}
+
+/// Lets other tasks run, from a future that a caller polls. tokio's own function wakes the task
+/// only after it has returned to the scheduler, which never happens under [`block_on`].
+pub(crate) async fn yield_now() {
+    let mut has_yielded = false;
+    std::future::poll_fn(|context| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
 }
 
 /// Locks a mutex whose data is consistent even after a panic.
@@ -220,8 +236,7 @@ pub fn now() -> Instant {
     Instant::now()
 }
 
-/// Returns the wall clock in milliseconds since 1970. It is shown to people, and decides only where
-/// the revisions of a restored cluster start.
+/// Returns the wall clock in milliseconds since 1970. It can jump, so no timeout depends on it.
 #[must_use]
 pub fn wall_clock_millis() -> u64 {
     if simulation::active() {

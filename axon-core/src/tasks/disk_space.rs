@@ -12,7 +12,8 @@
 //!   commands that add data. The reserve is released, so that deletes and their checkpoints fit.
 //! * **Critical**: deletes under an idempotency key, which store that key.
 //!
-//! The *reserve* is a file that only holds space, so that there is some left to release.
+//! The *reserve* is a file that only holds space, so that there is some left to release. While
+//! space is ample, it grows with the state.
 //!
 //! Voters report their disks when they are pinged. One that does not answer counts as full when
 //! writes are admitted. But the history is not shortened on its account for [`ABSENCE_GRACE`].
@@ -42,6 +43,8 @@ use std::time::Duration;
 
 /// The distance between two watermarks: two segments of the log, or two value files.
 const STEP_BYTES: u64 = 64 << 20;
+/// The reserve of an empty store: one checkpoint, and as much again for its rows and its log.
+const RESERVE_BYTES_MIN: u64 = 2 * COMMIT_BYTES;
 /// How long writes wait for the log and the history to give way, before they are rejected.
 const GRACE: Duration = Duration::from_secs(2);
 /// How long the history is kept for voters that do not answer, and may have space. Writes may fail
@@ -77,6 +80,8 @@ struct Measurement {
     reserved: u64,
     /// The unused space inside of the state's files.
     reusable: u64,
+    /// The size of the state's files.
+    state_bytes: u64,
     /// Whether a checkpoint waits for space.
     is_postponed: bool,
 }
@@ -121,7 +126,17 @@ impl Watermarks {
     /// Returns the size that the reserve should have.
     fn reserve_at(self, disk: Measurement, level: SpaceLevel) -> u64 {
         let is_needed = level >= SpaceLevel::Low || disk.space.free + disk.reserved < self.low;
-        if is_needed { 0 } else { self.reserve }
+        if is_needed {
+            return 0;
+        }
+        if level > SpaceLevel::Ample {
+            return self.reserve;
+        }
+
+        // Deleting keys first moves them to the history. The reserve doubles and never shrinks, so
+        // that it is rarely allocated again.
+        let for_state = (2 * disk.state_bytes).next_power_of_two();
+        for_state.max(RESERVE_BYTES_MIN).max(disk.reserved).min(self.reserve)
     }
 }
 
@@ -141,6 +156,7 @@ impl OwnDisk {
             space: self.reserve.space()?,
             reserved: self.reserve.bytes()?,
             reusable: self.checkpointer.reusable_bytes(),
+            state_bytes: self.checkpointer.file_bytes(),
             is_postponed: self.checkpointer.is_postponed(),
         };
         let marks = Watermarks::of(&self.config, disk.space.total);
@@ -176,7 +192,7 @@ impl OwnDisk {
 
         Ok(WritePolicy {
             space: Some(DiskSpace { free, ..disk.space }),
-            state_disk_bytes: self.checkpointer.file_bytes().saturating_sub(disk.reusable),
+            state_disk_bytes: disk.state_bytes.saturating_sub(disk.reusable),
             reserve_bytes: wanted,
             own: Headroom { level, capacity, room, shortfall },
             ..policy
@@ -416,12 +432,20 @@ mod tests {
             ([100, 0, 19], Low, (Tight, 0)),
             ([100, 0, 500], Low, (Scarce, 0)),
             ([49, 0, 500], Scarce, (Low, 0)),
-            // The size of the reserve has changed.
-            ([500, 7, 0], Ample, (Ample, 64)),
+            // A state of 10 MiB needs only a part of the reserve, until space gets scarce.
+            ([500, 7, 0], Ample, (Ample, 32)),
+            ([200, 32, 0], Ample, (Scarce, 64)),
+            ([500, 99, 0], Ample, (Ample, 64)),
         ] {
             let [free, reserved, reusable] = figures.map(|mib| mib * MIB);
             let space = DiskSpace { free, total: 1_000 * MIB };
-            let disk = Measurement { space, reserved, reusable, is_postponed: false };
+            let disk = Measurement {
+                space,
+                reserved,
+                reusable,
+                state_bytes: 10 * MIB,
+                is_postponed: false,
+            };
 
             let marks = marks(1_000);
             let level = marks.level(disk, before);

@@ -203,14 +203,22 @@ impl TestCluster {
     }
 
     /// Starts replica `number` again, with its data, and returns when it is ready. Stops it first
-    /// if it runs.
+    /// if it runs. If both other replicas are down, it cannot get ready, so this does not wait.
     ///
     /// Not cancel safe: if the future is dropped, the replica may stay stopped.
     ///
     /// # Errors
     /// As [`Builder::start`](crate::Builder::start) and [`Cluster::wait_ready`].
     pub async fn restart(&self, number: usize) -> Result<(), Error> {
-        self.launch(number).await?.wait_ready(START_DEADLINE).await
+        let replica = self.launch(number).await?;
+
+        let is_down = |other| {
+            self.replica(other).readiness().is_err_and(|error| error.kind() == ErrorKind::Stopped)
+        };
+        if (0..REPLICAS).filter(|other| *other != number).all(is_down) {
+            return Ok(());
+        }
+        replica.wait_ready(START_DEADLINE).await
     }
 
     /// Restarts replica `number`, without waiting for a quorum.

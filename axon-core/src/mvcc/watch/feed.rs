@@ -184,7 +184,7 @@ impl FeedState {
                     }
 
                     // There may be more to read: let other tasks run first.
-                    tokio::task::yield_now().await;
+                    runtime::yield_now().await;
                 }
             }
         };
