@@ -6,6 +6,8 @@
 //!   connections are not used again: behind a load balancer, new ones may lead to another node.
 //! * A call that transfers nothing for a while is *hedged*: it is sent to the next node as well.
 //!   The first attempt continues, because a slow node cannot be told from a dead one.
+//! * An advertised address may mean nothing on this network, as behind a port-forward. So a node
+//!   that has never answered is hedged sooner, and another cluster at its address is no error.
 //! * An error has the outcome `NotApplied` only if that is known of every attempt.
 //!
 //! A *call* is what the user asks for, an *attempt* one try of it on one node. A *round* is as many
@@ -24,12 +26,13 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use hyper::Method;
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout};
 
 /// How long an attempt may be silent before it is hedged, unless half of the timeout is less. The
-/// delay doubles with each further attempt.
+/// delay doubles with each attempt that is still running.
 const HEDGE_DELAY: Duration = Duration::from_secs(2);
 /// How often a call checks whether its transfer still counts as activity.
 const ACTIVITY_INTERVAL: Duration = Duration::from_millis(250);
@@ -65,6 +68,8 @@ pub(super) struct Node {
     pub(super) endpoint: Arc<Endpoint>,
     pub(super) batcher: Batcher,
     connections: Arc<Connections>,
+    /// Whether its endpoint has ever answered this client.
+    has_answered: AtomicBool,
 }
 
 impl Node {
@@ -72,7 +77,7 @@ impl Node {
         let endpoint = Arc::new(endpoint);
         let connections = Arc::new(Connections::new(&link.connectors, endpoint.clone()));
         let batcher = Batcher::start(link.clone(), connections.clone());
-        Arc::new(Self { endpoint, batcher, connections })
+        Arc::new(Self { endpoint, batcher, connections, has_answered: AtomicBool::new(false) })
     }
 }
 
@@ -201,9 +206,15 @@ impl Nodes {
         // list rotates once.
         let Some(at) = state.position_of(failed) else { return };
         state.list[at] = Node::new(&self.link, (*failed.endpoint).clone());
+        state.list[at].has_answered.store(self.is_proven(failed), Ordering::Relaxed);
         if at == 0 {
             state.list.rotate_left(1);
         }
+    }
+
+    /// Reports whether the user has named the endpoint of `node`, or it has answered before.
+    fn is_proven(&self, node: &Node) -> bool {
+        node.has_answered.load(Ordering::Relaxed) || self.given.contains(&node.endpoint)
     }
 
     /// Makes `node` the first of the list.
@@ -235,10 +246,8 @@ impl Nodes {
 
         // One timer starts all later attempts: after the pause that follows a failure, or after
         // the hedge delay. Without hedging, that delay lasts until the deadline.
-        let hedges = self.mode != Mode::SingleMember && effect != Effect::Each;
-        let mut hedge_delay =
-            if hedges { HEDGE_DELAY.min(schedule.limit / 2) } else { schedule.limit };
         let mut latest_node = self.choose(effect);
+        let mut hedge_delay = self.hedge_delay(&latest_node, effect, schedule.limit, 0);
         let mut running = FuturesUnordered::from_iter([start(latest_node.clone(), begun)]);
         let mut timer = std::pin::pin!(sleep_until(begun + hedge_delay));
         let mut failures = Failures::default();
@@ -282,8 +291,9 @@ impl Nodes {
                     // until the deadline.
                     if schedule.may_start_at(now) {
                         latest_node = self.choose(effect);
+                        hedge_delay =
+                            self.hedge_delay(&latest_node, effect, schedule.limit, running.len());
                         running.push(start(latest_node.clone(), now));
-                        hedge_delay = (hedge_delay * 2).min(schedule.limit);
                     } else if now >= schedule.deadline || running.is_empty() {
                         break;
                     }
@@ -295,6 +305,25 @@ impl Nodes {
 
         let error = failures.error.take().unwrap_or(schedule.timeout_error());
         failures.finish(Err(error), effect, running.len())
+    }
+
+    /// Returns how long an attempt at `node` may be silent, while `running` others are unanswered.
+    fn hedge_delay(
+        &self,
+        node: &Node,
+        effect: Effect,
+        limit: Duration,
+        running: usize,
+    ) -> Duration {
+        if self.mode == Mode::SingleMember || effect == Effect::Each {
+            return limit;
+        }
+
+        let running = running as u32;
+        if !self.is_proven(node) && running < self.attempts_in_round() {
+            return CONNECT_STAGGER.min(limit / 2);
+        }
+        HEDGE_DELAY.min(limit / 2).saturating_mul(2_u32.saturating_pow(running)).min(limit)
     }
 
     /// Records a failed attempt. Returns the pause before the next one, or `None` to give up.
@@ -313,6 +342,9 @@ impl Nodes {
         // Keep only the cause. `Failures::finish` sets the outcome, for all attempts together.
         let error = match error {
             Error::Indeterminate { cause } => *cause,
+            Error::OtherCluster { .. } if !self.is_proven(node) => {
+                node.endpoint.failed(Stage::Tcp, error)
+            }
             error => error,
         };
 
@@ -406,7 +438,9 @@ impl Nodes {
             let reason = format!("no response within {} ms", limit.as_millis());
             return Err(node.endpoint.failed(Stage::Http, reason));
         };
-        Ok((node, found?))
+        let found = found?;
+        node.has_answered.store(true, Ordering::Relaxed);
+        Ok((node, found))
     }
 
     /// Starts a refresh in the background, if one is due.
@@ -505,7 +539,10 @@ async fn await_attempt<T>(
     attempt: impl Future<Output = Result<T, Error>>,
 ) -> CallEvent<T> {
     match attempt.await {
-        Ok(value) => CallEvent::Success(value),
+        Ok(value) => {
+            node.has_answered.store(true, Ordering::Relaxed);
+            CallEvent::Success(value)
+        }
         Err(error) => CallEvent::Failure { node, error },
     }
 }

@@ -124,3 +124,29 @@ async fn a_member_on_another_machine_gets_no_token_in_plain_text() {
     let (_, first_byte) = tokio::join!(member.request("GET", "/v1/status", None), first_byte);
     assert_eq!(first_byte, TLS_HANDSHAKE);
 }
+
+/// Behind a port-forward, the advertised address drops all packets, or leads to another cluster.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_call_through_a_port_forward_survives_a_lost_connection() {
+    let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let other = Server::start().await;
+
+    for advertised in [silent.local_addr().unwrap(), other.address] {
+        let builder = axon_core::Cluster::builder().in_memory().init();
+        let builder = builder.settings(|config| config.api_address = advertised.to_string());
+        let cluster = builder.start().await.unwrap();
+        cluster.wait_ready(WAIT_MAX).await.unwrap();
+
+        let server = Server::of(cluster, axon_server::Options::default()).await;
+        let proxy = LossyProxy::start(server.address).await.unwrap();
+        let store = Store::connect([proxy.address.to_string()]).await.unwrap();
+        let store = store.with_timeout(Duration::from_secs(4));
+
+        proxy.drop_one_in(1);
+        let recover = async {
+            axon_testkit::until("it is lost", async || (proxy.dropped() > 0).then_some(())).await;
+            proxy.drop_one_in(0);
+        };
+        assert_eq!(tokio::join!(store.get("k"), recover).0, Ok(None));
+    }
+}
