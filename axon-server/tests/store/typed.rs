@@ -47,6 +47,11 @@ async fn typed_keys_are_read_by_prefix_and_range_in_both_directions(store: Store
     });
     assert_eq!(read.await.unwrap(), [vec![9, 0, -9], vec![-10]]);
     assert_eq!(charges.range(..).stream().await.unwrap().count().await, 8);
+
+    assert_eq!(charges.prefix("ann").delete().await.unwrap().deleted, 4);
+    let by_text = store.typed::<i32>("charges/");
+    assert_eq!(by_text.starts_with("ann-").count().await.unwrap().count, 4);
+    assert_eq!(by_text.starts_with("ann$").count().await.unwrap().count, 0);
 }
 
 async fn a_typed_watch_reports_an_invalid_change_and_goes_on(store: Store) {

@@ -3,7 +3,9 @@
 use super::{Codec, Json, Typed, TypedWatch};
 use crate::error::Error;
 use crate::key::{self, AsKey, Key, KeyBounds, StartsWith};
-use crate::store::{Cursor, LIMIT_DEFAULT, Live, Page, Query, ReadOnly, WholeRange};
+use crate::store::{
+    Counted, Cursor, DeletedRange, LIMIT_DEFAULT, Live, Page, Query, ReadOnly, WholeRange,
+};
 use crate::types::{KeyRange, KeyValue};
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt, future};
@@ -99,6 +101,13 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
     }
 }
 
+impl<T: 'static, C: Codec<T>> Typed<T, String, C> {
+    /// Creates a query of the keys that begin with `text`.
+    pub fn starts_with(&self, text: &str) -> TypedQuery<T, String, C, WholeRange> {
+        self.query(KeyRange::prefix(self.stored_key(text)))
+    }
+}
+
 impl<T: 'static, K: Key, C: Codec<T>, S> TypedQuery<T, K, C, S> {
     /// Reads in descending order of keys.
     pub fn reverse(self) -> TypedQuery<T, K, C> {
@@ -176,6 +185,28 @@ impl<T: 'static, K: Key, C: Codec<T>, S> TypedQuery<T, K, C, S> {
 }
 
 impl<T: 'static, K: Key, C: Codec<T>> TypedQuery<T, K, C, WholeRange> {
+    /// Counts the keys of the range, without reading or decoding them. The keys of any lock within
+    /// the range count, too.
+    ///
+    /// Cancel safe.
+    ///
+    /// # Errors
+    /// As [`Query::count`].
+    pub async fn count(self) -> Result<Counted, Error> {
+        self.typed.store.range(self.range).count().await
+    }
+
+    /// Deletes the keys of the range, like [`Query::delete`]. That also releases any lock within
+    /// the range.
+    ///
+    /// Not cancel safe: if the future is dropped, the delete may still be applied.
+    ///
+    /// # Errors
+    /// As [`Query::delete`].
+    pub async fn delete(self) -> Result<DeletedRange, Error> {
+        self.typed.store.range(self.range).delete().await
+    }
+
     /// Creates a watch of the range.
     pub fn watch(self) -> TypedWatch<T, K, C> {
         TypedWatch::new(self.typed, self.range)
