@@ -2,10 +2,11 @@
 //! file exactly. Run it with `cargo run --example guide [directory]`.
 
 use axon_core::{
-    Cluster, Compare, Error, ErrorOutcome, Expect, Expiry, Op, ReadConsistency, Store, Swap, Undo,
-    WatchChange, WatchEvent,
+    Cluster, Compare, Error, ErrorOutcome, Expect, Expiry, Op, ReadConsistency, Store, Swap,
+    Transaction, Undo, WatchChange, WatchEvent,
 };
 use futures_util::StreamExt;
+use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -28,6 +29,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     watching(&store).await?;
     typed_keys(&store).await?;
     indexes(&store).await?;
+    add_a_field(&store).await?;
+    change_a_key(&store).await?;
     coordination(&store).await?;
     undo(&store).await?;
 
@@ -206,7 +209,7 @@ async fn typed_keys(store: &Store) -> Result<(), Error> {
         .await
 }
 
-#[derive(serde::Serialize, serde::Deserialize)]
+#[derive(Serialize, Deserialize)]
 struct User {
     email: String,
 }
@@ -231,6 +234,70 @@ async fn indexes(store: &Store) -> Result<(), Error> {
     by_email.view().barrier(registered.revision).await?;
     let (id, user) = by_email.get("ann@example.com").pop().expect("just registered");
     assert_eq!((id, &user.email), (7, &ann.email));
+    Ok(())
+}
+
+#[derive(Serialize, Deserialize)]
+struct Device {
+    name: String,
+    #[serde(flatten)]
+    unknown: serde_json::Map<String, serde_json::Value>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct NewDevice {
+    name: String,
+    #[serde(default)]
+    firmware: u32,
+    #[serde(flatten)]
+    unknown: serde_json::Map<String, serde_json::Value>,
+}
+
+async fn add_a_field(store: &Store) -> Result<(), Error> {
+    let old_build = store.typed::<Device>("devices/");
+    let new_build = store.typed::<NewDevice>("devices/");
+    old_build.put("7", &Device { name: "door".into(), unknown: serde_json::Map::new() }).await?;
+
+    new_build.update("7", |device| device.firmware = 3).await?;
+    old_build.update("7", |device| device.name = "gate".into()).await?;
+
+    let device = new_build.get("7").await?.expect("just stored");
+    assert_eq!((&*device.name, device.firmware), ("gate", 3));
+    Ok(())
+}
+
+async fn change_a_key(store: &Store) -> Result<(), Error> {
+    let old = store.typed::<String>("orders/").keys::<u32>();
+    let new = store.typed::<String>("orders-v2/").keys::<u64>();
+
+    // Left by the time when only some processes wrote both prefixes.
+    old.put(1, &"pears".into()).await?;
+    new.put(3, &"deleted since".into()).await?;
+
+    let id = 2_u32;
+    let order = "plums".to_owned();
+    let write_both = async |tx: &Transaction| {
+        tx.typed(&old).put(id, &order)?;
+        tx.typed(&new).put(u64::from(id), &order)?;
+        Ok::<_, Error>(())
+    };
+    store.transact(write_both).await?;
+
+    new.range(..).delete().await?;
+    let mut orders = old.range(..).stream().await?;
+    while let Some(entry) = orders.next().await {
+        let id = entry?.key;
+        let copy = async |tx: &Transaction| {
+            if let Some(order) = tx.typed(&old).get(id).await? {
+                tx.typed(&new).put(u64::from(id), &order)?;
+            }
+            Ok::<_, Error>(())
+        };
+        store.transact(copy).await?;
+    }
+
+    old.range(..).delete().await?;
+    assert!(new.range(..).page().await?.items.iter().map(|entry| entry.key).eq([1, 2]));
     Ok(())
 }
 
