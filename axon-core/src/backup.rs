@@ -15,7 +15,7 @@
 //!   users, sessions, idempotency keys, the revision and the cluster time.
 //! * It is of one revision, and contains every write that was acknowledged before it began.
 //! * It needs a view of the last checkpoint and memory for one chunk, and blocks nobody.
-//! * [`restore`] leaves the directory unchanged unless the whole backup was verified.
+//! * A [restore](crate::Builder::restore) changes nothing unless the whole backup was verified.
 //! * A restored store is a new cluster with one member. The replicas of the old cluster are
 //!   rejected by its id, and neither its node ids nor its revisions are reused.
 //! * Restore on one node, and let the others join. Restores on several nodes are not merged into
@@ -24,7 +24,8 @@
 mod foreign;
 mod format_1;
 
-pub use foreign::{ForeignStore, restore_foreign};
+pub use foreign::ForeignStore;
+pub(crate) use foreign::restore_foreign;
 
 use crate::access::{PersistentMap, Token};
 use crate::config;
@@ -36,7 +37,6 @@ use crate::mvcc::transfer::{CHUNK_FRAME_BYTES_MAX, SnapshotSink, SnapshotSource}
 use crate::raft::engine::offline::{self, NewCluster};
 use crate::raft::replica::Replica;
 use crate::runtime::{self, TaskRuntime};
-use crate::storage::builtin::{DiskEngine, FILES};
 use crate::storage::identity::{self, DataDir, Identity};
 use crate::storage::memory::MemState;
 use crate::storage::{Space, StateStore, StateView, Storage, StorageEngine};
@@ -46,6 +46,7 @@ use std::fmt;
 use std::fs;
 use std::io::{self, Read};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The magic bytes at the start of a backup.
@@ -60,8 +61,6 @@ pub(crate) const ENCRYPTED: &[u8; 8] = b"AXONBENC";
 pub const PADDING_ALIGNMENT: usize = 512;
 /// The length of that digest.
 const DIGEST_BYTES: usize = 32;
-/// Bytes of the state cached in memory during a restore.
-const CACHE_BYTES: usize = 16 << 20;
 
 /// A backup in progress. Created by [`Cluster::backup`](crate::Cluster::backup).
 ///
@@ -137,13 +136,17 @@ impl Backup {
     }
 }
 
-/// The options of [`restore`].
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// The replica that a restore creates.
+pub(crate) struct RestoreTarget {
+    pub(crate) data_dir: PathBuf,
+    pub(crate) name: String,
+    pub(crate) engine: Arc<dyn StorageEngine>,
+    pub(crate) options: RestoreOptions,
+}
+
+/// The options of [`Builder::restore`](crate::Builder::restore).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct RestoreOptions {
-    /// The data directory, which must be missing or empty.
-    pub data_dir: PathBuf,
-    /// The name of the new replica.
-    pub name: String,
     /// The new cluster's id; `None`: a random one.
     pub cluster_id: Option<ClusterId>,
     /// Whether to drop all tokens and sessions. Otherwise those that were revoked after the backup
@@ -180,7 +183,7 @@ impl Contents {
     }
 }
 
-/// Verifies a backup as [`restore`] does, without writing anything. Blocks on `source`.
+/// Verifies a backup as a restore does, without writing anything. Blocks on `source`.
 ///
 /// # Errors
 /// The backup is truncated, damaged or not a backup.
@@ -198,7 +201,7 @@ pub fn inspect(mut source: impl Read) -> Result<Contents, Error> {
     Ok(Contents::read(&*state.view()?)?)
 }
 
-/// The result of [`restore`].
+/// The result of a restore.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Restored {
@@ -214,44 +217,10 @@ pub struct Restored {
     pub tokens: Vec<Token>,
 }
 
-/// Creates a new cluster from a backup, in an empty directory, without starting it. Start it with
-/// [`Builder::start`](crate::Builder::start) and the same name; other replicas can then join it.
-///
-/// Blocks on the disk. If interrupted, call it again.
-///
-/// # Errors
-/// The directory is not empty, the name is invalid, or the backup is truncated, damaged or not a
-/// backup. The directory is left unchanged.
-///
-/// ```
-/// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// # let (one, two) = (tempfile::tempdir()?, tempfile::tempdir()?);
-/// use axon_core::{Cluster, backup};
-///
-/// let cluster = Cluster::open(one.path()).await?;
-/// cluster.store().put("greeting", "hello").await?;
-///
-/// let mut parts = cluster.backup().await?;
-/// let mut file = Vec::new();
-/// while let Some(part) = parts.next().await? {
-///     file.extend_from_slice(&part);
-/// }
-///
-/// let options = backup::RestoreOptions {
-///     data_dir: two.path().into(),
-///     name: "node1".into(),
-///     cluster_id: None,
-///     drop_tokens: false,
-/// };
-/// let restored = backup::restore(&file[..], &options)?;
-/// assert_ne!(restored.cluster_id, cluster.status()?.cluster_id);
-/// let again = Cluster::open(two.path()).await?;
-/// assert!(again.store().get("greeting").await?.is_some());
-/// # Ok(()) }
-/// ```
-pub fn restore(mut source: impl Read, options: &RestoreOptions) -> Result<Restored, Error> {
+/// See [`Builder::restore`](crate::Builder::restore).
+pub(crate) fn restore(mut source: impl Read, target: RestoreTarget) -> Result<Restored, Error> {
     let format = check_head(&mut source)?;
-    let restore = PendingRestore::begin(options)?;
+    let restore = PendingRestore::begin(target)?;
 
     let any_cluster = None;
     let sink = SnapshotSink::begin(&*restore.storage.state, any_cluster)?;
@@ -362,7 +331,7 @@ fn read_up_to(source: &mut impl Read, limit: usize) -> Result<Vec<u8>, Error> {
 /// removes everything that it created. Its calls block on the disk.
 pub(crate) struct PendingRestore {
     pub(crate) storage: Storage,
-    options: RestoreOptions,
+    target: RestoreTarget,
     log_id: u128,
     // In this order: the files are closed, then removed, then unlocked.
     cleanup: Cleanup,
@@ -370,35 +339,41 @@ pub(crate) struct PendingRestore {
 }
 
 impl PendingRestore {
-    pub(crate) fn begin(options: &RestoreOptions) -> Result<Self, Error> {
-        let path = &options.data_dir;
-        let engine = DiskEngine::new(CACHE_BYTES);
+    pub(crate) fn begin(target: RestoreTarget) -> Result<Self, Error> {
+        let RestoreTarget { data_dir: path, name, engine, .. } = &target;
 
-        config::validate_name(&options.name)?;
+        config::validate_name(name)?;
         DataDir::check_format(path)?;
         if DataDir::holds_replica(path) {
             let reason = "the directory already contains a replica; nothing was changed: choose an \
                           empty directory";
             return Err(Error::mismatch(path, reason));
         }
-        DataDir::check_fit_for_new_cluster(path, &engine)?;
+        DataDir::check_fit_for_new_cluster(path, &**engine)?;
 
         // Locking creates the directory and the lock file.
         let had_directory = path.exists();
         let had_lock_file = path.join("lock").exists();
         let directory = DataDir::lock(path)?;
-        let cleanup = Cleanup { path: path.clone(), had_directory, had_lock_file, done: false };
+        let cleanup = Cleanup {
+            path: path.clone(),
+            engine: engine.clone(),
+            had_directory,
+            had_lock_file,
+            done: false,
+        };
 
         let log_id = runtime::random_u128();
         directory.begin_creation()?;
         engine.create(path, log_id)?;
         let storage = engine.open(path, log_id)?;
-        Ok(Self { storage, options: options.clone(), log_id, cleanup, directory })
+        Ok(Self { storage, target, log_id, cleanup, directory })
     }
 
     /// Creates the new cluster from the loaded state.
     pub(crate) fn finish(mut self) -> Result<Restored, Error> {
-        let RestoreOptions { data_dir, name, cluster_id, drop_tokens } = self.options;
+        let RestoreTarget { data_dir, name, options, .. } = self.target;
+        let RestoreOptions { cluster_id, drop_tokens } = options;
         let state = &*self.storage.state;
         let contents = Contents::read(&*state.view()?)?;
 
@@ -441,6 +416,7 @@ impl PendingRestore {
 /// Removes the files of a restore that is not done.
 struct Cleanup {
     path: PathBuf,
+    engine: Arc<dyn StorageEngine>,
     /// Whether the directory existed before the restore.
     had_directory: bool,
     had_lock_file: bool,
@@ -453,7 +429,8 @@ impl Drop for Cleanup {
             return;
         }
 
-        for name in FILES.into_iter().chain(["making", "identity.new"]) {
+        let files = identity::engine_files(&self.path, &*self.engine).unwrap_or_default();
+        for name in files.iter().map(String::as_str).chain(["making", "identity.new"]) {
             let path = self.path.join(name);
             let _ = if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
         }

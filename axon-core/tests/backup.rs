@@ -34,13 +34,8 @@ async fn take_backup(cluster: &Cluster) -> (Revision, Vec<u8>) {
     (backup.revision(), file)
 }
 
-fn options(path: &Path) -> RestoreOptions {
-    RestoreOptions {
-        data_dir: path.into(),
-        name: "node1".into(),
-        cluster_id: None,
-        drop_tokens: false,
-    }
+fn restore(file: &[u8], path: &Path) -> Result<backup::Restored, axon_core::Error> {
+    Cluster::builder().data_dir(path).restore(file, RestoreOptions::default())
 }
 
 /// Returns the files in `path`, if it exists.
@@ -68,7 +63,7 @@ async fn a_restore_returns_everything_except_the_cluster_and_its_members() {
     assert_eq!(revision, old.revision);
 
     let path = dir.path().join("new");
-    let restored = backup::restore(&file[..], &options(&path)).unwrap();
+    let restored = restore(&file[..], &path).unwrap();
     let Restored { cluster_id, node_id, .. } = restored;
     assert_ne!(cluster_id, old.cluster_id);
     assert_eq!(node_id, NodeId(2), "ids are not reused");
@@ -101,7 +96,7 @@ async fn no_revision_is_used_twice_however_often_a_backup_is_restored() {
     let mut revisions = vec![old.store().put("color", "red").await.unwrap().revision];
     for attempt in 0..3 {
         let path = dir.path().join(format!("new{attempt}"));
-        backup::restore(&file[..], &options(&path)).unwrap();
+        restore(&file[..], &path).unwrap();
         let new = open(&path).await;
         let store = new.store();
         let color = store.get("color").await.unwrap().unwrap();
@@ -134,7 +129,7 @@ async fn new_nodes_join_a_restored_cluster_with_new_ids_and_become_equal() {
         cluster.store().put(format!("k{number}"), "v").await.unwrap();
     }
     let (_, file) = take_backup(&cluster).await;
-    backup::restore(&file[..], &options(&dir.path().join("new"))).unwrap();
+    restore(&file[..], &dir.path().join("new")).unwrap();
     let new = open(&dir.path().join("new")).await;
     let address = async || {
         let members = new.members().unwrap();
@@ -187,7 +182,7 @@ async fn a_backup_during_writes_shows_one_revision() {
     assert!(written > 5, "{written} transactions");
     for (number, (revision, file)) in files.into_iter().enumerate() {
         let path = dir.path().join(number.to_string());
-        let restored = backup::restore(&file[..], &options(&path)).unwrap();
+        let restored = restore(&file[..], &path).unwrap();
         assert!(restored.revision > revision);
         let new = open(&path).await;
         let store = new.store();
@@ -212,7 +207,7 @@ async fn a_damaged_backup_is_rejected_and_leaves_the_directory_unchanged() {
     fs::create_dir(&empty).unwrap();
     let expect_rejected = |bad: &[u8], path: &Path, what: &str| {
         let before = listing(path);
-        let error = backup::restore(bad, &options(path)).expect_err(what).to_string();
+        let error = restore(bad, path).expect_err(what).to_string();
         assert!(error.contains("backup"), "{what}: {error}");
         assert_eq!(listing(path), before, "{what}");
     };
@@ -227,7 +222,7 @@ async fn a_damaged_backup_is_rejected_and_leaves_the_directory_unchanged() {
     }
     expect_rejected(&[&file[..], &[0]].concat(), &empty, "a byte after the end");
     expect_rejected(b"PK\x03\x04 some other file", &empty, "a wrong file");
-    backup::restore(&file[..], &options(&empty)).unwrap();
+    restore(&file[..], &empty).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -238,25 +233,24 @@ async fn a_restore_needs_an_empty_directory_and_a_new_cluster_id() {
     cluster.store().put("k", "v").await.unwrap();
     let (_, file) = take_backup(&cluster).await;
     let id = cluster.status().unwrap().cluster_id;
-    let restore_error =
-        |options: &RestoreOptions| backup::restore(&file[..], options).unwrap_err().to_string();
-    assert!(restore_error(&options(&old)).contains("already contains a replica"));
+    let restore_error = |path: &Path| restore(&file, path).unwrap_err().to_string();
+    assert!(restore_error(&old).contains("already contains a replica"));
     assert!(cluster.store().get("k").await.unwrap().is_some(), "the replica keeps running");
 
     let full = dir.path().join("full");
     fs::create_dir(&full).unwrap();
     fs::write(full.join("thesis.tex"), "").unwrap();
-    assert!(restore_error(&options(&full)).contains("thesis.tex"));
+    assert!(restore_error(&full).contains("thesis.tex"));
 
-    let new = options(&dir.path().join("new"));
-    let same = RestoreOptions { cluster_id: Some(id), ..new.clone() };
-    assert!(restore_error(&same).contains("needs a new id"));
-    assert!(listing(&new.data_dir).is_none());
-    let nameless = RestoreOptions { name: "No Name".into(), ..new.clone() };
-    assert!(restore_error(&nameless).contains("name"));
-
-    let wanted = RestoreOptions { cluster_id: Some(ClusterId(7)), ..new };
-    assert_eq!(backup::restore(&file[..], &wanted).unwrap().cluster_id, ClusterId(7));
+    let new = dir.path().join("new");
+    let restore_as = |name, id| {
+        let options = RestoreOptions { cluster_id: Some(id), drop_tokens: false };
+        Cluster::builder().name(name).data_dir(&new).restore(&file[..], options)
+    };
+    assert!(restore_as("node1", id).unwrap_err().to_string().contains("needs a new id"));
+    assert!(listing(&new).is_none());
+    assert!(restore_as("No Name", ClusterId(7)).unwrap_err().to_string().contains("name"));
+    assert_eq!(restore_as("node1", ClusterId(7)).unwrap().cluster_id, ClusterId(7));
 }
 
 #[tokio::test]
@@ -273,7 +267,7 @@ async fn a_backup_has_no_history_and_can_be_inspected() {
     assert!(file.len() < 4096, "{} bytes", file.len());
     let contents = backup::inspect(&file[..]).unwrap();
     assert_eq!((contents.revision, contents.keys), (revision, 1));
-    let restored = backup::restore(&file[..], &options(&dir.path().join("new"))).unwrap();
+    let restored = restore(&file[..], &dir.path().join("new")).unwrap();
     assert_eq!(restored.contents, contents);
 }
 
@@ -283,8 +277,9 @@ async fn the_first_backup_of_a_new_cluster_has_its_id() {
     let cluster = Cluster::open(dir.path().join("old")).await.unwrap();
     let (_, file) = take_backup(&cluster).await;
     let cluster_id = Some(cluster.status().unwrap().cluster_id);
-    let same = RestoreOptions { cluster_id, ..options(&dir.path().join("new")) };
-    assert!(backup::restore(&file[..], &same).unwrap_err().to_string().contains("needs a new id"));
+    let same = RestoreOptions { cluster_id, drop_tokens: false };
+    let builder = Cluster::builder().data_dir(dir.path().join("new"));
+    assert!(builder.restore(&file[..], same).unwrap_err().to_string().contains("needs a new id"));
 }
 
 /// The file was written by the first version of this format: `a` = `1`, then `2`, and `b` = all byte values.
@@ -292,7 +287,7 @@ async fn the_first_backup_of_a_new_cluster_has_its_id() {
 async fn a_file_of_format_1_can_be_restored() {
     let dir = tempfile::tempdir().unwrap();
     let file = include_bytes!("fixtures/backup-1.axon");
-    let restored = backup::restore(&file[..], &options(dir.path())).unwrap();
+    let restored = restore(&file[..], dir.path()).unwrap();
     assert_eq!(restored.contents.keys, 2);
     let cluster = open(dir.path()).await;
     let found = cluster.store().get("a").await.unwrap().unwrap();
@@ -302,6 +297,6 @@ async fn a_file_of_format_1_can_be_restored() {
 
     let mut newer = file.to_vec();
     newer[8] = 3;
-    let error = backup::restore(&newer[..], &options(&dir.path().join("new"))).unwrap_err();
+    let error = restore(&newer[..], &dir.path().join("new")).unwrap_err();
     assert!(error.to_string().contains("start a newer Axon"), "{error}");
 }

@@ -3,7 +3,7 @@
 
 use axon_core::config::Promotion;
 use axon_core::internals::transport::memory::MemNetwork;
-use axon_core::{Builder, Cluster, Expiry, NodeId, Op, Revision, backup, recovery};
+use axon_core::{Builder, Cluster, Expiry, NodeId, Op, Revision, backup};
 use axon_testkit::{DEADLINE, replicas, simulate, until};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -351,7 +351,7 @@ fn empty_listed_replicas_join_a_recovered_one_that_they_do_not_list() {
         nodes
     });
 
-    let survey = recovery::survey(&[nodes.directory(2)]).unwrap();
+    let survey = Cluster::builder().survey(&[nodes.directory(2)]).unwrap();
     let cluster_id = survey.cluster_id();
     tokio::runtime::Runtime::new().unwrap().block_on(survey.recover(cluster_id, false)).unwrap();
 
@@ -397,7 +397,7 @@ fn recovery_saves_the_readable_keys_of_the_last_copy() {
         });
 
         tokio::runtime::Runtime::new().unwrap().block_on(async {
-            let survey = recovery::survey(&[nodes.directory(0)]).unwrap();
+            let survey = Cluster::builder().survey(&[nodes.directory(0)]).unwrap();
             let cluster_id = survey.cluster_id();
             assert_eq!(survey.best().unwrap().damage().unwrap().lost_key_names, [lost]);
             survey.recover(cluster_id, false).await.unwrap();
@@ -430,7 +430,7 @@ async fn recovery_reads_around_wiped_pages_and_keeps_leases_consistent() {
     }
     fs::write(path, bytes).unwrap();
 
-    let survey = recovery::survey(&[directory.path().into()]).unwrap();
+    let survey = Cluster::builder().survey(&[directory.path().into()]).unwrap();
     let lost = survey.best().unwrap().damage().unwrap().lost_keys;
     assert!((2..=40).contains(&lost), "{lost} keys");
     let cluster_id = survey.cluster_id();
@@ -473,7 +473,7 @@ fn voters_that_were_all_rolled_back_keep_their_files() {
         nodes
     });
 
-    let survey = recovery::survey(&[0, 1, 2].map(|index| nodes.directory(index))).unwrap();
+    let survey = Cluster::builder().survey(&[0, 1, 2].map(|index| nodes.directory(index))).unwrap();
     assert!(survey.best().is_some() && !survey.has_majority());
 }
 

@@ -1,6 +1,6 @@
 //! Keys with a time to live, across restarts, restores and jumps of clocks, in simulated time.
 
-use axon_core::backup::{self, RestoreOptions};
+use axon_core::backup::RestoreOptions;
 use axon_core::internals::runtime::simulation;
 use axon_core::internals::transport::memory::MemNetwork;
 use axon_core::{Builder, Cluster, Expiry, Op, Store};
@@ -130,13 +130,8 @@ fn a_backup_keeps_deadlines() {
         }
         sleep(2 * TTL).await;
 
-        let options = RestoreOptions {
-            data_dir: dir.path().into(),
-            name: "node1".into(),
-            cluster_id: None,
-            drop_tokens: false,
-        };
-        backup::restore(&file[..], &options).unwrap();
+        let target = Cluster::builder().data_dir(dir.path());
+        target.restore(&file[..], RestoreOptions::default()).unwrap();
         let restored = Cluster::open(dir.path()).await.unwrap().store();
         assert_eq!(count(&restored).await, 1);
         assert_expires_at(&restored, deadline).await;

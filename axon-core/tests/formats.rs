@@ -4,10 +4,10 @@
 
 use axon_core::access::Permission;
 use axon_core::archive::{Archive, Decryptor, Key, RestorePoint, Selection};
-use axon_core::backup::{self, RestoreOptions};
+use axon_core::backup::RestoreOptions;
 use axon_core::config::Origin;
 use axon_core::settings::Change;
-use axon_core::{Cluster, Config, Error, KeyRange, LeaseId, Revision, recovery};
+use axon_core::{Cluster, Config, Error, KeyRange, LeaseId, Revision};
 use axon_testkit::{ARCHIVE_KEY, fill};
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
@@ -38,13 +38,8 @@ fn contents(path: &Path) -> BTreeMap<PathBuf, (Vec<u8>, SystemTime, Permissions)
 }
 
 fn restore(file: impl Read, path: &Path) -> Result<(), Error> {
-    let options = RestoreOptions {
-        data_dir: path.into(),
-        name: "node1".into(),
-        cluster_id: None,
-        drop_tokens: false,
-    };
-    backup::restore(file, &options).map(drop)
+    let target = Cluster::builder().data_dir(path);
+    target.restore(file, RestoreOptions::default()).map(drop)
 }
 
 #[track_caller]
@@ -233,7 +228,7 @@ async fn assert_refused_untouched(path: &Path) {
                 .await,
         );
         assert_refused(Cluster::builder().config(config).create_cluster().await);
-        assert_refused(recovery::survey(&[path.into()]));
+        assert_refused(Cluster::builder().survey(&[path.into()]));
         assert_refused(restore(BACKUP, path));
         assert!(contents(path) == before, "the directory has changed");
     }
@@ -254,6 +249,7 @@ fn a_recovery_does_not_pass_over_a_directory_of_a_newer_axon() {
     let mut identity = [&b"AXONIDEN"[..], &u32::MAX.to_le_bytes()].concat();
     identity.extend(crc32c::crc32c(&identity).to_le_bytes());
     fs::write(dirs[1].path().join("identity"), identity).unwrap();
-    let error = recovery::survey(&dirs.each_ref().map(|dir| dir.path().into())).unwrap_err();
+    let error =
+        Cluster::builder().survey(&dirs.each_ref().map(|dir| dir.path().into())).unwrap_err();
     assert!(error.to_string().contains("start a newer Axon"), "{error}");
 }

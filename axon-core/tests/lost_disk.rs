@@ -113,10 +113,12 @@ async fn listed_nodes_that_all_lost_their_disks_wait_until_the_archive_is_restor
 
     n1.shutdown().await.unwrap();
     let data_dir = new.path().join("n1");
-    let options =
-        RestoreOptions { data_dir, name: "n1".into(), cluster_id: None, drop_tokens: false };
+    let target = Cluster::builder().name("n1").data_dir(&data_dir);
     let latest = Selection { cluster_id: None, at: RestorePoint::Latest };
-    bucket.archive().restore(latest, None, &options, drop).await.unwrap();
+    target
+        .restore_archive(&bucket.archive(), latest, None, RestoreOptions::default(), drop)
+        .await
+        .unwrap();
 
     let _n1 = start(new.path(), "n1", &addresses[0]).await;
     n2.wait_ready(DEADLINE).await.unwrap();

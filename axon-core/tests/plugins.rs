@@ -1,9 +1,10 @@
 //! Storage engines and transports that an application plugs in follow the same rules as the built-in ones.
 
 use axon_core::internals::storage::builtin::{DiskEngine, MemoryEngine};
+use axon_core::internals::storage::redb::RedbState;
 use axon_core::internals::transport::memory::MemNetwork;
-use axon_core::storage::disk::Disk;
-use axon_core::storage::{self, Storage, StorageEngine, StorageError};
+use axon_core::storage::disk::{Disk, RealDisk};
+use axon_core::storage::{self, BuiltinLog, Storage, StorageEngine, StorageError};
 use axon_core::testing::{FaultyDisk, check_engine};
 use axon_core::transport::Transport;
 use axon_core::{Cluster, Config, Error};
@@ -223,4 +224,55 @@ async fn the_builder_and_a_config_have_the_same_effect() {
     let rejected = Cluster::builder().settings(|config| config.heartbeat_interval = DEADLINE);
     let Some(Error::Config(error)) = rejected.start().await.err() else { panic!("not rejected") };
     assert_eq!(error.setting, "heartbeat_interval");
+}
+
+/// Axon's log beside a state in a directory of the engine's own.
+struct OwnState;
+
+impl StorageEngine for OwnState {
+    fn exists(&self, directory: &Path) -> storage::Result<bool> {
+        Ok(directory.join(BuiltinLog::DIRECTORY).exists())
+    }
+
+    fn create(&self, directory: &Path, log_id: u128) -> storage::Result<()> {
+        let state = directory.join("own");
+        let _ = fs::remove_dir_all(&state);
+        fs::create_dir(&state).unwrap();
+        RedbState::create(Arc::new(RealDisk), &state, CACHE_BYTES)?;
+        BuiltinLog::create(directory, log_id)
+    }
+
+    fn open(&self, directory: &Path, log_id: u128) -> storage::Result<Storage> {
+        let log = BuiltinLog::open(directory, log_id)?;
+        let state = RedbState::open(Arc::new(RealDisk), &directory.join("own"), CACHE_BYTES)?;
+        Ok(Storage { log, state: Arc::new(state) })
+    }
+}
+
+#[tokio::test]
+async fn an_engine_that_replaces_only_the_state_is_restored_and_recovered() {
+    check_engine(&OwnState, true);
+    let dir = tempfile::tempdir().unwrap();
+    let builder = Cluster::builder().data_dir(dir.path()).storage(Arc::new(OwnState));
+    let options = axon_core::backup::RestoreOptions::default();
+
+    let file = include_bytes!("fixtures/backup-2.axon");
+    builder.restore(&file[..file.len() - 1], options).unwrap_err();
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0, "a failed restore leaves files");
+
+    let lost = builder.restore(&file[..], options).unwrap().cluster_id;
+    let survey = builder.survey(&[dir.path().into()]).unwrap();
+    assert!(survey.recover(lost, true).await.unwrap().kept.join("own").exists());
+    assert!(builder.start().await.unwrap().store().get("session").await.unwrap().is_some());
+}
+
+#[tokio::test]
+async fn the_built_in_transport_can_be_wrapped() {
+    let wrap = |tcp: Arc<dyn Transport>| -> Arc<dyn Transport> {
+        Arc::new(MemNetwork::new().transport(&format!("around-{}", tcp.local_address())))
+    };
+    let builder = Cluster::builder().in_memory().listen("127.0.0.1:0").wrap_transport(wrap);
+    let cluster = builder.init().start().await.unwrap();
+    cluster.wait_ready(DEADLINE).await.unwrap();
+    assert!(cluster.members().unwrap()[0].member.peer_address.starts_with("around-127.0.0.1:"));
 }

@@ -1,9 +1,9 @@
 //! Creating a new cluster from the remaining replicas of a lost one: what is recovered, what is rejected, and
 //! which replicas stay out.
 
-use axon_core::backup::{self, RestoreOptions};
+use axon_core::backup::RestoreOptions;
 use axon_core::config::Origin;
-use axon_core::recovery::{self, Recovered, Survey};
+use axon_core::recovery::{Recovered, Survey};
 use axon_core::storage::StorageError;
 use axon_core::{Cluster, ClusterId, Config, Error, NodeId};
 use axon_testkit::fill;
@@ -36,9 +36,11 @@ async fn start_three(root: &Path) -> (Vec<Cluster>, ClusterId) {
 
 /// Surveys directories of replicas that have just crashed, once their locks are released.
 async fn surveyed(paths: &[PathBuf]) -> Survey {
-    until("the crashed replicas release their locks", async || match recovery::survey(paths) {
-        Err(Error::Storage(StorageError::Locked { .. })) => None,
-        surveyed => Some(surveyed.unwrap()),
+    until("the crashed replicas release their locks", async || {
+        match Cluster::builder().survey(paths) {
+            Err(Error::Storage(StorageError::Locked { .. })) => None,
+            surveyed => Some(surveyed.unwrap()),
+        }
     })
     .await
 }
@@ -161,7 +163,8 @@ async fn rejects_a_running_replica_another_cluster_and_an_empty_directory() {
     let root = tempfile::tempdir().unwrap();
     let one = Cluster::open(root.path().join("one")).await.unwrap();
     let two = Cluster::open(root.path().join("two")).await.unwrap();
-    let survey_error = |paths: &[PathBuf]| recovery::survey(paths).err().unwrap().to_string();
+    let survey_error =
+        |paths: &[PathBuf]| Cluster::builder().survey(paths).err().unwrap().to_string();
     assert!(survey_error(&[]).contains("at least one"));
 
     let (path_one, path_two) = (root.path().join("one"), root.path().join("two"));
@@ -223,13 +226,8 @@ async fn recovery_works_without_log_entries_and_repeatedly() {
         file.extend_from_slice(&part);
     }
     let path = root.path().join("node1");
-    let options = RestoreOptions {
-        data_dir: path.clone(),
-        name: "node1".into(),
-        cluster_id: None,
-        drop_tokens: false,
-    };
-    let mut lost = backup::restore(&file[..], &options).unwrap().cluster_id;
+    let target = Cluster::builder().data_dir(&path);
+    let mut lost = target.restore(&file[..], RestoreOptions::default()).unwrap().cluster_id;
     for number in 1..=2 {
         let survey = surveyed(std::slice::from_ref(&path)).await;
         assert!(survey.has_majority(), "one of one");

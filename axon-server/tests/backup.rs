@@ -1,6 +1,6 @@
 //! Tests backups with `GET /v1/backup` and `axon-server restore`.
 
-use axon_core::backup::{self, RestoreOptions};
+use axon_core::backup::RestoreOptions;
 use axon_core::config::Origin;
 use axon_core::{Cluster, Config};
 use axon_server::{Options, serve};
@@ -75,13 +75,8 @@ async fn after_a_restore_etags_and_event_ids_of_lost_writes_are_invalid() {
     put(&server, "color", 2).await;
     let dir = tempfile::tempdir().unwrap();
     let restored = dir.path().join("data");
-    let options = RestoreOptions {
-        data_dir: restored.clone(),
-        name: "node1".into(),
-        cluster_id: None,
-        drop_tokens: false,
-    };
-    backup::restore(&file[..], &options).unwrap();
+    let target = Cluster::builder().data_dir(&restored);
+    target.restore(&file[..], RestoreOptions::default()).unwrap();
     let cluster = Cluster::open(&restored).await.unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();

@@ -1,7 +1,7 @@
 //! Works with `etcdctl`.
 
 use axon_core::Cluster;
-use axon_core::backup::{RestoreOptions, restore};
+use axon_core::backup::RestoreOptions;
 use axon_server::net::tls::{Certificates, ClientCa, Tls, TlsVersion};
 use axon_server::{Options, Token};
 use axon_testkit::server::{Server, WAIT_MAX};
@@ -175,13 +175,8 @@ async fn etcdctl_watches_and_saves_snapshots() {
     let (succeeded, printed) = run_with(server.address, &arguments, "").await;
     assert!(succeeded, "{printed}");
     let data_dir = directory.path().join("data");
-    let options = RestoreOptions {
-        data_dir: data_dir.clone(),
-        name: "node1".into(),
-        cluster_id: None,
-        drop_tokens: false,
-    };
-    restore(File::open(file).unwrap(), &options).unwrap();
+    let target = Cluster::builder().data_dir(&data_dir);
+    target.restore(File::open(file).unwrap(), RestoreOptions::default()).unwrap();
     let restored = Cluster::open(data_dir).await.unwrap();
     assert_eq!(restored.store().get("kept").await.unwrap().unwrap().value, "value");
 }

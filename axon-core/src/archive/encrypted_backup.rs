@@ -68,7 +68,7 @@ impl Encryptor {
     }
 }
 
-/// Reads an encrypted backup, for [`restore`](crate::backup::restore) and
+/// Reads an encrypted backup, for [`restore`](crate::Builder::restore) and
 /// [`inspect`](crate::backup::inspect). It returns only authenticated bytes.
 #[derive(Debug)]
 pub struct Decryptor<R> {

@@ -15,7 +15,7 @@ use super::objects::{Base, ORIGIN};
 use super::replay::{Progress, Reached, Replay, RestorePoint, Scratch};
 use super::users::{self, Users};
 use crate::access::Access;
-use crate::backup::{Contents, PendingRestore, RestoreOptions, Restored};
+use crate::backup::{Contents, PendingRestore, RestoreTarget, Restored};
 use crate::config::Config;
 use crate::error::Error;
 use crate::mvcc::{Summary, View};
@@ -37,31 +37,17 @@ pub struct Selection {
 }
 
 impl Archive {
-    /// Creates a new cluster from a moment of the archive, as
-    /// [`backup::restore`](crate::backup::restore) does from a file. Leases and idempotency keys
-    /// are those of that moment. Must be called inside a tokio runtime.
-    ///
-    /// If users changed after that moment, `users` must choose between the old and the new ones.
-    /// Unless it is [`Users::Then`], the newest state is then restored as well, which takes as much
-    /// time and space again.
-    ///
-    /// Not cancel safe: if the future is dropped during its last step, the cluster is still
-    /// created.
-    ///
-    /// # Errors
-    /// If the directory is not empty, or exactly that moment cannot be restored. The directory is
-    /// left unchanged.
-    pub async fn restore(
+    /// See [`Builder::restore_archive`](crate::Builder::restore_archive).
+    pub(crate) async fn restore(
         &self,
         selection: Selection,
         users: Option<Users>,
-        options: &RestoreOptions,
+        target: RestoreTarget,
         progress: impl Fn(Progress) + Sync,
     ) -> Result<Restored> {
         let source = Source::select(self, selection.cluster_id, &progress).await?;
-        let scratch_path = options.data_dir.join(SCRATCH);
-        let options = options.clone();
-        let restore = runtime::blocking(move || PendingRestore::begin(&options)).await?;
+        let scratch_path = target.data_dir.join(SCRATCH);
+        let restore = runtime::blocking(move || PendingRestore::begin(target)).await?;
         let Replayed { access: then, .. } =
             source.replay(selection.at, &restore.storage.state).await?;
 

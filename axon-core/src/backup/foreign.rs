@@ -2,7 +2,7 @@
 //!
 //! It is a [migration](crate::migration) into a state that no replica has open.
 
-use super::{PendingRestore, RestoreOptions, Restored};
+use super::{PendingRestore, RestoreTarget, Restored};
 use crate::access::Accounts;
 use crate::config::Config;
 use crate::error::Error;
@@ -31,19 +31,12 @@ pub struct ForeignStore<Changes> {
     pub accounts: Accounts,
 }
 
-/// Creates a new cluster from the contents of another store, as [`restore`](super::restore) does
-/// from a backup. The limits for keys and values are raised as far as they need.
-///
-/// Must be called inside a tokio runtime, and blocks on the changes and on the disk. Cancel safe.
-///
-/// # Errors
-/// The directory is not empty, a change cannot be read, or a cluster cannot have one of the keys
-/// or users. The directory is left unchanged.
-pub async fn restore_foreign(
+/// See `Builder::restore_foreign`.
+pub(crate) async fn restore_foreign(
     store: ForeignStore<impl Iterator<Item = Result<Change, Error>>>,
-    options: &RestoreOptions,
+    target: RestoreTarget,
 ) -> Result<Restored, Error> {
-    let restore = PendingRestore::begin(options)?;
+    let restore = PendingRestore::begin(target)?;
     let replayer = Replayer::open(restore.storage.state.clone(), Config::default()).await?;
 
     // The replayer is finished even after an error: nothing may write to the files any more when

@@ -26,8 +26,8 @@ use std::sync::Arc;
 #[derive(Clone, Default)]
 #[must_use = "a builder does nothing until `start` is called"]
 pub struct Builder {
-    config: Config,
-    plugins: Plugins,
+    pub(super) config: Config,
+    pub(super) plugins: Plugins,
     /// The methods that have set the origin: `members`, `join` and `init` exclude each other.
     origins: BTreeSet<&'static str>,
 }
@@ -222,6 +222,18 @@ impl Builder {
     /// [`transport`](crate::transport).
     pub fn transport(mut self, transport: Arc<dyn Transport>) -> Self {
         self.plugins.transport = Some(transport);
+        self
+    }
+
+    /// Passes the replica's transport through `wrap` when it starts, for example to count or to
+    /// throttle the traffic of the built-in one.
+    ///
+    /// The wrapper must forward every method of [`Transport`], including those with a default.
+    pub fn wrap_transport(
+        mut self,
+        wrap: impl Fn(Arc<dyn Transport>) -> Arc<dyn Transport> + Send + Sync + 'static,
+    ) -> Self {
+        self.plugins.wrap_transport = Some(Arc::new(wrap));
         self
     }
 

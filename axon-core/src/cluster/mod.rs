@@ -18,6 +18,7 @@ mod hosts;
 mod lease_access;
 mod migrate;
 mod observe;
+mod offline;
 mod seen_nodes;
 mod serve;
 mod settings;

@@ -258,7 +258,11 @@ impl Lifecycle {
         }
 
         let has_network = plugins.transport.is_some() || config.listen.is_some();
-        let transport = startup::transport(&config, plugins.transport.clone()).await?;
+        let mut transport = startup::transport(&config, plugins.transport.clone()).await?;
+        if let Some(wrap) = &plugins.wrap_transport {
+            transport = wrap(transport);
+        }
+
         let peer_address = match &config.advertise {
             Some(address) => address.clone(),
             None if has_network => transport.local_address(),

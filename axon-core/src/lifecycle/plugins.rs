@@ -12,10 +12,13 @@ use crate::storage::StorageEngine;
 use crate::transport::Transport;
 use std::sync::Arc;
 
+type WrapTransport = dyn Fn(Arc<dyn Transport>) -> Arc<dyn Transport> + Send + Sync;
+
 /// Components that replace the built-in ones.
 #[derive(Clone, Default)]
 pub(crate) struct Plugins {
     pub(crate) transport: Option<Arc<dyn Transport>>,
+    pub(crate) wrap_transport: Option<Arc<WrapTransport>>,
     pub(crate) storage: Option<Arc<dyn StorageEngine>>,
     #[cfg(feature = "archive")]
     pub(crate) archive: Option<crate::archive::Archive>,
@@ -52,8 +55,8 @@ impl Plugins {
         Err(format!(
             "no cluster is created, because the archive already has the cluster {archived}: check \
              that the data directory is mounted. If the data of all nodes is lost, restore it on \
-             one node with `axon-server restore` (`Archive::restore` in the library). To start an \
-             empty cluster, use another path for the archive"
+             one node with `axon-server restore` (`Builder::restore_archive` in the library). To \
+             start an empty cluster, use another path for the archive"
         ))
     }
 

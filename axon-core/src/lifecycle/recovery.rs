@@ -1,8 +1,10 @@
 //! Recovery of a cluster that has lost its majority permanently: inspects the surviving replicas,
-//! and creates a new cluster from the best one.
+//! and creates a new cluster from the best one. Begin with
+//! [`Builder::survey`](crate::Builder::survey).
 //!
 //! A [`Survey`] works on the directories of replicas that do not run, and holds their locks while
-//! it exists. The inspection changes nothing: it opens log and state through a [`ScratchDisk`].
+//! it exists. The inspection changes nothing: it keeps the built-in engine's writes in memory. A
+//! custom engine is opened as at a start, so it may cut off the torn end of its log.
 //!
 //! The new replica is built next to the old one, from the old checkpoint and *every* entry of the
 //! old log, committed or not. So no acknowledged write is lost, and a write that was never
@@ -35,13 +37,13 @@ pub use crate::raft::engine::members::MemberEntry;
 pub use crate::raft::engine::offline::OfflineStatus;
 use crate::raft::engine::offline::{self, NewCluster};
 use crate::runtime::{self, TaskRuntime};
-use crate::storage::builtin::{DiskEngine, FILES};
+use crate::storage::builtin::DiskEngine;
 use crate::storage::disk::RealDisk;
-use crate::storage::identity::{self, DataDir, FileSwap, Identity, sync_dir};
+use crate::storage::identity::{self, DataDir, FileSwap, Identity, RECOVERING, sync_dir};
 use crate::storage::memory::MemLog;
 use crate::storage::scratch::ScratchDisk;
 use crate::storage::wal::OnDamage;
-use crate::storage::{Storage, StorageEngine};
+use crate::storage::{Storage, StorageEngine, redb};
 use crate::types::{ClusterId, Member, NodeId, Revision};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -49,8 +51,6 @@ use std::sync::Arc;
 
 /// Bytes of a state cached in memory.
 const CACHE_BYTES: usize = 16 << 20;
-/// The directory in which the new replica is built.
-const RECOVERING: &str = "recovering";
 
 /// A replica found in a directory.
 #[derive(Debug, Clone, PartialEq)]
@@ -97,6 +97,8 @@ pub struct Survey {
     cluster_id: ClusterId,
     /// The position of the replica to recover from.
     best: Option<usize>,
+    /// The engine of the replicas, unless it is the built-in one.
+    plugged: Option<Arc<dyn StorageEngine>>,
 }
 
 opaque_debug!(Survey);
@@ -121,13 +123,11 @@ pub struct Recovered {
     pub keys: u64,
 }
 
-/// Inspects the directories of a cluster's surviving replicas. Reads and verifies all of their
-/// data, and changes nothing.
-///
-/// # Errors
-/// If there is no directory, or one is missing, in use, written by a newer Axon, or of another
-/// cluster than the others. A damaged replica is not an error, but part of the survey.
-pub fn survey(directories: &[PathBuf]) -> Result<Survey, Error> {
+/// See [`Builder::survey`](crate::Builder::survey).
+pub(crate) fn survey(
+    directories: &[PathBuf],
+    plugged: Option<Arc<dyn StorageEngine>>,
+) -> Result<Survey, Error> {
     if directories.is_empty() {
         return Err(Error::Refused { reason: "a survey needs at least one directory".into() });
     }
@@ -135,8 +135,11 @@ pub fn survey(directories: &[PathBuf]) -> Result<Survey, Error> {
     let paths = distinct_paths(directories)?;
     let locks = paths.iter().map(|path| DataDir::lock(path)).collect::<Result<Vec<_>, _>>()?;
     let swaps = locks.iter().map(DataDir::swap).collect::<Result<Vec<_>, _>>()?;
-    let replicas: Vec<Replica> =
-        locks.iter().zip(&swaps).map(|(lock, swap)| inspect(lock, swap.as_ref())).collect();
+    let replicas: Vec<Replica> = locks
+        .iter()
+        .zip(&swaps)
+        .map(|(lock, swap)| inspect(lock, swap.as_ref(), plugged.as_deref()))
+        .collect();
 
     // A replica in a newer format must not be passed over as damaged: it is intact, and probably
     // ahead of the others.
@@ -150,7 +153,7 @@ pub fn survey(directories: &[PathBuf]) -> Result<Survey, Error> {
     // An interrupted recovery has already made the choice.
     let best = swaps.iter().position(Option::is_some).or_else(|| most_up_to_date(&replicas));
     let unfinished_swap = swaps.into_iter().flatten().next();
-    Ok(Survey { replicas, locks, unfinished_swap, cluster_id, best })
+    Ok(Survey { replicas, locks, unfinished_swap, cluster_id, best, plugged })
 }
 
 /// Returns the canonical paths of `directories`, each once. Fails if one contains no replica.
@@ -215,7 +218,11 @@ fn most_up_to_date(replicas: &[Replica]) -> Option<usize> {
 }
 
 /// Reads the replica in `directory`. During a `swap`, only the record of the swap is reliable.
-fn inspect(directory: &DataDir, swap: Option<&FileSwap>) -> Replica {
+fn inspect(
+    directory: &DataDir,
+    swap: Option<&FileSwap>,
+    plugged: Option<&dyn StorageEngine>,
+) -> Replica {
     let data_dir = directory.path().to_owned();
     if let Some(FileSwap { lost, node_id, name, .. }) = swap {
         let status = Err(identity::recovery_unfinished(&data_dir));
@@ -224,7 +231,8 @@ fn inspect(directory: &DataDir, swap: Option<&FileSwap>) -> Replica {
     }
 
     let identity = existing_identity(directory);
-    let status = identity.clone().and_then(|identity| read_status(directory.path(), &identity));
+    let status =
+        identity.clone().and_then(|identity| read_status(directory.path(), &identity, plugged));
     let quarantine = directory.quarantine().ok().flatten().and_then(|quarantine| {
         let is_own = identity.as_ref().is_ok_and(|own| own.node_id == quarantine.node_id);
         is_own.then_some(quarantine.reason)
@@ -239,8 +247,12 @@ fn existing_identity(directory: &DataDir) -> Result<Identity, StorageError> {
     directory.identity()?.ok_or_else(missing)
 }
 
-fn read_status(path: &Path, identity: &Identity) -> Result<OfflineStatus, StorageError> {
-    let Readable { storage, log_damage } = open_read_only(path, identity)?;
+fn read_status(
+    path: &Path,
+    identity: &Identity,
+    plugged: Option<&dyn StorageEngine>,
+) -> Result<OfflineStatus, StorageError> {
+    let Readable { storage, log_damage } = open_read_only(path, identity, plugged)?;
     let mut status = offline::status(&storage)?;
     if let Some(cause) = log_damage {
         status.damage.get_or_insert(Damage::new(cause)).has_lost_writes = true;
@@ -256,8 +268,27 @@ struct Readable {
 }
 
 /// Opens a replica's storage without changing its files.
-fn open_read_only(path: &Path, identity: &Identity) -> Result<Readable, StorageError> {
+fn open_read_only(
+    path: &Path,
+    identity: &Identity,
+    plugged: Option<&dyn StorageEngine>,
+) -> Result<Readable, StorageError> {
     let engine = || DiskEngine::on(Arc::new(ScratchDisk::new(Arc::new(RealDisk))), CACHE_BYTES);
+    let exists = match plugged {
+        Some(plugged) => plugged.exists(path)?,
+        None => path.join(redb::FILE_NAME).exists(),
+    };
+    if !exists {
+        let reason = "the directory has no state of this storage engine: if the replica uses \
+                      another one, recover it with `Builder::survey` and that engine";
+        return Err(StorageError::mismatch(path, reason));
+    }
+    if let Some(plugged) = plugged {
+        let storage = plugged.open(path, identity.log_id)?;
+        offline::check_continues(&*storage.log, &*storage.state)?;
+        return Ok(Readable { storage, log_damage: None });
+    }
+
     let state = engine().open_state(path)?;
     let open_log = |on_damage| -> Result<_, StorageError> {
         let log = engine().open_log(path, identity.log_id, on_damage)?;
@@ -329,6 +360,10 @@ impl Survey {
         })
     }
 
+    fn engine(&self) -> Arc<dyn StorageEngine> {
+        self.plugged.clone().unwrap_or_else(|| Arc::new(DiskEngine::new(CACHE_BYTES)))
+    }
+
     fn best_status(&self) -> Option<&OfflineStatus> {
         self.best()?.status.as_ref().ok()
     }
@@ -363,7 +398,7 @@ impl Survey {
 
         let directory = &self.locks[best];
         if let Some(swap) = &self.unfinished_swap {
-            return finish_swap(directory, swap.clone());
+            return finish_swap(directory, &*self.engine(), swap.clone());
         }
         if self.has_majority() && !force {
             return conflict(
@@ -374,15 +409,12 @@ impl Survey {
 
         // Build the new replica, on a runtime of its own so that the caller needs none. The old
         // replica is unchanged until the swap is recorded.
-        let highest_id =
-            self.replicas.iter().filter_map(Replica::node_id).max().unwrap_or_default();
-        let status = self.replicas[best].status.clone()?;
         let threads = 1;
         let runtime = TaskRuntime::start(threads).map_err(|error| {
             let cause = format!("cannot start a thread: {error}");
             Error::Halted { cause }
         })?;
-        let swap = match runtime.run(build(directory, &status, highest_id)).await {
+        let swap = match runtime.run(build(&self, best)).await {
             Ok(swap) => swap,
             Err(error) => {
                 let _ = fs::remove_dir_all(directory.path().join(RECOVERING));
@@ -391,20 +423,18 @@ impl Survey {
         };
 
         directory.write_swap(&swap)?;
-        finish_swap(directory, swap)
+        finish_swap(directory, &*self.engine(), swap)
     }
 }
 
-/// Builds the new replica next to the old one, which is not changed. `highest_id` is the highest
-/// node id among the surveyed replicas.
-async fn build(
-    directory: &DataDir,
-    status: &OfflineStatus,
-    highest_id: NodeId,
-) -> Result<FileSwap, Error> {
+/// Builds the new replica next to the old one, which is not changed. The old one is at the
+/// position `best` of the `survey`.
+async fn build(survey: &Survey, best: usize) -> Result<FileSwap, Error> {
+    let status = survey.replicas[best].status.clone()?;
+    let directory = &survey.locks[best];
     let path = directory.path();
     let old = existing_identity(directory)?;
-    let old_storage = open_read_only(path, &old)?.storage;
+    let old_storage = open_read_only(path, &old, survey.plugged.as_deref())?.storage;
 
     // Whatever an interrupted attempt has built is discarded.
     let new_path = path.join(RECOVERING);
@@ -413,7 +443,7 @@ async fn build(
     }
     let new_directory = DataDir::lock(&new_path)?;
     new_directory.begin_creation()?;
-    let engine = DiskEngine::new(CACHE_BYTES);
+    let engine = survey.engine();
     let log_id = runtime::random_u128();
     engine.create(&new_path, log_id)?;
     let storage = engine.open(&new_path, log_id)?;
@@ -433,6 +463,7 @@ async fn build(
     let member = Member { name: old.name.clone(), cluster_version: CLUSTER_VERSION, ..old_member };
 
     let cluster_id = ClusterId(runtime::random_u128());
+    let highest_id = survey.replicas.iter().filter_map(Replica::node_id).max().unwrap_or_default();
     let first = FirstReplica { cluster_id, member, log_id, highest_id, certain_revision };
     let NewCluster { node_id, revision, keys } = start_new_cluster(&new_directory, storage, first)?;
 
@@ -454,8 +485,12 @@ fn name_for_old_files(path: &Path) -> String {
     names.find(|name| !path.join(name).exists()).expect("an unbounded range has an unused number")
 }
 
-fn finish_swap(directory: &DataDir, mut swap: FileSwap) -> Result<Recovered, Error> {
-    while swap_step(directory, &mut swap)? {}
+fn finish_swap(
+    directory: &DataDir,
+    engine: &dyn StorageEngine,
+    mut swap: FileSwap,
+) -> Result<Recovered, Error> {
+    while swap_step(directory, engine, &mut swap)? {}
 
     let FileSwap { cluster_id, node_id, name, revision, keys, keep, .. } = swap;
     let data_dir = directory.path().to_owned();
@@ -464,7 +499,11 @@ fn finish_swap(directory: &DataDir, mut swap: FileSwap) -> Result<Recovered, Err
 }
 
 /// Executes the next step of a file swap, and reports whether more steps follow.
-fn swap_step(directory: &DataDir, swap: &mut FileSwap) -> Result<bool, StorageError> {
+fn swap_step(
+    directory: &DataDir,
+    engine: &dyn StorageEngine,
+    swap: &mut FileSwap,
+) -> Result<bool, StorageError> {
     let path = directory.path();
     let old_files = path.join(&swap.keep);
     let new_files = path.join(RECOVERING);
@@ -475,7 +514,8 @@ fn swap_step(directory: &DataDir, swap: &mut FileSwap) -> Result<bool, StorageEr
             sync_dir(path)?;
             return Ok(true);
         }
-        for name in identity::REPLICA_FILES.into_iter().chain(FILES) {
+        let files = identity::engine_files(path, engine)?;
+        for name in identity::REPLICA_FILES.into_iter().chain(files.iter().map(String::as_str)) {
             if move_file(name, path, &old_files)? {
                 return Ok(true);
             }
@@ -487,12 +527,14 @@ fn swap_step(directory: &DataDir, swap: &mut FileSwap) -> Result<bool, StorageEr
         return Ok(true);
     }
 
-    for name in FILES.into_iter().chain(["identity"]) {
-        if move_file(name, &new_files, path)? {
-            return Ok(true);
-        }
-    }
     if new_files.exists() {
+        let files = identity::engine_files(&new_files, engine)?;
+        for name in files.iter().map(String::as_str).chain(["identity"]) {
+            if move_file(name, &new_files, path)? {
+                return Ok(true);
+            }
+        }
+
         fs::remove_dir_all(&new_files).map_err(StorageError::wrap("cannot remove", &new_files))?;
         sync_dir(path)?;
         return Ok(true);
@@ -533,7 +575,7 @@ mod tests {
     /// Returns the survey of a directory, once its replica has released the lock.
     fn surveyed(path: &Path) -> Survey {
         loop {
-            match survey(&[path.to_owned()]) {
+            match survey(&[path.to_owned()], None) {
                 Err(Error::Storage(StorageError::Locked { .. })) => std::thread::yield_now(),
                 surveyed => return surveyed.unwrap(),
             }
@@ -550,11 +592,10 @@ mod tests {
             let lost = replica(&path).await;
             let survey = surveyed(&path);
             let directory = &survey.locks[0];
-            let mut swap =
-                build(directory, survey.best_status().unwrap(), NodeId(0)).await.unwrap();
+            let mut swap = build(&survey, 0).await.unwrap();
             directory.write_swap(&swap).unwrap();
             for _ in 0..steps {
-                ended = !swap_step(directory, &mut swap).unwrap();
+                ended = !swap_step(directory, &*survey.engine(), &mut swap).unwrap();
             }
             drop(survey);
 
@@ -585,7 +626,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let lost = replica(dir.path()).await;
         let survey = surveyed(dir.path());
-        build(&survey.locks[0], survey.best_status().unwrap(), NodeId(0)).await.unwrap();
+        build(&survey, 0).await.unwrap();
         drop(survey);
 
         let cluster = Cluster::open(dir.path()).await.unwrap();

@@ -119,6 +119,39 @@ impl StorageEngine for DiskEngine {
     }
 }
 
+/// Axon's write-ahead log, for a [`StorageEngine`] that replaces only the state. Call these
+/// functions from the engine's methods of the same names.
+#[derive(Debug)]
+pub struct BuiltinLog;
+
+impl BuiltinLog {
+    /// The subdirectory of the data directory that has the log's files.
+    pub const DIRECTORY: &str = LOG_NAME;
+
+    /// Creates an empty log in the data `directory`, in place of any existing one.
+    ///
+    /// # Errors
+    /// If the files cannot be written.
+    pub fn create(directory: &Path, log_id: u128) -> Result<()> {
+        let path = directory.join(LOG_NAME);
+        if path.exists() {
+            std::fs::remove_dir_all(&path).map_err(StorageError::wrap("cannot remove", &path))?;
+        }
+
+        let disk: Arc<dyn Disk> = Arc::new(RealDisk);
+        Wal::create(&disk, &path, log_id, WalConfig::default())
+    }
+
+    /// Opens the log in the data `directory`.
+    ///
+    /// # Errors
+    /// As [`StorageEngine::open`].
+    pub fn open(directory: &Path, log_id: u128) -> Result<Arc<dyn LogStore>> {
+        let page_cache_bytes = 0;
+        DiskEngine::new(page_cache_bytes).open_log(directory, log_id, OnDamage::Skip)
+    }
+}
+
 /// Stores log and state in memory: for tests, and for replicas whose data may be lost with the
 /// process.
 #[derive(Default)]

@@ -9,6 +9,7 @@
 //!
 //! The suites of the `testing` feature check the contracts below.
 //! [`Builder::storage`](crate::Builder::storage) plugs in an engine in place of Axon's own.
+//! An engine that replaces only the state can use [`BuiltinLog`].
 
 pub(crate) mod builtin;
 pub mod disk;
@@ -21,6 +22,7 @@ pub(crate) mod space;
 pub(crate) mod wal;
 
 pub use crate::error::StorageError;
+pub use builtin::BuiltinLog;
 
 use self::disk::{Disk, RealDisk};
 use crate::runtime::histogram::Histogram;
@@ -39,9 +41,12 @@ pub type Result<T> = std::result::Result<T, StorageError>;
 /// the stores are created. So an identity proves that a log and a state once existed there.
 /// Contract:
 ///
-/// * An engine chooses the names of its files in the data directory. `lock`, `joining`, `making`,
-///   `identity`, `peers`, `quarantine`, `reserve` and `scratch`, also with the suffix `.new`,
-///   belong to core.
+/// * An engine chooses the names of its files in the data directory. These names, also with the
+///   suffix `.new`, belong to Axon: `addresses`, `clusters`, `credentials`, `dashboard`,
+///   `identity`, `joining`, `lock`, `making`, `peers`, `quarantine`, `recovering`, `recovery`,
+///   `reserve` and `scratch`.
+/// * A recovery creates the stores in a subdirectory, and then moves their files. So the files must
+///   not depend on the path of their directory.
 /// * To verify an archive, core creates temporary stores in the subdirectory `scratch`, and deletes
 ///   it afterwards.
 /// * A log has the id that it was created with, and cannot be opened with another. This detects a
@@ -77,7 +82,8 @@ pub trait StorageEngine: Send + Sync + 'static {
     fn open(&self, directory: &Path, log_id: u128) -> Result<Storage>;
 
     /// Reports whether the file or directory `name` in the data directory may be the engine's. A
-    /// repair moves these aside, and deletes them later. By default, every name may be.
+    /// repair or a recovery moves these aside, and a failed restore deletes them. By default, every
+    /// name may be.
     fn owns(&self, _name: &str) -> bool {
         true
     }

@@ -9,6 +9,7 @@ use crate::Cluster;
 use crate::config::Config;
 use crate::error::{Error, ErrorKind};
 use crate::runtime::{self, TaskRuntime, lock};
+use crate::storage::StorageEngine;
 use crate::storage::builtin::DiskEngine;
 use crate::store::{Contention, LEASE_LIMIT_MAX, Store};
 use crate::transport::memory::{Cut, MemNetwork};
@@ -48,7 +49,7 @@ const START_DEADLINE: Duration = Duration::from_secs(30);
 /// assert!(cluster.store(2).get("greeting").await?.is_some());
 /// # Ok(()) }
 /// ```
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct TestCluster {
     replicas: Arc<Mutex<Vec<Cluster>>>,
     disks: Arc<Mutex<[FaultyDisk; REPLICAS]>>,
@@ -56,11 +57,14 @@ pub struct TestCluster {
     contention: [Arc<Contention>; REPLICAS],
     network: MemNetwork,
     config: Arc<Config>,
-    /// Contains only the identities of the replicas.
+    engine: Option<Arc<dyn StorageEngine>>,
+    /// Contains the identities of the replicas, and the files of a custom engine.
     directory: Arc<TempDir>,
     /// For its own timers: the test may have paused its clock.
     pub(super) runtime: TaskRuntime,
 }
+
+opaque_debug!(TestCluster);
 
 impl TestCluster {
     /// Starts three replicas. Returns when all of them vote and are ready.
@@ -81,6 +85,28 @@ impl TestCluster {
     /// # Errors
     /// If a setting is invalid, or a replica does not start.
     pub async fn start_with(settings: impl FnOnce(&mut Config)) -> Result<Self, Error> {
+        Self::create(None, settings).await
+    }
+
+    /// Like [`start_with`](Self::start_with), with a custom storage `engine` in temporary
+    /// directories. A [`crash`](Self::crash) then stops a replica at once, but loses nothing that
+    /// the engine has written without a sync.
+    ///
+    /// Cancel safe.
+    ///
+    /// # Errors
+    /// If a setting is invalid, or a replica does not start.
+    pub async fn start_with_storage(
+        engine: Arc<dyn StorageEngine>,
+        settings: impl FnOnce(&mut Config),
+    ) -> Result<Self, Error> {
+        Self::create(Some(engine), settings).await
+    }
+
+    async fn create(
+        engine: Option<Arc<dyn StorageEngine>>,
+        settings: impl FnOnce(&mut Config),
+    ) -> Result<Self, Error> {
         let failed =
             |error| Error::Halted { cause: format!("cannot create a test cluster: {error}") };
         let mut config = Config::default();
@@ -92,6 +118,7 @@ impl TestCluster {
             contention: Default::default(),
             network: MemNetwork::new(),
             config: Arc::new(config),
+            engine,
             directory: Arc::new(tempfile::tempdir().map_err(failed)?),
             runtime: TaskRuntime::start(1).map_err(failed)?,
         };
@@ -275,11 +302,13 @@ impl TestCluster {
     fn builder(&self, number: usize) -> crate::cluster::Builder {
         let name = name(number);
         let disk = Arc::new(lock(&self.disks)[number].clone());
+        let engine =
+            self.engine.clone().unwrap_or_else(|| Arc::new(DiskEngine::on(disk, CACHE_BYTES)));
         let builder = Cluster::builder()
             .config((*self.config).clone())
             .data_dir(self.directory.path().join(&name))
             .transport(Arc::new(self.network.transport(&name)))
-            .storage(Arc::new(DiskEngine::on(disk, CACHE_BYTES)))
+            .storage(engine)
             .name(name);
         if number == 0 { builder } else { builder.join([self::name(0), self::name(1)]) }
     }

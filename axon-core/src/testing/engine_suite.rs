@@ -24,6 +24,9 @@ const ID: u128 = 7;
 /// `durable` says whether a closed log and state can be opened again. An engine that does not keep
 /// them must reject the call instead.
 ///
+/// **This cannot detect a missing sync**, because the page cache outlives a closed file. See
+/// [testing durability](super#testing-durability).
+///
 /// # Panics
 /// If the engine violates the contract; the message names the rule.
 pub fn check_engine(engine: &dyn StorageEngine, durable: bool) {

@@ -29,6 +29,9 @@ opaque_debug!(LogUnderTest);
 
 /// Checks a log; `make` creates a new, empty one for each check.
 ///
+/// **This cannot detect a missing sync**, because the page cache outlives a closed file. See
+/// [testing durability](super#testing-durability).
+///
 /// # Panics
 /// If the log violates the contract.
 pub fn check_log(make: impl Fn() -> LogUnderTest) {

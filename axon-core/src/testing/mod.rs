@@ -1,5 +1,12 @@
 //! For the tests of services ([`TestCluster`]) and of plug-ins (conformance suites, and a disk that
 //! fails). Feature `testing`.
+//!
+//! # Testing durability
+//!
+//! The conformance suites pass an engine that never syncs, although it loses acknowledged writes in
+//! a power cut. If your engine accesses its files through a [`Disk`](crate::storage::disk::Disk),
+//! test it on a [`FaultyDisk`], whose [`crash`](FaultyDisk::crash) drops what was not synced.
+//! Otherwise, check with `strace` that each append, vote and commit waits for its sync.
 
 mod chaos;
 mod cluster;

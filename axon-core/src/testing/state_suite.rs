@@ -16,6 +16,9 @@ type Model = BTreeMap<(Space, Bytes), Bytes>;
 /// `empty` creates an empty store. `reopen` returns the store as it is after a restart; for a store
 /// that does not outlive its process, it returns its argument.
 ///
+/// **This cannot detect a missing sync**, because the page cache outlives a closed file. See
+/// [testing durability](super#testing-durability).
+///
 /// # Panics
 /// If the store violates the contract; the message names the rule.
 pub fn check_state<S: StateStore>(mut empty: impl FnMut() -> S, mut reopen: impl FnMut(S) -> S) {

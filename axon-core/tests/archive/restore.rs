@@ -228,9 +228,11 @@ async fn no_cluster_is_restored_into_the_directory_of_a_quarantined_replica() {
     assert!(!data_dir.join("identity").exists(), "a cluster was created");
     assert!(!error.to_string().contains("archive"), "{error}");
 
-    let options =
-        RestoreOptions { data_dir, name: "node1".into(), cluster_id: None, drop_tokens: false };
-    let refusal = bucket.archive().restore(LATEST, None, &options, drop).await.unwrap_err();
+    let target = Cluster::builder().data_dir(&data_dir);
+    let refusal = target
+        .restore_archive(&bucket.archive(), LATEST, None, RestoreOptions::default(), drop)
+        .await
+        .unwrap_err();
     assert!(refusal.to_string().contains("about to rejoin"), "{refusal}");
 }
 
@@ -253,14 +255,19 @@ async fn a_restored_cluster_has_the_leases_of_then_and_a_folder_of_its_own() {
     archived(&old).await;
 
     let (data_dir, archive) = (dir.path().join("new"), bucket.archive());
-    let options =
-        RestoreOptions { data_dir, name: "node1".into(), cluster_id: None, drop_tokens: false };
+    let target = Cluster::builder().data_dir(&data_dir);
     let at = |revision| Selection { cluster_id: None, at: RestorePoint::Revision(revision) };
-    archive.restore(at(Revision(99)), None, &options, drop).await.unwrap_err();
-    assert!(!options.data_dir.exists());
-    let restored = archive.restore(at(written.revision), None, &options, drop).await.unwrap();
+    target
+        .restore_archive(&archive, at(Revision(99)), None, RestoreOptions::default(), drop)
+        .await
+        .unwrap_err();
+    assert!(!data_dir.exists());
+    let restored = target
+        .restore_archive(&archive, at(written.revision), None, RestoreOptions::default(), drop)
+        .await
+        .unwrap();
     assert_eq!(restored.contents.revision, written.revision);
-    let new = open(&options.data_dir, &bucket).await;
+    let new = open(&data_dir, &bucket).await;
     assert_eq!(once(&new).await.unwrap(), written);
     new.store().leases().keep_alive(lease).await.unwrap();
 

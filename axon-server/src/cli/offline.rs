@@ -5,10 +5,10 @@ use crate::cli::archive::{decrypted, progress_bar};
 use crate::cli::args::{Recover, Restore, RestoreSource};
 use crate::etcd_snapshot::{self, Snapshot, SnapshotError};
 use axon_core::archive::{ArchiveError, Users};
-use axon_core::recovery::{self, Damage, MemberEntry, OfflineStatus, Recovered, Replica, Survey};
+use axon_core::recovery::{Damage, MemberEntry, OfflineStatus, Recovered, Replica, Survey};
 use axon_core::status::ArchivePoint;
 use axon_core::storage::StorageError;
-use axon_core::{Error, backup};
+use axon_core::{Builder, Cluster, Error, backup};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -19,19 +19,21 @@ use std::path::Path;
 /// Creates a new cluster from an archive or a file, and prints what was restored.
 ///
 /// # Errors
-/// As [`backup::restore`] and [`Archive::restore`](axon_core::archive::Archive::restore).
+/// As [`Builder::restore`] and [`Builder::restore_archive`].
 pub async fn restore(restore: &Restore) -> Result<(), ArchiveError> {
-    let Restore { options, source } = restore;
-    let restored = match source.clone() {
+    let Restore { name, data_dir, options, source } = restore.clone();
+    let builder = Cluster::builder().name(name).data_dir(data_dir);
+
+    let restored = match source {
         RestoreSource::Archive { archive, selection, users } => {
-            archive.restore(selection, users, options, progress_bar()).await?
+            builder.restore_archive(&archive, selection, users, options, progress_bar()).await?
         }
         RestoreSource::File { path, key } => {
             let file = open(&path).map_err(StorageError::wrap("cannot open", &path))?;
             if etcd_snapshot::is_snapshot(&file) {
-                restore_etcd(file, &path, options).await?
+                restore_etcd(&builder, file, &path, options).await?
             } else {
-                backup::restore(decrypted(Box::new(file), key), options)?
+                builder.restore(decrypted(Box::new(file), key), options)?
             }
         }
     };
@@ -46,8 +48,8 @@ fn describe_restored(restored: &backup::Restored, restore: &Restore) -> String {
 
     // A cluster with users needs a secret.
     let secret = if contents.users.is_empty() { "" } else { " --secret-file FILE" };
-    let name = &restore.options.name;
-    let path = restore.options.data_dir.display();
+    let name = &restore.name;
+    let path = restore.data_dir.display();
 
     format!(
         "restored: {reached}\n\
@@ -70,9 +72,10 @@ fn open(path: &Path) -> io::Result<File> {
 
 /// Creates a new cluster from the snapshot of etcd in `file`.
 async fn restore_etcd(
+    builder: &Builder,
     file: File,
     path: &Path,
-    options: &backup::RestoreOptions,
+    options: backup::RestoreOptions,
 ) -> Result<backup::Restored, Error> {
     let unusable =
         |error: SnapshotError| Error::from(StorageError::mismatch(path, error.to_string()));
@@ -91,7 +94,7 @@ async fn restore_etcd(
         leases: snapshot.leases().map_err(unusable)?,
         accounts,
     };
-    backup::restore_foreign(store, options).await
+    builder.restore_foreign(store, options).await
 }
 
 /// Describes the users and tokens that a restore has brought back; empty if there are none.
@@ -134,9 +137,9 @@ fn describe_access(restored: &backup::Restored, restore: &Restore) -> String {
 /// one.
 ///
 /// # Errors
-/// As [`recovery::survey`] and [`Survey::recover`].
+/// As [`Builder::survey`] and [`Survey::recover`].
 pub async fn recover(args: &Recover) -> Result<(), Error> {
-    let survey = recovery::survey(&args.data_dirs)?;
+    let survey = Cluster::builder().survey(&args.data_dirs)?;
     let mut document = survey_json(&survey);
     if !args.json {
         print(&describe_survey(&survey, args))?;

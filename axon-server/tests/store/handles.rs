@@ -214,13 +214,8 @@ impl Setup {
     async fn replace_cluster(&mut self, event: Event) {
         let path = self.directory.insert(tempfile::tempdir().unwrap()).path().join("data");
         if event == Event::Restore {
-            let options = backup::RestoreOptions {
-                data_dir: path.clone(),
-                name: "node1".into(),
-                cluster_id: None,
-                drop_tokens: false,
-            };
-            backup::restore(&self.backup[..], &options).unwrap();
+            let target = Cluster::builder().data_dir(&path);
+            target.restore(&self.backup[..], backup::RestoreOptions::default()).unwrap();
         }
 
         let server = Server::of(Cluster::open(path).await.unwrap(), Options::default()).await;

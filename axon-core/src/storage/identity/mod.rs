@@ -36,6 +36,7 @@ use crate::storage::StorageEngine;
 use crate::storage::disk;
 use crate::storage::space::RESERVE_NAME;
 use crate::types::{ClusterId, NodeId, Revision};
+pub(crate) use quarantine::engine_files;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -95,6 +96,8 @@ const VACANT_FILES: [&str; 12] = [
 ];
 /// The directory of a temporary state, into which the archive is restored.
 pub(crate) const SCRATCH: &str = "scratch";
+/// The directory in which a recovery builds the new replica.
+pub(crate) const RECOVERING: &str = "recovering";
 /// The format of data directories and archives. Raise it with any change to the log or the state,
 /// so that older ones are refused before they are touched.
 pub(crate) const FORMAT: u32 = 9;

@@ -52,7 +52,11 @@ Exit codes:
 /// The options of `restore`.
 #[derive(Debug, Clone)]
 pub struct Restore {
-    /// The new replica.
+    /// The name of the new replica.
+    pub name: String,
+    /// Its data directory.
+    pub data_dir: PathBuf,
+    /// The options for the new cluster.
     pub options: RestoreOptions,
     /// What to restore.
     pub source: RestoreSource,
@@ -171,14 +175,12 @@ impl Restore {
         let values = read_named(RESTORE_FLAGS, flags, environment)?;
         let args = RestoreArgs::from_arg_matches(flags).map_err(|error| args_error(&error))?;
 
-        let options = RestoreOptions {
-            data_dir: values.config.data_dir.clone().ok_or_else(|| missing("data-dir"))?,
-            name: values.name.clone().ok_or_else(|| missing("name"))?,
-            cluster_id: values.cluster_id,
-            drop_tokens: args.drop_tokens,
-        };
+        let data_dir = values.config.data_dir.clone().ok_or_else(|| missing("data-dir"))?;
+        let name = values.name.clone().ok_or_else(|| missing("name"))?;
+        let options =
+            RestoreOptions { cluster_id: values.cluster_id, drop_tokens: args.drop_tokens };
         let source = args.source(&values).map_err(ArgsError::Usage)?;
-        Ok(Self { options, source })
+        Ok(Self { name, data_dir, options, source })
     }
 }
 
