@@ -24,6 +24,7 @@
 mod foreign;
 mod format_1;
 
+#[cfg(feature = "serve")]
 pub use foreign::ForeignStore;
 pub(crate) use foreign::restore_foreign;
 

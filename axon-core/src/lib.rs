@@ -31,7 +31,7 @@
 //! | list, count or watch keys | [`Store::prefix`], [`Store::range`] | [`Page`], [`Counted`], [`Watcher`] |
 //! | change several keys atomically | [`Store::transact`] | [`Transacted`] |
 //! | store your own types | [`Store::typed`] | [`Typed`] |
-//! | let keys expire | [`Store::lease`] | [`Lease`] |
+//! | let keys expire | [`PutRequest::ttl`], [`Store::lease`] | [`Lease`] |
 //! | exclude other processes | [`Store::lock`], [`Store::election`] | [`LockGuard`], [`Election`] |
 //!
 //! Every call fails with the one type [`Error`].
@@ -74,6 +74,9 @@
 //! | `client` | `Store::connect`; without `replica`, neither openraft nor redb is built | yes |
 //! | `testing` | a cluster in memory, for the tests of a service | no |
 //!
+//! The feature `serve` exposes internals to `axon-server` and its tools. They may change in any
+//! release, and a service needs none of them.
+//!
 //! # Modules
 //!
 //! What a service names is here at the root. The modules are for particular tasks:
@@ -83,13 +86,14 @@
 //! * **Typed keys**: [`key`].
 //! * **Backups and repairs**: [`backup`], `archive` and [`recovery`].
 //! * **Plug-ins**: the traits of [`storage`] and [`transport`].
-//! * **Building a server** such as `axon-server`: [`serve`], [`access`], [`migration`] and `wire`.
-//!   A service that only embeds a replica needs none of these.
 //!
 //! `ARCHITECTURE.md` follows a write and a read through the private modules.
 
 #![deny(missing_docs, missing_debug_implementations)]
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
+#![cfg_attr(docsrs, feature(doc_cfg))]
+// Private code that only the server calls is not marked item by item.
+#![cfg_attr(not(feature = "serve"), allow(dead_code, unused_imports))]
 
 use cfg_if::cfg_if;
 
@@ -149,6 +153,7 @@ pub mod limits {
 /// * Writes as data, for a server that applies those of its clients with [`Cluster::write`].
 /// * Snapshots whose reads block, for responses that are encoded straight from the state.
 /// * Bounds on the memory of a client's watches, and the id of a request in the logs.
+#[cfg(feature = "serve")]
 pub mod serve {
     pub use crate::runtime::trace::Trace;
     pub use crate::store::{IdempotencyKey, StoredCommit, Write, WriteRequest, WriteResult};
@@ -164,19 +169,44 @@ pub mod serve {
     };
 }
 
-// One block for each feature. Unlike `cfg_select!`, rustfmt finds the modules in `cfg_if!`.
+// Public items have attributes of their own, from which rustdoc labels them with their feature.
+#[cfg(feature = "replica")]
+pub mod backup;
+#[cfg(feature = "replica")]
+pub mod config;
+#[cfg(feature = "replica")]
+pub mod settings;
+#[cfg(feature = "replica")]
+pub mod status;
+#[cfg(feature = "replica")]
+pub mod storage;
+#[cfg(feature = "replica")]
+pub mod transport;
 
+#[cfg(feature = "replica")]
+pub use {
+    cluster::{Builder, Cluster},
+    config::Config,
+    lifecycle::recovery,
+};
+
+#[cfg(feature = "archive")]
+pub mod archive;
+
+#[cfg(feature = "client")]
+pub mod client;
+
+#[cfg(feature = "testing")]
+#[allow(clippy::disallowed_methods, reason = "for tests, which run on real time")]
+pub mod testing;
+
+#[cfg(feature = "testing")]
+#[doc(hidden)]
+pub use testing::internals;
+
+// Unlike `cfg_select!`, rustfmt finds the modules in `cfg_if!`.
 cfg_if! {
     if #[cfg(feature = "replica")] {
-        pub mod access;
-        pub mod backup;
-        pub mod config;
-        pub mod migration;
-        pub mod settings;
-        pub mod status;
-        pub mod storage;
-        pub mod transport;
-
         mod cluster;
         mod lifecycle;
         mod limiter;
@@ -187,32 +217,26 @@ cfg_if! {
         mod mvcc;
         mod raft;
         mod tasks;
-
-        pub use cluster::{Builder, Cluster};
-        pub use config::Config;
-        pub use lifecycle::recovery;
     }
 }
-
-cfg_if! {
-    if #[cfg(feature = "client")] {
-        pub mod client;
-        pub mod wire;
-    }
-}
-
-#[cfg(feature = "archive")]
-pub mod archive;
 
 #[cfg(feature = "discovery")]
 mod discovery;
 
 cfg_if! {
-    if #[cfg(feature = "testing")] {
-        #[allow(clippy::disallowed_methods, reason = "for tests, which run on real time")]
-        pub mod testing;
-
-        #[doc(hidden)]
-        pub use testing::internals;
+    if #[cfg(feature = "serve")] {
+        #[cfg(feature = "replica")]
+        pub mod access;
+        #[cfg(feature = "replica")]
+        pub mod migration;
+        #[cfg(feature = "client")]
+        pub mod wire;
+    } else {
+        #[cfg(feature = "replica")]
+        mod access;
+        #[cfg(feature = "replica")]
+        mod migration;
+        #[cfg(feature = "client")]
+        mod wire;
     }
 }

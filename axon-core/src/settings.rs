@@ -134,7 +134,7 @@ pub enum Change {
     },
     /// Removes the quota of a prefix, if it has one.
     RemoveQuota(Bytes),
-    /// Refuses all changes with a [`reason`](crate::access::reason), unless the quota of a prefix
+    /// Refuses all changes with a reason, unless the quota of a prefix
     /// is as `intent` expects. Put it before the change of that quota.
     CheckQuota {
         /// The prefix; empty for the whole store.

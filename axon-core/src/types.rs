@@ -195,7 +195,7 @@ pub struct Member {
     pub address: String,
     /// The address for its peers, in the transport's notation.
     pub peer_address: String,
-    /// The newest cluster version that it supports ([`CLUSTER_VERSION`](crate::serve::CLUSTER_VERSION)).
+    /// The newest cluster version that it supports.
     pub cluster_version: u16,
     /// Its failure domain ([`Config::zone`](crate::Config::zone)); may be empty.
     pub zone: String,

@@ -126,7 +126,7 @@ impl Connect {
     /// Continues after the cluster was restored or recovered. By default all calls then fail with
     /// [`Error::OtherCluster`], because the new cluster may lack writes that this client has seen.
     ///
-    /// The client switches to a cluster at its endpoints that [descends](crate::Cluster::ancestor)
+    /// The client switches to a cluster at its endpoints that descends
     /// from the same one, and whose history begins after every revision that the client has seen. A
     /// copy that was restored for tests is such a cluster, too, so keep it at other addresses. Live
     /// views read their range again, watches get a [`Resync`](crate::WatchEvent::Resync), and all

@@ -44,6 +44,7 @@ impl Cluster {
     ///
     /// # Errors
     /// As for a write; [`Error::Conflict`] if `secret` is a certified key itself.
+    #[cfg(feature = "serve")]
     pub async fn issue_certificate(
         &self,
         secret: &Secret,
@@ -73,6 +74,7 @@ impl Cluster {
     /// # Errors
     /// [`Error::Conflict`] if the certificate is not valid; [`Error::UnknownMember`] if its holder
     /// is not a member.
+    #[cfg(feature = "serve")]
     pub async fn renew_certificate(
         &self,
         secret: &Secret,

@@ -9,30 +9,37 @@
 //! * `inner.runtime.run(future)` polls it in the caller's task, and drops it with the call.
 //! * `inner.run(future)` spawns it, so it runs to its end even if the call is dropped.
 
-mod access;
-mod administer;
+// rustdoc lists the methods in the order of these modules, and blank lines keep rustfmt from
+// sorting them.
+mod basics;
 mod builder;
-#[cfg(feature = "tcp")]
-mod certificates;
-mod hosts;
-mod lease_access;
-mod migrate;
 mod observe;
 mod offline;
 mod seen_nodes;
-mod serve;
 mod settings;
+
+mod administer;
+#[cfg(feature = "tcp")]
+mod certificates;
+
+cfg_if::cfg_if! {
+    if #[cfg(feature = "serve")] {
+        mod access;
+        mod hosts;
+        mod lease_access;
+        mod migrate;
+        mod serve;
+    }
+}
 
 pub use builder::Builder;
 
-use crate::config::Config;
-use crate::error::{Error, ErrorOutcome};
+use crate::error::Error;
 use crate::lifecycle::handle::Handle;
-use crate::lifecycle::life::Phase;
 use crate::local::Local;
 use crate::raft::replica::StopMode;
 use crate::storage::identity::DataDir;
-use crate::store::Store;
+use crate::store::{ReadConsistency, ReadOptions};
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
@@ -43,8 +50,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A replica of a cluster, running in this process. Cheap to clone.
 ///
-/// When the last clone and the last [`Store`] are dropped, the replica stops as after a crash:
-/// nothing acknowledged is lost. Prefer [`shutdown`](Self::shutdown).
+/// When the last clone and the last [`Store`](crate::Store) are dropped, the replica stops as after
+/// a crash: nothing acknowledged is lost. Prefer [`shutdown`](Self::shutdown).
 ///
 /// Its calls need no runtime: they also work on a plain thread ([`block_on`](crate::block_on)), and
 /// when the caller's clock is paused. A future that is dropped leaves nothing half done: what it
@@ -77,126 +84,31 @@ impl Cluster {
         &self.inner
     }
 
-    /// Opens a durable single replica without a network. The first call creates its cluster.
-    ///
-    /// Cancel safe, like [`Builder::start`].
-    ///
-    /// # Errors
-    /// As [`Builder::start`] and [`wait_ready`](Self::wait_ready).
-    pub async fn open(data_dir: impl AsRef<Path>) -> Result<Self, Error> {
-        let cluster = Self::builder().data_dir(data_dir.as_ref()).init().start().await?;
-
-        // Deleting the keys that expired while the store was closed may take several timeouts.
-        let mut expiring_keys = cluster.metrics().expiring_keys;
-        while let Err(error) = cluster.wait_ready(cluster.inner.config.request_timeout).await {
-            let before = std::mem::replace(&mut expiring_keys, cluster.metrics().expiring_keys);
-            if expiring_keys == before {
-                return Err(error);
-            }
-        }
-        Ok(cluster)
-    }
-
     /// Checks that no earlier build of Axon wrote the data directory `path`. Every start does so;
     /// call this before you store files of your own there.
     ///
     /// # Errors
     /// [`Error::Storage`] if an earlier build wrote it. The directory is never changed.
+    #[cfg(feature = "serve")]
     pub fn check_data_dir(path: &Path) -> Result<(), Error> {
         Ok(DataDir::check_format(path)?)
-    }
-
-    /// Returns the settings that the replica was started with.
-    pub fn config(&self) -> &Config {
-        &self.inner.config
-    }
-
-    /// Returns the store.
-    pub fn store(&self) -> Store {
-        Store::new(self.local.clone(), self.inner.config.request_timeout)
     }
 
     /// Waits until this replica has applied a change that the leader has just acknowledged.
     async fn wait_until_visible(&self) {
         // The change has succeeded, even if this replica cannot reach the leader now.
-        let _ = self.read_barrier().await;
+        let _ = self.catch_up().await;
+    }
+
+    async fn catch_up(&self) -> Result<(), Error> {
+        let consistency = ReadConsistency::Linearizable;
+        let options = ReadOptions { consistency, at: None, timeout: self.config().request_timeout };
+        self.inner.runtime.run(self.local.own_snapshot(options)).await.map(drop)
     }
 
     #[cfg(feature = "testing")]
     pub(crate) fn backend(&self) -> Arc<dyn crate::store::Backend> {
         self.local.clone()
-    }
-
-    /// Waits until the replica has stopped, and returns why: halted by a fault ([`Error::Halted`]),
-    /// removed ([`Error::Removed`]) or shut down ([`Error::ShutDown`]).
-    ///
-    /// Cancel safe.
-    ///
-    /// ```
-    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
-    /// # let dir = tempfile::tempdir().expect("a directory");
-    /// # let cluster = axon_core::Cluster::open(dir.path()).await?;
-    /// cluster.shutdown().await?;
-    /// assert_eq!(cluster.stopped().await, axon_core::Error::ShutDown);
-    /// # Ok(()) }
-    /// ```
-    pub async fn stopped(&self) -> Error {
-        let mut phase = self.inner.phase.subscribe();
-        let has_ended = |phase: &Phase| matches!(phase, Phase::Halted(_) | Phase::Stopped { .. });
-        match phase.wait_for(has_ended).await.as_deref() {
-            Ok(Phase::Halted(cause) | Phase::Stopped { cause, .. }) => cause.clone(),
-            _ => Error::ShutDown,
-        }
-    }
-
-    /// Hands over locks, elections, leadership and the vote, finishes the requests in flight,
-    /// writes a checkpoint and stops. Use it both for a restart and for a scale-down.
-    ///
-    /// A voter waits up to 5 s for a standby to take its vote. Without one, it stays a voter.
-    ///
-    /// Every [`Lease`](crate::Lease) of this replica, and every guard that has one, is reported as
-    /// lost first. The leases are revoked once you have dropped them, or after 250 ms. Calls that
-    /// wait for a lock fail with [`Error::ShutDown`]. Detached leases, locks that were taken with an
-    /// idempotency key, and the leases of remote clients are not affected.
-    ///
-    /// Cancel safe: the replica stops even if the future is dropped, and another call waits until
-    /// it has.
-    ///
-    /// # Errors
-    /// If the last checkpoint could not be written. Nothing acknowledged is lost then.
-    ///
-    /// ```
-    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
-    /// # let dir = tempfile::tempdir().expect("a directory");
-    /// # let cluster = axon_core::Cluster::open(dir.path()).await?;
-    /// cluster.shutdown().await?;
-    /// // The directory and the address are free again.
-    /// let cluster = axon_core::Cluster::open(dir.path()).await?;
-    /// # Ok(()) }
-    /// ```
-    pub async fn shutdown(&self) -> Result<(), Error> {
-        self.inner.request_stop(StopMode::Orderly);
-        let mut phase = self.inner.phase.subscribe();
-        let has_stopped = |phase: &Phase| matches!(phase, Phase::Stopped { .. });
-        match phase.wait_for(has_stopped).await.as_deref() {
-            Ok(Phase::Stopped { result, .. }) => result.clone(),
-            _ => Ok(()),
-        }
-    }
-
-    /// Like [`shutdown`](Self::shutdown), but returns after `limit` at the latest: for a process
-    /// that is killed soon after a signal to stop.
-    ///
-    /// Cancel safe: the replica stops even if the future is dropped.
-    ///
-    /// # Errors
-    /// As [`shutdown`](Self::shutdown), and [`Error::Timeout`]. The replica then continues to stop
-    /// in the background. Nothing acknowledged is lost if the process ends before it has.
-    pub async fn shutdown_within(&self, limit: Duration) -> Result<(), Error> {
-        let timed_out = Error::Timeout { waited: limit, outcome: ErrorOutcome::Unknown };
-        // The block delays creating the timer until it is in the replica's runtime.
-        let stopping = async { tokio::time::timeout(limit, self.shutdown()).await };
-        self.inner.runtime.run(stopping).await.unwrap_or(Err(timed_out))
     }
 }
 

@@ -71,6 +71,7 @@ impl Cluster {
     ///
     /// # Errors
     /// As [`status`](Self::status).
+    #[cfg(feature = "serve")]
     pub fn joining(&self) -> Result<Vec<NodeId>, Error> {
         let replica = &self.inner.running()?.replica;
         let mut ids = replica.reader().joining();
@@ -83,6 +84,7 @@ impl Cluster {
     ///
     /// # Errors
     /// As [`status`](Self::status).
+    #[cfg(feature = "serve")]
     pub fn seen(&self) -> Result<Vec<SeenNode>, Error> {
         let running = self.inner.running()?;
         Ok(seen_nodes(&running.replica, running.gossip.nodes()))
@@ -163,6 +165,7 @@ impl Cluster {
     ///
     /// # Errors
     /// As [`status`](Self::status).
+    #[cfg(feature = "serve")]
     pub fn ancestor(&self) -> Result<Option<ClusterId>, Error> {
         Ok(self.inner.running()?.replica.reader().view().metadata().ancestor)
     }
@@ -188,7 +191,7 @@ impl Cluster {
     /// # Ok(()) }
     /// ```
     pub fn health(&self) -> Result<Health, Error> {
-        Ok(self.view()?.health())
+        Ok(self.inner.running()?.replica.view().health())
     }
 
     /// Returns the reports from which [`health`](Self::health) is derived, to ask what it would be
@@ -208,12 +211,14 @@ impl Cluster {
     /// assert!(voters.working < voters.needed, "the only voter cannot be spared");
     /// # Ok(()) }
     /// ```
+    #[cfg(feature = "serve")]
     pub fn view(&self) -> Result<ClusterView, Error> {
         Ok(self.inner.running()?.replica.view())
     }
 
     /// Returns all kinds of findings that this release makes.
     #[must_use]
+    #[cfg(feature = "serve")]
     pub fn finding_kinds() -> Vec<FindingKind> {
         health::cluster_kinds().chain(findings::kinds()).collect()
     }

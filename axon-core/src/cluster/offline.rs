@@ -4,7 +4,7 @@
 use super::builder::Builder;
 #[cfg(feature = "archive")]
 use crate::archive::{Archive, ArchiveError, Progress, Selection, Users};
-use crate::backup::{self, ForeignStore, RestoreOptions, RestoreTarget, Restored};
+use crate::backup::{self, RestoreOptions, RestoreTarget, Restored};
 use crate::error::{ConfigError, Error};
 use crate::lifecycle::recovery::{self, Survey};
 use crate::lifecycle::startup;
@@ -85,9 +85,10 @@ impl Builder {
     /// # Errors
     /// The directory is not empty, a change cannot be read, or a cluster cannot have one of the
     /// keys or users. The directory is left unchanged.
+    #[cfg(feature = "serve")]
     pub async fn restore_foreign(
         &self,
-        store: ForeignStore<impl Iterator<Item = Result<Change, Error>>>,
+        store: backup::ForeignStore<impl Iterator<Item = Result<Change, Error>>>,
         options: RestoreOptions,
     ) -> Result<Restored, Error> {
         backup::restore_foreign(store, self.restore_target(options)?).await

@@ -44,9 +44,7 @@ impl Cluster {
     /// # Errors
     /// As [`Store::snapshot`](crate::Store::snapshot).
     pub async fn read_barrier(&self) -> Result<(), Error> {
-        let consistency = ReadConsistency::Linearizable;
-        let options = ReadOptions { consistency, at: None, timeout: self.request_timeout() };
-        self.inner.runtime.run(self.local.own_snapshot(options)).await.map(drop)
+        self.catch_up().await
     }
 
     /// Returns a snapshot of this replica at `revision`.

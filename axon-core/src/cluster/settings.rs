@@ -62,7 +62,7 @@ impl Cluster {
         &self,
         changes: impl IntoIterator<Item = Change>,
     ) -> Result<(), Error> {
-        self.change_settings_as(Authorization::TRUSTED, changes.into_iter().collect()).await
+        self.apply_settings(Authorization::TRUSTED, changes.into_iter().collect()).await
     }
 
     /// Like [`change_settings`](Self::change_settings), if `authorization` holds at the moment when
@@ -72,13 +72,22 @@ impl Cluster {
     ///
     /// # Errors
     /// Also [`Error::Unauthenticated`] and [`Error::Forbidden`].
+    #[cfg(feature = "serve")]
     pub async fn change_settings_as(
         &self,
         authorization: Authorization,
         changes: Vec<Change>,
     ) -> Result<(), Error> {
+        self.apply_settings(authorization, changes).await
+    }
+
+    async fn apply_settings(
+        &self,
+        authorization: Authorization,
+        changes: Vec<Change>,
+    ) -> Result<(), Error> {
         let command = ChangeSettings { changes }.into();
-        let changing = self.local.execute(authorization, command, self.request_timeout());
+        let changing = self.local.execute(authorization, command, self.config().request_timeout);
         self.inner.runtime.run(changing).await?;
 
         self.wait_until_visible().await;

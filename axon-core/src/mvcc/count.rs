@@ -34,7 +34,7 @@ enum Missing {
 }
 
 /// Counts the keys of a range in short steps. Created by
-/// [`LocalSnapshot::counter`](crate::serve::LocalSnapshot::counter).
+/// `LocalSnapshot::counter`.
 #[derive(Clone)]
 pub struct KeyCounter {
     view: View,

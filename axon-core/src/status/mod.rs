@@ -10,10 +10,15 @@ pub use crate::runtime::histogram::Histogram;
 pub use crate::types::Member;
 pub use calls::Calls;
 pub use events::{Event, EventKind, RecentEvents};
+#[cfg(feature = "serve")]
 pub use health::{
-    Change, ClusterView, DiskState, Finding, FindingKind, Health, HealthState, Majority,
-    MajorityChange, MemberReport, MemberView, Severity, VoterCount,
+    Change, ClusterView, DiskState, FindingKind, Majority, MajorityChange, MemberReport, MemberView,
 };
+#[cfg(not(feature = "serve"))]
+pub(crate) use health::{
+    Change, ClusterView, DiskState, FindingKind, Majority, MemberReport, MemberView,
+};
+pub use health::{Finding, Health, HealthState, Severity, VoterCount};
 pub(crate) use metrics::Counters;
 pub use metrics::{MeasuredValue, Measurement, Metrics};
 

@@ -94,7 +94,7 @@ impl Secret {
     }
 
     /// Uses a node's own key (PKCS #8, on the curve P-256) instead of the cluster's secret.
-    /// [`Cluster::issue_certificate`](crate::Cluster::issue_certificate) returns the certificate.
+    /// `Cluster::issue_certificate` returns the certificate.
     ///
     /// # Errors
     /// If the certificate is damaged, or for another key.

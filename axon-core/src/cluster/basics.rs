@@ -1,0 +1,114 @@
+//! The calls that every service makes: open a replica, get its store, and stop it.
+
+use super::Cluster;
+use crate::config::Config;
+use crate::error::{Error, ErrorOutcome};
+use crate::lifecycle::life::Phase;
+use crate::raft::replica::StopMode;
+use crate::store::Store;
+use std::path::Path;
+use std::time::Duration;
+
+impl Cluster {
+    /// Opens a durable single replica without a network. The first call creates its cluster.
+    ///
+    /// Cancel safe, like [`start`](super::Builder::start).
+    ///
+    /// # Errors
+    /// As [`start`](super::Builder::start) and [`wait_ready`](Self::wait_ready).
+    pub async fn open(data_dir: impl AsRef<Path>) -> Result<Self, Error> {
+        let cluster = Self::builder().data_dir(data_dir.as_ref()).init().start().await?;
+
+        // Deleting the keys that expired while the store was closed may take several timeouts.
+        let mut expiring_keys = cluster.metrics().expiring_keys;
+        while let Err(error) = cluster.wait_ready(cluster.inner.config.request_timeout).await {
+            let before = std::mem::replace(&mut expiring_keys, cluster.metrics().expiring_keys);
+            if expiring_keys == before {
+                return Err(error);
+            }
+        }
+        Ok(cluster)
+    }
+
+    /// Returns the store.
+    pub fn store(&self) -> Store {
+        Store::new(self.local.clone(), self.inner.config.request_timeout)
+    }
+
+    /// Hands over locks, elections, leadership and the vote, finishes the requests in flight,
+    /// writes a checkpoint and stops. Use it both for a restart and for a scale-down.
+    ///
+    /// A voter waits up to 5 s for a standby to take its vote. Without one, it stays a voter.
+    ///
+    /// Every [`Lease`](crate::Lease) of this replica, and every guard that has one, is reported as
+    /// lost first. The leases are revoked once you have dropped them, or after 250 ms. Calls that
+    /// wait for a lock fail with [`Error::ShutDown`]. Detached leases, locks that were taken with an
+    /// idempotency key, and the leases of remote clients are not affected.
+    ///
+    /// Cancel safe: the replica stops even if the future is dropped, and another call waits until
+    /// it has.
+    ///
+    /// # Errors
+    /// If the last checkpoint could not be written. Nothing acknowledged is lost then.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
+    /// # let dir = tempfile::tempdir().expect("a directory");
+    /// # let cluster = axon_core::Cluster::open(dir.path()).await?;
+    /// cluster.shutdown().await?;
+    /// // The directory and the address are free again.
+    /// let cluster = axon_core::Cluster::open(dir.path()).await?;
+    /// # Ok(()) }
+    /// ```
+    pub async fn shutdown(&self) -> Result<(), Error> {
+        self.inner.request_stop(StopMode::Orderly);
+        let mut phase = self.inner.phase.subscribe();
+        let has_stopped = |phase: &Phase| matches!(phase, Phase::Stopped { .. });
+        match phase.wait_for(has_stopped).await.as_deref() {
+            Ok(Phase::Stopped { result, .. }) => result.clone(),
+            _ => Ok(()),
+        }
+    }
+
+    /// Like [`shutdown`](Self::shutdown), but returns after `limit` at the latest: for a process
+    /// that is killed soon after a signal to stop.
+    ///
+    /// Cancel safe: the replica stops even if the future is dropped.
+    ///
+    /// # Errors
+    /// As [`shutdown`](Self::shutdown), and [`Error::Timeout`]. The replica then continues to stop
+    /// in the background. Nothing acknowledged is lost if the process ends before it has.
+    pub async fn shutdown_within(&self, limit: Duration) -> Result<(), Error> {
+        let timed_out = Error::Timeout { waited: limit, outcome: ErrorOutcome::Unknown };
+        // The block delays creating the timer until it is in the replica's runtime.
+        let stopping = async { tokio::time::timeout(limit, self.shutdown()).await };
+        self.inner.runtime.run(stopping).await.unwrap_or(Err(timed_out))
+    }
+
+    /// Waits until the replica has stopped, and returns why: halted by a fault ([`Error::Halted`]),
+    /// removed ([`Error::Removed`]) or shut down ([`Error::ShutDown`]).
+    ///
+    /// Cancel safe.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
+    /// # let dir = tempfile::tempdir().expect("a directory");
+    /// # let cluster = axon_core::Cluster::open(dir.path()).await?;
+    /// cluster.shutdown().await?;
+    /// assert_eq!(cluster.stopped().await, axon_core::Error::ShutDown);
+    /// # Ok(()) }
+    /// ```
+    pub async fn stopped(&self) -> Error {
+        let mut phase = self.inner.phase.subscribe();
+        let has_ended = |phase: &Phase| matches!(phase, Phase::Halted(_) | Phase::Stopped { .. });
+        match phase.wait_for(has_ended).await.as_deref() {
+            Ok(Phase::Halted(cause) | Phase::Stopped { cause, .. }) => cause.clone(),
+            _ => Error::ShutDown,
+        }
+    }
+
+    /// Returns the settings that the replica was started with.
+    pub fn config(&self) -> &Config {
+        &self.inner.config
+    }
+}
