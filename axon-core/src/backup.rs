@@ -55,7 +55,7 @@ const MAGIC: &[u8; 8] = b"AXONBKUP";
 /// How backups began in builds before format 1, whose data this Axon cannot read.
 const EARLIER_BUILD: &[u8; 8] = b"AXONBACK";
 /// The newest supported format.
-const FORMAT: u16 = 3;
+const FORMAT: u16 = 2;
 /// The magic bytes at the start of an encrypted backup.
 pub(crate) const ENCRYPTED: &[u8; 8] = b"AXONBENC";
 /// A backup that `etcdctl` has saved is padded to a multiple of this, before its digest.

@@ -1,4 +1,4 @@
-//! Keys with a time to live, across restarts, restores and jumps of clocks, in simulated time.
+//! Keys with a time to live, across restarts, restores and jumps of clocks.
 
 use axon_core::backup::RestoreOptions;
 use axon_core::internals::runtime::simulation;
@@ -54,8 +54,8 @@ fn an_overwrite_or_a_delete_leaves_nothing_and_waiting_keys_write_nothing() {
 }
 
 #[test]
-fn keys_that_expired_while_all_replicas_were_down_are_not_served() {
-    for replica_count in [1, 3] {
+fn keys_that_expired_during_an_outage_are_not_served() {
+    for (replica_count, survivors) in [(1, 0), (3, 0), (3, 1)] {
         let root = tempfile::tempdir().unwrap();
         simulate(1, async {
             let network = MemNetwork::new();
@@ -70,18 +70,24 @@ fn keys_that_expired_while_all_replicas_were_down_are_not_served() {
             nodes[0].store().put("later", "v").ttl(3 * TTL).await.unwrap();
             let deadline = Instant::now() + 3 * TTL;
 
-            for node in nodes.drain(..) {
+            for node in nodes.drain(survivors as usize..) {
                 node.shutdown().await.unwrap();
             }
             sleep(2 * TTL).await;
 
             // Of three clocks, one may be wrong.
             simulation::shift_wall_clock(3, DAY_MILLIS);
-            for number in 1..=replica_count {
+            for number in survivors + 1..=replica_count {
                 nodes.push(simulation::on_node(number, builder(number).start()).await.unwrap());
             }
 
-            assert_eq!(count(&nodes[0].store().with_timeout(DEADLINE)).await, 1);
+            let first_answer = loop {
+                match nodes[0].store().prefix("").count().await {
+                    Ok(counted) => break counted.count,
+                    Err(_) => sleep(Duration::from_millis(1)).await,
+                }
+            };
+            assert_eq!(first_answer, 1, "with {survivors} of {replica_count} replicas left");
             assert_expires_at(&nodes[0].store(), deadline).await;
         });
     }
@@ -115,25 +121,46 @@ fn neither_a_jump_of_a_clock_nor_a_rolling_restart_moves_a_deadline() {
 }
 
 #[test]
-fn a_backup_keeps_deadlines() {
+fn a_clock_that_was_corrected_does_not_move_a_deadline_at_the_next_start() {
+    for error in [DAY_MILLIS, -DAY_MILLIS] {
+        let dir = tempfile::tempdir().unwrap();
+        simulate(1, async {
+            let open = async || simulation::on_node(1, Cluster::open(dir.path())).await.unwrap();
+            simulation::shift_wall_clock(1, error);
+            let cluster = open().await;
+            cluster.store().put("k", "v").ttl(TTL).await.unwrap();
+            let deadline = Instant::now() + TTL;
+
+            simulation::shift_wall_clock(1, -error);
+            if error > 0 {
+                cluster.store().delete("absent").await.unwrap();
+            }
+            sleep(TTL / 4).await;
+            cluster.shutdown().await.unwrap();
+            sleep(TTL / 4).await;
+            assert_expires_at(&open().await.store(), deadline).await;
+        });
+    }
+}
+
+/// A restore blocks its thread, so this runs in real time.
+#[tokio::test]
+async fn a_backup_keeps_deadlines() {
+    let short_ttl = Duration::from_secs(2);
+    let cluster = Cluster::builder().in_memory().init().start().await.unwrap();
+    cluster.store().put("later", "v").ttl(10 * TTL).await.unwrap();
+    cluster.store().put("sooner", "v").ttl(short_ttl).await.unwrap();
+
+    let mut parts = cluster.backup().await.unwrap();
+    let mut file = Vec::new();
+    while let Some(part) = parts.next().await.unwrap() {
+        file.extend_from_slice(&part);
+    }
+    sleep(short_ttl).await;
+
     let dir = tempfile::tempdir().unwrap();
-    simulate(1, async {
-        let cluster = Cluster::builder().in_memory().init().start().await.unwrap();
-        cluster.store().put("sooner", "v").ttl(TTL).await.unwrap();
-        cluster.store().put("later", "v").ttl(3 * TTL).await.unwrap();
-        let deadline = Instant::now() + 3 * TTL;
-
-        let mut parts = cluster.backup().await.unwrap();
-        let mut file = Vec::new();
-        while let Some(part) = parts.next().await.unwrap() {
-            file.extend_from_slice(&part);
-        }
-        sleep(2 * TTL).await;
-
-        let target = Cluster::builder().data_dir(dir.path());
-        target.restore(&file[..], RestoreOptions::default()).unwrap();
-        let restored = Cluster::open(dir.path()).await.unwrap().store();
-        assert_eq!(count(&restored).await, 1);
-        assert_expires_at(&restored, deadline).await;
-    });
+    Cluster::builder().data_dir(dir.path()).restore(&file[..], RestoreOptions::default()).unwrap();
+    let restored = Cluster::open(dir.path()).await.unwrap().store();
+    assert_eq!(restored.get("sooner").await, Ok(None));
+    assert_eq!(restored.get("later").await, cluster.store().get("later").await);
 }

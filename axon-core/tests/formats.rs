@@ -135,11 +135,11 @@ async fn a_backup_of_format_1_keeps_its_settings_and_gets_a_number_of_voters() {
     }
 }
 
-/// In that format, a key with a time to live had a lease of its own.
+/// In this backup, a key with a time to live has a lease of its own.
 #[tokio::test]
 async fn a_key_with_a_time_to_live_in_a_backup_of_format_2_keeps_its_lease() {
     let dir = tempfile::tempdir().unwrap();
-    restore(&include_bytes!("fixtures/backup-2.axon")[..], dir.path()).unwrap();
+    restore(&include_bytes!("fixtures/backup-2-ttl.axon")[..], dir.path()).unwrap();
 
     let store = Cluster::open(dir.path()).await.unwrap().store();
     let lease = store.get("session").await.unwrap().unwrap().lease.unwrap();

@@ -256,7 +256,7 @@ async fn an_engine_that_replaces_only_the_state_is_restored_and_recovered() {
     let builder = Cluster::builder().data_dir(dir.path()).storage(Arc::new(OwnState));
     let options = axon_core::backup::RestoreOptions::default();
 
-    let file = include_bytes!("fixtures/backup-2.axon");
+    let file = include_bytes!("fixtures/backup-2-ttl.axon");
     builder.restore(&file[..file.len() - 1], options).unwrap_err();
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0, "a failed restore leaves files");
 

@@ -1,8 +1,9 @@
 //! Cluster time: the time as replicated by the log.
 //!
 //! Leaders stamp entries, and the highest stamp so far is the time. It never decreases, does not
-//! follow jumps of a wall clock, and does not advance without a leader. Sessions, idempotency keys and
-//! the history age by it. Keys with a time to live have [a clock of their own](super::deadlines).
+//! follow jumps of a wall clock, and does not advance without a leader. Sessions, idempotency keys
+//! and the history age by it. Keys with a time to live have [a clock of their
+//! own](super::deadlines).
 
 use serde::{Deserialize, Serialize};
 use std::time::Duration;

@@ -6,7 +6,8 @@
 //!   while the cluster is down, and ignores jumps of a wall clock (`raft/expiry_clock.rs`).
 //! * A key exists until [`ExpireKeys`](super::commands::ExpireKeys) deletes it.
 //!
-//! The rows, in `sessions`: the key is `f6`, the deadline (big endian), and the key. The row is `1`.
+//! The rows, in `sessions`: the key is `f6`, the deadline (big endian), and the key. The row is
+//! `1`.
 
 use super::rows::KeyDeadline;
 use super::{Batch, Metadata, corrupt};
@@ -41,7 +42,7 @@ pub(super) fn row_key(due_millis: u64, key: &[u8]) -> Bytes {
 pub(super) fn after(metadata: &Metadata, ttl_millis: u64) -> KeyDeadline {
     KeyDeadline {
         due_millis: metadata.expiry_millis.saturating_add(ttl_millis),
-        wall_millis: metadata.wall_clock.millis().saturating_add(ttl_millis),
+        wall_millis: metadata.expiry_wall_millis.saturating_add(ttl_millis),
     }
 }
 

@@ -56,6 +56,8 @@ pub struct Metadata {
     pub places: u64,
     /// Expiry time, in which the [`deadlines`](super::deadlines) of keys are measured.
     pub expiry_millis: u64,
+    /// The wall clock at that expiry time. Unlike `wall_clock`, it follows every correction.
+    pub expiry_wall_millis: u64,
     /// The number of keys that have a deadline.
     pub expiring_keys: u64,
     /// No key has an earlier deadline than this.
@@ -100,6 +102,7 @@ impl Default for Metadata {
             leased_keys: 0,
             places: 0,
             expiry_millis: 0,
+            expiry_wall_millis: 0,
             expiring_keys: 0,
             next_due_millis: 0,
             next_value_id: 0,
@@ -126,12 +129,15 @@ impl Metadata {
         self.clock.advance(stamp.cluster_millis);
         self.wall_clock.advance(stamp.wall_millis, elapsed, self.revision);
         self.expiry_millis = self.expiry_millis.max(stamp.expiry_millis);
+        if stamp.wall_millis > 0 {
+            self.expiry_wall_millis = stamp.wall_millis;
+        }
     }
 
     /// Returns the expiry time after a downtime that began with the last entry, and ends when the
     /// wall clock shows `wall_millis`.
     pub(crate) fn expiry_millis_at(&self, wall_millis: u64) -> u64 {
-        self.expiry_millis.saturating_add(wall_millis.saturating_sub(self.wall_clock.millis()))
+        self.expiry_millis.saturating_add(wall_millis.saturating_sub(self.expiry_wall_millis))
     }
 
     /// Raises the compacted revision to `upto`, or at most to the store's revision.
@@ -187,6 +193,7 @@ impl Metadata {
         self.wall_clock.encode_jumps(&mut out);
         put_varint(&mut out, self.places);
         put_varint(&mut out, self.expiry_millis);
+        put_varint(&mut out, self.expiry_wall_millis);
         put_varint(&mut out, self.expiring_keys);
         put_varint(&mut out, self.next_due_millis);
 
@@ -253,6 +260,7 @@ impl Metadata {
         }
         if format >= 4 {
             metadata.expiry_millis = reader.varint()?;
+            metadata.expiry_wall_millis = reader.varint()?;
             metadata.expiring_keys = reader.varint()?;
             metadata.next_due_millis = reader.varint()?;
         }

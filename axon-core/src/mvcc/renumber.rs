@@ -52,7 +52,6 @@ impl Summary {
         let now_millis = runtime::wall_clock_millis();
         let first = first_revision(metadata.revision, now_millis);
         metadata.revision = first;
-        metadata.expiry_millis = metadata.expiry_millis_at(now_millis);
         metadata.wall_clock = WallClock::at(now_millis);
         metadata.forget_history();
 

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 pub(crate) struct ExpiryClock {
     reference: Mutex<Reading>,
     is_synchronized: AtomicBool,
+    has_backlog: AtomicBool,
 }
 
 /// What the clock showed at some moment.
@@ -22,7 +23,11 @@ struct Reading {
 impl ExpiryClock {
     pub(crate) fn new() -> Self {
         let reference = Mutex::new(Reading { millis: 0, at: runtime::now() });
-        Self { reference, is_synchronized: AtomicBool::new(false) }
+        Self {
+            reference,
+            is_synchronized: AtomicBool::new(false),
+            has_backlog: AtomicBool::new(true),
+        }
     }
 
     pub(crate) fn now_millis(&self) -> u64 {
@@ -33,6 +38,7 @@ impl ExpiryClock {
     /// Sets the clock so that it showed `millis` at the moment `at`.
     pub(crate) fn set(&self, millis: u64, at: Instant) {
         *lock(&self.reference) = Reading { millis, at };
+        self.is_synchronized.store(true, Ordering::Release);
     }
 
     /// Sets the clock to `millis`, unless it is past that.
@@ -42,13 +48,18 @@ impl ExpiryClock {
         }
     }
 
-    /// Reports whether the time is known, and the keys that expired during a downtime are deleted.
-    /// A leader serves no reads or writes before.
+    /// Reports whether the clock was ever set.
     pub(crate) fn is_synchronized(&self) -> bool {
         self.is_synchronized.load(Ordering::Acquire)
     }
 
-    pub(crate) fn set_synchronized(&self) {
-        self.is_synchronized.store(true, Ordering::Release);
+    /// Reports whether keys may have expired during an outage, and are not deleted yet. A leader
+    /// serves no reads or writes meanwhile.
+    pub(crate) fn has_backlog(&self) -> bool {
+        self.has_backlog.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_backlog(&self, has_backlog: bool) {
+        self.has_backlog.store(has_backlog, Ordering::Release);
     }
 }

@@ -206,7 +206,7 @@ impl LeaderClient {
 
         // Without a quorum, keep the commands out of the log. Their callers then learn that they
         // were not applied, instead of getting an unknown outcome.
-        if !self.peers.is_acknowledged() || !self.expiry_clock.is_synchronized() {
+        if !self.peers.is_acknowledged() || self.expiry_clock.has_backlog() {
             return vec![Proposed::NotLeader; total];
         }
 
@@ -323,9 +323,7 @@ impl LeaderClient {
         self.reader.throttle_writes().await;
 
         // Any entry ends the downtime, so none may come before the expiry clock has counted it.
-        let may_stamp =
-            self.expiry_clock.is_synchronized() || matches!(step, Command::ExpireKeys(_));
-        if !self.peers.is_acknowledged() || !may_stamp {
+        if !self.peers.is_acknowledged() || !self.expiry_clock.is_synchronized() {
             return Ok(None);
         }
         self.write_in_term(self.term(), &LoggedCommand::repeatable(step)).await

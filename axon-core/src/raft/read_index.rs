@@ -239,7 +239,7 @@ async fn ask_leader(leader_client: &LeaderClient, leader: &Leader) -> Result<Log
 
 /// Confirms with a quorum that this replica is the leader, and returns the read index.
 async fn confirm(leader_client: &LeaderClient) -> Result<LogIndex, RoundError> {
-    if !leader_client.expiry_clock.is_synchronized() {
+    if leader_client.expiry_clock.has_backlog() {
         return Err(RoundError::Retry);
     }
 

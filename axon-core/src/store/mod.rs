@@ -85,12 +85,12 @@ pub use write::{
 
 use crate::error::{Error, check_len};
 use crate::runtime::{TIMEOUT_MAX, TaskRuntime};
-use crate::types::{KeyRange, KeyValue, Revision, key_bytes};
+use crate::types::{Revision, key_bytes};
 use bytes::Bytes;
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 /// How fresh a read must be.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

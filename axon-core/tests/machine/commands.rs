@@ -123,14 +123,14 @@ pub fn any_lease_write() -> impl Strategy<Value = Command> {
     });
     let txn = vec(put, 1..3).prop_map(|then| Command::Txn(Txn { then, ..Txn::default() }));
     let grant = |lease| Command::GrantLease(GrantLease { lease, ttl_millis: 2_000 });
-    let expire = |leases| Command::ExpireLeases(ExpireLeases { leases });
+    let end_leases = |leases| Command::ExpireLeases(ExpireLeases { leases });
     let checkpoint = |remaining| Command::CheckpointLeases(CheckpointLeases { remaining });
     prop_oneof![
         6 => txn,
         1 => Just(ExpireKeys.into()),
         3 => proptest::option::weighted(0.9, any_lease()).prop_map(grant),
         1 => any_lease().prop_map(|lease| Command::RevokeLease(RevokeLease { lease })),
-        1 => vec(any_lease(), 0..4).prop_map(expire),
+        1 => vec(any_lease(), 0..4).prop_map(end_leases),
         1 => vec((any_lease(), any_number()), 0..3).prop_map(checkpoint),
     ]
 }

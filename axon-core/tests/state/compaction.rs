@@ -275,10 +275,19 @@ fn registers_keep_their_layout() {
     assert_eq!(metadata.cluster_id.unwrap().0, 10);
 
     // That was the format of older backups. The current one has two counters of values, the jumps
-    // of the wall clock, and the number of places.
-    row[0] = 3;
-    row.splice(19..19, [20, 21, 0, 0, 22]);
-    let metadata = Metadata { next_value_id: 20, released_value_bytes: 21, places: 22, ..metadata };
+    // of the wall clock, the number of places, and four numbers for deadlines.
+    row[0] = 4;
+    row.splice(19..19, [20, 21, 0, 0, 22, 23, 24, 25, 26]);
+    let metadata = Metadata {
+        next_value_id: 20,
+        released_value_bytes: 21,
+        places: 22,
+        expiry_millis: 23,
+        expiry_wall_millis: 24,
+        expiring_keys: 25,
+        next_due_millis: 26,
+        ..metadata
+    };
     assert_eq!(metadata.encode(), row);
     assert_eq!(Metadata::decode(&row.into()).unwrap(), metadata);
 

@@ -294,7 +294,7 @@ impl<'a> Execution<'a> {
                 edit.deadline = Some(deadlines::after(self.metadata, ttl_millis));
             }
             Expiry::At { unix_millis } => {
-                let left = unix_millis.saturating_sub(self.metadata.wall_clock.millis());
+                let left = unix_millis.saturating_sub(self.metadata.expiry_wall_millis);
                 edit.deadline = Some(deadlines::after(self.metadata, left.min(TTL_MILLIS_MAX)));
             }
         }

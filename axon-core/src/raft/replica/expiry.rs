@@ -3,7 +3,9 @@
 //! * A replica takes the time from the leader's replies to its pings. After its start, it takes the
 //!   time from any member that knows it.
 //! * If nobody knows it, all replicas were down. Only then are wall clocks used: the first leader
-//!   adds the downtime that they show. It deletes the keys that expired meanwhile before it serves.
+//!   adds the downtime that they show.
+//! * After a downtime or a loss of the quorum, the leader deletes the keys that expired meanwhile
+//!   before it serves.
 //! * The state has a bound for the next deadline, so keys that are not due cost no memory, no reads
 //!   and no log entries.
 
@@ -11,6 +13,7 @@ use super::Replica;
 use crate::error::Error;
 use crate::machine::commands::ExpireKeys;
 use crate::raft::peers::PeerReport;
+use crate::raft::ticker::Ticks;
 use crate::runtime;
 use crate::storage::space::SpaceLevel;
 use futures_util::future::join_all;
@@ -20,8 +23,10 @@ use tokio::time::{sleep, timeout};
 
 /// How long an expired key waits for others, to be deleted by the same command.
 const EXPIRY_DELAY: Duration = Duration::from_millis(20);
-/// The pause before a leader that could not synchronize its clock tries again.
-const RETRY_INTERVAL: Duration = Duration::from_millis(5);
+/// The pause before a leader that could not delete the backlog tries again.
+const RETRY_INTERVAL: Duration = Duration::from_millis(10);
+/// Smaller differences from the wall clock come from the clocks of different leaders.
+const JUMP_MILLIS_MIN: u64 = 5_000;
 
 pub(super) async fn run(replica: Arc<Replica>) {
     let clock = replica.expiry_clock();
@@ -29,33 +34,42 @@ pub(super) async fn run(replica: Arc<Replica>) {
 
     loop {
         follow_peers(&replica);
+
+        let has_leader = replica.peers.is_acknowledged();
+        if !has_leader && replica.peers.quorum().lost && next_due_millis(&replica).is_some() {
+            clock.set_backlog(true);
+        }
+
         if !replica.is_leader() {
+            // The backlog is up to the leader.
+            if has_leader && clock.is_synchronized() {
+                clock.set_backlog(false);
+            }
             ticks.next().await;
-            continue;
+        } else if !clock.has_backlog() {
+            expire_or_wait(&replica, &mut ticks).await;
+        } else if has_leader && delete_backlog(&replica).await.is_ok() {
+            clock.set_backlog(false);
+        } else {
+            sleep(RETRY_INTERVAL).await;
         }
+    }
+}
 
-        if !clock.is_synchronized() {
-            match resume_after_downtime(&replica).await {
-                Ok(()) => clock.set_synchronized(),
-                Err(_) => sleep(RETRY_INTERVAL).await,
-            }
-            continue;
-        }
+/// Deletes some expired keys, or else waits for the next deadline or tick.
+async fn expire_or_wait(replica: &Replica, ticks: &mut Ticks) {
+    // The previous leader's clock may have been ahead of this one.
+    let clock = replica.expiry_clock();
+    clock.advance_to(replica.reader.view().metadata().expiry_millis);
+    let Some(idle) = time_until_due(replica) else { return ticks.next().await };
 
-        // The previous leader's clock may have been ahead of this one.
-        clock.advance_to(replica.reader.view().metadata().expiry_millis);
+    // Unless an entry records a jump of the wall clock, the next start takes it for a downtime.
+    let has_jumped = by_wall_clock(replica) > clock.now_millis() + JUMP_MILLIS_MIN;
 
-        match time_until_due(&replica) {
-            Some(Duration::ZERO) => {
-                if expire_some(&replica).await.is_err() {
-                    ticks.next().await;
-                }
-            }
-            Some(idle) => {
-                let _ = timeout(idle.min(runtime::TIMEOUT_MAX) + EXPIRY_DELAY, ticks.next()).await;
-            }
-            None => ticks.next().await,
-        }
+    if !idle.is_zero() && !has_jumped {
+        let _ = timeout(idle.min(runtime::TIMEOUT_MAX) + EXPIRY_DELAY, ticks.next()).await;
+    } else if expire_some(replica).await.is_err() {
+        ticks.next().await;
     }
 }
 
@@ -72,30 +86,37 @@ fn follow_peers(replica: &Replica) {
             && let Some(millis) = report.pong.expiry_millis
         {
             clock.set(millis, report.received);
-            clock.set_synchronized();
             return;
         }
     }
 }
 
-/// Advances the clock by the time since the last entry, and deletes the keys that are due by then.
-async fn resume_after_downtime(replica: &Replica) -> Result<(), Error> {
-    let clock = replica.expiry_clock();
-    replica.leader_client.catch_up().await?;
+/// Returns the time of the last entry, plus the time that the wall clocks show since.
+fn by_wall_clock(replica: &Replica) -> u64 {
+    replica.reader.view().metadata().expiry_millis_at(replica.peers.wall_clock_millis())
+}
 
+/// Sets the clock of a leader that has not heard the time from anybody.
+async fn synchronize(replica: &Replica) {
     // A voter may know the time after all. If not, its wall clock can outvote a wrong one here.
     if next_due_millis(replica).is_some() {
         let others = replica.voters().into_iter().filter(|id| *id != replica.id());
         join_all(others.map(|id| replica.peers.ping_member(id))).await;
         follow_peers(replica);
     }
-    if clock.is_synchronized() {
-        return Ok(());
-    }
 
-    let wall_millis = replica.peers.wall_clock_millis();
-    let resumed_millis = replica.reader.view().metadata().expiry_millis_at(wall_millis);
-    clock.set(resumed_millis, runtime::now());
+    if !replica.expiry_clock().is_synchronized() {
+        replica.expiry_clock().set(by_wall_clock(replica), runtime::now());
+    }
+}
+
+/// Deletes all keys that are due at this moment.
+async fn delete_backlog(replica: &Replica) -> Result<(), Error> {
+    replica.leader_client.catch_up().await?;
+    if !replica.expiry_clock().is_synchronized() {
+        synchronize(replica).await;
+    }
+    let resumed_millis = replica.expiry_clock().now_millis();
 
     // On full disks, expiry may have to wait for the very writes that are held up here.
     let has_space = || replica.admission().policy().majority.level < SpaceLevel::Tight;

@@ -61,9 +61,9 @@ impl Replica {
             return not_ready("the membership does not have this replica's current address yet");
         }
 
-        let is_resuming = self.is_leader() && !self.expiry_clock().is_synchronized();
+        let is_resuming = self.is_leader() && self.expiry_clock().has_backlog();
         if is_resuming && self.reader.view().metadata().expiring_keys > 0 {
-            return not_ready("deleting the keys that expired while the cluster was down");
+            return not_ready("deleting the keys that expired during an outage");
         }
 
         match self.measure_lag() {

@@ -266,8 +266,8 @@ impl Plan {
     }
 }
 
-/// Converts a put. Only `Op::PutExpiring` can keep the current value, so `ignore_value` needs it even
-/// without a lease.
+/// Converts a put. Only `Op::PutExpiring` can keep the current value, so `ignore_value` needs it
+/// even without a lease.
 fn convert_put(put: &PutRequest) -> Op {
     let expiry = match convert::lease(put.lease) {
         _ if put.ignore_lease => Expiry::KeepExisting,

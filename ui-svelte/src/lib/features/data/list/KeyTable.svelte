@@ -156,7 +156,11 @@
 					}}
 				/>
 				<span class="flex min-w-0 items-center gap-1.5"
-					><KeyName bytes={entry.key} prefix={list.prefix} lines={2} />{#if entry.lease ?? entry.expires_at}<Timer
+					><KeyName
+						bytes={entry.key}
+						prefix={list.prefix}
+						lines={2}
+					/>{#if entry.lease ?? entry.expires_at}<Timer
 							class="size-3.5 shrink-0 text-ink-3"
 							role="img"
 							aria-label="expires"
