@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 const DISK_BYTES: u64 = 100 << 20;
 /// The number of pages that [`scatter`] fills.
-const PAGES: u64 = 3_000;
+const PAGES: u64 = 4_500;
 const KEYS_PER_PAGE: u64 = 7;
 
 async fn start(root: &Path, disk: &FaultyDisk) -> Cluster {
@@ -26,8 +26,8 @@ async fn scatter(store: &Store) -> LeaseId {
     let lease = store.leases().grant(None, Duration::from_hours(1)).await.unwrap();
     let put = |number: &u64| {
         let is_leased = number.is_multiple_of(KEYS_PER_PAGE);
-        let lease = if is_leased { Expiry::Lease(lease) } else { Expiry::Never };
-        Op::put_expiring(format!("small/{number:06}"), vec![0; 500], lease)
+        let expiry = if is_leased { Expiry::Lease(lease) } else { Expiry::Never };
+        Op::put_expiring(format!("small/{number:06}"), vec![0; 500], expiry)
     };
 
     let numbers: Vec<u64> = (0..PAGES * KEYS_PER_PAGE).collect();

@@ -244,15 +244,24 @@ impl Local {
         let mut command = LoggedCommand { allowance, request: id, command };
 
         // A command that exceeds its allowance changes nothing, so it can be proposed again.
+        let mut exceeded_allowance = allowance;
         loop {
             let permit = Arc::new(share.admit(command.allowance, deadline).await?);
             let timeout = deadline.left();
-            let outcome = match id {
-                Some(_) => replica.propose_admitted(&command, Some(permit), timeout).await?,
-                None => self.propose_in_session(&replica, &mut command, permit, timeout).await?,
+            let proposed = match id {
+                Some(_) => replica.propose_admitted(&command, Some(permit), timeout).await,
+                None => self.propose_in_session(&replica, &mut command, permit, timeout).await,
             };
 
-            let exceeded_allowance = match outcome {
+            // Allowances grow in large steps. A full disk may still have space for a smaller one.
+            let smaller = exceeded_allowance + exceeded_allowance / 2;
+            if proposed == Err(Error::DiskFull) && smaller < command.allowance {
+                command.allowance = smaller;
+                continue;
+            }
+
+            let outcome = proposed?;
+            exceeded_allowance = match outcome {
                 Outcome::OverBudget(OverBudget { allowance }) => allowance,
                 Outcome::Unauthenticated => {
                     return Err(Error::Unauthenticated {
