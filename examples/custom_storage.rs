@@ -1,10 +1,7 @@
 //! A custom storage engine: two append-only journals, with all data in memory.
 //!
 //! An engine stores two things for a replica: the tail of the log, and an ordered map of bytes.
-//! Here each has a journal of its calls, which is replayed when it is opened. The example first
-//! runs the conformance suites, which Axon's own engines pass as well, and then a replica on the
-//! engine, with a backup, an archive and a recovery.
-//! Run it with `cargo run --example custom_storage [directory]`.
+//! Here each has a journal of its calls, which is replayed when it is opened.
 //!
 //! To stay short, this engine has limits that Axon's own does not have:
 //!
@@ -13,15 +10,13 @@
 //! * A corrupt frame in the middle of a journal looks like a torn write after a crash, so
 //!   everything after it is silently lost.
 
-use axon_core::archive::{Archive, Key, RestorePoint, Selection};
-use axon_core::backup::RestoreOptions;
+use axon_core::LogIndex;
 use axon_core::storage::{
     Completion, Direction, LogMetrics, LogRecord, LogState, LogStore, PurgeMark, Replacement,
     Result, RowChange, Rows, Space, StateStore, StateView, Storage, StorageEngine, StorageError,
     is_inverted,
 };
-use axon_core::testing::{LogUnderTest, TestCluster, check_engine, check_log, check_state};
-use axon_core::{Builder, Cluster, LogIndex};
+use axon_core::testing::{LogUnderTest, check_engine, check_log, check_state};
 use bytes::{Buf, Bytes};
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -30,16 +25,19 @@ use std::mem;
 use std::ops::{Bound, Range};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
-use std::time::Duration;
 
 /// The engine. It creates two files in a data directory.
-struct JournalEngine;
+pub struct JournalEngine;
 
 const LOG: &str = "log.journal";
 const STATE: &str = "state.journal";
 const NEW_STATE: &str = "state.journal.new";
 
 impl StorageEngine for JournalEngine {
+    fn owns(&self, name: &str) -> bool {
+        [LOG, STATE, NEW_STATE].contains(&name)
+    }
+
     fn exists(&self, directory: &Path) -> Result<bool> {
         Ok([LOG, STATE, NEW_STATE].iter().any(|name| directory.join(name).exists()))
     }
@@ -572,7 +570,7 @@ impl Replacement for JournalReplacement {
 
 // --- The conformance suites.
 
-fn check(scratch: &Path) {
+pub fn check(scratch: &Path) {
     /// Any id works, if the journals are created and opened with the same one.
     const LOG_ID: u128 = 7;
 
@@ -600,93 +598,4 @@ fn check(scratch: &Path) {
     let create_empty = || open(&new_directory());
     let reopen = |store: JournalState| open(&store.directory);
     check_state(create_empty, reopen);
-}
-
-type Outcome<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
-
-#[tokio::main]
-async fn main() -> Outcome {
-    let scratch = tempfile::tempdir()?;
-    let path = std::env::args().nth(1).map_or_else(|| scratch.path().join("data"), PathBuf::from);
-    check(scratch.path());
-    println!("the journal engine conforms");
-
-    let replica = builder(&path).init().start().await?;
-    let written = replica.store().put("greeting", "hello from a journal").await?;
-    replica.shutdown().await?;
-    drop(replica);
-
-    let replica = builder(&path).init().start().await?;
-    let found = replica.store().get("greeting").await?.ok_or("the value must be there")?;
-    println!("after a restart: {:?} at revision {}", found.value, found.mod_revision);
-    assert_eq!(found.mod_revision, written.revision);
-    replica.shutdown().await?;
-    drop(replica);
-
-    // Another engine does not treat the directory as a new one.
-    let error = Cluster::open(&path).await.err().ok_or("it must be rejected")?;
-    println!("another engine is rejected: {error}");
-
-    restore(&path, scratch.path()).await?;
-    recover(&path).await?;
-    replicate().await
-}
-
-fn builder(path: &Path) -> Builder {
-    Cluster::builder().data_dir(path).storage(Arc::new(JournalEngine))
-}
-
-async fn assert_has_greeting(builder: Builder) -> Outcome {
-    let replica = builder.start().await?;
-    assert!(replica.store().get("greeting").await?.is_some());
-    Ok(replica.shutdown().await?)
-}
-
-/// Restores the replica in `path` twice: from a backup, and from an archive.
-async fn restore(path: &Path, scratch: &Path) -> Outcome {
-    let folder = scratch.join("archive");
-    fs::create_dir(&folder)?;
-    let key = Key::new("5e1b09c4d7a2f38686a3f7d0c1e95b24d1e0937ab5c2f8460c7d19e4b8a35f62")?;
-    let archive = Archive::open(&folder.to_string_lossy(), key)?;
-
-    let replica = builder(path).archive(archive.clone()).start().await?;
-    replica.wait_ready(Duration::from_secs(30)).await?;
-    let mut parts = replica.backup().await?;
-    let mut file = Vec::new();
-    while let Some(part) = parts.next().await? {
-        file.extend_from_slice(&part);
-    }
-    while replica.status()?.archive.is_none_or(|archive| archive.windows.is_empty()) {
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    replica.shutdown().await?;
-
-    let from_backup = builder(&scratch.join("from-backup"));
-    from_backup.restore(&file[..], RestoreOptions::default())?;
-    assert_has_greeting(from_backup).await?;
-
-    let from_archive = builder(&scratch.join("from-archive"));
-    let latest = Selection { cluster_id: None, at: RestorePoint::Latest };
-    from_archive.restore_archive(&archive, latest, None, RestoreOptions::default(), drop).await?;
-    assert_has_greeting(from_archive).await
-}
-
-/// Makes a new cluster of the replica in `path`, as after the loss of a majority.
-async fn recover(path: &Path) -> Outcome {
-    let survey = builder(path).survey(&[path.into()])?;
-    let lost = survey.cluster_id();
-
-    // A single replica is its own majority.
-    let force = true;
-    survey.recover(lost, force).await?;
-    assert_has_greeting(builder(path)).await
-}
-
-async fn replicate() -> Outcome {
-    let cluster = TestCluster::start_with_storage(Arc::new(JournalEngine), |_| {}).await?;
-    cluster.crash(2).await;
-    cluster.store(0).put("greeting", "hello").await?;
-    cluster.restart(2).await?;
-    assert!(cluster.store(2).get("greeting").await?.is_some());
-    Ok(())
 }

@@ -7,8 +7,8 @@ set -euo pipefail
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
 
-for source in examples/*.rs; do
-    name=$(basename "$source" .rs)
+for source in examples/*.rs examples/*/main.rs; do
+    name=$(basename "${source%/main.rs}" .rs)
     case $name in
         # The shared code, and those that need a server or run until a signal.
         lib | client | dashboard | feature_flags | scaled_service) continue ;;

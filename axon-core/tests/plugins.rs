@@ -32,6 +32,10 @@ impl OwnEngine {
 }
 
 impl StorageEngine for OwnEngine {
+    fn owns(&self, name: &str) -> bool {
+        name == "own"
+    }
+
     fn exists(&self, directory: &Path) -> storage::Result<bool> {
         Ok(directory.join("own").exists())
     }
@@ -230,6 +234,10 @@ async fn the_builder_and_a_config_have_the_same_effect() {
 struct OwnState;
 
 impl StorageEngine for OwnState {
+    fn owns(&self, name: &str) -> bool {
+        ["own", BuiltinLog::DIRECTORY].contains(&name)
+    }
+
     fn exists(&self, directory: &Path) -> storage::Result<bool> {
         Ok(directory.join(BuiltinLog::DIRECTORY).exists())
     }
@@ -261,8 +269,10 @@ async fn an_engine_that_replaces_only_the_state_is_restored_and_recovered() {
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0, "a failed restore leaves files");
 
     let lost = builder.restore(&file[..], options).unwrap().cluster_id;
+    fs::write(dir.path().join("app.toml"), "").unwrap();
     let survey = builder.survey(&[dir.path().into()]).unwrap();
     assert!(survey.recover(lost, true).await.unwrap().kept.join("own").exists());
+    assert!(dir.path().join("app.toml").exists());
     assert!(builder.start().await.unwrap().store().get("session").await.unwrap().is_some());
 }
 

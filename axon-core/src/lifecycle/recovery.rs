@@ -39,11 +39,11 @@ use crate::raft::engine::offline::{self, NewCluster};
 use crate::runtime::{self, TaskRuntime};
 use crate::storage::builtin::DiskEngine;
 use crate::storage::disk::RealDisk;
-use crate::storage::identity::{self, DataDir, FileSwap, Identity, RECOVERING, sync_dir};
+use crate::storage::identity::{self, DataDir, FileSwap, Identity, sync_dir};
 use crate::storage::memory::MemLog;
 use crate::storage::scratch::ScratchDisk;
 use crate::storage::wal::OnDamage;
-use crate::storage::{Storage, StorageEngine, redb};
+use crate::storage::{Storage, StorageEngine};
 use crate::types::{ClusterId, Member, NodeId, Revision};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -51,6 +51,8 @@ use std::sync::Arc;
 
 /// Bytes of a state cached in memory.
 const CACHE_BYTES: usize = 16 << 20;
+/// The directory in which the new replica is built.
+const RECOVERING: &str = "recovering";
 
 /// A replica found in a directory.
 #[derive(Debug, Clone, PartialEq)]
@@ -276,7 +278,7 @@ fn open_read_only(
     let engine = || DiskEngine::on(Arc::new(ScratchDisk::new(Arc::new(RealDisk))), CACHE_BYTES);
     let exists = match plugged {
         Some(plugged) => plugged.exists(path)?,
-        None => path.join(redb::FILE_NAME).exists(),
+        None => engine().has_state(path)?,
     };
     if !exists {
         let reason = "the directory has no state of this storage engine: if the replica uses \
@@ -360,10 +362,6 @@ impl Survey {
         })
     }
 
-    fn engine(&self) -> Arc<dyn StorageEngine> {
-        self.plugged.clone().unwrap_or_else(|| Arc::new(DiskEngine::new(CACHE_BYTES)))
-    }
-
     fn best_status(&self) -> Option<&OfflineStatus> {
         self.best()?.status.as_ref().ok()
     }
@@ -398,7 +396,7 @@ impl Survey {
 
         let directory = &self.locks[best];
         if let Some(swap) = &self.unfinished_swap {
-            return finish_swap(directory, &*self.engine(), swap.clone());
+            return finish_swap(directory, swap.clone());
         }
         if self.has_majority() && !force {
             return conflict(
@@ -423,7 +421,7 @@ impl Survey {
         };
 
         directory.write_swap(&swap)?;
-        finish_swap(directory, &*self.engine(), swap)
+        finish_swap(directory, swap)
     }
 }
 
@@ -443,7 +441,7 @@ async fn build(survey: &Survey, best: usize) -> Result<FileSwap, Error> {
     }
     let new_directory = DataDir::lock(&new_path)?;
     new_directory.begin_creation()?;
-    let engine = survey.engine();
+    let engine = survey.plugged.clone().unwrap_or_else(|| Arc::new(DiskEngine::new(CACHE_BYTES)));
     let log_id = runtime::random_u128();
     engine.create(&new_path, log_id)?;
     let storage = engine.open(&new_path, log_id)?;
@@ -467,6 +465,9 @@ async fn build(survey: &Survey, best: usize) -> Result<FileSwap, Error> {
     let first = FirstReplica { cluster_id, member, log_id, highest_id, certain_revision };
     let NewCluster { node_id, revision, keys } = start_new_cluster(&new_directory, storage, first)?;
 
+    let mut engine_files = identity::engine_files(path, &*engine)?;
+    engine_files.extend(identity::engine_files(&new_path, &*engine)?);
+
     Ok(FileSwap {
         lost: old.cluster_id,
         cluster_id,
@@ -475,6 +476,7 @@ async fn build(survey: &Survey, best: usize) -> Result<FileSwap, Error> {
         revision,
         keys,
         keep: name_for_old_files(path),
+        engine_files,
         old_files_moved: false,
     })
 }
@@ -485,12 +487,8 @@ fn name_for_old_files(path: &Path) -> String {
     names.find(|name| !path.join(name).exists()).expect("an unbounded range has an unused number")
 }
 
-fn finish_swap(
-    directory: &DataDir,
-    engine: &dyn StorageEngine,
-    mut swap: FileSwap,
-) -> Result<Recovered, Error> {
-    while swap_step(directory, engine, &mut swap)? {}
+fn finish_swap(directory: &DataDir, mut swap: FileSwap) -> Result<Recovered, Error> {
+    while swap_step(directory, &mut swap)? {}
 
     let FileSwap { cluster_id, node_id, name, revision, keys, keep, .. } = swap;
     let data_dir = directory.path().to_owned();
@@ -499,14 +497,11 @@ fn finish_swap(
 }
 
 /// Executes the next step of a file swap, and reports whether more steps follow.
-fn swap_step(
-    directory: &DataDir,
-    engine: &dyn StorageEngine,
-    swap: &mut FileSwap,
-) -> Result<bool, StorageError> {
+fn swap_step(directory: &DataDir, swap: &mut FileSwap) -> Result<bool, StorageError> {
     let path = directory.path();
     let old_files = path.join(&swap.keep);
     let new_files = path.join(RECOVERING);
+    let engine_files = swap.engine_files.iter().map(String::as_str);
 
     if !swap.old_files_moved {
         if !old_files.exists() {
@@ -514,8 +509,7 @@ fn swap_step(
             sync_dir(path)?;
             return Ok(true);
         }
-        let files = identity::engine_files(path, engine)?;
-        for name in identity::REPLICA_FILES.into_iter().chain(files.iter().map(String::as_str)) {
+        for name in identity::REPLICA_FILES.into_iter().chain(engine_files) {
             if move_file(name, path, &old_files)? {
                 return Ok(true);
             }
@@ -528,8 +522,7 @@ fn swap_step(
     }
 
     if new_files.exists() {
-        let files = identity::engine_files(&new_files, engine)?;
-        for name in files.iter().map(String::as_str).chain(["identity"]) {
+        for name in engine_files.chain(["identity"]) {
             if move_file(name, &new_files, path)? {
                 return Ok(true);
             }
@@ -595,7 +588,7 @@ mod tests {
             let mut swap = build(&survey, 0).await.unwrap();
             directory.write_swap(&swap).unwrap();
             for _ in 0..steps {
-                ended = !swap_step(directory, &*survey.engine(), &mut swap).unwrap();
+                ended = !swap_step(directory, &mut swap).unwrap();
             }
             drop(survey);
 

@@ -79,7 +79,8 @@ pub(super) async fn open(
             config.data_dir.clone().unwrap_or_default(),
             format!(
                 "{reason}. Stop all replicas, and create a new cluster from the correct one with \
-                 `axon-server recover` on its directory; the others join with empty directories"
+                 `axon-server recover` (or `axon_core::recovery`) on its directory; the others \
+                 join with empty directories"
             ),
         )),
     }

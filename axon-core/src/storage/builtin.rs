@@ -56,6 +56,10 @@ impl DiskEngine {
         Ok(Arc::new(Wal::open_with(self.disk.clone(), &directory, log_id, config, on_damage)?))
     }
 
+    pub(crate) fn has_state(&self, directory: &Path) -> Result<bool> {
+        Ok(self.existing(directory)?.iter().any(|path| path.ends_with(STATE_NAME)))
+    }
+
     pub(crate) fn open_state(&self, directory: &Path) -> Result<Arc<dyn StateStore>> {
         Ok(Arc::new(RedbState::open(self.disk.clone(), directory, self.page_cache_bytes)?))
     }
@@ -173,6 +177,10 @@ impl MemoryEngine {
 impl StorageEngine for MemoryEngine {
     fn exists(&self, directory: &Path) -> Result<bool> {
         Ok(lock(&self.created).contains_key(directory))
+    }
+
+    fn owns(&self, _: &str) -> bool {
+        false
     }
 
     fn create(&self, directory: &Path, log_id: u128) -> Result<()> {

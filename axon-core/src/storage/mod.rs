@@ -81,12 +81,9 @@ pub trait StorageEngine: Send + Sync + 'static {
     /// A failed call must not lose data.
     fn open(&self, directory: &Path, log_id: u128) -> Result<Storage>;
 
-    /// Reports whether the file or directory `name` in the data directory may be the engine's. A
-    /// repair or a recovery moves these aside, and a failed restore deletes them. By default, every
-    /// name may be.
-    fn owns(&self, _name: &str) -> bool {
-        true
-    }
+    /// Reports whether the file or directory `name` in the data directory is the engine's. A
+    /// repair or a recovery moves these aside, and a failed restore deletes them.
+    fn owns(&self, name: &str) -> bool;
 
     /// Returns the disk of the data directory, or `None` if the engine uses no disk space. Core
     /// watches its free space: below a watermark the replica rejects writes, so that the engine

@@ -29,6 +29,10 @@ impl TrackingEngine {
 }
 
 impl StorageEngine for TrackingEngine {
+    fn owns(&self, name: &str) -> bool {
+        self.inner.owns(name)
+    }
+
     fn exists(&self, directory: &Path) -> Result<bool> {
         self.inner.exists(directory)
     }

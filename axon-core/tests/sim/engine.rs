@@ -36,6 +36,10 @@ fn io_error(path: &Path) -> impl Fn(io::Error) -> StorageError {
 }
 
 impl StorageEngine for SimEngine {
+    fn owns(&self, name: &str) -> bool {
+        ["log", FILE_NAME].contains(&name)
+    }
+
     fn exists(&self, directory: &Path) -> Result<bool> {
         let exists = |path: &Path| self.disk.exists(path).map_err(io_error(path));
         Ok(exists(&log_directory(directory))? || exists(&state_file(directory))?)

@@ -36,7 +36,6 @@ use crate::storage::StorageEngine;
 use crate::storage::disk;
 use crate::storage::space::RESERVE_NAME;
 use crate::types::{ClusterId, NodeId, Revision};
-pub(crate) use quarantine::engine_files;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -96,8 +95,6 @@ const VACANT_FILES: [&str; 12] = [
 ];
 /// The directory of a temporary state, into which the archive is restored.
 pub(crate) const SCRATCH: &str = "scratch";
-/// The directory in which a recovery builds the new replica.
-pub(crate) const RECOVERING: &str = "recovering";
 /// The format of data directories and archives. Raise it with any change to the log or the state,
 /// so that older ones are refused before they are touched.
 pub(crate) const FORMAT: u32 = 9;
@@ -134,6 +131,8 @@ pub(crate) struct FileSwap {
     pub(crate) keys: u64,
     /// The directory for the old files.
     pub(crate) keep: String,
+    /// The names of the engine's old and new files, so that finishing the swap needs no engine.
+    pub(crate) engine_files: Vec<String>,
     /// The old files were moved away: the remaining ones are new.
     pub(crate) old_files_moved: bool,
 }
@@ -495,6 +494,16 @@ where
         DecodeError::Newer { found } => newer(u32::from(found)),
         DecodeError::Malformed(reason) => corrupt(&reason),
     })
+}
+
+/// Returns the names of the files and directories in `path` that belong to `engine`.
+pub(crate) fn engine_files(
+    path: &Path,
+    engine: &dyn StorageEngine,
+) -> Result<Vec<String>, StorageError> {
+    let mut names = list_names(path).map_err(StorageError::wrap("cannot read", path))?;
+    names.retain(|name| engine.owns(name));
+    Ok(names)
 }
 
 /// Returns the error for a directory with an interrupted recovery.

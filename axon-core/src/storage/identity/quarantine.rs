@@ -9,10 +9,7 @@
 //!   one. It is removed once the new node is a member, whose log then knows the others.
 //! * The files of the last quarantine are retained for analysis while the disk has space for them.
 
-use super::{
-    ADDRESSES, DataDir, JOINING_NAME, LOCK_NAME, RECOVERING, RECOVERY_NAME, REPLICA_FILES, SCRATCH,
-    list_names, sync_dir,
-};
+use super::{ADDRESSES, DataDir, JOINING_NAME, LOCK_NAME, REPLICA_FILES, list_names, sync_dir};
 use crate::error::StorageError;
 use crate::storage::StorageEngine;
 use crate::storage::space::RESERVE_NAME;
@@ -191,28 +188,6 @@ impl DataDir {
         sync_dir(&to)?;
         sync_dir(from)
     }
-}
-
-/// Returns the names of the files and directories in `path` that belong to `engine`.
-pub(crate) fn engine_files(
-    path: &Path,
-    engine: &dyn StorageEngine,
-) -> Result<Vec<String>, StorageError> {
-    let of_core = [&NOT_MOVED[..], &REPLICA_FILES, &[RECOVERY_NAME, RECOVERING, SCRATCH]].concat();
-
-    let mut names = Vec::new();
-    for entry in fs::read_dir(path).map_err(StorageError::wrap("cannot read", path))? {
-        let name = entry.map_err(StorageError::wrap("cannot read", path))?.file_name();
-        let name = name.to_string_lossy();
-
-        let has_old_files =
-            name.starts_with(QUARANTINED_PREFIX) || name.starts_with(RECOVERY_PREFIX);
-        let is_of_core = has_old_files || of_core.contains(&name.trim_end_matches(".new"));
-        if !is_of_core && engine.owns(&name) {
-            names.push(name.into_owned());
-        }
-    }
-    Ok(names)
 }
 
 #[cfg(test)]

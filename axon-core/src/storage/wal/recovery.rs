@@ -139,8 +139,9 @@ fn find_files(disk: &dyn Disk, directory: &Path) -> Result<LogFiles> {
 
 fn missing_log(directory: &Path) -> StorageError {
     let reason = "the log is missing: it had votes and entries that other replicas rely on. Check \
-                  that its disk is mounted. If it is lost, replace this member; if this is the last \
-                  copy, `axon-server recover` saves its last checkpoint";
+                  that its disk is mounted, and that the storage engine is the same as before. If \
+                  it is lost, replace this member; if this is the last copy, \
+                  `axon-server recover` saves its last checkpoint";
     StorageError::mismatch(directory, reason)
 }
 
