@@ -283,20 +283,20 @@ async fn change_a_key(store: &Store) -> Result<(), Error> {
     };
     store.transact(write_both).await?;
 
-    new.range(..).delete().await?;
+    store.delete_range_in_steps(new.range(..)).await?;
     let mut orders = old.range(..).stream().await?;
     while let Some(entry) = orders.next().await {
         let id = entry?.key;
         let copy = async |tx: &Transaction| {
-            if let Some(order) = tx.typed(&old).get(id).await? {
-                tx.typed(&new).put(u64::from(id), &order)?;
+            if let Some(order) = tx.typed(&old).entry(id).await? {
+                tx.typed(&new).put(u64::from(id), &order.value)?.expiry(Expiry::of(&order));
             }
             Ok::<_, Error>(())
         };
         store.transact(copy).await?;
     }
 
-    old.range(..).delete().await?;
+    store.delete_range_in_steps(old.range(..)).await?;
     assert!(new.range(..).page().await?.items.iter().map(|entry| entry.key).eq([1, 2]));
     Ok(())
 }

@@ -75,6 +75,17 @@ impl<'a, T: 'static, K: Key, C: Codec<T>> TypedTransaction<'a, T, K, C> {
         found.map(|stored| Typed::<T, K, C>::value_of(&stored)).transpose()
     }
 
+    /// Reads the value of `key` with its revisions and its expiry.
+    ///
+    /// Cancel safe.
+    ///
+    /// # Errors
+    /// As [`get`](Self::get).
+    pub async fn entry(&self, key: impl AsKey<K>) -> Result<Option<KeyValue<T, K>>, Error> {
+        let found = self.transaction.get(self.typed.stored_key(key)).await?;
+        found.map(|stored| self.typed.entry_of(&stored)).transpose()
+    }
+
     /// Stores `value` under `key`, like [`Transaction::put`].
     ///
     /// # Errors
