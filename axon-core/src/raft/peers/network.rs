@@ -91,7 +91,8 @@ pub(crate) struct PeerConnection {
     original_address: String,
     lane: Lane,
     snapshot_pause: Duration,
-    /// The last entry that the peer has acknowledged to this leader on this connection.
+    /// The last entry that the peer has acknowledged on this connection, or had reported as durable
+    /// before.
     acknowledged: Option<u64>,
     /// How many appends may be unacknowledged. After a failure it doubles with each round trip, as
     /// in TCP's slow start (RFC 5681, section 3.1).
@@ -103,6 +104,9 @@ pub(crate) struct PeerConnection {
 
 impl PeerConnection {
     fn new(factory: &NetworkFactory, target: u64, node: &Member, lane: Lane) -> Self {
+        // A new leader may refill the log of a peer before a ping has shown its rollback.
+        let durable_index = factory.peers.rollbacks().durable_index(NodeId(target));
+
         Self {
             peers: factory.peers.clone(),
             snapshots: factory.snapshots.clone(),
@@ -110,7 +114,7 @@ impl PeerConnection {
             original_address: node.peer_address.clone(),
             lane,
             snapshot_pause: SNAPSHOT_PAUSE_MIN,
-            acknowledged: None,
+            acknowledged: (durable_index > 0).then_some(durable_index),
             window: PIPELINE_APPENDS_MAX,
             channel: Mutex::default(),
         }

@@ -4,7 +4,8 @@
 //! Raft assumes that a log never goes back. A peer whose log did may elect a leader that lacks
 //! acknowledged writes. There are two kinds of evidence:
 //!
-//! * A leader gets a conflict for an entry that the peer has acknowledged in the same term.
+//! * A leader gets a conflict for an entry that the peer has acknowledged in the same term, or
+//!   has reported as committed and durable.
 //! * Any replica finds the peer's log shorter than the committed part that the peer once reported.
 //!
 //! From then on this replica ignores the peer's votes and acknowledgements, and tells it so with
