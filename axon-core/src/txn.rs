@@ -202,7 +202,7 @@ impl Expiry {
     /// Returns the expiry after `ttl`.
     #[must_use]
     pub fn after(ttl: Duration) -> Self {
-        Self::After { ttl_millis: u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX) }
+        Self::After { ttl_millis: ttl_millis(ttl) }
     }
 
     /// Returns the expiry at `deadline`.
@@ -220,6 +220,12 @@ impl Expiry {
             (None, None) => Self::Never,
         }
     }
+}
+
+/// Converts a time to live to milliseconds. Saturates, so that an overlong TTL is rejected later
+/// instead of wrapping around.
+pub(crate) fn ttl_millis(ttl: Duration) -> u64 {
+    u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)
 }
 
 impl From<LeaseId> for Expiry {

@@ -21,7 +21,7 @@ use bytes::BytesMut;
 use std::sync::Arc;
 
 /// Smaller differences come from the clocks of different leaders, and from elections.
-const JUMP_MILLIS_MIN: u64 = 5_000;
+pub(crate) const JUMP_MILLIS_MIN: u64 = 5_000;
 /// The most jumps that are stored. Beyond that, the smallest is dropped.
 const JUMPS_MAX: usize = 8;
 /// The most corrections that are stored. Beyond that, the oldest two become one.

@@ -9,12 +9,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::time::Instant;
 
 pub(crate) struct ExpiryClock {
-    reference: Mutex<Reading>,
-    is_synchronized: AtomicBool,
+    /// `None` until the clock is synchronized.
+    reference: Mutex<Option<Reading>>,
     has_backlog: AtomicBool,
 }
 
 /// What the clock showed at some moment.
+#[derive(Clone, Copy)]
 struct Reading {
     millis: u64,
     at: Instant,
@@ -22,23 +23,18 @@ struct Reading {
 
 impl ExpiryClock {
     pub(crate) fn new() -> Self {
-        let reference = Mutex::new(Reading { millis: 0, at: runtime::now() });
-        Self {
-            reference,
-            is_synchronized: AtomicBool::new(false),
-            has_backlog: AtomicBool::new(true),
-        }
+        Self { reference: Mutex::new(None), has_backlog: AtomicBool::new(true) }
     }
 
+    /// Returns the time; 0 until the clock is synchronized.
     pub(crate) fn now_millis(&self) -> u64 {
-        let reference = lock(&self.reference);
-        reference.millis.saturating_add(reference.at.elapsed().as_millis() as u64)
+        let Some(Reading { millis, at }) = *lock(&self.reference) else { return 0 };
+        millis.saturating_add(at.elapsed().as_millis() as u64)
     }
 
     /// Sets the clock so that it showed `millis` at the moment `at`.
     pub(crate) fn set(&self, millis: u64, at: Instant) {
-        *lock(&self.reference) = Reading { millis, at };
-        self.is_synchronized.store(true, Ordering::Release);
+        *lock(&self.reference) = Some(Reading { millis, at });
     }
 
     /// Sets the clock to `millis`, unless it is past that.
@@ -50,7 +46,7 @@ impl ExpiryClock {
 
     /// Reports whether the clock was ever set.
     pub(crate) fn is_synchronized(&self) -> bool {
-        self.is_synchronized.load(Ordering::Acquire)
+        lock(&self.reference).is_some()
     }
 
     /// Reports whether keys may have expired during an outage, and are not deleted yet. A leader

@@ -2,9 +2,9 @@
 //! a server on behalf of its clients. The handle that keeps its lease alive is in
 //! `lease_handle.rs`.
 
-use super::put::millis;
 use super::{DeletedRange, LeaseOp, Store, Write, WriteResult, unexpected};
 use crate::error::Error;
+use crate::txn::ttl_millis;
 use crate::types::LeaseId;
 use bytes::Bytes;
 use std::time::Duration;
@@ -68,7 +68,7 @@ impl Leases {
     /// # Errors
     /// [`Error::LeaseExists`], [`Error::InvalidTtl`]; and as [`Store::put`].
     pub async fn grant(&self, id: Option<LeaseId>, ttl: Duration) -> Result<LeaseId, Error> {
-        let granting = self.store.write(Write::GrantLease { id, ttl_millis: millis(ttl) });
+        let granting = self.store.write(Write::GrantLease { id, ttl_millis: ttl_millis(ttl) });
         match self.store.runtime().run(granting).await? {
             WriteResult::LeaseGranted(id) => Ok(id),
             other => Err(unexpected(&other)),

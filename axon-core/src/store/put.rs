@@ -116,12 +116,6 @@ impl Store {
     }
 }
 
-/// Converts a time to live to milliseconds. Saturates, so that an overlong TTL is rejected later
-/// instead of wrapping around.
-pub(super) fn millis(ttl: Duration) -> u64 {
-    u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)
-}
-
 impl From<&Lease> for LeaseId {
     fn from(lease: &Lease) -> Self {
         lease.id()

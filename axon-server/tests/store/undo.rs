@@ -60,9 +60,8 @@ async fn an_undo_keeps_leases_and_leaves_locks_alone(store: Store) {
     ended.revoke().await.unwrap();
     let _lock = store.lock("lock").await.unwrap();
     let done = store.undo(Undo::since(since)).await.unwrap().apply().await.unwrap();
-    assert!(
-        done.skipped.into_iter().map(|it| it.reason).eq([SkipReason::Expired, SkipReason::Lock])
-    );
+    let reasons: Vec<_> = done.skipped.into_iter().map(|skipped| skipped.reason).collect();
+    assert_eq!(reasons, [SkipReason::Expired, SkipReason::Lock]);
     assert_eq!(store.get("alive").await.unwrap().unwrap().lease, Some(alive.id()));
     assert_eq!(store.get("expiring").await.unwrap().unwrap().expires_at, Some(deadline));
 }

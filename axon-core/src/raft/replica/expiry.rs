@@ -12,6 +12,7 @@
 use super::Replica;
 use crate::error::Error;
 use crate::machine::commands::ExpireKeys;
+use crate::machine::wall_clock::JUMP_MILLIS_MIN;
 use crate::raft::peers::PeerReport;
 use crate::raft::ticker::Ticks;
 use crate::runtime;
@@ -25,8 +26,6 @@ use tokio::time::{sleep, timeout};
 const EXPIRY_DELAY: Duration = Duration::from_millis(20);
 /// The pause before a leader that could not delete the backlog tries again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
-/// Smaller differences from the wall clock come from the clocks of different leaders.
-const JUMP_MILLIS_MIN: u64 = 5_000;
 
 pub(super) async fn run(replica: Arc<Replica>) {
     let clock = replica.expiry_clock();
