@@ -3,7 +3,7 @@
 use crate::migrate::contents;
 use crate::shell::Shell;
 use axon_core::migration::Change;
-use axon_core::{KeyRange, KeyValue, LeaseId, Op, Store};
+use axon_core::{Expiry, KeyRange, KeyValue, LeaseId, Op, Store};
 use axon_server::etcd_snapshot::Snapshot;
 use axon_testkit::harness::etcd::Etcd;
 use axon_testkit::server::Server;
@@ -63,6 +63,20 @@ async fn a_deadline_becomes_a_lease() {
     let change = snapshot.changes().unwrap().next().unwrap().unwrap();
     let ttl_millis = snapshot.leases().unwrap()[&change.stored().unwrap().lease.unwrap()];
     assert!((3_000_000..=3_600_000).contains(&ttl_millis), "{ttl_millis}");
+}
+
+#[tokio::test]
+async fn keys_may_expire_during_an_export() {
+    let axon = Server::start().await;
+    let puts = (10..100).map(|tenths| {
+        let expiry = Expiry::after(Duration::from_millis(100 * tenths));
+        Op::put_expiring(format!("key{tenths}"), "", expiry)
+    });
+    let store = axon.cluster.store();
+    store.txn().then(puts).commit().await.unwrap();
+
+    until("keys expire", async || store.get("key10").await.unwrap().is_none().then_some(())).await;
+    Shell::new(axon.address).expect(EXPORT, 0, "exported").await;
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@ use crate::connection::Axon;
 use crate::failure::{Exit, Failure, Result};
 use crate::values::counted;
 use crate::{interrupt, terminal};
-use axon_core::{KeyRange, LeaseId, Revision};
+use axon_core::{KeyRange, LeaseId, Revision, WatchChange, WatchEvent};
 use axon_server::etcd_snapshot::SnapshotWriter;
 use clap::Args;
 use futures_util::TryStreamExt;
@@ -25,6 +25,8 @@ use tokio::time::sleep;
 const REVISION_GAP: u64 = 1_000_000_000;
 /// Where the ids of the leases for deadlines begin, far from those that clients choose.
 const DEADLINE_LEASE_IDS: u64 = 0x7a0f << 48;
+/// A key that is deleted this close to its deadline counts as expired, because clocks differ.
+const CLOCK_SKEW_MAX: Duration = Duration::from_secs(5);
 
 /// Write all keys and leases to a snapshot file, from which you restore a new etcd
 ///
@@ -71,9 +73,7 @@ impl Export {
 
         // A small store is read too quickly to notice a client that still writes.
         sleep(QUIET_TIME).await;
-        if axon.revision().await? != revision {
-            return Err(changed());
-        }
+        check_only_expired_since(axon, revision).await?;
 
         let etcd_revision = Revision(revision.0 + REVISION_GAP);
         writer.finish(file.as_file(), etcd_revision, &leases).map_err(Failure::of_file(path))?;
@@ -97,6 +97,37 @@ impl Export {
         );
         axon.done(&document, words)
     }
+}
+
+/// Fails if the revisions after `exported` have done anything but delete keys at their deadlines.
+/// Those keys will expire in etcd, too.
+async fn check_only_expired_since(axon: &Axon, exported: Revision) -> Result {
+    let newest = axon.revision().await?;
+    if newest == exported {
+        return Ok(());
+    }
+
+    let watch = axon.store.range(KeyRange::all()).watch().from(exported.next()).with_previous();
+    let mut events = watch.start().await?;
+    let mut checked = exported;
+    while checked < newest {
+        checked = match events.try_next().await? {
+            Some(WatchEvent::Batch { revision, changes, time: Some(time), .. })
+                if changes.iter().all(|change| is_expiry(change, time)) =>
+            {
+                revision
+            }
+            Some(WatchEvent::Progress(revision)) => revision,
+            _ => return Err(changed()),
+        };
+    }
+    Ok(())
+}
+
+/// Reports whether `change`, which was made at `time`, deletes a key at its deadline.
+fn is_expiry(change: &WatchChange, time: SystemTime) -> bool {
+    let WatchChange::Delete { previous: Some(previous), .. } = change else { return false };
+    previous.expires_at.is_some_and(|deadline| deadline <= time + CLOCK_SKEW_MAX)
 }
 
 /// The leases that stand in for the deadlines of keys, which etcd does not have.
@@ -126,6 +157,6 @@ impl DeadlineLeases {
 
 fn changed() -> Failure {
     Exit::Condition
-        .because("Axon changed during the export: a client wrote to it, or a key expired")
+        .because("Axon changed during the export: a client wrote to it, or a lease expired")
         .hint("stop all clients, and repeat the command")
 }
