@@ -3,18 +3,23 @@
 //! redb writes its pages one by one, and not in the order of the file. The kernel takes a third of
 //! that time for a run of adjacent pages. So small writes are buffered until the next sync, and
 //! adjacent ones are combined. A crash loses the buffer, as it may lose any unsynced write.
+//!
+//! redb also writes most pages of a large commit twice: when they overflow its cache, and again,
+//! unchanged, after it has read them back to compute their checksums. The second write is skipped.
 
 use super::paced::{Closed, PacedFile, RUN_BYTES};
 use crate::runtime::{self, lock};
 use crate::storage::disk::DiskFile;
 use redb::StorageBackend;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::{fmt, io};
+use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 /// The size of the buffer. A write of [`RUN_BYTES`] or more is not buffered.
 const BUFFER_BYTES: usize = 4 << 20;
+const PAGE_BYTES: u64 = 4 << 10;
 
 /// redb's access to a [`DiskFile`].
 pub(super) struct Backend {
@@ -23,6 +28,8 @@ pub(super) struct Backend {
     writer: Mutex<PacedFile>,
     /// Never locked during I/O: reads must not wait for a write.
     buffer: Mutex<WriteBuffer>,
+    /// A hash of the last write to each page since the last sync. Locked after `writer`.
+    last_writes: Mutex<HashMap<u64, u128>>,
     closed: Closed,
 }
 
@@ -78,7 +85,32 @@ impl Backend {
     /// once more when the database is dropped, which is only after its last view.
     pub(super) fn new(file: Arc<dyn DiskFile>, closed: Closed) -> Self {
         let writer = Mutex::new(PacedFile::new(file.clone(), closed.clone()));
-        Self { file, writer, buffer: Mutex::default(), closed }
+        Self { file, writer, buffer: Mutex::default(), last_writes: Mutex::default(), closed }
+    }
+
+    /// Writes `data` to the buffer, or to the file if it is large.
+    fn write_buffered(&self, writer: &mut PacedFile, offset: u64, data: &[u8]) -> io::Result<()> {
+        let mut buffer = lock(&self.buffer);
+        if let Some(old) = buffer.get(offset, data.len()) {
+            old.copy_from_slice(data);
+            return Ok(());
+        }
+
+        let is_large = data.len() >= RUN_BYTES;
+        let is_full = !is_large && buffer.bytes.len() + data.len() > BUFFER_BYTES;
+        let overlaps = buffer.overlaps(offset, data.len());
+        drop(buffer);
+
+        // An older write to the same bytes must reach the file first.
+        if is_full || overlaps {
+            self.flush(writer)?;
+        }
+
+        if is_large {
+            return writer.write(offset, data);
+        }
+        lock(&self.buffer).push(offset, data);
+        Ok(())
     }
 
     /// Writes the buffer to the file, and empties it if that succeeds.
@@ -127,6 +159,7 @@ impl StorageBackend for Backend {
     fn set_len(&self, len: u64) -> io::Result<()> {
         let writer = &mut *lock(&self.writer);
         self.flush(writer)?;
+        lock(&self.last_writes).clear();
         writer.set_len(len)
     }
 
@@ -134,7 +167,8 @@ impl StorageBackend for Backend {
         let writer = &mut *lock(&self.writer);
         self.flush(writer)?;
 
-        // The memory of the buffer is not needed until the next checkpoint.
+        // This memory is not needed until the next checkpoint.
+        *lock(&self.last_writes) = HashMap::new();
         let memory = std::mem::take(&mut *lock(&self.buffer));
         drop(memory);
         writer.sync()
@@ -145,26 +179,16 @@ impl StorageBackend for Backend {
         runtime::throttle();
 
         let writer = &mut *lock(&self.writer);
-        let mut buffer = lock(&self.buffer);
-        if let Some(old) = buffer.get(offset, data.len()) {
-            old.copy_from_slice(data);
+        let last_writes = &mut *lock(&self.last_writes);
+        let hash = xxh3_128_with_seed(data, offset);
+        let pages = offset / PAGE_BYTES..(offset + data.len() as u64).div_ceil(PAGE_BYTES);
+        if pages.clone().all(|page| last_writes.get(&page) == Some(&hash)) {
             return Ok(());
         }
 
-        let is_large = data.len() >= RUN_BYTES;
-        let is_full = !is_large && buffer.bytes.len() + data.len() > BUFFER_BYTES;
-        let overlaps = buffer.overlaps(offset, data.len());
-        drop(buffer);
-
-        // An older write to the same bytes must reach the file first.
-        if is_full || overlaps {
-            self.flush(writer)?;
-        }
-
-        if is_large {
-            return writer.write(offset, data);
-        }
-        lock(&self.buffer).push(offset, data);
+        // A write that fails may have changed some of its pages.
+        self.write_buffered(writer, offset, data).inspect_err(|_| last_writes.clear())?;
+        last_writes.extend(pages.map(|page| (page, hash)));
         Ok(())
     }
 }
@@ -221,6 +245,17 @@ mod tests {
         assert!(file.chunks(PAGE).enumerate().all(|(page, data)| data == [page as u8; PAGE]));
     }
 
+    #[test]
+    fn a_write_that_changes_nothing_is_skipped() {
+        let (disk, backend) = open(RUN_BYTES / PAGE);
+        let run = vec![7; RUN_BYTES];
+        backend.write(0, &run).unwrap();
+
+        let before = disk.operations();
+        backend.write(0, &run).unwrap();
+        assert_eq!(disk.operations(), before);
+    }
+
     proptest! {
         #[test]
         fn any_reads_and_writes_are_those_of_a_file(
@@ -248,7 +283,8 @@ mod tests {
                         prop_assert!(read == expected[range]);
                     }
                     _ => {
-                        expected[range.clone()].fill(number);
+                        // With few different contents, some writes repeat an earlier one.
+                        expected[range.clone()].fill(1 + number % 3);
                         backend.write(offset, &expected[range]).unwrap();
                     }
                 }
