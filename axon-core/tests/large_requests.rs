@@ -345,7 +345,9 @@ fn a_put_is_not_rejected_when_other_addresses_have_more_writes_than_a_session_ho
     simulate(1, async {
         let Distant { store, .. } = &Distant::start().await;
         let greedy = [1, 2, 3].map(|number| store.for_address([10, 0, 1, number].into()));
-        let writes = greedy.iter().flat_map(|store| (0..1_500).map(|_| store.txn().commit()));
+        let writes = greedy.iter().flat_map(|store| {
+            (0..1_500).map(|_| store.txn().then([Op::delete("absent")]).commit())
+        });
 
         let put = async {
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -409,7 +411,9 @@ fn a_repeated_request_id_returns_no_more_than_any_transaction() {
         node.replica.open_session(session, Author::Trusted, None).await.unwrap();
 
         let gets = async |key: &'static str| {
-            let write = Write::Txn(Txn { then: vec![Op::get(key); 50], ..Txn::default() });
+            // The delete makes it go through the log.
+            let or_else = vec![Op::delete("absent")];
+            let write = Write::Txn(Txn { then: vec![Op::get(key); 50], or_else, ..Txn::default() });
             let id = Some(RequestId { session, sequence: 1, lowest_unacknowledged: 1 });
             let timeout = Duration::from_secs(5);
             let request = WriteRequest {

@@ -2,7 +2,7 @@
 
 use crate::interactions::open;
 use axon_core::testing::TestCluster;
-use axon_core::{Bytes, Cluster, Error, KeyRange, Store};
+use axon_core::{Bytes, Cluster, Error, KeyRange, Op, OpResult, Store};
 use std::time::Duration;
 
 #[tokio::test(start_paused = true)]
@@ -52,4 +52,20 @@ async fn every_fault_of_a_test_cluster_leaves_each_write_applied_once() {
         }
         assert!(!chaos.stop().await.unwrap().is_empty());
     }
+}
+
+#[test]
+fn a_transaction_that_only_reads_does_not_enter_the_log() {
+    axon_testkit::simulate(1, async {
+        let cluster = Cluster::builder().in_memory().init().start().await.unwrap();
+        let store = cluster.store();
+        store.put("key", vec![7; 100_000]).await.unwrap();
+        let logged = cluster.status().unwrap().last_log_index;
+
+        for _ in 0..20 {
+            let read = store.txn().then([Op::get("key")]).commit().await.unwrap();
+            assert_eq!(read.results, [OpResult::Get(store.get("key").await.unwrap())]);
+        }
+        assert!(cluster.status().unwrap().last_log_index.0 < logged.0 + 5);
+    });
 }

@@ -8,7 +8,8 @@
 //!    here; the current limits are enforced at apply.
 //! 4. It gets an allowance for its cost, and waits until the limiter admits that much.
 //! 5. It gets a request id, unless a client has provided one, and is proposed. The id lets the
-//!    state machine apply it once, however often the proposer retries.
+//!    state machine apply it once, however often the proposer retries. A transaction that only
+//!    reads is not proposed: it runs on this replica, like a linearizable read.
 //! 6. Its [`Outcome`] becomes a [`WriteResult`]. The outcome of a transaction may lack the values
 //!    that it has read. This replica then reads them, at the revision that the outcome names.
 //!
@@ -249,6 +250,9 @@ impl Local {
             let permit = Arc::new(share.admit(command.allowance, deadline).await?);
             let timeout = deadline.left();
             let proposed = match id {
+                _ if command.command.is_read_only() => {
+                    Box::pin(self.evaluate(&replica, command.clone(), permit, deadline)).await
+                }
                 Some(_) => replica.propose_admitted(&command, Some(permit), timeout).await,
                 None => self.propose_in_session(&replica, &mut command, permit, timeout).await,
             };
@@ -282,6 +286,28 @@ impl Local {
             };
             command.allowance = higher;
         }
+    }
+
+    /// Runs a read-only command, once this replica has applied every acknowledged write.
+    async fn evaluate(
+        &self,
+        replica: &Replica,
+        command: LoggedCommand,
+        permit: Arc<Permit>,
+        deadline: Deadline,
+    ) -> Result<Outcome, Error> {
+        replica.linearize(deadline.left()).await?;
+        if let Some(fault) = replica.fault() {
+            return Err(replica.unless_repairing(fault));
+        }
+
+        let reader = replica.reader().clone();
+        let evaluating = self.handle.steps.run(move || {
+            let _permit = permit;
+            reader.evaluate(command)
+        });
+        let outcome = tokio::time::timeout(deadline.left(), evaluating).await;
+        Ok(outcome.map_err(|_| deadline.error())??)
     }
 
     /// Rejects a command that is invalid, or exceeds the highest limits that the cluster has ever

@@ -492,6 +492,25 @@ impl StateMachine {
     }
 }
 
+/// Returns the outcome that a read-only command would have if it were applied to `rows`.
+pub(crate) fn evaluate(
+    logged: LoggedCommand,
+    rows: &impl ReadRows,
+    metadata: Metadata,
+    access: Arc<Access>,
+) -> Result<Outcome> {
+    let LoggedCommand { allowance, command, .. } = logged;
+    assert!(command.is_read_only(), "the changes of a command would be lost");
+
+    // The outcome is not sent to another replica, so only the allowance limits its size.
+    let mut batch = Batch { answer_bytes_left: usize::MAX, ..Batch::default() };
+    let mut machine = StateMachine { metadata, access, ..StateMachine::default() };
+
+    let rows = MeteredRows::new(rows, allowance);
+    let result = machine.execute(command, &rows, &mut batch, LogIndex::default())?;
+    Ok(result.into_first_response())
+}
+
 /// Decodes a command.
 ///
 /// The log has verified its bytes, so a command that cannot be decoded comes from a newer version

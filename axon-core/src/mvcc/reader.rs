@@ -8,15 +8,16 @@ use super::base::Position;
 use super::held::HeldView;
 use super::key_turns::KeyTurns;
 use super::pins::{Pinned, PinnedRows};
+use super::scan_cache::{CommandRows, ScanCache};
 use super::transfer::SnapshotSource;
 use super::view::{Note, View};
 use super::{LeaseChange, SharedState, StateMetrics};
 use crate::access::Access;
 use crate::error::StorageError;
-use crate::machine::Metadata;
-use crate::machine::commands::Comparison;
+use crate::machine::commands::{Comparison, LoggedCommand, Outcome};
 use crate::machine::quotas::Quotas;
 use crate::machine::settings::StoredSettings;
+use crate::machine::{self, Metadata};
 use crate::runtime::{FaultLatch, lock, read_lock};
 use crate::settings::QuotaStatus;
 use crate::storage::StateView;
@@ -40,6 +41,16 @@ impl StateReader {
     /// Like [`view`](Self::view), for a reader who may keep it for long.
     pub(crate) fn held_view(&self) -> HeldView {
         read_lock(&self.inner.published).clone()
+    }
+
+    /// Returns the outcome of a read-only command in the current state. May block on the disk.
+    pub(crate) fn evaluate(&self, command: LoggedCommand) -> Result<Outcome, StorageError> {
+        // The view is taken first, so that the permissions are at least as new as the rows.
+        let view = self.view();
+        let access = self.access();
+
+        let rows = CommandRows { layers: view.moment.layers(), cache: &ScanCache::default() };
+        view.report_error(machine::evaluate(command, &rows, view.metadata().clone(), access))
     }
 
     /// Keeps `view` readable for as long as the disk has space for that.

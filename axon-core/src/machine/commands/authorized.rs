@@ -21,6 +21,10 @@ pub struct Authorized {
 }
 
 impl ReplicatedCommand for Authorized {
+    fn is_read_only(&self) -> bool {
+        self.command.is_read_only()
+    }
+
     fn space_use(&self) -> SpaceUse {
         self.command.space_use()
     }

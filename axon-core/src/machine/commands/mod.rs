@@ -215,6 +215,11 @@ pub(crate) trait ReplicatedCommand: Sized {
         1
     }
 
+    /// Reports whether it changes nothing in any state, so that it need not enter the log.
+    fn is_read_only(&self) -> bool {
+        false
+    }
+
     /// Returns what it does to the disk space.
     fn space_use(&self) -> SpaceUse {
         SpaceUse::Takes

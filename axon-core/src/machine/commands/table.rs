@@ -36,6 +36,10 @@ macro_rules! commands {
                 match self { $(Self::$name(command) => ReplicatedCommand::space_use(command),)* }
             }
 
+            pub(crate) fn is_read_only(&self) -> bool {
+                match self { $(Self::$name(command) => ReplicatedCommand::is_read_only(command),)* }
+            }
+
             pub(crate) fn parts(&self) -> usize {
                 match self { $(Self::$name(command) => ReplicatedCommand::parts(command),)* }
             }

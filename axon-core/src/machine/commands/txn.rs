@@ -82,6 +82,14 @@ pub enum OpOutcome {
 impl ReplicatedCommand for Txn {
     const TAKES_IDEMPOTENCY_KEY: bool = true;
 
+    fn is_read_only(&self) -> bool {
+        self.then.iter().chain(&self.or_else).all(|op| match op {
+            Op::Get { .. } => true,
+            Op::Txn(inner) => inner.is_read_only(),
+            _ => false,
+        })
+    }
+
     fn space_use(&self) -> SpaceUse {
         space_use(self.then.iter().chain(&self.or_else))
     }

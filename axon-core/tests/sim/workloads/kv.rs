@@ -270,6 +270,12 @@ impl Client {
 
         let when = vec![self.random_condition()];
 
+        // A transaction that only reads does not go through the log.
+        if self.rng.once_in(4) {
+            let then = vec![TxnStep::get(first), TxnStep::get(second)];
+            return Action::Txn { when, or_else: then.clone(), then };
+        }
+
         let mut then = vec![TxnStep::put(first.clone(), self.random_value())];
         if first != second {
             let step = match self.rng.below(3) {
