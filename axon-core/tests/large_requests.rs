@@ -152,10 +152,12 @@ fn deleted_keys_are_not_read_again_by_every_compare_of_their_range() {
 }
 
 #[test]
-fn a_watch_of_few_keys_resumes_without_reading_the_changes_of_all_others() {
+fn a_watch_of_quiet_keys_resumes_without_reading_the_changes_of_all_others() {
     simulate(1, async {
         let node = OnDisk::with_large_values().await;
         let store = node.replica.store();
+        let quiet = (0..100).map(|number| Op::put(format!("few/quiet/{number}"), ""));
+        store.txn().then(quiet).commit().await.unwrap();
         let from = store.put("few/1", "").await.unwrap().revision.next();
 
         let put = async |number| store.put(format!("other/{number:01000}"), "").await.unwrap();
@@ -175,7 +177,7 @@ fn a_watch_of_few_keys_resumes_without_reading_the_changes_of_all_others() {
         };
         let few = bytes_read("few/").await;
         let all = bytes_read("").await;
-        assert!(few < all / 20, "{few} bytes for two keys, and {all} for all");
+        assert!(few < all / 20, "{few} bytes for the quiet keys, and {all} for all");
     });
 }
 

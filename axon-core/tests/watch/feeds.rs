@@ -7,7 +7,7 @@ use axon_core::internals::mvcc::transfer::{SnapshotSink, SnapshotSource};
 use axon_core::internals::mvcc::watch::{Feed, Hub, Interest, WatchChange, WatchEvent};
 use axon_core::internals::storage::memory::MemState;
 use axon_core::storage::StateStore;
-use axon_core::{Error, KeyRange, Revision};
+use axon_core::{Error, KeyRange, Op, Revision, Txn};
 use futures_util::{FutureExt, StreamExt};
 use std::sync::Arc;
 use std::time::Duration;
@@ -221,8 +221,10 @@ fn a_search_for_a_rare_key_sends_progress() {
         let mut world = World::new();
 
         // Too many to look up their changes key by key.
-        let rare: Vec<_> = (0..100).map(|number| put(&format!("rare/{number}"), "x")).collect();
-        world.replica.apply(&rare);
+        for part in 0..100 {
+            let then = (0..100).map(|key| Op::put(format!("rare/{part}/{key}"), "x")).collect();
+            world.replica.apply(&[logged(Txn { then, ..Txn::default() })]);
+        }
 
         for _ in 1..REVISIONS / 100 {
             let batch: Vec<_> = (0..100).map(|_| put("often", "x")).collect();

@@ -80,6 +80,14 @@ impl<'a> Walk<'a> {
         Ok(Some((key, existed)))
     }
 
+    /// Returns the next key, and whether it has changed since the revision of the walk.
+    pub(crate) fn next_changed(&mut self) -> Result<Option<(Bytes, bool)>> {
+        let next = self.view.report_error(self.next_rows())?;
+        Ok(next.map(|KeyRows { key, current, neighbours }| {
+            (key, neighbours.is_some_and(|found| current.is_some() || found.newer.is_some()))
+        }))
+    }
+
     fn read_version(&mut self) -> Result<Option<KeyAtRevision>> {
         let Some(KeyRows { key, current, neighbours }) = self.next_rows()? else { return Ok(None) };
         let Some(neighbours) = neighbours else { return Ok(Some((key, current))) };

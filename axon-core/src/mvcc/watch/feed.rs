@@ -5,7 +5,7 @@
 
 use super::hub::{Hub, NextAction, read_error};
 use super::index::WatcherId;
-use super::read::{self, ScanResult};
+use super::read::{self, ScanResult, Step};
 use crate::error::{Error, StorageError};
 use crate::mvcc::{HeldView, View};
 use crate::runtime;
@@ -89,6 +89,7 @@ impl Feed {
             initial,
             range,
             with_previous,
+            walked_max: read::WALKED_MAX,
             ready: VecDeque::new(),
             budget,
             reservation: None,
@@ -136,6 +137,8 @@ struct FeedState {
     range: Arc<KeyRange>,
     with_previous: bool,
     initial: Option<InitialState>,
+    /// See [`Step::walked_max`].
+    walked_max: u64,
     /// Events of the last read that were not delivered yet.
     ready: VecDeque<WatchEvent>,
     budget: Option<Arc<dyn WatchBudget>>,
@@ -310,12 +313,14 @@ impl FeedState {
     async fn read_changes(&mut self, from: Revision, upto: Revision) -> Result<(), Error> {
         let reader = self.hub.reader()?;
         let range = self.range.clone();
-        let with_previous = self.with_previous;
+        let Self { with_previous, walked_max, .. } = *self;
+        let step = Step { from, upto, with_previous, walked_max };
 
-        let reading = move || read_or_resync(&reader.view(), &range, from, upto, with_previous);
+        let reading = move || read_or_resync(&reader.view(), &range, step);
         let size = |found: &ScanResult| found.events.iter().map(WatchEvent::size).sum();
         let ScanResult { events, through } = self.read_state(reading, size).await?;
 
+        self.walked_max = step.next_walked_max(through);
         self.ready = events;
         self.release_budget();
         self.hub.advance(self.id, through);
@@ -351,17 +356,12 @@ impl FeedState {
     }
 }
 
-/// Reads the first changes of `range` from `from` up to `upto`. Returns a `Resync` instead if a
-/// compaction may have removed one of them.
-fn read_or_resync(
-    view: &View,
-    range: &KeyRange,
-    from: Revision,
-    upto: Revision,
-    with_previous: bool,
-) -> Result<ScanResult, StorageError> {
+/// Reads the first changes of `range`. Returns a `Resync` instead if a compaction may have removed
+/// one of them.
+fn read_or_resync(view: &View, range: &KeyRange, step: Step) -> Result<ScanResult, StorageError> {
+    let from = step.from;
     if let Some(first) = view.resume_watch(range, from)? {
-        return read::step(view, range, first, upto, with_previous);
+        return read::step(view, range, Step { from: first, ..step });
     }
 
     let to = view.compacted_revision();

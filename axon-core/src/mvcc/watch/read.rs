@@ -19,8 +19,11 @@ const SCANNED_MAX: usize = 4096;
 const FOUND_MAX: usize = 256;
 /// Bytes of events after which a step ends. A feed buffers this much while it is not polled.
 const FOUND_BYTES_MAX: usize = 64 << 10;
-/// The most keys of a range whose changes are looked up key by key.
-const LOOKUP_KEYS_MAX: u64 = 64;
+/// The bounds of [`Step::walked_max`].
+const WALKED_MIN: u64 = 64;
+pub(super) const WALKED_MAX: u64 = 16 << 10;
+/// The most changed keys of a range whose changes are looked up key by key.
+const LOOKUP_KEYS_MAX: u64 = 256;
 /// How many revisions can be scanned in the time of one such lookup.
 const LOOKUP_REVISIONS: u64 = 16;
 /// The most revisions in a chunk.
@@ -59,20 +62,38 @@ pub(super) struct ScanResult {
     pub(super) through: Revision,
 }
 
-/// Reads the changes in `range` from `from`, which must be stored, up to and including `upto`.
-pub(super) fn step(
-    view: &View,
-    range: &KeyRange,
-    from: Revision,
-    upto: Revision,
-    with_previous: bool,
-) -> Result<ScanResult> {
+/// What a step reads.
+#[derive(Clone, Copy)]
+pub(super) struct Step {
+    pub(super) from: Revision,
+    /// Included.
+    pub(super) upto: Revision,
+    pub(super) with_previous: bool,
+    /// The most keys that it reads to find out which of them have changed.
+    pub(super) walked_max: u64,
+}
+
+impl Step {
+    /// Returns `walked_max` for the next step, if this one has read `through` a revision. A long
+    /// replay takes many steps, and must spend only a small part of each on reading its keys again.
+    pub(super) fn next_walked_max(self, through: Revision) -> u64 {
+        if through >= self.upto {
+            return WALKED_MAX;
+        }
+        let revisions = through.0.saturating_sub(self.from.0);
+        (revisions / LOOKUP_REVISIONS).clamp(WALKED_MIN, WALKED_MAX)
+    }
+}
+
+/// Reads the first changes in `range`. Those of the revision `step.from` must be stored.
+pub(super) fn step(view: &View, range: &KeyRange, step: Step) -> Result<ScanResult> {
+    let Step { from, upto, with_previous, .. } = step;
     let last = upto.min(view.revision());
     let mut events = VecDeque::new();
     let mut event_bytes = 0;
     let mut scanned_bytes = 0;
 
-    for (scanned, found) in candidates(view, range, from, last)?.enumerate() {
+    for (scanned, found) in candidates(view, range, Step { upto: last, ..step })?.enumerate() {
         let (revision, mut changes) = found?;
         if revision > last {
             break;
@@ -111,38 +132,53 @@ pub(super) fn step(
 /// Revisions with all their changes, in order.
 type Revisions<'a> = Box<dyn Iterator<Item = Result<(Revision, Vec<KeyChange>)>> + 'a>;
 
-/// Returns the revisions from `from` on that may have changed `range`.
+/// Returns the revisions from `step.from` on that may have changed `range`.
 ///
-/// Many watchers resume at once after a restart, and most have few keys. For those, the histories
-/// of the keys are cheaper to follow than a scan of all revisions up to `last`.
-fn candidates<'a>(
-    view: &'a View,
-    range: &KeyRange,
-    from: Revision,
-    last: Revision,
-) -> Result<Revisions<'a>> {
-    // Scan all revisions instead if the range has more than `keys_max` keys, whose lookups would
-    // take longer, or if the history that they need, from `before` on, is swept.
-    let before = Revision(from.0 - 1);
-    let revisions = last.0.saturating_sub(before.0);
-    let keys_max = (revisions / LOOKUP_REVISIONS).min(LOOKUP_KEYS_MAX);
-    if keys_max == 0 || before < view.swept_revision() {
-        return Ok(Box::new(view.changes(from)?));
-    }
-
-    // The walk has absent keys too, so it includes those that were created later.
-    let mut walk = view.walk_forward(range, before)?;
-    let mut keys = Vec::new();
-    while let Some((key, _)) = walk.next_existence()? {
-        if keys.len() as u64 == keys_max {
-            return Ok(Box::new(view.changes(from)?));
-        }
-        keys.push(key);
-    }
+/// Many watchers resume at once after a restart, and few of their keys have changed. The histories
+/// of those keys are cheaper to follow than a scan of all revisions.
+fn candidates<'a>(view: &'a View, range: &KeyRange, step: Step) -> Result<Revisions<'a>> {
+    let before = Revision(step.from.0 - 1);
+    let Some(keys) = changed_keys(view, range, before, step)? else {
+        return Ok(Box::new(view.changes(step.from)?));
+    };
 
     let mut upcoming = Upcoming { view, by_revision: BTreeMap::new() };
     upcoming.add(keys, before)?;
     Ok(Box::new(std::iter::from_fn(move || upcoming.take().transpose())))
+}
+
+/// Returns the keys of `range` that have changed `after` a revision. Returns `None` if a scan of
+/// all revisions is less work, or if the history at that revision is swept.
+fn changed_keys(
+    view: &View,
+    range: &KeyRange,
+    after: Revision,
+    step: Step,
+) -> Result<Option<Vec<Bytes>>> {
+    let revisions = step.upto.0.saturating_sub(after.0);
+    let changed_max = (revisions / LOOKUP_REVISIONS).min(LOOKUP_KEYS_MAX);
+    if changed_max == 0 || after < view.swept_revision() {
+        return Ok(None);
+    }
+
+    // The walk has absent keys too, so it includes those that were created later.
+    let mut walk = view.walk_forward(range, after)?;
+    let mut changed = Vec::new();
+    let mut bytes = 0;
+
+    // Reading a key takes about as long as scanning a revision, and is wasted if the range turns
+    // out to be too large.
+    for _ in 0..=step.walked_max.min(revisions / 4) {
+        let Some((key, has_changed)) = walk.next_changed()? else { return Ok(Some(changed)) };
+        bytes += key.len();
+        if has_changed {
+            changed.push(key);
+        }
+        if changed.len() as u64 > changed_max || bytes > KEYS_BYTES_MAX {
+            break;
+        }
+    }
+    Ok(None)
 }
 
 /// Some keys, each under the revision that changes it next.
