@@ -5,8 +5,10 @@
 //! [cache](super::count_cache). A later count adds up the blocks in its range, and reads only the
 //! rows between them. It brings older blocks up to date from the changes since, unless reading
 //! their rows again is less work.
+//!
+//! The later pages of a list need none of that: each page leaves the count for the next one.
 
-use super::count_cache::{Block, CountCache, CountChange};
+use super::count_cache::{Block, CountCache, CountChange, RangeAt};
 use super::view::View;
 use crate::error::Error;
 use crate::machine::rows::Kind;
@@ -45,7 +47,10 @@ pub struct KeyCounter {
     next: Bytes,
     /// The end of the range, excluded.
     end: Option<Bytes>,
+    /// The keys before `next`.
     keys: u64,
+    /// The result, once it is known.
+    total: Option<u64>,
     /// How many more changes may be read: no more than the rows that this saves.
     changes_left: u64,
     /// Which of the two caches it uses.
@@ -68,9 +73,21 @@ impl KeyCounter {
             Bound::Unbounded => None,
         };
 
+        // The totals have the current number of all keys.
+        let is_all_keys = start.as_ref() <= FIRST_KEY && end.is_none();
+        let total = if is_all_keys && at == view.revision() {
+            Some(view.totals().rows[Space::Kv.index()])
+        } else {
+            let range = RangeAt { at, start: start.clone(), end: end.clone() };
+            lock(&view.moment.counts).take_remainder(&range)
+        };
+
         let next = start.clone();
-        let mut counter = Self { view, at, start, next, end, keys: 0, changes_left: 0, cache: 0 };
-        counter.choose_cache();
+        let mut counter =
+            Self { view, at, start, next, end, keys: 0, total, changes_left: 0, cache: 0 };
+        if total.is_none() {
+            counter.choose_cache();
+        }
         counter
     }
 
@@ -80,17 +97,24 @@ impl KeyCounter {
     /// # Errors
     /// If the state cannot be read from the disk.
     pub fn step(&mut self) -> std::result::Result<Option<u64>, Error> {
-        // The totals have the current number of all keys.
-        let is_all_keys = self.start.as_ref() <= FIRST_KEY && self.end.is_none();
-        if is_all_keys && self.at == self.view.revision() {
-            return Ok(Some(self.view.totals().rows[Space::Kv.index()]));
+        if self.total.is_none() {
+            match self.consult_cache() {
+                Missing::Changes(after) => self.read_changes(after)?,
+                Missing::Rows { next_block } => self.total = self.read_rows(next_block)?,
+            }
         }
+        Ok(self.total)
+    }
 
-        match self.consult_cache() {
-            Missing::Changes(after) => self.read_changes(after)?,
-            Missing::Rows { next_block } => return Ok(self.read_rows(next_block)?),
-        }
-        Ok(None)
+    /// Prepares the count for the next page of a list, once this count has ended. The page must
+    /// have had exactly the first `page_keys` keys of the range, up to and including `last_key`.
+    pub fn record_page(&self, page_keys: u64, last_key: &[u8]) {
+        let Some(total) = self.total else { return };
+
+        // The bound is copied, because it may share the memory of a whole request.
+        let end = self.end.as_deref().map(Bytes::copy_from_slice);
+        let rest = RangeAt { at: self.at, start: KeyRange::key_after(last_key), end };
+        lock(&self.view.moment.counts).add_remainder(rest, total.saturating_sub(page_keys));
     }
 
     /// Chooses the cache that saves the most rows, or else the one that was used longest ago.

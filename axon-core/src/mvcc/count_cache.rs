@@ -8,14 +8,15 @@ use crate::types::Revision;
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 
-/// The memory of a cache, which suffices for about 16 million short keys. A full cache is
-/// cleared.
+/// The memory of a cache. Beyond about 16 million short keys, its blocks are merged to fit.
 const CACHE_BYTES_MAX: usize = 8 << 20;
 /// The memory of a block besides its bounds.
 const BLOCK_BYTES: usize = 224;
 /// The most sums that a block keeps. A list pages at the revision of its first page, while others
 /// count at newer revisions.
 const SUMS_MAX: usize = 8;
+/// The most lists whose next count is remembered.
+const LISTS_MAX: usize = 256;
 
 /// The number of keys that a block has had since a revision.
 #[derive(Clone, Copy)]
@@ -66,6 +67,13 @@ impl Block {
         self.sums.push_front(Sum { since: change.revision, keys });
     }
 
+    /// Extends it over the adjacent block `next`, which must be known until the same revision.
+    fn absorb(&mut self, next: Self) {
+        let since = self.sums[0].since.max(next.sums[0].since);
+        self.sums = [Sum { since, keys: self.keys() + next.keys() }].into();
+        self.end = next.end;
+    }
+
     fn memory(&self, start: &Bytes) -> usize {
         BLOCK_BYTES + start.len() + self.end.len()
     }
@@ -86,6 +94,32 @@ pub(crate) struct CountCaches {
     pub(super) both: [CountCache; 2],
     /// The position of the one that the last count has used.
     pub(super) last_used: usize,
+    /// The number of keys that remain after the latest pages of lists, newest first.
+    remainders: VecDeque<(RangeAt, u64)>,
+}
+
+/// A range of keys at a revision.
+#[derive(PartialEq, Eq)]
+pub(super) struct RangeAt {
+    pub at: Revision,
+    /// Included.
+    pub start: Bytes,
+    /// Excluded.
+    pub end: Option<Bytes>,
+}
+
+impl CountCaches {
+    /// Records that `range` is what remains of a list, and has so many `keys`.
+    pub(super) fn add_remainder(&mut self, range: RangeAt, keys: u64) {
+        self.remainders.truncate(LISTS_MAX - 1);
+        self.remainders.push_front((range, keys));
+    }
+
+    /// Removes the remainder `range`, and returns its number of keys.
+    pub(super) fn take_remainder(&mut self, range: &RangeAt) -> Option<u64> {
+        let position = self.remainders.iter().position(|(known, _)| known == range)?;
+        self.remainders.remove(position).map(|(_, keys)| keys)
+    }
 }
 
 /// The blocks that were counted. They do not overlap.
@@ -119,11 +153,36 @@ impl CountCache {
             self.remove(&other_start.clone());
         }
 
-        if self.bytes + block.memory(&start) > CACHE_BYTES_MAX {
-            *self = Self::default();
-        }
         self.bytes += block.memory(&start);
         self.by_start.insert(start, block);
+
+        if self.bytes > CACHE_BYTES_MAX {
+            self.merge_blocks();
+        }
+    }
+
+    /// Makes room by merging adjacent blocks, up to three times their mean size so that none grows
+    /// far beyond the others. Clears the cache if that frees too little.
+    fn merge_blocks(&mut self) {
+        let keys: u64 = self.by_start.values().map(Block::keys).sum();
+        let keys_max = 3 * keys / self.by_start.len() as u64;
+
+        let mut merged: Vec<(Bytes, Block)> = Vec::new();
+        for (start, block) in std::mem::take(self).by_start {
+            if let Some((_, previous)) = merged.last_mut()
+                && (&previous.end, previous.until) == (&start, block.until)
+                && previous.keys() + block.keys() <= keys_max
+            {
+                previous.absorb(block);
+            } else {
+                merged.push((start, block));
+            }
+        }
+
+        let bytes = merged.iter().map(|(start, block)| block.memory(start)).sum();
+        if bytes <= CACHE_BYTES_MAX / 8 * 7 {
+            *self = Self { by_start: merged.into_iter().collect(), bytes };
+        }
     }
 
     pub(super) fn remove(&mut self, start: &Bytes) {
@@ -149,5 +208,31 @@ impl CountCache {
                 block.until = to;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::machine::rows::number_key;
+
+    #[test]
+    fn a_full_cache_still_covers_all_keys() {
+        const BLOCKS: u64 = 100_000;
+        let at = Revision(7);
+        let mut cache = CountCache::default();
+        for number in 0..BLOCKS {
+            cache.insert(number_key(number), Block::new(number_key(number + 1), 1, at));
+        }
+
+        let mut keys = 0;
+        for (start, block) in &cache.by_start {
+            assert_eq!(*start, number_key(keys));
+            assert!(block.keys() < 10);
+            keys += block.keys_at(at).unwrap_or_default();
+            assert_eq!(block.end, number_key(keys));
+        }
+        assert_eq!(keys, BLOCKS);
+        assert!(cache.bytes <= CACHE_BYTES_MAX);
     }
 }

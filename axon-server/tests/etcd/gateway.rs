@@ -97,6 +97,27 @@ async fn ranges_are_sorted_filtered_limited_and_counted() {
 }
 
 #[tokio::test]
+async fn the_next_page_has_the_right_count_after_any_first_page() {
+    let mut etcd = Gateway::start().await;
+    for key in ["d", "a", "f", "c", "b", "e"] {
+        etcd.put(key, "x").await;
+    }
+
+    for (options, last, remaining) in [
+        (json!({"limit": 2}), "b", "4"),
+        (json!({"limit": 3, "sort_order": "DESCEND"}), "d", "2"),
+        (json!({"limit": 1, "min_mod_revision": 5}), "b", "4"),
+        (json!({"limit": 1, "sort_target": "MOD", "sort_order": "ASCEND"}), "d", "2"),
+    ] {
+        let first = etcd.range("a", "z", options.clone()).await;
+        assert_eq!(keys(&first).last().unwrap(), last);
+
+        let next = etcd.range(&format!("{last}\0"), "z", json!({"limit": 1})).await;
+        assert_eq!(next["count"], remaining, "{options}");
+    }
+}
+
+#[tokio::test]
 async fn a_transaction_reads_what_its_earlier_operations_wrote() {
     let mut etcd = Gateway::start().await;
     etcd.put("q/1", "one").await;

@@ -109,6 +109,8 @@ pub(super) struct Listing {
     left: usize,
     /// `None` in the order of keys.
     sorter: Option<Sorter>,
+    /// The key with which the limit was reached.
+    last_key: Option<Bytes>,
     /// Counts the range, once the limit is reached.
     counter: Option<KeyCounter>,
     /// The number of keys in the range, once that is known.
@@ -127,6 +129,7 @@ impl Listing {
             seen: 0,
             left: request.items_max(),
             sorter: is_sorted.then(Sorter::default),
+            last_key: None,
             counter: None,
             count: None,
             more: false,
@@ -170,6 +173,10 @@ impl Listing {
         self.count = counter.step()?;
         if self.count.is_none() {
             self.counter = Some(counter);
+        } else if let Some(last_key) = &self.last_key
+            && self.request.lists_first_keys()
+        {
+            counter.record_page(self.request.items_max() as u64, last_key);
         }
         Ok(STEP_BYTES / 4)
     }
@@ -260,6 +267,9 @@ impl Listing {
         match self.left.checked_sub(1) {
             Some(left) => {
                 self.left = left;
+                if left == 0 {
+                    self.last_key = Some(key_value.key.clone());
+                }
                 found.push(self.request.project(key_value));
             }
             None => self.more = true,
@@ -369,6 +379,13 @@ impl RangeRequest {
     fn sorted_max(&self) -> usize {
         let is_limited = self.sort_order == SortOrder::NONE && !self.has_filter();
         if is_limited { self.items_max().saturating_add(1) } else { usize::MAX }
+    }
+
+    /// Reports whether the response has the lowest keys of the range, without any gaps.
+    fn lists_first_keys(&self) -> bool {
+        let is_ascending =
+            self.sort_target == SortTarget::KEY && self.sort_order != SortOrder::DESCEND;
+        is_ascending && !self.has_filter()
     }
 
     /// Reports whether the request filters by revisions.
