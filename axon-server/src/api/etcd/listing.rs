@@ -28,7 +28,7 @@ const ENTRY_BYTES: usize = 128;
 const SORT_BYTES_MAX: usize = 4 << 20;
 
 /// Returns about how much memory `key_value` takes, in bytes.
-pub(super) fn memory(key_value: &KeyValue) -> usize {
+fn memory(key_value: &KeyValue) -> usize {
     ENTRY_BYTES + key_value.key.len() + key_value.value.len()
 }
 

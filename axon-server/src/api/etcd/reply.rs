@@ -9,7 +9,7 @@
 //! * After an error the stream is reset, so the client notices that the response is incomplete.
 
 use super::format::{Format, Respond};
-use super::listing::{Listing, memory};
+use super::listing::Listing;
 use super::messages::KeyValue;
 use super::proto::Record;
 use super::status::{Code, Status};
@@ -17,6 +17,7 @@ use crate::net::Permit;
 use crate::service::Call;
 use crate::wire;
 use axon_core::Error;
+use axon_core::limits::PAGE_BYTES_MAX;
 use axum::body::Body;
 use axum::http::Response;
 use bytes::Bytes;
@@ -25,10 +26,12 @@ use http_body_util::StreamBody;
 use hyper::body::Frame;
 use prost::{Message, encode_length_delimiter, length_delimiter_len};
 use std::collections::VecDeque;
+use std::convert::identity;
 use std::sync::Arc;
 
-/// The most memory for the ranges of a response that is built at once.
-const INLINE_BYTES_MAX: usize = 1 << 20;
+/// The most memory for the ranges of a response that is built at once. The rest of the page that
+/// the call has reserved is for the step that exceeds this.
+const INLINE_BYTES_MAX: usize = PAGE_BYTES_MAX / 4 * 3;
 /// The size after which a chunk is sent.
 const CHUNK_BYTES: usize = 256 << 10;
 /// The largest message of gRPC.
@@ -65,6 +68,32 @@ impl Field {
     }
 }
 
+/// Encodes the key-values of a repeated field, a few at a time.
+#[derive(Clone, Copy)]
+struct ItemEncoder {
+    format: Format,
+    field: Field,
+    /// Whether an item was encoded, so that the next one needs a comma in JSON.
+    has_begun: bool,
+}
+
+impl ItemEncoder {
+    fn append(&mut self, key_values: Vec<KeyValue>, out: &mut Vec<u8>) {
+        for key_value in key_values {
+            if self.format == Format::Grpc {
+                self.field.begin(key_value.encoded_len(), out);
+                key_value.encode(out).expect("a vector grows");
+            } else {
+                if self.has_begun {
+                    out.push(b',');
+                }
+                wire::append(out, &key_value);
+            }
+            self.has_begun = true;
+        }
+    }
+}
+
 /// An encoded message, except for its large ranges.
 pub(crate) struct Reply {
     format: Format,
@@ -77,10 +106,8 @@ enum Part {
     Encoded(Vec<u8>),
     /// The items of a repeated field, which are read while they are sent.
     KeyValues {
-        field: Field,
+        encoder: ItemEncoder,
         listing: Box<Listing>,
-        /// Whether an item was sent, so that the next one needs a comma in JSON.
-        has_begun: bool,
     },
 }
 
@@ -128,10 +155,12 @@ impl Reply {
         self
     }
 
-    /// Like [`with_repeated`](Self::with_repeated), for the key-values of `listing`, which take
-    /// `bytes` in protocol buffers.
-    fn with_listing(mut self, field: Field, listing: Listing, bytes: usize) -> Self {
-        let part = Part::KeyValues { field, listing: Box::new(listing), has_begun: false };
+    /// Like [`with_repeated`](Self::with_repeated), for the items in `part`, which take `bytes` in
+    /// protocol buffers.
+    fn with_items(mut self, field: Field, part: Part, bytes: usize) -> Self {
+        if bytes == 0 {
+            return self;
+        }
         self.bytes += bytes;
 
         if self.format == Format::Grpc {
@@ -176,20 +205,8 @@ impl Reply {
     /// Moves one step of the range at its front into `chunk`, and the encoded parts that follow the
     /// range if that was its last step. Blocks on the disk.
     fn take_step(&mut self, chunk: &mut Vec<u8>) -> Result<(), Error> {
-        if let Some(Part::KeyValues { field, listing, has_begun }) = self.parts.front_mut() {
-            for key_value in listing.step()? {
-                if self.format == Format::Grpc {
-                    field.begin(key_value.encoded_len(), chunk);
-                    key_value.encode(chunk).expect("a vector grows");
-                } else {
-                    if *has_begun {
-                        chunk.push(b',');
-                    }
-                    *has_begun = true;
-                    wire::append(chunk, &key_value);
-                }
-            }
-
+        if let Some(Part::KeyValues { encoder, listing }) = self.parts.front_mut() {
+            encoder.append(listing.step()?, chunk);
             if listing.is_done {
                 self.parts.pop_front();
             }
@@ -281,8 +298,8 @@ impl<'a> Lister<'a> {
 
     /// Returns a reply that has the result of `listing` in `field`.
     ///
-    /// `message` builds the message from the finished listing and its key-values. If these are
-    /// streamed, it gets none.
+    /// `message` builds the message from the finished listing and its key-values. It gets none if
+    /// these took several steps, because they are then encoded step by step.
     pub(super) async fn list<M: Record>(
         &mut self,
         mut listing: Listing,
@@ -292,28 +309,38 @@ impl<'a> Lister<'a> {
         let format = Format::of(self.call);
 
         // `listing` stays at the start, for the case that the range is read again.
-        let mut progress = listing.clone();
-        let mut key_values = Vec::new();
-        let mut held_bytes = self.held_bytes;
+        let (mut progress, found) = self.step(listing.clone(), identity).await?;
+        let mut measured_bytes = field_bytes(&found);
+        let room = INLINE_BYTES_MAX.saturating_sub(self.held_bytes);
+        if progress.is_done && measured_bytes <= room {
+            let reply = Reply::of(format, &message(&progress, found));
+            self.held_bytes += reply.bytes;
+            return Ok(reply);
+        }
 
-        // A result that stays small is encoded at once. So is an empty one, however much memory the
-        // response holds already.
-        while key_values.is_empty() || held_bytes <= INLINE_BYTES_MAX {
+        // A result that fits into memory is read only once.
+        let mut encoder = ItemEncoder { format, field, has_begun: false };
+        let mut encoded = Vec::with_capacity(measured_bytes);
+        encoder.append(found, &mut encoded);
+
+        while encoded.len() <= room {
             if progress.is_done {
-                self.held_bytes = held_bytes;
-                return Ok(Reply::of(format, &message(&progress, key_values)));
+                self.held_bytes += encoded.len();
+                let reply = Reply::of(format, &message(&progress, Vec::new()));
+                return Ok(reply.with_items(field, Part::Encoded(encoded), measured_bytes));
             }
 
-            let found;
-            (progress, found) = self.step(progress).await?;
-            held_bytes += found.iter().map(memory).sum::<usize>();
-            key_values.extend(found);
+            let encode = move |found: Vec<KeyValue>| {
+                let bytes = measured_bytes + field_bytes(&found);
+                encoder.append(found, &mut encoded);
+                (encoder, encoded, bytes)
+            };
+            (progress, (encoder, encoded, measured_bytes)) = self.step(progress, encode).await?;
         }
 
         // No budget covers the key-values or a sorter while the download waits for its permit, so
         // both are dropped. A sorted listing must therefore be measured from its start.
-        let mut measured_bytes = field_bytes(&key_values);
-        drop(key_values);
+        drop(encoded);
         if listing.is_sorted() {
             progress = listing.clone();
             measured_bytes = 0;
@@ -324,7 +351,9 @@ impl<'a> Lister<'a> {
 
         // The second reading need not count again.
         listing.count = done.count;
-        Ok(Reply::of(format, &message(&done, Vec::new())).with_listing(field, listing, bytes))
+        let encoder = ItemEncoder { has_begun: false, ..encoder };
+        let part = Part::KeyValues { encoder, listing: Box::new(listing) };
+        Ok(Reply::of(format, &message(&done, Vec::new())).with_items(field, part, bytes))
     }
 
     /// Runs `listing` to its end, and adds the [length](field_bytes) of its remaining key-values to
@@ -344,17 +373,21 @@ impl<'a> Lister<'a> {
                 return Ok((listing, bytes));
             }
 
-            let found;
-            (listing, found) = self.step(listing).await?;
-            let step_bytes = field_bytes(&found);
+            let step_bytes;
+            (listing, step_bytes) = self.step(listing, |found| field_bytes(&found)).await?;
             self.call.record_download(step_bytes)?;
             bytes += step_bytes;
         }
     }
 
-    /// Runs a step of `listing`. The first step of a response does not queue behind long ranges.
-    async fn step(&mut self, mut listing: Listing) -> Result<(Listing, Vec<KeyValue>), Error> {
-        let step = move || listing.step().map(|found| (listing, found));
+    /// Runs a step of `listing`, and passes its key-values to `consume` on the same thread. The
+    /// first step of a response does not queue behind long ranges.
+    async fn step<T: Send + 'static>(
+        &mut self,
+        mut listing: Listing,
+        consume: impl FnOnce(Vec<KeyValue>) -> T + Send + 'static,
+    ) -> Result<(Listing, T), Error> {
+        let step = move || listing.step().map(|found| (listing, consume(found)));
         if self.has_begun {
             return self.call.continue_scan(step).await;
         }
