@@ -7,8 +7,9 @@
 //! command at a time.
 
 use super::base::{self, Position};
-use super::row_checksums::RowHasher;
+use super::row_checksums::{RowHasher, TotalsChange};
 use super::scan_cache::{CommandRows, ScanCache};
+use super::scrub_progress::ScrubProgress;
 use super::view::{Moment, Note};
 use super::{LeaseChange, StateEntry};
 use crate::config::Config;
@@ -19,6 +20,7 @@ use crate::machine::{Batch, Change, HashRequest, StateMachine, decode, leases, r
 use crate::runtime;
 use crate::storage::{Result, Space, StateView};
 use crate::types::LogIndex;
+use bytes::Bytes;
 use std::sync::Arc;
 use tokio::time::Instant;
 
@@ -45,6 +47,7 @@ pub(super) struct Core {
     pub scan_cache: ScanCache,
     /// The current layers and counters. A copy is published after each batch.
     pub moment: Moment,
+    pub scrub: ScrubProgress,
 
     /// The comparison of hashes in this batch.
     pub comparison: Option<Comparison>,
@@ -68,6 +71,7 @@ impl Core {
     /// Reads the state from a view of the engine.
     pub(super) fn load(view: Arc<dyn StateView>, config: &Config) -> Result<Self> {
         let (base, machine) = base::load(view, config.memory().row_cache_bytes)?;
+        let scrub = ScrubProgress::load(&base).unwrap_or_default();
 
         let moment = Moment {
             active: Arc::default(),
@@ -90,6 +94,7 @@ impl Core {
             hasher: RowHasher::default(),
             scan_cache: ScanCache::default(),
             moment,
+            scrub,
             comparison: None,
             turns: Vec::new(),
             lease_changes: Vec::new(),
@@ -233,7 +238,7 @@ impl Core {
 
     /// Moves the changes of the batch into the overlay, and updates all that is derived from rows.
     fn drain_batch(&mut self) {
-        let Self { batch, hasher, scan_cache, moment, lease_changes, .. } = self;
+        let Self { batch, hasher, scan_cache, moment, scrub, lease_changes, .. } = self;
 
         for change in batch.changes.drain(..) {
             let Change { space, ref key, ref old, ref new } = change;
@@ -241,12 +246,10 @@ impl Core {
             let is_rewrite = old.is_some() && new.is_some();
             assert!(!(is_history && is_rewrite), "history is rewritten");
 
-            if let Some(old) = old {
-                moment.totals.remove(hasher, space, key, old);
-            }
-            if let Some(new) = new {
-                moment.totals.add(hasher, space, key, new);
-            }
+            let mut digest = |row: &Option<Bytes>| Some(hasher.digest(space, key, row.as_ref()?));
+            let difference = TotalsChange { space, old: digest(old), new: digest(new) };
+            moment.totals.update(difference);
+            scrub.record(key, difference);
 
             scan_cache.update(space, key, new.as_ref());
             if space == Space::Sessions
@@ -259,14 +262,17 @@ impl Core {
         }
 
         for ValueChange { reference, bytes } in batch.values.drain(..) {
-            match bytes {
-                Some(_) => moment.totals.add_value(reference),
-                None => moment.totals.remove_value(reference),
-            }
+            let space = Space::Values;
+            let key = rows::number_key(reference.id);
+            let difference = match bytes {
+                Some(_) => TotalsChange { space, old: None, new: Some(reference.into()) },
+                None => TotalsChange { space, old: Some(reference.into()), new: None },
+            };
+            moment.totals.update(difference);
+            scrub.record(&key, difference);
 
             // The overlay uses `old` only for rows of `kv`.
-            let key = rows::number_key(reference.id);
-            moment.insert(Change { space: Space::Values, key, old: None, new: bytes });
+            moment.insert(Change { space, key, old: None, new: bytes });
         }
     }
 }

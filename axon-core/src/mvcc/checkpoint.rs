@@ -50,6 +50,7 @@ pub(crate) struct CheckpointJob {
     inner: Arc<SharedState>,
     overlay: Arc<Overlay>,
     summary: Summary,
+    scrub_progress: RowChange,
 }
 
 /// A handle that requests checkpoints. Cheap to clone.
@@ -222,6 +223,7 @@ fn begin(inner: &Arc<SharedState>, core: &mut Core) {
     let overlay = std::mem::replace(&mut moment.active, next);
     moment.frozen = Some(overlay.clone());
     let summary = core.summary();
+    let scrub_progress = core.scrub.row(summary.totals.hash);
 
     core.checkpoint = Some(CheckpointPhase::Waiting);
     core.dirty_since = None;
@@ -232,7 +234,8 @@ fn begin(inner: &Arc<SharedState>, core: &mut Core) {
     inner.pacer.set(Pace::Normal);
     inner.publish(core);
 
-    runtime::spawn(queue_when_ready(CheckpointJob { inner: inner.clone(), overlay, summary }));
+    let job = CheckpointJob { inner: inner.clone(), overlay, summary, scrub_progress };
+    runtime::spawn(queue_when_ready(job));
 }
 
 /// Hands `job` to the checkpoint thread once the log is durable up to its position, and the disk
@@ -336,7 +339,7 @@ impl CheckpointJob {
 
     /// Publishes the engine's last commit in place of the old base and the frozen overlay.
     fn switch_base(&self) -> Result<()> {
-        let Self { inner, overlay, summary } = self;
+        let Self { inner, overlay, summary, .. } = self;
         let view = inner.store.view()?;
         let cache = inner.moment().base.cache.successor(overlay.newest_unsorted(Space::Kv));
         let base = Base { view, cache, position: summary.position.clone(), totals: summary.totals };
@@ -395,7 +398,7 @@ impl CheckpointJob {
     /// Returns the sealed rows of `space` in key order.
     fn changes(&self, space: Space) -> Box<dyn Iterator<Item = RowChange> + '_> {
         if space == Space::Meta {
-            return Box::new(self.summary.rows().into_iter());
+            return Box::new(self.summary.rows().into_iter().chain([self.scrub_progress.clone()]));
         }
 
         let mut arena = BytesMut::with_capacity(ARENA_BYTES);

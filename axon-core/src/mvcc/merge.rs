@@ -20,7 +20,7 @@ pub(crate) struct Layers<'a> {
 impl<'a> Layers<'a> {
     /// Reads one row.
     pub(crate) fn get(self, space: Space, key: &Bytes) -> Result<Option<Bytes>> {
-        match self.overlays().find_map(|(overlay, sequence)| overlay.get(space, key, sequence)) {
+        match self.in_overlays(space, key) {
             Some(row) => Ok(row),
             None => self.base.get(space, key),
         }
@@ -28,10 +28,16 @@ impl<'a> Layers<'a> {
 
     /// Reads one row if it is in memory.
     pub(crate) fn cached(self, space: Space, key: &[u8]) -> Option<Result<Option<Bytes>>> {
-        match self.overlays().find_map(|(overlay, sequence)| overlay.get(space, key, sequence)) {
+        match self.in_overlays(space, key) {
             Some(row) => Some(Ok(row)),
             None => self.base.cached(space, key),
         }
+    }
+
+    /// Reads one row from the overlays; `None` if only the base may have it.
+    #[allow(clippy::option_option, reason = "the inner one is a row or its deletion")]
+    pub(super) fn in_overlays(self, space: Space, key: &[u8]) -> Option<Option<Bytes>> {
+        self.overlays().find_map(|(overlay, sequence)| overlay.get(space, key, sequence))
     }
 
     /// Reads the rows between two bounds, in ascending or descending order of keys.

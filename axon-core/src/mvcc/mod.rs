@@ -48,6 +48,7 @@ mod row_checksums;
 pub(crate) mod salvage;
 mod scan_cache;
 mod scrub;
+mod scrub_progress;
 mod throttle;
 pub mod transfer;
 mod verify;

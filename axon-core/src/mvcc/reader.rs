@@ -59,7 +59,7 @@ impl StateReader {
         lock(&self.inner.pins).pin(view, now)
     }
 
-    pub(super) fn pin_rows(&self, view: Arc<dyn StateView>) -> PinnedRows {
+    fn pin_rows(&self, view: Arc<dyn StateView>) -> PinnedRows {
         PinnedRows { view: self.pin(view), faults: self.inner.faults.clone() }
     }
 

@@ -148,39 +148,70 @@ impl Totals {
             Space::Values => {
                 self.add_value(ValueRef::new(rows::number(key).unwrap_or(u64::MAX), row));
             }
-            _ => self.count(space, hasher.hash(space, key, row), (key.len() + row.len()) as u64),
+            _ => self.count(space, hasher.digest(space, key, row)),
         }
     }
 
     /// Removes a row of any space but `meta` and `values`. A value is [removed](Self::remove_value)
     /// by its reference, so that it need not be read.
     pub(crate) fn remove(&mut self, hasher: &mut RowHasher, space: Space, key: &[u8], row: &[u8]) {
-        self.discount(space, hasher.hash(space, key, row), (key.len() + row.len()) as u64);
+        self.discount(space, hasher.digest(space, key, row));
     }
 
     /// Adds the row of a value.
     pub(crate) fn add_value(&mut self, value: ValueRef) {
-        self.count(Space::Values, value.digest.into(), VALUE_KEY_BYTES + value.len);
+        self.count(Space::Values, value.into());
     }
 
     /// Removes the row of a value.
     pub(crate) fn remove_value(&mut self, value: ValueRef) {
-        self.discount(Space::Values, value.digest.into(), VALUE_KEY_BYTES + value.len);
+        self.discount(Space::Values, value.into());
     }
 
-    fn count(&mut self, space: Space, hash: u128, bytes: u64) {
+    /// Replaces one row by another.
+    pub(super) fn update(&mut self, change: TotalsChange) {
+        if let Some(old) = change.old {
+            self.discount(change.space, old);
+        }
+        if let Some(new) = change.new {
+            self.count(change.space, new);
+        }
+    }
+
+    fn count(&mut self, space: Space, RowDigest { hash, bytes }: RowDigest) {
         let index = space.index();
         self.hash = self.hash.wrapping_add(hash);
         self.rows[index] += 1;
         self.bytes[index] += bytes;
     }
 
-    fn discount(&mut self, space: Space, hash: u128, bytes: u64) {
+    fn discount(&mut self, space: Space, RowDigest { hash, bytes }: RowDigest) {
         let index = space.index();
         self.hash = self.hash.wrapping_sub(hash);
         self.rows[index] = self.rows[index].saturating_sub(1);
         self.bytes[index] = self.bytes[index].saturating_sub(bytes);
     }
+}
+
+/// The share of one row in the [`Totals`].
+#[derive(Clone, Copy)]
+pub(super) struct RowDigest {
+    hash: u128,
+    bytes: u64,
+}
+
+impl From<ValueRef> for RowDigest {
+    fn from(value: ValueRef) -> Self {
+        Self { hash: value.digest.into(), bytes: VALUE_KEY_BYTES + value.len }
+    }
+}
+
+/// What a change of one row does to the [`Totals`].
+#[derive(Clone, Copy)]
+pub(super) struct TotalsChange {
+    pub space: Space,
+    pub old: Option<RowDigest>,
+    pub new: Option<RowDigest>,
 }
 
 /// Hashes rows. It reuses a buffer, so that a small row is hashed in one call.
@@ -193,6 +224,11 @@ pub(crate) struct RowHasher {
 const COPIED_BYTES_MAX: usize = 4 << 10;
 
 impl RowHasher {
+    /// Returns the digest of a row of any space but `meta` and `values`.
+    pub(super) fn digest(&mut self, space: Space, key: &[u8], row: &[u8]) -> RowDigest {
+        RowDigest { hash: self.hash(space, key, row), bytes: (key.len() + row.len()) as u64 }
+    }
+
     fn hash(&mut self, space: Space, key: &[u8], row: &[u8]) -> u128 {
         self.buffer.clear();
         self.buffer.push(space as u8);

@@ -1,79 +1,143 @@
-//! Scrubs: read every row of a base to detect corruption.
+//! Scrubs: read every row of the state to detect corruption.
 //!
 //! A read verifies only its own row, and most rows are not read for a long time. Nor does the
 //! checksum of a row detect that another row is missing or outdated. A scrub computes the totals of
-//! all rows, and compares them with those that were committed with the base. It does not read the
-//! overlay, so apply and checkpoints continue meanwhile.
+//! all rows, and compares them with those that apply has maintained.
 //!
-//! * A small base is scrubbed when it is opened. `tasks/scrub.rs` schedules all other scrubs.
-//! * A scrub reads one base from start to end. It [pins](super::pins) that base meanwhile.
-//! * Each row is read twice, by scan and by key, because damage to the engine's index can mislead a
-//!   search while a scan still succeeds.
+//! * A small base is verified when it is opened. `tasks/scrub.rs` schedules all other scrubs.
+//! * Each step reads the next range of the current state. A scrub holds no view between its steps,
+//!   so the engine can reuse its pages. Apply [corrects](super::scrub_progress) the totals of the
+//!   ranges that were read before.
 
-use super::StateReader;
 use super::base::{Position, Summary};
-use super::pins::PinnedRows;
-use super::row_checksums::Totals;
-use super::verify::{RunningTotals, compare};
+use super::row_checksums::RowHasher;
+use super::scrub_progress::{Covered, Unread};
+use super::verify::{check_search, compare};
+use super::view::Moment;
+use super::{SharedState, StateReader, checkpoint};
 use crate::machine::corrupt;
-use crate::storage::Result;
+use crate::runtime;
+use crate::storage::{Direction, Result, Space};
+use crate::types::KeyRange;
+use bytes::Bytes;
+use std::ops::Bound;
+use std::sync::Arc;
 
-/// A running scrub. It does nothing between two steps.
+/// An idle replica writes a checkpoint to store the progress, each time it has read this much.
+const SAVE_BYTES: u64 = 256 << 20;
+
+/// A running scrub. It does nothing between two steps. Only one may run on a state at a time.
 pub struct Scrub {
-    rows: PinnedRows,
+    inner: Arc<SharedState>,
     position: Position,
-    totals: Totals,
-    running: RunningTotals,
+    hasher: RowHasher,
+    rows_read: u64,
+    bytes_read: u64,
 }
 
 impl Scrub {
-    /// Starts a scrub of the current base; `None` when that is empty.
+    /// Continues the unfinished scrub, or starts a new one; `None` if nothing is on disk yet.
     pub fn begin(reader: &StateReader) -> Option<Self> {
-        let base = reader.inner.moment().base.clone();
-        if base.position.is_start() {
+        let position = reader.checkpoint_position();
+        if position.is_start() {
             return None;
         }
-        Some(Self {
-            rows: reader.pin_rows(base.view.clone()),
-            position: base.position.clone(),
-            totals: base.totals,
-            running: RunningTotals::default(),
-        })
+
+        let inner = reader.inner.clone();
+        Some(Self { inner, position, hasher: RowHasher::default(), rows_read: 0, bytes_read: 0 })
     }
 
     /// Reads about `bytes` more, but at least one row. Returns `true` when all rows were read and
     /// verified.
     ///
     /// # Errors
-    /// The corruption that was found, or a shortage if the base was released to free disk space.
+    /// The corruption that was found, or a failure of the disk. The next step starts a new scrub.
     pub fn step(&mut self, bytes: u64) -> Result<bool> {
-        self.rows.read(|view| {
-            if !self.running.read_more(view, bytes)? {
-                return Ok(false);
-            }
+        let mut core = self.inner.core();
+        let moment = core.moment.clone();
+        let mut covered = core.scrub.begin_step();
+        drop(core);
 
-            compare(self.running.found, self.totals)?;
+        let saves_before = self.bytes_read / SAVE_BYTES;
+        let result = self.read(&moment, &mut covered, bytes);
+        self.position = moment.base.position.clone();
 
-            let summary = Summary::read(view)?.unwrap_or_default();
-            if summary.position != self.position || summary.totals != self.totals {
-                return Err(corrupt("meta", "does not match the last checkpoint"));
-            }
-            Ok(true)
-        })
+        let mut core = self.inner.core();
+        core.scrub.end_step(if result == Ok(false) { covered } else { Covered::default() });
+        if self.bytes_read / SAVE_BYTES > saves_before && core.dirty_since.is_none() {
+            core.dirty_since = Some(runtime::now());
+            checkpoint::begin(&self.inner, &mut core);
+        }
+        drop(core);
+
+        result.inspect_err(|error| self.inner.faults.report_failed_read(error))
     }
 
-    /// Returns the position of the base.
+    /// Extends `covered` by about `bytes`. Returns `true` if it has reached the end.
+    fn read(&mut self, moment: &Moment, covered: &mut Covered, bytes: u64) -> Result<bool> {
+        let limit = self.bytes_read.saturating_add(bytes);
+        if covered.unread.is_none() {
+            covered.unread = next_space(moment, None)?;
+        }
+
+        while let Some(Unread { space, first, last }) = covered.unread.clone() {
+            let start = Bound::Included(&first[..]);
+            let end = Bound::Included(&last[..]);
+            for found in moment.layers().scan(space, start, end, Direction::Forward)?.present() {
+                let (key, row) = found?;
+                runtime::throttle();
+
+                if moment.layers().in_overlays(space, &key).is_none() {
+                    check_search(&*moment.base.view, space, &key, &row)?;
+                }
+                covered.totals.add(&mut self.hasher, space, &key, &row);
+
+                self.rows_read += 1;
+                self.bytes_read += (key.len() + row.len()) as u64;
+                if self.bytes_read >= limit {
+                    covered.unread = Some(Unread { space, first: KeyRange::key_after(&key), last });
+                    return Ok(false);
+                }
+            }
+            covered.unread = next_space(moment, Some(space))?;
+        }
+
+        compare(covered.totals, moment.totals)?;
+
+        let summary = Summary::read(&*moment.base.view)?.unwrap_or_default();
+        if summary.position != moment.base.position || summary.totals != moment.base.totals {
+            return Err(corrupt("meta", "does not match the last checkpoint"));
+        }
+        Ok(true)
+    }
+
+    /// Returns the position of the checkpoint that the last step has read.
     pub fn position(&self) -> &Position {
         &self.position
     }
 
-    /// Returns the number of rows read so far.
+    /// Returns the number of rows read since [`begin`](Self::begin).
     pub fn rows_read(&self) -> u64 {
-        self.running.found.rows.iter().sum()
+        self.rows_read
     }
 
-    /// Returns the bytes of the rows read so far.
+    /// Returns the bytes of those rows.
     pub fn bytes_read(&self) -> u64 {
-        self.running.found.bytes.iter().sum()
+        self.bytes_read
     }
+}
+
+/// Returns the rows of the first space after `previous` that has any. The totals are themselves a
+/// row of `meta`, and do not cover that space.
+fn next_space(moment: &Moment, previous: Option<Space>) -> Result<Option<Unread>> {
+    let is_left = |space: &Space| Some(*space) > previous && *space != Space::Meta;
+
+    for space in Space::ALL.into_iter().filter(is_left) {
+        let all = Bound::Unbounded;
+        let mut rows = moment.layers().scan(space, all, all, Direction::Reverse)?;
+        if let Some((last, _)) = rows.next().transpose()? {
+            return Ok(Some(Unread { space, first: Bytes::new(), last }));
+        }
+    }
+    Ok(None)
 }

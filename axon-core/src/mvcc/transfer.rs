@@ -22,6 +22,7 @@
 use super::base::{Position, Summary};
 use super::pins::PinnedRows;
 use super::row_checksums::{RowHasher, Totals, unseal};
+use super::scrub_progress;
 use crate::error::StorageError;
 use crate::machine::{rows, values};
 use crate::runtime;
@@ -219,6 +220,9 @@ impl SnapshotSource {
         let mut skipped = 0;
         for row in all_rows(view, self.last.take()) {
             let (space, (key, mut sealed)) = row?;
+            if space == Space::Meta && key == scrub_progress::KEY {
+                continue;
+            }
             runtime::throttle();
             let row = unseal(space, &key, sealed.clone())?;
 

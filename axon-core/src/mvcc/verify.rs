@@ -8,46 +8,21 @@ use crate::runtime;
 use crate::storage::{Result, Space, StateView, all_rows};
 use bytes::Bytes;
 
-/// The totals of the rows that were read so far.
-#[derive(Default)]
-pub(super) struct RunningTotals {
-    pub(super) found: Totals,
-    hasher: RowHasher,
-    /// The last row that was read.
-    last: Option<(Space, Bytes)>,
-}
-
-impl RunningTotals {
-    /// Reads about `bytes` more. Returns `true` at the end.
-    pub(super) fn read_more(&mut self, view: &dyn StateView, bytes: u64) -> Result<bool> {
-        let mut left = bytes;
-
-        for row in all_rows(view, self.last.take()) {
-            let (space, (key, sealed)) = row?;
-
-            // The totals are themselves a row of `meta`, and do not cover that space.
-            if space == Space::Meta {
-                continue;
-            }
-            runtime::throttle();
-
-            // A damaged index can mislead a search, while the scan still finds the row.
-            if view.get(space, &key)?.as_ref() != Some(&sealed) {
-                let place = format!("{space:?} {}", key.escape_ascii());
-                return Err(corrupt("a row cannot be found by its key", place));
-            }
-
-            let row = unseal(space, &key, sealed)?;
-            self.found.add(&mut self.hasher, space, &key, &row);
-
-            left = left.saturating_sub((key.len() + row.len()) as u64);
-            if left == 0 {
-                self.last = Some((space, key));
-                return Ok(false);
-            }
-        }
-        Ok(true)
+/// Fails unless a search for `key` finds the `row` that a scan has found. Damage to the engine's
+/// index can mislead a search while a scan still succeeds.
+pub(super) fn check_search(
+    view: &dyn StateView,
+    space: Space,
+    key: &[u8],
+    row: &Bytes,
+) -> Result<()> {
+    if let Some(sealed) = view.get(space, key)?
+        && unseal(space, key, sealed)? == row
+    {
+        return Ok(());
     }
+    let place = format!("{space:?} {}", key.escape_ascii());
+    Err(corrupt("a row cannot be found by its key", place))
 }
 
 /// Fails if the totals that were `found` are not the `expected` ones.
@@ -65,7 +40,21 @@ pub(super) fn compare(found: Totals, expected: Totals) -> Result<()> {
 
 /// Reads every row of a base, and returns their totals.
 pub fn scrub(view: &dyn StateView) -> Result<Totals> {
-    let mut running = RunningTotals::default();
-    running.read_more(view, u64::MAX)?;
-    Ok(running.found)
+    let mut totals = Totals::default();
+    let mut hasher = RowHasher::default();
+
+    for found in all_rows(view, None) {
+        let (space, (key, sealed)) = found?;
+
+        // The totals are themselves a row of `meta`, and do not cover that space.
+        if space == Space::Meta {
+            continue;
+        }
+        runtime::throttle();
+
+        let row = unseal(space, &key, sealed)?;
+        check_search(view, space, &key, &row)?;
+        totals.add(&mut hasher, space, &key, &row);
+    }
+    Ok(totals)
 }

@@ -1,5 +1,5 @@
-//! Reads every row of the *base*, the checkpointed state on disk, in the background. Compares the
-//! rows with the hash that was committed with them (`mvcc/scrub.rs`).
+//! Reads every row of the state in the background, and compares the rows with the state hash
+//! (`mvcc/scrub.rs`). The *base* is the checkpointed state on disk.
 //!
 //! A small base is scrubbed when it is opened, and a large one soon after. Then a scrub follows
 //! every [`Config::scrub_interval`], at [`Config::scrub_bytes_per_second`]. `repair.rs` handles
@@ -19,7 +19,7 @@ use std::time::Duration;
 const STEP_BYTES: u64 = 256 << 10;
 /// The delay of the first scrub, if the base was too large to be scrubbed when it was opened.
 const FIRST_SCRUB_AFTER: Duration = Duration::from_secs(30);
-/// The pause before a cancelled scrub is tried again.
+/// The pause before a scrub is tried again after a shortage.
 const RETRY_AFTER: Duration = Duration::from_mins(1);
 
 /// Scrubs the base repeatedly, until the replica stops or the base is damaged.

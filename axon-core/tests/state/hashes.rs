@@ -1,14 +1,14 @@
 //! Noted hashes, and scrubs of the base.
 
-use super::support::{Replica, config, logged, put, sample_commands, simulate};
+use super::support::{Replica, config, delete, logged, put, sample_commands, simulate};
 use axon_core::internals::machine::commands::{
-    Command, CompareHashes, Comparison, HashReport, LoggedCommand, NoteHash, Noted,
+    Command, Compact, CompareHashes, Comparison, HashReport, LoggedCommand, NoteHash, Noted, Sweep,
 };
 use axon_core::internals::mvcc::{Note, Scrub};
 use axon_core::internals::storage::memory::MemState;
 use axon_core::internals::tamper;
 use axon_core::storage::{Direction, RowChange, Space, StateStore, StorageError};
-use axon_core::{Config, LogIndex, NodeId};
+use axon_core::{Config, LogIndex, NodeId, Revision};
 use axon_testkit::fill;
 use bytes::Bytes;
 use std::ops::Bound;
@@ -116,29 +116,70 @@ fn scrub(replica: &Replica, bytes: u64) -> Result<usize, StorageError> {
 }
 
 #[test]
-fn a_scrub_reads_one_base_while_the_state_changes() {
+fn a_scrub_reads_all_rows_in_steps() {
     simulate(async {
         let mut replica = Replica::open(MemState::new()).unwrap();
         assert!(Scrub::begin(&replica.reader()).is_none(), "the state is empty");
         replica.apply(&sample_commands(60));
-        assert!(Scrub::begin(&replica.reader()).is_none(), "the overlay is not scrubbed");
-        let first = replica.checkpoint().await;
+        assert!(Scrub::begin(&replica.reader()).is_none(), "nothing is on disk");
+        replica.checkpoint().await;
         let (one, few, many) =
             (scrub(&replica, 1), scrub(&replica, 500), scrub(&replica, u64::MAX));
         let rows: u64 = replica.reader().view().totals().rows.iter().sum();
         assert_eq!(one, Ok(rows as usize + 1));
         assert!(few.unwrap() > 5);
         assert_eq!(many, Ok(1));
-
-        let mut running = Scrub::begin(&replica.reader()).unwrap();
-        assert!(!running.step(500).unwrap());
-        replica.apply(&[put("key-1", "later"), put("a", "new")]);
-        let second = replica.checkpoint().await;
-        while !running.step(500).unwrap() {}
-        assert_eq!(*running.position(), first, "it reads the base that it started with");
-        scrub(&replica, 500).unwrap();
-        assert_ne!(first, second);
     });
+}
+
+#[test]
+fn a_scrub_ends_although_every_step_is_followed_by_writes_and_a_restart() {
+    simulate(async {
+        let store = MemState::new();
+        let mut replica = Replica::open(store.clone()).unwrap();
+        replica.apply(&sample_commands(60));
+
+        for round in 0..100 {
+            replica.checkpoint().await;
+            replica = Replica::open(store.clone()).unwrap();
+            if Scrub::begin(&replica.reader()).unwrap().step(500).unwrap() {
+                return assert!(round > 5);
+            }
+            replica.apply(&churn(round));
+        }
+        panic!("the scrub starts over, or chases the new values");
+    });
+}
+
+/// Changes, creates and deletes keys all over the sample, and sweeps a little of its history.
+fn churn(round: u64) -> [LoggedCommand; 4] {
+    [
+        put(&format!("key-{}", round * 7 % 30), &"v".repeat(600)),
+        delete(&format!("key-{}", round * 11 % 30)),
+        logged(Compact { upto: Revision(2 * round + 2), is_requested: false }),
+        logged(Sweep { limit: 2 }),
+    ]
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_scrub_accounts_for_the_writes_during_its_steps() {
+    let mut replica = Replica::open(MemState::new()).unwrap();
+    replica.apply(&sample_commands(60));
+    replica.checkpoint().await;
+
+    let mut scrub = Scrub::begin(&replica.reader()).unwrap();
+    let (steps, stepping) = std::sync::mpsc::sync_channel(0);
+    let scrubbing = std::thread::spawn(move || {
+        for _ in 0..500 {
+            steps.send(()).unwrap();
+            scrub.step(4_000).unwrap();
+        }
+    });
+
+    for (round, ()) in (0..).zip(stepping) {
+        replica.apply(&churn(round));
+    }
+    scrubbing.join().unwrap();
 }
 
 /// Every row of the base that the hash covers.

@@ -1,0 +1,114 @@
+//! How far a [scrub](super::scrub) has come, and the totals of the rows that it has covered.
+//!
+//! Apply keeps these totals up to date, so they always describe the current state. Each checkpoint
+//! stores them in a row of `meta`, and a scrub continues there after a restart.
+
+use super::base::Base;
+use super::row_checksums::{Totals, TotalsChange, seal};
+use crate::runtime::codec;
+use crate::storage::{RowChange, Space};
+use bytes::{Bytes, BytesMut};
+use serde::{Deserialize, Serialize};
+
+/// The key of the row in `meta`. It sorts after those of the summary. The row concerns only this
+/// replica's disk, so snapshots and backups leave it out.
+pub(super) const KEY: &[u8] = b"verified";
+
+/// The rows that a scrub has yet to read: a range of one space, and all later spaces.
+#[derive(Clone)]
+pub(super) struct Unread {
+    pub space: Space,
+    pub first: Bytes,
+    /// The last key of the space when the scrub reached it. Rows that are appended later count as
+    /// covered, or a scrub would never catch up with a fast writer.
+    pub last: Bytes,
+}
+
+/// The part of the state that a scrub has covered.
+#[derive(Clone, Default)]
+pub(super) struct Covered {
+    /// `None` before the first row.
+    pub unread: Option<Unread>,
+    /// The totals of all other rows.
+    pub totals: Totals,
+}
+
+impl Covered {
+    fn record(&mut self, key: &Bytes, change: TotalsChange) {
+        let Some(Unread { space, first, last }) = &self.unread else { return };
+
+        let is_outside_range = change.space == *space && (key < first || key > last);
+        if change.space < *space || is_outside_range {
+            self.totals.update(change);
+        }
+    }
+}
+
+/// The row of a [`ScrubProgress`].
+#[derive(Serialize, Deserialize)]
+struct StoredProgress {
+    /// The hash of the whole state. If it differs, a repair or a recovery has changed rows since.
+    state_hash: u128,
+    space_index: usize,
+    first: Bytes,
+    last: Bytes,
+    totals: Bytes,
+}
+
+/// The progress of the current scrub.
+#[derive(Default)]
+pub(super) struct ScrubProgress {
+    covered: Covered,
+    /// The changes since the running step has taken its view; `None` between steps.
+    missed: Option<Vec<(Bytes, TotalsChange)>>,
+}
+
+impl ScrubProgress {
+    /// Records that apply has changed the row of `key`.
+    pub(super) fn record(&mut self, key: &Bytes, change: TotalsChange) {
+        self.covered.record(key, change);
+        if let Some(missed) = &mut self.missed {
+            missed.push((key.clone(), change));
+        }
+    }
+
+    /// Returns what is covered of the current state, for a step to extend.
+    pub(super) fn begin_step(&mut self) -> Covered {
+        self.missed = Some(Vec::new());
+        self.covered.clone()
+    }
+
+    /// Takes the result of a step, unless a snapshot has replaced the state meanwhile.
+    pub(super) fn end_step(&mut self, mut covered: Covered) {
+        let Some(missed) = self.missed.take() else { return };
+        for (key, change) in missed {
+            covered.record(&key, change);
+        }
+        self.covered = covered;
+    }
+
+    /// Returns the change that stores the progress in the checkpoint that has `state_hash`.
+    pub(super) fn row(&self, state_hash: u128) -> RowChange {
+        let value = self.covered.unread.clone().map(|Unread { space, first, last }| {
+            let space_index = space.index();
+            let totals = self.covered.totals.encode();
+            let stored = StoredProgress { state_hash, space_index, first, last, totals };
+            seal(Space::Meta, KEY, &codec::encode(&stored), &mut BytesMut::new())
+        });
+        RowChange { space: Space::Meta, key: Bytes::from_static(KEY), value }
+    }
+
+    /// Reads the progress that `base` has stored. `None` if that is missing, damaged or outdated.
+    pub(super) fn load(base: &Base) -> Option<Self> {
+        let row = base.get(Space::Meta, &Bytes::from_static(KEY)).ok()??;
+        let StoredProgress { state_hash, space_index, first, last, totals } =
+            codec::decode(&row).ok()?;
+        if state_hash != base.totals.hash {
+            return None;
+        }
+
+        let unread = Some(Unread { space: *Space::ALL.get(space_index)?, first, last });
+        let totals = Totals::decode(&totals).ok()?;
+        Some(Self { covered: Covered { unread, totals }, missed: None })
+    }
+}
