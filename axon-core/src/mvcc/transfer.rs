@@ -13,7 +13,7 @@
 //! ```
 //!
 //! * Each checksum is seeded with the header's, so that a chunk of another snapshot is rejected.
-//! * Chunks are accepted in order, each once.
+//! * Chunks are accepted in order, each once. An interrupted transfer continues at a [`ResumePoint`].
 //! * The state is replaced only after the trailer, when order, checksums, count, hash, position and
 //!   cluster are verified.
 //!
@@ -32,6 +32,7 @@ use crate::storage::{
 };
 use crate::types::{ClusterId, LogIndex, Revision};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
@@ -55,6 +56,16 @@ const SKIPPED_BYTES_MAX: usize = 4 << 20;
 
 fn broken(reason: impl std::fmt::Display) -> StorageError {
     StorageError::corrupt("the snapshot", reason.to_string())
+}
+
+/// How much of a snapshot a [`SnapshotSink`] has loaded.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ResumePoint {
+    chunks: u32,
+    rows: u64,
+    /// The number of the space, and the key, of the last complete row.
+    last: Option<(u8, Bytes)>,
+    has_trailer: bool,
 }
 
 /// Reads the last checkpoint as a snapshot, chunk by chunk.
@@ -122,7 +133,11 @@ impl SnapshotSource {
     pub(super) fn of(view: PinnedRows) -> Result<Self> {
         let summary =
             view.read(Summary::read)?.ok_or_else(|| broken("there is no checkpoint yet"))?;
-        Ok(Self {
+        Ok(Self::at_start(view, summary))
+    }
+
+    fn at_start(view: PinnedRows, summary: Summary) -> Self {
+        Self {
             view,
             summary,
             seed: 0,
@@ -133,7 +148,23 @@ impl SnapshotSource {
             unsent: BytesMut::new(),
             omitted: None,
             ended: false,
-        })
+        }
+    }
+
+    /// Returns a source of the rest of this snapshot, which must include the history. Reads nothing.
+    pub fn resume(&self, point: ResumePoint) -> Result<Self> {
+        assert!(self.omitted.is_none(), "what was left out before the point is unknown");
+        let ResumePoint { chunks, rows, last, has_trailer } = point;
+        let mut source = Self::at_start(self.view.clone(), self.summary.clone());
+
+        // Making the header sets the seed.
+        if chunks > 0 {
+            source.next_chunk()?;
+        }
+        if let Some((tag, key)) = last {
+            source.last = Some((space_of(tag)?, key));
+        }
+        Ok(Self { number: chunks, rows, ended: has_trailer, ..source })
     }
 
     /// Leaves the history out, as if it had been compacted. The log of its cluster cannot continue
@@ -185,7 +216,7 @@ impl SnapshotSource {
         if kind == HEADER {
             self.seed = crc32c::crc32c(&chunk);
         }
-        self.number += 1;
+        self.number = self.number.saturating_add(1);
         Ok(Some(chunk))
     }
 
@@ -239,7 +270,7 @@ impl SnapshotSource {
                 skipped += key.len() + row.len();
             } else {
                 put_row(&mut self.unsent, space, &key, &sealed);
-                self.rows += 1;
+                self.rows = self.rows.saturating_add(1);
             }
 
             if self.unsent.len() >= bytes || skipped >= SKIPPED_BYTES_MAX {
@@ -251,6 +282,11 @@ impl SnapshotSource {
         self.is_read = true;
         Ok(())
     }
+}
+
+fn space_of(tag: u8) -> Result<Space> {
+    let known = Space::ALL.into_iter().find(|space| *space as u8 == tag);
+    known.ok_or_else(|| broken(format_args!("a row of space {tag}")))
 }
 
 fn put_row(out: &mut BytesMut, space: Space, key: &[u8], sealed: &[u8]) {
@@ -382,6 +418,13 @@ impl SnapshotSink {
         self.header.as_ref().map(|header| &header.position)
     }
 
+    /// Discards an incomplete row, and returns where a source must [resume](SnapshotSource::resume).
+    pub fn rewind(&mut self) -> ResumePoint {
+        self.partial.clear();
+        let last = self.last.clone().map(|(space, key)| (space as u8, key));
+        ResumePoint { chunks: self.number, rows: self.rows, last, has_trailer: self.ended }
+    }
+
     /// Loads the next chunk.
     pub fn take_chunk(&mut self, chunk: &[u8]) -> Result<()> {
         let (kind, content) = unframe(self.seed, self.number, chunk)?;
@@ -453,10 +496,7 @@ impl SnapshotSink {
         self.partial.extend_from_slice(content);
 
         while let Some(mut head) = self.partial.get(..ROW_HEAD_BYTES) {
-            let tag = head.get_u8();
-            let known = Space::ALL.into_iter().find(|space| *space as u8 == tag);
-            let space = known.ok_or_else(|| broken(format_args!("a row of space {tag}")))?;
-
+            let space = space_of(head.get_u8())?;
             let key_bytes = head.get_u32_le() as usize;
             let bytes = key_bytes.saturating_add(head.get_u32_le() as usize);
             if bytes > ROW_BYTES_MAX {

@@ -67,6 +67,11 @@ thread_local! {
 }
 
 impl Pacer {
+    /// Returns a pacer that starts at `pace`.
+    pub(crate) fn at(pace: Pace) -> Self {
+        Self { setting: Arc::new(Mutex::new(Some((pace, now())))) }
+    }
+
     pub(crate) fn set(&self, pace: Pace) {
         *lock(&self.setting) = Some((pace, now()));
     }

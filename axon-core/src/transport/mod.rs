@@ -47,7 +47,7 @@ use std::time::Duration;
 pub use crate::sizes::FRAME_BYTES_MAX;
 
 /// How long a frame may take on a slow link, and a replica to install a snapshot.
-const STEP_DEADLINE: Duration = Duration::from_mins(1);
+pub(crate) const STEP_DEADLINE: Duration = Duration::from_mins(1);
 
 /// Waits for one step of an exchange on a channel, with a deadline: a frozen peer neither reads
 /// nor closes its end.

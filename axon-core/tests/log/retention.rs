@@ -196,6 +196,23 @@ fn a_snapshot_that_keeps_failing_is_retried_at_growing_intervals() {
     });
 }
 
+#[test]
+fn a_snapshot_arrives_although_each_channel_breaks_after_a_few_chunks() {
+    let breaking = |lane, mut channel: Channel| {
+        let mut frames = 0;
+        channel.sink = Box::pin(channel.sink.with(move |frame: Bytes| {
+            frames += 1;
+            let is_broken = lane == Lane::Snapshot && frames > 20;
+            let error = TransportError::Closed { message: "reset".into() };
+            std::future::ready(if is_broken { Err(error) } else { Ok(frame) })
+        }));
+        channel
+    };
+    axon_testkit::simulate(1, async {
+        until_caught_up(&leave_one_behind(&MemNetwork::new(), Cut::Break, breaking).await[0]).await;
+    });
+}
+
 /// Sends entries and snapshots at 250 kB a second.
 fn slow(lane: Lane, mut channel: Channel) -> Channel {
     if lane != Lane::Control {

@@ -66,6 +66,23 @@ fn a_revision_that_is_larger_than_a_chunk_is_sent_in_several() {
 }
 
 #[test]
+fn a_transfer_resumes_after_any_chunk() {
+    simulate(async {
+        let (store, _) = source().await;
+        let chunks = chunks(&store);
+
+        for received in 0..=chunks.len() {
+            let mut sink = load(&MemState::new(), &chunks[..received]).unwrap();
+            let mut rest = SnapshotSource::open(&store).unwrap().resume(sink.rewind()).unwrap();
+            while let Some(chunk) = rest.next_chunk().unwrap() {
+                sink.take_chunk(&chunk).unwrap();
+            }
+            sink.verify().unwrap();
+        }
+    });
+}
+
+#[test]
 fn a_snapshot_is_installed_unchanged_and_survives_a_restart() {
     simulate(async {
         let (store, from) = source().await;

@@ -428,7 +428,9 @@ impl NetSnapshot<TypeConfig> for PeerConnection {
         let channel = self.dial(Lane::Snapshot).await?;
         let begun = runtime::now();
         let sending = async {
-            let sent = snapshot::send(channel, vote, snapshot).await;
+            let address = self.address();
+            let redial = || self.peers.dial(self.id, &address, Lane::Snapshot);
+            let sent = snapshot::send(channel, redial, vote, snapshot).await;
 
             // Pause here, because a longer `BACKOFF` would also delay the dial of a follower that
             // has restarted.

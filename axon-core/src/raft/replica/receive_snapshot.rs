@@ -2,11 +2,11 @@
 
 use crate::error::TransportError;
 use crate::mvcc::transfer::SnapshotSink;
-use crate::raft::engine::snapshot::incoming::{Permitted, ReceivePermit};
+use crate::raft::engine::snapshot::incoming::{Permitted, ReceivePermit, TransferId};
 use crate::raft::engine::snapshot::{SnapshotData, SnapshotHeader, SnapshotReply, failed, meta};
 use crate::raft::engine::types::{LogId, TypeConfig, Vote};
 use crate::raft::replica::Replica;
-use crate::runtime::{self, codec, lock};
+use crate::runtime::{self, Pace, Pacer, codec, lock};
 use crate::storage::space::{Headroom, SpaceLevel};
 use crate::transport::{Channel, with_step_deadline};
 use crate::types::{LogIndex, NodeId};
@@ -18,6 +18,7 @@ use openraft::rt::WatchReceiver;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 /// The disk space that a snapshot leaves free, for the log.
@@ -31,7 +32,12 @@ pub(crate) async fn receive(
     leader: Option<NodeId>,
     mut channel: Channel,
 ) -> Result<(), TransportError> {
-    let reply = match receive_and_install(replica, leader, &mut channel).await {
+    let id = TransferId { leader, header: next_frame(&mut channel).await? };
+    let Err(mut channel) = replica.incoming_snapshots.reconnect(&id, channel) else {
+        return Ok(());
+    };
+
+    let reply = match receive_and_install(replica, &id, &mut channel).await {
         Ok(response) => SnapshotReply::Installed(response.vote.into()),
         Err(error) => {
             tracing::warn!("a snapshot was not installed: {error}");
@@ -46,15 +52,15 @@ pub(crate) async fn receive(
 
 async fn receive_and_install(
     replica: &Replica,
-    leader: Option<NodeId>,
+    id: &TransferId,
     channel: &mut Channel,
 ) -> Result<SnapshotResponse<TypeConfig>, TransportError> {
     let begun = runtime::now();
-    let frame = next_frame(replica, leader, channel).await?;
-    let header: SnapshotHeader = codec::decode(&frame).map_err(failed)?;
+    replica.check_not_removed(id.leader).map_err(failed)?;
+    let header: SnapshotHeader = codec::decode(&id.header).map_err(failed)?;
     let vote = Vote::from(header.vote);
     let meta = meta(&header.position).map_err(failed)?;
-    replica.plausibility().check(leader, &vote, &meta.last_log_id).map_err(failed)?;
+    replica.plausibility().check(id.leader, &vote, &meta.last_log_id).map_err(failed)?;
 
     let last = meta.last_log_id;
     let install = async |snapshot| {
@@ -68,11 +74,16 @@ async fn receive_and_install(
         return install(SnapshotData::Covered).await;
     }
     check_consistent(replica, last)?;
-    let attempt = Attempt::begin(replica, header.bytes)?;
 
     let permit = with_step_deadline(replica.incoming_snapshots.begin(vote)).await?;
     let permit = permit.ok_or_else(|| failed("a newer leader is already sending a snapshot"))?;
-    let (snapshot, bytes) = load(replica, leader, channel, &header, attempt, permit).await?;
+
+    // The previous transfer has now released its disk space, or installed this very snapshot.
+    if committed(replica) >= last {
+        return install(SnapshotData::Covered).await;
+    }
+    let attempt = Attempt::begin(replica, header.bytes)?;
+    let (snapshot, bytes) = load(replica, id, channel, &header, attempt, permit).await?;
 
     // More may have been committed during the transfer.
     check_consistent(replica, last)?;
@@ -85,7 +96,7 @@ async fn receive_and_install(
 /// number of bytes received.
 async fn load(
     replica: &Replica,
-    leader: Option<NodeId>,
+    id: &TransferId,
     channel: &mut Channel,
     header: &SnapshotHeader,
     attempt: Attempt,
@@ -101,13 +112,17 @@ async fn load(
     };
     let mut sink = runtime::blocking(open).await.map_err(failed)?;
 
+    let mut reconnections = replica.incoming_snapshots.reconnections(id.clone());
+    request_chunks(channel, &mut sink.data).await;
+
     let mut bytes = 0;
     loop {
         let chunk = tokio::select! {
             biased;
             () = sink.permit.superseded() => return Err(failed("superseded by a newer snapshot")),
-            chunk = next_frame(replica, leader, channel) => chunk?,
+            chunk = next_chunk(channel, &mut reconnections, &mut sink.data) => chunk?,
         };
+        replica.check_not_removed(id.leader).map_err(failed)?;
         if chunk.is_empty() {
             break;
         }
@@ -119,8 +134,11 @@ async fn load(
         bytes += chunk.len() as u64;
         replica.incoming_snapshots.received_bytes.fetch_add(chunk.len() as u64, Ordering::Relaxed);
 
+        // The leader sets the pace. This replica has nothing more urgent to do than to catch up.
         let store_chunk = move || sink.try_map(|mut data| data.take_chunk(&chunk).map(|()| data));
-        sink = runtime::paced(store_chunk).await.map_err(failed)?;
+        sink = runtime::blocking(move || Pacer::at(Pace::Full).run(store_chunk))
+            .await
+            .map_err(failed)?;
     }
 
     let verify = move || sink.try_map(SnapshotSink::verify);
@@ -237,13 +255,34 @@ fn check_consistent(replica: &Replica, last: Option<LogId>) -> Result<(), Transp
     Ok(())
 }
 
-/// Returns the next frame, unless its sender was removed from the cluster meanwhile.
-async fn next_frame(
-    replica: &Replica,
-    leader: Option<NodeId>,
+/// Tells the leader where to start. If the channel is broken, the next read from it fails.
+async fn request_chunks(channel: &mut Channel, sink: &mut SnapshotSink) {
+    let request = codec::encode(&SnapshotReply::Continue(sink.rewind()));
+    let _ = with_step_deadline(channel.sink.send(request)).await;
+}
+
+/// Returns the next chunk for `sink`. Replaces `channel` when the leader reconnects, which it may
+/// do before this side notices a break.
+async fn next_chunk(
     channel: &mut Channel,
+    reconnections: &mut mpsc::Receiver<Channel>,
+    sink: &mut SnapshotSink,
 ) -> Result<Bytes, TransportError> {
+    loop {
+        *channel = tokio::select! {
+            biased;
+            Some(next) = reconnections.recv() => next,
+            frame = next_frame(channel) => {
+                let Err(error) = frame else { return frame };
+                tracing::info!(%error, "the snapshot transfer was interrupted");
+                with_step_deadline(reconnections.recv()).await?.ok_or(error)?
+            }
+        };
+        request_chunks(channel, sink).await;
+    }
+}
+
+async fn next_frame(channel: &mut Channel) -> Result<Bytes, TransportError> {
     let frame = with_step_deadline(channel.stream.next()).await?;
-    replica.check_not_removed(leader).map_err(failed)?;
     frame.ok_or_else(|| failed("the leader closed the channel"))?
 }

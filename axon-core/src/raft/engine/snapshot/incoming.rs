@@ -4,12 +4,16 @@
 //! at a time, an incomplete one could be installed in place of the other. Two do arrive, because a
 //! deposed leader keeps sending until it learns of its successor, which sends another. So each
 //! incoming snapshot needs a permit. A snapshot from a newer leader, or a second one from the same
-//! leader, aborts the current transfer.
+//! leader, aborts the current transfer. A new channel for the same snapshot continues it instead.
 
 use crate::raft::engine::types::Vote;
+use crate::runtime;
+use crate::transport::Channel;
+use crate::types::NodeId;
+use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use tokio::sync::{Mutex, OwnedMutexGuard, watch};
+use tokio::sync::{Mutex, OwnedMutexGuard, mpsc, watch};
 
 /// A transfer that has asked for the permit.
 #[derive(Clone, Copy)]
@@ -20,10 +24,20 @@ struct Transfer {
     vote: Vote,
 }
 
+/// What all channels of one transfer have in common.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct TransferId {
+    pub(crate) leader: Option<NodeId>,
+    /// The first frame.
+    pub(crate) header: Bytes,
+}
+
 /// The incoming snapshots of a replica.
 pub(crate) struct IncomingSnapshots {
     lock: Arc<Mutex<()>>,
     newest: watch::Sender<Option<Transfer>>,
+    /// The last transfer that has begun to load, and where it takes new channels.
+    loading: std::sync::Mutex<Option<(TransferId, mpsc::Sender<Channel>)>>,
     /// The bytes of all chunks so far, by which the leader sees that a transfer makes progress.
     pub(crate) received_bytes: AtomicU64,
 }
@@ -58,7 +72,30 @@ impl<T> Permitted<T> {
 
 impl IncomingSnapshots {
     pub(crate) fn new() -> Self {
-        Self { lock: Arc::default(), newest: watch::Sender::new(None), received_bytes: 0.into() }
+        Self {
+            lock: Arc::default(),
+            newest: watch::Sender::new(None),
+            loading: None.into(),
+            received_bytes: 0.into(),
+        }
+    }
+
+    /// Returns the further channels that the leader opens for the transfer `id`.
+    pub(crate) fn reconnections(&self, id: TransferId) -> mpsc::Receiver<Channel> {
+        const WAITING_MAX: usize = 8;
+        let (sender, receiver) = mpsc::channel(WAITING_MAX);
+        *runtime::lock(&self.loading) = Some((id, sender));
+        receiver
+    }
+
+    /// Passes `channel` to the transfer `id`. Returns the channel if that transfer is not loading.
+    pub(crate) fn reconnect(&self, id: &TransferId, channel: Channel) -> Result<(), Channel> {
+        match &*runtime::lock(&self.loading) {
+            Some((loading, sender)) if loading == id => {
+                sender.try_send(channel).map_err(mpsc::error::TrySendError::into_inner)
+            }
+            _ => Err(channel),
+        }
     }
 
     /// Reports whether a snapshot is being received or installed.

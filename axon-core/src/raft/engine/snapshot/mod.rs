@@ -1,10 +1,14 @@
 //! Snapshots. The last checkpoint is the snapshot, so building one is O(1), and sending one streams
 //! its rows.
 //!
-//! Each transfer has its own channel. The leader sends a [`SnapshotHeader`], then the chunks of
-//! [`transfer`](crate::mvcc::transfer), and then an empty frame. The follower sends one
+//! Each transfer has its own channel. The leader sends a [`SnapshotHeader`], and the follower
+//! replies with the point at which to start. The leader then sends the chunks of
+//! [`transfer`](crate::mvcc::transfer) and an empty frame, and the follower sends its final
 //! [`SnapshotReply`]. If it does not need the snapshot or cannot take it, it replies early, which
 //! ends the transfer.
+//!
+//! If the channel breaks, the leader repeats the header on a new one, and the transfer continues
+//! after the last row that the follower has received.
 //!
 //! Both replicas keep serving reads and writes until the follower has verified the complete new
 //! state and replaces its own.
@@ -15,16 +19,15 @@ use super::encoding::EncodedVote;
 use super::position::decode_position;
 use super::types::{TypeConfig, Vote};
 use crate::error::{StorageError, TransportError};
-use crate::mvcc::transfer::{SnapshotSource, VerifiedSnapshot};
+use crate::mvcc::transfer::{ResumePoint, SnapshotSource, VerifiedSnapshot};
 use crate::mvcc::{Checkpointer, Position, StateReader};
 use crate::raft::engine::snapshot::incoming::ReceivePermit;
 use crate::runtime::codec;
 use crate::runtime::{self, lock};
 use crate::status::Transfers;
 use crate::status::events::{EventKind, Events};
-use crate::transport::{Channel, FrameSink, with_step_deadline};
+use crate::transport::{Channel, FrameSink, FrameStream, STEP_DEADLINE, with_step_deadline};
 use crate::types::{LogIndex, NodeId};
-use bytes::Bytes;
 use futures_util::{SinkExt, StreamExt};
 use openraft::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::raft::SnapshotResponse;
@@ -33,6 +36,10 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tokio::time::Instant;
+
+/// The pause before each attempt to continue an interrupted transfer.
+const REDIAL_PAUSE: Duration = Duration::from_millis(250);
 
 /// A snapshot that is sent or received.
 pub(crate) enum SnapshotData {
@@ -135,70 +142,108 @@ pub(crate) enum SnapshotReply {
     /// With the follower's vote.
     Installed(EncodedVote),
     Failed(String),
+    /// The follower waits for the chunks from this point on.
+    Continue(ResumePoint),
 }
 
-/// Sends a snapshot over a new channel, and waits until the follower has installed it. Returns the
-/// follower's response and the number of bytes sent.
-pub(crate) async fn send(
+/// Sends a snapshot over `channel`, and waits until the follower has installed it. Gets a new
+/// channel from `redial` if that one breaks. Returns the follower's response and the number of
+/// bytes sent.
+pub(crate) async fn send<F: Future<Output = Result<Channel, TransportError>>>(
     channel: Channel,
+    redial: impl Fn() -> F,
     vote: Vote,
     snapshot: SnapshotOf<TypeConfig, SnapshotData>,
 ) -> Result<(SnapshotResponse<TypeConfig>, u64), TransportError> {
     let SnapshotData::Source(source) = snapshot.snapshot else {
         return Err(failed("a received snapshot cannot be forwarded"));
     };
-    let header = SnapshotHeader {
-        vote: vote.into(),
-        position: source.position().clone(),
-        bytes: source.summary().totals.all_bytes(),
-    };
-    let Channel { mut sink, mut stream, .. } = channel;
+    let mut outgoing = OutgoingSnapshot { vote, source, bytes: 0, interrupted_at: None };
 
-    let mut bytes = 0;
-    let sending = send_frames(&mut sink, &header, source, &mut bytes);
-
-    // The follower may reply before it has all chunks.
-    let reply = tokio::select! {
-        biased;
-        reply = stream.next() => reply,
-        sent = sending => {
-            sent?;
-            with_step_deadline(stream.next()).await?
+    let mut reply = outgoing.send_over(channel).await;
+    while reply.is_err() && outgoing.interrupted_at.is_some_and(|at| at.elapsed() < STEP_DEADLINE) {
+        tokio::time::sleep(REDIAL_PAUSE).await;
+        if let Ok(channel) = redial().await {
+            reply = outgoing.send_over(channel).await;
         }
-    };
+    }
 
-    let reply = reply.ok_or_else(|| failed("the follower closed the channel"))??;
-    match codec::decode(&reply).map_err(failed)? {
-        SnapshotReply::Installed(vote) => Ok((SnapshotResponse::new(vote.into()), bytes)),
+    match reply? {
+        SnapshotReply::Installed(vote) => Ok((SnapshotResponse::new(vote.into()), outgoing.bytes)),
         SnapshotReply::Failed(reason) => Err(failed(reason)),
+        SnapshotReply::Continue(_) => Err(failed("the follower asked for chunks twice")),
     }
 }
 
-/// Sends the header, the chunks, and the empty frame that ends them. Adds each chunk to `bytes`, so
-/// that the count survives if this future is dropped.
-async fn send_frames(
-    sink: &mut FrameSink,
-    header: &SnapshotHeader,
-    mut source: Box<SnapshotSource>,
-    bytes: &mut u64,
-) -> Result<(), TransportError> {
-    with_step_deadline(sink.send(codec::encode(header))).await??;
+/// A snapshot that is being sent.
+struct OutgoingSnapshot {
+    vote: Vote,
+    /// Stays at the start of the snapshot.
+    source: Box<SnapshotSource>,
+    /// The bytes of all chunks so far.
+    bytes: u64,
+    /// Since when the follower waits for the transfer to continue.
+    interrupted_at: Option<Instant>,
+}
 
-    loop {
-        // The source moves to a blocking thread for each chunk, and comes back with it.
-        let (returned, chunk) = runtime::paced(move || {
-            let chunk = source.next_chunk();
-            (source, chunk)
-        })
-        .await;
-        source = returned;
+impl OutgoingSnapshot {
+    /// Sends what the follower lacks, and returns its final reply. An error is that of the channel.
+    async fn send_over(&mut self, channel: Channel) -> Result<SnapshotReply, TransportError> {
+        let Channel { mut sink, mut stream, .. } = channel;
+        let header = SnapshotHeader {
+            vote: self.vote.into(),
+            position: self.source.position().clone(),
+            bytes: self.source.summary().totals.all_bytes(),
+        };
+        with_step_deadline(sink.send(codec::encode(&header))).await??;
 
-        let Some(chunk) = chunk.map_err(failed)? else { break };
-        *bytes += chunk.len() as u64;
-        with_step_deadline(sink.send(chunk)).await??;
+        let point = match with_step_deadline(next_reply(&mut stream)).await?? {
+            SnapshotReply::Continue(point) => point,
+            reply => return Ok(reply),
+        };
+
+        // The follower may reply before it has all chunks.
+        let reply = tokio::select! {
+            biased;
+            reply = next_reply(&mut stream) => reply,
+            sent = self.send_chunks(&mut sink, point) => match sent {
+                Ok(Ok(())) => with_step_deadline(next_reply(&mut stream)).await.flatten(),
+                Ok(Err(broken)) => Err(broken),
+                Err(unreadable) => Ok(SnapshotReply::Failed(unreadable.to_string())),
+            },
+        };
+        reply.inspect_err(|_| self.interrupted_at = Some(runtime::now()))
     }
 
-    with_step_deadline(sink.send(Bytes::new())).await?
+    /// Sends the chunks from `point` on, and the empty frame that ends them.
+    async fn send_chunks(
+        &mut self,
+        sink: &mut FrameSink,
+        point: ResumePoint,
+    ) -> Result<Result<(), TransportError>, StorageError> {
+        let mut source = Box::new(self.source.resume(point)?);
+        loop {
+            // The source moves to a blocking thread for each chunk, and comes back with it.
+            let read = move || source.next_chunk().map(|chunk| (source, chunk));
+            let chunk;
+            (source, chunk) = runtime::paced(read).await?;
+
+            let is_last = chunk.is_none();
+            let frame = chunk.unwrap_or_default();
+            self.bytes += frame.len() as u64;
+
+            let sent = with_step_deadline(sink.send(frame)).await.flatten();
+            if is_last || sent.is_err() {
+                return Ok(sent);
+            }
+        }
+    }
+}
+
+/// Waits for the follower's next reply. Cancel safe.
+async fn next_reply(stream: &mut FrameStream) -> Result<SnapshotReply, TransportError> {
+    let frame = stream.next().await.ok_or_else(|| failed("the follower closed the channel"))??;
+    codec::decode(&frame).map_err(failed)
 }
 
 /// Returns the error that ends a transfer.
