@@ -9,6 +9,7 @@ use super::row_checksums::{RowHasher, Totals, seal, unseal};
 use crate::access::Access;
 use crate::machine::rows::{Reader, put_varint};
 use crate::machine::{Metadata, StateMachine, access, corrupt, leases, nodes::Joiners, places};
+use crate::runtime;
 use crate::storage::{
     Direction, Result, Row, RowChange, Rows, Space, StateStore, StateView, all_rows,
 };
@@ -17,6 +18,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 /// A position in the log, with the data that Raft needs there.
 #[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -228,10 +231,42 @@ impl Summary {
     }
 }
 
+/// A moving average of the time that the engine takes to read a key. Clones share it.
+#[derive(Clone, Default)]
+pub(crate) struct ReadLatency {
+    nanos: Arc<AtomicU64>,
+}
+
+impl ReadLatency {
+    /// About how many reads the average covers.
+    const READS: u64 = 64;
+    /// Several times as long as a read from memory takes.
+    const HIGH: Duration = Duration::from_micros(40);
+    /// The most that one read counts for. Its thread may just have waited for a processor.
+    const SAMPLE_MAX: Duration = Duration::from_micros(500);
+
+    /// Runs `read`, and adds its time to the average. Concurrent calls may lose a sample.
+    pub(super) fn measure<T>(&self, read: impl FnOnce() -> T) -> T {
+        let began = runtime::now();
+        let result = read();
+        let sample = began.elapsed().min(Self::SAMPLE_MAX).as_nanos() as u64;
+
+        let earlier = self.nanos.load(Ordering::Relaxed) * (Self::READS - 1);
+        self.nanos.store((earlier + sample) / Self::READS, Ordering::Relaxed);
+        result
+    }
+
+    /// Reports whether recent reads have waited for the disk.
+    pub(super) fn is_high(&self) -> bool {
+        Duration::from_nanos(self.nanos.load(Ordering::Relaxed)) > Self::HIGH
+    }
+}
+
 /// The base of the state: a view of the engine, which all readers share until the next checkpoint.
 pub(crate) struct Base {
     pub view: Arc<dyn StateView>,
     pub cache: RowCache,
+    pub latency: ReadLatency,
     pub position: Position,
     /// The totals of exactly its rows.
     pub totals: Totals,
@@ -245,7 +280,8 @@ impl Base {
             return row;
         }
 
-        let sealed = self.view.get(space, key)?;
+        let read = || self.view.get(space, key);
+        let sealed = if space == Space::Kv { self.latency.measure(read) } else { read() }?;
         if sealed.is_none() && space == Space::Kv {
             let only = Bound::Included(&key[..]);
             if self.scan_keys(only, only, Direction::Forward)?.next().is_some() {
@@ -304,7 +340,11 @@ impl Base {
             drop(self.keys_from(outside, opposite)?);
         }
 
-        let range = (start.map(Bytes::copy_from_slice), end.map(Bytes::copy_from_slice));
+        // Only the bound that the scan moves towards can end it.
+        let range = match direction {
+            Direction::Forward => (Bound::Unbounded, end.map(Bytes::copy_from_slice)),
+            Direction::Reverse => (start.map(Bytes::copy_from_slice), Bound::Unbounded),
+        };
         let rows = self.keys_from(first, direction)?;
         Ok(Box::new(rows.take_while(move |row| match row {
             Ok((key, _)) => range.contains(key),
@@ -368,5 +408,7 @@ pub(crate) fn load(view: Arc<dyn StateView>, cache_bytes: usize) -> Result<(Base
     if totals.rows[Space::Sessions.index()] != machine.session_rows() {
         return Err(corrupt("sessions", "rows are missing"));
     }
-    Ok((Base { view, cache: RowCache::new(cache_bytes), position, totals }, machine))
+
+    let cache = RowCache::new(cache_bytes);
+    Ok((Base { view, cache, latency: ReadLatency::default(), position, totals }, machine))
 }

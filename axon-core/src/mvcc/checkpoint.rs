@@ -24,6 +24,7 @@ use super::SharedState;
 use super::apply::{CheckpointPhase, Core};
 use super::base::{Base, Position, Summary};
 use super::overlay::Overlay;
+use super::prefetch::read_ahead;
 use super::row_checksums::seal;
 use super::scan_cache::ScanCache;
 use crate::error::StorageError;
@@ -342,7 +343,9 @@ impl CheckpointJob {
         let Self { inner, overlay, summary, .. } = self;
         let view = inner.store.view()?;
         let cache = inner.moment().base.cache.successor(overlay.newest_unsorted(Space::Kv));
-        let base = Base { view, cache, position: summary.position.clone(), totals: summary.totals };
+        let latency = inner.moment().base.latency.clone();
+        let position = summary.position.clone();
+        let base = Base { view, cache, latency, position, totals: summary.totals };
 
         let mut core = inner.core();
         let old_base = std::mem::replace(&mut core.moment.base, Arc::new(base));
@@ -402,7 +405,8 @@ impl CheckpointJob {
         }
 
         let mut arena = BytesMut::with_capacity(ARENA_BYTES);
-        Box::new(self.overlay.newest(space).map(move |(key, row)| {
+        let view = self.inner.moment().base.view.clone();
+        Box::new(read_ahead(view, space, self.overlay.newest(space)).map(move |(key, row)| {
             runtime::throttle();
             let value = row.map(|row| seal(space, &key, &row, &mut arena));
             RowChange { space, key, value }

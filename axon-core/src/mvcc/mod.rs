@@ -41,6 +41,7 @@ mod key_turns;
 mod merge;
 mod overlay;
 mod pins;
+mod prefetch;
 mod reader;
 mod renumber;
 mod row_cache;

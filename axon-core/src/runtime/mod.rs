@@ -368,6 +368,19 @@ where
     *value.downcast().expect("the value has the type that `work` returns")
 }
 
+/// Runs each of `jobs` on a thread of its own, and waits for all of them. A job is skipped under
+/// simulation, or if no thread can be started, so this is only for work that is optional.
+pub(crate) fn try_in_parallel(jobs: impl Iterator<Item = impl FnOnce() + Send>) {
+    if simulation::active() {
+        return;
+    }
+    std::thread::scope(|scope| {
+        for job in jobs {
+            let _ = std::thread::Builder::new().spawn_scoped(scope, job);
+        }
+    });
+}
+
 /// Runs `work` in a task, so that it makes progress while the caller is not polled. Dropping the
 /// future cancels it.
 pub(crate) async fn in_task<T: Send + 'static>(

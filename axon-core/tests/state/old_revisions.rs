@@ -2,7 +2,7 @@
 //! that stores the whole key space of every revision.
 
 use super::support::{Replica, delete, logged, put, settle, simulate};
-use axon_core::internals::machine::commands::{Compact, Delete, Put, Sweep};
+use axon_core::internals::machine::commands::{Compact, Delete, Put, Sweep, packed};
 use axon_core::internals::mvcc::View;
 use axon_core::internals::runtime::simulation;
 use axon_core::internals::sizes::SHRINK_MAX;
@@ -18,6 +18,7 @@ use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 /// Keys that are prefixes of each other, with bytes that history keys escape, and their neighbours.
 const KEYS: [&[u8]; 14] = [
@@ -276,6 +277,7 @@ proptest! {
 struct Counting {
     store: MemState,
     scanned: Arc<Mutex<Scanned>>,
+    get_delay: Duration,
 }
 
 #[derive(Default)]
@@ -284,6 +286,7 @@ struct Scanned {
     history_rows: usize,
     /// The bytes of the bounds of all scans.
     bound_bytes: usize,
+    kv_gets: usize,
 }
 
 impl Counting {
@@ -296,11 +299,16 @@ impl Counting {
 struct CountingView {
     view: Arc<dyn StateView>,
     scanned: Arc<Mutex<Scanned>>,
+    get_delay: Duration,
 }
 
 impl StateStore for Counting {
     fn view(&self) -> Result<Arc<dyn StateView>> {
-        Ok(Arc::new(CountingView { view: self.store.view()?, scanned: self.scanned.clone() }))
+        Ok(Arc::new(CountingView {
+            view: self.store.view()?,
+            scanned: self.scanned.clone(),
+            get_delay: self.get_delay,
+        }))
     }
 
     fn commit(&self, changes: &mut dyn Iterator<Item = RowChange>) -> Result<()> {
@@ -318,6 +326,8 @@ impl StateStore for Counting {
 
 impl StateView for CountingView {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>> {
+        std::thread::sleep(self.get_delay);
+        self.scanned.lock().unwrap().kv_gets += usize::from(space == Space::Kv);
         self.view.get(space, key)
     }
 
@@ -433,7 +443,32 @@ fn a_range_that_was_counted_is_counted_again_from_few_rows() {
             assert_eq!(count, expected);
             assert!(rows <= 1_024, "{rows} rows were read at revision {at}");
         }
+
+        // A page leaves the count for the next one, but only for its own revision.
+        let mut counter = view.snapshot_at(listed).counter(&KeyRange::prefix("k")).unwrap();
+        while counter.step().unwrap().is_none() {}
+        counter.record_page(500, key(499).as_bytes());
+
+        let rest = KeyRange { start: Bound::Excluded(key(499).into()), ..KeyRange::prefix("k") };
+        assert_eq!(view.snapshot_at(view.revision()).count(&rest), Ok(KEYS - 499));
+        store.take();
+        assert_eq!(view.snapshot_at(listed).count(&rest), Ok(KEYS - 500));
+        assert_eq!(store.take().kv_rows, 0);
     });
+}
+
+#[tokio::test]
+async fn apply_finds_prefetched_keys_in_memory_when_the_disk_is_slow() {
+    let store = Counting { get_delay: Duration::from_millis(1), ..Counting::default() };
+    let mut replica = Replica::open(store.clone()).unwrap();
+    let puts: Vec<_> = (0..40).map(|number| put(&number.to_string(), "v")).collect();
+    replica.apply(&puts[..20]);
+    assert_eq!(store.take().kv_gets, 20);
+
+    replica.state.prefetch(puts.iter().map(packed::single).collect()).await;
+    assert_eq!(store.take().kv_gets, 20, "only the keys that are not in memory");
+    replica.apply(&puts);
+    assert_eq!(store.take().kv_gets, 0);
 }
 
 #[test]

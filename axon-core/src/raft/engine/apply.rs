@@ -19,6 +19,7 @@ use crate::machine::commands::packed;
 use crate::mvcc::{State, StateEntry};
 use crate::sizes::Sizes;
 use crate::types::{LogIndex, NodeId};
+use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt};
 use openraft::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::storage::{EntryResponder, RaftStateMachine};
@@ -47,6 +48,14 @@ impl EntryBatch {
             }
         }
         self.entries.push(entry);
+    }
+
+    fn packed_commands(&self) -> Vec<Bytes> {
+        let commands = self.entries.iter().filter_map(|(entry, _)| match &entry.payload {
+            EntryPayload::Normal(proposal) => Some(proposal.command.clone()),
+            EntryPayload::Blank | EntryPayload::Membership(_) => None,
+        });
+        commands.collect()
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -87,6 +96,7 @@ impl Applier {
 
     async fn apply_batch(&mut self, batch: EntryBatch) -> io::Result<()> {
         self.state.wait_for_capacity().await;
+        self.state.prefetch(batch.packed_commands()).await;
         Ok(self.apply_now(batch)?)
     }
 
