@@ -162,10 +162,12 @@ pub struct Config {
     /// more, up to the size of the state. Default 1 GiB.
     pub log_retention_bytes: u64,
     /// Bytes of memory for recent changes and for caches of the state: see [`MemoryBudget`].
-    /// Default `None`: a sixteenth of [`memory_limit`], between 32 and 256 MiB.
+    /// Default `None`: a sixteenth of [`memory_limit`], between 32 and 256 MiB. Between one and
+    /// two million keys, that upper bound grows by 160 MiB, which are used only for recent changes.
     pub memory_bytes: Option<usize>,
     /// The age of a change at which a checkpoint is due, and the longest time that a checkpoint is
-    /// slowed down for the sake of writes. Default 5 s.
+    /// slowed down for the sake of writes. While a large store is written quickly, a checkpoint
+    /// waits until the overlay is full, for up to 14 intervals. Default 5 s.
     pub checkpoint_interval: Duration,
     /// How much history is retained, if it creates a cluster. Afterwards that is among the
     /// cluster's [`Settings`].
@@ -262,7 +264,14 @@ impl Default for Config {
 impl Config {
     /// Returns the shares of [`memory_bytes`](Self::memory_bytes), or of its default.
     pub fn memory(&self) -> MemoryBudget {
-        let default = || (memory_limit().unwrap_or(usize::MAX) / 16).clamp(32 << 20, 256 << 20);
+        self.memory_for(0)
+    }
+
+    /// Like [`memory`](Self::memory), for a state with so many `keys`. The more pages they take, the
+    /// more changes a checkpoint needs before its changes share pages.
+    pub(crate) fn memory_for(&self, keys: u64) -> MemoryBudget {
+        let default_max = 256 * keys.clamp(1 << 20, 2 << 20) as usize;
+        let default = || (memory_limit().unwrap_or(usize::MAX) / 16).clamp(32 << 20, default_max);
         let bytes = self.memory_bytes.unwrap_or_else(default);
         MemoryBudget {
             checkpoint_bytes: bytes / 4,
@@ -392,7 +401,6 @@ impl Config {
             ("memory_bytes", self.memory_bytes.unwrap_or(usize::MAX) as u64, AtLeast(8 << 10)),
             ("disk_reserve_bytes", self.disk_reserve_bytes, Between(0, 1 << 30)),
             ("disk_low_bytes", self.disk_low_bytes, AtLeast(1 << 20)),
-            // A scrub prevents the reuse of freed pages, so it must end.
             ("scrub_bytes_per_second", self.scrub_bytes_per_second, AtLeast(64 << 10)),
         ] {
             check_size(setting, bytes, allowed)?;

@@ -1,6 +1,7 @@
 //! Checkpoints: write the overlay into the engine, one at a time, while apply continues.
 //!
-//! A checkpoint starts when the overlay is large, when its oldest change is old, or on request:
+//! A checkpoint starts when the overlay is large, by the [timer](super::checkpoint_timer), or on
+//! request:
 //!
 //! 1. [`begin`] freezes the overlay together with the counters of that moment.
 //! 2. A task waits until this node's own log is durable up to there, and the disk has space.
@@ -16,9 +17,6 @@
 //! * After a failed checkpoint the replica halts. The log still has what was not written.
 //! * Therefore a checkpoint does not start to write while the disk may be too full for it. It is
 //!   postponed until there is space, and can be cancelled meanwhile.
-//!
-//! After a burst of writes, the timer returns the memory of the dropped overlays to the operating
-//! system. glibc would keep it, and Axon cannot choose the allocator of its host.
 
 use super::SharedState;
 use super::apply::{CheckpointPhase, Core};
@@ -31,20 +29,14 @@ use crate::error::StorageError;
 use crate::runtime::{self, Pace, lock};
 use crate::storage::{Reclaim, Result, RowChange, Space, space};
 use bytes::BytesMut;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// How often a postponed checkpoint checks the disk space.
 const SPACE_INTERVAL: Duration = Duration::from_millis(250);
 /// Rows with their checksums are allocated from blocks of this size.
 const ARENA_BYTES: usize = 8 << 10;
-/// Memory is returned to the operating system once checkpoints have freed this much, and the
-/// replica is quiet.
-const TRIM_BYTES: usize = 8 << 20;
-/// A replica is quiet if its overlay is smaller than this after a checkpoint interval.
-const QUIET_BYTES: usize = 256 << 10;
 
 /// A frozen overlay to be written, with the counters of its moment.
 pub(crate) struct CheckpointJob {
@@ -160,7 +152,7 @@ impl Checkpointer {
 /// Starts a checkpoint if the overlay is large enough, and paces the running one and the writes.
 /// Called after each batch.
 pub(super) fn schedule(inner: &Arc<SharedState>, core: &mut Core) {
-    let budget = inner.config.memory();
+    let budget = inner.budget(core);
     if core.moment.active.bytes() >= budget.checkpoint_bytes {
         begin(inner, core);
     }
@@ -208,7 +200,7 @@ pub(super) fn make_room(inner: &Arc<SharedState>, core: &mut Core) -> bool {
 
 /// Starts a checkpoint, unless one is running, checkpoints are stopped, or there is nothing to
 /// write.
-fn begin(inner: &Arc<SharedState>, core: &mut Core) {
+pub(super) fn begin(inner: &Arc<SharedState>, core: &mut Core) {
     let may_begin = core.checkpoint.is_none() && !core.checkpoints_stopped;
     let is_dirty = core.dirty_since.is_some();
     if !may_begin || !is_dirty || inner.faults.check().is_err() {
@@ -412,59 +404,4 @@ impl CheckpointJob {
             RowChange { space, key, value }
         }))
     }
-}
-
-/// Starts a checkpoint whenever the oldest change in memory is old enough, and returns memory to
-/// the operating system after a burst of writes.
-pub(super) async fn run_timer(inner: Weak<SharedState>) {
-    loop {
-        let Some(inner) = inner.upgrade() else { return };
-
-        // Subscribe first, so that a batch after the check below is not missed.
-        let mut applied = inner.applied.subscribe();
-
-        // A long command holds the lock for seconds, and heartbeats must go on meanwhile.
-        let TimerAction { due, should_trim } = runtime::blocking(move || on_timer(&inner)).await;
-        if should_trim {
-            runtime::blocking(runtime::memory::trim).await;
-        }
-
-        match due {
-            Some(due) => tokio::time::sleep_until(due).await,
-            None => drop(applied.changed().await),
-        }
-    }
-}
-
-/// What the timer does next.
-struct TimerAction {
-    /// When it fires again; `None` if everything is written, so that it waits for the next batch.
-    due: Option<Instant>,
-    /// Whether to return free memory to the operating system first.
-    should_trim: bool,
-}
-
-/// Starts a checkpoint if one is due, and decides what the timer does next.
-fn on_timer(inner: &Arc<SharedState>) -> TimerAction {
-    let mut core = inner.core();
-    let interval = inner.config.checkpoint_interval;
-
-    if let Some(since) = core.dirty_since
-        && since.elapsed() < interval
-    {
-        return TimerAction { due: Some(since + interval), should_trim: false };
-    }
-
-    let is_quiet = core.checkpoint.is_none() && core.moment.active.bytes() < QUIET_BYTES;
-    let should_trim = is_quiet && core.freed_bytes >= TRIM_BYTES;
-    if should_trim {
-        core.freed_bytes = 0;
-        core.moment.active.shrink();
-    }
-
-    begin(inner, &mut core);
-
-    let is_written = core.checkpoint.is_none() && core.dirty_since.is_none();
-    let due = if is_written { None } else { Some(runtime::now() + interval) };
-    TimerAction { due, should_trim }
 }

@@ -32,6 +32,7 @@ mod applied_rows;
 mod apply;
 mod base;
 mod checkpoint;
+mod checkpoint_timer;
 mod count;
 mod count_cache;
 mod footprint;
@@ -75,13 +76,13 @@ pub use verify::scrub;
 pub use view::{Note, View};
 
 use crate::access::Access;
-use crate::config::Config;
+use crate::config::{Config, MemoryBudget};
 use crate::error::StorageError;
 use crate::machine::clock::Stamp;
 use crate::machine::commands::{Comparison, Outcome};
 use crate::runtime::histogram::Histogram;
 use crate::runtime::{self, AbortOnDrop, FaultLatch, Pacer, WorkerQueue, lock};
-use crate::storage::{Result, StateStore};
+use crate::storage::{Result, Space, StateStore};
 use crate::types::{LeaseId, LogIndex, Revision};
 use apply::{CheckpointPhase, Core};
 use bytes::Bytes;
@@ -181,6 +182,11 @@ impl SharedState {
             self.faults.latch(&StorageError::mismatch("the state", "a panic interrupted a batch"));
             poisoned.into_inner()
         })
+    }
+
+    /// Returns the limits of the overlays.
+    fn budget(&self, core: &Core) -> MemoryBudget {
+        self.config.memory_for(core.moment.totals.rows[Space::Kv.index()])
     }
 
     /// Makes the current state of `core` visible to readers.
@@ -369,7 +375,7 @@ impl State {
         });
         inner.measure_free_space();
 
-        let timer = inner.faults.spawn(Box::pin(checkpoint::run_timer(Arc::downgrade(&inner))));
+        let timer = inner.faults.spawn(Box::pin(checkpoint_timer::run(Arc::downgrade(&inner))));
         Ok(Self { inner, _checkpoint_timer: AbortOnDrop::new(timer) })
     }
 
@@ -417,7 +423,7 @@ impl State {
     pub async fn wait_for_capacity(&mut self) {
         let inner = &self.inner;
         let has_capacity = |core: &mut Core| {
-            let is_full = core.moment.active.bytes() >= inner.config.memory().overlay_bytes_max;
+            let is_full = core.moment.active.bytes() >= inner.budget(core).overlay_bytes_max;
 
             // `make_room` starts a checkpoint if disk space is short. A full overlay has started
             // one already, unless the previous one still runs.

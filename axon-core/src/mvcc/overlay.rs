@@ -27,8 +27,9 @@ use indexmap::IndexMap;
 use indexmap::map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
-use std::sync::RwLock;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, RwLock};
+use tokio::sync::Notify;
 
 /// Memory of a key besides its bytes and its versions, roughly.
 const KEY_OVERHEAD: usize = 80;
@@ -38,6 +39,10 @@ const VERSION_OVERHEAD: usize = size_of::<RowVersion>();
 /// first row.
 const CHUNK_MIN: usize = 2;
 const CHUNK_MAX: usize = 128;
+/// The number of deleted rows that scans can skip in the time of a small checkpoint.
+const SKIPPED_ROWS_MIN: usize = 25_000;
+/// The bytes of an overlay that a checkpoint writes in the time in which a scan skips one row.
+const SKIPPED_ROW_BYTES: usize = 256;
 
 /// Changes in memory.
 #[derive(Default)]
@@ -45,6 +50,11 @@ pub(crate) struct Overlay {
     spaces: [SpaceRows; Space::ALL.len()],
     bytes: AtomicUsize,
     footprint_bytes: AtomicU64,
+    /// The deleted rows that scans have read since `slow_scans` was last notified.
+    skipped_rows: AtomicUsize,
+    /// Notified when a checkpoint would have been cheaper than skipping those rows. Successive
+    /// overlays share it.
+    pub(super) slow_scans: Arc<Notify>,
 }
 
 #[derive(Default)]
@@ -118,7 +128,7 @@ impl Overlay {
             };
             SpaceRows { table: RwLock::new(table), order: RwLock::default() }
         });
-        Self { spaces, ..Self::default() }
+        Self { spaces, slow_scans: self.slow_scans.clone(), ..Self::default() }
     }
 
     /// Frees the unused capacity.
@@ -193,7 +203,17 @@ impl Overlay {
         rows.update_index();
 
         let rest = Some((start.map(Bytes::copy_from_slice), end.map(Bytes::copy_from_slice)));
-        OverlayScan { rows, rest, sequence, direction, chunk: CHUNK_MIN, buffered: VecDeque::new() }
+        let buffered = VecDeque::new();
+        OverlayScan { overlay: self, rows, rest, sequence, direction, chunk: CHUNK_MIN, buffered }
+    }
+
+    /// Records that a scan has to skip so many deleted `rows`.
+    fn record_skipped(&self, rows: usize) {
+        let skipped = rows + self.skipped_rows.fetch_add(rows, Ordering::Relaxed);
+        if skipped > SKIPPED_ROWS_MIN + self.bytes() / SKIPPED_ROW_BYTES {
+            self.skipped_rows.store(0, Ordering::Relaxed);
+            self.slow_scans.notify_one();
+        }
     }
 
     /// Returns the newest row of each key, in key order. Only for a frozen overlay, because the
@@ -228,6 +248,7 @@ impl Overlay {
 
 /// Rows of an overlay in order of keys.
 pub(crate) struct OverlayScan<'a> {
+    overlay: &'a Overlay,
     rows: &'a SpaceRows,
     /// The keys that were not read yet; `None` at the end.
     rest: Option<(Bound<Bytes>, Bound<Bytes>)>,
@@ -281,6 +302,11 @@ impl Iterator for OverlayScan<'_> {
                 } else {
                     (last, end)
                 });
+            }
+
+            let deleted = self.buffered.iter().filter(|(_, row)| row.is_none()).count();
+            if deleted > 0 {
+                self.overlay.record_skipped(deleted);
             }
         }
         self.buffered.pop_front()

@@ -13,8 +13,8 @@ use tokio::time::Instant;
 
 /// How long work runs between two pauses.
 const STEP_MAX: Duration = Duration::from_micros(200);
-/// How long [`Pace::Slow`] lasts unless it is set again. Without requests, it gains nothing.
-const SLOW_MAX: Duration = Duration::from_millis(100);
+/// How long a pace lasts unless it is set again. Without requests, pauses gain nothing.
+const SETTING_LIFETIME: Duration = Duration::from_millis(100);
 /// The longest pause, however long a step took.
 const PAUSE_MAX: Duration = Duration::from_millis(10);
 
@@ -72,13 +72,19 @@ impl Pacer {
         Self { setting: Arc::new(Mutex::new(Some((pace, now())))) }
     }
 
+    /// Returns to [`Pace::Normal`] until the next [`set`](Self::set).
+    pub(crate) fn reset(&self) {
+        *lock(&self.setting) = None;
+    }
+
+    /// Sets the pace for a moment. Unless that is repeated, the work continues at full speed.
     pub(crate) fn set(&self, pace: Pace) {
         *lock(&self.setting) = Some((pace, now()));
     }
 
     fn get(&self) -> Pace {
         match *lock(&self.setting) {
-            Some((Pace::Slow, since)) if since.elapsed() >= SLOW_MAX => Pace::Normal,
+            Some((_, since)) if since.elapsed() >= SETTING_LIFETIME => Pace::Full,
             Some((pace, _)) => pace,
             None => Pace::Normal,
         }
@@ -144,13 +150,13 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_the_slow_pace_expires() {
+    async fn work_speeds_up_when_nobody_sets_its_pace_any_more() {
         let pacer = Pacer::default();
-        for (set, later) in [(Pace::Slow, Pace::Normal), (Pace::Full, Pace::Full)] {
+        for set in [Pace::Slow, Pace::Normal, Pace::Full] {
             pacer.set(set);
             assert_eq!(pacer.run(pace), set);
-            tokio::time::advance(SLOW_MAX).await;
-            assert_eq!(pacer.run(pace), later);
+            tokio::time::advance(SETTING_LIFETIME).await;
+            assert_eq!(pacer.run(pace), Pace::Full);
         }
     }
 }

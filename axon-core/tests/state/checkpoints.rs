@@ -1,11 +1,11 @@
 //! When checkpoints are written, and when they must not be.
 
 use super::support::{
-    RecordingStore, Replica, config, position, put, rows, sample_commands, settle, simulate,
+    RecordingStore, Replica, config, delete, position, put, rows, sample_commands, settle, simulate,
 };
 use axon_core::internals::mvcc::State;
 use axon_core::internals::storage::memory::MemState;
-use axon_core::{Config, LogIndex};
+use axon_core::{Config, KeyRange, LogIndex};
 use axon_testkit::fill;
 use std::sync::Arc;
 use std::time::Duration;
@@ -197,4 +197,41 @@ fn readers_on_other_threads_never_see_a_partial_checkpoint() {
     done.store(true, std::sync::atomic::Ordering::Relaxed);
     assert!(watching.join().unwrap() > 0);
     assert!(replica.reader().metrics().checkpoint_micros.count() > 3);
+}
+
+#[test]
+fn scans_that_keep_skipping_deleted_keys_start_a_checkpoint() {
+    simulate(async {
+        let mut replica = Replica::open_with(Arc::new(MemState::new()), Config::default()).unwrap();
+        for key in (0..1_000).map(|number| number.to_string()) {
+            replica.apply(&[put(&key, ""), delete(&key)]);
+        }
+
+        for (scans, checkpoints) in [(10, 0), (100, 1)] {
+            for _ in 0..scans {
+                replica.reader().view().page(&KeyRange::all(), 1, 0).unwrap();
+            }
+            settle().await;
+            assert_eq!(replica.reader().metrics().checkpoint_micros.count(), checkpoints);
+        }
+    });
+}
+
+#[test]
+fn the_checkpoint_of_a_large_store_waits_while_the_overlay_grows_quickly() {
+    simulate(async {
+        let mut replica = Replica::open(MemState::new()).unwrap();
+        let put_key = |number: u64| put(&number.to_string(), &"v".repeat(120));
+        replica.apply(&(0..500).map(put_key).collect::<Vec<_>>());
+        let filled = replica.checkpoint().await;
+
+        for number in 0..30 {
+            replica.apply(&[put_key(number), put_key(100 + number)]);
+            settle().await;
+        }
+        assert_eq!(replica.reader().checkpoint_position(), filled);
+
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        assert_eq!(replica.reader().checkpoint_position(), replica.state.position());
+    });
 }

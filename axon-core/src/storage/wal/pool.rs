@@ -136,7 +136,7 @@ impl SegmentPool {
         self.pacer.set(Pace::Full);
         let take = || self.try_take_after(current, needed, fill);
         let next = disk::retry_on_shortage(&self.closing, take);
-        self.pacer.set(Pace::Normal);
+        self.pacer.reset();
         next
     }
 

@@ -217,7 +217,7 @@ settings! {
         "log-retention-bytes": size() => config.log_retention_bytes;
         /// Memory budget for recent changes and for caches of the state.
         /// The default is a sixteenth of the machine's or the container's memory, between 32MiB and
-        /// 256MiB.
+        /// 256MiB. With millions of keys, its upper bound grows to 416MiB.
         "memory-bytes": optional_size() => config.memory_bytes;
         /// Disk space reserved in advance and released when the disk is full; at most 10% of the
         /// disk.

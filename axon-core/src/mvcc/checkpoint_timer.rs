@@ -1,0 +1,113 @@
+//! Starts the checkpoints of overlays that are not full.
+//!
+//! * A checkpoint is due when the oldest change is [old](crate::Config::checkpoint_interval).
+//! * In a large store, it waits as long as the overlay grows quickly. A checkpoint copies a page
+//!   for nearly every scattered change, unless it has so many changes that they share pages.
+//! * It starts early if scans spend much time skipping deleted rows, as the consumers of a queue
+//!   do. Compare `memtable_op_scan_flush_trigger` in `RocksDB`.
+//!
+//! After a burst of writes, the timer returns the memory of the dropped overlays to the operating
+//! system. glibc would keep it, and Axon cannot choose the allocator of its host.
+
+use super::apply::Core;
+use super::{SharedState, checkpoint};
+use crate::runtime;
+use crate::storage::Space;
+use std::sync::{Arc, Weak};
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
+
+/// Memory is returned to the operating system once checkpoints have freed this much, and the
+/// replica is quiet.
+const TRIM_BYTES: usize = 8 << 20;
+/// A replica is quiet if its overlay is smaller than this after a checkpoint interval.
+const QUIET_BYTES: usize = 256 << 10;
+/// How often in each interval the growth of the overlay is checked, once a checkpoint is due.
+const CHECKS_PER_INTERVAL: u32 = 5;
+/// An overlay grows quickly if it would be full after this many checks.
+const CHECKS_MAX: usize = 64;
+
+/// Why the timer has fired.
+#[derive(Clone, Copy)]
+enum Trigger {
+    /// Time has passed, or a batch was applied. The overlay had `bytes_before` at the last check.
+    Time { bytes_before: usize },
+    /// Scans have skipped many deleted rows.
+    SlowScans,
+}
+
+/// What the timer does next.
+struct TimerAction {
+    /// When it fires again; `None` if everything is written, so that it waits for the next batch.
+    due: Option<Instant>,
+    /// Makes it fire earlier.
+    slow_scans: Arc<Notify>,
+    overlay_bytes: usize,
+    /// Whether to return free memory to the operating system first.
+    should_trim: bool,
+}
+
+/// Runs the timer until the state is dropped.
+pub(super) async fn run(inner: Weak<SharedState>) {
+    let mut trigger = Trigger::Time { bytes_before: 0 };
+
+    while let Some(inner) = inner.upgrade() {
+        // Subscribe first, so that a batch after the check below is not missed.
+        let mut applied = inner.applied.subscribe();
+
+        // A long command holds the lock for seconds, and heartbeats must go on meanwhile.
+        let action = runtime::blocking(move || on_timer(&inner, trigger)).await;
+        if action.should_trim {
+            runtime::blocking(runtime::memory::trim).await;
+        }
+
+        trigger = Trigger::Time { bytes_before: action.overlay_bytes };
+        let Some(due) = action.due else {
+            let _ = applied.changed().await;
+            continue;
+        };
+        if timeout_at(due, action.slow_scans.notified()).await.is_ok() {
+            trigger = Trigger::SlowScans;
+        }
+    }
+}
+
+/// Starts a checkpoint if one is due, and decides what the timer does next.
+fn on_timer(inner: &Arc<SharedState>, trigger: Trigger) -> TimerAction {
+    let mut core = inner.core();
+    let slow_scans = core.moment.active.slow_scans.clone();
+    let overlay_bytes = core.moment.active.bytes();
+
+    if let Trigger::Time { bytes_before } = trigger
+        && let due @ Some(_) = next_check(inner, &core, bytes_before)
+    {
+        return TimerAction { due, slow_scans, overlay_bytes, should_trim: false };
+    }
+
+    let is_quiet = core.checkpoint.is_none() && overlay_bytes < QUIET_BYTES;
+    let should_trim = is_quiet && core.freed_bytes >= TRIM_BYTES;
+    if should_trim {
+        core.freed_bytes = 0;
+        core.moment.active.shrink();
+    }
+
+    checkpoint::begin(inner, &mut core);
+
+    let is_written = core.checkpoint.is_none() && core.dirty_since.is_none();
+    let due = (!is_written).then(|| runtime::now() + inner.config.checkpoint_interval);
+    TimerAction { due, slow_scans, overlay_bytes: core.moment.active.bytes(), should_trim }
+}
+
+/// Returns until when the changes in the overlay may wait; `None` if there is no reason to wait.
+fn next_check(inner: &SharedState, core: &Core, bytes_before: usize) -> Option<Instant> {
+    let interval = inner.config.checkpoint_interval;
+    let since = core.dirty_since?;
+    if since.elapsed() < interval {
+        return Some(since + interval);
+    }
+
+    let full_bytes = inner.budget(core).checkpoint_bytes;
+    let is_large = core.moment.totals.table_bytes_of(Space::Kv) > full_bytes as u64;
+    let grows_quickly = core.moment.active.bytes() > bytes_before + full_bytes / CHECKS_MAX;
+    (is_large && grows_quickly).then(|| runtime::now() + interval / CHECKS_PER_INTERVAL)
+}
