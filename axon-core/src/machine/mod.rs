@@ -523,6 +523,7 @@ pub(crate) fn decode(index: LogIndex, command: &[u8]) -> Result<LoggedCommand> {
 }
 
 /// Returns the error for a row that differs from what was written.
+#[cold]
 pub(crate) fn corrupt(what: &str, reason: impl std::fmt::Display) -> StorageError {
     StorageError::corrupt("the state", format!("{what}: {reason}"))
 }

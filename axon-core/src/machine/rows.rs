@@ -92,6 +92,7 @@ impl Reader {
     }
 
     /// Reads a number.
+    #[inline]
     pub fn varint(&mut self) -> Result<u64> {
         let mut number = 0_u64;
         for (place, byte) in self.rest.iter().take(VARINT_BYTES_MAX).enumerate() {

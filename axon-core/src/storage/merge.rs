@@ -59,7 +59,11 @@ impl Iterator for Merge<'_> {
     type Item = Result<KeyRow>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let position = self.next_layer()?;
+        // Most scans soon have only one layer left, whose rows need no comparison.
+        if self.layers.len() > 1 {
+            self.layers.retain_mut(|layer| layer.peek().is_some());
+        }
+        let position = if self.layers.len() == 1 { 0 } else { self.next_layer()? };
         let found = self.layers[position].next()?;
 
         match &found {
