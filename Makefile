@@ -147,7 +147,7 @@ etcd-migrate: release-harness kubernetes-programs $(TARGET)/etcd/etcd ## Move et
 bench: ## Run the criterion benchmarks (ARGS="put/3 --save-baseline main")
 	cargo bench -p axon-benches -- $(ARGS)
 
-bench-etcd: release-harness $(if $(filter scale tail,$(firstword $(ARGS))),,$(TARGET)/etcd/etcd) ## Compare four workloads with etcd 3.7; needs Go (ARGS="--workloads 4k --op put,get"; ARGS=--help: other measurements)
+bench-etcd: release-harness $(if $(filter large scale tail,$(firstword $(ARGS))),,$(TARGET)/etcd/etcd) ## Compare four workloads with etcd 3.7; needs Go (ARGS="--workloads 4k --op put,get"; ARGS=--help: other measurements)
 	$(TARGET)/release/load $(ARGS) --json $(TARGET)/load.json --plot $(TARGET)/load.svg
 
 bench-client: ## Compare the Rust client with a replica, with plain HTTP, and with etcd's Rust client

@@ -188,6 +188,27 @@ pub async fn cpu_percent(system: &System, length: Duration) -> Check<f64> {
     Ok(100.0 * (after - before) / length.as_micros() as f64 / system.nodes() as f64)
 }
 
+/// Waits until the nodes have written their checkpoints and are idle, at most for `limit`. Returns
+/// for how much of that time they were busy.
+pub async fn settle(system: &System, limit: Duration) -> Check<Duration> {
+    const SAMPLE: Duration = Duration::from_millis(250);
+    const IDLE_CPU_PERCENT: f64 = 10.0;
+    const IDLE_OVERLAY_BYTES: f64 = 1e6;
+
+    let begun = Instant::now();
+    let mut busy = Duration::ZERO;
+    while begun.elapsed() < limit {
+        if cpu_percent(system, SAMPLE).await? >= IDLE_CPU_PERCENT {
+            busy += SAMPLE;
+        } else if system.metric_sum("axon_overlay_bytes").await? < IDLE_OVERLAY_BYTES {
+            return Ok(busy);
+        }
+    }
+
+    println!("the nodes are still busy after {limit:?}; the next run includes that work");
+    Ok(busy)
+}
+
 /// What the clients of a load share.
 struct Shared {
     /// How often the measured window was opened or closed: odd while it is open.

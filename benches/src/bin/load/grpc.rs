@@ -9,18 +9,23 @@ use hyper::header::{CONTENT_TYPE, HeaderValue, TE};
 use hyper::http::uri::{Authority, PathAndQuery, Scheme};
 use hyper::{HeaderMap, Request, Uri};
 use prost::Message;
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use tokio::net::TcpStream;
+use std::sync::atomic::{AtomicU8, Ordering};
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::OnceCell;
 
 /// The bytes before a message: whether it is compressed, and its length.
 const PREFIX_BYTES: usize = 5;
 const WINDOW_BYTES: u32 = 4 << 20;
+/// The number of loopback addresses from which clients connect.
+const SOURCE_ADDRESSES: u8 = 16;
 
 /// A connection, opened by the first call. Clones share it.
 #[derive(Clone)]
 pub struct Channel {
+    address: SocketAddr,
     authority: Authority,
     connection: Arc<OnceCell<SendRequest<Bytes>>>,
 }
@@ -28,7 +33,7 @@ pub struct Channel {
 impl Channel {
     pub fn new(address: SocketAddr) -> Self {
         let authority = address.to_string().parse().expect("an address is a valid authority");
-        Self { authority, connection: Arc::default() }
+        Self { address, authority, connection: Arc::default() }
     }
 
     /// Sends one message and returns the one that answers it.
@@ -82,7 +87,7 @@ impl Channel {
     }
 
     async fn connect(&self) -> Check<SendRequest<Bytes>> {
-        let socket = TcpStream::connect(self.authority.as_str()).await.map_err(broken)?;
+        let socket = open_socket(self.address).await.map_err(broken)?;
         socket.set_nodelay(true).map_err(broken)?;
         let mut builder = h2::client::Builder::new();
         builder.initial_window_size(WINDOW_BYTES).initial_connection_window_size(WINDOW_BYTES);
@@ -91,6 +96,22 @@ impl Channel {
         tokio::spawn(connection);
         Ok(sender)
     }
+}
+
+/// Connects to `address`. On loopback, each call uses the next source address, because Axon treats
+/// all connections from one address as one client.
+async fn open_socket(address: SocketAddr) -> io::Result<TcpStream> {
+    static CONNECTIONS: AtomicU8 = AtomicU8::new(0);
+
+    let has_many_sources = cfg!(target_os = "linux") && address.is_ipv4();
+    if !has_many_sources || !address.ip().is_loopback() {
+        return TcpStream::connect(address).await;
+    }
+
+    let host = 1 + CONNECTIONS.fetch_add(1, Ordering::Relaxed) % SOURCE_ADDRESSES;
+    let socket = TcpSocket::new_v4()?;
+    socket.bind(([127, 0, 1, host], 0).into())?;
+    socket.connect(address).await
 }
 
 /// The client's half of a stream.

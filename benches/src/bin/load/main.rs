@@ -1,10 +1,11 @@
 //! A load generator that compares Axon with etcd; `docs/performance.md` describes its use.
 //!
 //! `load` alone compares both under several [`workloads`]. `load clients` compares kinds and
-//! numbers of clients ([`compare`]), `load requests` expensive reads, `load lists` large lists, and
-//! `load size` large stores. `load scale` measures Axon with more keys, clients or replicas;
-//! `load tail` measures puts during checkpoints, snapshots and restarts. They share the loop of
-//! requests ([`drive`]) and the tables ([`report`]).
+//! numbers of clients ([`compare`]), `load requests` expensive reads, `load resume` lagging
+//! watches, `load lists` large lists, and `load size` large stores. `load scale` measures Axon with
+//! more keys, clients or replicas, and `load large` with more data than memory; `load tail`
+//! measures puts during checkpoints, snapshots and restarts. They share the loop of requests
+//! ([`drive`]) and the tables ([`report`]).
 
 mod client;
 mod compare;
@@ -14,10 +15,12 @@ mod etcd_cluster;
 mod failover;
 mod grpc;
 mod http;
+mod large;
 mod lists;
 mod plot;
 mod report;
 mod requests;
+mod resume;
 mod revisions;
 mod scale;
 mod size;
@@ -53,6 +56,10 @@ enum Command {
     Tail(tail::Args),
     /// Compare the CPU time that Axon and etcd take for single expensive reads
     Requests(requests::Args),
+    /// Compare how long watches of Axon and etcd take to catch up from an old revision
+    Resume(resume::Args),
+    /// Measure one Axon node with a very large store: requests, lists, backup, join and scrub
+    Large(large::Args),
     /// Compare Axon and etcd while many clients list a large range
     Lists(lists::Args),
     /// Compare Axon and etcd with a large store: latency, memory, restart, join, backup and restore
@@ -73,6 +80,8 @@ async fn main() -> ExitCode {
         Some(Command::Scale(args)) => scale::run(args).await,
         Some(Command::Tail(args)) => tail::run(args).await,
         Some(Command::Requests(args)) => requests::run(args).await,
+        Some(Command::Resume(args)) => resume::run(args).await,
+        Some(Command::Large(args)) => large::run(args).await,
         Some(Command::Lists(args)) => lists::run(args).await,
         Some(Command::Size(args)) => size::run(args).await,
         Some(Command::Failover(args)) => failover::run(args).await,

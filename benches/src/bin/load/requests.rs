@@ -5,7 +5,7 @@
 
 use crate::Check;
 use crate::client::{DEADLINE, check_count};
-use crate::drive::{SETTLING, fill_in_batches};
+use crate::drive::{SETTLING, fill_in_batches, settle};
 use crate::etcd::{Etcd, page};
 use crate::report::{Figures, Output};
 use crate::system::{System, Target};
@@ -13,19 +13,21 @@ use crate::work::{Work, name};
 use axon_server::etcd::{RangeRequest, SortOrder, SortTarget};
 use clap::ValueEnum;
 use std::time::{Duration, Instant};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 const SMALL_VALUE_BYTES: usize = 256;
 const LARGE_VALUE_BYTES: usize = 4096;
 
 const PAGE_KEYS: u64 = 500;
 const SORTED_KEYS: u64 = 20_000;
+const LIST_KEYS: u64 = 50_000;
+const LIST_VALUE_BYTES: usize = 400;
 const OVERWRITES: usize = 7;
 const DELETED_KEYS: u64 = 60_000;
 /// The keys of one delete, within Axon's limit for a write.
 const DELETE_STEP_KEYS: u64 = 10_000;
 
-/// How long a read is repeated. It ends before the checkpoint that Axon writes 5 s after a change.
+/// How long a read is repeated.
 const MEASURED_TIME: Duration = Duration::from_secs(2);
 
 #[derive(Debug, clap::Args)]
@@ -44,6 +46,12 @@ pub struct Args {
 enum Read {
     /// A page of 500 values of 4 KiB
     LargePage,
+    /// 50,000 keys without their values
+    KeysOnly,
+    /// 50,000 keys with 20 MB of values
+    LargeList,
+    /// The same list at an old revision, with each key overwritten once since
+    OldList,
     /// 500 keys at an old revision, each overwritten 7 times since
     OldRevision,
     /// 20,000 values of 4 KiB, sorted by value
@@ -75,7 +83,7 @@ pub async fn run(args: &Args) -> Check {
 async fn measure(system: &System, read: Read) -> Check<Figures> {
     let client = system.connect(system.until_leader().await?);
     let request = read.prepare(&client).await?;
-    sleep(SETTLING).await;
+    settle(system, SETTLING).await?;
 
     // Deleted keys are expensive only until the next checkpoint.
     if read == Read::AfterDeletes {
@@ -92,9 +100,11 @@ async fn measure(system: &System, read: Read) -> Check<Figures> {
     let [cpu_us_before, _] = system.cpu_us()?;
     let begun = Instant::now();
     let mut reads = 0;
+    let mut first = None;
     while begun.elapsed() < MEASURED_TIME {
         timeout(DEADLINE, read.send(&client, &request)).await.map_err(|_| "deadline")??;
         reads += 1;
+        first.get_or_insert(begun.elapsed());
     }
     let elapsed = begun.elapsed();
     let [cpu_us_after, _] = system.cpu_us()?;
@@ -104,6 +114,7 @@ async fn measure(system: &System, read: Read) -> Check<Figures> {
         ("reads".into(), reads),
         ("CPU ms".into(), (cpu_us_after - cpu_us_before) / 1e3 / reads),
         ("latency ms".into(), elapsed.as_secs_f64() * 1e3 / reads),
+        ("first ms".into(), first.unwrap_or_default().as_secs_f64() * 1e3),
     ])
 }
 
@@ -119,6 +130,17 @@ impl Read {
             Self::LargePage => {
                 fill(PAGE_KEYS, LARGE_VALUE_BYTES).await?;
                 Ok(page(0, PAGE_KEYS))
+            }
+            Self::KeysOnly | Self::LargeList => {
+                fill(LIST_KEYS, LIST_VALUE_BYTES).await?;
+                Ok(RangeRequest { keys_only: self == Self::KeysOnly, ..page(0, LIST_KEYS) })
+            }
+            Self::OldList => {
+                fill(LIST_KEYS, LIST_VALUE_BYTES).await?;
+                let revision = client.revision().await?;
+
+                fill(LIST_KEYS, LIST_VALUE_BYTES).await?;
+                Ok(RangeRequest { revision, ..page(0, LIST_KEYS) })
             }
             Self::OldRevision => {
                 fill(PAGE_KEYS, SMALL_VALUE_BYTES).await?;

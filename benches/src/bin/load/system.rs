@@ -193,6 +193,15 @@ impl System {
         Ok(answer)
     }
 
+    /// Returns the sum of a metric over the nodes that have it.
+    pub async fn metric_sum(&self, name: &str) -> Check<f64> {
+        let mut sum = 0.0;
+        for node in self.addresses() {
+            sum += self.metrics(*node).await?.metric(name).unwrap_or_default();
+        }
+        Ok(sum)
+    }
+
     /// Returns the leader, if a node reports to be it.
     pub async fn leader(&self) -> Check<Option<usize>> {
         if let Api::Embedded(replicas) = &self.api {

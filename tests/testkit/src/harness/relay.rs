@@ -34,6 +34,8 @@ struct Link {
     targets: Vec<SocketAddr>,
     connections: usize,
     bytes: usize,
+    /// How often all connections were broken.
+    breaks: usize,
     is_closed: bool,
 }
 
@@ -69,6 +71,7 @@ impl Relay {
             targets: vec![target],
             connections: 0,
             bytes: 0,
+            breaks: 0,
             is_closed: false,
         }));
 
@@ -112,6 +115,11 @@ impl Relay {
     /// Sets the round-trip time. It also applies to connections that are open.
     pub fn set_round_trip(&self, round_trip: Duration) {
         self.link.lock().unwrap().round_trip = round_trip;
+    }
+
+    /// Breaks each open connection when it carries its next bytes, which are lost.
+    pub fn break_connections(&self) {
+        self.link.lock().unwrap().breaks += 1;
     }
 
     /// Limits the bandwidth of each direction.
@@ -170,7 +178,7 @@ fn connect(client: &TcpStream, link: &Mutex<Link>) {
             let (sender, in_transit) = mpsc::sync_channel(CHUNKS_MAX);
             let _ = to.set_nodelay(true);
             scope.spawn(move || read_chunks(from, direction, link, &sender));
-            scope.spawn(move || deliver_chunks(in_transit, to));
+            scope.spawn(move || deliver_chunks(in_transit, to, link));
         }
     });
 }
@@ -193,10 +201,12 @@ fn read_chunks(
 }
 
 /// Writes each chunk when it arrives, and closes the connection after the last one.
-fn deliver_chunks(in_transit: mpsc::Receiver<Chunk>, mut to: &TcpStream) {
+fn deliver_chunks(in_transit: mpsc::Receiver<Chunk>, mut to: &TcpStream, link: &Mutex<Link>) {
+    let breaks_before = link.lock().unwrap().breaks;
     for chunk in in_transit {
         sleep(chunk.arrives.saturating_duration_since(Instant::now()));
-        if to.write_all(&chunk.bytes).is_err() {
+        let is_broken = link.lock().unwrap().breaks > breaks_before;
+        if is_broken || to.write_all(&chunk.bytes).is_err() {
             break;
         }
     }

@@ -12,7 +12,8 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-/// Compacts at intervals, each time to the revision that it saw one interval earlier.
+/// Compacts at intervals, each time to the revision that it saw one interval earlier. Does nothing
+/// if the interval is zero.
 pub struct Compactor {
     stop: oneshot::Sender<()>,
     task: JoinHandle<Vec<String>>,
@@ -24,7 +25,7 @@ impl Compactor {
         let task = tokio::spawn(async move {
             let mut failures = Vec::new();
             let mut previous = None;
-            loop {
+            while !interval.is_zero() {
                 let due = Instant::now() + interval;
                 match within_deadline(compact(&client, previous)).await {
                     Ok(revision) => previous = Some(revision),
@@ -33,10 +34,11 @@ impl Compactor {
 
                 tokio::select! {
                     biased;
-                    _ = &mut stopped => return failures,
+                    _ = &mut stopped => break,
                     () = tokio::time::sleep_until(due.into()) => {}
                 }
             }
+            failures
         });
         Self { stop, task }
     }

@@ -9,24 +9,21 @@ mod background;
 mod run;
 
 use self::run::Run;
-use crate::drive::{self, fill_in_batches};
+use crate::drive::{fill_in_batches, settle};
 use crate::etcd_cluster;
 use crate::report::{Output, Results};
-use crate::system::{System, Target};
+use crate::system::Target;
 use crate::work::{Op, Work, name};
 use crate::{Check, seconds};
 use axon_testkit::harness::{command, proc};
 use clap::ValueEnum;
+use std::fmt;
 use std::num::{NonZeroU64, NonZeroUsize};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// The percentage of puts in [`Operation::Mixed`].
 const PUT_PERCENT: u32 = 50;
-
-/// A cluster is idle once its nodes take less than this percentage of a core each, for so long.
-const IDLE_CPU_PERCENT: f64 = 5.0;
-const IDLE_TIME: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
 #[group(id = "comparison")]
@@ -46,15 +43,16 @@ pub struct Args {
     /// Seconds of each run
     #[arg(long, default_value = "60", value_parser = seconds)]
     seconds: Duration,
-    /// Seconds between compactions; each removes the history from before the previous one
-    #[arg(long, default_value = "10", value_parser = seconds)]
-    compact_seconds: Duration,
-    /// Maximum seconds to wait before a run until the nodes are idle
+    /// Seconds between compactions; each removes the history from before the previous one, and
+    /// 0 disables them
+    #[arg(long, value_delimiter = ',', default_value = "10", value_parser = seconds)]
+    compact_seconds: Vec<Duration>,
+    /// Maximum seconds to wait after a run until the nodes are idle
     #[arg(long, default_value = "60", value_parser = seconds)]
     settle_seconds: Duration,
-    /// Number of clients, each with one request in flight
-    #[arg(long, default_value = "64")]
-    clients: NonZeroUsize,
+    /// Numbers of clients, each with one request in flight
+    #[arg(long, value_delimiter = ',', default_value = "64")]
+    clients: Vec<NonZeroUsize>,
     /// Number of connections in `shared`; at least one to each node
     #[arg(long, default_value_t = 3)]
     shared_connections: usize,
@@ -133,6 +131,44 @@ enum Connections {
     Own,
 }
 
+/// What varies between the runs on one cluster.
+#[derive(Clone, Copy)]
+struct Shape {
+    operation: Operation,
+    connections: Connections,
+    clients: usize,
+    /// Zero for a run without compactions.
+    compact_interval: Duration,
+}
+
+impl Args {
+    /// Returns all combinations of the flags, in the order of the runs.
+    fn shapes(&self) -> Vec<Shape> {
+        let mut shapes = Vec::new();
+        for &compact_interval in &self.compact_seconds {
+            for &operation in &self.op {
+                for &connections in &self.connections {
+                    let shape =
+                        |clients| Shape { operation, connections, clients, compact_interval };
+                    shapes.extend(self.clients.iter().map(|clients| shape(clients.get())));
+                }
+            }
+        }
+        shapes
+    }
+}
+
+impl fmt::Display for Shape {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { operation, connections, clients, compact_interval } = self;
+        write!(f, "{} {clients} {}", name(operation), name(connections))?;
+        if compact_interval.is_zero() {
+            return write!(f, ", no compaction");
+        }
+        write!(f, ", {compact_interval:?}")
+    }
+}
+
 pub async fn run(args: &Args) -> Check {
     proc::raise_open_files();
     if args.targets.contains(&Target::Etcd) {
@@ -167,38 +203,30 @@ async fn measure(
     fill_in_batches(&system.connect(system.until_leader().await?), &work).await?;
     println!("{} stored {keys} keys in {:.1?}", name(&target), begun.elapsed());
 
-    for operation in &args.op {
-        for connections in &args.connections {
-            system = system.over_grpc(match connections {
-                Connections::Shared => Some(args.shared_connections),
-                Connections::Own => None,
-            });
+    settle(&system, args.settle_seconds).await?;
 
-            let op = Op::from(*operation);
-            work.seed += 1;
-            if op == Op::CompareAndPut {
-                work.revisions = system.connect(0).revisions(keys).await?;
-            }
-            settle(&system, args.settle_seconds).await?;
+    for shape in args.shapes() {
+        system = system.over_grpc(match shape.connections {
+            Connections::Shared => Some(args.shared_connections),
+            Connections::Own => None,
+        });
 
-            let run = Run { args, system: &system, directory, work: &work, op };
-            let row = format!("{} {} {}", name(&workload), name(operation), name(connections));
-            results.add("workload", &row, &name(&target), run.measure().await?);
+        work.seed += 1;
+        if Op::from(shape.operation) == Op::CompareAndPut {
+            work.revisions = system.connect(0).revisions(keys).await?;
         }
+
+        // No run pays for the history of an earlier one, or for writes that the kernel has delayed.
+        if !shape.compact_interval.is_zero() {
+            let client = system.connect(0);
+            client.compact(client.revision().await?).await?;
+            settle(&system, args.settle_seconds).await?;
+        }
+        command("sync", &[])?;
+
+        let run = Run { args, system: &system, directory, work: &work, shape };
+        let row = format!("{} {shape}", name(&workload));
+        results.add("workload", &row, &name(&target), run.measure().await?);
     }
     Ok(())
-}
-
-/// Waits until the nodes are idle, at most for `limit`, so that no run pays for an earlier one.
-async fn settle(system: &System, limit: Duration) -> Check {
-    let begun = Instant::now();
-    while drive::cpu_percent(system, IDLE_TIME).await? >= IDLE_CPU_PERCENT {
-        if begun.elapsed() >= limit {
-            println!("the nodes are still busy after {limit:?}; the next run includes that work");
-            break;
-        }
-    }
-
-    // The device would count earlier writes when the kernel flushes them.
-    command("sync", &[])
 }

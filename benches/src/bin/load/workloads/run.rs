@@ -1,11 +1,12 @@
 //! One run of the comparison, and its figures.
 //!
-//! A run has no warm-up, so that it counts every failure.
+//! A run has no warm-up, so that it counts every failure. A run with writes lasts until the nodes
+//! have finished the checkpoints and compactions that it has caused.
 
-use super::Args;
 use super::background::{Compactor, Watcher};
+use super::{Args, Shape};
 use crate::Check;
-use crate::drive::Load;
+use crate::drive::{Load, settle};
 use crate::report::Figures;
 use crate::system::System;
 use crate::work::{Op, Work};
@@ -19,7 +20,7 @@ pub struct Run<'a> {
     /// Where the nodes store their data.
     pub directory: &'a Path,
     pub work: &'a Work,
-    pub op: Op,
+    pub(super) shape: Shape,
 }
 
 /// What has been used so far; NaN if unknown.
@@ -35,18 +36,18 @@ impl Run<'_> {
     pub async fn measure(&self) -> Check<Figures> {
         // The first client, the watcher and the compactor call the leader of either target.
         let leader = self.system.until_leader().await?;
-        let clients = self.system.clients(self.args.clients.get(), leader);
+        let clients = self.system.clients(self.shape.clients, leader);
+        let op = Op::from(self.shape.operation);
         let mut watcher = None;
-        if self.op == Op::CompareAndPut {
+        if op == Op::CompareAndPut {
             watcher = Some(Watcher::start(self.system.connect(leader)).await?);
         }
 
         self.system.reset_peak_memory()?;
         let before = self.usage()?;
-        let compactor = Compactor::start(self.system.connect(leader), self.args.compact_seconds);
-        let load = Load::start(clients, self.work, self.op, None);
-        let (elapsed, ()) = load.measure(tokio::time::sleep(self.args.seconds)).await;
-        let after = self.usage()?;
+        let compactor = Compactor::start(self.system.connect(leader), self.shape.compact_interval);
+        let load = Load::start(clients, self.work, op, None);
+        let (mut elapsed, ()) = load.measure(tokio::time::sleep(self.args.seconds)).await;
 
         let (tally, compactor_failures) = tokio::join!(load.end(), compactor.stop());
         let mut tally = tally?;
@@ -64,6 +65,11 @@ impl Run<'_> {
         for (kind, count) in tally.failures() {
             println!("{count} failed: {kind}");
         }
+
+        if tally.puts() > 0 {
+            elapsed += settle(self.system, self.args.settle_seconds).await?;
+        }
+        let after = self.usage()?;
 
         // Without puts, the bytes for each are not finite, and so are left out.
         let stored_puts = tally.puts() as f64 * self.system.nodes() as f64;
