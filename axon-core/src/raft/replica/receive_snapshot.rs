@@ -128,7 +128,7 @@ async fn load(
         }
 
         // Chunks lower the free space as they are written, so only the minimum is needed.
-        if !attempt.has_space(replica, 0) {
+        if !attempt.has_space(replica, free_bytes(replica)) {
             return Err(attempt.abort(replica));
         }
         bytes += chunk.len() as u64;
@@ -165,7 +165,9 @@ struct Attempt {
 impl Attempt {
     /// Fails unless the disk may have space for a snapshot of `bytes`.
     fn begin(replica: &Replica, bytes: u64) -> Result<Self, TransportError> {
-        let attempt = Self { bytes, spare_bytes: free_bytes(replica).saturating_sub(bytes) };
+        // The last measurement may still include the files of an interrupted transfer.
+        let free = replica.state_store.free_bytes().unwrap_or_else(|| free_bytes(replica));
+        let attempt = Self { bytes, spare_bytes: free.saturating_sub(bytes) };
 
         // Filling the disk again and again would hide from `tasks/repair.rs` how much space there
         // is for a fresh start.
@@ -176,15 +178,18 @@ impl Attempt {
             return Err(failed("low on disk space"));
         }
 
-        if !attempt.has_space(replica, bytes) {
+        if !attempt.has_space(replica, attempt.spare_bytes) {
             return Err(attempt.refuse(replica, None));
         }
+
+        // An earlier refusal no longer holds, and must not make this replica give up its files.
+        lock(&replica.refused_snapshot).take_if(|refused| refused.aborted_at.is_none());
         Ok(attempt)
     }
 
-    /// Reports whether the snapshot may take `needed` more bytes.
-    fn has_space(self, replica: &Replica, needed: u64) -> bool {
-        let fits = free_bytes(replica).saturating_sub(needed) > FREE_BYTES_MIN;
+    /// Reports whether the snapshot may continue, if it leaves `spare_bytes` free.
+    fn has_space(self, replica: &Replica, spare_bytes: u64) -> bool {
+        let fits = spare_bytes > FREE_BYTES_MIN;
 
         // A disk that is low keeps its last space for deletes. A snapshot that is smaller than the
         // state may use that space, since it frees more once it is installed.
