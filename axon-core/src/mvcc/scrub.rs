@@ -33,6 +33,7 @@ pub struct Scrub {
     hasher: RowHasher,
     rows_read: u64,
     bytes_read: u64,
+    was_resumed: bool,
 }
 
 impl Scrub {
@@ -44,7 +45,8 @@ impl Scrub {
         }
 
         let inner = reader.inner.clone();
-        Some(Self { inner, position, hasher: RowHasher::default(), rows_read: 0, bytes_read: 0 })
+        let hasher = RowHasher::default();
+        Some(Self { inner, position, hasher, rows_read: 0, bytes_read: 0, was_resumed: false })
     }
 
     /// Reads about `bytes` more, but at least one row. Returns `true` when all rows were read and
@@ -58,6 +60,7 @@ impl Scrub {
         let mut covered = core.scrub.begin_step();
         drop(core);
 
+        self.was_resumed |= self.rows_read == 0 && covered.unread.is_some();
         let saves_before = self.bytes_read / SAVE_BYTES;
         let result = self.read(&moment, &mut covered, bytes);
         self.position = moment.base.position.clone();
@@ -109,6 +112,11 @@ impl Scrub {
             return Err(corrupt("meta", "does not match the last checkpoint"));
         }
         Ok(true)
+    }
+
+    /// Reports whether the first step has continued an unfinished scrub.
+    pub fn was_resumed(&self) -> bool {
+        self.was_resumed
     }
 
     /// Returns the position of the checkpoint that the last step has read.

@@ -30,7 +30,9 @@ pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
     loop {
         tokio::time::sleep(pause).await;
         pause = match scrub_once(&replica, config.scrub_bytes_per_second).await {
-            Ok(()) => config.scrub_interval,
+            // The rows that it read before the restart may have been damaged since.
+            Ok(Some(scrub)) if scrub.was_resumed() => FIRST_SCRUB_AFTER.min(config.scrub_interval),
+            Ok(_) => config.scrub_interval,
             Err(error) if error.is_shortage() => RETRY_AFTER.min(config.scrub_interval),
             // The scrub has reported it.
             Err(_) => return,
@@ -38,8 +40,12 @@ pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
     }
 }
 
-async fn scrub_once(replica: &Replica, bytes_per_second: u64) -> Result<(), StorageError> {
-    let Some(mut scrub) = Scrub::begin(replica.reader()) else { return Ok(()) };
+/// Returns the completed scrub; `None` if nothing is on disk yet.
+async fn scrub_once(
+    replica: &Replica,
+    bytes_per_second: u64,
+) -> Result<Option<Scrub>, StorageError> {
+    let Some(mut scrub) = Scrub::begin(replica.reader()) else { return Ok(None) };
     let begun = runtime::now();
 
     loop {
@@ -66,7 +72,7 @@ async fn scrub_once(replica: &Replica, bytes_per_second: u64) -> Result<(), Stor
                 bytes >> 20
             );
             replica.events().record(EventKind::Scrubbed, text);
-            return Ok(());
+            return Ok(Some(scrub));
         }
 
         let due = Duration::from_secs_f64(bytes as f64 / bytes_per_second as f64);

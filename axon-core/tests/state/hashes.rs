@@ -142,7 +142,10 @@ fn a_scrub_ends_although_every_step_is_followed_by_writes_and_a_restart() {
         for round in 0..100 {
             replica.checkpoint().await;
             replica = Replica::open(store.clone()).unwrap();
-            if Scrub::begin(&replica.reader()).unwrap().step(500).unwrap() {
+            let mut scrub = Scrub::begin(&replica.reader()).unwrap();
+            let is_complete = scrub.step(500).unwrap();
+            assert_eq!(scrub.was_resumed(), round > 0);
+            if is_complete {
                 return assert!(round > 5);
             }
             replica.apply(&churn(round));
