@@ -36,7 +36,7 @@ use shrink::{FreePages, Shrinker};
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
-use values::{Edit, Manifest, Tolerance, ValueDirectory, Values};
+use values::{Edit, Manifest, RecentBlocks, Tolerance, ValueDirectory, Values};
 
 /// The file's name in the data directory.
 pub const FILE_NAME: &str = "state.redb";
@@ -79,7 +79,7 @@ impl Directory {
         let tables = Tables::open(Arc::new(database))?;
         let manifest = Manifest::open(&tables, &self.values)?;
         manifest.remove_uncommitted(&self.values)?;
-        Ok(RedbView { tables, manifest })
+        Ok(RedbView::new(tables, manifest))
     }
 }
 
@@ -162,7 +162,7 @@ impl RedbState {
             Ok(manifest)
         })?;
 
-        self.shared.publish(RedbView { tables: Tables::open(database)?, manifest });
+        self.shared.publish(RedbView::new(Tables::open(database)?, manifest));
         Ok(())
     }
 
@@ -234,7 +234,7 @@ impl StateStore for RedbState {
 
     fn merge_deferred(&self) -> Result<bool> {
         let _committing = lock(&self.shrinker);
-        let RedbView { tables, manifest } = &*self.shared.current();
+        let RedbView { tables, manifest, .. } = &*self.shared.current();
         let free_bytes = self.free_bytes().unwrap_or(u64::MAX);
         if !tables.has_deferred() || free_bytes < COMMIT_BYTES {
             return Ok(false);
@@ -244,8 +244,7 @@ impl StateStore for RedbState {
         let database = tables.database.clone();
         database.commit(QuickRepair::Prepare, |step| deferred::merge_step(step, budget))?;
 
-        self.shared
-            .publish(RedbView { tables: Tables::open(database)?, manifest: manifest.clone() });
+        self.shared.publish(RedbView::new(Tables::open(database)?, manifest.clone()));
         Ok(true)
     }
 
@@ -296,11 +295,17 @@ impl StateStore for RedbState {
 struct RedbView {
     tables: Tables,
     manifest: Manifest,
+    recent_blocks: RecentBlocks,
 }
 
 impl RedbView {
+    fn new(tables: Tables, manifest: Manifest) -> Self {
+        Self { tables, manifest, recent_blocks: RecentBlocks::default() }
+    }
+
     fn values(&self) -> Values<'_> {
-        Values { tables: &self.tables, manifest: &self.manifest }
+        let Self { tables, manifest, recent_blocks } = self;
+        Values { tables, manifest, recent_blocks }
     }
 }
 

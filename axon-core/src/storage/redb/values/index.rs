@@ -4,11 +4,12 @@
 //! had. So the index takes a few bytes for each value, and mostly stays in the cache.
 
 use crate::error::StorageError;
-use crate::runtime::codec;
+use crate::runtime::{codec, lock};
 use crate::storage::redb::database::Tables;
 use crate::storage::{Direction, Result, RowChange, Space, StateView};
 use bytes::Bytes;
 use std::ops::Bound;
+use std::sync::Mutex;
 
 /// The most values of a block. A read decodes all of them.
 const BLOCK_VALUES_MAX: usize = 32;
@@ -79,6 +80,28 @@ impl Block {
             locations.push(Location { id, offset, len });
         }
         Some(Self { first_id, locations })
+    }
+}
+
+/// The blocks that were read last from one commit. Keys that are listed together were often written
+/// together, and their values are then in the same block.
+#[derive(Default)]
+pub(crate) struct RecentBlocks([Mutex<Vec<Location>>; 32]);
+
+impl RecentBlocks {
+    /// Returns the location of the value `id`. `tables` must be the same in all calls.
+    pub(super) fn locate(&self, tables: &Tables, id: u64) -> Result<Option<Location>> {
+        let slot = &self.0[id as usize / BLOCK_VALUES_MAX % self.0.len()];
+        let search =
+            |locations: &[Location]| locations.iter().find(|known| known.id == id).copied();
+        if let Some(location) = search(&lock(slot)) {
+            return Ok(Some(location));
+        }
+
+        let Some(block) = find(tables, id)? else { return Ok(None) };
+        let location = search(&block.locations);
+        *lock(slot) = block.locations;
+        Ok(location)
     }
 }
 

@@ -24,6 +24,7 @@ mod manifest;
 pub(super) use appender::Appender;
 pub use directory::VALUES_NAME;
 pub(super) use directory::ValueDirectory;
+pub(super) use index::RecentBlocks;
 pub(super) use manifest::{Manifest, Tolerance};
 
 use super::database::Tables;
@@ -47,16 +48,15 @@ pub(crate) struct Edit {
 pub(super) struct Values<'a> {
     pub tables: &'a Tables,
     pub manifest: &'a Manifest,
+    pub recent_blocks: &'a RecentBlocks,
 }
 
 impl<'a> Values<'a> {
     /// Reads one value.
     pub(super) fn get(self, key: &[u8]) -> Result<Option<Bytes>> {
         let Some(id) = index::id(key) else { return Ok(None) };
-        let Some(block) = index::find(self.tables, id)? else { return Ok(None) };
-
-        let location = block.locations.iter().find(|location| location.id == id);
-        location.map(|location| self.read(location)).transpose()
+        let location = self.recent_blocks.locate(self.tables, id)?;
+        location.map(|location| self.read(&location)).transpose()
     }
 
     /// Reads the values between two bounds, in ascending or descending order of ids.
