@@ -54,6 +54,8 @@ pub struct Sizes {
     pub chunk_bytes: usize,
     /// The largest value that is stored in the row of its key.
     pub inline_value_bytes_max: usize,
+    /// A store with more keys than this has a quarter of that limit.
+    pub small_store_keys_max: u64,
     /// The size at which a value file of a small state is full.
     pub value_file_bytes: u64,
     /// The values that one commit moves out of a file with garbage.
@@ -103,6 +105,8 @@ impl Sizes {
             inline_value_bytes_max: 512 >> (times / 2),
             part_allowance: (8 << 10) >> (times / 2),
             count_block_rows: 512 >> (times * 4 / 5),
+            // This one shrinks faster, because a simulation has few keys.
+            small_store_keys_max: (512 << 10) >> (times * 3 / 2),
             value_file_bytes: 2 * command as u64,
             move_bytes: command as u64,
             cost_max,

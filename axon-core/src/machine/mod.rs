@@ -119,6 +119,8 @@ pub struct Batch {
     pub author: Option<Bytes>,
     /// The position of this command in its log entry.
     pub position: usize,
+    /// The number of keys before this command.
+    pub store_keys: u64,
     /// The revision at which a restore stops, even in the middle of an expiry of leases. A step of
     /// a migration is not cut short there: if the old cluster has rejected the whole step, the
     /// restore might otherwise accept its first part.

@@ -5,6 +5,8 @@
 //! value: an overwrite, a delete, a compare of revisions, a list of keys, a sweep. See Lu et al.,
 //! "`WiscKey`: Separating Keys from Values in SSD-conscious Storage", FAST 2016.
 //!
+//! * In a store with many keys, the limit is 128 bytes. A checkpoint there copies a page for nearly
+//!   every put unless a page has many keys. The price is a second read for each listed value.
 //! * Ids only grow, and are equal on all replicas. So hashes, snapshots and plug-in engines see
 //!   ordinary rows. The row of a value never changes.
 //! * Consecutive versions of a key may share a value. The revision that supersedes the last of them
@@ -30,7 +32,11 @@ pub struct ValueChange {
 
 /// Stores `bytes` separately if they are large. Returns the value for the row of their version.
 pub(super) fn store(metadata: &mut Metadata, batch: &mut Batch, bytes: Bytes) -> Value {
-    if bytes.len() <= Sizes::current().inline_value_bytes_max {
+    let Sizes { mut inline_value_bytes_max, small_store_keys_max, .. } = Sizes::current();
+    if batch.store_keys > small_store_keys_max {
+        inline_value_bytes_max /= 4;
+    }
+    if bytes.len() <= inline_value_bytes_max {
         return Value::Inline(bytes);
     }
 

@@ -205,6 +205,7 @@ impl Core {
         let rows = CommandRows { layers: moment.layers(), cache: scan_cache };
 
         batch.position = position;
+        batch.store_keys = moment.totals.rows[Space::Kv.index()];
         let outcome = machine.apply_decoded(&rows, batch, entry.index, entry.stamp, command);
         if matches!(&outcome, Ok(Outcome::QuotaExceeded(quota)) if quota.prefix.is_empty()) {
             moment.exceeded_quota = machine.quotas.of_store();

@@ -5,6 +5,8 @@ use axon_core::internals::machine::commands::{
     Command, Compact, CompareHashes, Comparison, HashReport, LoggedCommand, NoteHash, Noted, Sweep,
 };
 use axon_core::internals::mvcc::{Note, Scrub};
+use axon_core::internals::runtime::simulation;
+use axon_core::internals::sizes::{SHRINK_MAX, Sizes};
 use axon_core::internals::storage::memory::MemState;
 use axon_core::internals::tamper;
 use axon_core::storage::{Direction, RowChange, Space, StateStore, StorageError};
@@ -228,5 +230,29 @@ fn a_scrub_detects_missing_rows_and_changed_ones_with_valid_checksums() {
             commit(sealed);
         }
         assert!(Replica::open(store).unwrap().reader().was_scrubbed_at_open());
+    });
+}
+
+#[test]
+fn a_store_with_many_keys_separates_smaller_values_also_after_a_restart() {
+    simulate(async {
+        simulation::set_shrink(SHRINK_MAX);
+        let Sizes { inline_value_bytes_max, small_store_keys_max, .. } = Sizes::current();
+        let value = "v".repeat(inline_value_bytes_max);
+        let puts = (0..=small_store_keys_max + 3).map(|key| put(&key.to_string(), &value));
+
+        let store = MemState::new();
+        for put in puts.clone() {
+            let mut restarted = Replica::open(store.clone()).unwrap();
+            restarted.apply(&[put]);
+            restarted.checkpoint().await;
+        }
+
+        let mut batched = Replica::open(MemState::new()).unwrap();
+        batched.apply(&puts.collect::<Vec<_>>());
+        assert_eq!(batched.hash(), Replica::open(store).unwrap().hash());
+
+        let [.., separate_values] = batched.reader().view().totals().rows;
+        assert_eq!(separate_values, 3);
     });
 }

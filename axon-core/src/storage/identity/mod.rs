@@ -96,8 +96,9 @@ const VACANT_FILES: [&str; 12] = [
 /// The directory of a temporary state, into which the archive is restored.
 pub(crate) const SCRATCH: &str = "scratch";
 /// The format of data directories and archives. Raise it with any change to the log or the state,
-/// so that older ones are refused before they are touched.
-pub(crate) const FORMAT: u32 = 9;
+/// so that older ones are refused before they are touched. If apply writes different rows, raise
+/// the version of the peer protocol too, or replicas with different state hashes form a cluster.
+pub(crate) const FORMAT: u32 = 10;
 
 /// How a replica got into its cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
