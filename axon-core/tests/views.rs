@@ -188,7 +188,9 @@ async fn a_local_view_starts_without_a_quorum() {
     assert_eq!(values(&view), pairs([("a", 1)]));
     assert!(view.readiness().is_err());
 
+    // Replica 2 rejects writes until it has learned that the quorum is back.
     cluster.restart(0).await.unwrap();
+    cluster.replica(2).wait_ready(axon_testkit::DEADLINE).await.unwrap();
     view.barrier(store.put("flag/b", "2").await.unwrap().revision).await.unwrap();
     assert_eq!(view.range("b".to_owned()..), [("b".to_owned(), 2.into())]);
 }
