@@ -267,8 +267,8 @@ impl Config {
         self.memory_for(0)
     }
 
-    /// Like [`memory`](Self::memory), for a state with so many `keys`. The more pages they take, the
-    /// more changes a checkpoint needs before its changes share pages.
+    /// Like [`memory`](Self::memory), for a state with so many `keys`. The more pages they take,
+    /// the more changes a checkpoint needs before its changes share pages.
     pub(crate) fn memory_for(&self, keys: u64) -> MemoryBudget {
         let default_max = 256 * keys.clamp(1 << 20, 2 << 20) as usize;
         let default = || (memory_limit().unwrap_or(usize::MAX) / 16).clamp(32 << 20, default_max);

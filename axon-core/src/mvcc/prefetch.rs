@@ -63,8 +63,8 @@ impl State {
     }
 }
 
-/// Passes on the sorted `changes` of a checkpoint. Their old rows are first read from `view`, if the
-/// engine would otherwise wait for the disk.
+/// Passes on the sorted `changes` of a checkpoint. Their old rows are first read from `view`, if
+/// the engine would otherwise wait for the disk.
 pub(super) fn read_ahead(
     view: Arc<dyn StateView>,
     space: Space,

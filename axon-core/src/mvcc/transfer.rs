@@ -151,7 +151,7 @@ impl SnapshotSource {
         }
     }
 
-    /// Returns a source of the rest of this snapshot, which must include the history. Reads nothing.
+    /// Returns the rest of this snapshot, which must include the history. Reads nothing.
     pub fn resume(&self, point: ResumePoint) -> Result<Self> {
         assert!(self.omitted.is_none(), "what was left out before the point is unknown");
         let ResumePoint { chunks, rows, last, has_trailer } = point;
@@ -418,7 +418,7 @@ impl SnapshotSink {
         self.header.as_ref().map(|header| &header.position)
     }
 
-    /// Discards an incomplete row, and returns where a source must [resume](SnapshotSource::resume).
+    /// Discards an incomplete row, and returns where to [resume](SnapshotSource::resume).
     pub fn rewind(&mut self) -> ResumePoint {
         self.partial.clear();
         let last = self.last.clone().map(|(space, key)| (space as u8, key));

@@ -136,9 +136,8 @@ async fn load(
 
         // The leader sets the pace. This replica has nothing more urgent to do than to catch up.
         let store_chunk = move || sink.try_map(|mut data| data.take_chunk(&chunk).map(|()| data));
-        sink = runtime::blocking(move || Pacer::at(Pace::Full).run(store_chunk))
-            .await
-            .map_err(failed)?;
+        let pacer = Pacer::at(Pace::Full);
+        sink = runtime::blocking(move || pacer.run(store_chunk)).await.map_err(failed)?;
     }
 
     let verify = move || sink.try_map(SnapshotSink::verify);
