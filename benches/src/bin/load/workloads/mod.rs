@@ -48,7 +48,7 @@ pub struct Args {
     #[arg(long, value_delimiter = ',', default_value = "10", value_parser = seconds)]
     compact_seconds: Vec<Duration>,
     /// Maximum seconds to wait after a run until the nodes are idle
-    #[arg(long, default_value = "60", value_parser = seconds)]
+    #[arg(long, default_value = "600", value_parser = seconds)]
     settle_seconds: Duration,
     /// Numbers of clients, each with one request in flight
     #[arg(long, value_delimiter = ',', default_value = "64")]
