@@ -320,27 +320,27 @@ impl<'a> Lister<'a> {
 
         // A result that fits into memory is read only once.
         let mut encoder = ItemEncoder { format, field, has_begun: false };
-        let mut encoded = Vec::with_capacity(measured_bytes);
-        encoder.append(found, &mut encoded);
+        let mut items = Vec::with_capacity(measured_bytes);
+        encoder.append(found, &mut items);
 
-        while encoded.len() <= room {
+        while items.len() <= room {
             if progress.is_done {
-                self.held_bytes += encoded.len();
+                self.held_bytes += items.len();
                 let reply = Reply::of(format, &message(&progress, Vec::new()));
-                return Ok(reply.with_items(field, Part::Encoded(encoded), measured_bytes));
+                return Ok(reply.with_items(field, Part::Encoded(items), measured_bytes));
             }
 
-            let encode = move |found: Vec<KeyValue>| {
+            let append = move |found: Vec<KeyValue>| {
                 let bytes = measured_bytes + field_bytes(&found);
-                encoder.append(found, &mut encoded);
-                (encoder, encoded, bytes)
+                encoder.append(found, &mut items);
+                (encoder, items, bytes)
             };
-            (progress, (encoder, encoded, measured_bytes)) = self.step(progress, encode).await?;
+            (progress, (encoder, items, measured_bytes)) = self.step(progress, append).await?;
         }
 
         // No budget covers the key-values or a sorter while the download waits for its permit, so
         // both are dropped. A sorted listing must therefore be measured from its start.
-        drop(encoded);
+        drop(items);
         if listing.is_sorted() {
             progress = listing.clone();
             measured_bytes = 0;
