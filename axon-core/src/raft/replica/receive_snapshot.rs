@@ -134,7 +134,7 @@ async fn load(
         bytes += chunk.len() as u64;
         replica.incoming_snapshots.received_bytes.fetch_add(chunk.len() as u64, Ordering::Relaxed);
 
-        // The leader sets the pace. This replica has nothing more urgent to do than to catch up.
+        // This replica has nothing more urgent to do than to catch up.
         let store_chunk = move || sink.try_map(|mut data| data.take_chunk(&chunk).map(|()| data));
         let pacer = Pacer::at(Pace::Full);
         sink = runtime::blocking(move || pacer.run(store_chunk)).await.map_err(failed)?;

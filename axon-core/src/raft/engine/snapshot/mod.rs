@@ -223,10 +223,11 @@ impl OutgoingSnapshot {
     ) -> Result<Result<(), TransportError>, StorageError> {
         let mut source = Box::new(self.source.resume(point)?);
         loop {
-            // The source moves to a blocking thread for each chunk, and comes back with it.
+            // The source moves to a blocking thread for each chunk, and comes back with it. It
+            // needs no pacing: the follower has more work for each row, and so limits the speed.
             let read = move || source.next_chunk().map(|chunk| (source, chunk));
             let chunk;
-            (source, chunk) = runtime::paced(read).await?;
+            (source, chunk) = runtime::blocking(read).await?;
 
             let is_last = chunk.is_none();
             let frame = chunk.unwrap_or_default();
