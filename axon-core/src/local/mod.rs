@@ -35,7 +35,7 @@ use crate::mvcc::{HeldView, Pinned, View};
 use crate::raft::lease::client::CALL_QUERIES_MAX;
 use crate::raft::peers::message::{LeaseQuery, LeaseTimes};
 use crate::raft::replica::Replica;
-use crate::runtime::{self, TaskRuntime};
+use crate::runtime::{self, ScanPool, TaskRuntime};
 use crate::status::calls::CallKind;
 use crate::storage::Space;
 use crate::store::{
@@ -174,9 +174,8 @@ impl Local {
         deadline: Deadline,
         read: impl FnOnce() -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let reading = tokio::time::timeout(deadline.left(), self.handle.lookups.run(read));
         // Boxed, because most reads do not get here.
-        Box::pin(reading).await.unwrap_or_else(|_| Err(deadline.error()))
+        Box::pin(run_until(deadline, &self.handle.lookups, read)).await
     }
 
     /// Reads `key` on this thread if it is in memory, and otherwise on one that may block.
@@ -280,10 +279,18 @@ impl Local {
 
 /// Returns the newest view, unless the replica has stopped.
 fn newest_view(replica: &Replica) -> Result<HeldView> {
-    match replica.fault() {
-        Some(fault) => Err(replica.unless_repairing(fault)),
-        None => Ok(replica.reader().held_view()),
-    }
+    replica.check_running()?;
+    Ok(replica.reader().held_view())
+}
+
+/// Runs `read` on a thread of `pool`, and stops waiting for it at `deadline`.
+async fn run_until<T: Send + 'static>(
+    deadline: Deadline,
+    pool: &ScanPool,
+    read: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    let result = tokio::time::timeout(deadline.left(), pool.run(read)).await;
+    result.unwrap_or_else(|_| Err(deadline.error()))
 }
 
 /// Returns a view that has `revision`, if that revision exists.

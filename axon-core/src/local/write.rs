@@ -16,7 +16,7 @@
 //! A *tenant* is who the limiter charges for a write: a user, an address, or this process. The
 //! *memo* of a commit is the result that a repeated call returns.
 
-use super::{Local, LocalSnapshot};
+use super::{Local, LocalSnapshot, run_until};
 use crate::access::{Author, Authorization, NAME_BYTES_MAX};
 use crate::error::Error;
 use crate::limiter::{self, Permit, Tenant};
@@ -297,17 +297,14 @@ impl Local {
         deadline: Deadline,
     ) -> Result<Outcome, Error> {
         replica.linearize(deadline.left()).await?;
-        if let Some(fault) = replica.fault() {
-            return Err(replica.unless_repairing(fault));
-        }
+        replica.check_running()?;
 
         let reader = replica.reader().clone();
-        let evaluating = self.handle.steps.run(move || {
+        let evaluate = move || {
             let _permit = permit;
-            reader.evaluate(command)
-        });
-        let outcome = tokio::time::timeout(deadline.left(), evaluating).await;
-        Ok(outcome.map_err(|_| deadline.error())??)
+            Ok(reader.evaluate(command)?)
+        };
+        run_until(deadline, &self.handle.steps, evaluate).await
     }
 
     /// Rejects a command that is invalid, or exceeds the highest limits that the cluster has ever

@@ -113,6 +113,14 @@ impl Replica {
         self.reader.fault_latch().check().err().or_else(|| self.log_store.failure())
     }
 
+    /// Fails if this replica has stopped after a fault.
+    pub(crate) fn check_running(&self) -> Result<(), Error> {
+        match self.fault() {
+            Some(fault) => Err(self.unless_repairing(fault)),
+            None => Ok(()),
+        }
+    }
+
     /// Makes `error` retryable if it says that this replica has stopped, but a repair follows.
     pub(crate) fn unless_repairing(&self, error: Error) -> Error {
         let is_repairing = self.state_health.corrupt.get().is_some()
