@@ -31,13 +31,14 @@ const AHEAD_ROWS: usize = 1024;
 const PROBE_INTERVAL: usize = 32;
 
 impl State {
-    /// Caches the rows of the keys that the [packed] commands of `entries` name, if reading them is
-    /// likely to wait for the disk. Cancel safe.
+    /// Reports whether recent reads were slow enough to make a [prefetch](Self::prefetch) pay off.
+    pub fn reads_wait_for_disk(&self) -> bool {
+        self.inner.moment().base.latency.is_high()
+    }
+
+    /// Caches the rows of the keys that the [packed] commands of `entries` name. Cancel safe.
     pub async fn prefetch(&self, entries: Vec<Bytes>) {
         let moment = self.inner.moment();
-        if !moment.base.latency.is_high() {
-            return;
-        }
 
         let mut keys = Vec::new();
         for encoded in entries.iter().flat_map(|commands| packed::unpack(commands)) {

@@ -465,6 +465,7 @@ async fn apply_finds_prefetched_keys_in_memory_when_the_disk_is_slow() {
     replica.apply(&puts[..20]);
     assert_eq!(store.take().kv_gets, 20);
 
+    assert!(replica.state.reads_wait_for_disk());
     replica.state.prefetch(puts.iter().map(packed::single).collect()).await;
     assert_eq!(store.take().kv_gets, 20, "only the keys that are not in memory");
     replica.apply(&puts);

@@ -96,7 +96,9 @@ impl Applier {
 
     async fn apply_batch(&mut self, batch: EntryBatch) -> io::Result<()> {
         self.state.wait_for_capacity().await;
-        self.state.prefetch(batch.packed_commands()).await;
+        if self.state.reads_wait_for_disk() {
+            self.state.prefetch(batch.packed_commands()).await;
+        }
         Ok(self.apply_now(batch)?)
     }
 
