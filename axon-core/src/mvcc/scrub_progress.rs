@@ -13,6 +13,8 @@ use serde::{Deserialize, Serialize};
 /// The key of the row in `meta`. It sorts after those of the summary. The row concerns only this
 /// replica's disk, so snapshots and backups leave it out.
 pub(super) const KEY: &[u8] = b"verified";
+/// A step that misses more changes than this, because its disk hangs, is repeated.
+const MISSED_MAX: usize = 1 << 18;
 
 /// The rows that a scrub has yet to read: a range of one space, and all later spaces.
 #[derive(Clone)]
@@ -67,6 +69,8 @@ impl ScrubProgress {
     /// Records that apply has changed the row of `key`.
     pub(super) fn record(&mut self, key: &Bytes, change: TotalsChange) {
         self.covered.record(key, change);
+
+        self.missed.take_if(|missed| missed.len() >= MISSED_MAX);
         if let Some(missed) = &mut self.missed {
             missed.push((key.clone(), change));
         }
@@ -78,7 +82,8 @@ impl ScrubProgress {
         self.covered.clone()
     }
 
-    /// Takes the result of a step, unless a snapshot has replaced the state meanwhile.
+    /// Takes the result of a step, unless a snapshot has replaced the state meanwhile, or the step
+    /// has missed too many changes.
     pub(super) fn end_step(&mut self, mut covered: Covered) {
         let Some(missed) = self.missed.take() else { return };
         for (key, change) in missed {
