@@ -7,7 +7,7 @@
 //! redb also writes most pages of a large commit twice: when they overflow its cache, and again,
 //! unchanged, after it has read them back to compute their checksums. The second write is skipped.
 
-use super::paced::{Closed, PacedFile, RUN_BYTES};
+use super::paced::{Closed, PAGE_BYTES, PacedFile, RUN_BYTES};
 use crate::runtime::{self, lock};
 use crate::storage::disk::DiskFile;
 use redb::StorageBackend;
@@ -19,7 +19,6 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 /// The size of the buffer. A write of [`RUN_BYTES`] or more is not buffered.
 const BUFFER_BYTES: usize = 4 << 20;
-const PAGE_BYTES: u64 = 4 << 10;
 
 /// redb's access to a [`DiskFile`].
 pub(super) struct Backend {

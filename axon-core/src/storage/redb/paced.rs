@@ -14,6 +14,8 @@ use std::time::Duration;
 const FULL_RETRIES: u32 = 30;
 const FULL_PAUSE: Duration = Duration::from_millis(100);
 
+/// The size of a page, in redb and in the file system.
+pub(super) const PAGE_BYTES: u64 = 4 << 10;
 /// The size of a write. The kernel takes much longer for the same bytes in smaller ones.
 pub(super) const RUN_BYTES: usize = 64 << 10;
 

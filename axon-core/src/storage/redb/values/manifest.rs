@@ -11,6 +11,7 @@ use crate::error::StorageError;
 use crate::runtime::codec;
 use crate::sizes::Sizes;
 use crate::storage::redb::database::Tables;
+use crate::storage::redb::paced::PAGE_BYTES;
 use crate::storage::{Result, RowChange, Space, StateView};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -20,8 +21,6 @@ const KEY: &[u8] = &[0];
 
 /// In a large state, a file is full at 1/`FILES_MIN` of the size of all files up to it.
 const FILES_MIN: u64 = 32;
-
-const PAGE_BYTES: u64 = 4 << 10;
 
 /// The manifest's row before its checksum: the next id, and number, first id, bytes and live bytes
 /// of each file.
