@@ -2,8 +2,9 @@
 //! space.
 
 use axon_core::config::Promotion;
+use axon_core::internals::Rng;
 use axon_core::internals::storage::builtin::DiskEngine;
-use axon_core::internals::transport::memory::MemNetwork;
+use axon_core::internals::transport::memory::{Cut, Faults, MemNetwork, Scope};
 use axon_core::status::{EventKind, Status};
 use axon_core::testing::{Fault, FaultyDisk};
 use axon_core::{Builder, Cluster, Error, ErrorOutcome, LogIndex, ReadConsistency, Revision};
@@ -335,7 +336,7 @@ fn a_full_follower_and_the_restart_of_another_cost_no_history() {
 }
 
 #[test]
-fn a_replica_without_space_for_a_snapshot_warns_until_it_has_caught_up() {
+fn a_replica_without_space_for_a_snapshot_warns_until_a_transfer_begins() {
     simulate(1, async {
         let root = tempfile::tempdir().unwrap();
         let first = Node::start(root.path(), 1).await.remove(0);
@@ -344,6 +345,9 @@ fn a_replica_without_space_for_a_snapshot_warns_until_it_has_caught_up() {
         // On a scarce disk, the leader keeps little log for a member.
         first.set_free(150 << 20).await;
         learner.set_free(LOW).await;
+        let mut rng = Rng::new(1);
+        let incompressible: Vec<u8> = (0..50_000).map(|_| rng.next_u64() as u8).collect();
+        first.cluster.store().put("noise", incompressible).await.unwrap();
         for number in 0..80 {
             first.disk.leave_free(150 << 20, TOTAL);
             first.cluster.store().put(format!("{number}"), vec![0; 1_000_000]).await.unwrap();
@@ -351,8 +355,16 @@ fn a_replica_without_space_for_a_snapshot_warns_until_it_has_caught_up() {
 
         let warns = || learner.finding("disk_too_small").is_some();
         until("it warns", async || warns().then_some(())).await;
+
+        // A refusal that outlasted a slow transfer would make the replica give up its files.
+        let scope = Scope::FramesAbove(10_000);
+        first.network.set_all_faults(Faults { cut: Some(Cut::Stall), scope, ..Faults::default() });
         learner.set_free(AMPLE).await;
-        until("it has caught up", async || (!warns()).then_some(())).await;
+        until("the refusal is forgotten", async || (!warns()).then_some(())).await;
+        assert!(learner.status().revision < first.status().revision);
+
+        first.network.set_all_faults(Faults::default());
+        converge(&[first, learner]).await;
     });
 }
 
