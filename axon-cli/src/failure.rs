@@ -1,6 +1,6 @@
 //! Why a command has failed, what to do next, and the exit code.
 
-use axon_core::{Error, ErrorKind, ErrorOutcome, Stage};
+use axon_core::{Error, ErrorKind, ErrorOutcome, Rejection, Stage};
 use std::io;
 use std::path::Path;
 
@@ -122,13 +122,15 @@ fn hint(error: &Error) -> Option<&'static str> {
         Error::OtherCluster { .. } => {
             "check the address; after a restore or a recovery, `axon context rm` the context and `axon context add` it again"
         }
-        Error::Unauthenticated { reason } if reason.contains("certificate is required") => {
+        Error::CertificateRequired => {
             "pass --cert and --cert-key, and --ca for the node's certificate"
         }
         Error::Unauthenticated { .. } => {
             "sign in with `axon login --user NAME`, or pass a token with --token-file or AXON_TOKEN"
         }
-        Error::Forbidden { .. } => "`axon whoami` shows your permissions",
+        Error::Forbidden { .. } | Error::Rejected(Rejection::NotAuthorized) => {
+            "`axon whoami` shows your permissions"
+        }
         Error::NoQuorum { .. } | Error::NoLeader { .. } => {
             "`axon doctor` shows what is wrong with the cluster; with --local, `get`, `ls`, \
              `export` and `backup save` read from one node without a quorum"
@@ -137,10 +139,12 @@ fn hint(error: &Error) -> Option<&'static str> {
         Error::DiskFull => {
             "`axon du` shows what takes the space; `axon rm` works unless another program has filled the disks"
         }
-        Error::Migrating => {
+        Error::Rejected(Rejection::Migrating) => {
             "use etcd until `axon migrate switch`, or read Axon's copy with `axon get --local`"
         }
-        Error::QuotaExceeded { .. } => "`axon quota ls` shows the usage, and `axon rm` still works",
+        Error::Rejected(Rejection::QuotaExceeded { .. }) => {
+            "`axon quota ls` shows the usage, and `axon rm` still works"
+        }
         Error::Timeout { .. } => "`axon doctor` looks for the cause; --timeout allows more time",
         Error::Compacted { .. } => "`axon backup restore` reads older revisions from the archive",
         Error::Indeterminate { cause } | Error::PartlyApplied { cause, .. } => return hint(cause),

@@ -124,7 +124,7 @@ mod types;
 mod watch;
 
 pub use bytes::Bytes;
-pub use error::{Error, ErrorKind, ErrorOutcome, Stage};
+pub use error::{Error, ErrorKind, ErrorOutcome, Limit, Rejection, Stage};
 pub use runtime::block_on;
 pub use store::{
     Child, Codec, Counted, Cursor, Deleted, DeletedRange, Election, Entries, Expect, Index,

@@ -5,8 +5,9 @@
 //! that.
 //!
 //! * From [`Step::Begin`] to [`Step::Finish`] or [`Step::Abort`], the cluster takes no other write
-//!   of keys or leases ([`Error::Migrating`](crate::Error::Migrating)), and no lease expires. It
-//!   also rejects keepalives and linearizable reads of keys, which only the source can answer.
+//!   of keys or leases ([`Rejection::Migrating`](crate::Rejection::Migrating)), and no lease
+//!   expires. It also rejects keepalives and linearizable reads of keys, which only the source can
+//!   answer.
 //! * The store's revision is the position of the migration. Each step names the revision that it
 //!   expects, so it may be repeated after any failure.
 //! * Up to its [base](Migration::base), the source has only the keys that have survived its

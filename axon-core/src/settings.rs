@@ -8,7 +8,7 @@
 
 use self::Allowed::{AtLeast, Between};
 use crate::access::{Fingerprint, Intent};
-use crate::error::ConfigError;
+use crate::error::{ConfigError, Rejection};
 use crate::sizes::KEY_BYTES_MAX;
 use crate::types::Limits;
 use bytes::Bytes;
@@ -77,6 +77,31 @@ impl Settings {
     /// The default of [`history_age`](Self::history_age).
     pub const HISTORY_AGE_DEFAULT: Duration = Duration::from_hours(24);
 
+    /// Applies `change`, unless it concerns a quota.
+    pub(crate) fn apply(&mut self, change: &Change) {
+        match *change {
+            Change::Name(ref name) => self.name.clone_from(name),
+            Change::KeyBytesMax(bytes) => self.limits.key_bytes_max = bytes,
+            Change::ValueBytesMax(bytes) => self.limits.value_bytes_max = bytes,
+            Change::HistoryBytes(bytes) => self.history_bytes = bytes,
+            Change::HistoryAge(age) => self.history_age = age,
+            Change::IdempotencyBytes(bytes) => self.idempotency_bytes = bytes,
+            Change::LeasesPerUser(leases) => self.leases_per_user = leases,
+            Change::ArchiveExpected(is_expected) => self.archive_expected = is_expected,
+            Change::Voters(count) => self.voters = count,
+            Change::SetQuota { .. } | Change::RemoveQuota(_) | Change::CheckQuota { .. } => {}
+        }
+    }
+
+    /// Checks that the largest key and the largest value fit into one command together.
+    pub(crate) fn check_fits_command(&self) -> Result<(), Rejection> {
+        let bytes = self.limits.key_bytes_max.saturating_add(self.limits.value_bytes_max);
+        if bytes as u64 > Limits::COMMAND_BYTES_MAX as u64 - COMMAND_OVERHEAD_BYTES {
+            return Err(Rejection::LimitsExceedCommand);
+        }
+        Ok(())
+    }
+
     /// Rejects values with which a cluster would do little else than housekeeping, or refuse every
     /// write.
     pub(crate) fn validate(&self) -> Result<(), ConfigError> {
@@ -89,9 +114,8 @@ impl Settings {
         check_size("value_bytes_max", value_bytes, Between(1, command_bytes))?;
         check_size("history_bytes", self.history_bytes, AtLeast(1 << 20))?;
         check_size("idempotency_bytes", self.idempotency_bytes, AtLeast(64 << 10))?;
-        if key_bytes + value_bytes > command_bytes - COMMAND_OVERHEAD_BYTES {
-            let reason = "a key and a value together must fit into a command of 16MiB";
-            return invalid("value_bytes_max", reason);
+        if let Err(rejection) = self.check_fits_command() {
+            return invalid("value_bytes_max", rejection.to_string());
         }
 
         // The ages of revisions have a resolution of about a second.
@@ -134,7 +158,7 @@ pub enum Change {
     },
     /// Removes the quota of a prefix, if it has one.
     RemoveQuota(Bytes),
-    /// Refuses all changes with a reason, unless the quota of a prefix
+    /// Rejects all changes, unless the quota of a prefix
     /// is as `intent` expects. Put it before the change of that quota.
     CheckQuota {
         /// The prefix; empty for the whole store.
@@ -149,7 +173,7 @@ pub enum Change {
 /// The limits for the keys with a prefix. History does not count.
 ///
 /// A write that would raise the usage above a limit fails with
-/// [`Error::QuotaExceeded`](crate::Error::QuotaExceeded), and changes nothing. Any other write
+/// [`Rejection::QuotaExceeded`], and changes nothing. Any other write
 /// passes, also while the usage is above the limit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Quota {

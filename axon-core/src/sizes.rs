@@ -14,7 +14,7 @@ use crate::types::{Limits, SessionId};
 /// A write costs the bytes of the rows that it reads and writes, 128 more for each row, 512 for
 /// each range or validated key, and four times the bytes that it returns. Beyond its first 256
 /// bytes, a key counts four times, too. A write that would cost more fails with
-/// [`Error::TooCostly`](crate::Error::TooCostly), and changes nothing.
+/// [`Rejection::TooCostly`](crate::Rejection::TooCostly), and changes nothing.
 ///
 /// This allows a transaction to store 16 MiB, to return 16 MiB, or to delete 40,000 to 100,000
 /// short keys, however large their values are.

@@ -17,7 +17,7 @@
 //!
 //! An optimistic transaction ends in a [`Commit`] instead, and may take a [`KeyTurn`] before.
 
-use crate::error::Error;
+use crate::error::{Limit, Rejection};
 use crate::types::{KeyRange, KeyValue, LeaseId, Revision, key_bytes, millis};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -276,15 +276,15 @@ impl Op {
 }
 
 /// Returns the sum of `amount` and the decimal number in `value`, which is 0 if there is no value.
-pub(crate) fn sum(value: Option<&Bytes>, amount: i64) -> Result<i64, Error> {
+pub(crate) fn sum(value: Option<&Bytes>, amount: i64) -> Result<i64, Rejection> {
     let Some(value) = value else { return Ok(amount) };
 
-    let text = str::from_utf8(value).map_err(|_| Error::NotANumber)?;
+    let text = str::from_utf8(value).map_err(|_| Rejection::NotANumber)?;
     let number = text.parse::<i64>().map_err(|error| match error.kind() {
-        IntErrorKind::PosOverflow | IntErrorKind::NegOverflow => Error::Overflow,
-        _ => Error::NotANumber,
+        IntErrorKind::PosOverflow | IntErrorKind::NegOverflow => Rejection::Overflow,
+        _ => Rejection::NotANumber,
     })?;
-    number.checked_add(amount).ok_or(Error::Overflow)
+    number.checked_add(amount).ok_or(Rejection::Overflow)
 }
 
 /// A transaction: applies `then` if all compares hold, and `or_else` otherwise.
@@ -305,8 +305,8 @@ impl Txn {
     /// even if the key is absent.
     ///
     /// # Errors
-    /// [`Error::TooMany`] or [`Error::DuplicateKey`].
-    pub fn check(&self) -> Result<(), Error> {
+    /// [`Rejection::TooMany`] or [`Rejection::DuplicateKey`].
+    pub fn check(&self) -> Result<(), Rejection> {
         self.check_counts()?;
         changed_by(&self.then)?;
         changed_by(&self.or_else)?;
@@ -316,11 +316,11 @@ impl Txn {
     /// Checks the depth, and the numbers of operations and compares.
     ///
     /// # Errors
-    /// [`Error::TooMany`].
-    pub fn check_counts(&self) -> Result<(), Error> {
+    /// [`Rejection::TooMany`].
+    pub fn check_counts(&self) -> Result<(), Rejection> {
         let Counts { operations, compares } = self.counts(1)?;
-        at_most("operations in a transaction", operations, OPERATIONS_MAX)?;
-        at_most("compares in a transaction", compares, COMPARES_MAX)
+        at_most(Limit::Operations, operations, OPERATIONS_MAX)?;
+        at_most(Limit::Compares, compares, COMPARES_MAX)
     }
 
     /// Counts the compares and operations of all branches. A nested transaction counts only as what
@@ -344,8 +344,8 @@ impl Txn {
     }
 
     /// Counts the contents of a transaction at nesting level `depth`. Fails beyond [`DEPTH_MAX`].
-    fn counts(&self, depth: usize) -> Result<Counts, Error> {
-        at_most("levels of nested transactions", depth, DEPTH_MAX)?;
+    fn counts(&self, depth: usize) -> Result<Counts, Rejection> {
+        at_most(Limit::NestingLevels, depth, DEPTH_MAX)?;
 
         let operations = self.then.len() + self.or_else.len();
         let mut counts = Counts { operations, compares: self.when.len() };
@@ -452,13 +452,9 @@ pub(crate) fn written_ranges<'a>(ops: impl IntoIterator<Item = &'a Op>) -> Vec<K
     ranges
 }
 
-/// Fails with [`Error::TooMany`] if there are more than `limit` of `what`.
-pub(crate) fn at_most(what: &'static str, got: usize, limit: usize) -> Result<(), Error> {
-    if got > limit {
-        Err(Error::TooMany { what: what.into(), limit: limit as u64 })
-    } else {
-        Ok(())
-    }
+/// Fails with [`Rejection::TooMany`] if there are more than `limit` of `what`.
+pub(crate) fn at_most(what: Limit, got: usize, limit: usize) -> Result<(), Rejection> {
+    if got > limit { Err(Rejection::TooMany { what, limit: limit as u64 }) } else { Ok(()) }
 }
 
 /// The keys that a list of operations may change.
@@ -471,7 +467,7 @@ struct ChangedKeys<'a> {
 
 /// Returns the keys that `ops` may change. Fails unless each is either stored by one operation, or
 /// removed by any number of them.
-fn changed_by(ops: &[Op]) -> Result<ChangedKeys<'_>, Error> {
+fn changed_by(ops: &[Op]) -> Result<ChangedKeys<'_>, Rejection> {
     let mut all = changed_directly_by(ops)?;
 
     for op in ops {
@@ -490,7 +486,7 @@ fn changed_by(ops: &[Op]) -> Result<ChangedKeys<'_>, Error> {
 }
 
 /// Like [`changed_by`], but ignores nested transactions.
-fn changed_directly_by(ops: &[Op]) -> Result<ChangedKeys<'_>, Error> {
+fn changed_directly_by(ops: &[Op]) -> Result<ChangedKeys<'_>, Rejection> {
     let mut changed = ChangedKeys::default();
     for op in ops {
         match op {
@@ -512,8 +508,8 @@ fn changed_directly_by(ops: &[Op]) -> Result<ChangedKeys<'_>, Error> {
     Ok(changed)
 }
 
-fn duplicate(key: &[u8]) -> Error {
-    Error::DuplicateKey { key: Bytes::copy_from_slice(key) }
+fn duplicate(key: &[u8]) -> Rejection {
+    Rejection::DuplicateKey { key: Bytes::copy_from_slice(key) }
 }
 
 impl<'a> ChangedKeys<'a> {

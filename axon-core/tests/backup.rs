@@ -2,7 +2,7 @@
 
 use axon_core::backup::{self, RestoreOptions, Restored};
 use axon_core::config::{History, Origin};
-use axon_core::{Cluster, ClusterId, Config, Error, Expect, NodeId, Op, Revision, Swap};
+use axon_core::{Cluster, ClusterId, Config, Error, Expect, NodeId, Op, Rejection, Revision, Swap};
 use axon_testkit::fill;
 use axon_testkit::until;
 use bytes::Bytes;
@@ -82,7 +82,7 @@ async fn a_restore_returns_everything_except_the_cluster_and_its_members() {
     let again = store.with_idempotency_key("key-1").unwrap();
     assert_eq!(again.put("once", "v").await.unwrap(), once, "idempotency keys are restored");
     let other = store.with_idempotency_key("key-1").unwrap().put("once", "w").await;
-    assert_eq!(other.unwrap_err(), Error::IdempotencyMismatch);
+    assert_eq!(other.unwrap_err(), Error::Rejected(Rejection::IdempotencyMismatch));
 }
 
 /// Revisions that a client remembers from the old cluster are rejected by the new one, unless they are still

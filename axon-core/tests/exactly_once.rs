@@ -4,8 +4,8 @@
 use axon_core::internals::transport::memory::{Cut, Faults, MemNetwork};
 use axon_core::status::Status;
 use axon_core::{
-    Cluster, Compare, Error, ErrorOutcome, Expect, KeyRange, Op, OpResult, ReadConsistency,
-    Relation, Revision, Store, Swap, Txn, TxnRequest, TxnResult,
+    Cluster, Compare, Error, ErrorOutcome, Expect, KeyRange, Limit, Op, OpResult, ReadConsistency,
+    Rejection, Relation, Revision, Store, Swap, Txn, TxnRequest, TxnResult,
 };
 use axon_testkit::replicas;
 use bytes::Bytes;
@@ -195,8 +195,11 @@ fn a_put_sent_by_three_clients_under_one_key_is_applied_once() {
         );
         assert_eq!(world.converge().await.revision, Revision(puts + 1));
         let key = stores[0].with_idempotency_key("put 0").unwrap();
-        assert_eq!(key.put("key 0", "other").await, Err(Error::IdempotencyMismatch));
-        assert_eq!(key.delete("key 0").await, Err(Error::IdempotencyMismatch));
+        assert_eq!(
+            key.put("key 0", "other").await,
+            Err(Error::Rejected(Rejection::IdempotencyMismatch))
+        );
+        assert_eq!(key.delete("key 0").await, Err(Error::Rejected(Rejection::IdempotencyMismatch)));
     });
 }
 
@@ -296,7 +299,7 @@ fn a_range_is_deleted_in_steps_and_once_under_a_key() {
         let elsewhere = world.store(3).with_idempotency_key("clean up").unwrap();
         assert_eq!(elsewhere.delete_range_in_steps(KeyRange::prefix("k")).await.unwrap(), done);
         let other = elsewhere.delete_range_in_steps(KeyRange::prefix("o")).await;
-        assert_eq!(other, Err(Error::IdempotencyMismatch));
+        assert_eq!(other, Err(Error::Rejected(Rejection::IdempotencyMismatch)));
 
         let rest = store.range(KeyRange::all()).delete().await.unwrap();
         assert_eq!((rest.deleted, rest.revision), (2, Revision(2_507)));
@@ -339,23 +342,29 @@ fn invalid_writes_are_rejected_without_effect() {
         let store = world.store(2);
         let commit = async |ops: Vec<Op>| store.txn().or_else(ops).commit().await.unwrap_err();
         let twice = commit(vec![Op::put("k", "1"), Op::delete_range(KeyRange::prefix("k"))]).await;
-        assert_eq!(twice, Error::DuplicateKey { key: "k".into() });
+        assert_eq!(twice, Error::Rejected(Rejection::DuplicateKey { key: "k".into() }));
         let limit = 512;
-        let what = "operations in a transaction".into();
-        assert_eq!(commit(vec![Op::get("k"); 513]).await, Error::TooMany { what, limit });
+        let what = Limit::Operations;
+        assert_eq!(
+            commit(vec![Op::get("k"); 513]).await,
+            Error::Rejected(Rejection::TooMany { what, limit })
+        );
         assert_eq!(commit(vec![Op::get("")]).await, Error::EmptyKey);
         let inner = Txn { when: vec![Compare::absent(vec![b'k'; 5_000])], ..Txn::default() };
         let (limit, got) = (4_096, 5_000);
         assert_eq!(
             commit(vec![Op::txn(inner)]).await,
-            Error::TooLarge { what: "key".into(), limit, got }
+            Error::Rejected(Rejection::TooLarge { what: Limit::Key, limit, got })
         );
         let (limit, got) = (3 << 19, (3 << 19) + 1);
         let large = commit(vec![Op::put("k", vec![0; got])]).await;
-        assert_eq!(large, Error::TooLarge { what: "value".into(), limit, got });
+        assert_eq!(large, Error::Rejected(Rejection::TooLarge { what: Limit::Value, limit, got }));
         let many = (0..20_u8).map(|number| Op::put(vec![number], vec![0; limit])).collect();
         let large = commit(many).await;
-        assert!(matches!(&large, Error::TooLarge { what, .. } if what == "command"), "{large}");
+        assert!(
+            matches!(&large, Error::Rejected(Rejection::TooLarge { what: Limit::Command, .. })),
+            "{large}"
+        );
         let empty = store.put_if("", Expect::Absent, "v").await;
         assert_eq!(empty, Err(Error::EmptyKey));
         assert_eq!(store.get("k").await.unwrap(), None);

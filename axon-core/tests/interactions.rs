@@ -3,7 +3,8 @@
 use axon_core::internals::transport::memory::{Cut, MemNetwork};
 use axon_core::testing::TestCluster;
 use axon_core::{
-    Cluster, Codec, Error, Expect, KeyRange, LeaseId, LockGuard, Op, Store, Swap, Transaction,
+    Cluster, Codec, Error, Expect, KeyRange, LeaseId, LockGuard, Op, Rejection, Store, Swap,
+    Transaction,
 };
 use axon_testkit::{replicas, until};
 use futures_util::FutureExt;
@@ -121,8 +122,9 @@ async fn write(
     };
     let op = lease.map_or(Op::put(key, "2"), |lease| Op::put_expiring(key, "2", lease));
     let increment = |value: &mut u32| *value += 1;
-    let refusable =
-        |value: &mut u32| value.checked_add(1).map(|sum| *value = sum).ok_or(Error::Overflow);
+    let refusable = |value: &mut u32| {
+        value.checked_add(1).map(|sum| *value = sum).ok_or(Error::Rejected(Rejection::Overflow))
+    };
     Ok(match name {
         "put" => format!("{:?}", leased!(store.put(key, "2")).await?),
         "put_if" => format!("{:?}", leased!(store.put_if(key, one, "2")).await?),
@@ -172,7 +174,11 @@ async fn every_write_is_right_with_every_modifier() {
             if once {
                 assert_eq!(call(&held).await.unwrap(), first, "{key}");
                 assert_eq!(call(&lost).await.unwrap(), first, "{key}");
-                assert_eq!(handle.put("other", "").await, Err(Error::IdempotencyMismatch), "{key}");
+                assert_eq!(
+                    handle.put("other", "").await,
+                    Err(Error::Rejected(Rejection::IdempotencyMismatch)),
+                    "{key}"
+                );
             }
             let versions = store.snapshot().await.unwrap().history(&key, None, 2).await.unwrap();
             assert_eq!(versions[1].revision, before, "{key} is changed once");
@@ -199,7 +205,10 @@ async fn a_failed_condition_does_not_use_up_an_idempotency_key() {
     let done = once.put_if("k", Expect::Present, "2").await.unwrap();
     assert!(matches!(done, Swap::Done(_)));
     assert_eq!(once.put_if("k", Expect::Present, "2").await, Ok(done));
-    assert_eq!(once.typed::<u32>("").update("k", |_| {}).await, Err(Error::IdempotencyMismatch));
+    assert_eq!(
+        once.typed::<u32>("").update("k", |_| {}).await,
+        Err(Error::Rejected(Rejection::IdempotencyMismatch))
+    );
 }
 
 #[tokio::test]
@@ -211,7 +220,10 @@ async fn a_repeated_update_returns_its_first_result_whatever_its_size() {
         let first = texts.update_or_default("text", append).await.unwrap();
         store.delete("text").await.unwrap();
         assert_eq!(texts.update_or_default("text", append).await, Ok(first));
-        assert_eq!(texts.update("another", append).await, Err(Error::IdempotencyMismatch));
+        assert_eq!(
+            texts.update("another", append).await,
+            Err(Error::Rejected(Rejection::IdempotencyMismatch))
+        );
     }
 }
 

@@ -6,8 +6,8 @@ use axon_core::internals::transport::memory::{Cut, Faults, MemNetwork};
 use axon_core::serve::{Commit, Read, RequestId, SessionId, Write, WriteRequest};
 use axon_core::testing::FaultyDisk;
 use axon_core::{
-    Cluster, Compare, Error, ErrorKind, Expiry, KeyRange, Op, ReadConsistency, Relation, Revision,
-    Store, Target, Txn, WatchEvent,
+    Cluster, Compare, Error, ErrorKind, Expiry, KeyRange, Op, ReadConsistency, Rejection, Relation,
+    Revision, Store, Target, Txn, WatchEvent,
 };
 use axon_testkit::{replicas, simulate, until};
 use bytes::Bytes;
@@ -399,7 +399,11 @@ fn a_write_with_a_long_bound_or_too_many_parts_does_not_enter_the_log() {
             };
 
             let result = replica[0].write(request, Authorization::TRUSTED).await;
-            let is_rejected = matches!(result, Err(Error::TooLarge { .. } | Error::TooMany { .. }));
+            let is_rejected = matches!(
+                result,
+                Err(Error::Rejected(Rejection::TooLarge { .. })
+                    | Error::Rejected(Rejection::TooMany { .. }))
+            );
             assert!(is_rejected, "write {number}: {result:?}");
         }
     });

@@ -3,7 +3,7 @@
 use axon_core::internals::runtime::{self, simulation};
 use axon_core::internals::transport::memory::{Cut, Faults, MemNetwork, Scope};
 use axon_core::transport::Lane;
-use axon_core::{Cluster, Error, Lease, NodeId, Op, ReadConsistency, Store};
+use axon_core::{Cluster, Error, Lease, NodeId, Op, ReadConsistency, Rejection, Store};
 use axon_testkit::replicas;
 use futures_util::future::join_all;
 use futures_util::{FutureExt, StreamExt};
@@ -87,7 +87,10 @@ fn a_lease_lives_as_long_as_its_handle() {
         store.leases().keep_alive(id).await.unwrap();
         tokio::time::sleep(TTL + Duration::from_secs(1)).await;
         assert_eq!(store.get("k").await.unwrap(), None);
-        assert_eq!(store.leases().get(id).await, Err(Error::LeaseNotFound { lease: id }));
+        assert_eq!(
+            store.leases().get(id).await,
+            Err(Error::Rejected(Rejection::LeaseNotFound { lease: id }))
+        );
     });
 }
 
@@ -287,7 +290,10 @@ fn a_lock_that_somebody_else_released_is_lost() {
         let again = world.store(2).unlock("job", lock.token()).await;
         assert_eq!(again, Err(Error::NotHeld { token: lock.token() }));
         assert_eq!(store.lock("").await.err(), Some(Error::EmptyKey));
-        assert!(matches!(store.lock("x".repeat(5_000)).await.err(), Some(Error::TooLarge { .. })));
+        assert!(matches!(
+            store.lock("x".repeat(5_000)).await.err(),
+            Some(Error::Rejected(Rejection::TooLarge { .. }))
+        ));
     });
 }
 
@@ -319,7 +325,10 @@ fn large_values_of_candidates_are_read_only_for_those_who_ask() {
 
         let election = store.election("scheduler");
         assert_eq!(election.leader().await.unwrap().unwrap().value, vec![0; 1 << 20]);
-        assert!(matches!(election.candidates().await, Err(Error::TooLarge { .. })));
+        assert!(matches!(
+            election.candidates().await,
+            Err(Error::Rejected(Rejection::TooLarge { .. }))
+        ));
 
         let queue = store.lock_queue("scheduler").await.unwrap();
         assert_eq!(queue.iter().map(|place| place.value.len()).collect::<Vec<_>>(), [0; 5]);

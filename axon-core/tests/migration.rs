@@ -4,7 +4,9 @@ use axon_core::ReadConsistency::AtLeast;
 use axon_core::access::{Accounts, Authorization};
 use axon_core::internals::transport::memory::MemNetwork;
 use axon_core::migration::{Change, Migration, Step};
-use axon_core::{Cluster, Error, KeyRange, KeyValue, LeaseId, Op, Revision, Store, WatchEvent};
+use axon_core::{
+    Cluster, Error, KeyRange, KeyValue, LeaseId, Op, Rejection, Revision, Store, WatchEvent,
+};
 use axon_testkit::{replicas, simulate, until};
 use futures_util::{StreamExt, TryStreamExt};
 use rand::rngs::StdRng;
@@ -249,7 +251,10 @@ fn only_the_migration_writes_and_leases_get_their_time_after_it() {
             store.delete("absent").await.map(drop),
             store.prefix("absent").delete().await.map(drop),
         ];
-        assert!(rejected.iter().all(|result| *result == Err(Error::Migrating)), "{rejected:?}");
+        assert!(
+            rejected.iter().all(|result| *result == Err(Error::Rejected(Rejection::Migrating))),
+            "{rejected:?}"
+        );
 
         sleep(3 * TTL).await;
         replicas[0].transfer_leadership(None).await.unwrap();

@@ -2,7 +2,7 @@
 
 use crate::interactions::open;
 use axon_core::testing::TestCluster;
-use axon_core::{Bytes, Cluster, Error, KeyRange, Op, OpResult, Store};
+use axon_core::{Bytes, Cluster, Error, KeyRange, Op, OpResult, Rejection, Store};
 use std::time::Duration;
 
 #[tokio::test(start_paused = true)]
@@ -30,7 +30,7 @@ async fn a_transaction_reads_no_range_of_more_than_64_mib() {
     }
 
     let read = store.transact(async |tx| Ok(tx.range(KeyRange::all(), 64).await?.len())).await;
-    assert!(matches!(read, Err(Error::TooLarge { .. })), "{read:?}");
+    assert!(matches!(read, Err(Error::Rejected(Rejection::TooLarge { .. }))), "{read:?}");
 }
 
 #[tokio::test]

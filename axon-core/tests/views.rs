@@ -1,7 +1,7 @@
 //! Typed values, live views and the cluster for tests of services.
 
 use axon_core::testing::TestCluster;
-use axon_core::{Cluster, Error, Live, Op, ReadConsistency};
+use axon_core::{Cluster, Error, Live, Op, ReadConsistency, Rejection};
 use futures_util::StreamExt;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Barrier};
@@ -112,7 +112,10 @@ async fn a_test_cluster_takes_settings_expires_leases_and_survives_crashes() {
     let cluster =
         TestCluster::start_with(|config| config.limits.value_bytes_max = 4).await.unwrap();
     let store = cluster.store(1);
-    assert!(matches!(store.put("k", "large").await, Err(Error::TooLarge { limit: 4, .. })));
+    assert!(matches!(
+        store.put("k", "large").await,
+        Err(Error::Rejected(Rejection::TooLarge { limit: 4, .. }))
+    ));
     store.put("short", "1").ttl(Duration::from_mins(30)).await.unwrap();
     let lease = store.leases().grant(None, Duration::from_mins(50)).await.unwrap();
     store.put("long", "1").lease(lease).await.unwrap();

@@ -9,8 +9,9 @@ const INTRODUCTION: &str = "\
 <!-- Generated from axon-server/src/wire/problem.rs. Do not edit. -->
 
 When a request to [the HTTP API](http.md) fails, look up the `code` of its response below. A program should decide by that code and
-by two other fields, not by the text in `error`:
+by these other fields, not by the text in `error`:
 
+- `subcode`, if present, tells errors with the same code apart, such as `user_not_found` and `role_not_found`.
 - `retryable` says whether the same request may succeed later.
 - `outcome` is `not_applied` if the write was not applied and will not be. If it is `unknown`, repeat the write only
   [with its idempotency key](guide.md#exactly-once), or [find out first](guide.md#unknown-outcomes).

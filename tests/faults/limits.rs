@@ -3,7 +3,7 @@
 use crate::Run;
 use axon_core::config::Limits;
 use axon_core::limits::{COMPARES_MAX, DEPTH_MAX, OPERATIONS_MAX};
-use axon_core::{Compare, Error, Expiry, Op, Relation, Store, Target, Txn};
+use axon_core::{Compare, Error, Expiry, Op, Rejection, Relation, Store, Target, Txn};
 use axon_testkit::harness::cluster::{Cluster, NODES, Setup, write_private, write_secret};
 use axon_testkit::harness::http::Call;
 use axon_testkit::harness::node::Node;
@@ -95,7 +95,9 @@ impl Extreme {
         let Limits { key_bytes_max, value_bytes_max, .. } = Limits::default();
         let long_key = |number: usize| format!("{number:0key_bytes_max$}");
         let large = |number: usize| format!("large/{}", number % 10);
-        let is_too_costly = |error: Option<Error>| matches!(error, Some(Error::TooCostly { .. }));
+        let is_too_costly = |error: Option<Error>| {
+            matches!(error, Some(Error::Rejected(Rejection::TooCostly { .. })))
+        };
         let commit = async |ops: Vec<Op>| store.txn().then(ops).commit().await;
 
         match self {
@@ -392,7 +394,7 @@ async fn send_costly(store: &Store, kind: usize, ends: Instant) -> usize {
     let mut done = 0;
     while Instant::now() < ends {
         match store.txn().when(when.clone()).then(then.clone()).commit().await {
-            Ok(_) | Err(Error::TooCostly { .. }) => done += 1,
+            Ok(_) | Err(Error::Rejected(Rejection::TooCostly { .. })) => done += 1,
             Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
         }
     }

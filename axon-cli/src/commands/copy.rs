@@ -10,7 +10,7 @@ use crate::values::{self, Moment, Raw, counted, escaped};
 use crate::{interrupt, terminal};
 use axon_core::limits::{LIMIT_MAX, OPERATIONS_MAX};
 use axon_core::wire::kv;
-use axon_core::{Bytes, Error, Expiry, KeyRange, KeyValue, Op, OpResult, Revision};
+use axon_core::{Bytes, Error, Expiry, KeyRange, KeyValue, Op, OpResult, Rejection, Revision};
 use clap::Args;
 use futures_util::TryStreamExt;
 use indicatif::ProgressBar;
@@ -65,7 +65,7 @@ impl Remove {
         let advice = "the keys may have been deleted: check with `axon ls`";
         let atomic = interrupt::writing(advice, async {
             match query.clone().delete().await {
-                Err(Error::TooCostly { .. } | Error::DiskFull) => Ok(None),
+                Err(Error::Rejected(Rejection::TooCostly { .. }) | Error::DiskFull) => Ok(None),
                 done => done.map(Some),
             }
         });

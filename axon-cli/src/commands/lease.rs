@@ -7,7 +7,7 @@ use crate::terminal::{self, Table};
 use crate::values::{self, counted, escaped};
 use axon_core::limits::LEASE_LIMIT_MAX;
 use axon_core::wire::{kv, lease};
-use axon_core::{Error, LeaseId};
+use axon_core::{Error, LeaseId, Rejection};
 use clap::Subcommand;
 use serde_json::json;
 use std::time::{Duration, Instant};
@@ -124,7 +124,7 @@ async fn keep_alive(axon: &Axon, id: LeaseId) -> Result {
         match leases.keep_alive(id).await {
             Ok(_) => renewed = begun,
             Err(error) if error.is_retryable() && renewed.elapsed() < ttl => {}
-            Err(Error::LeaseNotFound { .. }) => {
+            Err(Error::Rejected(Rejection::LeaseNotFound { .. })) => {
                 return Err(Exit::Absent.because("the lease has ended"));
             }
             Err(error) => return Err(error.into()),

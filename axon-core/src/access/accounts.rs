@@ -1,6 +1,7 @@
 //! The users and roles that a migration brings from another store.
 
 use super::{Access, Applied, Edit, Item, PasswordChange, Permission, Role, check_counts};
+use crate::error::Rejection;
 use crate::error::abridge::abridged;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,7 +51,7 @@ impl Accounts {
         }
 
         if let Err(reason) = check_counts(self.users.len(), self.roles.len()) {
-            problems.push(reason);
+            problems.push(reason.to_string());
         }
         problems
     }
@@ -63,7 +64,11 @@ impl Access {
     ///
     /// # Errors
     /// As [`apply`](Self::apply).
-    pub(crate) fn import(&mut self, accounts: Accounts, at: Applied) -> Result<Vec<Item>, String> {
+    pub(crate) fn import(
+        &mut self,
+        accounts: Accounts,
+        at: Applied,
+    ) -> Result<Vec<Item>, Rejection> {
         let had_users = !self.users.is_empty();
         let mut items = vec![Item::Disabled];
         if !accounts.users.is_empty() {

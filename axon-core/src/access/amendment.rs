@@ -7,11 +7,12 @@
 //! role. [`Edit::SetUser`] switches them on instead: whoever uses Axon's own API must not end up
 //! with an open cluster.
 
-use super::{Access, Applied, Edit, Item, PasswordChange, Permission, reason};
+use super::{Access, Applied, Edit, Item, PasswordChange, Permission};
+use crate::error::Rejection;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// A change of one detail of users and roles. Fails with one of the texts in [`reason`].
+/// A change of one detail of users and roles. Fails with a [`Rejection`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Amendment {
     /// Creates a user without roles. The first user does not enable permissions:
@@ -66,10 +67,14 @@ pub enum Amendment {
 }
 
 impl Access {
-    pub(super) fn amend(&mut self, amendment: Amendment, at: Applied) -> Result<Vec<Item>, String> {
+    pub(super) fn amend(
+        &mut self,
+        amendment: Amendment,
+        at: Applied,
+    ) -> Result<Vec<Item>, Rejection> {
         match amendment {
             Amendment::AddUser { name, .. } if self.users.contains_key(&name) => {
-                Err(reason::USER_EXISTS.into())
+                Err(Rejection::UserExists)
             }
             Amendment::AddUser { name, password } => {
                 if self.users.is_empty() {
@@ -81,7 +86,7 @@ impl Access {
                 Ok(items)
             }
             Amendment::RemoveUser(name) if self.is_enforced() && self.is_only_user(&name) => {
-                Err(reason::NO_ADMINISTRATOR.into())
+                Err(Rejection::NoAdminLeft)
             }
             Amendment::RemoveUser(name) => self.apply(Edit::RemoveUser(name), at),
             Amendment::SetPassword { user, password } => {
@@ -89,13 +94,13 @@ impl Access {
                 self.amend_user(user, PasswordChange::Replace(Some(password)), Some(roles), at)
             }
             Amendment::AddRole { name, .. } if self.roles.contains_key(&name) => {
-                Err(reason::ROLE_EXISTS.into())
+                Err(Rejection::RoleExists)
             }
             Amendment::AddRole { name, permissions } => self.amend_role(name, permissions, at),
             Amendment::GrantRole { user, role } => {
                 let mut roles = self.roles_of(&user)?;
                 if !self.roles.contains_key(&role) {
-                    return Err(reason::NO_ROLE.into());
+                    return Err(Rejection::RoleNotFound);
                 }
                 roles.insert(role);
                 self.amend_user(user, PasswordChange::Keep, Some(roles), at)
@@ -103,16 +108,14 @@ impl Access {
             Amendment::RevokeRole { user, role } => {
                 let mut roles = self.roles_of(&user)?;
                 if !roles.remove(&role) {
-                    return Err(reason::ROLE_NOT_GRANTED.into());
+                    return Err(Rejection::RoleNotGranted);
                 }
                 self.amend_user(user, PasswordChange::Keep, Some(roles), at)
             }
             Amendment::ReplacePermissions { role, old, new } => {
                 self.replace_permissions(role, &old, new, at)
             }
-            Amendment::Enforce(true) if self.users.is_empty() => {
-                Err(reason::NO_ADMINISTRATOR.into())
-            }
+            Amendment::Enforce(true) if self.users.is_empty() => Err(Rejection::NoAdminLeft),
             Amendment::Enforce(enforced) => {
                 self.disabled = !enforced;
                 Ok(vec![Item::Disabled])
@@ -126,11 +129,11 @@ impl Access {
         old: &[Permission],
         new: Vec<Permission>,
         at: Applied,
-    ) -> Result<Vec<Item>, String> {
-        let before = self.roles.get(&role).ok_or(reason::NO_ROLE)?.permissions();
+    ) -> Result<Vec<Item>, Rejection> {
+        let before = self.roles.get(&role).ok_or(Rejection::RoleNotFound)?.permissions();
         let removes_any = before.iter().any(|permission| old.contains(permission));
         if !removes_any && new.is_empty() {
-            return Err(reason::PERMISSION_NOT_GRANTED.into());
+            return Err(Rejection::PermissionNotGranted);
         }
 
         let kept = before.iter().filter(|permission| !old.contains(permission));
@@ -142,8 +145,8 @@ impl Access {
         self.users.len() == 1 && self.users.contains_key(name)
     }
 
-    fn roles_of(&self, user: &str) -> Result<BTreeSet<String>, String> {
-        Ok(self.users.get(user).ok_or(reason::NO_USER)?.roles.clone())
+    fn roles_of(&self, user: &str) -> Result<BTreeSet<String>, Rejection> {
+        Ok(self.users.get(user).ok_or(Rejection::UserNotFound)?.roles.clone())
     }
 
     /// Stores a user, within the limits of [`Edit::SetUser`].
@@ -153,7 +156,7 @@ impl Access {
         password: PasswordChange,
         roles: Option<BTreeSet<String>>,
         at: Applied,
-    ) -> Result<Vec<Item>, String> {
+    ) -> Result<Vec<Item>, Rejection> {
         // The edit is only checked. Applying it would switch permissions on.
         let edit =
             Edit::SetUser { name: name.clone(), password: password.clone(), roles: roles.clone() };
@@ -167,7 +170,7 @@ impl Access {
         name: String,
         permissions: Vec<Permission>,
         at: Applied,
-    ) -> Result<Vec<Item>, String> {
+    ) -> Result<Vec<Item>, Rejection> {
         let edit = Edit::SetRole { name, permissions };
         edit.check()?;
         self.apply(edit, at)

@@ -4,7 +4,8 @@
 //! lose its rights before the command is in the log. So every replica checks the author again, at
 //! the command's place in the log.
 
-use super::{Access, Amendment, Edit, NewToken, Permission, Token, TokenDigest, reason};
+use super::{Access, Amendment, Edit, NewToken, Permission, Token, TokenDigest};
+use crate::error::Rejection;
 use serde::{Deserialize, Serialize};
 
 /// The most needed permissions that an [`Authorization`] always lists one by one.
@@ -72,13 +73,6 @@ impl Authorization {
     }
 }
 
-/// Why an [`Authorization`] does not hold.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Denial {
-    Unauthenticated,
-    Forbidden,
-}
-
 impl Access {
     /// Returns the authorization for a write of `author` that needs the permissions `needed`.
     ///
@@ -102,28 +96,28 @@ impl Access {
     }
 
     /// Checks that `authorization` holds.
-    pub(crate) fn check_authorization(&self, authorization: &Authorization) -> Result<(), Denial> {
+    pub(crate) fn check_authorization(
+        &self,
+        authorization: &Authorization,
+    ) -> Result<(), Rejection> {
         let (name, token) = match &authorization.author {
             Author::Trusted | Author::Delegate { .. } => return Ok(()),
             _ if !self.is_enforced() => return Ok(()),
-            Author::Anonymous | Author::Password { .. } => return Err(Denial::Unauthenticated),
+            Author::Anonymous | Author::Password { .. } => return Err(Rejection::Unauthenticated),
             Author::User { name, token } => (name, token),
         };
 
         if !self.authenticates(name, token.as_ref()) {
-            return Err(Denial::Unauthenticated);
+            return Err(Rejection::Unauthenticated);
         }
         if self.first_missing(name, &authorization.permissions).is_some() {
-            return Err(Denial::Forbidden);
+            return Err(Rejection::Forbidden);
         }
         Ok(())
     }
 
     /// Checks that `author` may make `edit`.
-    ///
-    /// # Errors
-    /// The [`reason`] why not.
-    pub(crate) fn check_author(&self, author: &Author, edit: &Edit) -> Result<(), &'static str> {
+    pub(crate) fn check_author(&self, author: &Author, edit: &Edit) -> Result<(), Rejection> {
         let edit = edit.change();
         let is_permitted = match author {
             Author::Trusted | Author::Delegate { .. } => true,
@@ -143,7 +137,7 @@ impl Access {
             Author::Anonymous => false,
             Author::User { name, token } => return self.check_user(name, token.as_ref(), edit),
         };
-        if is_permitted { Ok(()) } else { Err(reason::NOT_AUTHORIZED) }
+        if is_permitted { Ok(()) } else { Err(Rejection::NotAuthorized) }
     }
 
     /// Checks that the user `name`, who has presented `token`, may make `edit`.
@@ -152,7 +146,7 @@ impl Access {
         name: &str,
         token: Option<&TokenDigest>,
         edit: &Edit,
-    ) -> Result<(), &'static str> {
+    ) -> Result<(), Rejection> {
         let is_own = match edit {
             Edit::AddToken(NewToken { user, .. }) | Edit::RemoveToken { user, .. } => user == name,
             Edit::Revoke(digest) => self.authenticates(name, Some(digest)),
@@ -160,7 +154,7 @@ impl Access {
         };
         let is_permitted = is_own || self.allows(name, &Permission::Admin);
         if !is_permitted || !self.authenticates(name, token) {
-            return Err(reason::NOT_AUTHORIZED);
+            return Err(Rejection::NotAuthorized);
         }
 
         // Only a session may create a token for its own user. Otherwise the thief of a named token
@@ -169,7 +163,7 @@ impl Access {
         let has_session = presented.is_some_and(Token::is_session);
         let adds_own_token = is_own && matches!(edit, Edit::AddToken(_));
         if adds_own_token && !has_session {
-            return Err(reason::SELF_RENEWAL);
+            return Err(Rejection::SelfRenewal);
         }
         Ok(())
     }

@@ -2,7 +2,8 @@
 //!
 //! They are checked when the change is applied, so no other change can come between.
 
-use super::{Permission, User, reason};
+use super::{Permission, User};
+use crate::error::Rejection;
 use crate::runtime::codec;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
@@ -16,7 +17,7 @@ pub enum Intent {
     /// To change or remove what has this name.
     Change,
     /// Like `Change`, but only if it is still as the caller has read it. Otherwise the change fails
-    /// with [`reason::CHANGED`].
+    /// with [`Rejection::PreconditionFailed`].
     ChangeFrom(Fingerprint),
 }
 
@@ -28,17 +29,19 @@ pub struct Fingerprint(pub u64);
 
 impl Intent {
     /// Checks the intent against the `current` content, which is `None` if the name is not in use.
-    /// Fails with one of the two reasons, or with [`reason::CHANGED`].
+    /// Fails with one of the two rejections, or with [`Rejection::PreconditionFailed`].
     pub(crate) fn check(
         self,
         current: Option<Fingerprint>,
-        if_taken: &'static str,
-        if_absent: &'static str,
-    ) -> Result<(), &'static str> {
+        if_taken: Rejection,
+        if_absent: Rejection,
+    ) -> Result<(), Rejection> {
         match (self, current) {
             (Self::Create, Some(_)) => Err(if_taken),
             (Self::Change | Self::ChangeFrom(_), None) => Err(if_absent),
-            (Self::ChangeFrom(read), Some(current)) if read != current => Err(reason::CHANGED),
+            (Self::ChangeFrom(read), Some(current)) if read != current => {
+                Err(Rejection::PreconditionFailed)
+            }
             _ => Ok(()),
         }
     }

@@ -3,7 +3,8 @@
 //! An invitation proves itself with the cluster's secret, so one can be made without the cluster.
 //! The table lists those that were made through it, and makes sure that each is used once.
 
-use super::{Access, Applied, Item, reason};
+use super::{Access, Applied, Item};
+use crate::error::{Limit, Rejection};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
@@ -49,16 +50,14 @@ impl Access {
         id: InvitationId,
         open: Option<OpenInvitation>,
         at: Applied,
-    ) -> Result<Vec<Item>, String> {
+    ) -> Result<Vec<Item>, Rejection> {
         let expired = self.invitations.remove_where(|known| known.deadline_millis <= at.millis);
         let mut items: Vec<Item> = expired.into_iter().map(Item::Invitation).collect();
 
         match self.invitations.get(&id) {
-            Some(known) if known.open.is_none() => return Err(reason::INVITATION_USED.into()),
-            None if self.invitations.len() >= INVITATIONS_MAX => {
-                return Err(format!("there can be at most {INVITATIONS_MAX} invitations a day"));
-            }
-            _ => {}
+            Some(known) if known.open.is_none() => return Err(Rejection::InvitationUsed),
+            Some(_) => {}
+            None => Limit::Invitations.check(self.invitations.len() + 1, INVITATIONS_MAX)?,
         }
 
         let deadline_millis = at.millis + INVITATION_LIFETIME.as_millis() as u64;

@@ -27,7 +27,6 @@ mod tokens;
 
 pub use accounts::{Account, Accounts};
 pub use amendment::Amendment;
-pub(crate) use author::Denial;
 pub use author::{Author, Authorization};
 pub use intent::{Fingerprint, Intent};
 pub use invitations::{
@@ -38,6 +37,7 @@ pub use permission::Permission;
 pub use role::Role;
 pub use tokens::{NewToken, Token, TokenDigest};
 
+use crate::error::{Limit, Rejection};
 use crate::types::LogIndex;
 use role::{PermissionSet, covers};
 use serde::{Deserialize, Serialize};
@@ -45,6 +45,8 @@ use std::collections::BTreeSet;
 
 /// The longest name of a user, a role or a token, in bytes.
 pub const NAME_BYTES_MAX: usize = 64;
+/// The longest host in an invitation, in bytes.
+const HOST_BYTES_MAX: usize = 255;
 /// The most users.
 pub const USERS_MAX: usize = 10_000;
 /// The most roles.
@@ -67,43 +69,6 @@ pub const SESSIONS_OF_USER_MAX: usize = 1_000;
 pub const SESSION_SECONDS: u64 = 12 * 3600;
 /// How long the previous token of a name stays valid once there is a new one, in seconds.
 pub const ROTATION_SECONDS: u64 = 3600;
-
-/// Reasons in [`Error::Refused`](crate::Error::Refused) that a caller may want to distinguish. They
-/// are stored, and never change.
-pub mod reason {
-    /// The user does not exist.
-    pub const NO_USER: &str = "there is no such user";
-    /// The role does not exist.
-    pub const NO_ROLE: &str = "there is no such role";
-    /// The token does not exist.
-    pub const NO_TOKEN: &str = "there is no such token";
-    /// The quota does not exist.
-    pub const NO_QUOTA: &str = "this prefix has no quota";
-    /// The name of a new user is taken.
-    pub const USER_EXISTS: &str = "the user exists already";
-    /// The name of a new role is taken.
-    pub const ROLE_EXISTS: &str = "the role exists already";
-    /// The user has a token with the name of the new one.
-    pub const TOKEN_EXISTS: &str = "the token exists already";
-    /// The prefix of a new quota has one.
-    pub const QUOTA_EXISTS: &str = "this prefix has a quota already";
-    /// The user, the role or the quota does not have the expected fingerprint.
-    pub const CHANGED: &str = "another change was made in the meantime";
-    /// The role to revoke was not granted.
-    pub const ROLE_NOT_GRANTED: &str = "the user does not have the role";
-    /// The permission to revoke was not granted.
-    pub const PERMISSION_NOT_GRANTED: &str = "the role does not have the permission";
-    /// The author of the edit has lost its token or its permission.
-    pub const NOT_AUTHORIZED: &str = "the author of the change is no longer authorized";
-    /// A named token or a client certificate would create a token of its own user, which could
-    /// outlive it.
-    pub const SELF_RENEWAL: &str =
-        "only a session can create tokens for its own user: sign in with a password";
-    /// The invitation is no longer open.
-    pub const INVITATION_USED: &str = "the invitation was already used or revoked";
-    /// Nobody could manage users any more.
-    pub const NO_ADMINISTRATOR: &str = "no administrator with a password would be left";
-}
 
 /// A person or a program.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -208,7 +173,7 @@ pub enum Edit {
         password: String,
     },
     /// Applies an edit only if it creates something, or only if it changes what exists. Otherwise
-    /// it fails with a [`reason`], such as `USER_EXISTS` or `NO_USER`.
+    /// it fails with a [`Rejection`], such as `UserExists` or `UserNotFound`.
     Only {
         /// What the edit is meant to do.
         intent: Intent,
@@ -275,7 +240,7 @@ impl Access {
     ///
     /// # Errors
     /// Why it is rejected. Then `self` may be changed in part: apply it to a copy.
-    pub(crate) fn apply(&mut self, edit: Edit, at: Applied) -> Result<Vec<Item>, String> {
+    pub(crate) fn apply(&mut self, edit: Edit, at: Applied) -> Result<Vec<Item>, Rejection> {
         let had_users = !self.users.is_empty();
         let items = match edit {
             Edit::SetUser { name, password, roles } => {
@@ -298,7 +263,7 @@ impl Access {
             Edit::CloseInvitation(id) => self.record_invitation(id, None, at)?,
             Edit::RecordUse { digest, at: now } => self.record_use(digest, now, at),
             Edit::Rehash { user, password } => {
-                self.users.get_mut(&user).ok_or(reason::NO_USER)?.password = Some(password);
+                self.users.get_mut(&user).ok_or(Rejection::UserNotFound)?.password = Some(password);
                 vec![Item::User(user)]
             }
             Edit::Only { intent, edit } => {
@@ -315,15 +280,15 @@ impl Access {
     }
 
     /// Checks that `edit` would do what `intent` says.
-    fn check_intent(&self, intent: Intent, edit: &Edit) -> Result<(), &'static str> {
+    fn check_intent(&self, intent: Intent, edit: &Edit) -> Result<(), Rejection> {
         match edit {
             Edit::SetUser { name, .. } | Edit::RemoveUser(name) => {
                 let current = self.users.get(name).map(Fingerprint::of_user);
-                intent.check(current, reason::USER_EXISTS, reason::NO_USER)
+                intent.check(current, Rejection::UserExists, Rejection::UserNotFound)
             }
             Edit::SetRole { name, .. } | Edit::RemoveRole(name) => {
                 let current = self.roles.get(name).map(Role::permissions).map(Fingerprint::of_role);
-                intent.check(current, reason::ROLE_EXISTS, reason::NO_ROLE)
+                intent.check(current, Rejection::RoleExists, Rejection::RoleNotFound)
             }
             Edit::AddToken(NewToken { user, name: name @ Some(_), .. }) => {
                 let mut tokens = self.tokens.values();
@@ -331,15 +296,15 @@ impl Access {
 
                 // Nobody reads a token to edit it, so its name stands for its content.
                 let current = exists.then(|| Fingerprint::of(name));
-                intent.check(current, reason::TOKEN_EXISTS, reason::NO_TOKEN)
+                intent.check(current, Rejection::TokenExists, Rejection::TokenNotFound)
             }
-            _ => Err("only an edit of a user, a role or a named token can have an intent"),
+            _ => Err(Rejection::PreconditionUnsupported),
         }
     }
 
     /// Checks what must hold after any change: the limits, and that somebody can manage the users.
-    /// `had_users` only chooses the text of the error.
-    fn check_changed(&self, had_users: bool) -> Result<(), String> {
+    /// `had_users` only chooses the rejection.
+    fn check_changed(&self, had_users: bool) -> Result<(), Rejection> {
         check_counts(self.users.len(), self.roles.len())?;
 
         let can_administer = |(name, user): (&String, &User)| {
@@ -350,9 +315,9 @@ impl Access {
         }
 
         if had_users {
-            return Err(reason::NO_ADMINISTRATOR.into());
+            return Err(Rejection::NoAdminLeft);
         }
-        Err("the first user must have a password and a role with the permission `admin`".into())
+        Err(Rejection::FirstUserNotAdmin)
     }
 
     /// Creates or changes a user. A new password ends the user's sessions.
@@ -362,13 +327,15 @@ impl Access {
         password: PasswordChange,
         roles: Option<BTreeSet<String>>,
         at: Applied,
-    ) -> Result<Vec<Item>, String> {
+    ) -> Result<Vec<Item>, Rejection> {
         let mut items = Vec::new();
         if let PasswordChange::Replace(_) = &password {
             items = self.remove_tokens(|token| token.user == name && token.is_session());
         }
         if let Some(unknown) = roles.iter().flatten().find(|role| !self.roles.contains_key(*role)) {
-            return Err(format!("there is no role {unknown}"));
+            // The rejection is stored, and nothing has checked the length of this name.
+            let role = unknown.chars().take(NAME_BYTES_MAX).collect();
+            return Err(Rejection::UnknownRole { role });
         }
 
         let new = || User { signed_out: at.index, ..User::default() };
@@ -386,15 +353,15 @@ impl Access {
         Ok(items)
     }
 
-    fn remove_user(&mut self, name: String) -> Result<Vec<Item>, String> {
+    fn remove_user(&mut self, name: String) -> Result<Vec<Item>, Rejection> {
         let mut items = self.remove_tokens(|token| token.user == name);
-        self.users.remove(&name).ok_or(reason::NO_USER)?;
+        self.users.remove(&name).ok_or(Rejection::UserNotFound)?;
         items.push(Item::User(name));
         Ok(items)
     }
 
-    fn remove_role(&mut self, role: String) -> Result<Vec<Item>, String> {
-        self.roles.remove(&role).ok_or(reason::NO_ROLE)?;
+    fn remove_role(&mut self, role: String) -> Result<Vec<Item>, Rejection> {
+        self.roles.remove(&role).ok_or(Rejection::RoleNotFound)?;
 
         let mut items = Vec::new();
         for name in self.users.keys_where(|user| user.roles.contains(&role)) {
@@ -438,35 +405,27 @@ impl Edit {
     ///
     /// # Errors
     /// Why it is rejected.
-    pub(crate) fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), Rejection> {
         match self.change() {
             Self::SetUser { name, password, roles } => {
-                check_name("user", name)?;
+                check_name(Limit::UserName, name)?;
                 if let PasswordChange::Replace(Some(hash)) = password {
                     check_hash(hash)?;
                 }
-                if roles.as_ref().is_some_and(|roles| roles.len() > ROLES_OF_USER_MAX) {
-                    return Err(format!("a user can have at most {ROLES_OF_USER_MAX} roles"));
-                }
-                Ok(())
+                Limit::RolesPerUser
+                    .check(roles.as_ref().map_or(0, BTreeSet::len), ROLES_OF_USER_MAX)
             }
             Self::Rehash { password, .. } => check_hash(password),
             Self::SetRole { name, permissions } => {
-                check_name("role", name)?;
-                if permissions.len() > PERMISSIONS_MAX {
-                    return Err(format!("a role can have at most {PERMISSIONS_MAX} permissions"));
-                }
+                check_name(Limit::RoleName, name)?;
+                Limit::PermissionsPerRole.check(permissions.len(), PERMISSIONS_MAX)?;
 
                 let key_bytes: usize = permissions.iter().map(Permission::key_bytes).sum();
-                if key_bytes > PERMISSION_BYTES_MAX {
-                    let limit = PERMISSION_BYTES_MAX;
-                    return Err(format!("the keys of a role's permissions can have {limit} bytes"));
-                }
-                Ok(())
+                Limit::PermissionBytes.check(key_bytes, PERMISSION_BYTES_MAX)
             }
-            Self::AddToken(NewToken { name: Some(name), .. }) => check_name("token", name),
-            Self::Invite(_, OpenInvitation { host: Some(host), .. }) if host.len() > 255 => {
-                Err("a host has at most 255 bytes".into())
+            Self::AddToken(NewToken { name: Some(name), .. }) => check_name(Limit::TokenName, name),
+            Self::Invite(_, OpenInvitation { host: Some(host), .. }) => {
+                Limit::HostBytes.check(host.len(), HOST_BYTES_MAX)
             }
             _ => Ok(()),
         }
@@ -474,33 +433,24 @@ impl Edit {
 }
 
 /// Checks the numbers of users and roles.
-fn check_counts(users: usize, roles: usize) -> Result<(), String> {
-    if users > USERS_MAX || roles > ROLES_MAX {
-        return Err(format!("there can be at most {USERS_MAX} users and {ROLES_MAX} roles"));
-    }
-    Ok(())
+fn check_counts(users: usize, roles: usize) -> Result<(), Rejection> {
+    Limit::Users.check(users, USERS_MAX)?;
+    Limit::Roles.check(roles, ROLES_MAX)
 }
 
-fn check_hash(hash: &str) -> Result<(), String> {
+fn check_hash(hash: &str) -> Result<(), Rejection> {
     const BYTES_MAX: usize = 256;
 
-    if hash.len() > BYTES_MAX {
-        return Err(format!("the hash of a password has at most {BYTES_MAX} bytes"));
-    }
-    Ok(())
+    Limit::PasswordHashBytes.check(hash.len(), BYTES_MAX)
 }
 
 /// Checks the name of a user, a role or a token.
-pub(crate) fn check_name(what: &str, name: &str) -> Result<(), String> {
+pub(crate) fn check_name(what: Limit, name: &str) -> Result<(), Rejection> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.@".contains(&byte);
     if (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_allowed) {
         return Ok(());
     }
-
-    Err(format!(
-        "the name of a {what} has 1 to {NAME_BYTES_MAX} characters: letters, digits, '-', '_', '.' \
-         and '@'"
-    ))
+    Err(Rejection::InvalidName { what, limit: NAME_BYTES_MAX })
 }
 
 #[cfg(test)]

@@ -24,7 +24,7 @@ fn set_user(name: &str, roles: &[&str]) -> Edit {
 const DAY: u64 = 24 * 3600;
 
 impl Access {
-    fn edit(&mut self, edit: Edit) -> Result<Vec<Item>, String> {
+    fn edit(&mut self, edit: Edit) -> Result<Vec<Item>, Rejection> {
         self.apply(edit, Applied::default())
     }
 }
@@ -35,7 +35,7 @@ fn token(digest: TokenDigest, user: &str, name: Option<&str>, created: u64) -> N
 }
 
 /// Adds a token at a node whose clock is right.
-fn add(access: &mut Access, token: NewToken) -> Result<Vec<Item>, String> {
+fn add(access: &mut Access, token: NewToken) -> Result<Vec<Item>, Rejection> {
     let at = Applied {
         index: LogIndex(token.created),
         millis: token.created * 1_000,
@@ -116,7 +116,12 @@ fn an_administrator_with_a_password_always_remains() {
     access.edit(set_role(ADMIN, [Permission::Admin])).unwrap();
     access.edit(set_role("operator", [Permission::Operator])).unwrap();
     assert!(
-        access.clone().edit(set_user("ada", &["operator"])).unwrap_err().contains("first user")
+        access
+            .clone()
+            .edit(set_user("ada", &["operator"]))
+            .unwrap_err()
+            .to_string()
+            .contains("first user")
     );
 
     access.edit(set_user("ada", &[ADMIN])).unwrap();
@@ -131,7 +136,7 @@ fn an_administrator_with_a_password_always_remains() {
         without_password,
     ] {
         assert!(
-            access.clone().edit(edit.clone()).unwrap_err().contains("no administrator"),
+            access.clone().edit(edit.clone()).unwrap_err().to_string().contains("no administrator"),
             "{edit:?}"
         );
     }
@@ -218,7 +223,7 @@ fn permissions_are_enforced_only_with_an_administrator() {
     access.edit(add_user("first")).unwrap();
     assert!(!access.is_enforced());
     let enforced = access.clone().edit(Edit::Amend(Amendment::Enforce(true)));
-    assert_eq!(enforced.unwrap_err(), reason::NO_ADMINISTRATOR);
+    assert_eq!(enforced.unwrap_err(), Rejection::NoAdminLeft);
     access.edit(set_role(ADMIN, [Permission::Admin])).unwrap();
     access.edit(set_user("root", &[ADMIN])).unwrap();
     assert!(access.is_enforced(), "whoever sets a user expects that");
@@ -229,7 +234,7 @@ fn permissions_are_enforced_only_with_an_administrator() {
 #[test]
 fn an_amendment_does_not_open_the_cluster_by_removing_its_last_user() {
     let removed = administered().edit(Edit::Amend(Amendment::RemoveUser("root".into())));
-    assert_eq!(removed.unwrap_err(), reason::NO_ADMINISTRATOR);
+    assert_eq!(removed.unwrap_err(), Rejection::NoAdminLeft);
 }
 
 #[test]
@@ -339,7 +344,7 @@ fn a_large_write_carries_only_the_permissions_that_cover_it() {
 
     needed.push(key("d", 0));
     let authorization = access.authorization(author, needed);
-    assert_eq!(access.check_authorization(&authorization), Err(Denial::Forbidden));
+    assert_eq!(access.check_authorization(&authorization), Err(Rejection::Forbidden));
 }
 
 #[test]

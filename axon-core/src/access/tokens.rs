@@ -7,8 +7,9 @@
 
 use super::{
     Access, Applied, Item, ROTATION_SECONDS, SESSION_SECONDS, SESSIONS_OF_USER_MAX, TOKENS_MAX,
-    TOKENS_OF_USER_MAX, reason,
+    TOKENS_OF_USER_MAX,
 };
+use crate::error::{Limit, Rejection};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -82,9 +83,9 @@ impl Access {
     }
 
     /// Adds a token or a session, and removes those that have expired or must make room for it.
-    pub(super) fn add_token(&mut self, new: NewToken, at: Applied) -> Result<Vec<Item>, String> {
+    pub(super) fn add_token(&mut self, new: NewToken, at: Applied) -> Result<Vec<Item>, Rejection> {
         if !self.users.contains_key(&new.user) {
-            return Err(reason::NO_USER.into());
+            return Err(Rejection::UserNotFound);
         }
 
         let mut items = self.remove_tokens(|token| token.deadline_millis <= at.millis);
@@ -95,13 +96,15 @@ impl Access {
             // The predecessor of the same name does not count, so a rotation needs no spare token.
             let has_other_name =
                 |token: &&Token| token.user == user && !token.is_session() && token.name != name;
-            if self.tokens.values().filter(has_other_name).count() >= TOKENS_OF_USER_MAX {
-                return Err(format!("a user can have at most {TOKENS_OF_USER_MAX} tokens"));
-            }
+            let others = self.tokens.values().filter(has_other_name).count();
+            Limit::TokensPerUser.check(others + 1, TOKENS_OF_USER_MAX)?;
         }
         if self.tokens.len() >= TOKENS_MAX {
             let Some(evicted) = self.evict_session() else {
-                return Err(format!("there can be at most {TOKENS_MAX} tokens"));
+                return Err(Rejection::LimitReached {
+                    what: Limit::Tokens,
+                    limit: TOKENS_MAX as u64,
+                });
             };
             items.push(evicted);
         }
@@ -183,11 +186,11 @@ impl Access {
         &mut self,
         user: &str,
         name: &str,
-    ) -> Result<Vec<Item>, String> {
+    ) -> Result<Vec<Item>, Rejection> {
         let removed =
             self.remove_tokens(|token| token.user == user && token.name.as_deref() == Some(name));
         if removed.is_empty() {
-            return Err(reason::NO_TOKEN.into());
+            return Err(Rejection::TokenNotFound);
         }
         Ok(removed)
     }

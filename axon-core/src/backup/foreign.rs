@@ -137,7 +137,7 @@ impl Loader {
     async fn execute(&mut self, command: Command) -> Result<(), Error> {
         match self.replayer.execute(command).await? {
             Outcome::Done => Ok(()),
-            Outcome::Refused(reason) => Err(Error::Refused { reason }),
+            Outcome::Rejected(rejection) => Err(rejection.into()),
             other => Err(unexpected(&other)),
         }
     }

@@ -13,7 +13,7 @@
 use super::endpoint::Endpoint;
 use super::http::{Activity, Body, Connections, Request, upload_time};
 use super::link::Link;
-use crate::error::{Error, Stage, check_len};
+use crate::error::{Error, Limit, Stage, check_len};
 use crate::runtime;
 use crate::wire::batch::{Answer, BODY_BYTES_MAX, CALLS_MAX, Call, Reply};
 use bytes::Bytes;
@@ -93,7 +93,7 @@ impl Batcher {
     ) -> Result<Reply<'static>, Error> {
         let line = call.encode();
         let bytes_with_newline = line.len() + 1;
-        check_len("request", bytes_with_newline, BODY_BYTES_MAX)?;
+        check_len(Limit::Request, bytes_with_newline, BODY_BYTES_MAX)?;
 
         // The other ends of both channels are dropped early only if the runtime shuts down.
         let (reply, replied) = oneshot::channel();

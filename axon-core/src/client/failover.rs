@@ -18,7 +18,7 @@ use super::batch::Batcher;
 use super::endpoint::Endpoint;
 use super::http::{Activity, Body, Connections, Request};
 use super::link::Link;
-use crate::error::{Error, ErrorKind, ErrorOutcome, Stage};
+use crate::error::{Error, ErrorKind, ErrorOutcome, Rejection, Stage};
 use crate::runtime::{self, lock};
 use crate::wire::Endpoints;
 use bytes::Bytes;
@@ -627,7 +627,7 @@ fn outlasts_a_call(error: &Error) -> bool {
         error,
         Error::NoQuorum { .. }
             | Error::DiskFull
-            | Error::Migrating
+            | Error::Rejected(Rejection::Migrating)
             | Error::UpgradeNeeded { .. }
             | Error::OtherCluster { .. }
     )

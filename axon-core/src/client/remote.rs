@@ -10,7 +10,7 @@ use super::failover::{CallAttempt, Effect, Nodes, Retried};
 use super::http::Request;
 use super::target::{Target, encoded};
 use super::watch::Subscription;
-use crate::error::{Error, ErrorOutcome};
+use crate::error::{Error, ErrorOutcome, Rejection};
 use crate::runtime::TaskRuntime;
 use crate::session::Session;
 use crate::store::undo::Start;
@@ -173,7 +173,7 @@ impl Remote {
             LeaseOp::TimeToLive => Action::Lease(id),
         });
         match self.call(&call, timeout, convert).await.result {
-            Err(Error::LeaseNotFound { .. }) => Ok(None),
+            Err(Error::Rejected(Rejection::LeaseNotFound { .. })) => Ok(None),
             status => status,
         }
     }
@@ -276,7 +276,8 @@ impl Backend for Remote {
                 // A node cannot authorize the repetition of a revoke that was applied. The lease
                 // is gone either way, so the outcome is not in doubt.
                 Err(Error::Indeterminate { cause })
-                    if is_revoke && matches!(*cause, Error::LeaseNotFound { .. }) =>
+                    if is_revoke
+                        && matches!(*cause, Error::Rejected(Rejection::LeaseNotFound { .. })) =>
                 {
                     return Err(*cause);
                 }
@@ -563,7 +564,7 @@ impl Backend for Remote {
             let fetched = self.fetch(target.request("GET")?, options.timeout, convert).await;
             let (page, has_more) = match fetched {
                 // As on a replica, an unknown lease has no keys.
-                Err(Error::LeaseNotFound { .. }) => break,
+                Err(Error::Rejected(Rejection::LeaseNotFound { .. })) => break,
                 fetched => fetched?,
             };
             keys.extend(page);

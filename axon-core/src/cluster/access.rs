@@ -80,8 +80,8 @@ impl Cluster {
     /// Not cancel safe: if the future is dropped, the edit may still be applied.
     ///
     /// # Errors
-    /// [`Error::Refused`] with the reason, for example if no administrator would be left, or if a
-    /// user is added to a cluster that listens without a secret.
+    /// [`Error::Rejected`], for example if no administrator would be left;
+    /// [`Error::InvalidRequest`] if a user is added to a cluster that listens without a secret.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -106,7 +106,7 @@ impl Cluster {
     /// Not cancel safe: if the future is dropped, the edit may still be applied.
     ///
     /// # Errors
-    /// Also [`Error::Refused`] with [`NOT_AUTHORIZED`](crate::access::reason::NOT_AUTHORIZED).
+    /// Also [`Rejection::NotAuthorized`](crate::Rejection::NotAuthorized).
     pub async fn edit_access_as(&self, author: Author, edit: Edit) -> Result<(), Error> {
         let adds_user =
             matches!(edit.change(), Edit::SetUser { .. } | Edit::Amend(Amendment::AddUser { .. }));
@@ -117,8 +117,8 @@ impl Cluster {
         let tenant = Tenant::of(author.name().map(Arc::from), None);
         let command = EditAccess { edit, author }.into();
         let editing = self.local.propose_as(tenant, command, None, self.request_timeout());
-        if let Outcome::Refused(reason) = self.inner.runtime.run(editing).await? {
-            return Err(Error::Refused { reason });
+        if let Outcome::Rejected(rejection) = self.inner.runtime.run(editing).await? {
+            return Err(rejection.into());
         }
 
         self.wait_until_visible().await;
@@ -129,7 +129,7 @@ impl Cluster {
     pub(super) fn check_users_allowed(&self) -> Result<(), Error> {
         if self.inner.config.admits_any_peer() {
             let reason = format!("users require a cluster secret: {WITHOUT_SECRET}");
-            return Err(Error::Refused { reason });
+            return Err(Error::InvalidRequest { reason });
         }
         Ok(())
     }

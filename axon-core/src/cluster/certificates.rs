@@ -1,7 +1,7 @@
 //! Replaces a replica's secret, and signs the keys of nodes that do not have it.
 
 use super::{Cluster, RETRY_INTERVAL};
-use crate::error::Error;
+use crate::error::{Error, Rejection};
 use crate::machine::commands::{AllocateNode, LoggedCommand, Outcome};
 use crate::raft::replica::Replica;
 use crate::runtime;
@@ -132,7 +132,7 @@ async fn allocate_node_id(
         match replica.propose(&command, timeout).await? {
             Outcome::NodeAllocated(node_id) => return Ok(node_id),
             // A new cluster serves writes a moment before it allocates ids.
-            Outcome::Refused(_) if begun.elapsed() < timeout => {
+            Outcome::Rejected(Rejection::NotBootstrapped) if begun.elapsed() < timeout => {
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
             other => return Err(conflict(&format!("no id was allocated: {other:?}"))),

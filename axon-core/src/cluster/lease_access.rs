@@ -36,7 +36,8 @@ impl Cluster {
     /// Cancel safe.
     ///
     /// # Errors
-    /// The first error of `require`; [`Error::LeaseNotFound`]; and as [`snapshot`](Self::snapshot).
+    /// The first error of `require`; [`Rejection::LeaseNotFound`](crate::Rejection::LeaseNotFound);
+    /// and as [`snapshot`](Self::snapshot).
     pub async fn authorize_lease<E: From<Error>>(
         &self,
         user: &Arc<str>,

@@ -13,7 +13,7 @@ impl Cluster {
     /// repeated.
     ///
     /// # Errors
-    /// [`Error::Refused`] if the step does not follow from the state of the store; and as
+    /// [`Error::Rejected`] if the step does not follow from the state of the store; and as
     /// [`Store::put`](crate::Store::put).
     ///
     /// ```

@@ -3,7 +3,7 @@
 
 use super::Cluster;
 use crate::access::{Author, Authorization, Permission};
-use crate::error::{Error, check_len};
+use crate::error::{Error, Limit, check_len};
 use crate::local::LocalSnapshot;
 use crate::machine::commands::{OpenClientSession, check_bound_len, check_key_value, check_range};
 use crate::sizes::RETURNED_BYTES_MAX;
@@ -140,7 +140,7 @@ impl Cluster {
     /// Not cancel safe: if the future is dropped, the session may be open until it expires.
     ///
     /// # Errors
-    /// [`Error::Refused`] unless `id` is [that of a client](SessionId::of_client); and as
+    /// [`Error::InvalidRequest`] unless `id` is [that of a client](SessionId::of_client); and as
     /// [`write`](Self::write).
     pub async fn open_session(
         &self,
@@ -168,7 +168,8 @@ impl Cluster {
     /// Checks that a put of `key` and `value` is within the present size limits.
     ///
     /// # Errors
-    /// [`Error::EmptyKey`], [`Error::TooLarge`]; and as [`settings`](Self::settings).
+    /// [`Error::EmptyKey`], [`Rejection::TooLarge`](crate::Rejection::TooLarge); and as
+    /// [`settings`](Self::settings).
     pub fn check_put(&self, key: &[u8], value: &[u8]) -> Result<(), Error> {
         check_key_value(key, value, &self.settings()?.limits)
     }
@@ -177,7 +178,7 @@ impl Cluster {
     /// key. Each page of a read copies its bounds.
     ///
     /// # Errors
-    /// [`Error::TooLarge`].
+    /// [`Rejection::TooLarge`](crate::Rejection::TooLarge).
     pub fn check_bound_len(&self, bytes: usize) -> Result<(), Error> {
         check_bound_len(bytes, &self.highest_limits())
     }
@@ -186,7 +187,7 @@ impl Cluster {
     /// [highest limits](Self::highest_limits).
     ///
     /// # Errors
-    /// [`Error::TooLarge`].
+    /// [`Rejection::TooLarge`](crate::Rejection::TooLarge).
     pub fn check_key_lengths(&self, needed: &[Permission]) -> Result<(), Error> {
         if needed.is_empty() {
             return Ok(());
@@ -195,7 +196,7 @@ impl Cluster {
         let limits = self.highest_limits();
         for range in needed.iter().filter_map(Permission::keys) {
             match range.as_key() {
-                Some(key) => check_len("key", key.len(), limits.key_bytes_max)?,
+                Some(key) => check_len(Limit::Key, key.len(), limits.key_bytes_max)?,
                 None => check_range(range, &limits)?,
             }
         }

@@ -40,14 +40,14 @@ impl Cluster {
     /// Not cancel safe: if the future is dropped, the changes may still be applied.
     ///
     /// # Errors
-    /// [`Error::Refused`] with the invalid setting or the failed check; and as
+    /// [`Error::Config`] for an invalid value, [`Error::Rejected`] for a failed check; and as
     /// [`Store::put`](crate::Store::put).
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
     /// # let dir = tempfile::tempdir().expect("a directory");
     /// # let cluster = axon_core::Cluster::open(dir.path()).await?;
-    /// use axon_core::Error;
+    /// use axon_core::{Error, Rejection};
     /// use axon_core::settings::{Change, Quota};
     ///
     /// let quota = Quota { keys: Some(1), bytes: None };
@@ -55,7 +55,7 @@ impl Cluster {
     ///
     /// cluster.store().put("shop/tea", "4").await?;
     /// let second = cluster.store().put("shop/coffee", "5").await;
-    /// assert!(matches!(second, Err(Error::QuotaExceeded { .. })));
+    /// assert!(matches!(second, Err(Error::Rejected(Rejection::QuotaExceeded { .. }))));
     /// # Ok(()) }
     /// ```
     pub async fn change_settings(

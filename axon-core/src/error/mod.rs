@@ -2,18 +2,20 @@
 //!
 //! * [`Error`] is returned by `Store` and `Cluster`. Its [`kind`](Error::kind) says what to do, and
 //!   its [`outcome`](Error::outcome) whether a failed write may have been applied.
+//! * [`Rejection`] is the part of those errors that replicas store and must agree on.
 //! * [`StorageError`] and [`TransportError`] are returned by plug-ins.
 //! * [`ConfigError`] names the invalid setting.
 
 pub(crate) mod abridge;
+mod rejection;
 mod storage;
 
+pub use rejection::{Limit, Rejection};
 pub use storage::StorageError;
 pub(crate) use storage::lacks_descriptor;
 
 use crate::types::{LeaseId, NodeId, Revision};
 use bytes::Bytes;
-use std::borrow::Cow;
 use std::fmt::{self, Display};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -110,24 +112,6 @@ pub enum Error {
         /// How long the call waited.
         waited: Duration,
     },
-    /// A key, value or command exceeds its size limit.
-    #[error("{what} has {got} bytes, the limit is {limit}")]
-    TooLarge {
-        /// What is too large: `key`, `value` or `command`.
-        what: Cow<'static, str>,
-        /// The limit in bytes.
-        limit: usize,
-        /// Its size in bytes.
-        got: usize,
-    },
-    /// A call exceeds a limit on a number of items.
-    #[error("more than {limit} {what}")]
-    TooMany {
-        /// The items, such as `operations in a transaction`.
-        what: Cow<'static, str>,
-        /// The limit.
-        limit: u64,
-    },
     /// The requested revision is compacted.
     #[error("revision {requested} is compacted: the oldest readable revision is {oldest}")]
     Compacted {
@@ -155,15 +139,6 @@ pub enum Error {
         /// Why the next step has failed.
         cause: Box<Self>,
     },
-    /// A write would read, change or return more than [`COST_MAX`](crate::limits::COST_MAX) allows.
-    #[error(
-        "the write would read, change or return too much (the cost limit is {limit} bytes), so \
-         nothing was changed: split it into smaller writes"
-    )]
-    TooCostly {
-        /// The limit.
-        limit: u64,
-    },
     /// The requested revision does not exist yet.
     #[error("revision {requested} is in the future: the newest is {newest}")]
     FutureRevision {
@@ -177,27 +152,6 @@ pub enum Error {
     BadCursor {
         /// What is wrong with it.
         reason: String,
-    },
-    /// A transaction would change a key twice.
-    #[error("a transaction changes each key at most once; it changes {key:?} twice")]
-    DuplicateKey {
-        /// The key.
-        key: Bytes,
-    },
-    /// The idempotency key was used for another request.
-    #[error("this idempotency key was used for another request; use a new one")]
-    IdempotencyMismatch,
-    /// The lease does not exist: it has expired, was revoked, or never existed.
-    #[error("lease {lease} not found: expired or revoked")]
-    LeaseNotFound {
-        /// Its id.
-        lease: LeaseId,
-    },
-    /// The id of the new lease is in use.
-    #[error("lease {lease} already exists; choose another id, or none")]
-    LeaseExists {
-        /// The id.
-        lease: LeaseId,
     },
     /// Somebody else holds the lock.
     #[error("the lock is held by lease {lease} with the token {token}")]
@@ -216,19 +170,13 @@ pub enum Error {
     /// The time to live of a lease is out of range.
     #[error("the TTL of a lease must be from 1 to 9,000,000,000 seconds")]
     InvalidTtl,
-    /// The write keeps the value or the lease of a key that does not exist.
-    #[error("key not found: there is no value or lease to keep")]
-    KeyNotFound,
-    /// An add found a value that is not a decimal integer.
-    #[error("cannot add: the value is not a decimal integer")]
-    NotANumber,
-    /// The result of an add would not fit into an `i64`.
-    #[error("cannot add: the sum does not fit into a signed 64-bit integer")]
-    Overflow,
-    /// The state machine rejects the write.
-    #[error("rejected: {reason}")]
-    Refused {
-        /// Why.
+    /// The call exceeds a limit, or the current data does not allow it.
+    #[error(transparent)]
+    Rejected(Rejection),
+    /// The call is invalid, whatever the store contains.
+    #[error("{reason}")]
+    InvalidRequest {
+        /// What is wrong with it.
         reason: String,
     },
     /// The call needs a newer cluster version.
@@ -239,10 +187,6 @@ pub enum Error {
         /// The version that it needs.
         version: u16,
     },
-    /// The cluster follows another store. Until that migration ends, it rejects writes, keepalives
-    /// and linearizable reads.
-    #[error("the cluster follows etcd, and rejects writes, keepalives and linearizable reads")]
-    Migrating,
     /// The key is empty.
     #[error("a key must have at least one byte")]
     EmptyKey,
@@ -263,16 +207,6 @@ pub enum Error {
     /// No majority has disk space for this write. Reads and deletes still work.
     #[error("not enough disk space for this write: delete keys or enlarge the disks, then retry")]
     DiskFull,
-    /// The write would exceed a quota. Writes that do not raise its usage still work.
-    #[error("quota exceeded: {} is limited to {limit} {what}", quota_name(prefix))]
-    QuotaExceeded {
-        /// The prefix of the quota; empty for the whole store.
-        prefix: Bytes,
-        /// What is limited: `bytes` or `keys`.
-        what: Cow<'static, str>,
-        /// The limit.
-        limit: u64,
-    },
     /// The request's session is unknown or expired, so the write may or may not have been applied.
     #[error(
         "the request's session has expired: read the key to find out whether the write was applied"
@@ -346,6 +280,9 @@ pub enum Error {
         /// What the node reports.
         reason: String,
     },
+    /// The node accepts only clients that present a TLS certificate.
+    #[error("authentication failed: a client certificate is required")]
+    CertificateRequired,
     /// The client's user lacks a permission.
     #[error("permission denied: {reason}")]
     Forbidden {
@@ -427,38 +364,29 @@ impl Error {
             | Self::Contended { .. }
             | Self::Overloaded { .. }
             | Self::DiskFull
-            | Self::Migrating
             | Self::NotReady { .. }
             | Self::Unreachable { .. }
             | Self::UpgradeNeeded { .. } => ErrorKind::Unavailable,
-            Self::TooLarge { .. }
-            | Self::TooMany { .. }
-            | Self::TooCostly { .. }
+            Self::InvalidRequest { .. }
             | Self::FutureRevision { .. }
             | Self::BadCursor { .. }
-            | Self::DuplicateKey { .. }
             | Self::InvalidTtl
             | Self::EmptyKey
             | Self::Value { .. }
             | Self::OtherCluster { .. }
             | Self::Config(_) => ErrorKind::InvalidInput,
-            Self::LeaseNotFound { .. } | Self::KeyNotFound | Self::UnknownMember { .. } => {
-                ErrorKind::NotFound
-            }
-            Self::IdempotencyMismatch
-            | Self::LeaseExists { .. }
-            | Self::Held { .. }
+            Self::UnknownMember { .. } => ErrorKind::NotFound,
+            Self::Held { .. }
             | Self::NotHeld { .. }
-            | Self::NotANumber
-            | Self::Overflow
-            | Self::QuotaExceeded { .. }
-            | Self::Refused { .. }
             | Self::WouldLoseQuorum { .. }
             | Self::Conflict { .. } => ErrorKind::Conflict,
             Self::Compacted { .. } | Self::ResultLost { .. } | Self::RequestExpired => {
                 ErrorKind::Expired
             }
-            Self::Unauthenticated { .. } | Self::Forbidden { .. } => ErrorKind::Denied,
+            Self::Unauthenticated { .. } | Self::CertificateRequired | Self::Forbidden { .. } => {
+                ErrorKind::Denied
+            }
+            Self::Rejected(rejection) => rejection.kind(),
             Self::Server { kind, .. } => *kind,
             Self::PartlyApplied { cause, .. } | Self::Indeterminate { cause } => cause.kind(),
             Self::Halted { .. }
@@ -496,6 +424,18 @@ impl Error {
     }
 }
 
+impl From<Rejection> for Error {
+    fn from(rejection: Rejection) -> Self {
+        // A server checks access first, and the state machine checks it again. The caller gets the
+        // same error from both.
+        match rejection {
+            Rejection::Unauthenticated => Self::Unauthenticated { reason: rejection.to_string() },
+            Rejection::Forbidden => Self::Forbidden { reason: rejection.to_string() },
+            _ => Self::Rejected(rejection),
+        }
+    }
+}
+
 /// So that `?` works in functions that also use `serde_json` themselves.
 impl From<serde_json::Error> for Error {
     fn from(error: serde_json::Error) -> Self {
@@ -503,9 +443,13 @@ impl From<serde_json::Error> for Error {
     }
 }
 
-/// Fails with [`Error::TooLarge`] if `what` has more than `limit` bytes.
-pub(crate) fn check_len(what: &'static str, got: usize, limit: usize) -> Result<(), Error> {
-    if got > limit { Err(Error::TooLarge { what: what.into(), limit, got }) } else { Ok(()) }
+/// Fails with [`Rejection::TooLarge`] if `what` has more than `limit` bytes.
+pub(crate) fn check_len(what: Limit, got: usize, limit: usize) -> Result<(), Error> {
+    if got > limit {
+        Err(Error::Rejected(Rejection::TooLarge { what, limit, got }))
+    } else {
+        Ok(())
+    }
 }
 
 /// Describes what the quota with `prefix` covers, for messages.

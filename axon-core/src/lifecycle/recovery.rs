@@ -131,7 +131,9 @@ pub(crate) fn survey(
     plugged: Option<Arc<dyn StorageEngine>>,
 ) -> Result<Survey, Error> {
     if directories.is_empty() {
-        return Err(Error::Refused { reason: "a survey needs at least one directory".into() });
+        return Err(Error::InvalidRequest {
+            reason: "a survey needs at least one directory".into(),
+        });
     }
 
     let paths = distinct_paths(directories)?;

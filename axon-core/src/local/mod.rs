@@ -26,7 +26,7 @@ mod write;
 pub use snapshot::{LocalSnapshot, PageOptions};
 
 use crate::access::Authorization;
-use crate::error::{Error, ErrorOutcome};
+use crate::error::{Error, ErrorOutcome, Rejection};
 use crate::lifecycle::handle::Handle;
 use crate::machine::commands::{Compact, Outcome};
 use crate::machine::leases;
@@ -139,7 +139,7 @@ impl Local {
             ReadConsistency::Linearizable => {
                 replica.linearize(left).await?;
                 if replica.reader().is_migrating() {
-                    return Err(Error::Migrating);
+                    return Err(Rejection::Migrating.into());
                 }
             }
             ReadConsistency::AtLeast(revision) => await_revision(&replica, revision, left).await?,
@@ -155,7 +155,9 @@ impl Local {
     pub(crate) async fn own_snapshot(&self, options: ReadOptions) -> Result<LocalSnapshot> {
         match self.snapshot(options).await {
             // The replica has caught up by then.
-            Err(Error::Migrating) => Ok(LocalSnapshot::new(newest_view(&*self.handle.replica()?)?)),
+            Err(Error::Rejected(Rejection::Migrating)) => {
+                Ok(LocalSnapshot::new(newest_view(&*self.handle.replica()?)?))
+            }
             result => result,
         }
     }
@@ -512,7 +514,7 @@ impl Backend for Local {
         // During a migration, the source decides when a lease ends. A holder whose keepalive
         // succeeded here would keep a lock that the source gives to another client.
         if renew && times.iter().flatten().any(|times| times.is_paused) {
-            return Err(Error::Migrating);
+            return Err(Rejection::Migrating.into());
         }
 
         let statuses = ids.iter().zip(times).map(|(&id, times)| {

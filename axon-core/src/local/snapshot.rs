@@ -5,7 +5,7 @@
 //! snapshot is held for so long that it loses its view ([`HeldView`]).
 
 use super::scan::{Capacity, KeyValues, Scan, StepEnd, ValueSizes};
-use crate::error::{Error, check_len};
+use crate::error::{Error, Limit, Rejection, check_len};
 use crate::machine::rows::Header;
 use crate::machine::{leases, places};
 use crate::migration::MigrationState;
@@ -94,11 +94,11 @@ impl LocalSnapshot {
     /// history: this reads the newest state of the snapshot.
     ///
     /// # Errors
-    /// [`Error::LeaseNotFound`].
+    /// [`Rejection::LeaseNotFound`].
     pub fn owns_lease(&self, name: &str, lease: LeaseId) -> Result<bool, Error> {
         let view = self.view()?;
         let row = view.row(Space::Sessions, &leases::row_key(lease))?;
-        let row = row.ok_or(Error::LeaseNotFound { lease })?;
+        let row = row.ok_or(Rejection::LeaseNotFound { lease })?;
         let owner = leases::LeaseRow::decode(&row)?.owner;
         if owner != leases::SHARED {
             return Ok(owner == name.as_bytes());
@@ -125,7 +125,7 @@ impl LocalSnapshot {
     /// history: this reads the newest state of the snapshot.
     ///
     /// # Errors
-    /// [`Error::TooLarge`] if they take more than [`PAGE_BYTES_MAX`]; [`Error::Storage`].
+    /// [`Rejection::TooLarge`] if they take more than [`PAGE_BYTES_MAX`]; [`Error::Storage`].
     pub fn places(&self, name: &[u8]) -> Result<Page, Error> {
         let view = self.view()?;
         let prefix = places::rows_of(name);
@@ -144,7 +144,7 @@ impl LocalSnapshot {
             let (row_key, _) = row?;
             let key = [name, &row_key[prefix.len()..]].concat();
             bytes += size_of::<KeyValue>() + key.len();
-            check_len("queue", bytes, PAGE_BYTES_MAX)?;
+            check_len(Limit::Queue, bytes, PAGE_BYTES_MAX)?;
 
             // Unlike a get, a page can leave the value unread.
             items.extend(newest.page(&KeyRange::key(key), options)?);

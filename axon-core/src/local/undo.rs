@@ -8,7 +8,7 @@
 //! an unselected change has followed any run of a group, the whole group is skipped.
 
 use super::LocalSnapshot;
-use crate::error::Error;
+use crate::error::{Error, Limit, Rejection};
 use crate::machine::leases::{self, LeaseRow};
 use crate::machine::rows::KeyChange;
 use crate::mvcc::View;
@@ -214,10 +214,11 @@ fn select(
         }
 
         if selected.bytes > UNDO_BYTES_MAX {
-            return Err(Error::TooMany {
-                what: "bytes of keys to undo".into(),
+            return Err(Rejection::TooMany {
+                what: Limit::UndoBytes,
                 limit: UNDO_BYTES_MAX as u64,
-            });
+            }
+            .into());
         }
     }
     Ok(selected)

@@ -18,18 +18,18 @@
 
 use super::{Local, LocalSnapshot, run_until};
 use crate::access::{Author, Authorization, NAME_BYTES_MAX};
-use crate::error::Error;
+use crate::error::{Error, Rejection};
 use crate::limiter::{self, Permit, Tenant};
 use crate::machine::commands::idempotency::{self, STORED_KEY_BYTES_MAX};
 use crate::machine::commands::{
     Authorized, Command, Delete, DeleteOutcome, DeleteRange, DeleteRangeOutcome, GrantLease,
-    Idempotent, LoggedCommand, MEMO_BYTES_MAX, OpOutcome, OpenSession, Outcome, OverBudget, Put,
-    PutOutcome, QuotaExceeded, RevokeLease, RevokeLeaseOutcome, TooLarge, TxnOutcome,
+    Idempotent, LoggedCommand, MEMO_BYTES_MAX, OpOutcome, OpenSession, Outcome, Put, PutOutcome,
+    RevokeLease, RevokeLeaseOutcome, TxnOutcome,
 };
 use crate::mvcc::View;
 use crate::raft::replica::Replica;
 use crate::runtime::codec;
-use crate::sizes::{RETURNED_BYTES_MAX, Sizes};
+use crate::sizes::RETURNED_BYTES_MAX;
 use crate::storage::Space;
 use crate::store::{
     Deadline, Deleted, DeletedRange, IDEMPOTENCY_KEY_BYTES_MAX, IdempotencyKey, OpResult,
@@ -87,8 +87,8 @@ impl Write {
     /// permission for each of them.
     ///
     /// # Errors
-    /// [`Error::TooMany`].
-    pub fn check_counts(&self) -> Result<(), Error> {
+    /// [`Rejection::TooMany`].
+    pub fn check_counts(&self) -> Result<(), Rejection> {
         match self {
             Self::Txn(txn) => txn.check_counts(),
             Self::Commit(commit) => {
@@ -212,14 +212,9 @@ impl Local {
         command: Command,
         timeout: Duration,
     ) -> Result<(), Error> {
-        let outcome = self.propose_for(authorization, None, command, timeout).await?;
-        if outcome == Outcome::Done {
-            return Ok(());
-        }
-
-        // Any other outcome must be a rejection.
-        match result_of(outcome)? {
-            WriteResult::Rejected(error) => Err(error),
+        match self.propose_for(authorization, None, command, timeout).await? {
+            Outcome::Done => Ok(()),
+            Outcome::Rejected(rejection) => Err(rejection.into()),
             other => Err(unexpected(&other)),
         }
     }
@@ -266,21 +261,14 @@ impl Local {
 
             let outcome = proposed?;
             exceeded_allowance = match outcome {
-                Outcome::OverBudget(OverBudget { allowance }) => allowance,
-                Outcome::Unauthenticated => {
-                    return Err(Error::Unauthenticated {
-                        reason: "the credentials are no longer valid".into(),
-                    });
-                }
-                Outcome::Forbidden => {
-                    return Err(Error::Forbidden {
-                        reason: "the user has lost a permission, or may not use the lease".into(),
-                    });
+                Outcome::Rejected(Rejection::TooCostly { limit }) => limit,
+                Outcome::Rejected(denial @ (Rejection::Unauthenticated | Rejection::Forbidden)) => {
+                    return Err(denial.into());
                 }
                 _ => return Ok(outcome),
             };
 
-            // After the highest allowance, `OverBudget` is the final outcome.
+            // After the highest allowance, `TooCostly` is the final outcome.
             let Some(higher) = limiter::next_allowance(exceeded_allowance) else {
                 return Ok(outcome);
             };
@@ -315,7 +303,7 @@ impl Local {
     async fn check_limits(&self, command: &Command, timeout: Duration) -> Result<Duration, Error> {
         let error = match command.check(&self.highest_limits()) {
             Ok(()) => return Ok(timeout),
-            Err(error @ Error::TooLarge { .. }) => error,
+            Err(error @ Error::Rejected(Rejection::TooLarge { .. })) => error,
             Err(error) => return Err(error),
         };
 
@@ -404,7 +392,7 @@ impl LocalSnapshot {
     /// of the snapshot.
     ///
     /// # Errors
-    /// [`Error::IdempotencyMismatch`] if another kind of write has used the key.
+    /// [`Rejection::IdempotencyMismatch`] if another kind of write has used the key.
     pub fn committed(&self, user: Option<&str>, key: &[u8]) -> Result<Option<StoredCommit>, Error> {
         let view = self.view()?;
         // A commit is a write with a single step.
@@ -417,7 +405,7 @@ impl LocalSnapshot {
         };
         match record.outcome {
             Outcome::Committed(revision) => Ok(Some(StoredCommit { revision, memo: record.memo })),
-            _ => Err(Error::IdempotencyMismatch),
+            _ => Err(Error::Rejected(Rejection::IdempotencyMismatch)),
         }
     }
 }
@@ -484,28 +472,7 @@ fn result_of(outcome: Outcome) -> Result<WriteResult, Error> {
         Outcome::Conflict(read) => WriteResult::Conflict(read),
         Outcome::LeaseGranted(lease) => WriteResult::LeaseGranted(lease),
         Outcome::Expired => WriteResult::SessionExpired,
-        other => WriteResult::Rejected(rejection_of(other)?),
-    })
-}
-
-/// Returns why the state machine has rejected a write. Fails if `outcome` is not a rejection.
-fn rejection_of(outcome: Outcome) -> Result<Error, Error> {
-    Ok(match outcome {
-        Outcome::KeyReused => Error::IdempotencyMismatch,
-        Outcome::OverBudget(_) => Error::TooCostly { limit: Sizes::current().cost_max },
-        Outcome::Refused(reason) => Error::Refused { reason },
-        Outcome::LeaseExists(lease) => Error::LeaseExists { lease },
-        Outcome::LeaseNotFound(lease) => Error::LeaseNotFound { lease },
-        Outcome::TooLarge(TooLarge { what, limit, got }) => {
-            Error::TooLarge { what: what.into(), limit: limit as usize, got: got as usize }
-        }
-        Outcome::QuotaExceeded(QuotaExceeded { prefix, what, limit }) => {
-            Error::QuotaExceeded { prefix, what: what.into(), limit }
-        }
-        Outcome::Migrating => Error::Migrating,
-        Outcome::KeyNotFound => Error::KeyNotFound,
-        Outcome::NotANumber => Error::NotANumber,
-        Outcome::Overflow => Error::Overflow,
+        Outcome::Rejected(rejection) => WriteResult::Rejected(rejection.into()),
         other => return Err(unexpected(&other)),
     })
 }
@@ -580,5 +547,5 @@ fn op_results(ops: &[Op], outcomes: Vec<OpOutcome>, read: ReadAt) -> Result<Vec<
 
 /// Returns the error for an outcome that does not fit its write, and so belongs to another one.
 fn reused_request_id() -> Error {
-    Error::Refused { reason: "this sequence number was used for another request".into() }
+    Error::InvalidRequest { reason: "this sequence number was used for another request".into() }
 }

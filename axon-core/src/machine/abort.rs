@@ -1,8 +1,6 @@
 //! How a command ends early.
 
-use crate::error::StorageError;
-use crate::types::LeaseId;
-use bytes::Bytes;
+use crate::error::{Rejection, StorageError};
 
 /// The result of a part of a command.
 pub(crate) type Result<T> = std::result::Result<T, Abort>;
@@ -14,22 +12,6 @@ pub(crate) enum Abort {
     Rejected(Rejection),
     /// A row cannot be read: the replica halts.
     Failed(StorageError),
-}
-
-/// Why a command is rejected after it may have made changes. Each variant has an outcome of the
-/// same name.
-#[derive(Debug)]
-pub(crate) enum Rejection {
-    OverBudget { allowance: u64 },
-    Forbidden,
-    KeyNotFound,
-    LeaseNotFound(LeaseId),
-    Migrating,
-    NotANumber,
-    Overflow,
-    Refused(String),
-    TooLarge { what: &'static str, limit: usize, got: usize },
-    QuotaExceeded { prefix: Bytes, what: &'static str, limit: u64 },
 }
 
 impl From<StorageError> for Abort {

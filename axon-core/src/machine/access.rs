@@ -3,9 +3,10 @@
 //! The key is `fb`, a letter for the kind, and the name or the hash. The row is encoded by
 //! [`codec`]. All rows are in memory as well ([`Access`]).
 
-use super::abort::{self, Rejection};
+use super::abort;
 use super::{Context, corrupt};
 use crate::access::{Access, Applied, InvitationId, Item, Role, TokenDigest};
+use crate::error::Rejection;
 use crate::runtime::codec::{self, DecodeError};
 use crate::storage::{Result, Space};
 use bytes::Bytes;
@@ -50,7 +51,7 @@ pub(crate) fn row(access: &Access, item: &Item) -> Option<Bytes> {
 /// returns, as far as they have changed.
 pub(super) fn change(
     context: &mut Context<'_>,
-    edit: impl FnOnce(&mut Access, Applied) -> std::result::Result<Vec<Item>, String>,
+    edit: impl FnOnce(&mut Access, Applied) -> std::result::Result<Vec<Item>, Rejection>,
 ) -> abort::Result<()> {
     let mut changed = (**context.access).clone();
     let at = Applied {
@@ -58,7 +59,7 @@ pub(super) fn change(
         millis: context.metadata.clock.millis(),
         wall_seconds: context.metadata.wall_clock.millis() / 1_000,
     };
-    let mut items = edit(&mut changed, at).map_err(Rejection::Refused)?;
+    let mut items = edit(&mut changed, at)?;
 
     items.sort_unstable();
     items.dedup();

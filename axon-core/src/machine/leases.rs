@@ -20,11 +20,12 @@
 //! | `fc`, lease | `1`, time to live, remaining time, the owner if there is one |
 //! | `fd`, lease, key | `1` |
 
-use super::abort::{self, Rejection};
+use super::abort;
 use super::meter::{KEY_PERMISSION_COST, MeteredRows};
 use super::rows::{Reader, put_varint};
 use super::{Batch, Change, Context, Metadata, corrupt, places};
 use crate::access::Permission;
+use crate::error::{Limit, Rejection};
 use crate::storage::{Result, Space};
 use crate::types::{KeyRange, LeaseId, LogIndex};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -254,7 +255,7 @@ pub(super) fn grant(
     let held = context.lease_counts.by_owner.get(&owner).copied().unwrap_or_default();
     let limit = context.current_settings().leases_per_user;
     if is_user && held >= limit {
-        return Err(Rejection::Refused(format!("a user can have at most {limit} leases")).into());
+        return Err(Rejection::LimitReached { what: Limit::LeasesPerUser, limit }.into());
     }
 
     let row = LeaseRow { ttl_millis, remaining_millis: ttl_millis, owner };

@@ -12,7 +12,8 @@
 //!   expiry of leases, range deletes) ends its step instead: see [`MeteredRows::is_step_full`].
 
 use super::ReadRows;
-use super::abort::{Rejection, Result};
+use super::abort::Result;
+use crate::error::Rejection;
 use crate::sizes::{COST_MAX, RETURNED_BYTES_MAX, Sizes};
 use crate::storage::{Row, Space};
 use bytes::Bytes;
@@ -124,7 +125,7 @@ impl<'a> MeteredRows<'a> {
     pub fn check_remaining(&self, cost: u64) -> Result<()> {
         let allowance = self.allowance.get();
         if cost > allowance - self.cost.get() {
-            return Err(Rejection::OverBudget { allowance }.into());
+            return Err(Rejection::TooCostly { limit: allowance }.into());
         }
         Ok(())
     }

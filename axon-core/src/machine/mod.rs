@@ -53,7 +53,7 @@ pub mod wall_clock;
 pub use metadata::Metadata;
 
 use crate::access::{Access, Permission};
-use crate::error::StorageError;
+use crate::error::{Rejection, StorageError};
 use crate::machine::commands::{
     Command, CommandResult, Comparison, LoggedCommand, Outcome, RecordArchive,
 };
@@ -62,7 +62,7 @@ use crate::settings::Settings;
 use crate::sizes::Sizes;
 use crate::storage::{Result, Row, Space};
 use crate::types::{KeyRange, LogIndex, Revision};
-use abort::{Abort, Rejection};
+use abort::Abort;
 use bytes::{Bytes, BytesMut};
 use clock::Stamp;
 use key_queues::KeyQueues;
@@ -421,7 +421,7 @@ impl StateMachine {
                 self.access = access_before;
                 self.settings = settings_before;
                 batch.discard();
-                Ok(Outcome::from(rejection).into())
+                Ok(Outcome::Rejected(rejection).into())
             }
             Err(Abort::Failed(error)) => Err(error),
         }

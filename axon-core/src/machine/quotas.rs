@@ -10,9 +10,10 @@
 //! The rows, in `sessions`: the key is `f9` and the prefix, the row an [`Account`] encoded by
 //! [`codec`]. All rows are in memory as well.
 
-use super::abort::{self, Rejection};
+use super::abort;
 use super::meter::MeteredRows;
 use super::{Batch, Change, Metadata, ReadRows, corrupt, kv, rows};
+use crate::error::{Limit, Rejection};
 use crate::runtime::codec;
 use crate::settings::{Quota, QuotaStatus};
 use crate::storage::{Result, Space};
@@ -172,8 +173,8 @@ impl Quotas {
         let deltas = self.deltas(changes)?;
         for (prefix, delta) in &deltas {
             let Account { quota, bytes, keys, .. } = self.by_prefix[prefix];
-            check(prefix, "bytes", bytes, delta.bytes, quota.bytes)?;
-            check(prefix, "keys", keys, delta.keys, quota.keys)?;
+            check(prefix, Limit::Bytes, bytes, delta.bytes, quota.bytes)?;
+            check(prefix, Limit::Keys, keys, delta.keys, quota.keys)?;
         }
 
         for (prefix, delta) in &deltas {
@@ -250,7 +251,7 @@ impl Quotas {
 /// Rejects a command that raises the usage of `what` by `delta`, to more than `limit`.
 fn check(
     prefix: &Bytes,
-    what: &'static str,
+    what: Limit,
     used: u64,
     delta: i64,
     limit: Option<u64>,

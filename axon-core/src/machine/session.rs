@@ -29,6 +29,7 @@ use super::clock::ClusterTime;
 use super::commands::{OpOutcome, Outcome};
 use super::rows::{self, Reader, put_varint};
 use super::{Batch, ReadRows, corrupt};
+use crate::error::Rejection;
 use crate::storage::{Result, Space};
 use crate::types::{RequestId, SessionId};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -91,7 +92,7 @@ fn weight(outcome: &Outcome) -> u64 {
 
     match outcome {
         Outcome::Txn(done) => count(&done.results).max(1),
-        Outcome::QuotaExceeded(exceeded) => 1 + exceeded.prefix.len() as u64 / 64,
+        Outcome::Rejected(Rejection::QuotaExceeded { prefix, .. }) => 1 + prefix.len() as u64 / 64,
         _ => 1,
     }
 }
@@ -294,8 +295,8 @@ impl SessionState {
 
         // An attempt that exceeded its allowance changed nothing, so it may be tried with more.
         let outcome = &self.outcomes[known].outcome;
-        if let Outcome::OverBudget(tried) = outcome
-            && allowance > tried.allowance
+        if let Outcome::Rejected(Rejection::TooCostly { limit }) = outcome
+            && allowance > *limit
         {
             self.weight -= weight(outcome);
             self.outcomes.remove(known);

@@ -9,9 +9,10 @@
 //! The row, in `sessions`: the key is `fa`, the row [`StoredSettings`] encoded by [`codec`]. It is
 //! in memory as well.
 
-use super::abort::{self, Rejection};
+use super::abort;
 use super::rows::{self, Version};
 use super::{Change, Context, corrupt};
+use crate::error::{Limit, Rejection};
 use crate::runtime::codec;
 use crate::settings::Settings;
 use crate::storage::{Result, Space};
@@ -62,7 +63,7 @@ pub(super) fn check_limits(limits: Limits, changes: &[Change]) -> abort::Result<
         let (Space::Kv, Some(new)) = (space, new) else { continue };
 
         if old.is_none() && key.len() > limits.key_bytes_max {
-            return Err(too_large("key", limits.key_bytes_max, key.len()));
+            return Err(too_large(Limit::Key, limits.key_bytes_max, key.len()));
         }
 
         let Version { value, .. } = rows::version(new)?;
@@ -70,13 +71,13 @@ pub(super) fn check_limits(limits: Limits, changes: &[Change]) -> abort::Result<
             let previous = old.as_ref().map(rows::version).transpose()?;
             let is_kept = previous.is_some_and(|previous| previous.value == value);
             if !is_kept {
-                return Err(too_large("value", limits.value_bytes_max, value.size()));
+                return Err(too_large(Limit::Value, limits.value_bytes_max, value.size()));
             }
         }
     }
     Ok(())
 }
 
-fn too_large(what: &'static str, limit: usize, got: usize) -> abort::Abort {
+fn too_large(what: Limit, limit: usize, got: usize) -> abort::Abort {
     Rejection::TooLarge { what, limit, got }.into()
 }

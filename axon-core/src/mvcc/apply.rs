@@ -13,7 +13,7 @@ use super::scrub_progress::ScrubProgress;
 use super::view::{Moment, Note};
 use super::{LeaseChange, StateEntry};
 use crate::config::Config;
-use crate::error::StorageError;
+use crate::error::{Rejection, StorageError};
 use crate::machine::commands::{AnnouncedTurn, Comparison, LoggedCommand, Outcome, packed};
 use crate::machine::values::ValueChange;
 use crate::machine::{Batch, Change, HashRequest, StateMachine, decode, leases, rows};
@@ -207,7 +207,9 @@ impl Core {
         batch.position = position;
         batch.store_keys = moment.totals.rows[Space::Kv.index()];
         let outcome = machine.apply_decoded(&rows, batch, entry.index, entry.stamp, command);
-        if matches!(&outcome, Ok(Outcome::QuotaExceeded(quota)) if quota.prefix.is_empty()) {
+        if let Ok(Outcome::Rejected(Rejection::QuotaExceeded { prefix, .. })) = &outcome
+            && prefix.is_empty()
+        {
             moment.exceeded_quota = machine.quotas.of_store();
         }
 

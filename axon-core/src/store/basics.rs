@@ -17,8 +17,8 @@ impl Store {
     /// Not cancel safe: if the future is dropped, the write may still be applied, but only once.
     ///
     /// # Errors
-    /// [`Error::EmptyKey`], [`Error::TooLarge`]. After other errors the write may have been
-    /// applied: check [`Error::outcome`].
+    /// [`Error::EmptyKey`], [`Rejection::TooLarge`](crate::Rejection::TooLarge). After other errors
+    /// the write may have been applied: check [`Error::outcome`].
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {

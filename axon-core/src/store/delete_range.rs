@@ -1,7 +1,7 @@
 //! Range deletes: atomically as one command, or in steps for a range of any size.
 
 use super::{DeletedRange, OpResult, Store, Write, WriteResult, unexpected};
-use crate::error::Error;
+use crate::error::{Error, Rejection};
 use crate::runtime;
 use crate::txn::Op;
 use crate::types::{KeyRange, Revision};
@@ -12,8 +12,8 @@ impl Store {
     /// Not cancel safe: if the future is dropped, the keys may still be removed.
     ///
     /// # Errors
-    /// [`Error::TooCostly`] if the range is too large for one command. Nothing is changed then: use
-    /// [`delete_range_in_steps`](Self::delete_range_in_steps). Otherwise as [`put`](Self::put).
+    /// [`Rejection::TooCostly`] if the range is too large for one command. Nothing is changed then:
+    /// use [`delete_range_in_steps`](Self::delete_range_in_steps). Otherwise as [`put`](Self::put).
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -66,7 +66,7 @@ impl Store {
 
             let result = match self.write_step_with_retries(&write, step).await {
                 // The leader has removed the rest of the lease.
-                Err(Error::LeaseNotFound { .. }) if step > 0 => {
+                Err(Error::Rejected(Rejection::LeaseNotFound { .. })) if step > 0 => {
                     let revision = self.snapshot().await.map_err(with_progress)?.revision();
                     return Ok(DeletedRange { revision, ..total });
                 }

@@ -77,7 +77,8 @@ impl Election {
     /// Cancel safe: dropping the future withdraws the candidate.
     ///
     /// # Errors
-    /// [`Error::EmptyKey`], [`Error::TooLarge`]; and as [`Store::put`].
+    /// [`Error::EmptyKey`], [`Rejection::TooLarge`](crate::Rejection::TooLarge); and as
+    /// [`Store::put`].
     pub async fn campaign(&self, value: impl Into<Bytes>) -> Result<Leadership, Error> {
         self.request.clone().acquire(value.into(), None).await.map(Leadership)
     }
@@ -112,7 +113,8 @@ impl Election {
     /// Cancel safe.
     ///
     /// # Errors
-    /// [`Error::TooLarge`] if their keys and values exceed 4 MiB; and as [`Store::get`].
+    /// [`Rejection::TooLarge`](crate::Rejection::TooLarge) if their keys and values exceed 4 MiB;
+    /// and as [`Store::get`].
     pub async fn candidates(&self) -> Result<Vec<KeyValue>, Error> {
         queue::places_with_values(&self.request.store, &self.request.name).await
     }
@@ -288,7 +290,8 @@ impl Leadership {
     /// Not cancel safe: if the future is dropped, the value may still change.
     ///
     /// # Errors
-    /// [`Error::LeaseNotFound`] if this process does not lead any more; and as [`Store::put`].
+    /// [`Rejection::LeaseNotFound`](crate::Rejection::LeaseNotFound) if this process does not lead
+    /// any more; and as [`Store::put`].
     pub async fn proclaim(&self, value: impl Into<Bytes>) -> Result<Revision, Error> {
         self.0.set_value(value.into()).await
     }

@@ -3,7 +3,7 @@
 //! `lease_handle.rs`.
 
 use super::{DeletedRange, LeaseOp, Store, Write, WriteResult, unexpected};
-use crate::error::Error;
+use crate::error::{Error, Rejection};
 use crate::txn::ttl_millis;
 use crate::types::LeaseId;
 use bytes::Bytes;
@@ -66,7 +66,7 @@ impl Leases {
     /// Not cancel safe: if the future is dropped, the lease may still be created.
     ///
     /// # Errors
-    /// [`Error::LeaseExists`], [`Error::InvalidTtl`]; and as [`Store::put`].
+    /// [`Rejection::LeaseExists`], [`Error::InvalidTtl`]; and as [`Store::put`].
     pub async fn grant(&self, id: Option<LeaseId>, ttl: Duration) -> Result<LeaseId, Error> {
         let granting = self.store.write(Write::GrantLease { id, ttl_millis: ttl_millis(ttl) });
         match self.store.runtime().run(granting).await? {
@@ -80,7 +80,7 @@ impl Leases {
     /// Cancel safe.
     ///
     /// # Errors
-    /// [`Error::LeaseNotFound`]: it has ended.
+    /// [`Rejection::LeaseNotFound`]: it has ended.
     pub async fn keep_alive(&self, id: LeaseId) -> Result<LeaseStatus, Error> {
         self.ask_one(id, LeaseOp::KeepAlive).await
     }
@@ -101,7 +101,7 @@ impl Leases {
     /// Cancel safe.
     ///
     /// # Errors
-    /// [`Error::LeaseNotFound`]: it has ended.
+    /// [`Rejection::LeaseNotFound`]: it has ended.
     pub async fn get(&self, id: LeaseId) -> Result<LeaseStatus, Error> {
         self.ask_one(id, LeaseOp::TimeToLive).await
     }
@@ -114,7 +114,7 @@ impl Leases {
     /// Not cancel safe: if the future is dropped, the lease may still be revoked.
     ///
     /// # Errors
-    /// [`Error::LeaseNotFound`]; and as [`Store::put`]. After the first step,
+    /// [`Rejection::LeaseNotFound`]; and as [`Store::put`]. After the first step,
     /// [`Error::PartlyApplied`].
     pub async fn revoke(&self, id: LeaseId) -> Result<DeletedRange, Error> {
         self.store.runtime().run(self.store.delete_in_steps(Write::RevokeLease(id))).await
@@ -187,6 +187,6 @@ impl Leases {
 
     async fn ask_one(&self, id: LeaseId, op: LeaseOp) -> Result<LeaseStatus, Error> {
         let status = self.ask(&[id], op).await?.pop().flatten();
-        status.ok_or(Error::LeaseNotFound { lease: id })
+        status.ok_or(Error::Rejected(Rejection::LeaseNotFound { lease: id }))
     }
 }

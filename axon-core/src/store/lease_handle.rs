@@ -6,7 +6,7 @@
 //! lease's id are in `lease_by_id.rs`.
 
 use super::{LeaseStatus, Store};
-use crate::error::Error;
+use crate::error::{Error, Rejection};
 use crate::runtime::{self, AbortOnDrop, lock};
 use crate::types::LeaseId;
 use futures_util::future::join_all;
@@ -149,7 +149,7 @@ impl Store {
     /// Cancel safe.
     ///
     /// # Errors
-    /// [`Error::LeaseNotFound`]; and as [`Leases::get`](super::Leases::get).
+    /// [`Rejection::LeaseNotFound`]; and as [`Leases::get`](super::Leases::get).
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -253,7 +253,7 @@ impl Lease {
     /// As [`Store::put`]. A lease that has already ended is no error.
     pub async fn revoke(self) -> Result<(), Error> {
         match self.0.store.leases().revoke(self.0.id).await {
-            Ok(_) | Err(Error::LeaseNotFound { .. }) => {}
+            Ok(_) | Err(Error::Rejected(Rejection::LeaseNotFound { .. })) => {}
             Err(error) => return Err(error),
         }
         self.0.revokes_on_drop.store(false, Ordering::Relaxed);
@@ -397,7 +397,7 @@ where
             let requested_at = runtime::now();
             match request().await {
                 Ok(status) => return Some(Confirmation { requested_at, status }),
-                Err(Error::LeaseNotFound { .. }) => return None,
+                Err(Error::Rejected(Rejection::LeaseNotFound { .. })) => return None,
                 Err(_) => sleep(RETRY_INTERVAL).await,
             }
         }

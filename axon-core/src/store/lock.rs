@@ -27,16 +27,16 @@ impl Store {
     ///
     /// All requests for this lock with the same [idempotency key](Self::with_idempotency_key) get
     /// the same lease, place and token, in any process. Once that lease has ended, they fail with
-    /// [`Error::LeaseNotFound`]. The key has no effect on a request with a
-    /// [`lease`](LockRequest::lease) of its own.
+    /// [`Rejection::LeaseNotFound`](crate::Rejection::LeaseNotFound). The key has no effect on a
+    /// request with a [`lease`](LockRequest::lease) of its own.
     ///
     /// An attempt never takes the lock from another one by giving up, or by dropping its guard:
     /// once two have used the place, it stays until it is [released](LockGuard::release) or no
     /// attempt has kept it alive for its time to live.
     ///
     /// # Errors
-    /// [`Error::EmptyKey`]; [`Error::TooLarge`] if the name is too long, or the keys of the queue
-    /// exceed 4 MiB; and as [`put`](Self::put).
+    /// [`Error::EmptyKey`]; [`Rejection::TooLarge`](crate::Rejection::TooLarge) if the name is too
+    /// long, or the keys of the queue exceed 4 MiB; and as [`put`](Self::put).
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -101,7 +101,8 @@ impl Store {
     /// Cancel safe.
     ///
     /// # Errors
-    /// [`Error::TooLarge`] if the keys of the queue exceed 4 MiB; and as [`get`](Self::get).
+    /// [`Rejection::TooLarge`](crate::Rejection::TooLarge) if the keys of the queue exceed 4 MiB;
+    /// and as [`get`](Self::get).
     pub async fn lock_queue(&self, name: impl AsRef<[u8]>) -> Result<Vec<KeyValue>, Error> {
         Ok(queue::places(self, &key_bytes(name)).await?.items)
     }

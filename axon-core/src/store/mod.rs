@@ -83,7 +83,7 @@ pub use write::{
     Deleted, DeletedRange, IdempotencyKey, StoredCommit, Write, WriteRequest, WriteResult, Written,
 };
 
-use crate::error::{Error, check_len};
+use crate::error::{Error, Limit, check_len};
 use crate::runtime::{TIMEOUT_MAX, TaskRuntime};
 use crate::types::{Revision, key_bytes};
 use bytes::Bytes;
@@ -185,19 +185,20 @@ impl Store {
     /// The retries that [`Store`] makes within one call are always safe, and need no key.
     ///
     /// # Errors
-    /// [`Error::EmptyKey`]; [`Error::TooLarge`] over [`IDEMPOTENCY_KEY_BYTES_MAX`]. The writes of
-    /// the returned handle may fail with [`Error::IdempotencyMismatch`].
+    /// [`Error::EmptyKey`]; [`Rejection::TooLarge`](crate::Rejection::TooLarge) over
+    /// [`IDEMPOTENCY_KEY_BYTES_MAX`]. The writes of the returned handle may fail with
+    /// [`Rejection::IdempotencyMismatch`](crate::Rejection::IdempotencyMismatch).
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
     /// # let dir = tempfile::tempdir().expect("a directory");
     /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
-    /// use axon_core::Error;
+    /// use axon_core::Rejection;
     ///
     /// let order = store.with_idempotency_key("order 7")?;
     /// let first = order.put("stock", "41").await?;
     /// assert_eq!(order.put("stock", "41").await?, first);
-    /// assert_eq!(order.put("stock", "40").await, Err(Error::IdempotencyMismatch));
+    /// assert_eq!(order.put("stock", "40").await, Err(Rejection::IdempotencyMismatch.into()));
     /// # Ok(()) }
     /// ```
     pub fn with_idempotency_key(&self, key: impl AsRef<[u8]>) -> Result<Self, Error> {
@@ -205,7 +206,7 @@ impl Store {
         if key.is_empty() {
             return Err(Error::EmptyKey);
         }
-        check_len("idempotency key", key.len(), IDEMPOTENCY_KEY_BYTES_MAX)?;
+        check_len(Limit::IdempotencyKey, key.len(), IDEMPOTENCY_KEY_BYTES_MAX)?;
 
         Ok(Self { idempotency_key: Some(key), ..self.clone() })
     }
@@ -305,12 +306,12 @@ impl Store {
     /// Checks that `key` could be stored, as [`get`](Self::get) does.
     ///
     /// # Errors
-    /// [`Error::EmptyKey`], [`Error::TooLarge`].
+    /// [`Error::EmptyKey`], [`Rejection::TooLarge`](crate::Rejection::TooLarge).
     pub fn check_key(&self, key: &[u8]) -> Result<(), Error> {
         if key.is_empty() {
             return Err(Error::EmptyKey);
         }
-        check_len("key", key.len(), self.backend.key_bytes_max())
+        check_len(Limit::Key, key.len(), self.backend.key_bytes_max())
     }
 }
 

@@ -1,7 +1,7 @@
 //! Puts, and when their keys expire.
 
 use super::{Lease, Store, Write, WriteResult, Written, unexpected};
-use crate::error::Error;
+use crate::error::{Error, Rejection};
 use crate::txn::{Expiry, Op};
 use crate::types::{LeaseId, key_bytes};
 use bytes::Bytes;
@@ -110,7 +110,7 @@ impl Store {
         let put = Op::PutExpiring { key: key_bytes(key), value: None, expiry: Expiry::after(ttl) };
         match self.txn().then([put]).commit().await {
             Ok(_) => Ok(true),
-            Err(Error::KeyNotFound) => Ok(false),
+            Err(Error::Rejected(Rejection::KeyNotFound)) => Ok(false),
             Err(error) => Err(error),
         }
     }

@@ -7,7 +7,7 @@
 
 use super::stream::ReadLimits;
 use super::{Cursor, DeletedRange, KeyValueStream, RangeRead, Store, Watch};
-use crate::error::{ConfigError, Error};
+use crate::error::{ConfigError, Error, Limit, Rejection};
 use crate::types::{KeyRange, KeyValue, Revision, key_bytes};
 use bytes::Bytes;
 use futures_util::TryStreamExt;
@@ -222,7 +222,7 @@ impl<S> Query<S> {
     ///
     /// # Errors
     /// [`Error::Compacted`] once the listing's revision is compacted,
-    /// [`Error::FutureRevision`], [`Error::BadCursor`]; [`Error::TooMany`] for a limit beyond
+    /// [`Error::FutureRevision`], [`Error::BadCursor`]; [`Rejection::TooMany`] for a limit beyond
     /// [`LIMIT_MAX`], and [`Error::Config`] for one of 0.
     ///
     /// ```
@@ -356,7 +356,9 @@ impl<S> Query<S> {
             return Err(invalid("limit", "must be at least 1"));
         }
         if read.limit > LIMIT_MAX {
-            return Err(Error::TooMany { what: "items in a page".into(), limit: LIMIT_MAX as u64 });
+            return Err(
+                Rejection::TooMany { what: Limit::PageItems, limit: LIMIT_MAX as u64 }.into()
+            );
         }
 
         store.runtime().run(store.backend.list(store.read_options(at), &read, delimiter)).await

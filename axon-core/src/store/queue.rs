@@ -17,7 +17,7 @@
 //! * Values are read only for those who ask for them, so large ones do not slow the queue down.
 
 use super::{Lease, OpResult, PAGE_BYTES_MAX, Page, Store, Transaction, TxnRequest, TxnResult};
-use crate::error::{Error, ErrorOutcome, check_len};
+use crate::error::{Error, ErrorOutcome, Limit, Rejection, check_len};
 use crate::runtime;
 use crate::txn::{Compare, Expiry, Op, Relation, Target, Txn};
 use crate::types::{KeyRange, KeyValue, LeaseId, Revision, key_bytes};
@@ -56,7 +56,7 @@ pub(super) async fn places_with_values(
     let mut bytes = 0;
     while let Some(place) = reads.try_next().await? {
         bytes += place.as_ref().map_or(0, KeyValue::size);
-        check_len("queue", bytes, PAGE_BYTES_MAX)?;
+        check_len(Limit::Queue, bytes, PAGE_BYTES_MAX)?;
         found.extend(place);
     }
     Ok(found)
@@ -292,7 +292,7 @@ impl Place {
     /// Waits until the place is the first one in its queue.
     ///
     /// # Errors
-    /// [`Error::Held`] at the deadline; [`Error::LeaseNotFound`] once the place is lost. If the
+    /// [`Error::Held`] at the deadline; [`Rejection::LeaseNotFound`] once the place is lost. If the
     /// queue cannot be read at either moment, the error of that read.
     async fn wait_until_first(&self, deadline: Option<Instant>) -> Result<(), Error> {
         let time_left = || deadline.map_or(Duration::MAX, |at| at - runtime::now());
@@ -344,7 +344,7 @@ impl Place {
                 waited: self.store.timeout,
                 outcome: ErrorOutcome::NotApplied,
             }),
-            _ => Err(Error::LeaseNotFound { lease: self.lease.id() }),
+            _ => Err(Error::Rejected(Rejection::LeaseNotFound { lease: self.lease.id() })),
         }
     }
 
@@ -382,7 +382,7 @@ impl Place {
         let put = Op::put_expiring(self.key.clone(), value, self.lease.id());
         let done = self.txn().then([put]).commit().await?;
         if !done.succeeded {
-            return Err(Error::LeaseNotFound { lease: self.lease.id() });
+            return Err(Rejection::LeaseNotFound { lease: self.lease.id() }.into());
         }
         Ok(done.revision)
     }

@@ -90,9 +90,12 @@ impl TxnRequest {
     /// Not cancel safe: if the future is dropped, the transaction may still be applied.
     ///
     /// # Errors
-    /// [`Error::DuplicateKey`], [`Error::TooMany`], [`Error::TooCostly`], [`Error::TooLarge`],
-    /// [`Error::EmptyKey`]; and as [`Store::put`]. [`Error::ResultLost`] if the transaction was
-    /// applied, but the values that it has read are no longer available.
+    /// [`Rejection::DuplicateKey`](crate::Rejection::DuplicateKey),
+    /// [`Rejection::TooMany`](crate::Rejection::TooMany),
+    /// [`Rejection::TooCostly`](crate::Rejection::TooCostly),
+    /// [`Rejection::TooLarge`](crate::Rejection::TooLarge), [`Error::EmptyKey`]; and as
+    /// [`Store::put`]. [`Error::ResultLost`] if the transaction was applied, but the values that it
+    /// has read are no longer available.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -136,7 +139,8 @@ impl Store {
     /// Not cancel safe: if the future is dropped, the amount may still be added, but only once.
     ///
     /// # Errors
-    /// [`Error::NotANumber`] and [`Error::Overflow`], which change nothing; and as
+    /// [`Rejection::NotANumber`](crate::Rejection::NotANumber) and
+    /// [`Rejection::Overflow`](crate::Rejection::Overflow), which change nothing; and as
     /// [`put`](Self::put).
     ///
     /// ```

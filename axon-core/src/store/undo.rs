@@ -10,7 +10,7 @@
 
 use super::optimistic::Committed;
 use super::{Store, Transacted, Transaction};
-use crate::error::Error;
+use crate::error::{Error, Rejection};
 use crate::txn::{Expiry, OPERATIONS_MAX};
 use crate::types::{KeyRange, KeyValue, LeaseId, Limits, Revision};
 use bytes::Bytes;
@@ -178,7 +178,7 @@ impl Store {
     ///
     /// # Errors
     /// [`Error::Compacted`] if the state before the changes is compacted;
-    /// [`Error::FutureRevision`]; [`Error::TooMany`] beyond [`UNDO_BYTES_MAX`]; and as
+    /// [`Error::FutureRevision`]; [`Rejection::TooMany`] beyond [`UNDO_BYTES_MAX`]; and as
     /// [`get`](Self::get).
     ///
     /// ```
@@ -374,7 +374,7 @@ async fn decide(
         expiry if Some(expiry) == current_expiry => Expiry::Keep,
         Expiry::Lease(lease) => match store.leases().get(lease).await {
             Ok(status) => Expiry::Lease(status.id),
-            Err(Error::LeaseNotFound { .. }) => {
+            Err(Error::Rejected(Rejection::LeaseNotFound { .. })) => {
                 return Ok(Restoration::Skip(SkipReason::Expired));
             }
             Err(error) => return Err(error),

@@ -61,7 +61,7 @@ use crate::raft::replica::{MembershipChange, Replica};
 use crate::runtime;
 use crate::settings;
 use crate::status::{Change, Majority};
-use crate::types::{Member, NodeId};
+use crate::types::{Limits, Member, NodeId};
 use probe::{Until, probe};
 use roles::Roles;
 use std::collections::{BTreeMap, BTreeSet};
@@ -295,7 +295,7 @@ impl Coordinator {
             Outcome::NodeAllocated(id) => {
                 Ok(Reply::Joined { cluster_id: replica.peers().myself().cluster_id, id })
             }
-            Outcome::Refused(reason) => Err(Reply::Unavailable(reason)),
+            Outcome::Rejected(rejection) => Err(unavailable(rejection)),
             other => Err(unavailable(format!("unexpected outcome: {other:?}"))),
         }
     }
@@ -438,10 +438,8 @@ async fn promote_on_request(replica: &Replica, id: NodeId) -> Decided {
     if replica.voter_count() > replica.voters_wanted() {
         let changes = vec![settings::Change::Voters(replica.voter_count())];
         let command = LoggedCommand::repeatable(ChangeSettings { changes });
-        let outcome = replica.propose(&command, CHANGE_DEADLINE).await.map_err(unavailable)?;
-        if let Outcome::Refused(reason) = outcome {
-            return Err(rejected(reason));
-        }
+        command.command.check(&Limits::default()).map_err(|error| rejected(error.to_string()))?;
+        replica.propose(&command, CHANGE_DEADLINE).await.map_err(unavailable)?;
     }
     Ok(Reply::Done)
 }

@@ -1,16 +1,63 @@
 //! Errors: the problem document, and what a client makes of it.
 
 use super::text::{Encoding, Text};
-use crate::error::{Error, ErrorKind, ErrorOutcome};
+use crate::error::{Error, ErrorKind, ErrorOutcome, Rejection};
+use crate::types::LeaseId;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
 use std::borrow::Cow;
 use std::time::Duration;
 use utoipa::ToSchema;
 
 /// The `outcome` of a request that changed nothing.
 pub const NOT_APPLIED: &str = "not_applied";
+
+/// The subcodes that are not the name of a [`Rejection`].
+pub mod subcode {
+    /// The key is empty.
+    pub const EMPTY_KEY: &str = "empty_key";
+    /// The time to live is out of range.
+    pub const INVALID_TTL: &str = "invalid_ttl";
+    /// The request has neither a token nor a certificate.
+    pub const CREDENTIALS_REQUIRED: &str = "credentials_required";
+    /// The request needs a certificate, whatever other credentials it has.
+    pub const CERTIFICATE_REQUIRED: &str = "certificate_required";
+}
+
+/// The fields of rejections that hold a key.
+const KEY_FIELDS: [&str; 2] = ["key", "prefix"];
+
+/// Returns the `subcode` and the `details` of a rejection, which are its name and its fields.
+#[must_use]
+pub fn encode_rejection(rejection: &Rejection) -> (String, Map<String, Value>) {
+    let (name, fields) = match json!(rejection) {
+        Value::String(name) => (name, Value::Null),
+        Value::Object(variant) => variant.into_iter().next().unwrap_or_default(),
+        other => unreachable!("{other} is not an enum"),
+    };
+
+    // Keys and lease ids have their own notation in JSON.
+    let mut details = Map::new();
+    for (field, mut value) in Map::deserialize(fields).unwrap_or_default() {
+        if KEY_FIELDS.contains(&&*field)
+            && let Ok(key) = Bytes::deserialize(&value)
+        {
+            let text = Text::new(&key);
+            value = json!(text);
+            if let Some(encoding) = text.encoding() {
+                details.insert("key_encoding".into(), json!(encoding));
+            }
+        } else if field == "lease"
+            && let Ok(lease) = LeaseId::deserialize(&value)
+        {
+            value = lease.to_string().into();
+        }
+        details.insert(field, value);
+    }
+    (name, details)
+}
 
 /// An error (RFC 9457, with additional members).
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -26,6 +73,9 @@ pub struct ProblemDocument<'a> {
     pub error: Cow<'a, str>,
     /// The kind of error.
     pub code: Cow<'a, str>,
+    /// Tells errors with the same `code` apart, such as `user_not_found` and `role_not_found`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subcode: Option<Cow<'a, str>>,
     /// Whether the same request may succeed later.
     pub retryable: bool,
     /// Whether a write may have happened: `not_applied` or `unknown`.
@@ -39,17 +89,17 @@ impl ProblemDocument<'_> {
     /// outcome.
     #[must_use]
     pub fn into_error(self) -> Error {
-        let error = self.known_error().unwrap_or_else(|| self.generic_error());
+        let known = self.error_of_subcode().or_else(|| self.error_of_code());
+        let error = known.unwrap_or_else(|| self.generic_error());
         if self.outcome == NOT_APPLIED { error } else { error.after_attempt() }
     }
 
     /// Returns the variant of [`Error`] for the code, or `None` if there is none or a detail is
     /// missing.
-    fn known_error(&self) -> Option<Error> {
+    fn error_of_code(&self) -> Option<Error> {
         // `into_error` changes the outcome if it is unknown.
         let outcome = ErrorOutcome::NotApplied;
         let reason = || self.detail("reason").unwrap_or_else(|| self.error.to_string());
-        let lease = || self.detail::<String>("lease")?.parse().ok();
         let millis = |name| self.detail(name).map(Duration::from_millis);
         let cause = || Box::new(self.generic_error());
 
@@ -74,51 +124,48 @@ impl ProblemDocument<'_> {
                 Error::ResultLost { revision: self.detail("revision")?, cause: cause() }
             }
             "bad_cursor" => Error::BadCursor { reason: reason() },
-            "duplicate_key" => Error::DuplicateKey { key: self.key("key")? },
-            "quota_exceeded" => Error::QuotaExceeded {
-                prefix: self.key("prefix")?,
-                what: self.detail("what")?,
-                limit: self.detail("limit")?,
-            },
-            "idempotency_mismatch" => Error::IdempotencyMismatch,
-            "lease_not_found" => Error::LeaseNotFound { lease: lease()? },
-            "lease_exists" => Error::LeaseExists { lease: lease()? },
-            "not_a_number" => Error::NotANumber,
-            "overflow" => Error::Overflow,
+            "bad_request" => Error::InvalidRequest { reason: self.detail("reason")? },
+            "not_found" => Error::UnknownMember { member: self.detail("member")? },
             "upgrade_needed" => Error::UpgradeNeeded { version: self.detail("version")? },
             "overloaded" => {
                 let retry_after = millis("retry_after_ms").unwrap_or(Duration::from_millis(50));
                 Error::Overloaded { retry_after }
             }
-            "migrating" => Error::Migrating,
             "disk_full" => Error::DiskFull,
             "request_expired" => Error::RequestExpired,
             // A node that has stopped is no reason for a client to stop.
             "not_ready" | "halted" | "removed" => Error::NotReady { reason: reason() },
             "unauthorized" => Error::Unauthenticated { reason: reason() },
             "forbidden" => Error::Forbidden { reason: reason() },
-            _ => return self.error_with_shared_code(),
+            _ => return None,
         })
     }
 
-    /// Identifies an error that shares its code with others: builds each candidate that the details
-    /// allow, and returns the one whose message is that of the document.
-    fn error_with_shared_code(&self) -> Option<Error> {
-        let mut candidates = vec![Error::EmptyKey, Error::InvalidTtl, Error::KeyNotFound];
-        candidates.extend(self.detail("reason").map(|reason| Error::Refused { reason }));
-        candidates.extend(self.detail("member").map(|member| Error::UnknownMember { member }));
-        candidates.extend(self.detail("limit").map(|limit| Error::TooCostly { limit }));
+    /// Returns the error that the subcode names, or `None` if this release does not know it.
+    fn error_of_subcode(&self) -> Option<Error> {
+        Some(match self.subcode.as_deref()? {
+            subcode::EMPTY_KEY => Error::EmptyKey,
+            subcode::INVALID_TTL => Error::InvalidTtl,
+            subcode::CERTIFICATE_REQUIRED => Error::CertificateRequired,
+            name => self.decode_rejection(name)?.into(),
+        })
+    }
 
-        if let Some(what) = self.detail::<Cow<str>>("what")
-            && let Some(limit) = self.detail("limit")
-        {
-            candidates.push(match self.detail("got") {
-                Some(got) => Error::TooLarge { what, limit: limit as usize, got },
-                None => Error::TooMany { what, limit },
-            });
+    /// The inverse of [`encode_rejection`].
+    fn decode_rejection(&self, name: &str) -> Option<Rejection> {
+        if let Ok(without_fields) = Rejection::deserialize(json!(name)) {
+            return Some(without_fields);
         }
 
-        candidates.into_iter().find(|candidate| candidate.to_string() == self.error)
+        let mut fields = self.details.clone().into_owned();
+        for (field, value) in &mut fields {
+            if KEY_FIELDS.contains(&&**field) {
+                *value = json!(self.key(field)?);
+            } else if field == "lease" {
+                *value = json!(value.as_str()?.parse::<LeaseId>().ok()?);
+            }
+        }
+        Rejection::deserialize(json!({ name: fields })).ok()
     }
 
     /// Returns the error for a code without a variant of its own. The status decides its kind.

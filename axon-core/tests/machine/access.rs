@@ -5,7 +5,7 @@ use axon_core::access::{Edit, NewToken, PasswordChange, Permission, TokenDigest}
 use axon_core::internals::machine::commands::{
     EditAccess, ExpireLeases, GrantLease, Idempotent, RevokeLease,
 };
-use axon_core::{Expiry, KeyRange, Op as TxnOp, Txn};
+use axon_core::{Expiry, KeyRange, Op as TxnOp, Rejection, Txn};
 
 fn trusted(edit: Edit) -> Command {
     EditAccess { edit, author: Author::Trusted }.into()
@@ -37,7 +37,7 @@ fn users_roles_and_tokens_survive_a_restart() {
     assert_eq!(replica.machine.metadata.revision, Revision(1), "data is not changed");
     let before = replica.store.0.clone();
     let refused = replica.apply(None, trusted(set_user(&[])));
-    assert!(matches!(refused, Outcome::Refused(_)), "{refused:?}");
+    assert!(matches!(refused, Outcome::Rejected(_)), "{refused:?}");
     assert_eq!(replica.store.0, before);
     replica.apply(None, trusted(Edit::RemoveUser("ada".into())));
     assert_eq!(replica.session_rows().count(), 1, "the role is left");
@@ -145,7 +145,11 @@ fn the_use_of_a_lease_is_authorized_at_its_place_in_the_log() {
             }
 
             let outcome = replica.apply(None, as_user(user, command));
-            assert_eq!(outcome != Outcome::Forbidden, is_allowed, "{user} with {keys:?}");
+            assert_eq!(
+                outcome != Outcome::Rejected(Rejection::Forbidden),
+                is_allowed,
+                "{user} with {keys:?}"
+            );
         }
     }
 }
@@ -160,7 +164,7 @@ fn a_tenant_cannot_take_the_id_of_an_ended_lease() {
     replica.apply(None, ExpireLeases { leases: vec![lease] }.into());
 
     let taken = replica.apply(None, as_user("bob", grant(Some(lease))));
-    assert!(matches!(taken, Outcome::Refused(_)), "{taken:?}");
+    assert!(matches!(taken, Outcome::Rejected(_)), "{taken:?}");
     let restored = replica.apply(None, as_user("root", grant(Some(lease))));
     assert_eq!(restored, Outcome::LeaseGranted(lease));
 }
@@ -259,7 +263,7 @@ fn a_user_has_a_limited_number_of_leases() {
         (by("ada", grant(3)), false),
     ] {
         let outcome = replica.apply(None, command.clone());
-        assert_eq!(matches!(outcome, Outcome::Refused(_)), is_refused, "{command:?}");
+        assert_eq!(matches!(outcome, Outcome::Rejected(_)), is_refused, "{command:?}");
         assert_eq!(replica.reload(), replica.machine);
     }
 }

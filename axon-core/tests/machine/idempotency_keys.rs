@@ -8,7 +8,7 @@ use axon_core::internals::machine::commands::{
 };
 use axon_core::internals::types::SessionId;
 use axon_core::settings::Change;
-use axon_core::{Op as TxnOp, Revision, Txn};
+use axon_core::{Op as TxnOp, Rejection, Revision, Txn};
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -68,10 +68,10 @@ proptest! {
             known.retain(|_, (at, ..)| now - *at < EXPIRES_MILLIS);
             let expected = match known.get(&key) {
                 Some((_, same, outcome)) if *same == fingerprint => outcome.clone(),
-                Some((.., outcome)) if !is_conflict(outcome) => Outcome::KeyReused,
+                Some((.., outcome)) if !is_conflict(outcome) => Outcome::Rejected(Rejection::IdempotencyMismatch),
                 _ => {
                     let outcome = without_values(plain.apply(None, op));
-                    if !matches!(outcome, Outcome::Refused(_)) {
+                    if !matches!(outcome, Outcome::Rejected(_)) {
                         known.insert(key, (now, fingerprint, outcome.clone()));
                     }
                     outcome
@@ -157,7 +157,7 @@ fn a_key_works_for_writes_only_and_a_rejected_command_does_not_use_it_up() {
         (&[longest.as_slice(), b"k"].concat(), put(b"k", b"v")),
     ] {
         let outcome = replica.apply(None, once(key.to_vec(), 0, op));
-        assert!(matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
+        assert!(matches!(outcome, Outcome::Rejected(_)), "{outcome:?}");
     }
     replica.end_batch();
     assert!(replica.store.0.is_empty());
@@ -196,10 +196,13 @@ fn sessions_and_idempotency_keys_can_be_combined() {
         "the same from another session"
     );
     assert_eq!(replica.apply(request(other, 1, 1), read(7)), again);
-    assert_eq!(replica.apply(request(one, 2, 1), read(8)), Outcome::KeyReused);
+    assert_eq!(
+        replica.apply(request(one, 2, 1), read(8)),
+        Outcome::Rejected(Rejection::IdempotencyMismatch)
+    );
     assert_eq!(
         replica.apply(request(one, 2, 1), read(7)),
-        Outcome::KeyReused,
+        Outcome::Rejected(Rejection::IdempotencyMismatch),
         "a repeated request gets the same answer"
     );
     replica.end_batch();

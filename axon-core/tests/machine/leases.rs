@@ -10,7 +10,7 @@ use axon_core::internals::machine::rows::{self, Value};
 use axon_core::internals::runtime::simulation;
 use axon_core::internals::sizes::SHRINK_MAX;
 use axon_core::storage::Space;
-use axon_core::{Expiry, LeaseId, Op as TxnOp, Revision, Txn};
+use axon_core::{Expiry, LeaseId, Op as TxnOp, Rejection, Revision, Txn};
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -126,13 +126,28 @@ proptest! {
 fn a_lease_is_created_once_and_a_missing_one_changes_nothing() {
     let mut replica = Replica::default();
     assert_eq!(replica.apply(None, grant(A)), Outcome::LeaseGranted(A));
-    assert_eq!(replica.apply(None, grant(A)), Outcome::LeaseExists(A));
-    assert_eq!(replica.apply(None, revoke(B)), Outcome::LeaseNotFound(B));
+    assert_eq!(
+        replica.apply(None, grant(A)),
+        Outcome::Rejected(Rejection::LeaseExists { lease: A })
+    );
+    assert_eq!(
+        replica.apply(None, revoke(B)),
+        Outcome::Rejected(Rejection::LeaseNotFound { lease: B })
+    );
     let ops = vec![TxnOp::put("other", "v"), TxnOp::put_expiring("k", "v", B)];
-    assert_eq!(replica.apply(None, txn(ops)), Outcome::LeaseNotFound(B));
-    assert_eq!(replica.apply(None, attach("k", Expiry::KeepExisting)), Outcome::KeyNotFound);
+    assert_eq!(
+        replica.apply(None, txn(ops)),
+        Outcome::Rejected(Rejection::LeaseNotFound { lease: B })
+    );
+    assert_eq!(
+        replica.apply(None, attach("k", Expiry::KeepExisting)),
+        Outcome::Rejected(Rejection::KeyNotFound)
+    );
     let keep_value = TxnOp::PutExpiring { key: "k".into(), value: None, expiry: A.into() };
-    assert_eq!(replica.apply(None, txn(vec![keep_value])), Outcome::KeyNotFound);
+    assert_eq!(
+        replica.apply(None, txn(vec![keep_value])),
+        Outcome::Rejected(Rejection::KeyNotFound)
+    );
     assert_eq!(replica.machine.metadata.revision, Revision(1));
 }
 
@@ -177,7 +192,10 @@ fn a_lease_with_very_many_keys_ends_in_steps_and_accepts_no_more() {
     simulation::set_shrink(SHRINK_MAX);
     let first_step = replica.apply(None, revoke(A));
     assert!(matches!(first_step, Outcome::LeaseRevoked(RevokeLeaseOutcome { more: true, .. })));
-    assert_eq!(replica.apply(None, attach("k", A)), Outcome::LeaseNotFound(A));
+    assert_eq!(
+        replica.apply(None, attach("k", A)),
+        Outcome::Rejected(Rejection::LeaseNotFound { lease: A })
+    );
     assert_eq!(replica.lease_rows().0[&A].remaining_millis, 0);
     assert_eq!(replica.apply(None, expire(&[A, B])), Outcome::Done);
     assert_eq!(replica.lease_rows().0.len(), 0);

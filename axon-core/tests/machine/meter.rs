@@ -4,13 +4,13 @@ use super::commands::{any_lease_write, any_write};
 use super::txn::{fill, key};
 use super::{Replica, put, request};
 use axon_core::internals::machine::commands::{
-    Command, DeleteRange, DeleteRangeOutcome, LoggedCommand, Outcome, OverBudget,
+    Command, DeleteRange, DeleteRangeOutcome, LoggedCommand, Outcome,
 };
 use axon_core::internals::runtime::{codec, simulation};
 use axon_core::internals::sizes::{SHRINK_MAX, Sizes};
 use axon_core::internals::types::RequestId;
 use axon_core::storage::Space;
-use axon_core::{Compare, KeyRange, Op, Relation, Txn};
+use axon_core::{Compare, KeyRange, Op, Rejection, Relation, Txn};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -31,7 +31,7 @@ fn txn(when: Vec<Compare>, then: Vec<Op>) -> Command {
 }
 
 fn is_over_budget(outcome: &Outcome) -> bool {
-    matches!(outcome, Outcome::OverBudget(_))
+    matches!(outcome, Outcome::Rejected(Rejection::TooCostly { .. }))
 }
 
 proptest! {
@@ -74,7 +74,7 @@ fn a_rejected_request_is_applied_only_with_a_higher_allowance_and_only_once() {
     let id = Some(request(replica.open_session(), 1, 1));
     let mut attempt = |allowance| replica.apply_within(allowance, id, put(b"k", b"v"));
 
-    let rejected = Outcome::OverBudget(OverBudget { allowance: 20 });
+    let rejected = Outcome::Rejected(Rejection::TooCostly { limit: 20 });
     assert_eq!(attempt(20), rejected);
     assert_eq!(attempt(10), rejected);
 

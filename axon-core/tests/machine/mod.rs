@@ -440,7 +440,7 @@ fn a_cluster_is_bootstrapped_once() {
 
     assert_eq!(replica.apply(None, bootstrap(9, "first")), Outcome::Done);
     assert_eq!(replica.apply(None, bootstrap(9, "second")), Outcome::Done);
-    assert!(matches!(replica.apply(None, bootstrap(8, "third")), Outcome::Refused(_)));
+    assert!(matches!(replica.apply(None, bootstrap(8, "third")), Outcome::Rejected(_)));
     assert_eq!(replica.reload().settings.unwrap().current.name, "first");
 
     let allocate = Command::AllocateNode(AllocateNode { nonce: 1, member: Member::default() });

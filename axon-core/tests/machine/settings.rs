@@ -6,7 +6,7 @@ use axon_core::internals::machine::commands::{CountUsage, Idempotent};
 use axon_core::internals::runtime::simulation;
 use axon_core::internals::sizes::SHRINK_MAX;
 use axon_core::settings::Quota;
-use axon_core::{Expiry, Op, Txn};
+use axon_core::{Expiry, Op, Rejection, Txn};
 
 fn set_quota(prefix: &[u8], bytes: Option<u64>, keys: Option<u64>) -> SettingsChange {
     SettingsChange::SetQuota { prefix: prefix.to_vec().into(), quota: Quota { bytes, keys } }
@@ -56,7 +56,11 @@ fn a_lower_limit_rejects_only_what_is_new() {
         (put(b"four", b"four"), false),
     ] {
         let outcome = replica.apply(None, command.clone());
-        assert_eq!(matches!(outcome, Outcome::TooLarge(_)), is_too_large, "{command:?}");
+        assert_eq!(
+            matches!(outcome, Outcome::Rejected(Rejection::TooLarge { .. })),
+            is_too_large,
+            "{command:?}"
+        );
     }
     assert_eq!(replica.usage(b""), (8, 1));
 }
@@ -64,10 +68,10 @@ fn a_lower_limit_rejects_only_what_is_new() {
 #[test]
 fn invalid_settings_change_nothing() {
     let mut replica = Replica::default();
-    let changes = vec![set_quota(b"a/", None, Some(1)), SettingsChange::HistoryBytes(1)];
+    let changes = vec![set_quota(b"a/", None, Some(1)), SettingsChange::ValueBytesMax(16 << 20)];
 
     let outcome = replica.apply(None, ChangeSettings { changes }.into());
-    assert_eq!(outcome, Outcome::Refused("history_bytes: must be at least 1MiB".into()));
+    assert_eq!(outcome, Outcome::Rejected(Rejection::LimitsExceedCommand));
     replica.end_batch();
     assert!(replica.store.0.is_empty());
 }
@@ -94,7 +98,9 @@ fn a_quota_rejects_only_what_raises_its_usage_above_the_limit() {
         (put(b"c", b""), None),
     ] {
         let found = match replica.apply(None, command.clone()) {
-            Outcome::QuotaExceeded(found) => Some((found.prefix, found.what)),
+            Outcome::Rejected(Rejection::QuotaExceeded { prefix, what, .. }) => {
+                Some((prefix, what.to_string()))
+            }
             _ => None,
         };
         let expected = exceeded.map(|(prefix, what)| (prefix.into(), what.into()));

@@ -12,7 +12,9 @@ use axon_core::internals::sizes::Sizes;
 use axon_core::internals::types::SessionId;
 use axon_core::limits::{COMPARES_MAX, DEPTH_MAX, OPERATIONS_MAX};
 use axon_core::storage::Space;
-use axon_core::{Compare, Error, KeyRange, KeyValue, Op as TxnOp, Relation, Revision, Target, Txn};
+use axon_core::{
+    Compare, KeyRange, KeyValue, Limit, Op as TxnOp, Rejection, Relation, Revision, Target, Txn,
+};
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -99,7 +101,7 @@ proptest! {
         let twice = changed_twice(&txn);
         match txn.check() {
             Ok(()) => prop_assert!(twice.is_empty(), "{:?}", twice),
-            Err(Error::DuplicateKey { key }) => prop_assert!(twice.contains(&key), "{:?}", key),
+            Err(Rejection::DuplicateKey { key }) => prop_assert!(twice.contains(&key), "{:?}", key),
             Err(other) => prop_assert!(false, "{:?}", other),
         }
     }
@@ -114,7 +116,7 @@ proptest! {
             let id = request(session, place as u64 + 1, 0);
             let first = replica.apply(id, op.clone());
             if let Command::Txn(txn) = &op && !changed_twice(txn).is_empty() {
-                prop_assert!(matches!(first, Outcome::Refused(_)), "{:?}", first);
+                prop_assert!(matches!(first, Outcome::Rejected(_)), "{:?}", first);
                 continue;
             }
             prop_assert_eq!(&first, &model.run(&op));
@@ -182,11 +184,11 @@ fn nested(depth: usize) -> Txn {
 fn a_transaction_is_bounded() {
     let too_many = |txn: &Txn| match txn.check() {
         Ok(()) => None,
-        Err(Error::TooMany { what, limit }) => Some((what, limit as usize)),
+        Err(Rejection::TooMany { what, limit }) => Some((what, limit as usize)),
         Err(other) => panic!("{other:?}"),
     };
     assert_eq!(too_many(&puts(OPERATIONS_MAX)), None);
-    let operations = Some(("operations in a transaction".into(), OPERATIONS_MAX));
+    let operations = Some((Limit::Operations, OPERATIONS_MAX));
     assert_eq!(too_many(&puts(OPERATIONS_MAX + 1)), operations);
     let inner = Txn { or_else: vec![TxnOp::txn(puts(OPERATIONS_MAX))], ..Txn::default() };
     assert_eq!(
@@ -199,13 +201,16 @@ fn a_transaction_is_bounded() {
     let txn = Txn { when: compares(COMPARES_MAX), ..Txn::default() };
     assert_eq!(too_many(&txn), None);
     let txn = Txn { when: compares(1), then: vec![TxnOp::txn(txn)], ..Txn::default() };
-    assert_eq!(too_many(&txn), Some(("compares in a transaction".into(), COMPARES_MAX)));
+    assert_eq!(too_many(&txn), Some((Limit::Compares, COMPARES_MAX)));
 
     assert_eq!(too_many(&nested(DEPTH_MAX)), None);
-    let depth = Some(("levels of nested transactions".into(), DEPTH_MAX));
+    let depth = Some((Limit::NestingLevels, DEPTH_MAX));
     assert_eq!(too_many(&nested(DEPTH_MAX + 1)), depth);
     let outcome = Replica::default().apply(None, Command::Txn(nested(DEPTH_MAX + 1)));
-    assert_eq!(outcome, Outcome::Refused("more than 32 levels of nested transactions".into()));
+    assert_eq!(
+        outcome,
+        Outcome::Rejected(Rejection::TooMany { what: Limit::NestingLevels, limit: 32 })
+    );
 }
 
 #[test]

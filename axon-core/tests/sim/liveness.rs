@@ -21,7 +21,7 @@ use axon_core::internals::transport::memory::{Cut, Scope};
 use axon_core::internals::{Rng, runtime};
 use axon_core::status::HealthState;
 use axon_core::transport::Lane;
-use axon_core::{Error, LeaseId};
+use axon_core::{Error, LeaseId, Rejection};
 use futures_util::future::{join_all, select_ok};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -264,7 +264,7 @@ impl Run {
             for result in join_all(self.sim.running().into_iter().map(keep_alive)).await {
                 match result {
                     Some(Ok(_)) => return,
-                    Some(Err(Error::LeaseNotFound { .. })) => {
+                    Some(Err(Error::Rejected(Rejection::LeaseNotFound { .. }))) => {
                         return self.fail("lease", "a lease has ended during an outage");
                     }
                     _ => {}

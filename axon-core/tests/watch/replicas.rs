@@ -1,6 +1,8 @@
 //! Watches of real replicas: real disks, real sockets, in one process.
 
-use axon_core::{Cluster, Error, KeyRange, Revision, Store, WatchChange, WatchEvent, Watcher};
+use axon_core::{
+    Cluster, Error, KeyRange, Rejection, Revision, Store, WatchChange, WatchEvent, Watcher,
+};
 use axon_testkit::{replicas, until};
 use futures_util::StreamExt;
 use std::path::Path;
@@ -160,7 +162,7 @@ async fn an_impossible_start_revision_is_rejected() {
     assert!(matches!(both, Some(Error::Config(_))), "{both:?}");
     assert_eq!(store.watch("").start().await.err(), Some(Error::EmptyKey));
     let long = store.watch("k".repeat(5_000)).start().await.err();
-    assert!(matches!(long, Some(Error::TooLarge { .. })), "{long:?}");
+    assert!(matches!(long, Some(Error::Rejected(Rejection::TooLarge { .. }))), "{long:?}");
     store.compact(newest).await.unwrap();
     let lost = Error::Compacted { requested: Revision::INITIAL, oldest: newest };
     assert_eq!(start(1).await, Some(lost));

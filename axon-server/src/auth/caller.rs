@@ -19,6 +19,7 @@ use super::guard::{FORWARDED_FOR, Token, bearer, unauthorized};
 use crate::net::{Client, Encrypted};
 use crate::wire::problem::{Code, Problem};
 use axon_core::access::{Access, Author, Authorization, Edit, Permission, TokenDigest};
+use axon_core::wire::problem::subcode;
 use axon_core::{Cluster, LogIndex};
 use axum::http::header::AUTHORIZATION;
 use axum::http::{HeaderMap, Request};
@@ -40,12 +41,13 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest time between two such checks. Timers cannot represent every duration.
 const RECHECK_INTERVAL_MAX: Duration = Duration::from_hours(24);
 
-/// Why a request without credentials is refused.
-pub(crate) const MISSING: &str = "a token is required: send `Authorization: Bearer TOKEN`";
-/// Why a request without a certificate is refused, whatever other credentials it has.
-pub(crate) const NO_CERTIFICATE: &str = "a client certificate is required (--tls-client-ca)";
 const INVALID_TOKEN: &str = "the token is invalid or expired";
 const UNKNOWN_USER: &str = "the client certificate must have one common name, which names a user";
+
+fn credentials_required() -> Problem {
+    let problem = unauthorized("a token is required: send `Authorization: Bearer TOKEN`");
+    problem.with_subcode(subcode::CREDENTIALS_REQUIRED)
+}
 
 /// Returns the time in Unix seconds.
 pub(crate) fn unix_seconds() -> u64 {
@@ -155,7 +157,7 @@ impl Authenticator {
         }
         let has_credentials = token.is_some() || common_name.is_some();
         if self.owner.is_some() && !has_credentials {
-            return Err(unauthorized(MISSING));
+            return Err(credentials_required());
         }
 
         // Without users, only the node's own token is valid. A node that has none ignores tokens.
@@ -172,7 +174,7 @@ impl Authenticator {
             let digest = digest.ok_or_else(|| unauthorized(INVALID_TOKEN))?;
             self.user_with_token(&access, digest)?
         } else {
-            let name = common_name.ok_or_else(|| unauthorized(MISSING))?;
+            let name = common_name.ok_or_else(credentials_required)?;
             User::new(&access, name, Proof::Certificate)?
         };
         Ok(Caller::User(user))
@@ -291,7 +293,7 @@ impl Caller {
     /// them.
     pub(crate) fn check(&self, cluster: &Cluster, needed: &[Permission]) -> Result<(), Problem> {
         let user = match self {
-            Self::Stranger if !needed.is_empty() => return Err(unauthorized(MISSING)),
+            Self::Stranger if !needed.is_empty() => return Err(credentials_required()),
             Self::User(user) => user,
             _ => return Ok(()),
         };
@@ -311,7 +313,7 @@ impl Caller {
     pub(crate) fn recheck(&self, cluster: &Cluster) -> Result<(), Problem> {
         match self {
             Self::Owner(token, digest) if !token.has(digest) => Err(unauthorized(INVALID_TOKEN)),
-            Self::Anonymous if cluster.access()?.is_enforced() => Err(unauthorized(MISSING)),
+            Self::Anonymous if cluster.access()?.is_enforced() => Err(credentials_required()),
             Self::User(user) => user.recheck(&cluster.access()?),
             _ => Ok(()),
         }

@@ -11,10 +11,10 @@ use crate::auth::passwords;
 use crate::net::Client;
 use crate::wire;
 use crate::wire::problem::{Code, Problem};
-use axon_core::Error;
-use axon_core::access::{Amendment, Author, Edit, Intent, NewToken, SESSION_SECONDS, reason};
+use axon_core::access::{Amendment, Author, Edit, Intent, NewToken, SESSION_SECONDS};
 use axon_core::migration::Step;
 use axon_core::settings::Change;
+use axon_core::{Error, Rejection};
 use axum::http::StatusCode;
 
 impl Call {
@@ -23,10 +23,9 @@ impl Call {
         let authorization = self.caller.authorization(&self.cluster, self.caller.used());
         let result = self.cluster.change_settings_as(authorization, changes).await;
 
-        if let Err(Error::Refused { reason }) = &result
-            && let Some(code) = code_of(reason)
-        {
-            return Err(Problem::new(code, reason.clone()));
+        if let Err(Error::Config(invalid)) = result {
+            let problem = Problem::from(Error::InvalidRequest { reason: invalid.to_string() });
+            return Err(problem.detail("setting", invalid.setting).detail("rule", invalid.reason));
         }
         result.map_err(|error| self.audit_refusal(error.into()))
     }
@@ -55,17 +54,10 @@ impl Call {
         self.edit_access_as(self.caller.author(), edit).await
     }
 
-    /// Applies `edit` in the name of `author`. If core refuses it, the message of the problem is
-    /// the [`reason`].
+    /// Applies `edit` in the name of `author`.
     async fn edit_access_as(&self, author: Author, edit: Edit) -> Result<(), Problem> {
-        let reason = match self.cluster.edit_access_as(author, edit).await {
-            Ok(()) => return Ok(()),
-            Err(Error::Refused { reason }) => reason,
-            Err(error) => return Err(error.into()),
-        };
-
-        let code = code_of(&reason).unwrap_or(Code::BadRequest);
-        Err(self.audit_refusal(Problem::new(code, reason)))
+        let result = self.cluster.edit_access_as(author, edit).await;
+        result.map_err(|error| self.audit_refusal(error.into()))
     }
 
     /// Creates or replaces the token `name` of `user`, which is valid for `seconds`.
@@ -201,7 +193,7 @@ impl Call {
         match self.cluster.edit_access_as(author, edit).await {
             Ok(()) => Ok(hash),
             // All clients sign in at once after a migration, and another one was faster.
-            Err(Error::Refused { .. }) => {
+            Err(Error::Rejected(Rejection::NotAuthorized)) => {
                 self.read_barrier().await?;
                 self.verify_password(user, &password, invalid_credentials).await
             }
@@ -221,19 +213,4 @@ fn generate_token(user: String, name: Option<String>, seconds: u64) -> (NewToken
     let digest = Token::digest(token.as_bytes()).expect("it is short enough");
     let created = unix_seconds();
     (NewToken { digest, user, name, created, seconds }, token)
-}
-
-/// Returns the code of a [`reason`] that clients must be able to distinguish.
-fn code_of(reason: &str) -> Option<Code> {
-    let code = match reason {
-        reason::NO_USER | reason::NO_ROLE | reason::NO_TOKEN | reason::NO_QUOTA => Code::NotFound,
-        reason::USER_EXISTS | reason::ROLE_EXISTS | reason::TOKEN_EXISTS | reason::QUOTA_EXISTS => {
-            Code::AlreadyExists
-        }
-        reason::CHANGED => Code::PreconditionFailed,
-        reason::NOT_AUTHORIZED | reason::SELF_RENEWAL => Code::Forbidden,
-        reason::INVITATION_USED => Code::Conflict,
-        _ => return None,
-    };
-    Some(code)
 }

@@ -8,7 +8,7 @@ use super::call::{Arrival, CallState};
 use super::metrics::GrpcCall;
 use super::request_id::{REQUEST_ID, RequestIds, chosen_id};
 use super::{Access, Call, Class, Node};
-use crate::auth::caller::{Caller, MISSING, NO_CERTIFICATE};
+use crate::auth::caller::Caller;
 use crate::auth::guard::{Hosts, add_security_headers, unauthorized};
 use crate::net::{Connection, Encrypted, RequestBody, client_behind, map_data};
 use crate::wire::event_source;
@@ -17,6 +17,7 @@ use crate::wire::usage::Load;
 use axon_core::ClusterId;
 use axon_core::serve::Trace;
 use axon_core::wire::CLUSTER_ID;
+use axon_core::wire::problem::subcode;
 use axum::body::{Body, HttpBody};
 use axum::http::header::{CONNECTION, CONTENT_TYPE, ORIGIN};
 use axum::http::{
@@ -115,7 +116,8 @@ impl Service {
 
         let call = &exchange.call;
         let checked = if lacks_certificate && call.route.needs_certificate {
-            Err(unauthorized(NO_CERTIFICATE))
+            let problem = unauthorized("a client certificate is required (--tls-client-ca)");
+            Err(problem.with_subcode(subcode::CERTIFICATE_REQUIRED))
         } else {
             exchange.check_site(&request)
         };
@@ -490,7 +492,7 @@ fn check_cluster(call: &Call, expected: &HeaderValue) -> Result<(), Problem> {
 async fn identify_again(call: &Call, request: &Request<RequestBody>) -> Result<Arc<Call>, Problem> {
     // Catching up does not help a request without any credentials.
     if let Err(problem) = call.authenticator.identify(request)
-        && problem.message() == MISSING
+        && problem.subcode() == Some(subcode::CREDENTIALS_REQUIRED)
     {
         return Err(call.audit_refusal(problem));
     }

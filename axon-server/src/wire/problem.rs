@@ -6,8 +6,8 @@
 //! * A request that the server itself rejects never reached the log: `not_applied`.
 
 use crate::wire;
-use crate::wire::text::Text;
-use axon_core::{Error, ErrorOutcome};
+use axon_core::wire::problem::{encode_rejection, subcode};
+use axon_core::{Error, ErrorKind, ErrorOutcome, Rejection};
 use axum::body::Body;
 use axum::http::header::{ALLOW, CONNECTION, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
@@ -163,6 +163,7 @@ pub struct Problem(Box<Fields>);
 #[derive(Debug)]
 struct Fields {
     code: Code,
+    subcode: Option<Cow<'static, str>>,
     error: Cow<'static, str>,
     retryable: bool,
     outcome: ErrorOutcome,
@@ -177,6 +178,7 @@ impl Problem {
     pub fn new(code: Code, error: impl Into<Cow<'static, str>>) -> Self {
         Self(Box::new(Fields {
             code,
+            subcode: None,
             error: error.into(),
             retryable: false,
             outcome: ErrorOutcome::NotApplied,
@@ -243,6 +245,9 @@ impl Problem {
     #[must_use]
     pub(crate) fn in_line(mut self, number: u64) -> Self {
         self.0.error = format!("line {number}: {}", self.0.error).into();
+
+        // A client would rebuild the message from the subcode, without the line.
+        self.0.subcode = None;
         self.detail("line", number)
     }
 
@@ -253,14 +258,11 @@ impl Problem {
         self
     }
 
-    /// Adds a key, or a prefix of keys, to `details`.
-    fn key_detail(self, name: &str, key: &[u8]) -> Self {
-        let text = Text::new(key);
-        let problem = self.detail(name, json!(text));
-        match text.encoding() {
-            None => problem,
-            Some(encoding) => problem.detail("key_encoding", json!(encoding)),
-        }
+    /// Sets the subcode.
+    #[must_use]
+    pub(crate) fn with_subcode(mut self, subcode: impl Into<Cow<'static, str>>) -> Self {
+        self.0.subcode = Some(subcode.into());
+        self
     }
 
     /// Adds a header to the response.
@@ -274,6 +276,11 @@ impl Problem {
     #[must_use]
     pub fn code(&self) -> Code {
         self.0.code
+    }
+
+    /// Returns the subcode, if the problem has one.
+    pub(crate) fn subcode(&self) -> Option<&str> {
+        self.0.subcode.as_deref()
     }
 
     /// Returns the description.
@@ -295,7 +302,7 @@ impl Problem {
 
     /// Returns the JSON document.
     pub(crate) fn to_document(&self) -> wire::ProblemDocument<'static> {
-        let Fields { code, error, retryable, outcome, details, .. } = self.0.as_ref();
+        let Fields { code, subcode, error, retryable, outcome, details, .. } = self.0.as_ref();
         let outcome = match outcome {
             ErrorOutcome::NotApplied => wire::NOT_APPLIED,
             ErrorOutcome::Unknown => "unknown",
@@ -307,6 +314,7 @@ impl Problem {
             status: code.status().as_u16(),
             error: error.clone(),
             code: code.as_str().into(),
+            subcode: subcode.clone(),
             retryable: *retryable,
             outcome: outcome.into(),
             details: Cow::Owned(details.clone()),
@@ -351,6 +359,7 @@ macro_rules! describe {
             $(Error::$kind { $($field,)* .. } => {
                 (Code::$code, Map::from_iter([$((stringify!($field).to_owned(), json!($field))),*]))
             })*
+            Error::Rejected(rejection) => (code_of(rejection), Map::new()),
             // Another node can answer, and this one repairs itself.
             Error::Storage(error) if error.is_corrupt() => (Code::NotReady, Map::new()),
             // Other errors of storage, transport and configuration, and those that a newer core may add,
@@ -360,6 +369,41 @@ macro_rules! describe {
     };
 }
 
+/// Returns the code of a rejection. Its kind decides, unless there is a more specific code.
+fn code_of(rejection: &Rejection) -> Code {
+    match rejection {
+        Rejection::TooLarge { .. } | Rejection::TooMany { .. } | Rejection::TooCostly { .. } => {
+            Code::TooLarge
+        }
+        Rejection::UserExists
+        | Rejection::RoleExists
+        | Rejection::TokenExists
+        | Rejection::QuotaExists => Code::AlreadyExists,
+        Rejection::QuotaExceeded { .. } => Code::QuotaExceeded,
+        Rejection::DuplicateKey { .. } => Code::DuplicateKey,
+        Rejection::LeaseNotFound { .. } => Code::LeaseNotFound,
+        Rejection::LeaseExists { .. } => Code::LeaseExists,
+        Rejection::NotANumber => Code::NotANumber,
+        Rejection::Overflow => Code::Overflow,
+        Rejection::IdempotencyMismatch => Code::IdempotencyMismatch,
+        Rejection::PreconditionFailed => Code::PreconditionFailed,
+        Rejection::Migrating => Code::Migrating,
+        Rejection::InvitationUsed => Code::Conflict,
+        _ => match rejection.kind() {
+            ErrorKind::NotFound => Code::NotFound,
+            ErrorKind::Denied => Code::Forbidden,
+            ErrorKind::Unavailable => Code::NotReady,
+            _ => Code::BadRequest,
+        },
+    }
+}
+
+impl From<Rejection> for Problem {
+    fn from(rejection: Rejection) -> Self {
+        Error::from(rejection).into()
+    }
+}
+
 impl From<Error> for Problem {
     fn from(error: Error) -> Self {
         let (code, details) = describe! { &error;
@@ -367,33 +411,21 @@ impl From<Error> for Problem {
             NoQuorum => NoQuorum alive needed voters;
             Timeout => Timeout;
             Contended => Timeout;
-            TooLarge => TooLarge what limit got;
-            TooMany => TooLarge what limit;
             Compacted => Compacted requested oldest;
             ResultLost => ResultLost revision;
             PartlyApplied => PartlyApplied revision;
-            TooCostly => TooLarge limit;
             FutureRevision => FutureRevision requested newest;
             BadCursor => BadCursor reason;
-            DuplicateKey => DuplicateKey;
-            IdempotencyMismatch => IdempotencyMismatch;
             UpgradeNeeded => UpgradeNeeded version;
-            Migrating => Migrating;
             EmptyKey => BadRequest;
-            Refused => BadRequest reason;
+            InvalidRequest => BadRequest reason;
             Unauthenticated => Unauthorized;
             Forbidden => Forbidden;
             InvalidTtl => BadRequest;
-            KeyNotFound => NotFound;
-            LeaseNotFound => LeaseNotFound;
-            LeaseExists => LeaseExists;
             Held => Held token;
             NotHeld => NotHeld token;
-            NotANumber => NotANumber;
-            Overflow => Overflow;
             Overloaded => Overloaded;
             DiskFull => DiskFull;
-            QuotaExceeded => QuotaExceeded what limit;
             RequestExpired => RequestExpired;
             Halted => Halted;
             Removed => Removed id;
@@ -416,8 +448,9 @@ impl From<Error> for Problem {
 }
 
 impl Problem {
-    /// Adds the headers of `error`, and the details that are not plain copies of its fields.
-    fn with_converted_details(self, error: &Error) -> Self {
+    /// Adds the subcode and the headers of `error`, and the details that are not plain copies of
+    /// its fields.
+    fn with_converted_details(mut self, error: &Error) -> Self {
         match error {
             Error::Timeout { waited, .. } | Error::Contended { waited, .. } => {
                 self.detail("waited_ms", waited.as_millis() as u64)
@@ -425,17 +458,20 @@ impl Problem {
             Error::Unauthenticated { .. } => {
                 self.header(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"))
             }
-            Error::DuplicateKey { key } => self.key_detail("key", key),
-            Error::QuotaExceeded { prefix, .. } => self.key_detail("prefix", prefix),
+            Error::Rejected(rejection) => {
+                let (subcode, details) = encode_rejection(rejection);
+                self.0.details = details;
+                self.with_subcode(subcode)
+            }
+            Error::EmptyKey => self.with_subcode(subcode::EMPTY_KEY),
+            Error::InvalidTtl => self.with_subcode(subcode::INVALID_TTL),
             Error::Overloaded { retry_after } => {
                 // The header has whole seconds. 0 would make all clients retry immediately.
                 let seconds = retry_after.as_millis().div_ceil(1000).max(1) as u64;
                 self.header(RETRY_AFTER, HeaderValue::from(seconds))
                     .detail("retry_after_ms", retry_after.as_millis() as u64)
             }
-            Error::LeaseNotFound { lease }
-            | Error::LeaseExists { lease }
-            | Error::Held { lease, .. } => self.detail("lease", lease.to_string()),
+            Error::Held { lease, .. } => self.detail("lease", lease.to_string()),
             _ => self,
         }
     }
@@ -448,7 +484,7 @@ mod tests {
     use axon_core::config::ConfigError;
     use axon_core::storage::StorageError;
     use axon_core::transport::TransportError;
-    use axon_core::{NodeId, Revision};
+    use axon_core::{LeaseId, Limit, NodeId, Revision};
     use std::io;
     use std::time::Duration;
 
@@ -463,7 +499,8 @@ mod tests {
         for (error, (status, code, retryable, outcome)) in cases {
             let sentence = error.to_string();
             let problem = Problem::from(error.clone());
-            let back = problem.to_document().into_error();
+            let reworded = wire::ProblemDocument { error: "?".into(), ..problem.to_document() };
+            let back = reworded.into_error();
             assert_eq!(back.outcome(), error.outcome(), "{sentence}");
 
             let is_for_client = !matches!(
@@ -508,7 +545,11 @@ mod tests {
             (Error::Overloaded { retry_after: second }, (429, "overloaded", true, "not_applied")),
             (Error::DiskFull, (507, "disk_full", true, "not_applied")),
             (
-                Error::QuotaExceeded { prefix: vec![0xff].into(), what: "keys".into(), limit: 3 },
+                Error::Rejected(Rejection::QuotaExceeded {
+                    prefix: vec![0xff].into(),
+                    what: Limit::Keys,
+                    limit: 3,
+                }),
                 (507, "quota_exceeded", false, "not_applied"),
             ),
             (Error::RequestExpired, (504, "request_expired", false, "unknown")),
@@ -516,7 +557,7 @@ mod tests {
             (Error::Removed { id: NodeId(4) }, (503, "removed", false, "not_applied")),
             (Error::ShutDown, (503, "not_ready", false, "unknown")),
             (Error::NotReady { reason: reason.clone() }, (503, "not_ready", true, "not_applied")),
-            (Error::Migrating, (503, "migrating", true, "not_applied")),
+            (Error::Rejected(Rejection::Migrating), (503, "migrating", true, "not_applied")),
             (Error::UpgradeNeeded { version: 2 }, (503, "upgrade_needed", true, "not_applied")),
             (Error::UnknownMember { member: "9".into() }, (404, "not_found", false, "not_applied")),
             (
@@ -539,10 +580,21 @@ mod tests {
         let newest = Revision(6);
 
         check([
-            (Error::TooLarge { what: "key".into(), limit: 1, got: 2 }, rejected(413, "too_large")),
-            (Error::TooMany { what: "operations".into(), limit: 1 }, rejected(413, "too_large")),
+            (
+                Error::Rejected(Rejection::TooLarge { what: Limit::Key, limit: 1, got: 2 }),
+                rejected(413, "too_large"),
+            ),
+            (
+                Error::Rejected(Rejection::TooMany { what: Limit::Operations, limit: 1 }),
+                rejected(413, "too_large"),
+            ),
+            (Rejection::RoleNotFound.into(), rejected(404, "not_found")),
+            (
+                Rejection::LeaseExists { lease: LeaseId(u64::MAX) }.into(),
+                rejected(409, "lease_exists"),
+            ),
             (Error::EmptyKey, rejected(400, "bad_request")),
-            (Error::Refused { reason: reason.clone() }, rejected(400, "bad_request")),
+            (Error::InvalidRequest { reason: reason.clone() }, rejected(400, "bad_request")),
             (Error::Compacted { requested, oldest }, rejected(410, "compacted")),
             (
                 Error::ResultLost { revision: requested, cause: Box::new(Error::DiskFull) },
@@ -554,8 +606,14 @@ mod tests {
             ),
             (Error::FutureRevision { requested, newest }, rejected(400, "future_revision")),
             (Error::BadCursor { reason }, rejected(400, "bad_cursor")),
-            (Error::DuplicateKey { key: "k".into() }, rejected(400, "duplicate_key")),
-            (Error::IdempotencyMismatch, rejected(422, "idempotency_mismatch")),
+            (
+                Error::Rejected(Rejection::DuplicateKey { key: "k".into() }),
+                rejected(400, "duplicate_key"),
+            ),
+            (
+                Error::Rejected(Rejection::IdempotencyMismatch),
+                rejected(422, "idempotency_mismatch"),
+            ),
         ]);
 
         let alone = Error::WouldLoseQuorum { reason: "why".into(), alive: 1, needed: 2, voters: 2 };
@@ -563,7 +621,9 @@ mod tests {
         assert_eq!(alone["details"], json!({ "alive": 1, "needed": 2, "voters": 2 }));
         let gone = parsed(&Problem::from(Error::Compacted { requested, oldest }));
         assert_eq!(gone["details"], json!({ "requested": 7, "oldest": 8 }));
-        let binary = parsed(&Problem::from(Error::DuplicateKey { key: (&b"\xff"[..]).into() }));
+        let binary = parsed(&Problem::from(Error::Rejected(Rejection::DuplicateKey {
+            key: (&b"\xff"[..]).into(),
+        })));
         assert_eq!(binary["details"], json!({ "key": "/w==", "key_encoding": "base64" }));
     }
 

@@ -1,6 +1,6 @@
 //! Leases, locks and elections.
 
-use axon_core::{Error, Expiry, Op, Store, WatchEvent};
+use axon_core::{Error, Expiry, Op, Rejection, Store, WatchEvent};
 use axon_testkit::until;
 use futures_util::StreamExt;
 use std::time::Duration;
@@ -23,7 +23,10 @@ on_both_backends! {
 
 async fn a_lease_owns_its_keys_until_it_is_revoked(store: Store) {
     let (leases, lease) = (store.leases(), store.lease(MINUTE).await.unwrap().detach());
-    assert_eq!(leases.grant(Some(lease), MINUTE).await, Err(Error::LeaseExists { lease }));
+    assert_eq!(
+        leases.grant(Some(lease), MINUTE).await,
+        Err(Error::Rejected(Rejection::LeaseExists { lease }))
+    );
     for key in ["a", "b", "c"] {
         store.put(key, "").lease(lease).await.unwrap();
     }
@@ -33,8 +36,14 @@ async fn a_lease_owns_its_keys_until_it_is_revoked(store: Store) {
     );
     assert_eq!(leases.list(Some(lease), 9).await.unwrap(), []);
     assert_eq!(leases.revoke(lease).await.unwrap().deleted, 3);
-    assert_eq!(leases.keep_alive(lease).await, Err(Error::LeaseNotFound { lease }));
-    assert_eq!(leases.revoke(lease).await, Err(Error::LeaseNotFound { lease }));
+    assert_eq!(
+        leases.keep_alive(lease).await,
+        Err(Error::Rejected(Rejection::LeaseNotFound { lease }))
+    );
+    assert_eq!(
+        leases.revoke(lease).await,
+        Err(Error::Rejected(Rejection::LeaseNotFound { lease }))
+    );
 }
 
 async fn a_deadline_can_be_read_and_extended(store: Store) {

@@ -1,8 +1,8 @@
 //! Single keys, `txn`, idempotency keys, streams and watches.
 
 use axon_core::{
-    Bytes, Compare, Error, ErrorOutcome, Expect, Expiry, KeyRange, Op, OpResult, Relation,
-    Revision, Store, Swap, Txn, WatchChange, WatchEvent, Watcher,
+    Bytes, Compare, Error, ErrorOutcome, Expect, Expiry, KeyRange, Limit, Op, OpResult, Rejection,
+    Relation, Revision, Store, Swap, Txn, WatchChange, WatchEvent, Watcher,
 };
 use futures_util::{StreamExt, TryStreamExt};
 use std::ops::Bound;
@@ -40,23 +40,26 @@ async fn invalid_writes_are_rejected_with_their_reason(store: Store) {
     let lease = "2a".parse().unwrap();
     for (error, expected) in [
         (store.put("", "v").await.unwrap_err(), Error::EmptyKey),
-        (store.put("k", "v").lease(lease).await.unwrap_err(), Error::LeaseNotFound { lease }),
+        (
+            store.put("k", "v").lease(lease).await.unwrap_err(),
+            Error::Rejected(Rejection::LeaseNotFound { lease }),
+        ),
         (store.put("k", "v").ttl(Duration::ZERO).await.unwrap_err(), Error::InvalidTtl),
         (
             commit(vec![Op::delete("k"), Op::put("k", "")]).await,
-            Error::DuplicateKey { key: "k".into() },
+            Error::Rejected(Rejection::DuplicateKey { key: "k".into() }),
         ),
-        (commit(vec![keep]).await, Error::KeyNotFound),
+        (commit(vec![keep]).await, Error::Rejected(Rejection::KeyNotFound)),
         (
             store.get(vec![0; 5_000]).await.unwrap_err(),
-            Error::TooLarge { what: "key".into(), limit: 4_096, got: 5_000 },
+            Error::Rejected(Rejection::TooLarge { what: Limit::Key, limit: 4_096, got: 5_000 }),
         ),
     ] {
         assert_eq!((error.outcome(), error), (ErrorOutcome::NotApplied, expected));
     }
     for bytes in [2 << 20, 40 << 20] {
         let error = store.put("k", vec![b'v'; bytes]).await.unwrap_err();
-        assert!(matches!(error, Error::TooLarge { .. }), "{bytes}: {error:?}");
+        assert!(matches!(error, Error::Rejected(Rejection::TooLarge { .. })), "{bytes}: {error:?}");
     }
     assert_eq!(store.snapshot().await.unwrap().revision(), Revision::INITIAL);
 }
@@ -88,7 +91,7 @@ async fn a_txn_has_the_results_of_its_branch(store: Store) {
 async fn an_idempotency_key_applies_its_write_once(store: Store) {
     let once = store.with_idempotency_key("add").unwrap();
     assert_eq!((once.add("n", 1).await, once.add("n", 1).await), (Ok(1), Ok(1)));
-    assert_eq!(once.add("n", 2).await, Err(Error::IdempotencyMismatch));
+    assert_eq!(once.add("n", 2).await, Err(Error::Rejected(Rejection::IdempotencyMismatch)));
     let counts = store.with_idempotency_key("update").unwrap().typed::<u32>("");
     for _ in 0..2 {
         assert_eq!(counts.update("n", |count| *count += 1).await, Ok(Some(2)));

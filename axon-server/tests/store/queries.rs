@@ -1,7 +1,7 @@
 //! Pages, folders, cursors and earlier revisions.
 
 use axon_core::limits::PAGE_BYTES_MAX;
-use axon_core::{Error, KeyRange, Listing, Query, ReadConsistency, Revision, Store};
+use axon_core::{Error, KeyRange, Listing, Query, ReadConsistency, Rejection, Revision, Store};
 use axon_testkit::server::Server;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use std::collections::{BTreeMap, BTreeSet};
@@ -114,7 +114,7 @@ async fn a_page_respects_its_limits(store: Store) {
     let none = all().limit(0).page().await.unwrap_err();
     assert!(matches!(none, Error::Config(_)), "{none}");
     let many = all().limit(10_001).page().await.unwrap_err();
-    assert!(matches!(many, Error::TooMany { limit: 10_000, .. }), "{many}");
+    assert!(matches!(many, Error::Rejected(Rejection::TooMany { limit: 10_000, .. })), "{many}");
     assert!(all().limit(10_000).bytes_max(usize::MAX).page().await.is_ok(), "clamped");
     assert!(all().limit(10_001).list("/").await.is_err());
 

@@ -1,8 +1,8 @@
 //! Transactions as closures, adds, and typed values.
 
 use axon_core::{
-    Error, ErrorOutcome, Expect, KeyRange, KeyValue, Op, Store, Swap, Transacted, Transaction,
-    WatchEvent,
+    Error, ErrorOutcome, Expect, KeyRange, KeyValue, Op, Rejection, Store, Swap, Transacted,
+    Transaction, WatchEvent,
 };
 use futures_util::StreamExt;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -116,7 +116,7 @@ async fn a_transaction_that_fails_changes_nothing_and_leaves_its_idempotency_key
         let body = async |tx: &Transaction| {
             tx.put("a", "1");
             match case {
-                0 => return Err(Error::KeyNotFound),
+                0 => return Err(Error::Rejected(Rejection::KeyNotFound)),
                 1 => tx.add("text", 1)?,
                 2 => (0..512).for_each(|key| tx.delete(key.to_string())),
                 _ => return Ok("x".repeat(5_000)),
@@ -148,11 +148,11 @@ async fn an_add_that_fails_changes_nothing(store: Store) {
     for (value, amount, expected) in [
         ("-5", 7, Ok(2)),
         ("9223372036854775806", 1, Ok(i64::MAX)),
-        ("9223372036854775807", 1, Err(Error::Overflow)),
-        ("-9223372036854775808", -1, Err(Error::Overflow)),
-        ("99999999999999999999", 0, Err(Error::Overflow)),
-        ("1.5", 1, Err(Error::NotANumber)),
-        ("", 1, Err(Error::NotANumber)),
+        ("9223372036854775807", 1, Err(Error::Rejected(Rejection::Overflow))),
+        ("-9223372036854775808", -1, Err(Error::Rejected(Rejection::Overflow))),
+        ("99999999999999999999", 0, Err(Error::Rejected(Rejection::Overflow))),
+        ("1.5", 1, Err(Error::Rejected(Rejection::NotANumber))),
+        ("", 1, Err(Error::Rejected(Rejection::NotANumber))),
     ] {
         store.put("n", value).await.unwrap();
         assert_eq!(store.add("n", amount).await, expected, "{value}");

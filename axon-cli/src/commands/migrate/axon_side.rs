@@ -7,7 +7,7 @@ use crate::interrupt;
 use axon_core::limits::LEASE_LIMIT_MAX;
 use axon_core::migration::{Batcher, Change, Step};
 use axon_core::{
-    Error, ErrorOutcome, KeyRange, KeyValue, LeaseId, Revision, WatchChange, WatchEvent,
+    Error, ErrorOutcome, KeyRange, KeyValue, LeaseId, Rejection, Revision, WatchChange, WatchEvent,
 };
 use axon_server::wire::migration::{self, MigrationStatus, Phase};
 use futures_util::stream::LocalBoxStream;
@@ -64,8 +64,9 @@ impl Axon {
                 Err(error) if error.outcome() == ErrorOutcome::Unknown => unknown = Some(error),
                 // Whatever this attempt says, an earlier one may have been applied.
                 Err(_) if unknown.is_some() => break,
-                Err(Error::Refused { reason }) => {
-                    return Err(Exit::Condition.because(format!("Axon: {reason}")));
+                Err(error @ (Error::Rejected(_) | Error::InvalidRequest { .. })) => {
+                    let message = format!("Axon: {error}");
+                    return Err(Failure { exit: Exit::Condition, message, ..error.into() });
                 }
                 Err(error) => return Err(error.into()),
             }
@@ -178,7 +179,7 @@ impl Side for Axon {
 
     async fn ttl(&self, lease: LeaseId) -> Result<Option<Duration>> {
         match self.store.leases().get(lease).await {
-            Err(Error::LeaseNotFound { .. }) => Ok(None),
+            Err(Error::Rejected(Rejection::LeaseNotFound { .. })) => Ok(None),
             status => Ok(Some(status?.ttl)),
         }
     }

@@ -1,6 +1,7 @@
 //! Gives a joining node its id.
 
 use super::{CommandResult, Outcome, ReplicatedCommand, SpaceUse};
+use crate::error::Rejection;
 use crate::machine::Context;
 use crate::machine::abort::Result;
 use crate::types::Member;
@@ -24,8 +25,7 @@ impl ReplicatedCommand for AllocateNode {
         // `Bootstrap` records the id of the first node. Until then, that id could be handed out
         // again.
         if context.metadata.cluster_id.is_none() {
-            let reason = "the cluster is not bootstrapped yet; try again";
-            return Ok(Outcome::Refused(reason.into()).into());
+            return Err(Rejection::NotBootstrapped.into());
         }
 
         let id = context.joiners.allocate(&mut context.metadata.last_node_id, self.nonce);

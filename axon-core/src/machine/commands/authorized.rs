@@ -1,7 +1,8 @@
 //! Applies another command on behalf of its author, if the author still has the permissions for it.
 
-use super::{Checked, Command, CommandResult, Outcome, ReplicatedCommand, SpaceUse, refused};
-use crate::access::{Access, Author, Authorization, Denial, Permission, check_name};
+use super::{Checked, Command, CommandResult, ReplicatedCommand, SpaceUse};
+use crate::access::{Access, Author, Authorization, Permission, check_name};
+use crate::error::Limit;
 use crate::machine::Context;
 use crate::machine::abort::Result;
 use crate::machine::meter::{KEY_PERMISSION_COST, RANGE_PERMISSION_COST};
@@ -39,7 +40,7 @@ impl ReplicatedCommand for Authorized {
 
     fn check(&self, limits: &Limits) -> Checked {
         if let Some(name) = self.authorization.author.name() {
-            check_name("user", name).map_err(|reason| refused(&reason))?;
+            check_name(Limit::UserName, name)?;
         }
         self.command.check(limits)
     }
@@ -47,12 +48,7 @@ impl ReplicatedCommand for Authorized {
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
         let Self { authorization, command } = self;
         context.rows.charge(cost(context.access, &authorization))?;
-
-        match context.access.check_authorization(&authorization) {
-            Ok(()) => {}
-            Err(Denial::Unauthenticated) => return Ok(Outcome::Unauthenticated.into()),
-            Err(Denial::Forbidden) => return Ok(Outcome::Forbidden.into()),
-        }
+        context.access.check_authorization(&authorization)?;
 
         let name = authorization.author.name();
         context.batch.author = name.map(|name| Bytes::copy_from_slice(name.as_bytes()));

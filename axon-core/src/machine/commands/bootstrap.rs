@@ -1,6 +1,7 @@
 //! Writes the identity and the first settings of a new cluster into its state.
 
-use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, refused};
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, invalid_request};
+use crate::error::Rejection;
 use crate::machine::abort::Result;
 use crate::machine::{Context, settings};
 use crate::settings::Settings;
@@ -26,14 +27,14 @@ impl ReplicatedCommand for Bootstrap {
 
     /// The first node proposes it as the leader, so that it is never forwarded.
     fn check(&self, _: &Limits) -> Checked {
-        Err(refused("only the first node of a cluster can bootstrap it"))
+        Err(invalid_request("only the first node of a cluster can bootstrap it"))
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
         let Self { cluster_id, last_node_id, settings } = self;
         let known = *context.metadata.cluster_id.get_or_insert(cluster_id);
         if known != cluster_id {
-            return Ok(Outcome::Refused(format!("this is cluster {known} already")).into());
+            return Err(Rejection::AlreadyBootstrapped.into());
         }
 
         context.metadata.last_node_id = context.metadata.last_node_id.max(last_node_id);

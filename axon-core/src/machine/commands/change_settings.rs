@@ -1,11 +1,11 @@
 //! Changes the settings and the quotas of the cluster.
 
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse};
-use crate::access::{Fingerprint, reason};
-use crate::error::check_len;
+use crate::access::Fingerprint;
+use crate::error::{Limit, Rejection, check_len};
 use crate::machine::abort::Result;
 use crate::machine::{Context, settings};
-use crate::settings::{Change, NAME_BYTES_MAX, PREFIX_BYTES_MAX, QUOTAS_MAX};
+use crate::settings::{Change, NAME_BYTES_MAX, PREFIX_BYTES_MAX, QUOTAS_MAX, Settings};
 use crate::txn::at_most;
 use crate::types::Limits;
 use serde::{Deserialize, Serialize};
@@ -24,20 +24,26 @@ impl ReplicatedCommand for ChangeSettings {
     }
 
     fn check(&self, _: &Limits) -> Checked {
-        at_most("changes of settings", self.changes.len(), QUOTAS_MAX)?;
+        at_most(Limit::SettingChanges, self.changes.len(), QUOTAS_MAX)?;
+
+        // Each new value must be valid on its own. The size limits also depend on each other,
+        // which only apply can check.
+        let limits = Limits { key_bytes_max: 1, value_bytes_max: 1 };
+        let mut requested = Settings { limits, ..Settings::default() };
 
         for change in &self.changes {
+            requested.apply(change);
             match change {
-                Change::Name(name) => check_len("name", name.len(), NAME_BYTES_MAX)?,
+                Change::Name(name) => check_len(Limit::ClusterName, name.len(), NAME_BYTES_MAX)?,
                 Change::SetQuota { prefix, .. }
                 | Change::RemoveQuota(prefix)
                 | Change::CheckQuota { prefix, .. } => {
-                    check_len("prefix", prefix.len(), PREFIX_BYTES_MAX)?;
+                    check_len(Limit::Prefix, prefix.len(), PREFIX_BYTES_MAX)?;
                 }
                 _ => {}
             }
         }
-        Ok(())
+        Ok(requested.validate()?)
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
@@ -47,33 +53,18 @@ impl ReplicatedCommand for ChangeSettings {
 
         for change in self.changes {
             match change {
-                Change::Name(name) => changed.name = name,
-                Change::KeyBytesMax(bytes) => changed.limits.key_bytes_max = bytes,
-                Change::ValueBytesMax(bytes) => changed.limits.value_bytes_max = bytes,
-                Change::HistoryBytes(bytes) => changed.history_bytes = bytes,
-                Change::HistoryAge(age) => changed.history_age = age,
-                Change::IdempotencyBytes(bytes) => changed.idempotency_bytes = bytes,
-                Change::LeasesPerUser(leases) => changed.leases_per_user = leases,
-                Change::ArchiveExpected(is_expected) => changed.archive_expected = is_expected,
-                Change::Voters(count) => changed.voters = count,
                 Change::SetQuota { prefix, quota } => quotas.set(&prefix, quota),
                 Change::RemoveQuota(prefix) => quotas.remove(&prefix),
                 Change::CheckQuota { prefix, intent } => {
                     let current = quotas.get(&prefix).map(Fingerprint::of_quota);
-                    let checked = intent.check(current, reason::QUOTA_EXISTS, reason::NO_QUOTA);
-                    if let Err(reason) = checked {
-                        return Ok(Outcome::Refused(reason.into()).into());
-                    }
+                    intent.check(current, Rejection::QuotaExists, Rejection::QuotaNotFound)?;
                 }
+                change => changed.apply(&change),
             }
         }
 
-        if let Err(error) = changed.validate() {
-            return Ok(Outcome::Refused(error.to_string()).into());
-        }
-        if quotas.count() > QUOTAS_MAX {
-            return Ok(Outcome::Refused(format!("there can be at most {QUOTAS_MAX} quotas")).into());
-        }
+        changed.check_fits_command()?;
+        Limit::Quotas.check(quotas.count(), QUOTAS_MAX)?;
 
         // Most prefixes have few keys. One step counts them, so their quotas hold at once.
         quotas.count_step(context.metadata, context.rows)?;

@@ -3,7 +3,7 @@
 //! The *lessor* is the part of the leader that times leases (`raft/lease/lessor.rs`). This has
 //! nothing to do with the checkpoints of the state.
 
-use super::{Checked, CommandResult, Outcome, ReplicatedCommand, refused};
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, invalid_request};
 use crate::machine::abort::Result;
 use crate::machine::{Context, leases};
 use crate::types::{LeaseId, Limits};
@@ -20,7 +20,7 @@ pub struct CheckpointLeases {
 
 impl ReplicatedCommand for CheckpointLeases {
     fn check(&self, _: &Limits) -> Checked {
-        Err(refused("only a leader records the remaining time of leases"))
+        Err(invalid_request("only a leader records the remaining time of leases"))
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {

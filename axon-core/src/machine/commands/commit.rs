@@ -9,7 +9,7 @@
 
 use super::txn::{self, check_arguments};
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, check_range};
-use crate::error::check_len;
+use crate::error::{Limit, Rejection, check_len};
 use crate::machine::Context;
 use crate::machine::abort::Result;
 use crate::machine::kv;
@@ -54,8 +54,8 @@ impl Read {
 }
 
 impl Commit {
-    pub(crate) fn check_read_count(&self) -> Checked {
-        at_most("reads in a transaction", self.reads.len(), READS_MAX)
+    pub(crate) fn check_read_count(&self) -> std::result::Result<(), Rejection> {
+        at_most(Limit::Reads, self.reads.len(), READS_MAX)
     }
 }
 
@@ -71,7 +71,7 @@ impl ReplicatedCommand for Commit {
     }
 
     fn check(&self, limits: &Limits) -> Checked {
-        check_len("result", self.memo.len(), MEMO_BYTES_MAX)?;
+        check_len(Limit::Result, self.memo.len(), MEMO_BYTES_MAX)?;
 
         self.check_read_count()?;
         for read in &self.reads {

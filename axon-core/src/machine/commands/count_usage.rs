@@ -1,6 +1,6 @@
 //! Counts the keys that are older than their quotas, one step at a time.
 
-use super::{Checked, CommandResult, Outcome, ReplicatedCommand, refused};
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, invalid_request};
 use crate::machine::Context;
 use crate::machine::abort::Result;
 use crate::types::Limits;
@@ -12,7 +12,7 @@ pub struct CountUsage;
 
 impl ReplicatedCommand for CountUsage {
     fn check(&self, _: &Limits) -> Checked {
-        Err(refused("only a leader counts the usage of quotas"))
+        Err(invalid_request("only a leader counts the usage of quotas"))
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {

@@ -1,6 +1,6 @@
 //! Changes users, roles and tokens.
 
-use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, refused};
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse};
 use crate::access::{Author, Edit};
 use crate::machine::abort::Result;
 use crate::machine::{Context, access};
@@ -23,14 +23,11 @@ impl ReplicatedCommand for EditAccess {
     }
 
     fn check(&self, _: &Limits) -> Checked {
-        self.edit.check().map_err(|reason| refused(&reason))
+        Ok(self.edit.check()?)
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
-        if let Err(reason) = context.access.check_author(&self.author, &self.edit) {
-            return Ok(Outcome::Refused(reason.into()).into());
-        }
-
+        context.access.check_author(&self.author, &self.edit)?;
         access::change(context, |access, at| access.apply(self.edit, at))?;
         Ok(Outcome::Done.into())
     }

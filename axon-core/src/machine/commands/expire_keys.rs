@@ -1,6 +1,6 @@
 //! Deletes keys whose [deadlines](crate::machine::deadlines) have passed.
 
-use super::{Checked, CommandResult, Outcome, ReplicatedCommand, refused};
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, invalid_request};
 use crate::machine::abort::Result;
 use crate::machine::deadlines::{self, ExpiringKey};
 use crate::machine::kv::{self, KeyEdit};
@@ -23,7 +23,7 @@ pub struct ExpireKeys;
 
 impl ReplicatedCommand for ExpireKeys {
     fn check(&self, _: &Limits) -> Checked {
-        Err(refused("only a leader expires keys"))
+        Err(invalid_request("only a leader expires keys"))
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {

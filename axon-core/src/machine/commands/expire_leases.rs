@@ -4,7 +4,7 @@
 //! is a *step*: it is full once its reads have cost [`Sizes::step_cost`].
 
 use super::revoke_lease::Revocation;
-use super::{Checked, CommandResult, Outcome, ReplicatedCommand, refused};
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, invalid_request};
 use crate::machine::abort::Result;
 use crate::machine::kv::KeyEdit;
 use crate::machine::meter::row_cost;
@@ -34,7 +34,7 @@ pub struct ExpireLeases {
 
 impl ReplicatedCommand for ExpireLeases {
     fn check(&self, _: &Limits) -> Checked {
-        Err(refused("only a leader decides that a lease has expired"))
+        Err(invalid_request("only a leader decides that a lease has expired"))
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {

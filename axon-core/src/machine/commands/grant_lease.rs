@@ -1,6 +1,7 @@
 //! Creates a lease.
 
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, check_lease, check_ttl};
+use crate::error::Rejection;
 use crate::machine::abort::Result;
 use crate::machine::{Context, leases};
 use crate::types::{LeaseId, Limits};
@@ -29,14 +30,13 @@ impl ReplicatedCommand for GrantLease {
         // Otherwise a user could take the id of an ended lease, whose former holder would then keep
         // the new lease alive.
         if self.lease.is_some_and(leases::is_reserved) && context.restricted_author()?.is_some() {
-            let reason = "this lease id is reserved: choose another, or let the cluster choose";
-            return Ok(Outcome::Refused(reason.into()).into());
+            return Err(Rejection::LeaseIdReserved.into());
         }
 
         let Context { metadata, rows: store, batch, index, .. } = context;
         let lease = match self.lease {
             Some(lease) if leases::read(store, lease)?.is_some() => {
-                return Ok(Outcome::LeaseExists(lease).into());
+                return Err(Rejection::LeaseExists { lease }.into());
             }
             Some(lease) => lease,
             None => leases::choose_id(metadata, store, *index, batch.position)?,

@@ -1,6 +1,6 @@
 //! Compares the hashes of the members' states. Both commands leave the data as it is.
 
-use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, refused};
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, invalid_request};
 use crate::machine::abort::Result;
 use crate::machine::{Context, HashRequest};
 use crate::types::{Limits, LogIndex, NodeId};
@@ -61,7 +61,7 @@ impl ReplicatedCommand for CompareHashes {
 
     /// It can halt replicas, so only the leader that gathered the reports may propose it.
     fn check(&self, _: &Limits) -> Checked {
-        Err(refused("only a leader compares hashes"))
+        Err(invalid_request("only a leader compares hashes"))
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {

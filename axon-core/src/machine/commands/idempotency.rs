@@ -19,6 +19,7 @@
 //! the outcome, and the memo.
 
 use super::{CommandResult, Outcome};
+use crate::error::Rejection;
 use crate::machine::abort::Result;
 use crate::machine::clock::ClusterTime;
 use crate::machine::key_queues::{self, Entry};
@@ -87,8 +88,7 @@ pub(super) fn apply_once(
     run: impl FnOnce(&mut Context<'_>) -> Result<CommandResult>,
 ) -> Result<CommandResult> {
     if key.is_empty() || key.len() > STORED_KEY_BYTES_MAX {
-        let reason = format!("an idempotency key has 1 to {STORED_KEY_BYTES_MAX} bytes");
-        return Ok(Outcome::Refused(reason).into());
+        return Err(Rejection::InvalidIdempotencyKey.into());
     }
 
     let now = context.metadata.clock;
@@ -98,7 +98,7 @@ pub(super) fn apply_once(
         Some(known) if known.fingerprint == fingerprint => return Ok(known.outcome.into()),
         // Another command may take over the key of a transaction whose compares failed.
         Some(known) if known.is_conflict() => {}
-        Some(_) => return Ok(Outcome::KeyReused.into()),
+        Some(_) => return Err(Rejection::IdempotencyMismatch.into()),
         None => {}
     }
 

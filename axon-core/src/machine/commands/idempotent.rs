@@ -1,6 +1,7 @@
 //! Applies another command under an idempotency key.
 
-use super::{Checked, Command, CommandResult, Outcome, ReplicatedCommand, SpaceUse, idempotency};
+use super::{Checked, Command, CommandResult, ReplicatedCommand, SpaceUse, idempotency};
+use crate::error::Rejection;
 use crate::machine::Context;
 use crate::machine::abort::Result;
 use crate::types::Limits;
@@ -47,8 +48,7 @@ impl ReplicatedCommand for Idempotent {
             if command.takes_idempotency_key() {
                 command.apply(context)
             } else {
-                let reason = "an idempotency key is for a write of data";
-                Ok(Outcome::Refused(reason.into()).into())
+                Err(Rejection::InvalidIdempotencyKey.into())
             }
         })
     }

@@ -4,6 +4,7 @@
 //! ([`KeyTurns`](crate::mvcc::KeyTurns)).
 
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, check_range};
+use crate::error::{Limit, Rejection};
 use crate::machine::Context;
 use crate::machine::abort::Result;
 use crate::txn::{KeyTurn, at_most};
@@ -20,8 +21,8 @@ pub struct AnnouncedTurn {
 }
 
 impl KeyTurn {
-    pub(crate) fn check_range_count(&self) -> Checked {
-        at_most("ranges in a turn", self.ranges.len(), Self::RANGES_MAX)
+    pub(crate) fn check_range_count(&self) -> std::result::Result<(), Rejection> {
+        at_most(Limit::LockedRanges, self.ranges.len(), Self::RANGES_MAX)
     }
 }
 

@@ -8,8 +8,9 @@
 //!   changes a key, or creates or ends a lease.
 
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse};
-use super::{check_key_value, check_lease, check_ttl, refused};
-use crate::machine::abort::{Abort, Rejection, Result};
+use super::{check_key_value, check_lease, check_ttl, invalid_request};
+use crate::error::Rejection;
+use crate::machine::abort::Result;
 use crate::machine::kv::{self, KeyEdit, ValueEdit, Written};
 use crate::machine::{Context, access, leases};
 use crate::migration::MigrationState::{Finished, Following};
@@ -45,7 +46,7 @@ impl ReplicatedCommand for Migrate {
     fn check(&self, limits: &Limits) -> Checked {
         match &self.step {
             Step::Begin { migration, .. } if migration.base > REVISION_MAX => {
-                Err(refused("the base revision is out of range"))
+                Err(invalid_request("the base revision is out of range"))
             }
             Step::Begin { .. } | Step::Abort => Ok(()),
             Step::Apply { upto, changes, .. } => check_changes(*upto, changes, limits),
@@ -54,7 +55,7 @@ impl ReplicatedCommand for Migrate {
                 check_ttl(*ttl_millis)
             }),
             Step::Finish { accounts, .. } => match accounts.problems().first() {
-                Some(problem) => Err(refused(problem)),
+                Some(problem) => Err(invalid_request(problem)),
                 None => Ok(()),
             },
         }
@@ -90,7 +91,7 @@ impl ReplicatedCommand for Migrate {
             (Step::Abort, Some(Following(_))) => context.metadata.migration = None,
             // An earlier attempt has done it.
             (Step::Finish { .. }, Some(Finished(_))) | (Step::Abort, None) => {}
-            _ => return Err(reject("no migration is in progress".into())),
+            _ => return Err(Rejection::NotMigrating.into()),
         }
         Ok(Outcome::Done.into())
     }
@@ -100,7 +101,7 @@ fn check_changes(upto: Revision, changes: &[Change], limits: &Limits) -> Checked
     // The revisions must not decrease, and none may exceed `upto` or `REVISION_MAX`.
     let is_in_order = changes.iter().map(Change::revision).chain([upto, REVISION_MAX]).is_sorted();
     if !is_in_order {
-        return Err(refused("the revisions are out of order"));
+        return Err(invalid_request("the revisions are out of order"));
     }
 
     for change in changes {
@@ -117,7 +118,7 @@ fn check_changes(upto: Revision, changes: &[Change], limits: &Limits) -> Checked
         let is_possible = (Revision(1)..=stored.mod_revision).contains(&stored.create_revision)
             && (1..=REVISION_MAX.0).contains(&stored.version);
         if !is_possible {
-            return Err(refused("a key has an impossible version or creation revision"));
+            return Err(invalid_request("a key has an impossible version or creation revision"));
         }
     }
     Ok(())
@@ -136,7 +137,7 @@ fn begin(context: &mut Context<'_>, migration: Migration, revision: Revision) ->
         None => false,
     };
     if !is_new && !continues_migration {
-        return Err(reject("the store has been written to".into()));
+        return Err(Rejection::StoreInUse.into());
     }
 
     context.metadata.migration = Some(Following(migration));
@@ -165,7 +166,9 @@ fn apply_changes(
     }
 
     if context.metadata.revision < upto {
-        return Err(missing(context.metadata.revision.next()));
+        return Err(
+            Rejection::RevisionMissing { revision: context.metadata.revision.next() }.into()
+        );
     }
     Ok(())
 }
@@ -186,7 +189,7 @@ fn add_unknown_leases(context: &mut Context<'_>, changes: &[Change]) -> Result<(
 fn replay(context: &mut Context<'_>, written: &mut Written, changes: &[Change]) -> Result<()> {
     let revision = context.metadata.revision.next();
     if changes[0].revision() != revision {
-        return Err(missing(revision));
+        return Err(Rejection::RevisionMissing { revision }.into());
     }
 
     let mut keys = BTreeSet::new();
@@ -194,7 +197,7 @@ fn replay(context: &mut Context<'_>, written: &mut Written, changes: &[Change]) 
     for change in changes {
         let key = change.key().clone();
         if !keys.insert(key.clone()) {
-            return Err(reject(format!("revision {revision} changes a key twice")));
+            return Err(Rejection::KeyChangedTwice { revision }.into());
         }
 
         let before = written.current(context, &key)?;
@@ -204,13 +207,13 @@ fn replay(context: &mut Context<'_>, written: &mut Written, changes: &[Change]) 
                 ..KeyEdit::new(key, before, ValueEdit::Put(value.clone()))
             },
             (None, Some(before)) => KeyEdit::removal(key, before),
-            (None, None) => return Err(diverged(revision)),
+            (None, None) => return Err(Rejection::RevisionDiverged { revision }.into()),
         };
 
         let ours = edit.after(revision).map(|ours| (ours.create_revision, ours.version));
         let theirs = change.stored().map(|theirs| (theirs.create_revision, theirs.version));
         if ours != theirs {
-            return Err(diverged(revision));
+            return Err(Rejection::RevisionDiverged { revision }.into());
         }
         edits.push(edit);
     }
@@ -224,17 +227,5 @@ fn expect_revision(context: &Context<'_>, expected: Revision) -> Result<()> {
     if revision == expected {
         return Ok(());
     }
-    Err(reject(format!("the store is at revision {revision}, not at {expected}")))
-}
-
-fn missing(revision: Revision) -> Abort {
-    reject(format!("revision {revision} is missing"))
-}
-
-fn diverged(revision: Revision) -> Abort {
-    reject(format!("revision {revision} does not follow from the earlier ones"))
-}
-
-fn reject(reason: String) -> Abort {
-    Rejection::Refused(reason).into()
+    Err(Rejection::RevisionMismatch { expected, current: revision }.into())
 }

@@ -67,7 +67,7 @@ pub use key_turn::AnnouncedTurn;
 pub use migrate::Migrate;
 pub use open_client_session::OpenClientSession;
 pub use open_session::OpenSession;
-pub use outcome::{CommandResult, OverBudget, QuotaExceeded, TooLarge};
+pub use outcome::CommandResult;
 pub use put::{Put, PutOutcome};
 pub use record_archive::RecordArchive;
 pub use revoke_lease::{RevokeLease, RevokeLeaseOutcome};
@@ -77,7 +77,7 @@ pub use txn::{OpOutcome, TxnOutcome};
 pub use upgrade::Upgrade;
 
 use super::{Context, abort};
-use crate::error::{Error, check_len};
+use crate::error::{Error, Limit, Rejection, check_len};
 use crate::runtime::codec;
 use crate::sizes::{COST_MAX, KEY_BYTES_MAX, Sizes};
 use crate::storage;
@@ -132,9 +132,8 @@ outcomes! {
     4 => NodeAllocated(NodeId),
     /// The request's session is unknown or expired, or its outcome is no longer stored.
     5 => Expired,
-    /// The command is rejected; nothing changed. The text is stored and covered by the state hash,
-    /// so the text of a given reason must never change.
-    6 => Refused(String),
+    /// The command is rejected; nothing changed.
+    6 => Rejected(Rejection),
     /// The transaction is done.
     7 => Txn(TxnOutcome),
     /// A step of a range delete is done.
@@ -143,38 +142,14 @@ outcomes! {
     9 => Compacted(Revision),
     /// A step of a sweep is done.
     10 => Swept(SweepOutcome),
-    /// The idempotency key was used for another command before; nothing changed.
-    11 => KeyReused,
-    /// The command costs more than its allowance; nothing changed.
-    12 => OverBudget(OverBudget),
     /// The lease is created.
     13 => LeaseGranted(LeaseId),
-    /// The id is in use; nothing changed.
-    14 => LeaseExists(LeaseId),
-    /// There is no such lease, or it is ending; nothing changed.
-    15 => LeaseNotFound(LeaseId),
     /// The lease, or a part of its keys, is removed.
     16 => LeaseRevoked(RevokeLeaseOutcome),
-    /// A transaction updates a key that is absent; nothing changed.
-    17 => KeyNotFound,
-    /// An add found a value that is not a number; nothing changed.
-    18 => NotANumber,
-    /// A sum is out of range; nothing changed.
-    19 => Overflow,
     /// The writes are applied, and the store has this revision.
     20 => Committed(Revision),
     /// The read at this position is out of date; nothing changed.
     21 => Conflict(u64),
-    /// The author has no valid credentials; nothing changed.
-    22 => Unauthenticated,
-    /// The author has lost a permission, or may not use a lease; nothing changed.
-    23 => Forbidden,
-    /// A key or a value is over the cluster's limit; nothing changed.
-    24 => TooLarge(TooLarge),
-    /// The command would exceed a quota; nothing changed.
-    25 => QuotaExceeded(QuotaExceeded),
-    /// Only a migration may change keys and leases now; nothing changed.
-    26 => Migrating,
 }
 
 /// The shortest time to live of a lease or a key.
@@ -278,7 +253,7 @@ pub(crate) fn check(encoded: &[u8], cluster_version: u16) -> Result<(), String> 
         Limits { key_bytes_max: KEY_BYTES_MAX, value_bytes_max: Limits::COMMAND_BYTES_MAX };
 
     let reason = |error: Error| error.to_string();
-    check_len("command", encoded.len(), Sizes::current().command_bytes_max).map_err(reason)?;
+    check_len(Limit::Command, encoded.len(), Sizes::current().command_bytes_max).map_err(reason)?;
 
     let LoggedCommand { command, .. } =
         codec::decode(encoded).map_err(|error| format!("not a command: {error}"))?;
@@ -293,8 +268,8 @@ pub(crate) fn check_key_value(key: &[u8], value: &[u8], limits: &Limits) -> Chec
     if key.is_empty() {
         return Err(Error::EmptyKey);
     }
-    check_len("key", key.len(), limits.key_bytes_max)?;
-    check_len("value", value.len(), limits.value_bytes_max)
+    check_len(Limit::Key, key.len(), limits.key_bytes_max)?;
+    check_len(Limit::Value, value.len(), limits.value_bytes_max)
 }
 
 /// Checks a bound of a range. Scans copy and compare it, which the meter does not count.
@@ -306,7 +281,7 @@ fn check_bound(bound: &Bound<Bytes>, limits: &Limits) -> Checked {
 /// Checks the length of a bound of a range.
 pub(crate) fn check_bound_len(bytes: usize, limits: &Limits) -> Checked {
     // The successor of the longest key has one more byte.
-    check_len("bound of a range", bytes, limits.key_bytes_max + 1)
+    check_len(Limit::RangeBound, bytes, limits.key_bytes_max + 1)
 }
 
 /// Checks both bounds of a range.
@@ -317,7 +292,7 @@ pub(crate) fn check_range(range: &KeyRange, limits: &Limits) -> Checked {
 
 /// Checks the id of a lease.
 fn check_lease(lease: LeaseId) -> Checked {
-    if lease.0 > 0 { Ok(()) } else { Err(refused("a lease id must not be 0")) }
+    if lease.0 > 0 { Ok(()) } else { Err(invalid_request("a lease id must not be 0")) }
 }
 
 /// Checks the time to live of a lease or a key.
@@ -326,8 +301,8 @@ fn check_ttl(millis: u64) -> Checked {
     if valid { Ok(()) } else { Err(Error::InvalidTtl) }
 }
 
-fn refused(reason: &str) -> Error {
-    Error::Refused { reason: reason.to_owned() }
+fn invalid_request(reason: &str) -> Error {
+    Error::InvalidRequest { reason: reason.to_owned() }
 }
 
 #[cfg(test)]
@@ -375,7 +350,9 @@ mod tests {
         checked(Sweep { limit: 3 }).unwrap();
         checked(GrantLease { lease: None, ttl_millis: 1_000 }).unwrap();
 
+        let short_history = ChangeSettings { changes: vec![Change::HistoryBytes(1)] };
         for (command, reason) in [
+            (short_history.into(), "history_bytes: must be at least 1MiB"),
             (put("", "value"), "at least one byte"),
             (put("a key", "value"), "key has 5 bytes, the limit is 4"),
             (put("key", "long value"), "value has 10 bytes, the limit is 8"),

@@ -1,6 +1,6 @@
 //! Opens a session for a client of a server.
 
-use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, refused};
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, invalid_request};
 use crate::machine::Context;
 use crate::machine::abort::Result;
 use crate::types::{Limits, SessionId};
@@ -20,7 +20,11 @@ impl ReplicatedCommand for OpenClientSession {
     }
 
     fn check(&self, _: &Limits) -> Checked {
-        if self.id.is_of_client() { Ok(()) } else { Err(refused("not the id of a client session")) }
+        if self.id.is_of_client() {
+            Ok(())
+        } else {
+            Err(invalid_request("not the id of a client session"))
+        }
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {

@@ -5,66 +5,16 @@
 //! rows.
 //!
 //! A row has the outcome's number, then its fields in order: numbers as varints, a missing revision
-//! as 0, a text after its length.
+//! as 0, a rejection after its length.
 
 use super::{OpOutcome, Outcome};
-use crate::machine::abort::Rejection;
+use crate::error::Rejection;
 use crate::machine::corrupt;
 use crate::machine::rows::{Reader, put_varint};
+use crate::runtime::codec;
 use crate::storage::Result;
 use crate::types::{LeaseId, NodeId, Revision, SessionId};
 use bytes::{Bytes, BytesMut};
-use serde::{Deserialize, Serialize};
-
-/// A command has exceeded its allowance.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OverBudget {
-    /// The allowance that it had.
-    pub allowance: u64,
-}
-
-/// A key or a value is over its limit.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TooLarge {
-    /// `key` or `value`.
-    pub what: String,
-    /// The limit in bytes.
-    pub limit: u64,
-    /// Its size in bytes.
-    pub got: u64,
-}
-
-/// A command would exceed a quota.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct QuotaExceeded {
-    /// The prefix of the quota.
-    pub prefix: Bytes,
-    /// `bytes` or `keys`.
-    pub what: String,
-    /// The limit.
-    pub limit: u64,
-}
-
-impl From<Rejection> for Outcome {
-    fn from(rejection: Rejection) -> Self {
-        match rejection {
-            Rejection::OverBudget { allowance } => Self::OverBudget(OverBudget { allowance }),
-            Rejection::Forbidden => Self::Forbidden,
-            Rejection::KeyNotFound => Self::KeyNotFound,
-            Rejection::LeaseNotFound(lease) => Self::LeaseNotFound(lease),
-            Rejection::Migrating => Self::Migrating,
-            Rejection::NotANumber => Self::NotANumber,
-            Rejection::Overflow => Self::Overflow,
-            Rejection::Refused(reason) => Self::Refused(reason),
-            Rejection::TooLarge { what, limit, got } => {
-                Self::TooLarge(TooLarge { what: what.into(), limit: limit as u64, got: got as u64 })
-            }
-            Rejection::QuotaExceeded { prefix, what, limit } => {
-                Self::QuotaExceeded(QuotaExceeded { prefix, what: what.into(), limit })
-            }
-        }
-    }
-}
 
 /// The result of a command: the response to the first request, and to repeated ones.
 #[derive(Debug)]
@@ -98,22 +48,7 @@ impl Outcome {
     /// Reports whether the command was rejected and changed nothing, so that a corrected one may be
     /// sent under the same idempotency key.
     pub(crate) fn is_rejection(&self) -> bool {
-        matches!(
-            self,
-            Self::Refused(_)
-                | Self::OverBudget(_)
-                | Self::LeaseExists(_)
-                | Self::LeaseNotFound(_)
-                | Self::KeyNotFound
-                | Self::NotANumber
-                | Self::Overflow
-                | Self::Conflict(_)
-                | Self::Unauthenticated
-                | Self::Forbidden
-                | Self::TooLarge(_)
-                | Self::QuotaExceeded(_)
-                | Self::Migrating
-        )
+        matches!(self, Self::Rejected(_) | Self::Conflict(_))
     }
 
     /// Counts the bytes of the key-values that it carries.
@@ -149,9 +84,6 @@ macro_rules! stored {
     };
 }
 pub(super) use stored;
-
-stored!(TooLarge { what, limit, got });
-stored!(QuotaExceeded { prefix, what, limit });
 
 impl Stored for u64 {
     fn put(&self, out: &mut BytesMut) {
@@ -204,41 +136,15 @@ impl Stored for Option<Revision> {
     }
 }
 
-/// In backups of format 1, this tag stands for a rejected range with a limit and a flag. The unused
-/// flag stays, so that those rows can be read.
-impl Stored for OverBudget {
+impl Stored for Rejection {
     fn put(&self, out: &mut BytesMut) {
-        self.allowance.put(out);
-        false.put(out);
-    }
-
-    fn take(reader: &mut Reader) -> Result<Self> {
-        let allowance = u64::take(reader)?;
-        bool::take(reader)?;
-        Ok(Self { allowance })
-    }
-}
-
-impl Stored for String {
-    fn put(&self, out: &mut BytesMut) {
-        put_varint(out, self.len() as u64);
-        out.extend_from_slice(self.as_bytes());
+        let encoded = codec::encode(self);
+        put_varint(out, encoded.len() as u64);
+        out.extend_from_slice(&encoded);
     }
 
     fn take(reader: &mut Reader) -> Result<Self> {
         let len = reader.varint()?;
-        Self::from_utf8(reader.bytes(len)?.into()).map_err(|error| corrupt("an outcome", error))
-    }
-}
-
-impl Stored for Bytes {
-    fn put(&self, out: &mut BytesMut) {
-        put_varint(out, self.len() as u64);
-        out.extend_from_slice(self);
-    }
-
-    fn take(reader: &mut Reader) -> Result<Self> {
-        let len = reader.varint()?;
-        Ok(Self::copy_from_slice(&reader.bytes(len)?))
+        codec::decode(&reader.bytes(len)?).map_err(|error| corrupt("a rejection", error))
     }
 }

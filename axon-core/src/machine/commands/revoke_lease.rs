@@ -2,6 +2,7 @@
 
 use super::outcome::stored;
 use super::{CommandResult, Outcome, ReplicatedCommand, SpaceUse};
+use crate::error::Rejection;
 use crate::machine::abort::Result;
 use crate::machine::kv::{self, Step};
 use crate::machine::leases::{self, LeaseRow, key_rows_after, leased_key, row_key};
@@ -43,7 +44,7 @@ impl ReplicatedCommand for RevokeLease {
         leases::authorize(context, self.lease)?;
 
         let Some(revocation) = Revocation::prepare(context, self.lease)? else {
-            return Ok(Outcome::LeaseNotFound(self.lease).into());
+            return Err(Rejection::LeaseNotFound { lease: self.lease }.into());
         };
         Ok(Outcome::LeaseRevoked(revocation.commit(context)?).into())
     }

@@ -21,6 +21,10 @@ macro_rules! commands {
         )*
 
         impl Command {
+            /// The names of all variants, in order.
+            #[cfg(feature = "testing")]
+            pub const NAMES: &[&str] = &[$(stringify!($name)),*];
+
             /// Returns the cluster version that every member must support before this is proposed.
             #[must_use]
             pub fn required_cluster_version(&self) -> u16 {

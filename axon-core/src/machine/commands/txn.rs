@@ -14,8 +14,8 @@ use super::{
     Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, TTL_MILLIS_MAX, check_bound,
     check_key_value, check_lease, check_range, check_ttl,
 };
-use crate::error::Error;
-use crate::machine::abort::{Rejection, Result};
+use crate::error::Rejection;
+use crate::machine::abort::Result;
 use crate::machine::kv::{self, Current, KeyEdit, ValueEdit};
 use crate::machine::meter::{MeteredRows, returned_cost};
 use crate::machine::rows::{Reader, Version, put_varint};
@@ -109,9 +109,7 @@ impl ReplicatedCommand for Txn {
 
         // This is the inherent `Txn::check`. Unlike the method above, it rejects a key that is
         // changed twice, which `Execution` relies on.
-        if let Err(error) = Self::check(&self) {
-            return Ok(Outcome::Refused(describe(&error)).into());
-        }
+        Self::check(&self).map_err(truncate_key)?;
 
         // Run the operations. They only read, and collect their edits.
         let mut execution = Execution::new(context.metadata, context.rows, context.batch);
@@ -169,12 +167,14 @@ pub(super) fn check_arguments(txn: &Txn, limits: &Limits) -> Checked {
     Ok(())
 }
 
-/// Describes an error without its key, to keep the stored outcome short.
-fn describe(error: &Error) -> String {
-    match error {
-        Error::DuplicateKey { .. } => "a transaction changes each key at most once".into(),
-        other => other.to_string(),
+/// Truncates the key in a rejection, to keep the stored outcome short.
+fn truncate_key(mut rejection: Rejection) -> Rejection {
+    const BYTES_MAX: usize = 48;
+
+    if let Rejection::DuplicateKey { key } = &mut rejection {
+        *key = key.iter().copied().take(BYTES_MAX).collect();
     }
+    rejection
 }
 
 /// A running transaction: the changes and reads so far.
@@ -293,7 +293,7 @@ impl<'a> Execution<'a> {
             Expiry::Keep | Expiry::KeepExisting => edit.keep_expiry(),
             Expiry::Lease(lease) => {
                 if leases::read(self.store, lease)?.is_none_or(|known| known.is_ending()) {
-                    return Err(Rejection::LeaseNotFound(lease).into());
+                    return Err(Rejection::LeaseNotFound { lease }.into());
                 }
                 self.attached.insert(lease);
                 edit.lease = Some(lease);
@@ -317,11 +317,7 @@ impl<'a> Execution<'a> {
             Some(current) => Some(values::read_metered(self.store, &current.value)?),
             None => None,
         };
-        let sum = match sum(number.as_ref(), amount) {
-            Ok(sum) => sum,
-            Err(Error::Overflow) => return Err(Rejection::Overflow.into()),
-            Err(_) => return Err(Rejection::NotANumber.into()),
-        };
+        let sum = sum(number.as_ref(), amount)?;
 
         let mut edit = KeyEdit::new(key, before, ValueEdit::Put(sum.to_string().into()));
         edit.keep_expiry();

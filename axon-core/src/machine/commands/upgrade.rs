@@ -1,6 +1,6 @@
 //! Raises the cluster version.
 
-use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, refused};
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, invalid_request};
 use crate::machine::Context;
 use crate::machine::abort::Result;
 use crate::machine::metadata::check_cluster_version;
@@ -28,7 +28,7 @@ impl ReplicatedCommand for Upgrade {
     /// Always refuses. Only commands from clients and other replicas are checked; the leader
     /// proposes its own `Upgrade` directly, in `Replica::upgrade_to`.
     fn check(&self, _: &Limits) -> Checked {
-        Err(refused("only a leader raises the cluster version"))
+        Err(invalid_request("only a leader raises the cluster version"))
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {

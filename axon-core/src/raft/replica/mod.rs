@@ -42,7 +42,7 @@ use super::proposer::Proposer;
 use super::read_index::ReadIndex;
 use super::ticker::Ticks;
 use crate::config::Config;
-use crate::error::{Error, ErrorOutcome};
+use crate::error::{Error, ErrorOutcome, Limit, Rejection};
 use crate::limiter::Permit;
 use crate::machine::commands::{Bootstrap, CLUSTER_VERSION, Command, LoggedCommand, Outcome};
 use crate::mvcc::{Checkpointer, StateReader};
@@ -279,7 +279,9 @@ impl Replica {
         let encoded = codec::encode(command);
         let limit = Sizes::current().command_bytes_max;
         if encoded.len() > limit {
-            return Err(Error::TooLarge { what: "command".into(), limit, got: encoded.len() });
+            return Err(
+                Rejection::TooLarge { what: Limit::Command, limit, got: encoded.len() }.into()
+            );
         }
 
         let trace = Trace::current();

@@ -9,7 +9,7 @@
 //!
 //! Both only save work. Whether a commit is applied depends on its reads alone.
 
-use crate::error::{Error, ErrorKind, ErrorOutcome};
+use crate::error::{Error, ErrorKind, ErrorOutcome, Rejection};
 use crate::runtime::{self, lock};
 use crate::store::{
     Deadline, ReadConsistency, Snapshot, Store, Write, WriteRequest, WriteResult, unexpected,
@@ -195,7 +195,7 @@ impl<'a> Attempts<'a> {
             }
             Ok(other) => return Err(unexpected(&other)),
             // A concurrent call has used the idempotency key. The next attempt finds its result.
-            Err(Error::IdempotencyMismatch) => self.back_off().await?,
+            Err(Error::Rejected(Rejection::IdempotencyMismatch)) => self.back_off().await?,
             Err(Error::Overloaded { retry_after }) => self.pause(retry_after, attempt_time).await?,
             Err(error) => return Err(error),
         }

@@ -20,7 +20,7 @@ pub(super) use transaction::Selection;
 pub use transaction::{PendingPut, Transaction};
 
 use super::{Codec, Json, Snapshot, Store, StoredCommit};
-use crate::error::{Error, check_len};
+use crate::error::{Error, Limit, Rejection, check_len};
 use crate::types::Revision;
 use attempts::{Attempts, CommitResult};
 use bytes::Bytes;
@@ -71,9 +71,9 @@ impl Store {
     /// # Errors
     /// * The error of `body`.
     /// * [`Error::Contended`] if the conflicts continue until the timeout.
-    /// * [`Error::TooMany`] beyond 512 written keys.
-    /// * [`Error::TooCostly`] if `body` has read more than a commit can validate.
-    /// * [`Error::TooLarge`] if a result that must be stored exceeds [`RESULT_BYTES_MAX`].
+    /// * [`Rejection::TooMany`] beyond 512 written keys.
+    /// * [`Rejection::TooCostly`] if `body` has read more than a commit can validate.
+    /// * [`Rejection::TooLarge`] if a result that must be stored exceeds [`RESULT_BYTES_MAX`].
     /// * [`Error::ResultLost`] if an earlier call with the same idempotency key was applied, and
     ///   its result is not a `T`.
     /// * The errors of [`put`](Self::put).
@@ -127,7 +127,7 @@ impl Store {
     {
         let encode = |result: &T| {
             let encoded = Json::encode(result)?;
-            check_len("result", encoded.len(), RESULT_BYTES_MAX)?;
+            check_len(Limit::Result, encoded.len(), RESULT_BYTES_MAX)?;
             Ok(encoded)
         };
 
@@ -203,7 +203,7 @@ impl Store {
         let Some(StoredCommit { revision, memo }) = lookup.await? else { return Ok(None) };
 
         if !memo.starts_with(&name_hash) {
-            return Err(Error::IdempotencyMismatch);
+            return Err(Rejection::IdempotencyMismatch.into());
         }
         Ok(Some(Transacted { result: memo.slice(name_hash.len()..), revision }))
     }

@@ -1,7 +1,7 @@
 //! One attempt of a transaction: a snapshot, what was read from it, and the buffered writes.
 
 use super::write_buffer::WriteBuffer;
-use crate::error::{Error, check_len};
+use crate::error::{Error, Limit, check_len};
 use crate::runtime::lock;
 use crate::store::{LIMIT_MAX, Snapshot};
 use crate::txn::{Commit, Expiry, Read};
@@ -97,8 +97,8 @@ impl Transaction {
     /// Cancel safe.
     ///
     /// # Errors
-    /// [`Error::EmptyKey`], [`Error::TooLarge`]; as [`Store::add`](crate::Store::add) after an
-    /// [`add`](Self::add).
+    /// [`Error::EmptyKey`], [`Rejection::TooLarge`](crate::Rejection::TooLarge); as
+    /// [`Store::add`](crate::Store::add) after an [`add`](Self::add).
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<KeyValue>, Error> {
         let key = key_bytes(key);
         let stored = self.snapshot().get(&key).await;
@@ -124,7 +124,8 @@ impl Transaction {
     /// Cancel safe.
     ///
     /// # Errors
-    /// [`Error::TooLarge`] if the keys and values take more than 64 MiB in memory.
+    /// [`Rejection::TooLarge`](crate::Rejection::TooLarge) if the keys and values take more than 64
+    /// MiB in memory.
     pub async fn range(
         &self,
         range: impl Into<KeyRange>,
@@ -239,7 +240,7 @@ impl Transaction {
                 let Some(item) = current.filter(|item| selection.includes(item)) else { continue };
 
                 bytes += size_of::<KeyValue>() + item.size();
-                check_len("range", bytes, RANGE_BYTES_MAX)?;
+                check_len(Limit::Range, bytes, RANGE_BYTES_MAX)?;
                 found.insert(key.clone(), item);
 
                 // Cut the range off here, so that changes beyond this key cause no conflict.
@@ -291,7 +292,7 @@ pub struct PendingPut<'a> {
 
 impl PendingPut<'_> {
     /// Attaches the key to `lease`. If the lease has ended, the commit fails with
-    /// [`Error::LeaseNotFound`].
+    /// [`Rejection::LeaseNotFound`](crate::Rejection::LeaseNotFound).
     pub fn lease(self, lease: impl Into<LeaseId>) {
         self.expiry(Expiry::Lease(lease.into()));
     }

@@ -1,6 +1,6 @@
 //! The writes of a transaction until its commit, combined into one for each key.
 
-use crate::error::Error;
+use crate::error::{Error, Rejection};
 use crate::txn::{Expiry, Op, sum};
 use crate::types::{KeyRange, KeyValue, Revision, time};
 use bytes::Bytes;
@@ -42,7 +42,7 @@ impl WriteBuffer {
         let write = match self.get(&key) {
             None => BufferedWrite::Add(amount),
             Some(BufferedWrite::Add(earlier)) => {
-                BufferedWrite::Add(earlier.checked_add(amount).ok_or(Error::Overflow)?)
+                BufferedWrite::Add(earlier.checked_add(amount).ok_or(Rejection::Overflow)?)
             }
             Some(BufferedWrite::Put { value, expiry }) => put_sum(Some(value), amount, *expiry)?,
             Some(BufferedWrite::Delete) => put_sum(None, amount, Expiry::Never)?,

@@ -18,8 +18,8 @@ use axon_core::internals::sizes::Sizes;
 use axon_core::serve::{RequestId, SessionId, Write, WriteRequest};
 use axon_core::settings::{Change, Quota};
 use axon_core::{
-    Cluster, Compare, Error, Expiry, KeyRange, Op, Relation, Revision, Snapshot, Store, Target,
-    Txn, WatchChange, WatchEvent,
+    Cluster, Compare, Error, Expiry, KeyRange, Op, Rejection, Relation, Revision, Snapshot, Store,
+    Target, Txn, WatchChange, WatchEvent,
 };
 use bytes::Bytes;
 use futures_util::TryStreamExt;
@@ -156,7 +156,9 @@ impl BulkWriter {
             let txn = store.as_user(&*self.user).txn().when([unchanged.clone()]).then(then.clone());
             async move {
                 match txn.commit().await {
-                    Err(Error::QuotaExceeded { .. }) => Ok(WriteOutcome::OverQuota),
+                    Err(Error::Rejected(Rejection::QuotaExceeded { .. })) => {
+                        Ok(WriteOutcome::OverQuota)
+                    }
                     result => applied_or_over_limit(result),
                 }
             }
@@ -429,7 +431,9 @@ fn compare_each(group: &str) -> Op {
 fn applied_or_over_limit<T>(result: Result<T, Error>) -> Result<WriteOutcome, Error> {
     match result {
         Ok(_) => Ok(WriteOutcome::Applied),
-        Err(Error::TooCostly { .. } | Error::TooLarge { .. }) => Ok(WriteOutcome::OverLimit),
+        Err(Error::Rejected(Rejection::TooCostly { .. } | Rejection::TooLarge { .. })) => {
+            Ok(WriteOutcome::OverLimit)
+        }
         Err(error) => Err(error),
     }
 }

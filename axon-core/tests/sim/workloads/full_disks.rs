@@ -9,7 +9,7 @@ use crate::simulation::Simulation;
 use axon_core::internals::Rng;
 use axon_core::internals::runtime;
 use axon_core::internals::sizes::Sizes;
-use axon_core::{Cluster, Error, Expiry, KeyRange, LeaseId, Op, Store};
+use axon_core::{Cluster, Error, Expiry, KeyRange, LeaseId, Op, Rejection, Store};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -105,7 +105,7 @@ impl DiskFiller {
             }
             if let Filling::Scattered(lease) = filling {
                 match store.leases().revoke(lease).await {
-                    Ok(_) | Err(Error::LeaseNotFound { .. }) => {}
+                    Ok(_) | Err(Error::Rejected(Rejection::LeaseNotFound { .. })) => {}
                     Err(error) => return Err(error),
                 }
             }

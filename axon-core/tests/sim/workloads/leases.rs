@@ -12,7 +12,9 @@ use crate::plan::FaultKind;
 use crate::random::millis_between;
 use crate::simulation::{CALL_DEADLINE, Instance, Simulation};
 use axon_core::internals::{Rng, runtime};
-use axon_core::{Error, Leadership, LeaseId, LockGuard, Op, Revision, Store, TxnRequest};
+use axon_core::{
+    Error, Leadership, LeaseId, LockGuard, Op, Rejection, Revision, Store, TxnRequest,
+};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -95,7 +97,7 @@ impl Lessee {
             let keep_alive = async move { store.leases().keep_alive(lease).await };
             match instance.run(CALL_DEADLINE, keep_alive).await {
                 Some(Ok(_)) => valid_until = valid_until.max(sent_at + ttl),
-                Some(Err(Error::LeaseNotFound { .. })) => {
+                Some(Err(Error::Rejected(Rejection::LeaseNotFound { .. }))) => {
                     return self.check_not_early(lease, valid_until, "it is not found");
                 }
                 _ => instance = other,

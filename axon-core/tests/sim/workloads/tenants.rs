@@ -9,10 +9,10 @@
 //! the client has moved on.
 
 use crate::simulation::Simulation;
-use axon_core::access::{Author, Authorization, Edit, PasswordChange, Permission, reason};
+use axon_core::access::{Author, Authorization, Edit, PasswordChange, Permission};
 use axon_core::internals::Rng;
 use axon_core::settings::Change;
-use axon_core::{Cluster, Error, KeyRange, LeaseId, Op, OpResult, Store};
+use axon_core::{Cluster, Error, KeyRange, LeaseId, Op, OpResult, Rejection, Store};
 use futures_util::future::try_join_all;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -141,7 +141,7 @@ impl Tenants {
         let revoke = |cluster: Cluster| async move {
             match cluster.store().leases().revoke(lease).await {
                 // An earlier attempt may have revoked it.
-                Ok(_) | Err(Error::LeaseNotFound { .. }) => Ok(()),
+                Ok(_) | Err(Error::Rejected(Rejection::LeaseNotFound { .. })) => Ok(()),
                 Err(error) => Err(error),
             }
         };
@@ -155,7 +155,7 @@ impl Tenants {
             async move {
                 match cluster.edit_access(edit).await {
                     // An earlier attempt has removed the user.
-                    Err(Error::Refused { reason }) if reason == reason::NO_USER => Ok(()),
+                    Err(Error::Rejected(Rejection::UserNotFound)) => Ok(()),
                     result => result,
                 }
             }

@@ -14,9 +14,9 @@ use super::messages::{
 use super::status::{Code, Status};
 use crate::service::Call;
 use crate::wire::problem;
-use axon_core::KeyRange;
 use axon_core::access::Permission::{self, Admin, Monitor, Operator, Read, Write};
-use axon_core::access::{Access, Amendment, Edit, reason};
+use axon_core::access::{Access, Amendment, Edit};
+use axon_core::{KeyRange, Rejection};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -99,7 +99,7 @@ pub(crate) async fn user(call: Arc<Call>, request: UserRequest) -> Result<RolesR
         call.authorize(&[Admin]).await?;
     }
 
-    let user = access.users.get(&request.name).ok_or_else(|| refusal(reason::NO_USER))?;
+    let user = access.users.get(&request.name).ok_or(Rejection::UserNotFound)?;
     let roles = user.roles.iter().cloned().collect();
     Ok(RolesResponse { header: local_header(&call).await, roles })
 }
@@ -112,7 +112,7 @@ pub(crate) async fn users(call: Arc<Call>, _: Empty) -> Result<UsersResponse, St
 /// Removes a user. As in etcd, `root` cannot be removed while permissions are enforced.
 pub(crate) async fn delete_user(call: Arc<Call>, UserRequest { name }: UserRequest) -> Done {
     if name == ROOT && latest_access(&call).await?.is_enforced() {
-        return Err(refusal(reason::NO_ADMINISTRATOR));
+        return Err(Rejection::NoAdminLeft.into());
     }
     amend(&call, Amendment::RemoveUser(name.clone()), &name).await
 }
@@ -129,7 +129,7 @@ pub(crate) async fn grant_role(call: Arc<Call>, request: GrantRoleRequest) -> Do
     // etcd grants this role even if it was never added.
     if role == ROOT {
         match add_role(call.clone(), RoleAddRequest { name: role.clone() }).await {
-            Err(status) if status != refusal(reason::ROLE_EXISTS) => return Err(status),
+            Err(status) if status != Status::from(Rejection::RoleExists) => return Err(status),
             _ => {}
         }
     }
@@ -164,7 +164,7 @@ pub(crate) async fn role(call: Arc<Call>, request: RoleRequest) -> Result<RoleRe
         call.authorize(&[Admin]).await?;
     }
 
-    let role = access.roles.get(&request.role).ok_or_else(|| refusal(reason::NO_ROLE))?;
+    let role = access.roles.get(&request.role).ok_or(Rejection::RoleNotFound)?;
     let perm = key_permissions(role.permissions());
     Ok(RoleResponse { header: local_header(&call).await, perm })
 }
@@ -263,29 +263,8 @@ async fn amend(call: &Call, amendment: Amendment, object: &str) -> Done {
 /// Applies `edit` in the name of the caller. `object` is the user or the role, for the audit log.
 async fn edit(call: &Call, edit: Edit, object: &str) -> Done {
     call.set_audit_object(object);
-    call.edit_access(edit).await.map_err(|problem| match problem.code() {
-        problem::Code::NotFound | problem::Code::AlreadyExists | problem::Code::BadRequest => {
-            refusal(problem.message())
-        }
-        _ => problem.into(),
-    })?;
+    call.edit_access(edit).await?;
     Ok(HeaderResponse { header: latest_header(call).await })
-}
-
-/// Returns etcd's error for a rejected edit.
-fn refusal(reason: &str) -> Status {
-    match reason {
-        reason::NO_USER => failed_precondition("user name not found"),
-        reason::NO_ROLE => failed_precondition("role name not found"),
-        reason::USER_EXISTS => failed_precondition("user name already exists"),
-        reason::ROLE_EXISTS => failed_precondition("role name already exists"),
-        reason::ROLE_NOT_GRANTED => failed_precondition("role is not granted to the user"),
-        reason::PERMISSION_NOT_GRANTED => {
-            failed_precondition("permission is not granted to the role")
-        }
-        reason::NO_ADMINISTRATOR => invalid_argument("invalid auth management"),
-        other => invalid_argument(other),
-    }
 }
 
 fn failed_precondition(text: &str) -> Status {

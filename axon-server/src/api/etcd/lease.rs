@@ -11,7 +11,7 @@ use super::status::Status;
 use crate::service::{Call, Class};
 use crate::wire::problem;
 use axon_core::limits::{LEASE_LIMIT_MAX, PAGE_BYTES_MAX};
-use axon_core::{Error, LeaseId};
+use axon_core::{Error, LeaseId, Rejection};
 use bytes::Bytes;
 use futures_util::{FutureExt, Stream, TryStreamExt, stream};
 use std::sync::Arc;
@@ -132,7 +132,7 @@ async fn find(call: &Call, id: i64) -> Result<Option<axon_core::LeaseStatus>, Er
     let Some(lease) = convert::lease(id) else { return Ok(None) };
     match call.store.leases().get(lease).await {
         Ok(status) => Ok(Some(status)),
-        Err(Error::LeaseNotFound { .. }) => Ok(None),
+        Err(Error::Rejected(Rejection::LeaseNotFound { .. })) => Ok(None),
         Err(error) => Err(error),
     }
 }

@@ -1,8 +1,8 @@
 //! Errors, with the codes and texts of etcd. Its clients recognise both.
 
-use crate::auth::caller::{MISSING, NO_CERTIFICATE};
 use crate::wire::problem::{self, Problem};
-use axon_core::{Error, ErrorOutcome, Revision};
+use axon_core::wire::problem::subcode;
+use axon_core::{Error, ErrorKind, ErrorOutcome, Rejection, Revision};
 use axum::http::StatusCode;
 use std::borrow::Cow;
 use std::fmt::{self, Display};
@@ -132,17 +132,48 @@ impl Display for Status {
     }
 }
 
+impl From<Rejection> for Status {
+    fn from(rejection: Rejection) -> Self {
+        let status = |code, text: &str| Self::new(code, format!("etcdserver: {text}"));
+        let invalid = |text| status(Code::InvalidArgument, text);
+        let failed = |text| status(Code::FailedPrecondition, text);
+
+        match rejection {
+            Rejection::TooLarge { .. } => Self::TOO_LARGE,
+            Rejection::TooMany { .. } => Self::TOO_MANY_OPERATIONS,
+            Rejection::QuotaExceeded { .. } => Self::NO_SPACE,
+            Rejection::KeyNotFound => Self::KEY_NOT_FOUND,
+            Rejection::LeaseNotFound { .. } => Self::LEASE_NOT_FOUND,
+            Rejection::DuplicateKey { .. } => invalid("duplicate key given in txn request"),
+            Rejection::NoAdminLeft => invalid("invalid auth management"),
+            Rejection::LeaseExists { .. } => failed("lease already exists"),
+            Rejection::UserNotFound => failed("user name not found"),
+            Rejection::RoleNotFound => failed("role name not found"),
+            Rejection::UserExists => failed("user name already exists"),
+            Rejection::RoleExists => failed("role name already exists"),
+            Rejection::RoleNotGranted => failed("role is not granted to the user"),
+            Rejection::PermissionNotGranted => failed("permission is not granted to the role"),
+            // etcd has no such error, so the kind decides.
+            _ => {
+                let code = match rejection.kind() {
+                    ErrorKind::Denied => return Self::PERMISSION_DENIED,
+                    ErrorKind::Unavailable => Code::Unavailable,
+                    ErrorKind::NotFound => Code::NotFound,
+                    ErrorKind::Conflict => Code::FailedPrecondition,
+                    _ => Code::InvalidArgument,
+                };
+                status(code, &rejection.to_string())
+            }
+        }
+    }
+}
+
 impl From<Error> for Status {
     fn from(error: Error) -> Self {
         match error {
             Error::EmptyKey => Self::EMPTY_KEY,
-            Error::TooLarge { .. } => Self::TOO_LARGE,
-            Error::TooMany { .. } => Self::TOO_MANY_OPERATIONS,
-            Error::DuplicateKey { .. } => {
-                Self::new(Code::InvalidArgument, "etcdserver: duplicate key given in txn request")
-            }
-            Error::KeyNotFound => Self::KEY_NOT_FOUND,
-            Error::TooCostly { .. } => {
+            Error::Rejected(rejection) => rejection.into(),
+            Error::InvalidRequest { .. } => {
                 Self::new(Code::InvalidArgument, format!("etcdserver: {error}"))
             }
             Error::Compacted { .. } => Self::COMPACTED,
@@ -150,10 +181,6 @@ impl From<Error> for Status {
                 Code::OutOfRange,
                 "etcdserver: mvcc: required revision is a future revision",
             ),
-            Error::LeaseNotFound { .. } => Self::LEASE_NOT_FOUND,
-            Error::LeaseExists { .. } => {
-                Self::new(Code::FailedPrecondition, "etcdserver: lease already exists")
-            }
             Error::InvalidTtl => Self::LEASE_TOO_LONG,
             Error::NotHeld { .. } => Self::new(Code::Unknown, "election: not leader"),
             Error::UnknownMember { .. } => {
@@ -170,14 +197,13 @@ impl From<Error> for Status {
             ),
             Error::NoQuorum { .. } | Error::Timeout { .. } => Self::TIMED_OUT,
             Error::Overloaded { .. } => Self::TOO_MANY_REQUESTS,
-            Error::DiskFull | Error::QuotaExceeded { .. } => Self::NO_SPACE,
+            Error::DiskFull => Self::NO_SPACE,
             Error::Unauthenticated { .. } => Self::BAD_TOKEN,
             Error::Forbidden { .. } => Self::PERMISSION_DENIED,
             Error::ShutDown | Error::Halted { .. } | Error::Removed { .. } => Self::STOPPED,
-            Error::Conflict { .. }
-            | Error::NotReady { .. }
-            | Error::UpgradeNeeded { .. }
-            | Error::Migrating => Self::new(Code::Unavailable, format!("etcdserver: {error}")),
+            Error::Conflict { .. } | Error::NotReady { .. } | Error::UpgradeNeeded { .. } => {
+                Self::new(Code::Unavailable, format!("etcdserver: {error}"))
+            }
             other => Self::new(Code::Unknown, format!("etcdserver: {other}")),
         }
     }
@@ -191,12 +217,12 @@ impl From<Problem> for Status {
 
         // The server's own rejections.
         let code = match problem.code() {
-            problem::Code::Unauthorized if problem.message() == MISSING => return Self::NO_USER,
-            // Signing in again would not help.
-            problem::Code::Unauthorized if problem.message() == NO_CERTIFICATE => {
-                Code::PermissionDenied
-            }
-            problem::Code::Unauthorized => return Self::BAD_TOKEN,
+            problem::Code::Unauthorized => match problem.subcode() {
+                Some(subcode::CREDENTIALS_REQUIRED) => return Self::NO_USER,
+                // Signing in again would not help.
+                Some(subcode::CERTIFICATE_REQUIRED) => Code::PermissionDenied,
+                _ => return Self::BAD_TOKEN,
+            },
             problem::Code::Forbidden => return Self::PERMISSION_DENIED,
             problem::Code::Overloaded => return Self::TOO_MANY_REQUESTS,
             problem::Code::TooLarge => return Self::TOO_LARGE,

@@ -14,7 +14,8 @@ use crate::wire::access::{
 };
 use crate::wire::problem::{Code, Problem};
 use crate::wire::{self, Success, key};
-use axon_core::access::{Access, Edit, Intent, PasswordChange, Permission, Token, reason};
+use axon_core::Rejection;
+use axon_core::access::{Access, Edit, Intent, PasswordChange, Permission, Token};
 use serde::de::DeserializeOwned;
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -210,7 +211,7 @@ async fn days_of_token(call: &Call, user: &str, name: &str) -> Result<u64, Probl
 
     // A token that was replaced expires early, so the latest one expires last.
     let latest = access.tokens.values().filter(is_meant).max_by_key(|token| token.expires);
-    let token = latest.ok_or_else(|| Problem::new(Code::NotFound, reason::NO_TOKEN))?;
+    let token = latest.ok_or(Rejection::TokenNotFound)?;
     Ok(token.expires.saturating_sub(token.created).div_ceil(DAY_SECONDS))
 }
 

@@ -25,7 +25,8 @@ use axon_core::serve::{
     IdempotencyKey, LocalSnapshot, RequestId, SessionId, Write, WriteRequest, WriteResult,
 };
 use axon_core::{
-    Error, ErrorOutcome, KeyRange, KeyValue, LeaseId, LeaseStatus, ReadConsistency, Revision,
+    Error, ErrorOutcome, KeyRange, KeyValue, LeaseId, LeaseStatus, Limit, ReadConsistency,
+    Rejection, Revision,
 };
 use axum::body::Body;
 use axum::http::StatusCode;
@@ -144,7 +145,7 @@ fn split_lines(body: &[u8]) -> Result<Vec<&[u8]>, Problem> {
     for end in memchr::memchr_iter(b'\n', body).chain([body.len()]) {
         if lines.len() == CALLS_MAX {
             let limit = CALLS_MAX as u64;
-            return Err(Error::TooMany { what: "calls in a batch".into(), limit }.into());
+            return Err(Rejection::TooMany { what: Limit::BatchCalls, limit }.into());
         }
         lines.push(&body[start..end]);
         start = end + 1;

@@ -12,9 +12,9 @@ use crate::wire::{
     self, InvitationRequest, Invitations, JoinRequest, ListedInvitation, NewInvitation,
     NodeCertificates, RenewRequest, Success,
 };
-use axon_core::Error;
-use axon_core::access::{Edit, InvitationId, OpenInvitation, reason};
+use axon_core::access::{Edit, InvitationId, OpenInvitation};
 use axon_core::config::{Certificate, Secret};
+use axon_core::{Error, Rejection};
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 
@@ -122,8 +122,8 @@ pub(crate) async fn join(call: Arc<Call>, request: Request) -> Answer {
     // The invitation is used up before anything is issued, so that only one of two concurrent
     // requests succeeds. The caller has no permissions, so the node edits in its own name.
     match call.cluster.edit_access(Edit::CloseInvitation(id)).await {
-        Err(Error::Refused { reason }) if reason == reason::INVITATION_USED => {
-            return Err(refuse(reason::INVITATION_USED));
+        Err(used @ Error::Rejected(Rejection::InvitationUsed)) => {
+            return Err(call.audit_refusal(Problem::new(Code::Forbidden, used.to_string())));
         }
         closed => closed?,
     }

@@ -43,7 +43,7 @@ use crate::wire::key;
 use crate::wire::problem::{Code, Problem};
 use axon_core::serve::LocalSnapshot;
 use axon_core::wire::NDJSON;
-use axon_core::{Error, KeyValue, Revision};
+use axon_core::{Error, KeyValue, Rejection, Revision};
 use axum::body::Body;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Response};
@@ -127,7 +127,9 @@ async fn encode_key_value(
     drop(key_value);
     call.reserve_page().await?;
 
-    let read = move || snapshot.get(&key)?.as_ref().map(encode).ok_or(Error::KeyNotFound);
+    let read = move || {
+        snapshot.get(&key)?.as_ref().map(encode).ok_or(Error::Rejected(Rejection::KeyNotFound))
+    };
     Ok(Box::pin(call.cluster.scan(read)).await?)
 }
 

@@ -15,8 +15,8 @@ const SAVED: Settings = {
 	voters: 3
 };
 
-const rejection = (reason: string) =>
-	new ApiError({ status: 400, code: 'bad_request', message: '', details: { reason } });
+const rejection = (details: Record<string, string>) =>
+	new ApiError({ status: 400, code: 'bad_request', message: '', details });
 
 describe('the form of the settings', () => {
 	it('changes only the settings that have another value', () => {
@@ -41,9 +41,10 @@ describe('the form of the settings', () => {
 	});
 
 	it('assigns an error of the server to the field that it names', () => {
-		expect(fieldErrorOf(rejection('leases_per_user: must be at least 1'))).toEqual({
+		const details = { setting: 'leases_per_user', rule: 'must be at least 1' };
+		expect(fieldErrorOf(rejection(details))).toEqual({
 			leases_per_user: 'Must be at least 1.'
 		});
-		expect(fieldErrorOf(rejection('there can be at most 1000 quotas'))).toBeNull();
+		expect(fieldErrorOf(rejection({ what: 'quotas' }))).toBeNull();
 	});
 });

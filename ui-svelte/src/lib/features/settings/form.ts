@@ -92,12 +92,9 @@ export function historyCuts(change: Partial<Settings>, current: Settings): strin
 	return cuts;
 }
 
-/** Assigns a rejection with the reason `SETTING: RULE` to its field; null for any other error. */
+/** Assigns the rejection of one setting to its field; null for any other error. */
 export function fieldErrorOf(error: unknown): FieldErrors | null {
-	const reason = error instanceof ApiError ? String(error.details['reason']) : '';
-	const name = ['name', ...LIMIT_NAMES].find((setting) => reason.startsWith(`${setting}: `));
-	if (name === undefined) return null;
-
-	const rule = reason.slice(`${name}: `.length);
-	return { [name]: `${sentence(rule)}.` };
+	const { setting, rule } = error instanceof ApiError ? error.details : {};
+	const name = ['name', ...LIMIT_NAMES].find((field) => field === setting);
+	return name === undefined ? null : { [name]: `${sentence(String(rule))}.` };
 }
