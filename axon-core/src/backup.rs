@@ -21,8 +21,8 @@
 //! * Restore on one node, and let the others join. Restores on several nodes are not merged into
 //!   one cluster: all but one would have to discard a state, and may have taken writes.
 
+mod convert;
 mod foreign;
-mod format_1;
 
 #[cfg(feature = "serve")]
 pub use foreign::ForeignStore;
@@ -55,7 +55,7 @@ const MAGIC: &[u8; 8] = b"AXONBKUP";
 /// How backups began in builds before format 1, whose data this Axon cannot read.
 const EARLIER_BUILD: &[u8; 8] = b"AXONBACK";
 /// The newest supported format.
-const FORMAT: u16 = 2;
+const FORMAT: u16 = 3;
 /// The magic bytes at the start of an encrypted backup.
 pub(crate) const ENCRYPTED: &[u8; 8] = b"AXONBENC";
 /// A backup that `etcdctl` has saved is padded to a multiple of this, before its digest.
@@ -189,13 +189,12 @@ impl Contents {
 /// # Errors
 /// The backup is truncated, damaged or not a backup.
 pub fn inspect(mut source: impl Read) -> Result<Contents, Error> {
-    check_head(&mut source)?;
+    let format = check_head(&mut source)?;
 
     // Only the rows that `Contents` needs are kept in memory.
     let state = MemState::new();
-    let any_cluster = None;
-    let sink = SnapshotSink::begin(&state, any_cluster)?.keeping(|space, key| {
-        let is_access = space == Space::Sessions && key.starts_with(&[access::PREFIX]);
+    let sink = begin_load(&state, format)?.keeping(|space, key| {
+        let is_access = space == Space::System && key.starts_with(&[access::PREFIX]);
         space == Space::Meta || is_access
     });
     load(sink, || next_chunk(&mut source))?;
@@ -223,13 +222,19 @@ pub(crate) fn restore(mut source: impl Read, target: RestoreTarget) -> Result<Re
     let format = check_head(&mut source)?;
     let restore = PendingRestore::begin(target)?;
 
-    let any_cluster = None;
-    let sink = SnapshotSink::begin(&*restore.storage.state, any_cluster)?;
+    let sink = begin_load(&*restore.storage.state, format)?;
     load(sink, || next_chunk(&mut source))?;
-    if format == 1 {
-        format_1::convert(&*restore.storage.state)?;
+    if format < FORMAT {
+        convert::system_rows(&*restore.storage.state, format)?;
     }
     restore.finish()
+}
+
+/// Starts to load a backup of `format` into `state`.
+fn begin_load(state: &dyn StateStore, format: u16) -> Result<SnapshotSink, StorageError> {
+    let any_cluster = None;
+    let sink = SnapshotSink::begin(state, any_cluster)?;
+    Ok(if format < FORMAT { sink.converting_meta(convert::meta_row) } else { sink })
 }
 
 /// Returns the error for an unusable backup. Storage's own errors talk about replicas.

@@ -46,7 +46,7 @@ pub struct Migration {
 }
 
 /// The state of a cluster's last migration. An aborted one leaves none.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MigrationState {
     /// The cluster follows the source.
     Following(Migration),

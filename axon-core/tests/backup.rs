@@ -296,7 +296,7 @@ async fn a_file_of_format_1_can_be_restored() {
     assert_eq!(cluster.store().get("b").await.unwrap().unwrap().value, Bytes::from(every));
 
     let mut newer = file.to_vec();
-    newer[8] = 3;
+    newer[8] = 99;
     let error = restore(&newer[..], &dir.path().join("new")).unwrap_err();
     assert!(error.to_string().contains("start a newer Axon"), "{error}");
 }

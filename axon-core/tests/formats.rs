@@ -51,8 +51,8 @@ fn assert_refused<T>(result: Result<T, Error>) {
 /// In the fixture, revision N stored N under `even`, or N a thousand times under `odd`. The state has the revisions up
 /// to 20, and the log 10 more.
 #[tokio::test]
-async fn a_directory_of_format_10_keeps_its_history_and_continues_it() {
-    let dir = unpack("data-10.tar.gz");
+async fn a_directory_of_format_11_keeps_its_history_and_continues_it() {
+    let dir = unpack("data-11.tar.gz");
     let value = |revision: u64| {
         revision.to_string().repeat(if revision.is_multiple_of(2) { 1 } else { 1_000 })
     };
@@ -146,6 +146,17 @@ async fn a_key_with_a_time_to_live_in_a_backup_of_format_2_keeps_its_lease() {
     assert_eq!(store.leases().get(lease).await.unwrap().ttl.as_secs(), 3_600);
 }
 
+/// A session in this backup holds the sentence with which the removal of a role was rejected.
+#[tokio::test]
+async fn a_backup_of_format_2_restores_despite_a_stored_rejection() {
+    let dir = tempfile::tempdir().unwrap();
+    restore(&include_bytes!("fixtures/backup-2-rejection.axon")[..], dir.path()).unwrap();
+
+    let store = Cluster::open(dir.path()).await.unwrap().store();
+    let repeated = store.with_idempotency_key("once").unwrap().put("key", "value").await.unwrap();
+    assert_eq!(repeated.revision, Revision(2));
+}
+
 /// The backup has the key of a held lock, but no index of such keys.
 #[tokio::test]
 async fn a_lock_in_a_backup_of_format_1_is_still_held() {
@@ -167,8 +178,8 @@ async fn a_lock_in_a_backup_of_format_1_is_still_held() {
 /// In the fixture, revision N stored N a thousand times under `key`. The base has the revisions up to 5, and the log
 /// 5 more.
 #[tokio::test]
-async fn an_archive_of_format_10_is_replayed() {
-    let dir = unpack("archive-10.tar.gz");
+async fn an_archive_of_format_11_is_replayed() {
+    let dir = unpack("archive-11.tar.gz");
     let scratch = tempfile::tempdir().unwrap();
     let archive =
         Archive::open(dir.path().to_str().unwrap(), Key::new(ARCHIVE_KEY).unwrap()).unwrap();
@@ -184,7 +195,7 @@ async fn an_archive_of_format_10_is_replayed() {
 
 #[tokio::test]
 async fn an_archive_of_an_older_format_is_refused_with_the_way_out() {
-    let dir = unpack("archive-9.tar.gz");
+    let dir = unpack("archive-10.tar.gz");
     let before = contents(dir.path());
 
     let key = Key::new(ARCHIVE_KEY).unwrap();
@@ -199,7 +210,7 @@ async fn an_archive_of_an_older_format_is_refused_with_the_way_out() {
 
 #[tokio::test]
 async fn a_directory_of_an_older_format_is_refused_with_the_way_out() {
-    let dir = unpack("data-9.tar.gz");
+    let dir = unpack("data-10.tar.gz");
     assert_refused_untouched(dir.path()).await;
 
     let error = Cluster::check_data_dir(dir.path()).unwrap_err();
@@ -245,7 +256,7 @@ fn a_backup_of_an_earlier_build_is_refused_and_creates_nothing() {
 
 #[test]
 fn a_recovery_does_not_pass_over_a_directory_of_a_newer_axon() {
-    let dirs = ["data-10.tar.gz"; 2].map(unpack);
+    let dirs = ["data-11.tar.gz"; 2].map(unpack);
     let mut identity = [&b"AXONIDEN"[..], &u32::MAX.to_le_bytes()].concat();
     identity.extend(crc32c::crc32c(&identity).to_le_bytes());
     fs::write(dirs[1].path().join("identity"), identity).unwrap();

@@ -6,7 +6,9 @@ use super::{PendingRestore, RestoreTarget, Restored};
 use crate::access::Accounts;
 use crate::config::Config;
 use crate::error::Error;
-use crate::machine::commands::{Bootstrap, ChangeSettings, Command, Migrate, Outcome};
+use crate::machine::commands::{
+    Bootstrap, CLUSTER_VERSION, ChangeSettings, Command, Migrate, Outcome,
+};
 use crate::migration::{Change, Migration, REVISION_MAX, STEP_COST, Step};
 use crate::raft::engine::offline::Replayer;
 use crate::runtime;
@@ -70,7 +72,13 @@ impl Loader {
     ) -> Result<(), Error> {
         let cluster_id = ClusterId(runtime::random_u128());
         let settings = Settings::default();
-        self.execute(Bootstrap { cluster_id, last_node_id: NodeId(0), settings }.into()).await?;
+        let bootstrap = Bootstrap {
+            cluster_id,
+            cluster_version: CLUSTER_VERSION,
+            last_node_id: NodeId(0),
+            settings,
+        };
+        self.execute(bootstrap.into()).await?;
 
         // The base is the first revision whose history is complete. A restore keeps no history, so
         // all revisions are below it.

@@ -238,7 +238,7 @@ impl Local {
             let end = end.as_ref().map(AsRef::as_ref);
 
             let view = snapshot.view()?;
-            let rows = view.rows(Space::Sessions, start, end)?.take(limit);
+            let rows = view.rows(Space::System, start, end)?.take(limit);
             let keys = rows.map(|row| {
                 let (key, _) = row?;
                 Ok(key)

@@ -97,7 +97,7 @@ impl LocalSnapshot {
     /// [`Rejection::LeaseNotFound`].
     pub fn owns_lease(&self, name: &str, lease: LeaseId) -> Result<bool, Error> {
         let view = self.view()?;
-        let row = view.row(Space::Sessions, &leases::row_key(lease))?;
+        let row = view.row(Space::System, &leases::row_key(lease))?;
         let row = row.ok_or(Rejection::LeaseNotFound { lease })?;
         let owner = leases::LeaseRow::decode(&row)?.owner;
         if owner != leases::SHARED {
@@ -108,7 +108,7 @@ impl LocalSnapshot {
         let (start, end) = leases::key_rows_after(lease, None);
         let start = start.as_ref().map(AsRef::as_ref);
         let end = end.as_ref().map(AsRef::as_ref);
-        let first_key = view.rows(Space::Sessions, start, end)?.next().transpose()?;
+        let first_key = view.rows(Space::System, start, end)?.next().transpose()?;
         Ok(first_key.is_none())
     }
 
@@ -139,7 +139,7 @@ impl LocalSnapshot {
         let mut items = Vec::new();
         let mut bytes = 0;
 
-        for row in view.rows(Space::Sessions, start, end)? {
+        for row in view.rows(Space::System, start, end)? {
             // The index has only the part of each key that follows the name.
             let (row_key, _) = row?;
             let key = [name, &row_key[prefix.len()..]].concat();

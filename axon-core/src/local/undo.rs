@@ -278,7 +278,7 @@ fn skip_reason(
 
 /// Reports whether `lease` is gone, or is being removed.
 fn has_ended(view: &View, lease: LeaseId) -> Result<bool, Error> {
-    match view.row(Space::Sessions, &leases::row_key(lease))? {
+    match view.row(Space::System, &leases::row_key(lease))? {
         Some(row) => Ok(LeaseRow::decode(&row)?.is_ending()),
         None => Ok(true),
     }

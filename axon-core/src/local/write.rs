@@ -178,7 +178,7 @@ impl Local {
 
         let view = replica.reader().view();
         let find = move || {
-            let row = |row: &Bytes| view.row(Space::Sessions, row);
+            let row = |row: &Bytes| view.row(Space::System, row);
             idempotency::earlier_outcome(&key, fingerprint, view.metadata().clock, row)
         };
         Ok(self.scan(find).await?)
@@ -399,7 +399,7 @@ impl LocalSnapshot {
         let step = 0;
         let key = stored_key(user, key, step);
 
-        let row = |row: &Bytes| view.row(Space::Sessions, row);
+        let row = |row: &Bytes| view.row(Space::System, row);
         let Some(record) = idempotency::used(&key, view.metadata().clock, row)? else {
             return Ok(None);
         };

@@ -1,4 +1,4 @@
-//! The rows of users, roles, tokens and invitations, one each, in `sessions`.
+//! The rows of users, roles, tokens and invitations, one each, in `system`.
 //!
 //! The key is `fb`, a letter for the kind, and the name or the hash. The row is encoded by
 //! [`codec`]. All rows are in memory as well ([`Access`]).
@@ -67,7 +67,7 @@ pub(super) fn change(
         let old = row(context.access, &item);
         let new = row(&changed, &item);
         if old != new {
-            context.batch.change(Space::Sessions, key(&item), old, new);
+            context.batch.change(Space::System, key(&item), old, new);
         }
     }
 

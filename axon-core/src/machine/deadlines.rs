@@ -6,7 +6,7 @@
 //!   while the cluster is down, and ignores jumps of a wall clock (`raft/expiry_clock.rs`).
 //! * A key exists until [`ExpireKeys`](super::commands::ExpireKeys) deletes it.
 //!
-//! The rows, in `sessions`: the key is `f6`, the deadline (big endian), and the key. The row is
+//! The rows, in `system`: the key is `f6`, the deadline (big endian), and the key. The row is
 //! `1`.
 
 use super::rows::KeyDeadline;
@@ -61,12 +61,12 @@ pub(super) fn move_key(
     }
 
     if let Some(due_millis) = from {
-        batch.change(Space::Sessions, row_key(due_millis, key), Some(ROW), None);
+        batch.change(Space::System, row_key(due_millis, key), Some(ROW), None);
         metadata.expiring_keys -= 1;
     }
 
     if let Some(due_millis) = to {
-        batch.change(Space::Sessions, row_key(due_millis, key), None, Some(ROW));
+        batch.change(Space::System, row_key(due_millis, key), None, Some(ROW));
         if metadata.expiring_keys == 0 || due_millis < metadata.next_due_millis {
             metadata.next_due_millis = due_millis;
         }

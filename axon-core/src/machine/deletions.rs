@@ -59,7 +59,7 @@ impl Deletions {
         }
     }
 
-    pub(super) fn decode(reader: &mut Reader) -> Result<Self> {
+    pub(crate) fn decode(reader: &mut Reader) -> Result<Self> {
         let mut entries = Vec::new();
         for _ in 0..reader.varint()? {
             let last_deleted = Revision(reader.varint()?);

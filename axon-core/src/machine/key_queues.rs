@@ -5,7 +5,7 @@
 //! * A key that is stored again gets a new entry. The old one stays until it is the oldest.
 //! * Callers without a user share the queue of the empty name.
 //!
-//! The rows, in `sessions`: `fe`, the user and the number (big endian) to `2`, size, cluster time
+//! The rows, in `system`: `fe`, the user and the number (big endian) to `2`, size, cluster time
 //! (varints) and the key. Only the ends and the size of each queue are in memory.
 
 use super::clock::ClusterTime;
@@ -21,13 +21,11 @@ use std::time::Duration;
 pub const PREFIX: u8 = 0xfe;
 
 const FORMAT: u8 = 2;
-/// The format in older backups, which has only the key. Their entries are all in the shared queue.
-const FORMAT_WITHOUT_SIZE: u8 = 1;
 /// The size of the two rows of a key, besides the key and its outcome.
 const OVERHEAD_BYTES: u64 = 48;
 
 /// An entry of a queue.
-pub(super) struct Entry {
+pub(crate) struct Entry {
     /// The size that is charged to the user.
     pub bytes: u64,
     /// When the key was stored.
@@ -51,10 +49,6 @@ impl Entry {
     }
 
     pub fn decode(row: &Bytes) -> Result<Self> {
-        if row.first() == Some(&FORMAT_WITHOUT_SIZE) {
-            return Ok(Self::new(row.slice(1..), 0, ClusterTime::default()));
-        }
-
         let mut reader = Reader::new("an idempotency key", row, FORMAT)?;
         let bytes = reader.varint()?;
         let at = ClusterTime::at(reader.varint()?);

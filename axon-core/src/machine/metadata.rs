@@ -7,10 +7,12 @@ use super::revision_times::RevisionTimes;
 use super::rows::{Reader, put_varint};
 use super::wall_clock::WallClock;
 use crate::error::StorageError;
-use crate::migration::{Migration, MigrationState};
+use crate::migration::MigrationState;
+use crate::runtime::codec;
 use crate::storage::Result;
 use crate::types::{ClusterId, NodeId, Revision};
 use bytes::{Bytes, BytesMut};
+use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// The counters of the state machine. A checkpoint stores them as one row.
@@ -31,7 +33,7 @@ pub struct Metadata {
     pub cluster_id: Option<ClusterId>,
     /// In a restored or recovered cluster: the id of the first one that it descends from.
     pub ancestor: Option<ClusterId>,
-    /// The version of the commands and formats in use. It is raised only in a cluster with an id.
+    /// The version of the commands and formats in use.
     pub cluster_version: u16,
     /// The highest node id handed out.
     pub last_node_id: NodeId,
@@ -66,17 +68,22 @@ pub struct Metadata {
     pub next_value_id: u64,
     /// The bytes of the values that are released and not swept yet.
     pub released_value_bytes: u64,
-    /// The last migration. There is one only in a cluster with an id.
+    /// The last migration.
     pub migration: Option<MigrationState>,
 }
 
 /// The newest cluster version that this Axon supports: the version of the replicated commands.
 pub const CLUSTER_VERSION: u16 = 1;
 
-const METADATA_FORMAT: u8 = 4;
-/// The formats in older backups. Format 2 added the counters of values, 3 the jumps of the wall
-/// clock and the number of places, and 4 the deadlines.
-const BACKUP_METADATA_FORMATS: [u8; 3] = [1, 2, 3];
+const METADATA_FORMAT: u8 = 5;
+
+/// The last part of the row: where the cluster and its data come from.
+#[derive(Serialize, Deserialize)]
+struct Lineage {
+    cluster_id: Option<ClusterId>,
+    ancestor: Option<ClusterId>,
+    migration: Option<MigrationState>,
+}
 
 impl Default for Metadata {
     /// Returns the counters of an empty store. Like a restored one, it has no history up to its
@@ -174,6 +181,7 @@ impl Metadata {
         let mut out = BytesMut::with_capacity(64);
         out.extend_from_slice(&[METADATA_FORMAT]);
 
+        put_varint(&mut out, self.cluster_version.into());
         put_varint(&mut out, self.revision.0);
         put_varint(&mut out, self.compacted_revision.0);
         put_varint(&mut out, self.clock.millis());
@@ -190,51 +198,25 @@ impl Metadata {
         self.deletions.encode(&mut out);
         put_varint(&mut out, self.next_value_id);
         put_varint(&mut out, self.released_value_bytes);
-        self.wall_clock.encode_jumps(&mut out);
         put_varint(&mut out, self.places);
         put_varint(&mut out, self.expiry_millis);
         put_varint(&mut out, self.expiry_wall_millis);
         put_varint(&mut out, self.expiring_keys);
         put_varint(&mut out, self.next_due_millis);
+        self.wall_clock.encode_jumps(&mut out);
 
-        self.encode_optional_fields(&mut out);
+        let Self { cluster_id, ancestor, migration, .. } = *self;
+        out.extend_from_slice(&codec::encode(&Lineage { cluster_id, ancestor, migration }));
         out.freeze()
-    }
-
-    /// Appends the last fields of the row. Each is left out if it and all later ones have their
-    /// defaults.
-    fn encode_optional_fields(&self, out: &mut BytesMut) {
-        let Some(ClusterId(id)) = self.cluster_id else { return };
-        out.extend_from_slice(&id.to_be_bytes());
-
-        let needs_ancestor = self.ancestor.is_some() || self.migration.is_some();
-        if self.cluster_version > 1 || needs_ancestor {
-            put_varint(out, self.cluster_version.into());
-        }
-        if needs_ancestor {
-            out.extend_from_slice(&self.ancestor.unwrap_or_default().0.to_be_bytes());
-        }
-
-        if let Some(MigrationState::Following(migration) | MigrationState::Finished(migration)) =
-            self.migration
-        {
-            put_varint(out, migration.source);
-            put_varint(out, migration.base.0);
-            put_varint(out, self.is_migrating().into());
-        }
     }
 
     /// Decodes the row.
     pub fn decode(row: &Bytes) -> Result<Self> {
-        let format = match row.first() {
-            Some(older) if BACKUP_METADATA_FORMATS.contains(older) => *older,
-            _ => METADATA_FORMAT,
-        };
-        let has_values = format >= 2;
-        let mut reader = Reader::new("metadata", row, format)?;
+        let mut reader = Reader::new("metadata", row, METADATA_FORMAT)?;
 
         // The fields are read in the order in which they stand here.
         let mut metadata = Self {
+            cluster_version: check_cluster_version(reader.varint()?)?,
             revision: Revision(reader.varint()?),
             compacted_revision: Revision(reader.varint()?),
             clock: ClusterTime::at(reader.varint()?),
@@ -249,58 +231,26 @@ impl Metadata {
             swept_millis: reader.varint()?,
             requested_compaction: Revision(reader.varint()?),
             deletions: Deletions::decode(&mut reader)?,
-            next_value_id: if has_values { reader.varint()? } else { 0 },
-            released_value_bytes: if has_values { reader.varint()? } else { 0 },
+            next_value_id: reader.varint()?,
+            released_value_bytes: reader.varint()?,
+            places: reader.varint()?,
+            expiry_millis: reader.varint()?,
+            expiry_wall_millis: reader.varint()?,
+            expiring_keys: reader.varint()?,
+            next_due_millis: reader.varint()?,
             ..Self::default()
         };
+        metadata.wall_clock.decode_jumps(&mut reader)?;
 
-        if format >= 3 {
-            metadata.wall_clock.decode_jumps(&mut reader)?;
-            metadata.places = reader.varint()?;
-        }
-        if format >= 4 {
-            metadata.expiry_millis = reader.varint()?;
-            metadata.expiry_wall_millis = reader.varint()?;
-            metadata.expiring_keys = reader.varint()?;
-            metadata.next_due_millis = reader.varint()?;
-        }
-        metadata.decode_optional_fields(&mut reader)?;
-        reader.end()?;
+        let Lineage { cluster_id, ancestor, migration } =
+            codec::decode(&reader.rest()).map_err(|error| corrupt("metadata", error))?;
+        let metadata = Self { cluster_id, ancestor, migration, ..metadata };
 
         let Self { swept_revision, compacted_revision, revision, .. } = metadata;
         if swept_revision > compacted_revision || compacted_revision > revision {
             return Err(corrupt("metadata", "revisions out of order"));
         }
         Ok(metadata)
-    }
-
-    /// Reads what [`encode_optional_fields`](Self::encode_optional_fields) appended.
-    fn decode_optional_fields(&mut self, reader: &mut Reader) -> Result<()> {
-        if reader.remaining() > 0 {
-            self.cluster_id = Some(ClusterId(u128::from_be_bytes(reader.array()?)));
-        }
-
-        if reader.remaining() > 0 {
-            self.cluster_version = check_cluster_version(reader.varint()?)?;
-        }
-
-        if reader.remaining() > 0 {
-            self.ancestor = match u128::from_be_bytes(reader.array()?) {
-                0 => None,
-                id => Some(ClusterId(id)),
-            };
-        }
-
-        if reader.remaining() > 0 {
-            let source = reader.varint()?;
-            let base = Revision(reader.varint()?);
-            let migration = Migration { source, base };
-            self.migration = Some(match reader.varint()? {
-                0 => MigrationState::Finished(migration),
-                _ => MigrationState::Following(migration),
-            });
-        }
-        Ok(())
     }
 
     /// Returns the newest revision known to be older than `age` at `now`; `None` if there is none.

@@ -20,7 +20,7 @@
 //! The tables that all users share (sessions, leases and idempotency keys) are charged to the user
 //! who adds to them. These sums are only in memory, and are rebuilt from the rows.
 //!
-//! A *space* is one table of the state. Despite its name, the space `sessions` also has the leases,
+//! A *space* is one table of the state. The space `system` has the sessions, leases,
 //! users, quotas, settings and idempotency keys: the first byte of a row's key tells its kind.
 //! Every row except a value begins with the version byte of its layout ([`rows`]).
 //!
@@ -172,7 +172,7 @@ impl Batch {
     /// Reports whether the batch changes a key, or creates or ends a lease.
     fn changes_data(&self) -> bool {
         self.changes.iter().any(|Change { space, key, old, new }| {
-            let is_lease = *space == Space::Sessions && leases::lease_of(key).is_some();
+            let is_lease = *space == Space::System && leases::lease_of(key).is_some();
             let creates_or_ends_lease = is_lease && old.is_some() != new.is_some();
             *space == Space::Kv || creates_or_ends_lease
         })
@@ -277,7 +277,7 @@ pub struct StateMachine {
 }
 
 impl StateMachine {
-    /// The ranges of `sessions` that [`load`](Self::load) needs: all rows but those of deadlines,
+    /// The ranges of `system` that [`load`](Self::load) needs: all rows but those of deadlines,
     /// places and leased keys, and the outcomes of idempotency keys.
     pub const LOADED: [Range<&'static [u8]>; 4] = [
         &[]..&[deadlines::PREFIX],
@@ -286,7 +286,7 @@ impl StateMachine {
         &[key_queues::PREFIX]..&[key_queues::PREFIX + 1],
     ];
 
-    /// Rebuilds the state machine from the `rows` of `sessions`, and from those that
+    /// Rebuilds the state machine from the `rows` of `system`, and from those that
     /// [`Metadata::encode`] and [`Joiners::encode`] made.
     pub fn load(
         metadata: Metadata,
@@ -307,7 +307,7 @@ impl StateMachine {
                 // Leases and the queues of idempotency keys stay on disk. Only their totals for
                 // each user are in memory.
                 [leases::LEASE..=u8::MAX, ..] => {
-                    let added = Change { space: Space::Sessions, key, old: None, new: Some(row) };
+                    let added = Change { space: Space::System, key, old: None, new: Some(row) };
                     machine.update_totals(&added)?;
                 }
                 _ => machine.sessions.load(&key, &row)?,
@@ -319,10 +319,10 @@ impl StateMachine {
     /// Updates the totals of the rows that stay on disk, if `change` affects them.
     fn update_totals(&mut self, change: &Change) -> Result<()> {
         match (change.space, change.key.first()) {
-            (Space::Sessions, Some(&leases::LEASE)) => self.lease_counts.update(change),
-            (Space::Sessions, Some(&key_queues::PREFIX)) => self.key_queues.update(change),
+            (Space::System, Some(&leases::LEASE)) => self.lease_counts.update(change),
+            (Space::System, Some(&key_queues::PREFIX)) => self.key_queues.update(change),
             // These rows are only ever added.
-            (Space::Sessions, Some(&RecordArchive::PREFIX)) => {
+            (Space::System, Some(&RecordArchive::PREFIX)) => {
                 self.archives += 1;
                 Ok(())
             }
@@ -468,8 +468,8 @@ impl StateMachine {
         Ok(result)
     }
 
-    /// Counts the rows that `sessions` must have after [`finish`](Self::finish).
-    pub fn session_rows(&self) -> u64 {
+    /// Counts the rows that `system` must have after [`finish`](Self::finish).
+    pub fn system_rows(&self) -> u64 {
         let counts = [
             self.sessions.count() as u64,
             self.archives,

@@ -21,7 +21,7 @@ const BANNED_MAX: usize = 1_024;
 
 const FORMAT: u8 = 1;
 /// Follows the last nonce in the row. No node has this id.
-const END_OF_NONCES: u64 = 0;
+pub(crate) const END_OF_NONCES: u64 = 0;
 
 /// The nodes that have an id and have not joined yet, and those that must not rejoin.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -102,7 +102,7 @@ impl Joiners {
     pub fn decode(row: &Bytes) -> Result<Self> {
         let mut reader = Reader::new("joiners", row, FORMAT)?;
         let mut nonces = BTreeMap::new();
-        while reader.remaining() > 0 {
+        loop {
             let id = NodeId(reader.varint()?);
             if id.0 == END_OF_NONCES {
                 break;

@@ -4,7 +4,7 @@
 //! among any amount of other data. With this index, a queue is read without scanning that data.
 //! `LeaseId::queue_of` decides which keys are places.
 //!
-//! The rows, in `sessions`: the key is `f8`, the escaped name, and the rest of the place's key. The
+//! The rows, in `system`: the key is `f8`, the escaped name, and the rest of the place's key. The
 //! row is `1`.
 
 use super::rows::put_escaped;

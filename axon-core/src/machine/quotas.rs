@@ -7,7 +7,7 @@
 //!   only for keys that the steps have passed, so the usage is exact after the last step.
 //! * A quota's row is written once a batch, and its content depends only on the log up to there.
 //!
-//! The rows, in `sessions`: the key is `f9` and the prefix, the row an [`Account`] encoded by
+//! The rows, in `system`: the key is `f9` and the prefix, the row an [`Account`] encoded by
 //! [`codec`]. All rows are in memory as well.
 
 use super::abort;
@@ -238,10 +238,10 @@ impl Quotas {
     pub(super) fn flush(&mut self, store: &impl ReadRows, batch: &mut Batch) -> Result<()> {
         while let Some(prefix) = self.dirty.pop_first() {
             let key = Bytes::from([&[PREFIX], &prefix[..]].concat());
-            let old = store.get(Space::Sessions, &key)?;
+            let old = store.get(Space::System, &key)?;
             let new = self.by_prefix.get(&prefix).map(codec::encode);
             if old != new {
-                batch.change(Space::Sessions, key, old, new);
+                batch.change(Space::System, key, old, new);
             }
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! Makes the rows of `sessions` consistent again after damage has cost some rows or keys.
+//! Makes the rows of `system` consistent again after damage has cost some rows or keys.
 //!
 //! If nothing was lost, the result is the same rows.
 
@@ -13,11 +13,11 @@ use std::collections::BTreeMap;
 /// The time to live of a lease whose own row is lost.
 const FALLBACK_TTL_MILLIS: u64 = 3_600_000;
 
-/// The rows of `sessions` that are left.
+/// The rows of `system` that are left.
 #[derive(Default)]
-pub(crate) struct SessionRows(BTreeMap<Bytes, Bytes>);
+pub(crate) struct SystemRows(BTreeMap<Bytes, Bytes>);
 
-impl SessionRows {
+impl SystemRows {
     /// Adds a stored row, unless [`add_key`](Self::add_key) derives it from a key.
     pub(crate) fn add_row(&mut self, key: Bytes, row: Bytes) {
         if !matches!(key.first(), Some(&(leases::LEASED_KEY | places::PREFIX | deadlines::PREFIX)))

@@ -84,7 +84,7 @@ impl RevisionTimes {
         }
     }
 
-    pub(super) fn decode(reader: &mut Reader) -> Result<Self> {
+    pub(crate) fn decode(reader: &mut Reader) -> Result<Self> {
         let out_of_range = || corrupt("revision times", "out of range");
         let count = reader.varint()?;
         if count > SAMPLES_MAX as u64 {

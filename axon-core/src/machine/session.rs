@@ -20,7 +20,7 @@
 //! The row of a session, with numbers as varints:
 //!
 //! ```text
-//! 1, or 2 | length of the user's name | name
+//! 2 | length of the user's name | name
 //! lowest sequence number | time of the last request
 //! for each outcome: distance from the previous (or the lowest) sequence number | outcome
 //! ```
@@ -48,9 +48,7 @@ pub const IDLE_MAX: Duration = Duration::from_hours(1);
 /// bounded so that no entry takes long.
 const EXPIRED_PER_OPEN: usize = 16;
 
-const FORMAT: u8 = 1;
-/// The format of a session that belongs to a user.
-const FORMAT_WITH_USER: u8 = 2;
+const FORMAT: u8 = 2;
 
 #[derive(Debug, Default, PartialEq, Eq)]
 struct SessionState {
@@ -271,10 +269,10 @@ impl Sessions {
     pub fn flush(&mut self, store: &impl ReadRows, batch: &mut Batch) -> Result<()> {
         while let Some(id) = self.dirty.pop_first() {
             let key = rows::number_key(id.0);
-            let old = store.get(Space::Sessions, &key)?;
+            let old = store.get(Space::System, &key)?;
             let new = self.open.get(&id).map(|session| batch.row(|out| session.encode(out)));
             if old != new {
-                batch.change(Space::Sessions, key, old, new);
+                batch.change(Space::System, key, old, new);
             }
         }
         Ok(())
@@ -328,14 +326,9 @@ impl SessionState {
     }
 
     fn encode(&self, out: &mut BytesMut) {
-        if self.user.is_empty() {
-            out.put_u8(FORMAT);
-        } else {
-            out.put_u8(FORMAT_WITH_USER);
-            put_varint(out, self.user.len() as u64);
-            out.put_slice(&self.user);
-        }
-
+        out.put_u8(FORMAT);
+        put_varint(out, self.user.len() as u64);
+        out.put_slice(&self.user);
         put_varint(out, self.floor);
         put_varint(out, self.last_active.millis());
 
@@ -348,11 +341,8 @@ impl SessionState {
     }
 
     fn decode(row: &Bytes) -> Result<Self> {
-        let has_user = row.first() == Some(&FORMAT_WITH_USER);
-        let format = if has_user { FORMAT_WITH_USER } else { FORMAT };
-        let mut reader = Reader::new("a session", row, format)?;
-
-        let user_len = if has_user { reader.varint()? } else { 0 };
+        let mut reader = Reader::new("a session", row, FORMAT)?;
+        let user_len = reader.varint()?;
         let user = Bytes::copy_from_slice(&reader.bytes(user_len)?);
         let floor = reader.varint()?;
         let last_active = ClusterTime::at(reader.varint()?);

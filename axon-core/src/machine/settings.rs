@@ -6,7 +6,7 @@
 //! The limits are checked when a write is applied, after its session and its idempotency key have
 //! been looked up. So a limit that is lowered never rejects the retry of a write that was applied.
 //!
-//! The row, in `sessions`: the key is `fa`, the row [`StoredSettings`] encoded by [`codec`]. It is
+//! The row, in `system`: the key is `fa`, the row [`StoredSettings`] encoded by [`codec`]. It is
 //! in memory as well.
 
 use super::abort;
@@ -51,7 +51,7 @@ pub(super) fn store(context: &mut Context<'_>, current: Settings) {
     let new = StoredSettings { current, highest_limits };
 
     let key = Bytes::from_static(&[KEY]);
-    context.batch.change(Space::Sessions, key, old.map(codec::encode), Some(codec::encode(&new)));
+    context.batch.change(Space::System, key, old.map(codec::encode), Some(codec::encode(&new)));
     *context.settings = Some(Arc::new(new));
 }
 

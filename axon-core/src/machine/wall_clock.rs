@@ -118,8 +118,7 @@ impl WallClock {
         next.map_or(stored, |correction| stored.min(correction.millis))
     }
 
-    /// Encodes the jumps and the corrections. The caller encodes [`millis`](Self::millis), which
-    /// older backups have as well.
+    /// Encodes the jumps and the corrections. The caller encodes [`millis`](Self::millis).
     pub(super) fn encode_jumps(&self, out: &mut BytesMut) {
         put_varint(out, self.jumps.len() as u64);
         for size in self.jumps.iter() {
@@ -133,7 +132,7 @@ impl WallClock {
         }
     }
 
-    pub(super) fn decode_jumps(&mut self, reader: &mut Reader) -> Result<()> {
+    pub(crate) fn decode_jumps(&mut self, reader: &mut Reader) -> Result<()> {
         let mut jumps = Vec::new();
         for _ in 0..read_count(reader, JUMPS_MAX)? {
             jumps.push(reader.varint()?);

@@ -255,7 +255,7 @@ impl Core {
             scrub.record(key, difference);
 
             scan_cache.update(space, key, new.as_ref());
-            if space == Space::Sessions
+            if space == Space::System
                 && let Some(lease) = leases::lease_of(key)
             {
                 lease_changes.push((lease, new.clone()));

@@ -8,12 +8,12 @@ use super::row_cache::RowCache;
 use super::row_checksums::{RowHasher, Totals, seal, unseal};
 use crate::access::Access;
 use crate::machine::rows::{Reader, put_varint};
-use crate::machine::{Metadata, StateMachine, access, corrupt, leases, nodes::Joiners, places};
+use crate::machine::{Metadata, StateMachine, access, corrupt, nodes::Joiners};
 use crate::runtime;
 use crate::storage::{
     Direction, Result, Row, RowChange, Rows, Space, StateStore, StateView, all_rows,
 };
-use crate::types::{LogIndex, Revision};
+use crate::types::{KeyRange, LogIndex, Revision};
 use bytes::{BufMut, Bytes, BytesMut};
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range, RangeBounds};
@@ -47,7 +47,6 @@ impl Position {
 }
 
 const POSITION: &[u8] = b"position";
-const METADATA: &[u8] = b"registers";
 const JOINERS: &[u8] = b"joiners";
 const TOTALS: &[u8] = b"totals";
 
@@ -82,12 +81,15 @@ pub(crate) struct Summary {
 }
 
 impl Summary {
+    /// The key of the row with the state machine's metadata.
+    pub(crate) const METADATA: &[u8] = b"state_machine";
+
     /// Returns the sealed rows in key order.
     pub(crate) fn rows(&self) -> Vec<RowChange> {
         let rows = [
             (JOINERS, self.joiners.encode()),
             (POSITION, encode_position(&self.position)),
-            (METADATA, self.metadata.encode()),
+            (Self::METADATA, self.metadata.encode()),
             (TOTALS, self.totals.encode()),
         ];
 
@@ -108,7 +110,7 @@ impl Summary {
             None => Ok(None),
         };
 
-        match (row(JOINERS)?, row(POSITION)?, row(METADATA)?, row(TOTALS)?) {
+        match (row(JOINERS)?, row(POSITION)?, row(Self::METADATA)?, row(TOTALS)?) {
             (Some(joiners), Some(position), Some(metadata), Some(totals)) => Ok(Some(Self {
                 position: decode_position(&position)?,
                 metadata: Metadata::decode(&metadata)?,
@@ -138,96 +140,71 @@ impl Summary {
         drop(view);
 
         summary.renumber(store, certain)?;
-        summary.index_places(store)?;
 
         let result = change(&mut summary)?;
         store.commit(&mut summary.rows().into_iter())?;
         Ok(result)
     }
 
-    /// Adds the index of [`places`], which older backups lack.
-    fn index_places(&mut self, store: &dyn StateStore) -> Result<()> {
-        let space = Space::Sessions;
-        let view = store.view()?;
-        let mut hasher = RowHasher::default();
-        let mut missing = BTreeMap::new();
+    /// Reads the `system` rows whose keys start with `prefix`.
+    pub(crate) fn system_rows<'a>(view: &'a dyn StateView, prefix: &[u8]) -> Result<Rows<'a>> {
+        let KeyRange { start, end } = KeyRange::prefix(prefix.to_vec());
+        let start = start.as_ref().map(|key| &key[..]);
+        let end = end.as_ref().map(|key| &key[..]);
 
-        let start = Bound::Included(&[leases::LEASED_KEY][..]);
-        let end = Bound::Excluded(&[leases::LEASED_KEY + 1][..]);
-        for row in view.scan(space, start, end, Direction::Forward)? {
-            let (leased, _) = row?;
-            let lease = leases::lease_of_key(&leased);
-            let key = leases::leased_key(leased)?;
-
-            if let Some(row_key) = lease.and_then(|lease| places::row_key(lease, &key))
-                && view.get(space, &row_key)?.is_none()
-            {
-                self.metadata.places += 1;
-                self.totals.add(&mut hasher, space, &row_key, &places::ROW);
-                let sealed = seal(space, &row_key, &places::ROW, &mut BytesMut::new());
-                missing.insert(row_key, Some(sealed));
-            }
-        }
-        store.commit(&mut missing.into_iter().map(|(key, value)| RowChange { space, key, value }))
+        let rows = view.scan(Space::System, start, end, Direction::Forward)?;
+        Ok(Box::new(rows.map(|found| {
+            let (key, sealed) = found?;
+            let row = unseal(Space::System, &key, sealed)?;
+            Ok((key, row))
+        })))
     }
 
-    /// Rewrites a row of `sessions`, if it exists, in a state that no replica has open.
-    pub(crate) fn rewrite_row(
+    /// Changes `system` rows in `store`, which no replica has open, and writes this summary with
+    /// their new totals. `None` removes a row.
+    pub(crate) fn commit_system_rows(
+        mut self,
         store: &dyn StateStore,
-        key: &'static [u8],
-        rewrite: impl FnOnce(&Bytes) -> Result<Bytes>,
+        rows: BTreeMap<Bytes, Option<Bytes>>,
     ) -> Result<()> {
-        let space = Space::Sessions;
+        let space = Space::System;
         let view = store.view()?;
-        let Some(sealed) = view.get(space, key)? else { return Ok(()) };
-        let old = unseal(space, key, sealed)?;
-        let new = rewrite(&old)?;
-
-        let mut summary = Self::read(&*view)?.unwrap_or_default();
         let mut hasher = RowHasher::default();
-        summary.totals.remove(&mut hasher, space, key, &old);
-        summary.totals.add(&mut hasher, space, key, &new);
+        let mut changes = Vec::with_capacity(rows.len());
 
-        let value = Some(seal(space, key, &new, &mut BytesMut::new()));
-        let row = RowChange { space, key: Bytes::from_static(key), value };
-        store.commit(&mut [row].into_iter().chain(summary.rows()))
+        for (key, new) in rows {
+            if let Some(sealed) = view.get(space, &key)? {
+                self.totals.remove(&mut hasher, space, &key, &unseal(space, &key, sealed)?);
+            }
+            if let Some(row) = &new {
+                self.totals.add(&mut hasher, space, &key, row);
+            }
+
+            let value = new.map(|row| seal(space, &key, &row, &mut BytesMut::new()));
+            changes.push(RowChange { space, key, value });
+        }
+        store.commit(&mut changes.into_iter().chain(self.rows()))
     }
 
     /// Reads the users, roles and tokens of a state.
     pub(crate) fn access(view: &dyn StateView) -> Result<Access> {
-        let mut found = Access::default();
-        let start = Bound::Included(&[access::PREFIX][..]);
-        let end = Bound::Excluded(&[access::PREFIX + 1][..]);
-
-        for row in view.scan(Space::Sessions, start, end, Direction::Forward)? {
-            let (key, sealed) = row?;
-            access::load(&mut found, &key, &unseal(Space::Sessions, &key, sealed)?)?;
+        let mut access = Access::default();
+        for found in Self::system_rows(view, &[access::PREFIX])? {
+            let (key, row) = found?;
+            access::load(&mut access, &key, &row)?;
         }
-        Ok(found)
+        Ok(access)
     }
 
     /// Replaces the users, roles and tokens of the state in `store`, which no replica has open.
     pub(crate) fn replace_access(store: &dyn StateStore, new: &Access) -> Result<()> {
         let view = store.view()?;
         let old = Self::access(&*view)?;
-        let mut summary = Self::read(&*view)?.unwrap_or_default();
 
         // Delete all old rows. A new row with the same key then takes the place of the deletion.
-        let space = Space::Sessions;
-        let mut hasher = RowHasher::default();
-        let mut rows = BTreeMap::new();
-        for (key, row) in access::all_rows(&old) {
-            summary.totals.remove(&mut hasher, space, &key, &row);
-            rows.insert(key, None);
-        }
-        for (key, row) in access::all_rows(new) {
-            summary.totals.add(&mut hasher, space, &key, &row);
-            let sealed = seal(space, &key, &row, &mut BytesMut::new());
-            rows.insert(key, Some(sealed));
-        }
-
-        let changes = rows.into_iter().map(|(key, value)| RowChange { space, key, value });
-        store.commit(&mut changes.chain(summary.rows()))
+        let mut rows: BTreeMap<_, _> = access::all_rows(&old).map(|(key, _)| (key, None)).collect();
+        rows.extend(access::all_rows(new).map(|(key, row)| (key, Some(row))));
+        Self::read(&*view)?.unwrap_or_default().commit_system_rows(store, rows)
     }
 }
 
@@ -386,10 +363,10 @@ pub(crate) fn load(view: Arc<dyn StateView>, cache_bytes: usize) -> Result<(Base
     let Summary { position, metadata, joiners, totals } =
         Summary::read(&*view)?.unwrap_or_default();
 
-    // Read the rows of `sessions` from which the state machine rebuilds its state in memory.
+    // Read the rows of `system` from which the state machine rebuilds its state in memory.
     let scan = |keys: Range<&[u8]>| {
         view.scan(
-            Space::Sessions,
+            Space::System,
             Bound::Included(keys.start),
             Bound::Excluded(keys.end),
             Direction::Forward,
@@ -398,15 +375,15 @@ pub(crate) fn load(view: Arc<dyn StateView>, cache_bytes: usize) -> Result<(Base
     let scans = StateMachine::LOADED.into_iter().map(scan).collect::<Result<Vec<_>>>()?;
     let rows = scans.into_iter().flatten().map(|row| {
         let (key, sealed) = row?;
-        let row = unseal(Space::Sessions, &key, sealed)?;
+        let row = unseal(Space::System, &key, sealed)?;
         Ok((key, row))
     });
 
     let machine = StateMachine::load(metadata, joiners, rows)?;
 
     // Checksums cannot detect a row that is missing, but the totals have counted it.
-    if totals.rows[Space::Sessions.index()] != machine.session_rows() {
-        return Err(corrupt("sessions", "rows are missing"));
+    if totals.rows[Space::System.index()] != machine.system_rows() {
+        return Err(corrupt("system", "rows are missing"));
     }
 
     let cache = RowCache::new(cache_bytes);

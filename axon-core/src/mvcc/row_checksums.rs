@@ -108,7 +108,7 @@ impl Totals {
         self.table_bytes() + self.bytes[VALUES]
     }
 
-    /// Encodes them as a row. The numbers of `values` come last, and only if it has rows.
+    /// Encodes them as a row.
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(96);
         out.put_u8(TOTALS_FORMAT);
@@ -116,11 +116,8 @@ impl Totals {
         for number in self.rows[TABLES].iter().chain(&self.bytes[TABLES]) {
             put_varint(&mut out, *number);
         }
-
-        if self.rows[VALUES] > 0 {
-            put_varint(&mut out, self.rows[VALUES]);
-            put_varint(&mut out, self.bytes[VALUES]);
-        }
+        put_varint(&mut out, self.rows[VALUES]);
+        put_varint(&mut out, self.bytes[VALUES]);
         out.freeze()
     }
 
@@ -130,11 +127,8 @@ impl Totals {
         for number in totals.rows[TABLES].iter_mut().chain(&mut totals.bytes[TABLES]) {
             *number = reader.varint()?;
         }
-
-        if reader.remaining() > 0 {
-            totals.rows[VALUES] = reader.varint()?;
-            totals.bytes[VALUES] = reader.varint()?;
-        }
+        totals.rows[VALUES] = reader.varint()?;
+        totals.bytes[VALUES] = reader.varint()?;
         reader.end()?;
         Ok(totals)
     }

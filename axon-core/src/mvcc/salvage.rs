@@ -1,7 +1,7 @@
 //! Finds out how far a state is damaged, and copies what is left of its current data.
 //!
 //! The *current data* is all but the history: the keys with their values, and the rows of
-//! `sessions`, such as leases and users. A row is copied only if its checksum is right.
+//! `system`, such as leases and users. A row is copied only if its checksum is right.
 //!
 //! Both need the rows of `meta`. Both read the whole state, and block on the disk.
 
@@ -9,7 +9,7 @@ use super::base::Summary;
 use super::row_checksums::{RowHasher, Totals, seal, unseal};
 use super::verify;
 use crate::error::StorageError;
-use crate::machine::rebuild::SessionRows;
+use crate::machine::rebuild::SystemRows;
 use crate::machine::rows::{self, Value};
 use crate::runtime;
 use crate::storage::{Direction, Replacement, Result, Space, StateStore, StateView, space};
@@ -88,7 +88,7 @@ pub(crate) fn assess(view: &dyn StateView) -> Result<Option<Damage>> {
         Ok(expected.rows[space.index()].saturating_sub(intact))
     };
     let lost_keys = count_lost(Space::Kv)?;
-    let lost_records = count_lost(Space::Sessions)?;
+    let lost_records = count_lost(Space::System)?;
     Ok(Some(Damage { lost_keys, lost_records, ..damage }))
 }
 
@@ -121,17 +121,17 @@ struct StateCopy {
 
 impl StateCopy {
     fn write(mut self, view: &dyn StateView, mut summary: Summary) -> Result<()> {
-        let mut sessions = SessionRows::default();
+        let mut system = SystemRows::default();
         let mut intact = 0;
-        visit_rows(view, Space::Sessions, &mut |key, row| {
+        visit_rows(view, Space::System, &mut |key, row| {
             if let Some(row) = row {
-                sessions.add_row(key, row);
+                system.add_row(key, row);
                 intact += 1;
             }
             Ok(())
         })?;
-        if intact != summary.totals.rows[Space::Sessions.index()] {
-            sessions.forget_idempotency_keys(&mut summary.metadata);
+        if intact != summary.totals.rows[Space::System.index()] {
+            system.forget_idempotency_keys(&mut summary.metadata);
         }
 
         let mut value_ids = Vec::new();
@@ -142,16 +142,16 @@ impl StateCopy {
                 self.totals.add_value(reference);
                 value_ids.push(reference.id);
             }
-            sessions.add_key(&key, &version);
+            system.add_key(&key, &version);
             self.put(Space::Kv, &key, &row)
         })?;
 
         let keys = |totals: &Totals| totals.rows[Space::Kv.index()];
         if keys(&self.totals) != keys(&summary.totals) {
-            sessions.reset_quota_usage()?;
+            system.reset_quota_usage()?;
         }
-        for (key, row) in sessions.finish(&mut summary.metadata) {
-            self.put(Space::Sessions, &key, &row)?;
+        for (key, row) in system.finish(&mut summary.metadata) {
+            self.put(Space::System, &key, &row)?;
         }
 
         // Transactions in the log conflict if their snapshot is older than this revision.

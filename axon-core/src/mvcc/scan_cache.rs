@@ -303,16 +303,16 @@ mod tests {
                     _ => (0..0, None),
                 };
                 for key in numbers.map(key) {
-                    cache.update(Space::Sessions, &key, new.as_ref());
+                    cache.update(Space::System, &key, new.as_ref());
                     sequence += 1;
-                    active.insert(Change { space: Space::Sessions, key, old: None, new: new.clone() }, sequence);
+                    active.insert(Change { space: Space::System, key, old: None, new: new.clone() }, sequence);
                 }
 
                 // Some scans end early.
                 let layers = Layers { active: &active, sequence, frozen: None, base: &base };
                 let bounds = [key(count), key(count + first)];
                 let scan = |rows: &dyn ReadRows| -> Vec<_> {
-                    let found = rows.scan(Space::Sessions, Bound::Included(&bounds[0]), Bound::Excluded(&bounds[1]));
+                    let found = rows.scan(Space::System, Bound::Included(&bounds[0]), Bound::Excluded(&bounds[1]));
                     found.unwrap().take(if kind == 3 { 2 } else { usize::MAX }).collect()
                 };
                 prop_assert_eq!(scan(&CommandRows { layers, cache: &cache }), scan(&layers));

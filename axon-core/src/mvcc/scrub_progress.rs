@@ -51,7 +51,7 @@ impl Covered {
 struct StoredProgress {
     /// The hash of the whole state. If it differs, a repair or a recovery has changed rows since.
     state_hash: u128,
-    space_index: usize,
+    space: u8,
     first: Bytes,
     last: Bytes,
     totals: Bytes,
@@ -95,9 +95,9 @@ impl ScrubProgress {
     /// Returns the change that stores the progress in the checkpoint that has `state_hash`.
     pub(super) fn row(&self, state_hash: u128) -> RowChange {
         let value = self.covered.unread.clone().map(|Unread { space, first, last }| {
-            let space_index = space.index();
+            let space = space as u8;
             let totals = self.covered.totals.encode();
-            let stored = StoredProgress { state_hash, space_index, first, last, totals };
+            let stored = StoredProgress { state_hash, space, first, last, totals };
             seal(Space::Meta, KEY, &codec::encode(&stored), &mut BytesMut::new())
         });
         RowChange { space: Space::Meta, key: Bytes::from_static(KEY), value }
@@ -106,13 +106,12 @@ impl ScrubProgress {
     /// Reads the progress that `base` has stored. `None` if that is missing, damaged or outdated.
     pub(super) fn load(base: &Base) -> Option<Self> {
         let row = base.get(Space::Meta, &Bytes::from_static(KEY)).ok()??;
-        let StoredProgress { state_hash, space_index, first, last, totals } =
-            codec::decode(&row).ok()?;
+        let StoredProgress { state_hash, space, first, last, totals } = codec::decode(&row).ok()?;
         if state_hash != base.totals.hash {
             return None;
         }
 
-        let unread = Some(Unread { space: *Space::ALL.get(space_index)?, first, last });
+        let unread = Some(Unread { space: Space::from_number(space)?, first, last });
         let totals = Totals::decode(&totals).ok()?;
         Some(Self { covered: Covered { unread, totals }, missed: None })
     }

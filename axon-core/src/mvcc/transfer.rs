@@ -21,14 +21,14 @@
 
 use super::base::{Position, Summary};
 use super::pins::PinnedRows;
-use super::row_checksums::{RowHasher, Totals, unseal};
+use super::row_checksums::{RowHasher, Totals, seal, unseal};
 use super::scrub_progress;
 use crate::error::StorageError;
 use crate::machine::{rows, values};
 use crate::runtime;
 use crate::sizes::{ROW_BYTES_MAX, Sizes};
 use crate::storage::{
-    Direction, Replacement, Result, Rows, Space, StateStore, StateView, all_rows, space,
+    Direction, Replacement, Result, Row, Rows, Space, StateStore, StateView, all_rows, space,
 };
 use crate::types::{ClusterId, LogIndex, Revision};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -118,7 +118,7 @@ impl OmittedHistory {
                 Ok(true)
             }
             Space::Values => Ok(self.released.remove(&rows::number(key)?)),
-            Space::Kv | Space::Sessions | Space::Meta => Ok(false),
+            Space::Kv | Space::System | Space::Meta => Ok(false),
         }
     }
 }
@@ -285,8 +285,7 @@ impl SnapshotSource {
 }
 
 fn space_of(tag: u8) -> Result<Space> {
-    let known = Space::ALL.into_iter().find(|space| *space as u8 == tag);
-    known.ok_or_else(|| broken(format_args!("a row of space {tag}")))
+    Space::from_number(tag).ok_or_else(|| broken(format_args!("a row of space {tag}")))
 }
 
 fn put_row(out: &mut BytesMut, space: Space, key: &[u8], sealed: &[u8]) {
@@ -353,6 +352,8 @@ pub struct SnapshotSink {
     replacement: Box<dyn Replacement>,
     /// Whether a row is stored.
     keeps: fn(Space, &[u8]) -> bool,
+    /// Brings a `meta` row to the current format. It must keep the order of the keys.
+    convert_meta: fn(Row) -> Result<Row>,
     /// The cluster that the snapshot must belong to, if known.
     cluster_id: Option<ClusterId>,
     /// The checksum of the header chunk, which seeds those of all others.
@@ -393,6 +394,7 @@ impl SnapshotSink {
             is_disk_full: false,
             replacement: store.replace()?,
             keeps: |_, _| true,
+            convert_meta: Ok,
             cluster_id,
             seed: 0,
             number: 0,
@@ -410,6 +412,11 @@ impl SnapshotSink {
     /// Verifies all rows, but stores only those whose space and key `keeps` accepts.
     pub(crate) fn keeping(self, keeps: fn(Space, &[u8]) -> bool) -> Self {
         Self { keeps, ..self }
+    }
+
+    /// Passes each `meta` row through `convert_meta` before it is stored.
+    pub(crate) fn converting_meta(self, convert_meta: fn(Row) -> Result<Row>) -> Self {
+        Self { convert_meta, ..self }
     }
 
     /// Returns the position of the snapshot; `None` before the first chunk.
@@ -510,12 +517,12 @@ impl SnapshotSink {
             let mut sealed = self.partial.split_to(bytes).freeze();
             let key = sealed.split_to(key_bytes);
             runtime::throttle();
-            self.take_row(space, key, &sealed)?;
+            self.take_row(space, key, sealed)?;
         }
         Ok(())
     }
 
-    fn take_row(&mut self, space: Space, key: Bytes, sealed: &Bytes) -> Result<()> {
+    fn take_row(&mut self, space: Space, mut key: Bytes, mut sealed: Bytes) -> Result<()> {
         if let Some((last_space, last_key)) = &self.last
             && (*last_space, last_key) >= (space, &key)
         {
@@ -526,10 +533,13 @@ impl SnapshotSink {
         self.totals.add(&mut self.hasher, space, &key, &row);
 
         if space == Space::Meta {
+            let converted;
+            (key, converted) = (self.convert_meta)((key, row))?;
+            sealed = seal(space, &key, &converted, &mut BytesMut::new());
             self.meta.push((key.clone(), sealed.clone()));
         }
         if !self.is_disk_full && (self.keeps)(space, &key) {
-            match self.replacement.put(space, &key, sealed) {
+            match self.replacement.put(space, &key, &sealed) {
                 Err(error) if error.is_disk_full() => self.is_disk_full = true,
                 stored => stored?,
             }

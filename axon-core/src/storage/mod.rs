@@ -244,8 +244,8 @@ pub enum Space {
     History = 2,
     /// The keys that each revision changed.
     Changes = 3,
-    /// Client sessions and idempotency keys.
-    Sessions = 4,
+    /// The cluster's own data: sessions, leases, users, settings, quotas and idempotency keys.
+    System = 4,
     /// Data about the state: applied log id, membership, counters.
     Meta = 5,
     /// Large values, which hold most of the bytes of many states. An engine may rely on these
@@ -260,7 +260,12 @@ pub enum Space {
 impl Space {
     /// All spaces, in order.
     pub const ALL: [Self; 6] =
-        [Self::Kv, Self::History, Self::Changes, Self::Sessions, Self::Meta, Self::Values];
+        [Self::Kv, Self::History, Self::Changes, Self::System, Self::Meta, Self::Values];
+
+    /// Returns the space with the stored `number`.
+    pub(crate) fn from_number(number: u8) -> Option<Self> {
+        Self::ALL.into_iter().find(|space| *space as u8 == number)
+    }
 
     /// Returns its position in [`ALL`](Self::ALL).
     pub(crate) const fn index(self) -> usize {

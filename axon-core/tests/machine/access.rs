@@ -40,7 +40,7 @@ fn users_roles_and_tokens_survive_a_restart() {
     assert!(matches!(refused, Outcome::Rejected(_)), "{refused:?}");
     assert_eq!(replica.store.0, before);
     replica.apply(None, trusted(Edit::RemoveUser("ada".into())));
-    assert_eq!(replica.session_rows().count(), 1, "the role is left");
+    assert_eq!(replica.system_rows().count(), 1, "the role is left");
     assert_eq!(replica.reload(), replica.machine);
 }
 

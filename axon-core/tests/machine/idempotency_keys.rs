@@ -170,7 +170,7 @@ fn a_key_works_for_writes_only_and_a_rejected_command_does_not_use_it_up() {
 fn idempotency_keys_keep_their_layout() {
     let mut replica = Replica { stamp: 5, ..Replica::default() };
     replica.apply(None, by("u", once("key", 7, put(b"k", b"v"))));
-    let rows = replica.session_rows().map(|((_, key), row)| (hex(key), hex(row)));
+    let rows = replica.system_rows().map(|((_, key), row)| (hex(key), hex(row)));
     // Format, size, cluster time and key; format, fingerprint, number, cluster time, and a put at
     // revision 2.
     let expected = [

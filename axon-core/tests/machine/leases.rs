@@ -54,7 +54,7 @@ impl Replica {
     /// Returns the leases, and the lease of each key, according to the rows of leases.
     fn lease_rows(&self) -> (BTreeMap<LeaseId, LeaseRow>, BTreeMap<Bytes, LeaseId>) {
         let (mut known, mut keys) = (BTreeMap::new(), BTreeMap::new());
-        for ((_, row_key), row) in self.session_rows() {
+        for ((_, row_key), row) in self.system_rows() {
             if let Some(lease) = leases::lease_of(row_key) {
                 known.insert(lease, LeaseRow::decode(row).unwrap());
             } else if row_key[0] == 0xfd {
@@ -225,7 +225,7 @@ fn leases_keep_their_layout() {
     let mut replica = Replica::default();
     replica.apply(None, grant(LeaseId(0x102)));
     replica.apply(None, attach("k", LeaseId(0x102)));
-    let rows = replica.session_rows().map(|((_, key), row)| (hex(key), hex(row)));
+    let rows = replica.system_rows().map(|((_, key), row)| (hex(key), hex(row)));
     // Format, time to live and remaining time; format.
     let expected = [("fc0000000000000102", "0188278827"), ("fd00000000000001026b", "01")];
     assert_eq!(rows.collect::<Vec<_>>(), expected.map(|(key, row)| (key.into(), row.into())));

@@ -139,17 +139,17 @@ impl Replica {
         assert_eq!(self.apply(None, command.into()), Outcome::Done);
     }
 
-    fn session_rows(&self) -> impl Iterator<Item = (&(Space, Bytes), &Bytes)> {
-        self.store.0.iter().filter(|((space, _), _)| *space == Space::Sessions)
+    fn system_rows(&self) -> impl Iterator<Item = (&(Space, Bytes), &Bytes)> {
+        self.store.0.iter().filter(|((space, _), _)| *space == Space::System)
     }
 
     /// Rebuilds the state machine from its rows, as a restart does.
     fn reload(&self) -> StateMachine {
-        assert_eq!(self.session_rows().count() as u64, self.machine.session_rows());
+        assert_eq!(self.system_rows().count() as u64, self.machine.system_rows());
         let metadata = Metadata::decode(&self.machine.metadata.encode()).unwrap();
         let joiners = Joiners::decode(&self.machine.joiners.encode()).unwrap();
         let is_loaded = |key: &[u8]| StateMachine::LOADED.iter().any(|keys| keys.contains(&key));
-        let sessions = self.session_rows().filter(|((_, key), _)| is_loaded(key));
+        let sessions = self.system_rows().filter(|((_, key), _)| is_loaded(key));
         let sessions = sessions.map(|((_, key), row)| Ok((key.clone(), row.clone())));
         StateMachine::load(metadata, joiners, sessions).unwrap()
     }
@@ -433,6 +433,7 @@ fn a_cluster_is_bootstrapped_once() {
         let settings = axon_testkit::fill!(Settings { name: name.into() });
         Command::Bootstrap(Bootstrap {
             cluster_id: ClusterId(id),
+            cluster_version: 1,
             last_node_id: NodeId(3),
             settings,
         })

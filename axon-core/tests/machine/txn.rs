@@ -345,11 +345,13 @@ fn stored_outcomes_keep_their_layout() {
     replica.apply(request(session, 2, 1), Command::DeleteRange(DeleteRange { range, limit: 7 }));
     replica.apply(request(session, 3, 1), Command::Txn(nested(DEPTH_MAX + 1)));
     replica.end_batch();
-    let row = &replica.store.0[&(Space::Sessions, rows::number_key(SessionId(1).0))];
-    let reason = hex(b"more than 32 levels of nested transactions");
-    // Format, floor, last active; of the transaction: sequence, tag, succeeded, revision, results:
-    // got at 1, put of version 1, deleted nothing, deleted none, a transaction without results.
+    let row = &replica.store.0[&(Space::System, rows::number_key(SessionId(1).0))];
+    // Format, user, floor, last active; of the transaction: sequence, tag, succeeded, revision,
+    // results: got at 1, put of version 1, deleted nothing, deleted none, a transaction without
+    // results.
     let txn = "0007010205010102010003000400050100";
-    assert_eq!(hex(row), format!("010100{txn}01080301000106{:02x}{reason}", reason.len() / 2));
+    // Its length, the codec's version, `TooMany`, `NestingLevels`, and the limit.
+    let rejection = "0401011120";
+    assert_eq!(hex(row), format!("02000100{txn}01080301000106{rejection}"));
     assert_eq!(history_key(b"k", 1).len(), 11, "the history key");
 }

@@ -259,11 +259,15 @@ fn the_bytes_of_history_survive_checkpoints_restarts_and_snapshots() {
 
 /// This layout is in every checkpoint: it must never change.
 #[test]
-fn registers_keep_their_layout() {
-    // Format, revision, compacted, clock, last node, swept, idempotency keys (2), samples, leases (2), times (2),
-    // the requested compaction, and one deleted prefix.
-    let mut row = vec![1, 7, 4, 0xac, 2, 3, 2, 5, 6, 0, 8, 9, 12, 11, 3, 1, 2, 1, b'k'];
-    row.extend_from_slice(&10_u128.to_be_bytes());
+fn metadata_keeps_its_layout() {
+    // Format, cluster version, revision, compacted, clock, last node, swept, idempotency keys (2),
+    // samples, leases (2), times (2), the requested compaction, and one deleted prefix.
+    let mut row = vec![5, 1, 7, 4, 0xac, 2, 3, 2, 5, 6, 0, 8, 9, 12, 11, 3, 1, 2, 1, b'k'];
+    // Values (2), lock keys, deadlines (4), and the jumps of the wall clock (2).
+    row.extend([20, 21, 22, 23, 24, 25, 26, 0, 0]);
+    // The codec's version, a cluster id, no ancestor, and no migration.
+    row.extend([1, 1, 10, 0, 0]);
+
     let metadata = Metadata::decode(&Bytes::from(row.clone())).unwrap();
     let Metadata { revision, compacted_revision, swept_revision, .. } = metadata;
     assert_eq!([revision.0, compacted_revision.0, swept_revision.0], [7, 4, 2]);
@@ -274,10 +278,6 @@ fn registers_keep_their_layout() {
     assert_eq!(metadata.requested_compaction, Revision(3));
     assert_eq!(metadata.cluster_id.unwrap().0, 10);
 
-    // That was the format of older backups. The current one has two counters of values, the jumps
-    // of the wall clock, the number of places, and four numbers for deadlines.
-    row[0] = 4;
-    row.splice(19..19, [20, 21, 0, 0, 22, 23, 24, 25, 26]);
     let metadata = Metadata {
         next_value_id: 20,
         released_value_bytes: 21,

@@ -191,7 +191,7 @@ async fn a_scrub_accounts_for_the_writes_during_its_steps() {
 fn all_rows(store: &MemState) -> Vec<(Space, Bytes)> {
     let view = store.view().unwrap();
     let mut rows = Vec::new();
-    for space in [Space::Kv, Space::History, Space::Changes, Space::Sessions] {
+    for space in [Space::Kv, Space::History, Space::Changes, Space::System] {
         let found =
             view.scan(space, Bound::Unbounded, Bound::Unbounded, Direction::Forward).unwrap();
         rows.extend(found.map(|row| (space, row.unwrap().0)));

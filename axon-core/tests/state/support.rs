@@ -156,6 +156,7 @@ pub fn delete(key: &str) -> LoggedCommand {
 pub fn bootstrap() -> LoggedCommand {
     logged(Bootstrap {
         cluster_id: CLUSTER,
+        cluster_version: 1,
         last_node_id: NodeId(3),
         settings: Settings::default(),
     })
@@ -185,7 +186,7 @@ pub type Map = BTreeMap<(Space, Bytes), Bytes>;
 /// Returns every row of a view.
 pub fn rows(view: &View) -> Result<Map> {
     let mut map = Map::new();
-    for space in [Space::Kv, Space::History, Space::Changes, Space::Sessions, Space::Values] {
+    for space in [Space::Kv, Space::History, Space::Changes, Space::System, Space::Values] {
         for row in view.rows(space, Bound::Unbounded, Bound::Unbounded)? {
             let (key, row) = row?;
             let found = view.row(space, &key)?;

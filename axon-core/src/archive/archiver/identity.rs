@@ -58,7 +58,7 @@ pub(super) async fn check(archiver: &Archiver, id: u128) -> Result<()> {
 async fn recorded(archiver: &Archiver) -> Result<Option<u128>> {
     let view = archiver.replica.reader().view();
     let key = RecordArchive::row_key(location(archiver));
-    let row = runtime::blocking(move || view.row(Space::Sessions, &key)).await?;
+    let row = runtime::blocking(move || view.row(Space::System, &key)).await?;
 
     let id = row.map(|row| codec::decode(&row)).transpose();
     Ok(id.map_err(|error| corrupt("the id of the archive", error))?)

@@ -3,17 +3,20 @@
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, invalid_request};
 use crate::error::Rejection;
 use crate::machine::abort::Result;
+use crate::machine::metadata::check_cluster_version;
 use crate::machine::{Context, settings};
 use crate::settings::Settings;
 use crate::types::{ClusterId, Limits, NodeId};
 use serde::{Deserialize, Serialize};
 
-/// Records the cluster's id and its settings, unless it has them already. This happens before the
-/// first write, the first backup, and the join of a second node.
+/// Records the cluster's id, version and settings, unless it has them already. This happens before
+/// the first write, the first backup, and the join of a second node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bootstrap {
     /// The new cluster's id.
     pub cluster_id: ClusterId,
+    /// The cluster version with which it starts.
+    pub cluster_version: u16,
     /// The highest node id in use.
     pub last_node_id: NodeId,
     /// The settings with which it starts.
@@ -31,10 +34,14 @@ impl ReplicatedCommand for Bootstrap {
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
-        let Self { cluster_id, last_node_id, settings } = self;
-        let known = *context.metadata.cluster_id.get_or_insert(cluster_id);
-        if known != cluster_id {
-            return Err(Rejection::AlreadyBootstrapped.into());
+        let Self { cluster_id, cluster_version, last_node_id, settings } = self;
+        match context.metadata.cluster_id {
+            None => {
+                context.metadata.cluster_version = check_cluster_version(cluster_version.into())?;
+                context.metadata.cluster_id = Some(cluster_id);
+            }
+            Some(known) if known == cluster_id => {}
+            Some(_) => return Err(Rejection::AlreadyBootstrapped.into()),
         }
 
         context.metadata.last_node_id = context.metadata.last_node_id.max(last_node_id);

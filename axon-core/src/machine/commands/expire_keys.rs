@@ -38,7 +38,7 @@ impl ReplicatedCommand for ExpireKeys {
         // The first `complete` removals have all keys of their deadlines.
         let mut removals = Vec::new();
         let mut complete = 0;
-        for found in context.rows.scan(Space::Sessions, &start, &end)? {
+        for found in context.rows.scan(Space::System, &start, &end)? {
             let ExpiringKey { due_millis, key } = ExpiringKey::decode(&found?.0)?;
             if due_millis > next_due_millis {
                 next_due_millis = due_millis;

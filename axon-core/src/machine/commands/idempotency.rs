@@ -14,7 +14,7 @@
 //! * The key of a transaction whose compares failed is stored, so that a late copy of it is not
 //!   applied. But another command may take that key over.
 //!
-//! The rows, in `sessions`: the key is `ff` and the idempotency key. The row is `1`, the
+//! The rows, in `system`: the key is `ff` and the idempotency key. The row is `1`, the
 //! fingerprint (16 bytes, big endian), the number of its queue entry and cluster time (varints),
 //! the outcome, and the memo.
 
@@ -92,7 +92,7 @@ pub(super) fn apply_once(
     }
 
     let now = context.metadata.clock;
-    let old = context.rows.get(Space::Sessions, &row_key(key))?;
+    let old = context.rows.get(Space::System, &row_key(key))?;
     match old.as_ref().map(KeyRecord::decode).transpose()? {
         Some(known) if known.is_expired(now) => {}
         Some(known) if known.fingerprint == fingerprint => return Ok(known.outcome.into()),
@@ -134,10 +134,10 @@ fn store(
     make_room(context, &user, &entry)?;
 
     context.metadata.idempotency_stored += u64::from(old.is_none());
-    context.batch.change(Space::Sessions, row_key(key), old, Some(row));
+    context.batch.change(Space::System, row_key(key), old, Some(row));
 
     let entry = context.batch.row(|out| entry.encode(out));
-    context.batch.change(Space::Sessions, key_queues::row_key(&user, number), None, Some(entry));
+    context.batch.change(Space::System, key_queues::row_key(&user, number), None, Some(entry));
     Ok(())
 }
 
@@ -161,7 +161,7 @@ fn make_room(context: &mut Context<'_>, user: &Bytes, new: &Entry) -> Result<()>
         }
 
         let entry_key = key_queues::row_key(victim, number);
-        let entry_row = context.rows.get(Space::Sessions, &entry_key)?;
+        let entry_row = context.rows.get(Space::System, &entry_key)?;
         let entry_row = entry_row.ok_or_else(|| corrupt("idempotency keys", "a row is missing"))?;
         let entry = Entry::decode(&entry_row)?;
 
@@ -173,22 +173,17 @@ fn make_room(context: &mut Context<'_>, user: &Bytes, new: &Entry) -> Result<()>
 
         // The key may have been stored again since, or is being stored now. Then only the entry is
         // removed.
-        let row = context.rows.get(Space::Sessions, &row_key(&entry.key))?;
+        let row = context.rows.get(Space::System, &row_key(&entry.key))?;
         let record = row.as_ref().map(KeyRecord::decode).transpose()?;
         if let Some(record) = record
             && record.number == number
             && entry.key != new.key
         {
-            // An entry from an older backup has no time of its own, so it has looked expired above.
-            // Its record has the true time.
-            if is_within_limit && !record.is_expired(now) {
-                break;
-            }
-            context.batch.change(Space::Sessions, row_key(&entry.key), row, None);
+            context.batch.change(Space::System, row_key(&entry.key), row, None);
             context.metadata.idempotency_removed += 1;
         }
 
-        context.batch.change(Space::Sessions, entry_key, Some(entry_row), None);
+        context.batch.change(Space::System, entry_key, Some(entry_row), None);
         freed += entry.bytes;
     }
     Ok(())

@@ -329,7 +329,13 @@ mod tests {
 
     fn bootstrap() -> Command {
         let settings = Settings::default();
-        Bootstrap { cluster_id: ClusterId(7), last_node_id: NodeId(1), settings }.into()
+        Bootstrap {
+            cluster_id: ClusterId(7),
+            cluster_version: 1,
+            last_node_id: NodeId(1),
+            settings,
+        }
+        .into()
     }
 
     fn once(command: Command) -> Command {
@@ -470,7 +476,7 @@ mod tests {
             "010901fb2c01020102016b",
             "010901fb2c010201030400000000000000",
             "010901fb2c0102010403",
-            "010901fb2c01020105070100fb0010fc00001800fc00000040fc8051010000fc00000008fca08601000003",
+            "010901fb2c0102010507010100fb0010fc00001800fc00000040fc8051010000fc00000008fca08601000003",
             "010901fb2c01020106000100016b00",
             "010901fb2c0102010701016b02016c09",
             "010901fb2c010201080601",

@@ -3,7 +3,7 @@
 //! An archive whose file system is not mounted looks like one that was never begun. This record
 //! tells them apart, also on a member that has never seen the archive.
 //!
-//! The rows, in `sessions`: the key is `f7` and the location, the row the id encoded by [`codec`].
+//! The rows, in `system`: the key is `f7` and the location, the row the id encoded by [`codec`].
 
 use super::{CommandResult, Outcome, ReplicatedCommand, SpaceUse};
 use crate::machine::Context;
@@ -39,8 +39,8 @@ impl ReplicatedCommand for RecordArchive {
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
         let key = Self::row_key(self.location);
-        if context.rows.get(Space::Sessions, &key)?.is_none() {
-            context.batch.change(Space::Sessions, key, None, Some(codec::encode(&self.id)));
+        if context.rows.get(Space::System, &key)?.is_none() {
+            context.batch.change(Space::System, key, None, Some(codec::encode(&self.id)));
         }
         Ok(Outcome::Done.into())
     }

@@ -61,10 +61,10 @@ impl Revocation {
     /// Reads the keys of the step. Returns `None` if there is no such lease.
     pub(super) fn prepare(context: &Context<'_>, lease: LeaseId) -> Result<Option<Self>> {
         let Context { metadata, rows: store, .. } = context;
-        let Some(row) = store.get(Space::Sessions, &row_key(lease))? else { return Ok(None) };
+        let Some(row) = store.get(Space::System, &row_key(lease))? else { return Ok(None) };
 
         let (start, end) = key_rows_after(lease, None);
-        let keys = store.scan(Space::Sessions, &start, &end)?.map(|found| {
+        let keys = store.scan(Space::System, &start, &end)?.map(|found| {
             let (row_key, _) = found?;
             let key = leased_key(row_key)?;
             match kv::current(metadata, store, &key)? {
@@ -90,9 +90,9 @@ impl Revocation {
             // No remaining time marks the lease as ending, so that it accepts no more keys.
             let ending = LeaseRow { remaining_millis: 0, ..LeaseRow::decode(&row)? };
             let ending = batch.row(|out| ending.encode(out));
-            batch.change(Space::Sessions, row_key(lease), Some(row), Some(ending));
+            batch.change(Space::System, row_key(lease), Some(row), Some(ending));
         } else {
-            batch.change(Space::Sessions, row_key(lease), Some(row), None);
+            batch.change(Space::System, row_key(lease), Some(row), None);
             metadata.leases -= 1;
         }
         Ok(RevokeLeaseOutcome { revision, deleted, more })

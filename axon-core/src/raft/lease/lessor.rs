@@ -381,7 +381,7 @@ fn read_leases(view: &View) -> storage::Result<LeaseDeadlines> {
 
     // The rows of leases share their table with those of sessions.
     let Range { start, end } = leases::rows_after(None);
-    for row in view.rows(Space::Sessions, Bound::Included(&start), Bound::Excluded(&end))? {
+    for row in view.rows(Space::System, Bound::Included(&start), Bound::Excluded(&end))? {
         let (key, row) = row?;
         let Some(lease) = leases::lease_of(&key) else { continue };
         deadlines.inherit(lease, LeaseRow::decode(&row)?);

@@ -21,7 +21,7 @@ use openraft::{EntryPayload, Membership};
 use std::collections::BTreeMap;
 
 /// A line for each frame. New messages add lines; no line ever changes.
-const FIXTURE: &str = include_str!("../../../tests/fixtures/peer-messages-2.txt");
+const FIXTURE: &str = include_str!("../../../tests/fixtures/peer-messages-3.txt");
 const ID: NodeId = NodeId(7);
 
 fn member() -> Member {

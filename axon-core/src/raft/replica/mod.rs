@@ -325,18 +325,13 @@ impl Replica {
             return Ok(());
         }
 
-        // A cluster from an older backup has an id and a version, and lacks only the settings.
-        let is_new = self.reader.metadata().cluster_id.is_none();
         let bootstrap = Bootstrap {
             cluster_id: self.peers.myself().cluster_id,
+            cluster_version: CLUSTER_VERSION,
             last_node_id: self.id(),
             settings: self.initial_settings.clone(),
         };
         self.propose(&LoggedCommand::repeatable(bootstrap), timeout).await?;
-
-        if is_new {
-            self.upgrade_to(CLUSTER_VERSION, timeout).await?;
-        }
         Ok(())
     }
 

@@ -30,7 +30,7 @@ const fn table(space: Space) -> Table {
         Space::Kv => "kv",
         Space::History => "history",
         Space::Changes => "changes",
-        Space::Sessions => "sessions",
+        Space::System => "system",
         Space::Meta => "meta",
         Space::Values => "value_index",
     })
@@ -43,7 +43,7 @@ const fn deferred_table(space: Space) -> Table {
         Space::Kv => "deferred_kv",
         Space::History => "deferred_history",
         Space::Changes => "deferred_changes",
-        Space::Sessions => "deferred_sessions",
+        Space::System => "deferred_system",
         Space::Meta => "deferred_meta",
         Space::Values => "deferred_value_index",
     })

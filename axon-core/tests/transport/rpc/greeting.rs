@@ -39,7 +39,7 @@ async fn a_newer_dialer_is_rejected_with_advice_to_upgrade() {
     for error in [dialed.err().unwrap(), accepted.err().unwrap()] {
         let newer = RefusalCode::NewerProtocol;
         assert!(matches!(&error, TransportError::Refused { code, .. } if *code == newer));
-        assert!(error.to_string().contains("upgrade the node with version 2"), "{error}");
+        assert!(error.to_string().contains("upgrade the node with version 3"), "{error}");
     }
 }
 
@@ -51,13 +51,13 @@ async fn an_older_dialer_rejects_a_newer_acceptor() {
     let (dialed, ()) = tokio::join!(rpc::dial(&*a, &address, &older, None, DEADLINE), async {
         let mut channel = b.accept().await.unwrap();
         channel.stream.next().await.unwrap().unwrap();
-        let answer = Bytes::from_static(b"\x03\0 whatever protocol 3 says");
+        let answer = Bytes::from_static(b"\x04\0 whatever protocol 4 says");
         channel.sink.send(answer).await.unwrap();
     });
     let error = dialed.err().unwrap();
     let older = RefusalCode::OlderProtocol;
     assert!(matches!(&error, TransportError::Refused { code, .. } if *code == older), "{error:?}");
-    assert!(error.to_string().contains("upgrade the node with version 2"), "{error}");
+    assert!(error.to_string().contains("upgrade the node with version 3"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
