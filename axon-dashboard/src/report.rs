@@ -79,6 +79,8 @@ pub(crate) struct ReplicaEvent {
     pub(crate) seq: u64,
     pub(crate) time: u64,
     pub(crate) kind: String,
+    pub(crate) member: Option<String>,
+    pub(crate) term: Option<u64>,
     pub(crate) text: String,
 }
 
@@ -102,6 +104,8 @@ pub(crate) fn read(
         seq: event.seq,
         time: event.time_millis,
         kind: event.kind.as_str().into(),
+        member: event.member,
+        term: event.term,
         text: event.text,
     });
 

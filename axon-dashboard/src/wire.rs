@@ -208,6 +208,14 @@ pub struct Event {
     /// `launcher`, the name of the reporting node, the user who made the request, or `api` for any
     /// other client.
     pub actor: String,
+    /// The id of the operation that it belongs to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, ts(optional))]
+    pub operation: Option<u64>,
+    /// Whether it records a request. The actor is then the subject of the text.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[cfg_attr(test, ts(as = "Option<bool>", optional))]
+    pub is_request: bool,
     /// With `crashed`: how the process ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, ts(optional))]

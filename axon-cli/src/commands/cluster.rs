@@ -285,7 +285,7 @@ async fn fetch_new_events(
 impl MemberEvent {
     fn print(&self, axon: &Axon) -> Result {
         let member = &self.member;
-        let wire::events::Event { seq, time: millis, kind, text } = &self.event;
+        let wire::events::Event { seq, time: millis, kind, text, .. } = &self.event;
         if axon.json {
             return terminal::json(
                 &json!({ "member": member, "seq": seq, "time": millis, "kind": kind, "text": text }),

@@ -8,6 +8,7 @@
 //! * No decision depends on events.
 
 use crate::runtime::{self, lock};
+use crate::types::Member;
 use std::collections::VecDeque;
 use std::sync::Mutex;
 
@@ -120,8 +121,27 @@ pub struct Event {
     pub time_millis: u64,
     /// Its kind.
     pub kind: EventKind,
-    /// A description for people.
+    /// The name of the member that it is about, if it names one.
+    pub member: Option<String>,
+    /// The term of an election or a change of leadership.
+    pub term: Option<u64>,
+    /// A description for people. Its wording may change.
     pub text: String,
+}
+
+impl Event {
+    /// Creates an event. It gets its number and its time when it is [added](Events::add).
+    pub(crate) fn new(kind: EventKind, text: impl Into<String>) -> Self {
+        Self { seq: 0, time_millis: 0, kind, member: None, term: None, text: text.into() }
+    }
+
+    pub(crate) fn about<'a>(self, member: impl Into<Option<&'a Member>>) -> Self {
+        Self { member: member.into().map(|member| member.name.clone()), ..self }
+    }
+
+    pub(crate) fn in_term(self, term: u64) -> Self {
+        Self { term: Some(term), ..self }
+    }
 }
 
 /// Events of one start of a replica, as [`Cluster::events`](crate::Cluster::events) returns them.
@@ -161,14 +181,18 @@ impl Events {
         self.boot
     }
 
-    /// Records and logs an event.
+    /// Records and logs an event that has only a text.
     pub fn record(&self, kind: EventKind, text: impl Into<String>) {
-        let text = text.into();
-        tracing::info!(event = kind.as_str(), "{text}");
+        self.add(Event::new(kind, text));
+    }
+
+    /// Records and logs an event.
+    pub fn add(&self, event: Event) {
+        tracing::info!(event = event.kind.as_str(), "{}", event.text);
 
         let mut ring = lock(&self.ring);
         ring.last += 1;
-        let event = Event { seq: ring.last, time_millis: runtime::wall_clock_millis(), kind, text };
+        let event = Event { seq: ring.last, time_millis: runtime::wall_clock_millis(), ..event };
         if ring.events.len() == EVENTS_MAX {
             ring.events.pop_front();
         }

@@ -32,7 +32,7 @@ use crate::mvcc::Note;
 use crate::raft::peers::message::{Reply, Request};
 use crate::raft::replica::Replica;
 use crate::runtime;
-use crate::status::events::EventKind;
+use crate::status::events::{Event, EventKind};
 use crate::storage::identity::DataDir;
 use crate::storage::identity::quarantine::{Cause, Quarantine, Resolution};
 use crate::types::{LogIndex, Member, NodeId, Revision};
@@ -284,15 +284,16 @@ fn check_comparison(
 
     // A new member replays the comparisons from before its time. They are not news.
     let took_part = reports.iter().any(|report| report.id == myself);
-    let record = |text: String| {
+    let record = |member: Option<&Member>, text: String| {
         if took_part && *index > recorded_up_to {
-            replica.events().record(EventKind::StateDiffers, text);
+            replica.events().add(Event::new(EventKind::StateDiffers, text).about(member));
         }
     };
 
     let members = replica.members();
-    let describe = |id: NodeId| match members.iter().find(|entry| entry.id == id) {
-        Some(entry) => format!("{} (id {id})", entry.member.name),
+    let find = |id| members.iter().find(|entry| entry.id == id).map(|entry| &entry.member);
+    let describe = |id: NodeId| match find(id) {
+        Some(member) => format!("{} (id {id})", member.name),
         None => format!("id {id}"),
     };
 
@@ -302,7 +303,8 @@ fn check_comparison(
             for id in &differ {
                 let what =
                     format!("has a state hash that differs from the majority as of entry {index}");
-                record(format!("{} {what}, so it rejoins as a new node", describe(*id)));
+                let text = format!("{} {what}, so it rejoins as a new node", describe(*id));
+                record(find(*id), text);
             }
             if !differ.contains(&myself) {
                 return None;
@@ -317,9 +319,10 @@ fn check_comparison(
             })
         }
         ComparisonResult::Contradiction => {
-            record(format!(
+            let text = format!(
                 "state hashes differ as of entry {index}, and no majority agrees: all voters halt"
-            ));
+            );
+            record(None, text);
             if !took_part {
                 return None;
             }

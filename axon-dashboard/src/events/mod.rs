@@ -40,6 +40,8 @@ impl Event {
             term: None,
             text: text.into(),
             actor: "launcher".to_owned(),
+            operation: None,
+            is_request: false,
             exit: None,
         }
     }

@@ -83,8 +83,7 @@ fn record(log: &EventLog, origin: Origin, reported: &ReplicaEvent) {
 
     // A node that has just started may report a leader before it knows the leader's name. The
     // leader reports the same election with its name.
-    let is_nameless =
-        event.kind == EventKind::LeaderElected.as_str() && reported.text.starts_with("id ");
+    let is_nameless = event.kind == EventKind::LeaderElected.as_str() && reported.member.is_none();
 
     if is_nameless || is_recorded(&event, log) {
         log.skip(origin);
@@ -107,25 +106,12 @@ fn convert(reporter: &str, original: &ReplicaEvent) -> Event {
     let node = if is_one_of(kind, &ABOUT_QUORUM) {
         None
     } else {
-        Some(named_member(&original.text).unwrap_or(reporter).to_owned())
+        Some(original.member.as_deref().unwrap_or(reporter).to_owned())
     };
 
     let text = original.text.replace("this replica", reporter);
     let event = Event::new(severity, kind, text).actor(reporter);
-    Event { t: original.time, node, term: term(&original.text), ..event }
-}
-
-/// Returns the member that `text` is about, if it begins like `node2 (id 2)`.
-fn named_member(text: &str) -> Option<&str> {
-    let (name, _) = text.split_once(" (id ")?;
-    if name.contains(' ') { None } else { Some(name) }
-}
-
-/// Returns the number after the word "term".
-fn term(text: &str) -> Option<u64> {
-    let (_, rest) = text.rsplit_once("term ")?;
-    let digits = rest.split(|c: char| !c.is_ascii_digit()).next()?;
-    digits.parse().ok()
+    Event { t: original.time, node, term: original.term, ..event }
 }
 
 /// Returns whether `log` already has another report of the event `new`.
@@ -166,8 +152,11 @@ mod tests {
         log.latest(0, 99).into_iter().map(|event| (event.actor, event.text)).collect()
     }
 
+    /// Returns an event with the member and the term that `text` names.
     fn reported(seq: u64, time: u64, kind: &'static str, text: &'static str) -> ReplicaEvent {
-        ReplicaEvent { seq, time, kind: kind.into(), text: text.into() }
+        let member = text.split_once(" (id ").map(|(name, _)| name.to_owned());
+        let term = text.rsplit_once("term ").and_then(|(_, number)| number.parse().ok());
+        ReplicaEvent { seq, time, kind: kind.into(), member, term, text: text.into() }
     }
 
     fn pair(actor: &str, text: &str) -> (String, String) {
@@ -247,9 +236,10 @@ mod tests {
     }
 
     #[test]
-    fn an_event_concerns_the_node_and_term_in_its_text() {
+    fn an_event_concerns_the_node_and_term_in_its_fields() {
         let event = |kind, text| {
-            let event = convert("node1", &reported(1, 0, kind, text));
+            let reworded = ReplicaEvent { text: "?".into(), ..reported(1, 0, kind, text) };
+            let event = convert("node1", &reworded);
             (event.node, event.term, event.severity)
         };
         let node = |name: &str| Some(name.to_owned());

@@ -269,7 +269,8 @@ impl Actions {
 
         let events = self.supervisor.events.clone();
         let text = format!("asked to {what} (operation {})", run.id);
-        events.record(request.event(Severity::Info, kind, text));
+        let event = request.event(Severity::Info, kind, text);
+        events.record(Event { operation: Some(run.id), is_request: true, ..event });
 
         let operation = operations.find(run.id).expect("the operation has just begun");
         let work = work(Arc::clone(&run));
@@ -298,7 +299,8 @@ impl Actions {
     /// Records that `request` is rejected with `error`, and returns the error.
     fn reject(&self, request: &Request, error: ControlError) -> ControlError {
         let text = format!("asked to {}: rejected, {error}", request.what);
-        self.supervisor.events.record(request.event(Severity::Warning, request.kind, text));
+        let event = request.event(Severity::Warning, request.kind, text);
+        self.supervisor.events.record(Event { is_request: true, ..event });
         error
     }
 }
@@ -307,7 +309,8 @@ impl Actions {
 fn finish(run: &Run, request: &Request, outcome: &Result<(), ControlError>, events: &EventLog) {
     let record = |severity, result: &str| {
         let text = format!("operation {} ({}) {result}", run.id, request.what);
-        events.record(request.event(severity, "operation", text));
+        let event = request.event(severity, "operation", text);
+        events.record(Event { operation: Some(run.id), ..event });
     };
 
     match outcome {

@@ -25,7 +25,11 @@ pub struct Event<'a> {
     pub time: u64,
     /// The kind of event, such as `leader_elected`, `quorum_lost` or `joined`.
     pub kind: Cow<'a, str>,
-    /// A description of the event.
+    /// The name of the member that the event is about, if it names one.
+    pub member: Option<Cow<'a, str>>,
+    /// The term of an election or a change of leadership.
+    pub term: Option<u64>,
+    /// A description of the event. Its wording may change.
     pub text: Cow<'a, str>,
 }
 
@@ -37,6 +41,8 @@ impl<'a> Events<'a> {
             seq: event.seq,
             time: event.time_millis,
             kind: event.kind.as_str().into(),
+            member: event.member.as_deref().map(Cow::from),
+            term: event.term,
             text: event.text.as_str().into(),
         };
         Self { boot, events: events.iter().map(convert).collect() }
@@ -55,6 +61,8 @@ mod tests {
             seq: 3,
             time_millis: 1_700_000_000_500,
             kind: EventKind::LeaderElected,
+            member: Some("node1".into()),
+            term: Some(2),
             text: "node1 (id 1) became leader in term 2".into(),
         }];
         let events = Events::new(1_700_000_000_000, &events);

@@ -16,7 +16,7 @@ use super::Replica;
 use crate::error::Error;
 use crate::raft::peers::message::{Reply, Request};
 use crate::raft::peers::{Myself, ask_address};
-use crate::status::events::EventKind;
+use crate::status::events::{Event, EventKind};
 use crate::transport::{Lane, Transport};
 use crate::types::{Member, NodeId};
 use std::sync::Arc;
@@ -110,7 +110,7 @@ impl Replica {
              at {new} halts",
             known.name
         );
-        self.events.record(EventKind::DuplicateIdentity, text);
+        self.events.add(Event::new(EventKind::DuplicateIdentity, text).about(known));
         Ok(true)
     }
 

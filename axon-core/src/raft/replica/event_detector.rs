@@ -16,7 +16,7 @@ use crate::raft::engine::types::StoredMembership;
 use crate::raft::leader::Leadership;
 use crate::runtime;
 use crate::status::Quorum;
-use crate::status::events::EventKind;
+use crate::status::events::{Event, EventKind};
 use crate::types::{Member, NodeId};
 use openraft::rt::WatchReceiver;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,8 +33,6 @@ const FIRST_REPLY_WITHIN: Duration = Duration::from_secs(3);
 const PURGE_EVENT_INTERVAL: Duration = Duration::from_mins(1);
 /// A wall clock that differs by this much is reported. It is in sync again below half of that.
 const CLOCK_SKEW_MILLIS: u64 = 2_000;
-
-type NewEvents = Vec<(EventKind, String)>;
 
 /// The members and the voters.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -106,11 +104,12 @@ async fn detect(replica: Arc<Replica>, mut event_detector: EventDetector) {
         if now.leader.is_some() && now.leader_id() != event_detector.last.leader_id() {
             replica.counters().leader_changes.fetch_add(1, Ordering::Relaxed);
         }
-        for (kind, text) in event_detector.compare(now) {
+        for event in event_detector.compare(now) {
+            let kind = event.kind;
             if kind == EventKind::ElectionStarted {
                 replica.counters().elections.fetch_add(1, Ordering::Relaxed);
             }
-            replica.events.record(kind, text);
+            replica.events.add(event);
             if kind == EventKind::QuorumLost {
                 log_silent_members(&replica);
             }
@@ -188,7 +187,7 @@ impl EventDetector {
     }
 
     /// Returns the events between the last observation and `now`.
-    fn compare(&mut self, mut now: Observation) -> NewEvents {
+    fn compare(&mut self, mut now: Observation) -> Vec<Event> {
         let mut events = Vec::new();
         self.detect_elections(&now, &mut events);
         self.detect_quorum_change(&now, &mut events);
@@ -206,23 +205,26 @@ impl EventDetector {
         events
     }
 
-    /// Describes `id` by its name in any membership that is known.
-    fn name(&self, now: &Observation, id: u64) -> String {
+    /// Looks `id` up in any membership that is known.
+    fn member<'a>(&'a self, now: &'a Observation, id: u64) -> Option<&'a Member> {
         let memberships = [&now.membership, &self.last.membership, &now.latest_membership];
-        let mut members =
-            memberships.into_iter().flatten().filter_map(|membership| membership.members.get(&id));
-        match members.next() {
+        memberships.into_iter().flatten().find_map(|membership| membership.members.get(&id))
+    }
+
+    /// Describes `id` by its name, if that is known.
+    fn name(&self, now: &Observation, id: u64) -> String {
+        match self.member(now, id) {
             Some(member) => name_and_id(id, member),
             None => format!("id {id}"),
         }
     }
 
-    fn detect_elections(&self, now: &Observation, events: &mut NewEvents) {
+    fn detect_elections(&self, now: &Observation, events: &mut Vec<Event>) {
         if let Some(term) = now.campaigned
             && Some(term) > self.last.campaigned
         {
             let text = format!("this replica started an election in term {term}");
-            events.push((EventKind::ElectionStarted, text));
+            events.push(Event::new(EventKind::ElectionStarted, text).in_term(term));
         }
 
         if now.leader == self.last.leader {
@@ -232,15 +234,16 @@ impl EventDetector {
             && id.0 == now.myself
         {
             let text = format!("this replica is no longer the leader; it led in term {term}");
-            events.push((EventKind::LeadershipLost, text));
+            events.push(Event::new(EventKind::LeadershipLost, text).in_term(term));
         }
         if let Some(Leadership { id, term }) = now.leader {
             let text = format!("{} became leader in term {term}", self.name(now, id.0));
-            events.push((EventKind::LeaderElected, text));
+            let leader = self.member(now, id.0);
+            events.push(Event::new(EventKind::LeaderElected, text).about(leader).in_term(term));
         }
     }
 
-    fn detect_quorum_change(&self, now: &Observation, events: &mut NewEvents) {
+    fn detect_quorum_change(&self, now: &Observation, events: &mut Vec<Event>) {
         let Quorum { alive, needed, voters, lost } = now.quorum;
         if lost == self.last.quorum.lost {
             return;
@@ -248,10 +251,10 @@ impl EventDetector {
 
         let kind = if lost { EventKind::QuorumLost } else { EventKind::QuorumBack };
         let text = format!("{alive} of {voters} voters are reachable, {needed} are needed");
-        events.push((kind, text));
+        events.push(Event::new(kind, text));
     }
 
-    fn detect_membership_changes(&self, now: &Observation, events: &mut NewEvents) {
+    fn detect_membership_changes(&self, now: &Observation, events: &mut Vec<Event>) {
         let is_leader = now.leader_id() == Some(now.myself);
         let (Some(before), Some(after)) = (&self.last.membership, &now.membership) else { return };
 
@@ -261,7 +264,7 @@ impl EventDetector {
         }
     }
 
-    fn detect_reachability_changes(&mut self, now: &Observation, events: &mut NewEvents) {
+    fn detect_reachability_changes(&mut self, now: &Observation, events: &mut Vec<Event>) {
         let none = MemberSet::default();
         let MemberSet { members, voters } = now.membership.as_ref().unwrap_or(&none);
         self.awaited.retain(|id, _| voters.contains(id));
@@ -277,10 +280,10 @@ impl EventDetector {
             let alive = self.counts_as_alive(now, *id);
             if !alive && self.unreachable.insert(*id) {
                 let text = format!("{} is unreachable", name_and_id(*id, member));
-                events.push((EventKind::MemberUnreachable, text));
+                events.push(Event::new(EventKind::MemberUnreachable, text).about(member));
             } else if alive && self.unreachable.remove(id) {
                 let text = format!("{} is reachable again", name_and_id(*id, member));
-                events.push((EventKind::MemberBack, text));
+                events.push(Event::new(EventKind::MemberBack, text).about(member));
             }
         }
     }
@@ -305,7 +308,7 @@ impl EventDetector {
         now.at - since < FIRST_REPLY_WITHIN && !self.unreachable.contains(&id)
     }
 
-    fn detect_clock_skew(&mut self, now: &Observation, events: &mut NewEvents) {
+    fn detect_clock_skew(&mut self, now: &Observation, events: &mut Vec<Event>) {
         for (&id, offset) in &now.clock_offsets {
             let millis = offset.unsigned_abs();
             if millis >= CLOCK_SKEW_MILLIS && self.skewed.insert(id) {
@@ -313,15 +316,15 @@ impl EventDetector {
                 let seconds = millis / 1_000;
                 let direction = if *offset > 0 { "ahead of" } else { "behind" };
                 let text = format!("the clock of {name} is {seconds} s {direction} this replica's");
-                events.push((EventKind::ClockSkew, text));
+                events.push(Event::new(EventKind::ClockSkew, text));
             } else if millis < CLOCK_SKEW_MILLIS / 2 && self.skewed.remove(&id) {
                 let text = format!("the clock of {} is in sync again", self.name(now, id));
-                events.push((EventKind::ClockBack, text));
+                events.push(Event::new(EventKind::ClockBack, text));
             }
         }
     }
 
-    fn detect_purge(&mut self, now: &mut Observation, events: &mut NewEvents) {
+    fn detect_purge(&mut self, now: &mut Observation, events: &mut Vec<Event>) {
         if now.purged <= self.last.purged {
             return;
         }
@@ -334,7 +337,10 @@ impl EventDetector {
 
         self.purge_recorded = Some(now.at);
         let upto = now.purged.unwrap_or_default();
-        events.push((EventKind::LogPurged, format!("the log was purged up to entry {upto}")));
+        events.push(Event::new(
+            EventKind::LogPurged,
+            format!("the log was purged up to entry {upto}"),
+        ));
     }
 }
 
@@ -343,7 +349,7 @@ fn name_and_id(id: u64, member: &Member) -> String {
 }
 
 /// Adds the events for the change of the membership from `before` to `after`.
-fn membership_events(before: &MemberSet, after: &MemberSet, events: &mut NewEvents) {
+fn membership_events(before: &MemberSet, after: &MemberSet, events: &mut Vec<Event>) {
     let removed: Vec<(&u64, &Member)> =
         before.members.iter().filter(|(id, _)| !after.members.contains_key(id)).collect();
     let mut replaced = BTreeSet::new();
@@ -367,24 +373,24 @@ fn membership_events(before: &MemberSet, after: &MemberSet, events: &mut NewEven
             text = format!("{text}, in place of id {former}");
             replaced.insert(**former);
         }
-        events.push((kind, text));
+        events.push(Event::new(kind, text).about(member));
     }
 
     for (id, member) in removed {
         if !replaced.contains(id) {
             let text = format!("{} was removed", name_and_id(*id, member));
-            events.push((EventKind::MemberRemoved, text));
+            events.push(Event::new(EventKind::MemberRemoved, text).about(member));
         }
     }
 }
 
 /// Returns the event for a member whose peer address, or else whose client address, has changed.
-fn move_event(id: u64, before: &Member, after: &Member) -> Option<(EventKind, String)> {
+fn move_event(id: u64, before: &Member, after: &Member) -> Option<Event> {
     let addresses =
         [(&before.peer_address, &after.peer_address), (&before.address, &after.address)];
     let (from, to) = addresses.into_iter().find(|(from, to)| from != to)?;
     let text = format!("{} moved from {from:?} to {to:?}", name_and_id(id, after));
-    Some((EventKind::MemberMoved, text))
+    Some(Event::new(EventKind::MemberMoved, text).about(after))
 }
 
 #[cfg(test)]
@@ -425,8 +431,11 @@ mod tests {
         }
     }
 
-    fn texts(events: NewEvents) -> Vec<String> {
-        events.into_iter().map(|(kind, text)| format!("{}: {text}", kind.as_str())).collect()
+    fn texts(events: Vec<Event>) -> Vec<String> {
+        events
+            .into_iter()
+            .map(|Event { kind, text, .. }| format!("{}: {text}", kind.as_str()))
+            .collect()
     }
 
     #[test]
@@ -440,7 +449,9 @@ mod tests {
             "election_started: this replica started an election in term 5",
             "leader_elected: a (id 1) became leader in term 5",
         ];
-        assert_eq!(texts(event_detector.compare(led.clone())), elected);
+        let events = event_detector.compare(led.clone());
+        assert_eq!((events[1].member.as_deref(), events[1].term), (Some("a"), Some(5)));
+        assert_eq!(texts(events), elected);
         assert_eq!(texts(event_detector.compare(led)), [""; 0]);
 
         let lost = Observation { campaigned: None, leader: Some(leader_in_term(2, 6)), ..start() };

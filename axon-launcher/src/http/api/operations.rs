@@ -36,6 +36,8 @@ async fn cancel(
 
     let text = format!("asked to cancel operation {id} ({})", operation.kind);
     let event = Event::new(Severity::Info, "operation", text).actor(actor);
-    actions.supervisor.events.record(Event { node: operation.node.clone(), ..event });
+    let event =
+        Event { node: operation.node.clone(), operation: Some(id), is_request: true, ..event };
+    actions.supervisor.events.record(event);
     Ok(Json(operation))
 }

@@ -278,6 +278,14 @@ export type Event = {
 	 */
 	actor: string;
 	/**
+	 * The id of the operation that it belongs to.
+	 */
+	operation?: number;
+	/**
+	 * Whether it records a request. The actor is then the subject of the text.
+	 */
+	is_request?: boolean;
+	/**
 	 * With `crashed`: how the process ended.
 	 */
 	exit?: Exit;

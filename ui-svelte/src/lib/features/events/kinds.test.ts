@@ -21,6 +21,7 @@ it('gives severity precedence over the tone of the kind', () => {
 it('names the actor of a request', () => {
 	const requested = {
 		text: 'asked to stop node2 (operation 3)',
+		is_request: true,
 		actor: 'launcher',
 		node: 'node2'
 	};
@@ -47,20 +48,19 @@ describe('operationOf', () => {
 		error: null,
 		can_cancel: false
 	};
-	const find = (text: string, t: number) => operationOf({ text, t }, [operation])?.id ?? null;
+	const find = (id: number, t: number) =>
+		operationOf({ operation: id, t }, [operation])?.id ?? null;
 
-	it('finds the operation that the text names, if it ran at that time', () => {
-		expect(find('asked to restart node2 (operation 12)', 100_010)).toBe(12);
-		expect(find('operation 12 (restart node2) failed: x', 110_500)).toBe(12);
-		expect(operationOf({ text: 'operation 12', t: 9e9 }, [{ ...operation, ended: null }])).not.toBe(
-			null
-		);
+	it('finds the operation of an event, if it ran at that time', () => {
+		expect(find(12, 100_010)).toBe(12);
+		expect(find(12, 110_500)).toBe(12);
+		expect(operationOf({ operation: 12, t: 9e9 }, [{ ...operation, ended: null }])).not.toBe(null);
 	});
 
 	it('ignores an operation of an earlier launcher with the same number', () => {
-		expect(find('asked to restart node2 (operation 12)', 50_000)).toBe(null);
-		expect(find('asked to restart node2 (operation 12)', 200_000)).toBe(null);
-		expect(find('asked to restart node2 (operation 1)', 100_010)).toBe(null);
-		expect(find('node2 has stopped', 100_010)).toBe(null);
+		expect(find(12, 50_000)).toBe(null);
+		expect(find(12, 200_000)).toBe(null);
+		expect(find(1, 100_010)).toBe(null);
+		expect(operationOf({ t: 100_010 }, [operation])).toBe(null);
 	});
 });

@@ -127,35 +127,30 @@ export function actorText({ actor }: Pick<Event, 'actor'>): string {
 	return actor === 'launcher' ? 'the launcher' : actor;
 }
 
-function isRequest(event: Pick<Event, 'text'>): boolean {
-	return event.text.startsWith('asked to ');
-}
-
 /** Returns the text of an event. `asked to stop node2` gets its actor as the subject. */
-export function eventText(event: Pick<Event, 'text' | 'actor'>): string {
-	const text = isRequest(event) ? `${actorText(event)} ${event.text}` : event.text;
+export function eventText(event: Pick<Event, 'text' | 'actor' | 'is_request'>): string {
+	const text = event.is_request ? `${actorText(event)} ${event.text}` : event.text;
 	// Names of nodes are not capitalized.
 	return /^(an|the|operation) /.test(text) ? sentence(text) : text;
 }
 
 /** Whether the text does not name the actor. */
-export function lacksActor(event: Pick<Event, 'text' | 'actor' | 'node'>): boolean {
-	return event.actor !== event.node && !isRequest(event);
+export function lacksActor(event: Pick<Event, 'actor' | 'node' | 'is_request'>): boolean {
+	return event.actor !== event.node && !event.is_request;
 }
 
 /** The times of an event and of its operation may differ slightly. */
 const SAME_MS = 2_000;
 
 /**
- * Returns the operation that the text of an event names. The numbers of operations restart at 1 with the
+ * Returns the operation that an event belongs to. The numbers of operations restart at 1 with the
  * launcher, so the operation must also have been running at that time.
  */
 export function operationOf(
-	event: Pick<Event, 'text' | 't'>,
+	event: Pick<Event, 'operation' | 't'>,
 	operations: readonly Operation[]
 ): Operation | null {
-	const found = /\boperation (\d+)\b/.exec(event.text);
-	const operation = found && operations.find(({ id }) => id === Number(found[1]));
+	const operation = operations.find(({ id }) => id === event.operation);
 	if (!operation) return null;
 	const hadStarted = operation.started - SAME_MS <= event.t;
 	const ended = operation.ended !== null && operation.ended + SAME_MS < event.t;
