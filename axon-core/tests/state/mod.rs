@@ -9,5 +9,6 @@ mod full_disk;
 mod hashes;
 mod layers;
 mod old_revisions;
+mod replay;
 mod snapshots;
 pub mod support;
