@@ -18,7 +18,7 @@ async fn start(root: &std::path::Path) -> (Cluster, Shell) {
         &format!("--archive={}", path("archive")),
         &format!("--archive-key-file={}", path("key")),
         "--archive-interval=200ms",
-        "--history-latest-only",
+        "--history-age=0s",
     ]);
     let cluster = Cluster::start(&server(), root, &setup).await.unwrap();
     let shell = Shell::new(cluster.nodes[0].address());

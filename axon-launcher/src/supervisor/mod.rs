@@ -65,12 +65,6 @@ const NOT_FOR_NODES: &[&str] = &[
     "AXON_LAUNCHER_TOKEN",
 ];
 
-/// The nodes' history retention: long enough to inspect last night's revisions.
-const HISTORY_AGE: &str = "24h";
-
-/// Variables that override [`HISTORY_AGE`].
-const HISTORY_VARIABLES: [&str; 2] = ["AXON_HISTORY_AGE", "AXON_HISTORY_LATEST_ONLY"];
-
 /// The polling interval while waiting for nodes.
 const POLL_EVERY: Duration = Duration::from_millis(20);
 
@@ -210,9 +204,6 @@ impl Supervisor {
             launch.option(secret::SECRET_OPTION, data.secret_path());
             launch.option(secret::LAUNCHER_TOKEN_OPTION, data.launcher_token_path());
 
-            if HISTORY_VARIABLES.iter().all(|name| std::env::var_os(name).is_none()) {
-                launch.option("--history-age", HISTORY_AGE);
-            }
             if has_token {
                 launch.option("--token-file", data.node_token_path());
             }

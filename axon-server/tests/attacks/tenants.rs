@@ -64,7 +64,7 @@ async fn the_flags_of_a_node_do_not_change_the_settings_of_its_cluster() {
     let first = site.ok("root", "PUT", "/v1/kv/k", &json!("first")).await["revision"].clone();
     site.ok("root", "PUT", "/v1/kv/k", &json!("second")).await;
 
-    let other = site.join("n2", &["--history-latest-only", "--value-bytes-max", "4"]);
+    let other = site.join("n2", &["--history-age=0s", "--value-bytes-max", "4"]);
     until("the other node leads", async || {
         let answer = site.call("root", "POST", "/v1/leader/transfer", "{}").await;
         (answer.status == 200).then_some(())

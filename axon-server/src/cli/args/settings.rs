@@ -135,21 +135,6 @@ fn check_client_ca(values: &Values) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns the history settings.
-fn history(values: &Values) -> Result<History, ArgsError> {
-    if !values.history_latest_only {
-        return Ok(History::Keep { bytes: values.history_bytes, age: values.history_age });
-    }
-
-    if values.given.contains("history-bytes") || values.given.contains("history-age") {
-        return Err(ArgsError::Usage(
-            "--history-latest-only keeps no history: remove --history-bytes and --history-age"
-                .into(),
-        ));
-    }
-    Ok(History::LatestOnly)
-}
-
 /// Returns how a replica that is run gets into its cluster.
 fn origin(values: &Values) -> Origin {
     let addresses = |list: &[HostPort]| list.iter().map(HostPort::to_string).collect();
@@ -186,7 +171,7 @@ fn replica_config(values: &Values, peer_listen: &HostPort) -> Result<Config, Arg
 
     config.listen = Some(peer_listen.to_string());
     config.advertise = peer_advertise(values, peer_listen).map(|address| address.to_string());
-    config.history = history(values)?;
+    config.history = History::Keep { bytes: values.history_bytes, age: values.history_age };
     // This process only serves the store, so the replica needs no runtime of its own.
     config.runtime = RuntimeChoice::Callers;
     if values.read_replica {

@@ -6,7 +6,7 @@
 //! `axon-core` needs only its entry here.
 //!
 //! `common()` lists a setting in `axon-server --help`, with the first line of its help, which
-//! must therefore be a complete summary.
+//! must therefore be a complete summary. A `hidden()` setting is for the launcher or for tests.
 //!
 //! [`Values`]: super::values::Values
 
@@ -55,7 +55,7 @@ settings! {
         /// Serves HTTP, HTTPS and etcd's gRPC API.
         "listen": text("HOST:PORT") => listen, common();
         /// Peer address; by default --listen with its port + 1.
-        "peer-listen": optional("HOST:PORT") => peer_listen, common();
+        "peer-listen": optional("HOST:PORT") => peer_listen;
         /// Address that clients and peers connect to, if not --listen.
         /// Needed with a wildcard such as 0.0.0.0, in a container or behind NAT. HOST alone keeps
         /// the listen ports. With PORT, clients connect to PORT and peers to PORT + 1.
@@ -82,7 +82,7 @@ settings! {
         /// Invitation printed by `axon-server invite`.
         /// A node with an empty directory uses it to get certificates for its own key, and joins.
         /// Ignored once the node has certificates.
-        "join-token": optional("TOKEN") => join_token, common(), conflicts_with(&["join", "members", "secret-file"]);
+        "join-token": optional("TOKEN") => join_token, conflicts_with(&["join", "members", "secret-file"]);
         /// When joining, replace an unreachable member with the same --name and another peer
         /// address. That member must never return. Not needed if only the data directory was lost.
         "replace": switch() => config.replace;
@@ -123,9 +123,9 @@ settings! {
         "launcher-token-file": path("FILE") => launcher_token_file, hidden();
         /// PEM certificate chain of the API; reloaded on change.
         /// By default the cluster's CA issues the certificate: see `axon-server ca`.
-        "tls-cert": path("FILE") => tls_cert, common(), never_empty();
+        "tls-cert": path("FILE") => tls_cert, never_empty();
         /// PEM private key of --tls-cert.
-        "tls-key": path("FILE") => tls_key, common(), never_empty();
+        "tls-key": path("FILE") => tls_key, never_empty();
         /// CA bundle for client certificates (mTLS).
         /// Every client then needs a certificate, except health probes, invited nodes and
         /// --plaintext-clients. Reloaded on change.
@@ -149,7 +149,7 @@ settings! {
         /// Minimum length of a new password, in characters.
         "password-length-min": text("N") => options.password_length_min;
         /// Serve other machines without --token-file.
-        "insecure": switch() => options.insecure, common();
+        "insecure": switch() => options.insecure;
     }
 
     "Logging" {
@@ -159,7 +159,7 @@ settings! {
         /// filter names them.
         "log": text("FILTER") => log, common();
         /// `text` or `json`.
-        "log-format": choice("FORMAT") => log_format, common();
+        "log-format": choice("FORMAT") => log_format;
         /// Log requests that take longer, with their user, route and key prefix.
         "slow-request": duration() => options.slow_request;
         /// Log every request.
@@ -179,8 +179,6 @@ settings! {
         /// Memory budget for client connections, requests, responses and watches.
         /// The default is lowered to half of the machine's or the container's memory.
         "client-memory-bytes": size() => options.client_memory_bytes;
-        /// Maximum size of the writes in flight; further ones are rejected as overloaded.
-        "inflight-bytes-max": size() => config.inflight_bytes_max;
     }
 
     "History" {
@@ -189,9 +187,8 @@ settings! {
         /// compacted first.
         "history-bytes": size() => history_bytes;
         /// Maximum age of the history in a new cluster. Later, `axon config set` changes it.
+        /// With `0s`, only the latest version of each key is kept.
         "history-age": duration() => history_age;
-        /// Keep only the latest version of each key in a new cluster, as with a history age of 0.
-        "history-latest-only": switch() => history_latest_only;
     }
 
     "Timing" {
@@ -203,8 +200,6 @@ settings! {
         "election-timeout-min": duration() => config.election_timeout_min;
         /// Upper bound of the randomized election timeout. Five round trips are added.
         "election-timeout-max": duration() => config.election_timeout_max;
-        /// Interval between gossip rounds.
-        "gossip-interval": duration() => config.gossip_interval;
         /// The leader transfers leadership if its p99 log sync latency stays above this.
         /// It does so only if another voter's latency is at most half as high.
         "sync-p99-max": duration() => config.sync_p99_max;
@@ -219,9 +214,6 @@ settings! {
         /// The default is a sixteenth of the machine's or the container's memory, between 32MiB and
         /// 256MiB. With millions of keys, its upper bound grows to 416MiB.
         "memory-bytes": optional_size() => config.memory_bytes;
-        /// Disk space reserved in advance and released when the disk is full; at most 10% of the
-        /// disk.
-        "disk-reserve-bytes": size() => config.disk_reserve_bytes;
         /// Free disk space below which the replica rejects writes; at most 5% of the disk.
         /// It is raised to what a delete needs, up to 36MiB.
         "disk-low-bytes": size() => config.disk_low_bytes;
@@ -252,13 +244,13 @@ settings! {
     "Integrity" {
         /// Number of revisions between comparisons of the members' state hashes; 0 disables them.
         /// The leader's setting applies.
-        "compare-revisions": text("N") => config.compare_revisions;
+        "compare-revisions": text("N") => config.compare_revisions, hidden();
         /// A smaller state is scrubbed before the node starts, a larger one soon after.
         /// A row counts as at least 1KiB.
-        "scrub-bytes-max": size() => config.scrub_bytes_max;
+        "scrub-bytes-max": size() => config.scrub_bytes_max, hidden();
         /// Interval between scrubs, which read the whole state on disk to detect corruption.
         "scrub-interval": duration() => config.scrub_interval;
         /// Maximum read rate of a background scrub.
-        "scrub-bytes-per-second": size() => config.scrub_bytes_per_second;
+        "scrub-bytes-per-second": size() => config.scrub_bytes_per_second, hidden();
     }
 }

@@ -123,22 +123,6 @@ fn only_init_accepts_a_cluster_id() {
 }
 
 #[test]
-fn the_gossip_interval_comes_from_any_source() {
-    let interval = |settings: Settings| settings.config(9000).gossip_interval;
-    assert_eq!(interval(run(&[])), Duration::from_millis(500));
-    assert_eq!(interval(run(&["--gossip-interval", "100ms"])), Duration::from_millis(100));
-
-    let mut file = tempfile::NamedTempFile::new().unwrap();
-    writeln!(file, "gossip_interval = \"2s\"\nname = \"n1\"\ndata_dir = \"/d\"").unwrap();
-    let path = file.path().to_str().unwrap();
-    for (environment, wanted) in [(&[][..], 2), (&[("AXON_GOSSIP_INTERVAL", "60s")], 60)] {
-        let given = parse_with(&["--config", path], environment);
-        let Ok(Command::Run(settings)) = given else { panic!("{given:?}") };
-        assert_eq!(interval(settings), Duration::from_secs(wanted));
-    }
-}
-
-#[test]
 fn history_has_limits_or_is_disabled() {
     let mib = 1 << 20;
     let kept = |flags: &[&str]| run(flags).config(9000).history;
@@ -147,21 +131,17 @@ fn history_has_limits_or_is_disabled() {
     assert_eq!(kept(&[]), keep(1024 * mib, 24 * hour));
     assert_eq!(kept(&["--history-bytes", "1048576"]), keep(mib, 24 * hour));
     assert_eq!(kept(&["--history-age", "1h"]), keep(1024 * mib, hour));
-    assert_eq!(
-        kept(&["--history-latest-only", "--insecure", "--listen", "localhost:1"]),
-        History::LatestOnly
-    );
-    assert_eq!(kept(&["--history-latest-only=false"]), keep(1024 * mib, 24 * hour));
+    assert_eq!(kept(&["--history-age", "0s"]), keep(1024 * mib, Duration::ZERO));
 
     let mut file = tempfile::NamedTempFile::new().unwrap();
-    writeln!(file, "history_latest_only = true\nname = \"n1\"\ndata_dir = \"/d\"").unwrap();
+    writeln!(file, "history_age = \"1h\"\nname = \"n1\"\ndata_dir = \"/d\"").unwrap();
     let path = file.path().to_str().unwrap();
     let given = |environment: &[(&str, &str)]| match parse_with(&["--config", path], environment) {
         Ok(Command::Run(settings)) => settings.config(9000).history,
         other => panic!("{other:?}"),
     };
-    assert_eq!(given(&[]), History::LatestOnly);
-    let environment = [("AXON_HISTORY_LATEST_ONLY", "false"), ("AXON_HISTORY_AGE", "90s")];
+    assert_eq!(given(&[]), keep(1024 * mib, hour));
+    let environment = [("AXON_HISTORY_AGE", "90s")];
     assert_eq!(given(&environment), keep(1024 * mib, Duration::from_secs(90)));
 }
 
@@ -173,23 +153,22 @@ fn disk_limits_come_from_any_source() {
     ) {
         Ok(Command::Run(settings)) => {
             let config = settings.config(9000);
-            (config.disk_reserve_bytes, config.disk_low_bytes, config.sync_p99_max)
+            (config.disk_low_bytes, config.sync_p99_max)
         }
         other => panic!("{other:?}"),
     };
 
     let mib = 1 << 20;
     let millis = Duration::from_millis;
-    assert_eq!(given(&[], &[]), (64 * mib, 512 * mib, millis(500)));
-    let flags = ["--disk-reserve-bytes", "0", "--disk-low-bytes", "2097152"];
+    assert_eq!(given(&[], &[]), (512 * mib, millis(500)));
+    let flags = ["--disk-low-bytes", "2097152"];
     let environment = [("AXON_DISK_LOW_BYTES", "1048576"), ("AXON_SYNC_P99_MAX", "1s")];
-    assert_eq!(given(&flags, &environment), (0, 2 * mib, millis(1_000)));
+    assert_eq!(given(&flags, &environment), (2 * mib, millis(1_000)));
 
     let mut file = tempfile::NamedTempFile::new().unwrap();
-    writeln!(file, "disk_reserve_bytes = 7\ndisk_low_bytes = 1048576\nsync_p99_max = \"2s\"")
-        .unwrap();
+    writeln!(file, "disk_low_bytes = 1048576\nsync_p99_max = \"2s\"").unwrap();
     let path = file.path().to_str().unwrap();
-    assert_eq!(given(&["--config", path], &[]), (7, mib, millis(2_000)));
+    assert_eq!(given(&["--config", path], &[]), (mib, millis(2_000)));
 }
 
 #[test]
@@ -356,7 +335,6 @@ fn addresses_that_other_machines_reach_need_a_token_and_a_secret() {
 fn an_error_is_one_line_that_names_the_option() {
     let here = ["--name", "n1", "--data-dir", "/d"];
     let rejected = |flags: &[&str]| line(&[&here, flags].concat(), &[]);
-    let both = ["--history-latest-only", "--history-age", "1h"];
     let cases: [(String, &[&str]); _] = [
         (line(&[], &[]), &["--name is missing", "AXON_NAME"]),
         (line(&["--name", "n1"], &[]), &["--data-dir is missing", "AXON_DATA_DIR"]),
@@ -386,24 +364,17 @@ fn an_error_is_one_line_that_names_the_option() {
         (line(&here, &[("AXON_ARCHIVE", "")]), &["AXON_ARCHIVE is empty"]),
         (line(&here, &[("AXON_TOKEN_FILE", "")]), &["AXON_TOKEN_FILE is empty"]),
         (line(&here, &[("AXON_TOKEN", "")]), &["AXON_TOKEN", "16 to 1024"]),
-        (rejected(&both), &["--history-latest-only", "remove --history-bytes"]),
         (rejected(&["--history-bytes", "1000"]), &["--history-bytes", "at least 1MiB"]),
         (rejected(&["--history-age", "999ms"]), &["--history-age", "at least 1s"]),
         (rejected(&["--disk-low-bytes", "9"]), &["--disk-low-bytes", "at least 1MiB"]),
-        (
-            rejected(&["--disk-reserve-bytes", "2000000000"]),
-            &["--disk-reserve-bytes", "between 0 and 1GiB"],
-        ),
         (rejected(&["--scrub-interval", "500ms"]), &["--scrub-interval: must be at least 1s"]),
         (rejected(&["--scrub-bytes-per-second", "1"]), &["must be at least 64KiB"]),
-        (rejected(&["--gossip-interval", "99ms"]), &["--gossip-interval", "100ms and 60s"]),
         (rejected(&["--heartbeat-interval", "0s"]), &["--heartbeat-interval", "10ms and 60s"]),
         (rejected(&["--election-timeout-max", "9999999h"]), &["--election-timeout-max", "600s"]),
-        (rejected(&["--inflight-bytes-max", "64KiB"]), &["--inflight-bytes-max", "16MiB and"]),
         (rejected(&["--key-bytes-max", "1GiB"]), &["--key-bytes-max: must be between 1 and"]),
         (rejected(&["--client-memory-bytes", "1"]), &["--client-memory-bytes", "64MiB"]),
         (rejected(&["--sync-p99-max", "0s"]), &["--sync-p99-max", "at least 1ms"]),
-        (rejected(&["--history-latest-only=perhaps"]), &["perhaps", "--history-latest-only"]),
+        (rejected(&["--access-log=perhaps"]), &["perhaps", "--access-log"]),
         (rejected(&["--config", "/nowhere/axon.toml"]), &["/nowhere/axon.toml", "No such file"]),
     ];
 
