@@ -92,13 +92,13 @@ pub enum RuntimeChoice {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MemoryBudget {
-    /// The size of the overlay (the changes since the last checkpoint) that triggers a checkpoint:
+    /// The size of the memtable (the changes since the last checkpoint) that triggers a checkpoint:
     /// a quarter. In a larger checkpoint, more rows share a page, and a key that changes often is
     /// written once.
     pub checkpoint_bytes: usize,
-    /// The size of the overlay at which writes wait until the previous one is written: five
+    /// The size of the memtable at which writes wait until the previous one is written: five
     /// sixteenths.
-    pub overlay_bytes_max: usize,
+    pub memtable_bytes_max: usize,
     /// The cache of current key-values: a quarter.
     pub row_cache_bytes: usize,
     /// The cache of the built-in storage engine: an eighth.
@@ -167,7 +167,7 @@ pub struct Config {
     pub memory_bytes: Option<usize>,
     /// The age of a change at which a checkpoint is due, and the longest time that a checkpoint is
     /// slowed down for the sake of writes. While a large store is written quickly, a checkpoint
-    /// waits until the overlay is full, for up to 14 intervals. Default 5 s.
+    /// waits until the memtable is full, for up to 14 intervals. Default 5 s.
     pub checkpoint_interval: Duration,
     /// How much history is retained, if it creates a cluster. Afterwards that is among the
     /// cluster's [`Settings`].
@@ -275,7 +275,7 @@ impl Config {
         let bytes = self.memory_bytes.unwrap_or_else(default);
         MemoryBudget {
             checkpoint_bytes: bytes / 4,
-            overlay_bytes_max: bytes / 16 * 5,
+            memtable_bytes_max: bytes / 16 * 5,
             row_cache_bytes: bytes / 4,
             page_cache_bytes: bytes / 8,
         }

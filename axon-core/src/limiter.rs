@@ -2,14 +2,16 @@
 //!
 //! Every replica applies the commands of all users one after the other. A write waits for all that
 //! precede it in the log, so their cost must be bounded before they get there. What a command costs
-//! is known only afterwards, but it cannot exceed its allowance ([`meter`](crate::machine::meter)).
+//! is known only afterwards, but it cannot exceed its cost limit
+//! ([`meter`](crate::machine::meter)).
 //!
-//! * A command first gets a small allowance, which is enough for nearly all commands. One that
+//! * A command first gets a small cost limit, which is enough for nearly all commands. One that
 //!   exceeds it is proposed again with eight times as much, up to the highest cost.
-//! * Small, medium and costly commands each have a [`Lane`], which bounds the sum of their
-//!   allowances in flight. So the work ahead of a write is bounded, however many tenants there are.
-//! * When a lane is full, [tenants](Tenant) take turns in it.
-//! * A pause follows each costly command, which leaves the replicas to the other lanes.
+//! * Small, medium and costly commands each have a [`PriorityClass`], which bounds the sum of their
+//!   cost limits in flight. So the work ahead of a write is bounded, however many tenants there
+//!   are.
+//! * When a class is full, [tenants](Tenant) take turns in it.
+//! * A pause follows each costly command, which leaves the replicas to the other classes.
 //! * A command counts until it has ended, even if its caller is gone.
 
 use crate::error::Error;
@@ -24,9 +26,9 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-/// The first allowance for each byte of a command: enough to store it, and to return as much.
-const BYTE_ALLOWANCE: u64 = 6;
-/// The factor from one allowance to the next. It keeps the work of failed attempts a small share.
+/// The first cost limit for each byte of a command: enough to store it, and to return as much.
+const BYTE_COST_LIMIT: u64 = 6;
+/// The factor from one cost limit to the next. It keeps the work of failed attempts a small share.
 const GROWTH: u64 = 8;
 
 /// The most writes of one tenant that are in flight or wait.
@@ -39,17 +41,17 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// How long a caller should wait after [`Error::Overloaded`].
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
-/// Returns the first allowance of a command that has `bytes`, and `parts` operations and compares.
-pub(crate) fn first_allowance(bytes: usize, parts: usize) -> u64 {
-    let Sizes { part_allowance, cost_max, .. } = Sizes::current();
+/// Returns the first cost limit of a command that has `bytes`, and `parts` operations and compares.
+pub(crate) fn first_cost_limit(bytes: usize, parts: usize) -> u64 {
+    let Sizes { part_cost_limit, cost_max, .. } = Sizes::current();
 
     // The command itself counts as one more part.
-    let allowance = BYTE_ALLOWANCE * bytes as u64 + part_allowance * (parts.max(1) as u64 + 1);
-    allowance.min(cost_max)
+    let cost_limit = BYTE_COST_LIMIT * bytes as u64 + part_cost_limit * (parts.max(1) as u64 + 1);
+    cost_limit.min(cost_max)
 }
 
-/// Returns the allowance after one that was `exceeded`; `None` if that was the highest.
-pub(crate) fn next_allowance(exceeded: u64) -> Option<u64> {
+/// Returns the cost limit after one that was `exceeded`; `None` if that was the highest.
+pub(crate) fn next_cost_limit(exceeded: u64) -> Option<u64> {
     let cost_max = Sizes::current().cost_max;
     (exceeded < cost_max).then(|| (exceeded.max(1) * GROWTH).min(cost_max))
 }
@@ -76,52 +78,54 @@ impl Tenant {
 
 /// A class of commands. Small ones do not wait in line behind large ones.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Lane {
+enum PriorityClass {
     Small,
     Medium,
     Costly,
 }
 
-impl Lane {
+impl PriorityClass {
     const ALL: [Self; 3] = [Self::Small, Self::Medium, Self::Costly];
 
-    fn of(allowance: u64) -> Self {
-        let Sizes { small_allowance_max, medium_allowance_max, .. } = Sizes::current();
-        if allowance <= small_allowance_max {
+    fn of(cost_limit: u64) -> Self {
+        let Sizes { small_cost_limit_max, medium_cost_limit_max, .. } = Sizes::current();
+        if cost_limit <= small_cost_limit_max {
             Self::Small
-        } else if allowance <= medium_allowance_max {
+        } else if cost_limit <= medium_cost_limit_max {
             Self::Medium
         } else {
             Self::Costly
         }
     }
 
-    /// Returns the sum of the allowances that it may have in flight.
+    /// Returns the sum of the cost limits that it may have in flight.
     fn capacity(self) -> u64 {
         match self {
-            Self::Small | Self::Medium => Sizes::current().lane_allowance,
+            Self::Small | Self::Medium => Sizes::current().class_capacity,
             Self::Costly => Sizes::current().cost_max,
         }
     }
 }
 
-/// A tenant's lock for each lane. A command holds it while it waits, so that the tenant has only
-/// one command in the lane's queue. Each of the tenant's writes holds a reference, which counts it.
-type Turns = [tokio::sync::Mutex<()>; Lane::ALL.len()];
+/// A tenant's lock for each class. A command holds it while it waits, so that the tenant has only
+/// one command in the class's queue. Each of the tenant's writes holds a reference, which counts
+/// it.
+type Turns = [tokio::sync::Mutex<()>; PriorityClass::ALL.len()];
 
 /// Admits the writes of one replica.
 pub(crate) struct Limiter {
     tenants: Mutex<BTreeMap<Tenant, Arc<Turns>>>,
-    /// For each lane, one permit for each unit of allowance.
-    lanes: [Arc<Semaphore>; Lane::ALL.len()],
+    /// For each class, one permit for each unit of cost limit.
+    classes: [Arc<Semaphore>; PriorityClass::ALL.len()],
     /// The end of the pause after the last costly commands.
     resume_at: Arc<Mutex<Option<Instant>>>,
 }
 
 impl Limiter {
     pub(crate) fn new() -> Self {
-        let lanes = Lane::ALL.map(|lane| Arc::new(Semaphore::new(lane.capacity() as usize)));
-        Self { tenants: Mutex::default(), lanes, resume_at: Arc::default() }
+        let classes =
+            PriorityClass::ALL.map(|class| Arc::new(Semaphore::new(class.capacity() as usize)));
+        Self { tenants: Mutex::default(), classes, resume_at: Arc::default() }
     }
 
     /// Returns the share of `tenant` for one write, unless too many of its writes are pending.
@@ -140,8 +144,8 @@ impl Limiter {
         Ok(Share { limiter: self, turns: turns.clone() })
     }
 
-    fn semaphore(&self, lane: Lane) -> Arc<Semaphore> {
-        self.lanes[lane as usize].clone()
+    fn semaphore(&self, class: PriorityClass) -> Arc<Semaphore> {
+        self.classes[class as usize].clone()
     }
 }
 
@@ -152,33 +156,33 @@ pub(crate) struct Share<'a> {
 }
 
 impl Share<'_> {
-    /// Waits until a command with `allowance` may be proposed. Cancel safe.
+    /// Waits until a command with `cost_limit` may be proposed. Cancel safe.
     ///
     /// # Errors
     /// [`Error::Overloaded`] at the deadline.
-    pub(crate) async fn admit(&self, allowance: u64, deadline: Deadline) -> Result<Permit, Error> {
-        let lane = Lane::of(allowance);
-        let permits = allowance as u32;
+    pub(crate) async fn admit(&self, cost_limit: u64, deadline: Deadline) -> Result<Permit, Error> {
+        let class = PriorityClass::of(cost_limit);
+        let permits = cost_limit as u32;
 
         // Nearly all writes need not wait, and so need no timer. A costly one may have to pause.
-        if lane != Lane::Costly
-            && let Ok(_turn) = self.turns[lane as usize].try_lock()
-            && let Ok(permit) = self.limiter.semaphore(lane).try_acquire_many_owned(permits)
+        if class != PriorityClass::Costly
+            && let Ok(_turn) = self.turns[class as usize].try_lock()
+            && let Ok(permit) = self.limiter.semaphore(class).try_acquire_many_owned(permits)
         {
-            return Ok(Permit { _pause: None, _allowance: permit });
+            return Ok(Permit { _pause: None, _cost_limit: permit });
         }
 
-        let waiting = tokio::time::timeout(deadline.left(), self.take_turn(lane, permits));
+        let waiting = tokio::time::timeout(deadline.left(), self.take_turn(class, permits));
         Box::pin(waiting).await.map_err(|_| Error::Overloaded { retry_after: RETRY_AFTER })
     }
 
-    /// Waits for the tenant's turn, for room in `lane`, and for the pause after costly commands.
-    async fn take_turn(&self, lane: Lane, permits: u32) -> Permit {
-        let _turn = self.turns[lane as usize].lock().await;
-        let acquiring = self.limiter.semaphore(lane).acquire_many_owned(permits);
+    /// Waits for the tenant's turn, for room in `class`, and for the pause after costly commands.
+    async fn take_turn(&self, class: PriorityClass, permits: u32) -> Permit {
+        let _turn = self.turns[class as usize].lock().await;
+        let acquiring = self.limiter.semaphore(class).acquire_many_owned(permits);
         let permit = acquiring.await.expect("the semaphore is never closed");
-        if lane != Lane::Costly {
-            return Permit { _pause: None, _allowance: permit };
+        if class != PriorityClass::Costly {
+            return Permit { _pause: None, _cost_limit: permit };
         }
 
         let resume_at = *lock(&self.limiter.resume_at);
@@ -191,7 +195,7 @@ impl Share<'_> {
         let share = f64::from(permits) / Sizes::current().cost_max as f64;
         let pause =
             Pause { resume_at: self.limiter.resume_at.clone(), share, began: runtime::now() };
-        Permit { _pause: Some(pause), _allowance: permit }
+        Permit { _pause: Some(pause), _cost_limit: permit }
     }
 }
 
@@ -199,7 +203,7 @@ impl Share<'_> {
 pub(crate) struct Permit {
     /// Dropped first, so that the next costly command sees the pause.
     _pause: Option<Pause>,
-    _allowance: OwnedSemaphorePermit,
+    _cost_limit: OwnedSemaphorePermit,
 }
 
 /// Times a costly command. When it is dropped, further costly commands pause for as long as this

@@ -7,7 +7,7 @@
 //! seeds those of a new cluster.
 
 use self::Allowed::{AtLeast, Between};
-use crate::access::{Fingerprint, Intent};
+use crate::access::{Fingerprint, Precondition};
 use crate::error::{ConfigError, Rejection};
 use crate::sizes::KEY_BYTES_MAX;
 use crate::types::Limits;
@@ -159,12 +159,12 @@ pub enum Change {
     /// Removes the quota of a prefix, if it has one.
     RemoveQuota(Bytes),
     /// Rejects all changes, unless the quota of a prefix
-    /// is as `intent` expects. Put it before the change of that quota.
+    /// is as `precondition` expects. Put it before the change of that quota.
     CheckQuota {
         /// The prefix; empty for the whole store.
         prefix: Bytes,
-        /// What the change of the quota is meant to do.
-        intent: Intent,
+        /// What must hold.
+        precondition: Precondition,
     },
     /// Sets [`Settings::voters`].
     Voters(usize),

@@ -68,14 +68,14 @@ pub struct Sizes {
     pub entry_cost: u64,
     /// The cost of reads after which a step of a long removal ends.
     pub step_cost: u64,
-    /// The first allowance for each operation or compare of a command, and for the command itself.
-    pub part_allowance: u64,
-    /// The highest allowance of a small command.
-    pub small_allowance_max: u64,
-    /// The highest allowance of a medium command. One with more is costly.
-    pub medium_allowance_max: u64,
-    /// The sum of the allowances in flight, for small commands and again for medium ones.
-    pub lane_allowance: u64,
+    /// The first cost limit for each operation or compare of a command, and for the command itself.
+    pub part_cost_limit: u64,
+    /// The highest cost limit of a small command.
+    pub small_cost_limit_max: u64,
+    /// The highest cost limit of a medium command. One with more is costly.
+    pub medium_cost_limit_max: u64,
+    /// The sum of the cost limits in flight, for small commands and again for medium ones.
+    pub class_capacity: u64,
     /// The rows that are cached for scans which meet deleted rows.
     pub scan_cache_bytes: u64,
 }
@@ -103,7 +103,7 @@ impl Sizes {
             // These four shrink more slowly, or every row would exceed them.
             chunk_bytes: (64 << 10) >> (times / 2),
             inline_value_bytes_max: 512 >> (times / 2),
-            part_allowance: (8 << 10) >> (times / 2),
+            part_cost_limit: (8 << 10) >> (times / 2),
             count_block_rows: 512 >> (times * 4 / 5),
             // This one shrinks faster, because a simulation has few keys.
             small_store_keys_max: (512 << 10) >> (times * 3 / 2),
@@ -112,9 +112,9 @@ impl Sizes {
             cost_max,
             entry_cost: cost_max / 8,
             step_cost: cost_max / 16,
-            small_allowance_max: cost_max / 512,
-            medium_allowance_max: cost_max / 4,
-            lane_allowance: cost_max / 2,
+            small_cost_limit_max: cost_max / 512,
+            medium_cost_limit_max: cost_max / 4,
+            class_capacity: cost_max / 2,
             scan_cache_bytes: cost_max / 4,
         }
     }
@@ -135,10 +135,10 @@ impl Sizes {
         // Compression may enlarge a chunk.
         assert!(2 * self.chunk_bytes <= self.frame_bytes_max);
 
-        // Small commands share an entry, and no medium one is too large for its lane.
-        assert!(16 * self.part_allowance <= self.entry_cost);
-        assert!(self.entry_cost <= self.medium_allowance_max);
-        assert!(self.medium_allowance_max <= self.lane_allowance);
+        // Small commands share an entry, and no medium one is too large for its class.
+        assert!(16 * self.part_cost_limit <= self.entry_cost);
+        assert!(self.entry_cost <= self.medium_cost_limit_max);
+        assert!(self.medium_cost_limit_max <= self.class_capacity);
 
         // Removing a key writes at most 7 times what it reads, and a step ends one key late.
         let key_bytes_max = self.command_bytes_max as u64 / 16;
@@ -148,14 +148,14 @@ impl Sizes {
 
 const _: () = {
     // The commands in flight never fill the window of the replica's session.
-    let Sizes { lane_allowance, part_allowance, small_allowance_max, cost_max, .. } =
+    let Sizes { class_capacity, part_cost_limit, small_cost_limit_max, cost_max, .. } =
         Sizes::DEFAULT;
 
-    // The lowest allowance covers one operation and the command itself.
-    let small_commands = lane_allowance / (2 * part_allowance);
+    // The lowest cost limit covers one operation and the command itself.
+    let small_commands = class_capacity / (2 * part_cost_limit);
 
-    // Every other command has more than the highest small allowance.
-    let other_commands = (lane_allowance + cost_max) / small_allowance_max;
+    // Every other command has more than the highest small cost limit.
+    let other_commands = (class_capacity + cost_max) / small_cost_limit_max;
     assert!(small_commands + other_commands < SessionId::WINDOW);
 
     let mut times = 0;

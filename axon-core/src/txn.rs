@@ -376,7 +376,7 @@ pub struct Commit {
     /// The writes. No key is stored twice, or stored and removed.
     pub writes: Vec<Op>,
     /// Stored with the idempotency key: the result that a repeated call returns.
-    pub memo: Bytes,
+    pub stored_result: Bytes,
 }
 
 /// A read of a transaction.

@@ -59,7 +59,7 @@ impl OnDisk {
         request(&node.replica, node.replica.store()).await;
 
         let read = node.disk.bytes_read() - read_before;
-        let in_memory = node.replica.metrics().overlay_bytes;
+        let in_memory = node.replica.metrics().memtable_bytes;
         assert!(read < VALUE_BYTES as u64 / 2, "{name} reads {read} bytes");
         assert!(in_memory < VALUE_BYTES as u64 / 2, "{name} leaves {in_memory} bytes in memory");
     }
@@ -182,14 +182,14 @@ fn a_watch_of_quiet_keys_resumes_without_reading_the_changes_of_all_others() {
 }
 
 #[test]
-fn old_snapshots_give_up_their_overlays_and_read_the_history_until_it_is_compacted() {
+fn old_snapshots_give_up_their_memtables_and_read_the_history_until_it_is_compacted() {
     simulate(1, async {
         let builder = Cluster::builder().in_memory();
         let builder = builder.settings(|config| config.memory_bytes = Some(8 << 20));
         let replica = replicas::start(1, |_| builder.clone()).await.remove(0);
         let store = replica.store();
 
-        // Each is in an overlay of its own, of 0.4 MB. Six of those fit into the limit.
+        // Each is in a memtable of its own, of 0.4 MB. Six of those fit into the limit.
         let mut snapshots = Vec::new();
         for number in 0..20 {
             store.put("key", vec![number; VALUE_BYTES]).await.unwrap();
@@ -369,7 +369,12 @@ fn a_write_with_a_long_bound_or_too_many_parts_does_not_enter_the_log() {
     let txn = |when, then| Write::Txn(Txn { when, then, or_else: Vec::new() });
     let commit = |range, count| {
         let reads = vec![Read::Range { range, keys: 0 }; count];
-        Write::Commit(Commit { revision: Revision(1), reads, writes: Vec::new(), memo: "".into() })
+        Write::Commit(Commit {
+            revision: Revision(1),
+            reads,
+            writes: Vec::new(),
+            stored_result: "".into(),
+        })
     };
     let writes = [
         // Scans copy and compare their bounds, which the meter does not count.
@@ -401,8 +406,7 @@ fn a_write_with_a_long_bound_or_too_many_parts_does_not_enter_the_log() {
             let result = replica[0].write(request, Authorization::TRUSTED).await;
             let is_rejected = matches!(
                 result,
-                Err(Error::Rejected(Rejection::TooLarge { .. })
-                    | Error::Rejected(Rejection::TooMany { .. }))
+                Err(Error::Rejected(Rejection::TooLarge { .. } | Rejection::TooMany { .. }))
             );
             assert!(is_rejected, "write {number}: {result:?}");
         }

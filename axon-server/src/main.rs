@@ -36,7 +36,7 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// jemalloc's options. It returns the memory of a checkpoint before the next one needs as much
 /// again (the default is ten seconds), and threads reuse what others have freed, including the
-/// large blocks of a dropped overlay.
+/// large blocks of a dropped memtable.
 #[cfg(feature = "jemalloc")]
 #[allow(unsafe_code, reason = "jemalloc reads this symbol as a pointer to a C string")]
 #[unsafe(export_name = "_rjem_malloc_conf")]

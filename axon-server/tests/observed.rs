@@ -138,7 +138,7 @@ async fn the_metrics_page_is_valid() {
     at_least("axon_log_group_entries_sum", 20.0);
     at_least("axon_checkpoints_total", 1.0);
     at_least("axon_checkpoint_duration_seconds_sum", 1e-6);
-    at_least("axon_overlay_bytes", 0.0);
+    at_least("axon_memtable_bytes", 0.0);
     at_least("axon_raft_term", 1.0);
     at_least("axon_raft_elections_total", 0.0);
     at_least("axon_raft_leader_changes_total", 0.0);

@@ -34,7 +34,7 @@ impl Source {
     fn batch(&mut self) -> (Vec<StateEntry>, Position) {
         let first = self.next;
         let puts = (first..first + BATCH).map(|index| LoggedCommand {
-            allowance: 16 << 10,
+            cost_limit: 16 << 10,
             request: Some(RequestId {
                 session: SessionId(1),
                 sequence: index,

@@ -55,7 +55,7 @@ const ONLY_IN: [(&str, &str); 10] = [
     ("bincode", "runtime/codec.rs"),
     ("redb", "storage/redb"),
     ("rustix", "runtime/system.rs"),
-    ("ring", "transport/secret.rs archive/seal.rs"),
+    ("ring", "transport/secret.rs archive/encryption.rs"),
     ("rustls", "transport/tls.rs client/ archive/object_bucket.rs"),
     ("tokio_rustls", "transport/tls.rs"),
 ];

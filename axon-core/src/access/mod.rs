@@ -17,23 +17,23 @@
 mod accounts;
 mod amendment;
 mod author;
-mod intent;
 mod invitations;
 mod map;
 mod needed;
 mod permission;
+mod precondition;
 mod role;
 mod tokens;
 
 pub use accounts::{Account, Accounts};
 pub use amendment::Amendment;
 pub use author::{Author, Authorization};
-pub use intent::{Fingerprint, Intent};
 pub use invitations::{
     INVITATION_LIFETIME, INVITATIONS_MAX, InvitationId, InvitationRecord, OpenInvitation,
 };
 pub use map::PersistentMap;
 pub use permission::Permission;
+pub use precondition::{Fingerprint, Precondition};
 pub use role::Role;
 pub use tokens::{NewToken, Token, TokenDigest};
 
@@ -175,8 +175,8 @@ pub enum Edit {
     /// Applies an edit only if it creates something, or only if it changes what exists. Otherwise
     /// it fails with a [`Rejection`], such as `UserExists` or `UserNotFound`.
     Only {
-        /// What the edit is meant to do.
-        intent: Intent,
+        /// What must hold.
+        precondition: Precondition,
         /// An edit that sets or removes a user or a role, or an `AddToken` with a name.
         #[serde(deserialize_with = "crate::runtime::codec::nested")]
         edit: Box<Edit>,
@@ -266,8 +266,8 @@ impl Access {
                 self.users.get_mut(&user).ok_or(Rejection::UserNotFound)?.password = Some(password);
                 vec![Item::User(user)]
             }
-            Edit::Only { intent, edit } => {
-                self.check_intent(intent, &edit)?;
+            Edit::Only { precondition, edit } => {
+                self.check_precondition(precondition, &edit)?;
                 self.apply(*edit, at)?
             }
         };
@@ -279,16 +279,16 @@ impl Access {
         Ok(items)
     }
 
-    /// Checks that `edit` would do what `intent` says.
-    fn check_intent(&self, intent: Intent, edit: &Edit) -> Result<(), Rejection> {
+    /// Checks `precondition` against the user, role or token that `edit` changes.
+    fn check_precondition(&self, precondition: Precondition, edit: &Edit) -> Result<(), Rejection> {
         match edit {
             Edit::SetUser { name, .. } | Edit::RemoveUser(name) => {
                 let current = self.users.get(name).map(Fingerprint::of_user);
-                intent.check(current, Rejection::UserExists, Rejection::UserNotFound)
+                precondition.check(current, Rejection::UserExists, Rejection::UserNotFound)
             }
             Edit::SetRole { name, .. } | Edit::RemoveRole(name) => {
                 let current = self.roles.get(name).map(Role::permissions).map(Fingerprint::of_role);
-                intent.check(current, Rejection::RoleExists, Rejection::RoleNotFound)
+                precondition.check(current, Rejection::RoleExists, Rejection::RoleNotFound)
             }
             Edit::AddToken(NewToken { user, name: name @ Some(_), .. }) => {
                 let mut tokens = self.tokens.values();
@@ -296,7 +296,7 @@ impl Access {
 
                 // Nobody reads a token to edit it, so its name stands for its content.
                 let current = exists.then(|| Fingerprint::of(name));
-                intent.check(current, Rejection::TokenExists, Rejection::TokenNotFound)
+                precondition.check(current, Rejection::TokenExists, Rejection::TokenNotFound)
             }
             _ => Err(Rejection::PreconditionUnsupported),
         }
@@ -374,13 +374,13 @@ impl Access {
 }
 
 impl Edit {
-    /// Returns the edit, restricted to `intent`.
+    /// Returns the edit, restricted to `precondition`.
     #[must_use]
-    pub fn only(self, intent: Intent) -> Self {
-        Self::Only { intent, edit: Box::new(self) }
+    pub fn only(self, precondition: Precondition) -> Self {
+        Self::Only { precondition, edit: Box::new(self) }
     }
 
-    /// Returns the change itself, without an intent.
+    /// Returns the change itself, without a precondition.
     pub(crate) fn change(&self) -> &Self {
         match self {
             Self::Only { edit, .. } => edit.change(),

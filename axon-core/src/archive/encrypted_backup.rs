@@ -1,22 +1,22 @@
 //! Encrypts a single [backup](crate::backup) with the key of an archive.
 //!
 //! ```text
-//! "AXONBENC" | file id u128 | (bytes u32 | sealed block)*            little endian
+//! "AXONBENC" | file id u128 | (bytes u32 | encrypted block)*            little endian
 //! ```
 //!
-//! Each block is [sealed](super::seal) with the file id and its number, so blocks cannot be
-//! reordered or taken from another file. The backup inside marks its own end, which detects a
+//! Each block is [encrypted](super::encryption) with the file id and its number, so blocks cannot
+//! be reordered or taken from another file. The backup inside marks its own end, which detects a
 //! truncation.
 
+use super::encryption::{Encryption, Key};
 use super::error::ArchiveError;
-use super::seal::{Encryption, Key};
 use crate::backup::ENCRYPTED;
 use crate::runtime;
 use bytes::{BufMut, Bytes};
 use std::io::{self, BufRead, Read};
 
 const BLOCK_BYTES_MAX: usize = 1 << 20;
-/// Unlike an archive, a single backup stays readable when the format is raised.
+/// Unlike an archive, a snapshot backup stays readable when the format is raised.
 const FORMAT_MIN: u32 = 1;
 
 /// The position in a sequence of blocks.
@@ -28,7 +28,7 @@ struct Blocks {
 }
 
 impl Blocks {
-    /// Advances to the next block, and returns the name that it is sealed with.
+    /// Advances to the next block, and returns the name that it is encrypted with.
     fn next_name(&mut self) -> String {
         self.count += 1;
         format!("block {} of {:032x}", self.count, u128::from_le_bytes(self.file_id))
@@ -60,9 +60,9 @@ impl Encryptor {
             }
 
             let name = blocks.next_name();
-            let sealed = blocks.encryption.seal(&name, block);
-            out.put_u32_le(sealed.len() as u32);
-            out.put(sealed);
+            let encrypted = blocks.encryption.encrypt(&name, block);
+            out.put_u32_le(encrypted.len() as u32);
+            out.put(encrypted);
         }
         out.into()
     }
@@ -101,15 +101,15 @@ impl<R: BufRead> Decryptor<R> {
         let name = self.blocks.next_name();
         let bytes = u32::from_le_bytes(self.read_array()?) as usize;
 
-        // The length is not authenticated yet, so it is bounded before it sizes a buffer. A sealed
-        // block is slightly larger than its content.
+        // The length is not authenticated yet, so it is bounded before it sizes a buffer. An
+        // encrypted block is slightly larger than its content.
         if bytes > 2 * BLOCK_BYTES_MAX {
             return Err(io::Error::other(ArchiveError::damaged(&name, "invalid length")));
         }
 
-        let mut sealed = vec![0; bytes];
-        self.source.read_exact(&mut sealed)?;
-        let content = self.blocks.encryption.unseal_since(FORMAT_MIN, &name, sealed.into());
+        let mut encrypted = vec![0; bytes];
+        self.source.read_exact(&mut encrypted)?;
+        let content = self.blocks.encryption.decrypt_since(FORMAT_MIN, &name, encrypted.into());
         content.map_err(io::Error::other)
     }
 }

@@ -1,4 +1,4 @@
-//! Reads and writes the [objects](super::objects) of one cluster: encoded, sealed, and with
+//! Reads and writes the [objects](super::objects) of one cluster: encoded, encrypted, and with
 //! deadlines.
 
 use super::Archive;
@@ -92,13 +92,13 @@ impl Folder {
         let encryption = self.archive.encryption.clone();
         let is_origin = name == ORIGIN;
         runtime::blocking(move || {
-            let content = match encryption.unseal(&path, object) {
+            let content = match encryption.decrypt(&path, object) {
                 // The origin has the format of the folder. Any other object with an unsupported
                 // format does not belong here.
                 Err(ArchiveError::Local(Error::Storage(_))) if !is_origin => {
                     return Err(ArchiveError::damaged(&path, "unsupported format"));
                 }
-                unsealed => unsealed?,
+                decrypted => decrypted?,
             };
             codec::decode(&content).map_err(|error| ArchiveError::damaged(&path, error))
         })
@@ -120,7 +120,7 @@ impl Folder {
         }
     }
 
-    async fn seal(&self, name: &str, value: impl Serialize + Send + 'static) -> Bytes {
+    async fn encrypt(&self, name: &str, value: impl Serialize + Send + 'static) -> Bytes {
         let path = self.path(name);
         let encryption = self.archive.encryption.clone();
         runtime::blocking(move || {
@@ -128,7 +128,7 @@ impl Folder {
 
             // An object is large, so at most two copies of it are held at once.
             drop(value);
-            encryption.seal(&path, &content)
+            encryption.encrypt(&path, &content)
         })
         .await
     }
@@ -138,7 +138,7 @@ impl Folder {
         name: &str,
         value: impl Serialize + Send + 'static,
     ) -> Result<()> {
-        let object = self.seal(name, value).await;
+        let object = self.encrypt(name, value).await;
         within(upload_deadline(&object), self.archive.bucket.put(&self.path(name), object)).await
     }
 
@@ -148,7 +148,7 @@ impl Folder {
         name: &str,
         value: impl Serialize + Send + 'static,
     ) -> Result<bool> {
-        let object = self.seal(name, value).await;
+        let object = self.encrypt(name, value).await;
         within(upload_deadline(&object), self.archive.bucket.put_new(&self.path(name), object))
             .await
     }

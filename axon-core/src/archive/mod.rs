@@ -28,7 +28,7 @@
 //! # Ok(cluster.shutdown().await?) }
 //! ```
 //!
-//! From the bottom up: [`bucket`] and [`object_bucket`] store bytes, [`seal`] encrypts them,
+//! From the bottom up: [`bucket`] and [`object_bucket`] store bytes, [`encryption`] encrypts them,
 //! [`objects`] and [`folder`] give them their layout, [`catalog`] decides what is restorable and
 //! what is due, [`replay`] and [`restore`] read the archive, and [`archiver`] writes it.
 
@@ -36,21 +36,21 @@ pub(crate) mod archiver;
 mod bucket;
 mod catalog;
 mod encrypted_backup;
+mod encryption;
 mod error;
 mod folder;
 mod object_bucket;
 mod objects;
 mod replay;
 mod restore;
-mod seal;
 mod users;
 
 pub use bucket::Bucket;
 pub use encrypted_backup::{Decryptor, Encryptor};
+pub use encryption::{Encryption, Key};
 pub use error::ArchiveError;
 pub use replay::{Progress, RestorePoint};
 pub use restore::{ArchivedStore, Selection};
-pub use seal::{Encryption, Key};
 pub use users::Users;
 
 use crate::error::ConfigError;

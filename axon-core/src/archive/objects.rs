@@ -32,7 +32,7 @@ pub(super) const PARTS: &str = "part";
 pub(super) const BASES: &str = "base";
 
 /// A segment or a part ends once it has this size. It is small because an object is in memory
-/// several times while it is encoded, sealed and sent.
+/// several times while it is encoded, encrypted and sent.
 pub(super) const OBJECT_BYTES: usize = 4 << 20;
 /// The entries of a block, before compression, unless a single one is larger.
 pub(super) const BLOCK_BYTES: usize = 256 << 10;

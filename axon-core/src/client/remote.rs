@@ -494,11 +494,12 @@ impl Backend for Remote {
         key: &Bytes,
     ) -> Result<Option<StoredCommit>> {
         let convert = |reply| {
-            let Reply::Committed { revision, memo, encoding } = reply else {
+            let Reply::Committed { revision, stored_result, encoding } = reply else {
                 return Err("not a commit".into());
             };
-            let memo = memo.decode("memo", encoding)?;
-            Ok(revision.map(|revision| StoredCommit { revision: Revision(revision), memo }))
+            let stored_result = stored_result.decode("stored_result", encoding)?;
+            Ok(revision
+                .map(|revision| StoredCommit { revision: Revision(revision), stored_result }))
         };
 
         // The node looks the key up for the user of the client's credentials.

@@ -137,7 +137,7 @@ impl Cluster {
     pub fn evict(&self, key: &[u8]) {
         if let Ok(running) = self.inner.running() {
             let view = running.replica.reader().view();
-            view.moment.base.cache.remove(crate::storage::Space::Kv, key);
+            view.state_version.base.cache.remove(crate::storage::Space::Kv, key);
         }
     }
 
@@ -146,7 +146,7 @@ impl Cluster {
     #[doc(hidden)]
     pub fn base(&self) -> Option<std::sync::Weak<dyn Send + Sync>> {
         let view = self.inner.running().ok()?.replica.reader().view();
-        Some(Arc::downgrade(&view.moment.base) as _)
+        Some(Arc::downgrade(&view.state_version.base) as _)
     }
 
     /// Stops the replica without handing anything over, and waits until its directory is free.

@@ -322,7 +322,7 @@ fn all_requests(id: NodeId, replica: &Replica) -> Vec<Request> {
         Request::Release(id),
         Request::Transfer(Some(nobody)),
         Request::Gossip { from: String::new(), message: "".into() },
-        Request::NotedHash(LogIndex(1)),
+        Request::RecordedHash(LogIndex(1)),
         Request::Claim(Claim { cluster_id, name: String::new(), quorum: false }),
         Request::Identify,
         Request::Introduce(String::new()),
@@ -352,7 +352,7 @@ fn senders(request: &Request) -> &'static [&'static str] {
         | Request::FinishUpgrade
         | Request::Transfer(_)
         | Request::Gossip { .. }
-        | Request::NotedHash(_)
+        | Request::RecordedHash(_)
         | Request::Identify
         | Request::Introduce(_)
         | Request::Leases(_)
@@ -412,7 +412,7 @@ fn waiting_handles_do_not_pin_the_state() {
         cluster.start_voters(1).await;
         let replica = cluster.replica(1);
         let store = cluster.replicas[&1].store();
-        let base = Arc::downgrade(&replica.reader().view().moment.base);
+        let base = Arc::downgrade(&replica.reader().view().state_version.base);
 
         let lock = store.lock("job").await.unwrap();
         let watcher = store.prefix("").watch().with_initial_state().start().await.unwrap();

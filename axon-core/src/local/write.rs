@@ -6,15 +6,14 @@
 //! 2. It becomes a [`Command`], wrapped with its idempotency key and its authorization.
 //! 3. It is checked against the size limits. Only what no attempt could have passed is rejected
 //!    here; the current limits are enforced at apply.
-//! 4. It gets an allowance for its cost, and waits until the limiter admits that much.
+//! 4. It gets a cost limit, and waits until the limiter admits that much.
 //! 5. It gets a request id, unless a client has provided one, and is proposed. The id lets the
 //!    state machine apply it once, however often the proposer retries. A transaction that only
 //!    reads is not proposed: it runs on this replica, like a linearizable read.
 //! 6. Its [`Outcome`] becomes a [`WriteResult`]. The outcome of a transaction may lack the values
 //!    that it has read. This replica then reads them, at the revision that the outcome names.
 //!
-//! A *tenant* is who the limiter charges for a write: a user, an address, or this process. The
-//! *memo* of a commit is the result that a repeated call returns.
+//! A *tenant* is who the limiter charges for a write: a user, an address, or this process.
 
 use super::{Local, LocalSnapshot, run_until};
 use crate::access::{Author, Authorization, NAME_BYTES_MAX};
@@ -23,8 +22,8 @@ use crate::limiter::{self, Permit, Tenant};
 use crate::machine::commands::idempotency::{self, STORED_KEY_BYTES_MAX};
 use crate::machine::commands::{
     Authorized, Command, Delete, DeleteOutcome, DeleteRange, DeleteRangeOutcome, GrantLease,
-    Idempotent, LoggedCommand, MEMO_BYTES_MAX, OpOutcome, OpenSession, Outcome, Put, PutOutcome,
-    RevokeLease, RevokeLeaseOutcome, TxnOutcome,
+    Idempotent, LoggedCommand, OpOutcome, OpenSession, Outcome, Put, PutOutcome, RevokeLease,
+    RevokeLeaseOutcome, STORED_RESULT_BYTES_MAX, TxnOutcome,
 };
 use crate::mvcc::View;
 use crate::raft::replica::Replica;
@@ -54,7 +53,8 @@ const _: () = assert!(
     STORED_KEY_OVERHEAD_BYTES + NAME_BYTES_MAX + IDEMPOTENCY_KEY_BYTES_MAX <= STORED_KEY_BYTES_MAX,
     "see `stored_key`"
 );
-const _: () = assert!(RESULT_BYTES_MAX + 16 <= MEMO_BYTES_MAX, "a memo has a header");
+const _: () =
+    assert!(RESULT_BYTES_MAX + 16 <= STORED_RESULT_BYTES_MAX, "a stored result has a header");
 
 /// What it takes to look up whether a write under an idempotency key was applied before.
 struct IdempotencyLookup {
@@ -233,16 +233,15 @@ impl Local {
         replica.check_split_brain()?;
 
         let deadline = Deadline::after(timeout);
-        // The allowance is the most that applying the command may cost. That much of the tenant's
-        // share of the limiter is held while the command is in flight.
+        // The command holds its cost limit of the tenant's share while it is in flight.
         let share = self.handle.limiter.share(tenant)?;
-        let allowance = limiter::first_allowance(codec::encoded_len(&command), command.parts());
-        let mut command = LoggedCommand { allowance, request: id, command };
+        let cost_limit = limiter::first_cost_limit(codec::encoded_len(&command), command.parts());
+        let mut command = LoggedCommand { cost_limit, request: id, command };
 
-        // A command that exceeds its allowance changes nothing, so it can be proposed again.
-        let mut exceeded_allowance = allowance;
+        // A command that exceeds its cost limit changes nothing, so it can be proposed again.
+        let mut exceeded_cost_limit = cost_limit;
         loop {
-            let permit = Arc::new(share.admit(command.allowance, deadline).await?);
+            let permit = Arc::new(share.admit(command.cost_limit, deadline).await?);
             let timeout = deadline.left();
             let proposed = match id {
                 _ if command.command.is_read_only() => {
@@ -252,15 +251,15 @@ impl Local {
                 None => self.propose_in_session(&replica, &mut command, permit, timeout).await,
             };
 
-            // Allowances grow in large steps. A full disk may still have space for a smaller one.
-            let smaller = exceeded_allowance + exceeded_allowance / 2;
-            if proposed == Err(Error::DiskFull) && smaller < command.allowance {
-                command.allowance = smaller;
+            // Cost limits grow in large steps. A full disk may still have space for a smaller one.
+            let smaller = exceeded_cost_limit + exceeded_cost_limit / 2;
+            if proposed == Err(Error::DiskFull) && smaller < command.cost_limit {
+                command.cost_limit = smaller;
                 continue;
             }
 
             let outcome = proposed?;
-            exceeded_allowance = match outcome {
+            exceeded_cost_limit = match outcome {
                 Outcome::Rejected(Rejection::TooCostly { limit }) => limit,
                 Outcome::Rejected(denial @ (Rejection::Unauthenticated | Rejection::Forbidden)) => {
                     return Err(denial.into());
@@ -268,11 +267,11 @@ impl Local {
                 _ => return Ok(outcome),
             };
 
-            // After the highest allowance, `TooCostly` is the final outcome.
-            let Some(higher) = limiter::next_allowance(exceeded_allowance) else {
+            // After the highest cost limit, `TooCostly` is the final outcome.
+            let Some(higher) = limiter::next_cost_limit(exceeded_cost_limit) else {
                 return Ok(outcome);
             };
-            command.allowance = higher;
+            command.cost_limit = higher;
         }
     }
 
@@ -387,9 +386,9 @@ impl Local {
 }
 
 impl LocalSnapshot {
-    /// Returns the revision and the memo of the [`Commit`](crate::serve::Commit) that has used the
-    /// idempotency `key` of `user`. Idempotency keys have no history: this reads the newest state
-    /// of the snapshot.
+    /// Returns the revision and the stored result of the [`Commit`](crate::serve::Commit) that has
+    /// used the idempotency `key` of `user`. Idempotency keys have no history: this reads the
+    /// newest state of the snapshot.
     ///
     /// # Errors
     /// [`Rejection::IdempotencyMismatch`] if another kind of write has used the key.
@@ -404,7 +403,9 @@ impl LocalSnapshot {
             return Ok(None);
         };
         match record.outcome {
-            Outcome::Committed(revision) => Ok(Some(StoredCommit { revision, memo: record.memo })),
+            Outcome::Committed(revision) => {
+                Ok(Some(StoredCommit { revision, stored_result: record.stored_result }))
+            }
             _ => Err(Error::Rejected(Rejection::IdempotencyMismatch)),
         }
     }

@@ -184,7 +184,7 @@ impl KeyEdit {
             None
         };
 
-        // The overlay keeps `old` in memory for earlier views. The inlined copy is a slice of the
+        // The memtable keeps `old` in memory for earlier views. The inlined copy is a slice of the
         // row of `changes`, which is there anyway, so it takes no further memory.
         let old = inlined.or(self.before.map(|before| before.row));
         batch.change(Space::Kv, self.key, old, new);

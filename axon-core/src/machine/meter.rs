@@ -1,14 +1,14 @@
-//! Counts what a command costs, and aborts a command that exceeds its allowance.
+//! Counts what a command costs, and aborts a command that exceeds its cost limit.
 //!
 //! A command reads only through [`MeteredRows`] and writes only into the batch. Both are counted
 //! outside of the command, so no command can evade the limit. The model is `FoundationDB`'s limit
-//! on the size of a transaction, with an allowance for each command like Ethereum's gas limit.
+//! on the size of a transaction, with a cost limit for each command like Ethereum's gas limit.
 //!
 //! * The cost is the rows and bytes that a command reads, writes and returns. It bounds both the
 //!   time and the memory that the command takes.
 //! * The cost depends only on the command and the rows, never on caches, batches or settings. So
 //!   every replica rejects the same commands.
-//! * A command that exceeds its allowance is rolled back. Work that is done in steps (sweeps,
+//! * A command that exceeds its cost limit is rolled back. Work that is done in steps (sweeps,
 //!   expiry of leases, range deletes) ends its step instead: see [`MeteredRows::is_step_full`].
 
 use super::ReadRows;
@@ -20,7 +20,7 @@ use bytes::Bytes;
 use std::cell::Cell;
 use std::ops::Bound;
 
-/// The cost of a row besides its bytes: about the memory that it takes in the overlay.
+/// The cost of a row besides its bytes: about the memory that it takes in the memtable.
 pub const ROW_COST: u64 = 128;
 
 /// The cost of searching all layers of the state for a key, even if there is no row.
@@ -67,12 +67,12 @@ pub fn returned_cost(bytes: usize) -> u64 {
 pub(crate) struct MeteredRows<'a> {
     rows: &'a dyn ReadRows,
     cost: Cell<u64>,
-    allowance: Cell<u64>,
+    cost_limit: Cell<u64>,
 }
 
 impl<'a> MeteredRows<'a> {
-    pub(super) fn new(rows: &'a dyn ReadRows, allowance: u64) -> Self {
-        Self { rows, cost: Cell::new(0), allowance: Cell::new(allowance) }
+    pub(super) fn new(rows: &'a dyn ReadRows, cost_limit: u64) -> Self {
+        Self { rows, cost: Cell::new(0), cost_limit: Cell::new(cost_limit) }
     }
 
     /// Reads one row.
@@ -123,9 +123,9 @@ impl<'a> MeteredRows<'a> {
 
     /// Rejects the command now if a later charge of `cost` would reject it.
     pub fn check_remaining(&self, cost: u64) -> Result<()> {
-        let allowance = self.allowance.get();
-        if cost > allowance - self.cost.get() {
-            return Err(Rejection::TooCostly { limit: allowance }.into());
+        let cost_limit = self.cost_limit.get();
+        if cost > cost_limit - self.cost.get() {
+            return Err(Rejection::TooCostly { limit: cost_limit }.into());
         }
         Ok(())
     }
@@ -138,6 +138,6 @@ impl<'a> MeteredRows<'a> {
     /// Lets a command finish whatever it costs. Only for housekeeping that works in steps, which
     /// has no client that could correct it after a rejection.
     pub fn lift_limit(&self) {
-        self.allowance.set(u64::MAX);
+        self.cost_limit.set(u64::MAX);
     }
 }

@@ -5,7 +5,7 @@
 //! disks. Given the same rows and commands, every replica makes the same changes:
 //!
 //! * Commands read only through the [meter](meter) and write only into the [`Batch`]. A command is
-//!   rolled back if it costs more than its allowance, or if its batch breaks a size limit or a
+//!   rolled back if it costs more than its cost limit, or if its batch breaks a size limit or a
 //!   quota.
 //! * Limits and quotas are checked after the lookup of the command's session and idempotency key.
 //!   So they never reject the retry of a command that was applied.
@@ -135,7 +135,7 @@ pub struct Batch {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum HashRequest {
     /// Record the hash at this entry.
-    Note,
+    Record,
     /// Compare the recorded hash with those of all members, some of which differ.
     Compare(Comparison),
 }
@@ -370,7 +370,7 @@ impl StateMachine {
         }
 
         self.metadata.advance_clocks(stamp);
-        let Some(LoggedCommand { allowance, request, command }) = command else {
+        let Some(LoggedCommand { cost_limit, request, command }) = command else {
             return Ok(Outcome::Done);
         };
 
@@ -380,16 +380,16 @@ impl StateMachine {
         self.metadata.revision_times.record(now, self.metadata.revision);
 
         // A retry gets the outcome that its session has stored, and is not applied again.
-        let allowance = allowance.min(Sizes::current().cost_max);
+        let cost_limit = cost_limit.min(Sizes::current().cost_max);
         if let Some(request) = request
-            && let Some(outcome) = self.sessions.admit(request, allowance, now)
+            && let Some(outcome) = self.sessions.admit(request, cost_limit, now)
         {
             return Ok(outcome);
         }
 
-        let result = self.execute(command, &MeteredRows::new(rows, allowance), batch, index)?;
+        let result = self.execute(command, &MeteredRows::new(rows, cost_limit), batch, index)?;
         if let Some(request) = request {
-            self.sessions.record(request, &result.stored);
+            self.sessions.record(request, &result.outcome);
         }
         Ok(result.into_first_response())
     }
@@ -410,7 +410,7 @@ impl StateMachine {
 
         match self.apply_within_limits(command, rows, batch, index) {
             Ok(result) => {
-                invariants::assert_step(&metadata_before, &self.metadata, batch, &result.stored);
+                invariants::assert_step(&metadata_before, &self.metadata, batch, &result.outcome);
                 for change in &batch.changes {
                     self.update_totals(change)?;
                 }
@@ -501,14 +501,14 @@ pub(crate) fn evaluate(
     metadata: Metadata,
     access: Arc<Access>,
 ) -> Result<Outcome> {
-    let LoggedCommand { allowance, command, .. } = logged;
+    let LoggedCommand { cost_limit, command, .. } = logged;
     assert!(command.is_read_only(), "the changes of a command would be lost");
 
-    // The outcome is not sent to another replica, so only the allowance limits its size.
+    // The outcome is not sent to another replica, so only the cost limit bounds its size.
     let mut batch = Batch { answer_bytes_left: usize::MAX, ..Batch::default() };
     let mut machine = StateMachine { metadata, access, ..StateMachine::default() };
 
-    let rows = MeteredRows::new(rows, allowance);
+    let rows = MeteredRows::new(rows, cost_limit);
     let result = machine.execute(command, &rows, &mut batch, LogIndex::default())?;
     Ok(result.into_first_response())
 }

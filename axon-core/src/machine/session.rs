@@ -3,7 +3,7 @@
 //! A session stores a window of outcomes by sequence number.
 //!
 //! * A request whose outcome is in the window gets that outcome, and is not applied again. The
-//!   exception is a request that exceeded its allowance, and is retried with a higher one.
+//!   exception is a request that exceeded its cost limit, and is retried with a higher one.
 //! * A request below the window, or of an unknown session, gets [`Outcome::Expired`] and is not
 //!   applied. Whether it was applied before is no longer known.
 //! * A window spans at most [`window`] sequence numbers, and at most [`SESSIONS_MAX`] sessions of
@@ -157,7 +157,7 @@ impl Sessions {
     pub fn admit(
         &mut self,
         request: RequestId,
-        allowance: u64,
+        cost_limit: u64,
         now: ClusterTime,
     ) -> Option<Outcome> {
         let id = request.session;
@@ -170,7 +170,7 @@ impl Sessions {
         }
         self.dirty.insert(id);
 
-        self.update(id, |session| session.admit(request, allowance)).flatten()
+        self.update(id, |session| session.admit(request, cost_limit)).flatten()
     }
 
     /// Stores the outcome of a request that was admitted.
@@ -281,7 +281,7 @@ impl Sessions {
 
 impl SessionState {
     /// The part of [`Sessions::admit`] that concerns the window of outcomes.
-    fn admit(&mut self, request: RequestId, allowance: u64) -> Option<Outcome> {
+    fn admit(&mut self, request: RequestId, cost_limit: u64) -> Option<Outcome> {
         // A request cannot acknowledge its own outcome. Otherwise it would raise the floor above
         // itself, and expire without being applied.
         self.raise_floor(request.lowest_unacknowledged.min(request.sequence));
@@ -291,10 +291,10 @@ impl SessionState {
 
         let Ok(known) = self.find(request.sequence) else { return None };
 
-        // An attempt that exceeded its allowance changed nothing, so it may be tried with more.
+        // An attempt that exceeded its cost limit changed nothing, so it may be tried with more.
         let outcome = &self.outcomes[known].outcome;
         if let Outcome::Rejected(Rejection::TooCostly { limit }) = outcome
-            && allowance > *limit
+            && cost_limit > *limit
         {
             self.weight -= weight(outcome);
             self.outcomes.remove(known);

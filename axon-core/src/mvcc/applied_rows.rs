@@ -1,14 +1,14 @@
 //! The applied state as an engine would store it, for a backup when no checkpoint can be written.
 
-use super::row_checksums::seal;
-use super::view::Moment;
+use super::row_checksums::add_checksum;
+use super::view::StateVersion;
 use crate::storage::{Direction, Result, RowChange, Rows, Space, StateView};
 use bytes::{Bytes, BytesMut};
 use std::ops::{Bound, RangeBounds};
 
-/// The rows that a checkpoint of `moment` would have, with their checksums.
+/// The rows that a checkpoint of `state_version` would have, with their checksums.
 pub(super) struct AppliedRows {
-    pub moment: Moment,
+    pub state_version: StateVersion,
     /// The rows of `meta`, in key order.
     pub meta: Vec<RowChange>,
 }
@@ -38,11 +38,11 @@ impl StateView for AppliedRows {
             ));
         }
 
-        let rows = self.moment.layers().scan(space, start, end, direction)?.present();
+        let rows = self.state_version.layers().scan(space, start, end, direction)?.present();
         Ok(Box::new(rows.map(move |found| {
             let (key, row) = found?;
-            let sealed = seal(space, &key, &row, &mut BytesMut::new());
-            Ok((key, sealed))
+            let checksummed = add_checksum(space, &key, &row, &mut BytesMut::new());
+            Ok((key, checksummed))
         })))
     }
 }

@@ -1,4 +1,4 @@
-//! Applies batches of log entries: runs the state machine, and moves its changes into the overlay.
+//! Applies batches of log entries: runs the state machine, and moves its changes into the memtable.
 //!
 //! Each command reads the changes of all commands before it, because they are moved after every
 //! command. Readers see none of them until the batch is complete and published.
@@ -10,7 +10,7 @@ use super::base::{self, Position};
 use super::row_checksums::{RowHasher, TotalsChange};
 use super::scan_cache::{CommandRows, ScanCache};
 use super::scrub_progress::ScrubProgress;
-use super::view::{Moment, Note};
+use super::view::{HashRecord, StateVersion};
 use super::{LeaseChange, StateEntry};
 use crate::config::Config;
 use crate::error::{Rejection, StorageError};
@@ -24,10 +24,10 @@ use bytes::Bytes;
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// A command with this allowance may take longer than a task should run without yielding.
+/// A command with this cost limit may take longer than a task should run without yielding.
 const LONG_COST: u64 = 4 << 20;
-/// The most notes of hashes that are kept. The leader requests a note soon after its entry.
-const NOTES_MAX: usize = 16;
+/// The most hash records that are kept. The leader requests a hash record soon after its entry.
+const HASH_RECORDS_MAX: usize = 16;
 
 /// The phase of the running checkpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,7 +46,7 @@ pub(super) struct Core {
     /// The spans that commands have scanned since the last checkpoint began.
     pub scan_cache: ScanCache,
     /// The current layers and counters. A copy is published after each batch.
-    pub moment: Moment,
+    pub state_version: StateVersion,
     pub scrub: ScrubProgress,
 
     /// The comparison of hashes in this batch.
@@ -62,7 +62,7 @@ pub(super) struct Core {
     pub checkpoint: Option<CheckpointPhase>,
     /// Whether no checkpoint may begin, because a snapshot is being installed or the replica stops.
     pub checkpoints_stopped: bool,
-    /// Bytes of the overlays that were written since memory was last returned to the operating
+    /// Bytes of the memtables that were written since memory was last returned to the operating
     /// system.
     pub freed_bytes: usize,
 }
@@ -73,7 +73,7 @@ impl Core {
         let (base, machine) = base::load(view, config.memory().row_cache_bytes)?;
         let scrub = ScrubProgress::load(&base).unwrap_or_default();
 
-        let moment = Moment {
+        let state_version = StateVersion {
             active: Arc::default(),
             sequence: 0,
             frozen: None,
@@ -84,7 +84,7 @@ impl Core {
             quotas: machine.quotas.clone(),
             exceeded_quota: None,
             base: Arc::new(base),
-            notes: Arc::default(),
+            hash_records: Arc::default(),
             counts: Arc::default(),
         };
 
@@ -93,7 +93,7 @@ impl Core {
             batch: Batch::default(),
             hasher: RowHasher::default(),
             scan_cache: ScanCache::default(),
-            moment,
+            state_version,
             scrub,
             comparison: None,
             turns: Vec::new(),
@@ -108,10 +108,10 @@ impl Core {
     /// Returns the `meta` rows for a checkpoint of everything that is applied.
     pub(super) fn summary(&self) -> base::Summary {
         base::Summary {
-            position: self.moment.position.clone(),
-            metadata: self.moment.metadata.clone(),
+            position: self.state_version.position.clone(),
+            metadata: self.state_version.metadata.clone(),
             joiners: self.machine.joiners.clone(),
-            totals: self.moment.totals,
+            totals: self.state_version.totals,
         }
     }
 
@@ -129,17 +129,17 @@ impl Core {
         }
         self.write_deferred_rows()?;
 
-        self.moment.position = position;
-        self.moment.metadata = self.machine.metadata.clone();
-        self.moment.settings.clone_from(&self.machine.settings);
-        self.moment.quotas = self.machine.quotas.clone();
+        self.state_version.position = position;
+        self.state_version.metadata = self.machine.metadata.clone();
+        self.state_version.settings.clone_from(&self.machine.settings);
+        self.state_version.quotas = self.machine.quotas.clone();
         Ok(outcomes)
     }
 
     /// Checks that no entry is applied twice or skipped, which would make this replica differ from
     /// its peers.
     fn check_order(&self, entries: &[StateEntry], position: &Position) -> Result<()> {
-        let applied = &self.moment.position;
+        let applied = &self.state_version.position;
         let count = entries.len();
         let last = position.index.0;
         let first = (last + 1).saturating_sub(count as u64);
@@ -164,12 +164,12 @@ impl Core {
             return Ok(());
         };
 
-        let mut notes_hash = false;
+        let mut records_hash = false;
         for (position, encoded) in packed::unpack(commands).enumerate() {
             let command = decode(entry.index, encoded)?;
 
             // Other tasks, above all heartbeats, must go on during a long command.
-            let is_long = command.allowance >= LONG_COST;
+            let is_long = command.cost_limit >= LONG_COST;
             let apply = || self.apply_command(entry, position, Some(command));
             let outcome = if is_long { runtime::block_in_place(apply) } else { apply() };
             outcomes.push(outcome?);
@@ -180,16 +180,16 @@ impl Core {
                 "the author of a command is kept for the next one"
             );
             match self.batch.hash_request.take() {
-                Some(HashRequest::Note) => notes_hash = true,
+                Some(HashRequest::Record) => records_hash = true,
                 Some(HashRequest::Compare(comparison)) => self.comparison = Some(comparison),
                 None => {}
             }
             self.turns.extend(self.batch.turn.take());
         }
 
-        // A note describes the state after a whole entry.
-        if notes_hash {
-            self.note_hash(entry.index)?;
+        // A hash record describes the state after a whole entry.
+        if records_hash {
+            self.record_hash(entry.index)?;
         }
         Ok(())
     }
@@ -201,16 +201,16 @@ impl Core {
         position: usize,
         command: Option<LoggedCommand>,
     ) -> Result<Outcome> {
-        let Self { machine, batch, moment, scan_cache, .. } = self;
-        let rows = CommandRows { layers: moment.layers(), cache: scan_cache };
+        let Self { machine, batch, state_version, scan_cache, .. } = self;
+        let rows = CommandRows { layers: state_version.layers(), cache: scan_cache };
 
         batch.position = position;
-        batch.store_keys = moment.totals.rows[Space::Kv.index()];
+        batch.store_keys = state_version.totals.rows[Space::Kv.index()];
         let outcome = machine.apply_decoded(&rows, batch, entry.index, entry.stamp, command);
         if let Ok(Outcome::Rejected(Rejection::QuotaExceeded { prefix, .. })) = &outcome
             && prefix.is_empty()
         {
-            moment.exceeded_quota = machine.quotas.of_store();
+            state_version.exceeded_quota = machine.quotas.of_store();
         }
 
         self.drain_batch();
@@ -220,28 +220,28 @@ impl Core {
     /// Writes the rows that the state machine defers to the end of a batch. Calling it more often
     /// is harmless.
     fn write_deferred_rows(&mut self) -> Result<()> {
-        self.machine.finish(&self.moment.layers(), &mut self.batch)?;
+        self.machine.finish(&self.state_version.layers(), &mut self.batch)?;
         self.drain_batch();
         Ok(())
     }
 
-    /// Notes the state hash as of the entry at `index`.
-    fn note_hash(&mut self, index: LogIndex) -> Result<()> {
+    /// Records the state hash as of the entry at `index`.
+    fn record_hash(&mut self, index: LogIndex) -> Result<()> {
         // Replicas end their batches at different entries. Without this, each would have written
         // the deferred rows up to a different entry, and equal states would get different hashes.
         self.write_deferred_rows()?;
 
         let revision = self.machine.metadata.revision;
-        let hash = self.moment.totals.hash;
-        let notes = Arc::make_mut(&mut self.moment.notes);
-        notes.push_back(Note { index, revision, hash });
-        notes.drain(..notes.len().saturating_sub(NOTES_MAX));
+        let hash = self.state_version.totals.hash;
+        let hash_records = Arc::make_mut(&mut self.state_version.hash_records);
+        hash_records.push_back(HashRecord { index, revision, hash });
+        hash_records.drain(..hash_records.len().saturating_sub(HASH_RECORDS_MAX));
         Ok(())
     }
 
-    /// Moves the changes of the batch into the overlay, and updates all that is derived from rows.
+    /// Moves the changes of the batch into the memtable, and updates all that is derived from rows.
     fn drain_batch(&mut self) {
-        let Self { batch, hasher, scan_cache, moment, scrub, lease_changes, .. } = self;
+        let Self { batch, hasher, scan_cache, state_version, scrub, lease_changes, .. } = self;
 
         for change in batch.changes.drain(..) {
             let Change { space, ref key, ref old, ref new } = change;
@@ -251,7 +251,7 @@ impl Core {
 
             let mut digest = |row: &Option<Bytes>| Some(hasher.digest(space, key, row.as_ref()?));
             let difference = TotalsChange { space, old: digest(old), new: digest(new) };
-            moment.totals.update(difference);
+            state_version.totals.update(difference);
             scrub.record(key, difference);
 
             scan_cache.update(space, key, new.as_ref());
@@ -261,7 +261,7 @@ impl Core {
                 lease_changes.push((lease, new.clone()));
             }
 
-            moment.insert(change);
+            state_version.insert(change);
         }
 
         for ValueChange { reference, bytes } in batch.values.drain(..) {
@@ -271,11 +271,11 @@ impl Core {
                 Some(_) => TotalsChange { space, old: None, new: Some(reference.into()) },
                 None => TotalsChange { space, old: Some(reference.into()), new: None },
             };
-            moment.totals.update(difference);
+            state_version.totals.update(difference);
             scrub.record(&key, difference);
 
-            // The overlay uses `old` only for rows of `kv`.
-            moment.insert(Change { space, key, old: None, new: bytes });
+            // The memtable uses `old` only for rows of `kv`.
+            state_version.insert(Change { space, key, old: None, new: bytes });
         }
     }
 }

@@ -5,7 +5,7 @@
 //! four exist, or nothing was ever applied and the engine is empty.
 
 use super::row_cache::RowCache;
-use super::row_checksums::{RowHasher, Totals, seal, unseal};
+use super::row_checksums::{RowHasher, Totals, add_checksum, verify_checksum};
 use crate::access::Access;
 use crate::machine::rows::{Reader, put_varint};
 use crate::machine::{Metadata, StateMachine, access, corrupt, nodes::Joiners};
@@ -84,7 +84,7 @@ impl Summary {
     /// The key of the row with the state machine's metadata.
     pub(crate) const METADATA: &[u8] = b"state_machine";
 
-    /// Returns the sealed rows in key order.
+    /// Returns the checksummed rows in key order.
     pub(crate) fn rows(&self) -> Vec<RowChange> {
         let rows = [
             (JOINERS, self.joiners.encode()),
@@ -98,7 +98,7 @@ impl Summary {
             .map(|(key, row)| RowChange {
                 space: Space::Meta,
                 key: Bytes::from_static(key),
-                value: Some(seal(Space::Meta, key, &row, &mut arena)),
+                value: Some(add_checksum(Space::Meta, key, &row, &mut arena)),
             })
             .collect()
     }
@@ -106,7 +106,7 @@ impl Summary {
     /// Reads the rows; `None` when nothing was ever applied.
     pub(crate) fn read(view: &dyn StateView) -> Result<Option<Self>> {
         let row = |key: &[u8]| match view.get(Space::Meta, key)? {
-            Some(sealed) => unseal(Space::Meta, key, sealed).map(Some),
+            Some(checksummed) => verify_checksum(Space::Meta, key, checksummed).map(Some),
             None => Ok(None),
         };
 
@@ -148,14 +148,14 @@ impl Summary {
 
     /// Reads the `system` rows whose keys start with `prefix`.
     pub(crate) fn system_rows<'a>(view: &'a dyn StateView, prefix: &[u8]) -> Result<Rows<'a>> {
-        let KeyRange { start, end } = KeyRange::prefix(prefix.to_vec());
+        let KeyRange { start, end } = KeyRange::prefix(prefix);
         let start = start.as_ref().map(|key| &key[..]);
         let end = end.as_ref().map(|key| &key[..]);
 
         let rows = view.scan(Space::System, start, end, Direction::Forward)?;
         Ok(Box::new(rows.map(|found| {
-            let (key, sealed) = found?;
-            let row = unseal(Space::System, &key, sealed)?;
+            let (key, checksummed) = found?;
+            let row = verify_checksum(Space::System, &key, checksummed)?;
             Ok((key, row))
         })))
     }
@@ -173,14 +173,19 @@ impl Summary {
         let mut changes = Vec::with_capacity(rows.len());
 
         for (key, new) in rows {
-            if let Some(sealed) = view.get(space, &key)? {
-                self.totals.remove(&mut hasher, space, &key, &unseal(space, &key, sealed)?);
+            if let Some(checksummed) = view.get(space, &key)? {
+                self.totals.remove(
+                    &mut hasher,
+                    space,
+                    &key,
+                    &verify_checksum(space, &key, checksummed)?,
+                );
             }
             if let Some(row) = &new {
                 self.totals.add(&mut hasher, space, &key, row);
             }
 
-            let value = new.map(|row| seal(space, &key, &row, &mut BytesMut::new()));
+            let value = new.map(|row| add_checksum(space, &key, &row, &mut BytesMut::new()));
             changes.push(RowChange { space, key, value });
         }
         store.commit(&mut changes.into_iter().chain(self.rows()))
@@ -258,8 +263,8 @@ impl Base {
         }
 
         let read = || self.view.get(space, key);
-        let sealed = if space == Space::Kv { self.latency.measure(read) } else { read() }?;
-        if sealed.is_none() && space == Space::Kv {
+        let checksummed = if space == Space::Kv { self.latency.measure(read) } else { read() }?;
+        if checksummed.is_none() && space == Space::Kv {
             let only = Bound::Included(&key[..]);
             if self.scan_keys(only, only, Direction::Forward)?.next().is_some() {
                 return Err(corrupt("a search has missed a key", key.escape_ascii()));
@@ -267,15 +272,15 @@ impl Base {
         }
 
         if is_cacheable {
-            self.cache.insert(space, key, sealed.clone());
+            self.cache.insert(space, key, checksummed.clone());
         }
-        sealed.map(|sealed| unseal(space, key, sealed)).transpose()
+        checksummed.map(|checksummed| verify_checksum(space, key, checksummed)).transpose()
     }
 
     /// Reads one row if it is cached.
     pub(crate) fn cached(&self, space: Space, key: &[u8]) -> Option<Result<Option<Bytes>>> {
-        let sealed = self.cache.get(space, key)?;
-        Some(sealed.map(|sealed| unseal(space, key, sealed)).transpose())
+        let checksummed = self.cache.get(space, key)?;
+        Some(checksummed.map(|checksummed| verify_checksum(space, key, checksummed)).transpose())
     }
 
     /// Reads the rows between two bounds, in ascending or descending order of keys.
@@ -290,7 +295,7 @@ impl Base {
             return self.scan_keys(start, end, direction);
         }
         let rows = self.view.scan(space, start, end, direction)?;
-        Ok(Box::new(rows.map(move |row| unseal_row(space, row?))))
+        Ok(Box::new(rows.map(move |row| verify_row(space, row?))))
     }
 
     /// Reads rows of `kv`, and verifies that the range has no others.
@@ -340,8 +345,8 @@ impl Base {
             Direction::Forward => (first, Bound::Unbounded),
             Direction::Reverse => (Bound::Unbounded, first),
         };
-        let sealed = self.view.scan(Space::Kv, start, end, direction)?;
-        let mut rows = sealed.map(|row| unseal_row(Space::Kv, row?));
+        let checksummed = self.view.scan(Space::Kv, start, end, direction)?;
+        let mut rows = checksummed.map(|row| verify_row(Space::Kv, row?));
 
         let first_row = rows.next().transpose()?;
         if let Some((key, _)) = &first_row
@@ -353,8 +358,8 @@ impl Base {
     }
 }
 
-fn unseal_row(space: Space, (key, sealed): Row) -> Result<Row> {
-    let row = unseal(space, &key, sealed)?;
+fn verify_row(space: Space, (key, checksummed): Row) -> Result<Row> {
+    let row = verify_checksum(space, &key, checksummed)?;
     Ok((key, row))
 }
 
@@ -374,8 +379,8 @@ pub(crate) fn load(view: Arc<dyn StateView>, cache_bytes: usize) -> Result<(Base
     };
     let scans = StateMachine::LOADED.into_iter().map(scan).collect::<Result<Vec<_>>>()?;
     let rows = scans.into_iter().flatten().map(|row| {
-        let (key, sealed) = row?;
-        let row = unseal(Space::System, &key, sealed)?;
+        let (key, checksummed) = row?;
+        let row = verify_checksum(Space::System, &key, checksummed)?;
         Ok((key, row))
     });
 

@@ -1,19 +1,19 @@
-//! Checkpoints: write the overlay into the engine, one at a time, while apply continues.
+//! Checkpoints: write the memtable into the engine, one at a time, while apply continues.
 //!
-//! A checkpoint starts when the overlay is large, by the [timer](super::checkpoint_timer), or on
+//! A checkpoint starts when the memtable is large, by the [timer](super::checkpoint_timer), or on
 //! request:
 //!
-//! 1. [`begin`] freezes the overlay together with the counters of that moment.
+//! 1. [`begin`] freezes the memtable together with the counters of that moment.
 //! 2. A task waits until this node's own log is durable up to there, and the disk has space.
 //! 3. A thread writes the sorted rows in one commit, opens the new base, and drops the frozen
-//!    overlay.
+//!    memtable.
 //!
 //! These rules hold:
 //!
 //! * **A checkpoint commits only once the log is durable up to its position.** Raft applies entries
 //!   that a majority has synced, even if this node has not yet. A state that is ahead of its own
 //!   log could not be opened again.
-//! * At most one checkpoint runs, and reads see the frozen overlay until its rows are in the base.
+//! * At most one checkpoint runs, and reads see the frozen memtable until its rows are in the base.
 //! * After a failed checkpoint the replica halts. The log still has what was not written.
 //! * Therefore a checkpoint does not start to write while the disk may be too full for it. It is
 //!   postponed until there is space, and can be cancelled meanwhile.
@@ -21,9 +21,9 @@
 use super::SharedState;
 use super::apply::{CheckpointPhase, Core};
 use super::base::{Base, Position, Summary};
-use super::overlay::Overlay;
+use super::memtable::Memtable;
 use super::prefetch::read_ahead;
-use super::row_checksums::seal;
+use super::row_checksums::add_checksum;
 use super::scan_cache::ScanCache;
 use crate::error::StorageError;
 use crate::runtime::{self, Pace, lock};
@@ -38,10 +38,10 @@ const SPACE_INTERVAL: Duration = Duration::from_millis(250);
 /// Rows with their checksums are allocated from blocks of this size.
 const ARENA_BYTES: usize = 8 << 10;
 
-/// A frozen overlay to be written, with the counters of its moment.
+/// A frozen memtable to be written, with the counters of its state version.
 pub(crate) struct CheckpointJob {
     inner: Arc<SharedState>,
-    overlay: Arc<Overlay>,
+    memtable: Arc<Memtable>,
     summary: Summary,
     scrub_progress: RowChange,
 }
@@ -58,7 +58,7 @@ impl Checkpointer {
     /// Waits until this node's log is durable up to there. Cancel safe: the checkpoint continues by
     /// itself.
     pub async fn checkpoint_now(&self) -> Result<Position> {
-        let target = self.inner.core().moment.position.clone();
+        let target = self.inner.core().state_version.position.clone();
         self.inner.wait_until(|core| self.advance_to(&target, core)).await
     }
 
@@ -68,8 +68,8 @@ impl Checkpointer {
         if let Err(fault) = self.inner.faults.check() {
             return Some(Err(fault));
         }
-        if core.moment.base.position.covers(target) {
-            return Some(Ok(core.moment.base.position.clone()));
+        if core.state_version.base.position.covers(target) {
+            return Some(Ok(core.state_version.base.position.clone()));
         }
 
         begin(&self.inner, core);
@@ -78,19 +78,19 @@ impl Checkpointer {
 
     /// Returns the position of the last checkpoint.
     pub(crate) fn position(&self) -> Position {
-        self.inner.moment().base.position.clone()
+        self.inner.state_version().base.position.clone()
     }
 
     /// Reports whether the disk has space for a checkpoint now.
     pub fn has_disk_space(&self) -> bool {
-        let moment = self.inner.moment();
-        let overlay = moment.frozen.as_ref().unwrap_or(&moment.active);
-        overlay.footprint().fits(&*self.inner.store)
+        let state_version = self.inner.state_version();
+        let memtable = state_version.frozen.as_ref().unwrap_or(&state_version.active);
+        memtable.footprint().fits(&*self.inner.store)
     }
 
     /// Returns the free disk space that the checkpoints of everything applied may need.
     pub(crate) fn needed_bytes(&self) -> u64 {
-        self.inner.moment().footprint().needed_bytes()
+        self.inner.state_version().footprint().needed_bytes()
     }
 
     /// Returns the size of the engine's files. Blocks on the disk.
@@ -113,7 +113,7 @@ impl Checkpointer {
 
         // Earlier checkpoints may have left garbage, even if nothing has changed since.
         let was_urgent = inner.is_urgent.swap(true, Ordering::Relaxed);
-        if !was_urgent && !core.moment.position.is_start() {
+        if !was_urgent && !core.state_version.position.is_start() {
             core.dirty_since.get_or_insert_with(runtime::now);
         }
 
@@ -149,24 +149,24 @@ impl Checkpointer {
     }
 }
 
-/// Starts a checkpoint if the overlay is large enough, and paces the running one and the writes.
+/// Starts a checkpoint if the memtable is large enough, and paces the running one and the writes.
 /// Called after each batch.
 pub(super) fn schedule(inner: &Arc<SharedState>, core: &mut Core) {
     let budget = inner.budget(core);
-    if core.moment.active.bytes() >= budget.checkpoint_bytes {
+    if core.state_version.active.bytes() >= budget.checkpoint_bytes {
         begin(inner, core);
     }
 
-    lock(&inner.throttle).record(core.moment.active.bytes(), &budget);
+    lock(&inner.throttle).record(core.state_version.active.bytes(), &budget);
     inner.pacer.set(choose_pace(inner, core, budget.checkpoint_bytes));
 }
 
-/// Returns the pace for the running checkpoint. The next one is due when the active overlay has
-/// `due_bytes`, and this one should end well before: until it does, both overlays take memory.
+/// Returns the pace for the running checkpoint. The next one is due when the active memtable has
+/// `due_bytes`, and this one should end well before: until it does, both memtables take memory.
 fn choose_pace(inner: &SharedState, core: &Core, due_bytes: usize) -> Pace {
     let interval = inner.config.checkpoint_interval;
     let has_time = core.dirty_since.is_none_or(|since| since.elapsed() < interval);
-    let bytes = core.moment.active.bytes();
+    let bytes = core.state_version.active.bytes();
 
     if inner.is_urgent.load(Ordering::Relaxed) {
         Pace::Full
@@ -179,14 +179,14 @@ fn choose_pace(inner: &SharedState, core: &Core, due_bytes: usize) -> Pace {
     }
 }
 
-/// Starts a checkpoint if the overlays are about to outgrow the free disk space. Returns whether
+/// Starts a checkpoint if the memtables are about to outgrow the free disk space. Returns whether
 /// apply should wait for it.
 ///
 /// The leader admits only what a majority has room for. But this replica may be in the minority, or
 /// apply a long backlog at once.
 pub(super) fn make_room(inner: &Arc<SharedState>, core: &mut Core) -> bool {
     let free_bytes = inner.free_bytes.load(Ordering::Relaxed);
-    if !core.moment.footprint().takes_half_of(free_bytes) {
+    if !core.state_version.footprint().takes_half_of(free_bytes) {
         return false;
     }
 
@@ -207,27 +207,27 @@ pub(super) fn begin(inner: &Arc<SharedState>, core: &mut Core) {
         return;
     }
 
-    let moment = &mut core.moment;
-    assert!(moment.frozen.is_none(), "an unwritten overlay is dropped");
-    assert!(moment.position.covers(&moment.base.position), "a checkpoint goes back");
+    let state_version = &mut core.state_version;
+    assert!(state_version.frozen.is_none(), "an unwritten memtable is dropped");
+    assert!(state_version.position.covers(&state_version.base.position), "a checkpoint goes back");
 
-    // Freeze the active overlay, with the counters that describe exactly its last change.
-    let next = Arc::new(moment.active.successor());
-    let overlay = std::mem::replace(&mut moment.active, next);
-    moment.frozen = Some(overlay.clone());
+    // Freeze the active memtable, with the counters that describe exactly its last change.
+    let next = Arc::new(state_version.active.successor());
+    let memtable = std::mem::replace(&mut state_version.active, next);
+    state_version.frozen = Some(memtable.clone());
     let summary = core.summary();
     let scrub_progress = core.scrub.row(summary.totals.hash);
 
     core.checkpoint = Some(CheckpointPhase::Waiting);
     core.dirty_since = None;
 
-    // The cached spans share memory with the frozen overlay, which they must not keep alive.
+    // The cached spans share memory with the frozen memtable, which they must not keep alive.
     core.scan_cache = ScanCache::default();
 
     inner.pacer.set(Pace::Normal);
     inner.publish(core);
 
-    let job = CheckpointJob { inner: inner.clone(), overlay, summary, scrub_progress };
+    let job = CheckpointJob { inner: inner.clone(), memtable, summary, scrub_progress };
     runtime::spawn(queue_when_ready(job));
 }
 
@@ -263,14 +263,15 @@ pub(super) fn run_all(jobs: Vec<CheckpointJob>) {
 impl CheckpointJob {
     /// Reports whether this is still the running checkpoint, and was not cancelled.
     fn is_wanted(&self, core: &Core) -> bool {
-        let frozen = core.moment.frozen.as_ref();
-        core.checkpoint.is_some() && frozen.is_some_and(|frozen| Arc::ptr_eq(frozen, &self.overlay))
+        let frozen = core.state_version.frozen.as_ref();
+        core.checkpoint.is_some()
+            && frozen.is_some_and(|frozen| Arc::ptr_eq(frozen, &self.memtable))
     }
 
     /// Waits for disk space. Returns `false` when the checkpoint was cancelled meanwhile.
     async fn wait_for_space(&self) -> bool {
         let inner = &self.inner;
-        let footprint = self.overlay.footprint();
+        let footprint = self.memtable.footprint();
 
         while !footprint.fits(&*inner.store) {
             let is_wanted = self.is_wanted(&inner.core());
@@ -281,7 +282,7 @@ impl CheckpointJob {
 
             if inner.is_offline.load(Ordering::Relaxed) {
                 // The error is about the whole state, which is deleted after the failure.
-                let written_bytes = inner.core().moment.base.totals.disk_bytes();
+                let written_bytes = inner.core().state_version.base.totals.disk_bytes();
                 let needed_bytes = written_bytes + footprint.needed_bytes();
                 let free_bytes = written_bytes + inner.store.free_bytes().unwrap_or_default();
                 inner.faults.latch(&space::shortage(needed_bytes, free_bytes));
@@ -311,13 +312,13 @@ impl CheckpointJob {
             return;
         }
         core.checkpoint = Some(CheckpointPhase::Committing);
-        lock(&inner.throttle).begin(core.moment.active.bytes());
+        lock(&inner.throttle).begin(core.state_version.active.bytes());
         drop(core);
 
         let began = runtime::now();
         match runtime::catch_panic("a checkpoint", || self.write()) {
             Ok(()) => lock(&inner.checkpoint_micros).record(began.elapsed().as_micros() as u64),
-            // A frozen overlay that is not committed stays, so reads remain correct.
+            // A frozen memtable that is not committed stays, so reads remain correct.
             Err(error) => inner.faults.latch(&error),
         }
 
@@ -330,18 +331,18 @@ impl CheckpointJob {
         inner.checkpoint_changed.send_replace(());
     }
 
-    /// Publishes the engine's last commit in place of the old base and the frozen overlay.
+    /// Publishes the engine's last commit in place of the old base and the frozen memtable.
     fn switch_base(&self) -> Result<()> {
-        let Self { inner, overlay, summary, .. } = self;
+        let Self { inner, memtable, summary, .. } = self;
         let view = inner.store.view()?;
-        let cache = inner.moment().base.cache.successor(overlay.newest_unsorted(Space::Kv));
-        let latency = inner.moment().base.latency.clone();
+        let cache = inner.state_version().base.cache.successor(memtable.newest_unsorted(Space::Kv));
+        let latency = inner.state_version().base.latency.clone();
         let position = summary.position.clone();
         let base = Base { view, cache, latency, position, totals: summary.totals };
 
         let mut core = inner.core();
-        let old_base = std::mem::replace(&mut core.moment.base, Arc::new(base));
-        if let Some(frozen) = core.moment.frozen.take() {
+        let old_base = std::mem::replace(&mut core.state_version.base, Arc::new(base));
+        if let Some(frozen) = core.state_version.frozen.take() {
             core.freed_bytes += frozen.bytes();
         }
         inner.publish(&mut core);
@@ -353,7 +354,7 @@ impl CheckpointJob {
         Ok(())
     }
 
-    /// Commits the frozen overlay to the engine, and opens the result as a new base.
+    /// Commits the frozen memtable to the engine, and opens the result as a new base.
     fn write(&self) -> Result<()> {
         let Self { inner, summary, .. } = self;
         let Summary { position, totals, .. } = summary;
@@ -390,17 +391,17 @@ impl CheckpointJob {
         Ok(())
     }
 
-    /// Returns the sealed rows of `space` in key order.
+    /// Returns the checksummed rows of `space` in key order.
     fn changes(&self, space: Space) -> Box<dyn Iterator<Item = RowChange> + '_> {
         if space == Space::Meta {
             return Box::new(self.summary.rows().into_iter().chain([self.scrub_progress.clone()]));
         }
 
         let mut arena = BytesMut::with_capacity(ARENA_BYTES);
-        let view = self.inner.moment().base.view.clone();
-        Box::new(read_ahead(view, space, self.overlay.newest(space)).map(move |(key, row)| {
+        let view = self.inner.state_version().base.view.clone();
+        Box::new(read_ahead(view, space, self.memtable.newest(space)).map(move |(key, row)| {
             runtime::throttle();
-            let value = row.map(|row| seal(space, &key, &row, &mut arena));
+            let value = row.map(|row| add_checksum(space, &key, &row, &mut arena));
             RowChange { space, key, value }
         }))
     }

@@ -1,12 +1,12 @@
-//! Starts the checkpoints of overlays that are not full.
+//! Starts the checkpoints of memtables that are not full.
 //!
 //! * A checkpoint is due when the oldest change is [old](crate::Config::checkpoint_interval).
-//! * In a large store, it waits as long as the overlay grows quickly. A checkpoint copies a page
+//! * In a large store, it waits as long as the memtable grows quickly. A checkpoint copies a page
 //!   for nearly every scattered change, unless it has so many changes that they share pages.
 //! * It starts early if scans spend much time skipping deleted rows, as the consumers of a queue
 //!   do. Compare `memtable_op_scan_flush_trigger` in `RocksDB`.
 //!
-//! After a burst of writes, the timer returns the memory of the dropped overlays to the operating
+//! After a burst of writes, the timer returns the memory of the dropped memtables to the operating
 //! system. glibc would keep it, and Axon cannot choose the allocator of its host.
 
 use super::apply::Core;
@@ -20,17 +20,17 @@ use tokio::time::{Instant, timeout_at};
 /// Memory is returned to the operating system once checkpoints have freed this much, and the
 /// replica is quiet.
 const TRIM_BYTES: usize = 8 << 20;
-/// A replica is quiet if its overlay is smaller than this after a checkpoint interval.
+/// A replica is quiet if its memtable is smaller than this after a checkpoint interval.
 const QUIET_BYTES: usize = 256 << 10;
-/// How often in each interval the growth of the overlay is checked, once a checkpoint is due.
+/// How often in each interval the growth of the memtable is checked, once a checkpoint is due.
 const CHECKS_PER_INTERVAL: u32 = 5;
-/// An overlay grows quickly if it would be full after this many checks.
+/// A memtable grows quickly if it would be full after this many checks.
 const CHECKS_MAX: usize = 64;
 
 /// Why the timer has fired.
 #[derive(Clone, Copy)]
 enum Trigger {
-    /// Time has passed, or a batch was applied. The overlay had `bytes_before` at the last check.
+    /// Time has passed, or a batch was applied. The memtable had `bytes_before` at the last check.
     Time { bytes_before: usize },
     /// Scans have skipped many deleted rows.
     SlowScans,
@@ -42,7 +42,7 @@ struct TimerAction {
     due: Option<Instant>,
     /// Makes it fire earlier.
     slow_scans: Arc<Notify>,
-    overlay_bytes: usize,
+    memtable_bytes: usize,
     /// Whether to return free memory to the operating system first.
     should_trim: bool,
 }
@@ -61,7 +61,7 @@ pub(super) async fn run(inner: Weak<SharedState>) {
             runtime::blocking(runtime::memory::trim).await;
         }
 
-        trigger = Trigger::Time { bytes_before: action.overlay_bytes };
+        trigger = Trigger::Time { bytes_before: action.memtable_bytes };
         let Some(due) = action.due else {
             let _ = applied.changed().await;
             continue;
@@ -75,30 +75,30 @@ pub(super) async fn run(inner: Weak<SharedState>) {
 /// Starts a checkpoint if one is due, and decides what the timer does next.
 fn on_timer(inner: &Arc<SharedState>, trigger: Trigger) -> TimerAction {
     let mut core = inner.core();
-    let slow_scans = core.moment.active.slow_scans.clone();
-    let overlay_bytes = core.moment.active.bytes();
+    let slow_scans = core.state_version.active.slow_scans.clone();
+    let memtable_bytes = core.state_version.active.bytes();
 
     if let Trigger::Time { bytes_before } = trigger
         && let due @ Some(_) = next_check(inner, &core, bytes_before)
     {
-        return TimerAction { due, slow_scans, overlay_bytes, should_trim: false };
+        return TimerAction { due, slow_scans, memtable_bytes, should_trim: false };
     }
 
-    let is_quiet = core.checkpoint.is_none() && overlay_bytes < QUIET_BYTES;
+    let is_quiet = core.checkpoint.is_none() && memtable_bytes < QUIET_BYTES;
     let should_trim = is_quiet && core.freed_bytes >= TRIM_BYTES;
     if should_trim {
         core.freed_bytes = 0;
-        core.moment.active.shrink();
+        core.state_version.active.shrink();
     }
 
     checkpoint::begin(inner, &mut core);
 
     let is_written = core.checkpoint.is_none() && core.dirty_since.is_none();
     let due = (!is_written).then(|| runtime::now() + inner.config.checkpoint_interval);
-    TimerAction { due, slow_scans, overlay_bytes: core.moment.active.bytes(), should_trim }
+    TimerAction { due, slow_scans, memtable_bytes: core.state_version.active.bytes(), should_trim }
 }
 
-/// Returns until when the changes in the overlay may wait; `None` if there is no reason to wait.
+/// Returns until when the changes in the memtable may wait; `None` if there is no reason to wait.
 fn next_check(inner: &SharedState, core: &Core, bytes_before: usize) -> Option<Instant> {
     let interval = inner.config.checkpoint_interval;
     let since = core.dirty_since?;
@@ -107,7 +107,7 @@ fn next_check(inner: &SharedState, core: &Core, bytes_before: usize) -> Option<I
     }
 
     let full_bytes = inner.budget(core).checkpoint_bytes;
-    let is_large = core.moment.totals.table_bytes_of(Space::Kv) > full_bytes as u64;
-    let grows_quickly = core.moment.active.bytes() > bytes_before + full_bytes / CHECKS_MAX;
+    let is_large = core.state_version.totals.table_bytes_of(Space::Kv) > full_bytes as u64;
+    let grows_quickly = core.state_version.active.bytes() > bytes_before + full_bytes / CHECKS_MAX;
     (is_large && grows_quickly).then(|| runtime::now() + interval / CHECKS_PER_INTERVAL)
 }

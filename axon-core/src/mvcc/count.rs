@@ -79,7 +79,7 @@ impl KeyCounter {
             Some(view.totals().rows[Space::Kv.index()])
         } else {
             let range = RangeAt { at, start: start.clone(), end: end.clone() };
-            lock(&view.moment.counts).take_remainder(&range)
+            lock(&view.state_version.counts).take_remainder(&range)
         };
 
         let next = start.clone();
@@ -114,13 +114,13 @@ impl KeyCounter {
         // The bound is copied, because it may share the memory of a whole request.
         let end = self.end.as_deref().map(Bytes::copy_from_slice);
         let rest = RangeAt { at: self.at, start: KeyRange::key_after(last_key), end };
-        lock(&self.view.moment.counts).add_remainder(rest, total.saturating_sub(page_keys));
+        lock(&self.view.state_version.counts).add_remainder(rest, total.saturating_sub(page_keys));
     }
 
     /// Chooses the cache that saves the most rows, or else the one that was used longest ago.
     fn choose_cache(&mut self) {
-        let moment = self.view.moment.clone();
-        let mut caches = lock(&moment.counts);
+        let state_version = self.view.state_version.clone();
+        let mut caches = lock(&state_version.counts);
 
         let last_used = caches.last_used;
         let other = 1 - last_used;
@@ -169,7 +169,7 @@ impl KeyCounter {
     /// Adds the blocks that follow the counted keys without a gap, and returns what to read next.
     /// Removes the blocks whose rows must be read again.
     fn consult_cache(&mut self) -> Missing {
-        let cache = &mut lock(&self.view.moment.counts).both[self.cache];
+        let cache = &mut lock(&self.view.state_version.counts).both[self.cache];
 
         // Add up the adjacent blocks whose sums are known at this revision.
         for (start, block) in cache.starting_from(&self.next) {
@@ -242,7 +242,11 @@ impl KeyCounter {
         }
 
         self.changes_left = self.changes_left.saturating_sub(changed_keys);
-        lock(&self.view.moment.counts).both[self.cache].extend(after, reached, &count_changes);
+        lock(&self.view.state_version.counts).both[self.cache].extend(
+            after,
+            reached,
+            &count_changes,
+        );
         Ok(())
     }
 
@@ -278,7 +282,7 @@ impl KeyCounter {
         let start = std::mem::replace(&mut self.next, end.clone());
         if start != self.start {
             let block = Block::new(end, keys, self.at);
-            lock(&self.view.moment.counts).both[self.cache].insert(start, block);
+            lock(&self.view.state_version.counts).both[self.cache].insert(start, block);
         }
         Ok(None)
     }

@@ -1,10 +1,10 @@
 //! The one measure of the disk space that a checkpoint needs while it commits.
 //!
-//! It depends only on the bytes of the changed rows, like the allowance of a command. How scattered
-//! they are does not matter: an engine that has no space to copy their pages stores them side by
-//! side first ([`StateStore::merge_deferred`]).
+//! It depends only on the bytes of the changed rows, like the cost limit of a command. How
+//! scattered they are does not matter: an engine that has no space to copy their pages stores them
+//! side by side first ([`StateStore::merge_deferred`]).
 //!
-//! Each replica reports its free space less the footprint of its overlays. The leader admits only
+//! Each replica reports its free space less the footprint of its memtables. The leader admits only
 //! what a majority has room for (`raft/health/admission.rs`).
 
 use crate::machine::meter::long_key_cost;

@@ -1,15 +1,15 @@
 //! Views for readers who take their time, such as the clients of a server.
 //!
-//! A view keeps its overlays in memory, even after they are checkpointed. Slow readers that began
-//! at different times would keep an overlay each. So they hold their views through a slot, a
-//! [`HeldView`]. When the obsolete overlays reach a limit, the oldest slots are *renewed*: they get
-//! the newest view instead. Their readers continue in its history, unless their revision is
+//! A view keeps its memtables in memory, even after they are checkpointed. Slow readers that began
+//! at different times would keep a memtable each. So they hold their views through a slot, a
+//! [`HeldView`]. When the obsolete memtables reach a limit, the oldest slots are *renewed*: they
+//! get the newest view instead. Their readers continue in its history, unless their revision is
 //! compacted.
 //!
 //! A view also keeps the pages and files of its base. So all slots get the newest view while disk
 //! space is short.
 
-use super::view::{Moment, View};
+use super::view::{StateVersion, View};
 use crate::error::Error;
 use crate::runtime::{read_lock, write_lock};
 use crate::types::Revision;
@@ -41,8 +41,8 @@ impl HeldView {
         Ok(view)
     }
 
-    pub(super) fn moment(&self) -> Arc<Moment> {
-        read_lock(&self.0).moment.clone()
+    pub(super) fn state_version(&self) -> Arc<StateVersion> {
+        read_lock(&self.0).state_version.clone()
     }
 }
 
@@ -68,21 +68,21 @@ impl HeldViews {
 
     /// Returns the views that must be renewed, and forgets those that nobody holds any more.
     ///
-    /// Going from newer to older views, it adds up the overlays that only they keep alive. The view
-    /// at which the sum reaches `bytes_max` is over the limit, and so are all older ones.
-    pub(super) fn over_limit(&mut self, newest: &Moment, bytes_max: usize) -> Vec<HeldView> {
+    /// Going from newer to older views, it adds up the memtables that only they keep alive. The
+    /// view at which the sum reaches `bytes_max` is over the limit, and so are all older ones.
+    pub(super) fn over_limit(&mut self, newest: &StateVersion, bytes_max: usize) -> Vec<HeldView> {
         self.0.retain(|slot| slot.strong_count() > 0);
 
-        let mut counted: HashSet<_> = newest.overlays().map(Arc::as_ptr).collect();
+        let mut counted: HashSet<_> = newest.memtables().map(Arc::as_ptr).collect();
         let mut bytes = 0;
         let mut over_limit = Vec::new();
 
         for held in self.0.iter().rev().filter_map(Weak::upgrade).map(HeldView) {
-            let moment = held.moment();
-            for overlay in moment.overlays() {
-                let is_new = counted.insert(Arc::as_ptr(overlay));
+            let state_version = held.state_version();
+            for memtable in state_version.memtables() {
+                let is_new = counted.insert(Arc::as_ptr(memtable));
                 if is_new {
-                    bytes += overlay.bytes();
+                    bytes += memtable.bytes();
                 }
             }
 
@@ -98,6 +98,6 @@ impl HeldViews {
 pub(super) fn renew(held: &HeldView, newest: &View) {
     let obsolete = std::mem::replace(&mut *write_lock(&held.0), newest.clone());
 
-    // Not under the lock: freeing an overlay takes a while.
+    // Not under the lock: freeing a memtable takes a while.
     drop(obsolete);
 }

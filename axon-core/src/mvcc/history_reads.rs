@@ -53,7 +53,7 @@ impl View {
     /// Reads the current key-value if its version and its value are in memory. `None` means that
     /// they are not, and `Some(Ok(None))` that the key is known to be absent.
     fn cached(&self, key: &[u8]) -> Option<Result<Option<KeyValue>>> {
-        let layers = self.moment.layers();
+        let layers = self.state_version.layers();
         let version = match layers.cached(Space::Kv, key)?.and_then(decode_version) {
             Ok(Some(version)) => version,
             Ok(None) => return Some(Ok(None)),

@@ -1,4 +1,4 @@
-//! The state of a replica: recent changes in memory (the overlay) on top of a checkpoint in an
+//! The state of a replica: recent changes in memory (the memtable) on top of a checkpoint in an
 //! engine (the base).
 //!
 //! Apply changes only memory, because a majority has the entries in its logs. Now and then a
@@ -16,16 +16,13 @@
 //!
 //! Terms:
 //!
-//! * A *moment* is the overlays, the base and the counters after one batch. A [`View`] reads one.
-//! * A row is *sealed* while it has its checksum appended, as it has in the engine.
 //! * The *totals* are the number of rows, their bytes, and the hash of the state.
 //! * Reads below the *compacted* revision fail. The rows that only those reads needed are removed
 //!   later, and so far up to the *swept* revision.
-//! * A [`Note`] is that hash as of one log entry, which replicas compare.
 //! * [`Throttle`] slows writes down for a checkpoint. [`runtime::throttle`] does the opposite: it
 //!   pauses a checkpoint, or other background work, for the sake of requests.
 //!
-//! To follow a write, read [`apply`], [`overlay`] and [`checkpoint`]. To follow a read, read
+//! To follow a write, read [`apply`], [`memtable`] and [`checkpoint`]. To follow a read, read
 //! [`reader`], [`view`] and [`merge`].
 
 mod applied_rows;
@@ -39,8 +36,8 @@ mod footprint;
 mod held;
 mod history_reads;
 mod key_turns;
+mod memtable;
 mod merge;
-mod overlay;
 mod pins;
 mod prefetch;
 mod reader;
@@ -69,11 +66,11 @@ pub use reader::StateReader;
 #[cfg(feature = "testing")]
 pub use row_checksums::Totals;
 #[cfg(any(test, feature = "testing"))]
-pub(crate) use row_checksums::reseal;
+pub(crate) use row_checksums::edit_with_checksum;
 pub use scrub::Scrub;
 #[cfg(feature = "testing")]
 pub use verify::scrub;
-pub use view::{Note, View};
+pub use view::{HashRecord, View};
 
 use crate::access::Access;
 use crate::config::{Config, MemoryBudget};
@@ -93,7 +90,7 @@ use throttle::Throttle;
 use tokio::sync::Notify;
 use tokio::sync::watch::{Receiver, Sender};
 use transfer::VerifiedSnapshot;
-use view::Moment;
+use view::StateVersion;
 
 /// An entry of the log, as the state needs it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -114,8 +111,8 @@ pub struct StateMetrics {
     pub applied_entries: u64,
     /// The duration of each checkpoint, in microseconds.
     pub checkpoint_micros: Histogram,
-    /// Current bytes of the overlays.
-    pub overlay_bytes: u64,
+    /// Current bytes of the memtables.
+    pub memtable_bytes: u64,
     /// Current bytes of the base on disk.
     pub disk_bytes: u64,
 }
@@ -184,9 +181,9 @@ impl SharedState {
         })
     }
 
-    /// Returns the limits of the overlays.
+    /// Returns the limits of the memtables.
     fn budget(&self, core: &Core) -> MemoryBudget {
-        self.config.memory_for(core.moment.totals.rows[Space::Kv.index()])
+        self.config.memory_for(core.state_version.totals.rows[Space::Kv.index()])
     }
 
     /// Makes the current state of `core` visible to readers.
@@ -195,7 +192,10 @@ impl SharedState {
         // was added, and still believe that there are no users.
         self.publish_access(&core.machine.access);
 
-        let view = View { moment: Arc::new(core.moment.clone()), faults: self.faults.clone() };
+        let view = View {
+            state_version: Arc::new(core.state_version.clone()),
+            faults: self.faults.clone(),
+        };
 
         // The changes of leases and the view are published under one lock, so that
         // `StateReader::follow_leases` gets exactly the changes after its view.
@@ -234,8 +234,8 @@ impl SharedState {
     }
 
     /// Returns the state that was published last.
-    fn moment(&self) -> Arc<Moment> {
-        runtime::read_lock(&self.published).moment()
+    fn state_version(&self) -> Arc<StateVersion> {
+        runtime::read_lock(&self.published).state_version()
     }
 
     fn measure_free_space(&self) {
@@ -243,7 +243,7 @@ impl SharedState {
     }
 
     fn sample_space(&self) -> pins::SpaceSample {
-        let base = &self.moment().base;
+        let base = &self.state_version().base;
         pins::SpaceSample {
             checkpoint: base.position.index,
             state_bytes: base.totals.all_bytes(),
@@ -261,13 +261,13 @@ impl SharedState {
     /// view. While disk space is short, all of them get it.
     fn renew_held_views(&self) {
         let is_urgent = self.is_urgent.load(Ordering::Relaxed);
-        let bytes_max = if is_urgent { 0 } else { self.config.memory().overlay_bytes_max };
+        let bytes_max = if is_urgent { 0 } else { self.config.memory().memtable_bytes_max };
 
         // Lock before taking `newest`. Otherwise a newer view could be tracked in between, and
         // renewing it would take its readers back to an older state.
         let mut tracked = lock(&self.held);
-        let newest = View { moment: self.moment(), faults: self.faults.clone() };
-        let over_limit = tracked.over_limit(&newest.moment, bytes_max);
+        let newest = View { state_version: self.state_version(), faults: self.faults.clone() };
+        let over_limit = tracked.over_limit(&newest.state_version, bytes_max);
         drop(tracked);
 
         for view in &over_limit {
@@ -340,7 +340,8 @@ impl State {
 
         let core = Core::load(view, &config)?;
         let pacer = Pacer::default();
-        let view = View { moment: Arc::new(core.moment.clone()), faults: faults.clone() };
+        let view =
+            View { state_version: Arc::new(core.state_version.clone()), faults: faults.clone() };
 
         let inner = Arc::new(SharedState {
             store,
@@ -351,7 +352,7 @@ impl State {
             lease_changes: Mutex::default(),
             leases_changed: Notify::new(),
             faults,
-            applied: Sender::new(core.moment.position.index),
+            applied: Sender::new(core.state_version.position.index),
             access: Sender::new(core.machine.access.clone()),
             compared: Sender::default(),
             turns: KeyTurns::default(),
@@ -405,7 +406,7 @@ impl State {
 
         // The index is announced last, so that whoever waits for it sees all of the above.
         inner.applied_entries.fetch_add(entries.len() as u64, Ordering::Relaxed);
-        inner.applied.send_replace(core.moment.position.index);
+        inner.applied.send_replace(core.state_version.position.index);
 
         checkpoint::schedule(inner, &mut core);
         Ok(outcomes)
@@ -416,16 +417,17 @@ impl State {
         self.inner.core().batch.last_revision = Some(revision);
     }
 
-    /// Waits until the overlay can take another batch.
+    /// Waits until the memtable can take another batch.
     ///
-    /// It waits only while a checkpoint is running, and the active overlay is full or might outgrow
-    /// the free disk space.
+    /// It waits only while a checkpoint is running, and the active memtable is full or might
+    /// outgrow the free disk space.
     pub async fn wait_for_capacity(&mut self) {
         let inner = &self.inner;
         let has_capacity = |core: &mut Core| {
-            let is_full = core.moment.active.bytes() >= inner.budget(core).overlay_bytes_max;
+            let is_full =
+                core.state_version.active.bytes() >= inner.budget(core).memtable_bytes_max;
 
-            // `make_room` starts a checkpoint if disk space is short. A full overlay has started
+            // `make_room` starts a checkpoint if disk space is short. A full memtable has started
             // one already, unless the previous one still runs.
             let needs_room = is_full || checkpoint::make_room(inner, core);
 
@@ -475,7 +477,7 @@ impl State {
 
         // A snapshot has no changes of leases, so whoever follows them must start over.
         *lock(&inner.lease_changes) = None;
-        inner.applied.send_replace(core.moment.position.index);
+        inner.applied.send_replace(core.state_version.position.index);
         drop(core);
 
         inner.checkpoint_changed.send_replace(());
@@ -484,7 +486,7 @@ impl State {
 
     /// Returns the position of the last applied entry.
     pub fn position(&self) -> Position {
-        self.inner.moment().position.clone()
+        self.inner.state_version().position.clone()
     }
 
     /// Returns a handle for reads.

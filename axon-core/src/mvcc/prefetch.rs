@@ -33,12 +33,12 @@ const PROBE_INTERVAL: usize = 32;
 impl State {
     /// Reports whether recent reads were slow enough to make a [prefetch](Self::prefetch) pay off.
     pub fn reads_wait_for_disk(&self) -> bool {
-        self.inner.moment().base.latency.is_high()
+        self.inner.state_version().base.latency.is_high()
     }
 
     /// Caches the rows of the keys that the [packed] commands of `entries` name. Cancel safe.
     pub async fn prefetch(&self, entries: Vec<Bytes>) {
-        let moment = self.inner.moment();
+        let state_version = self.inner.state_version();
 
         let mut keys = Vec::new();
         for encoded in entries.iter().flat_map(|commands| packed::unpack(commands)) {
@@ -48,12 +48,12 @@ impl State {
         }
         keys.truncate(KEYS_MAX);
         keys.dedup();
-        keys.retain(|key| moment.layers().cached(Space::Kv, key).is_none());
+        keys.retain(|key| state_version.layers().cached(Space::Kv, key).is_none());
 
         let thread_keys = keys.len().div_ceil(THREADS_MAX).max(THREAD_KEYS_MIN);
         let reads = keys.chunks(thread_keys).map(|keys| {
             let keys = keys.to_vec();
-            let base = moment.base.clone();
+            let base = state_version.base.clone();
             runtime::blocking(move || {
                 for key in &keys {
                     let _ = base.get(Space::Kv, key);

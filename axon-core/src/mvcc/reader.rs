@@ -10,7 +10,7 @@ use super::key_turns::KeyTurns;
 use super::pins::{Pinned, PinnedRows};
 use super::scan_cache::{CommandRows, ScanCache};
 use super::transfer::SnapshotSource;
-use super::view::{Note, View};
+use super::view::{HashRecord, View};
 use super::{LeaseChange, SharedState, StateMetrics};
 use crate::access::Access;
 use crate::error::StorageError;
@@ -35,7 +35,7 @@ pub struct StateReader {
 impl StateReader {
     /// Returns a view of the state after the last applied batch.
     pub fn view(&self) -> View {
-        View { moment: self.inner.moment(), faults: self.inner.faults.clone() }
+        View { state_version: self.inner.state_version(), faults: self.inner.faults.clone() }
     }
 
     /// Like [`view`](Self::view), for a reader who may keep it for long.
@@ -49,7 +49,8 @@ impl StateReader {
         let view = self.view();
         let access = self.access();
 
-        let rows = CommandRows { layers: view.moment.layers(), cache: &ScanCache::default() };
+        let rows =
+            CommandRows { layers: view.state_version.layers(), cache: &ScanCache::default() };
         view.report_error(machine::evaluate(command, &rows, view.metadata().clone(), access))
     }
 
@@ -65,14 +66,15 @@ impl StateReader {
 
     /// Opens the last checkpoint as a snapshot. Blocks on the disk.
     pub(crate) fn checkpointed_snapshot(&self) -> Result<SnapshotSource, StorageError> {
-        SnapshotSource::of(self.pin_rows(self.inner.moment().base.view.clone()))
+        SnapshotSource::of(self.pin_rows(self.inner.state_version().base.view.clone()))
     }
 
-    /// Opens everything that is applied as a snapshot, which keeps the overlays in memory. May
+    /// Opens everything that is applied as a snapshot, which keeps the memtables in memory. May
     /// block while a command is applied.
     pub(crate) fn applied_snapshot(&self) -> Result<SnapshotSource, StorageError> {
         let core = self.inner.core();
-        let rows = AppliedRows { moment: core.moment.clone(), meta: core.summary().rows() };
+        let rows =
+            AppliedRows { state_version: core.state_version.clone(), meta: core.summary().rows() };
         drop(core);
         SnapshotSource::of(self.pin_rows(Arc::new(rows)))
     }
@@ -83,8 +85,8 @@ impl StateReader {
         self.inner.applied.subscribe()
     }
 
-    /// Waits while writes must slow down, so that the running checkpoint ends before the overlay is
-    /// full. Cancel safe.
+    /// Waits while writes must slow down, so that the running checkpoint ends before the memtable
+    /// is full. Cancel safe.
     pub(crate) async fn throttle_writes(&self) {
         let Some(until) = lock(&self.inner.throttle).delayed_until() else { return };
         let mut checkpoint_ends = self.inner.checkpoint_changed.subscribe();
@@ -106,14 +108,19 @@ impl StateReader {
         self.inner.faults.subscribe()
     }
 
-    /// Returns the latest note; `None` when there was none since the start.
-    pub fn last_note(&self) -> Option<Note> {
-        self.inner.moment().notes.back().copied()
+    /// Returns the latest hash record; `None` when there was none since the start.
+    pub fn last_hash_record(&self) -> Option<HashRecord> {
+        self.inner.state_version().hash_records.back().copied()
     }
 
-    /// Returns the note of entry `index`, if it is still stored.
-    pub fn note_at(&self, index: LogIndex) -> Option<Note> {
-        self.inner.moment().notes.iter().find(|note| note.index == index).copied()
+    /// Returns the hash record of entry `index`, if it is still stored.
+    pub fn hash_record_at(&self, index: LogIndex) -> Option<HashRecord> {
+        self.inner
+            .state_version()
+            .hash_records
+            .iter()
+            .find(|hash_record| hash_record.index == index)
+            .copied()
     }
 
     /// Returns a receiver of comparisons that found a difference.
@@ -138,7 +145,7 @@ impl StateReader {
 
     /// Reads the whole base, and fails if more than its history is damaged. Blocks on the disk.
     pub(crate) fn verify_current_data(&self) -> Result<(), StorageError> {
-        let view = self.inner.moment().base.view.clone();
+        let view = self.inner.state_version().base.view.clone();
         match super::salvage::assess(&*view)? {
             Some(damage) if !damage.spares_current_data() => Err(damage.cause),
             _ => Ok(()),
@@ -152,42 +159,42 @@ impl StateReader {
 
     /// Returns the position of the last checkpoint.
     pub fn checkpoint_position(&self) -> Position {
-        self.inner.moment().base.position.clone()
+        self.inner.state_version().base.position.clone()
     }
 
     /// Returns the counters after the last applied batch.
     pub fn metadata(&self) -> Metadata {
-        self.inner.moment().metadata.clone()
+        self.inner.state_version().metadata.clone()
     }
 
     /// Returns the settings of the cluster after the last applied batch; `None` if it has none yet.
     pub(crate) fn settings(&self) -> Option<Arc<StoredSettings>> {
-        self.inner.moment().settings.clone()
+        self.inner.state_version().settings.clone()
     }
 
     /// Returns the quotas after the last applied batch.
     pub(crate) fn quotas(&self) -> Quotas {
-        self.inner.moment().quotas.clone()
+        self.inner.state_version().quotas.clone()
     }
 
     /// Reports whether the quota of the whole store is used up. The last write rarely fills it to
     /// the byte, so that is also the case from a rejection until the usage falls.
     pub(crate) fn is_store_full(&self) -> bool {
-        let moment = self.inner.moment();
-        let Some(now) = moment.quotas.of_store() else { return false };
+        let state_version = self.inner.state_version();
+        let Some(now) = state_version.quotas.of_store() else { return false };
 
         let is_as_full = |then: &QuotaStatus| then.is_nearly_full() && now.share() >= then.share();
-        now.share() >= 1.0 || moment.exceeded_quota.as_ref().is_some_and(is_as_full)
+        now.share() >= 1.0 || state_version.exceeded_quota.as_ref().is_some_and(is_as_full)
     }
 
     /// Reports whether the cluster follows another store, after the last applied batch.
     pub(crate) fn is_migrating(&self) -> bool {
-        self.inner.moment().metadata.is_migrating()
+        self.inner.state_version().metadata.is_migrating()
     }
 
     /// Returns the cluster version after the last applied batch.
     pub(crate) fn cluster_version(&self) -> u16 {
-        self.inner.moment().metadata.cluster_version
+        self.inner.state_version().metadata.cluster_version
     }
 
     /// Reports whether `id` belongs to a joining node that holds `nonce`.
@@ -237,12 +244,12 @@ impl StateReader {
 
     /// Returns the metrics.
     pub fn metrics(&self) -> StateMetrics {
-        let moment = self.inner.moment();
-        let frozen_bytes = moment.frozen.as_ref().map_or(0, |frozen| frozen.bytes());
+        let state_version = self.inner.state_version();
+        let frozen_bytes = state_version.frozen.as_ref().map_or(0, |frozen| frozen.bytes());
         StateMetrics {
             applied_entries: self.inner.applied_entries.load(Ordering::Relaxed),
             checkpoint_micros: *lock(&self.inner.checkpoint_micros),
-            overlay_bytes: (moment.active.bytes() + frozen_bytes) as u64,
+            memtable_bytes: (state_version.active.bytes() + frozen_bytes) as u64,
             disk_bytes: self.inner.store.disk_bytes(),
         }
     }

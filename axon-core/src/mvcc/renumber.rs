@@ -11,7 +11,7 @@
 //!   Otherwise it gets the first new revision.
 
 use super::base::Summary;
-use super::row_checksums::{RowHasher, Totals, seal, unseal};
+use super::row_checksums::{RowHasher, Totals, add_checksum, verify_checksum};
 use crate::error::StorageError;
 use crate::machine::rows::{self, ValueRef};
 use crate::machine::values;
@@ -123,14 +123,14 @@ impl Rewriter<'_> {
 
     /// Returns the change of a row; `None` if it stays as it is. A row of `kv` is renumbered, and a
     /// row of `history` or `changes` is deleted.
-    fn rewrite(&mut self, space: Space, (key, sealed): Row) -> Result<Option<RowChange>> {
-        let row = unseal(space, &key, sealed)?;
+    fn rewrite(&mut self, space: Space, (key, checksummed): Row) -> Result<Option<RowChange>> {
+        let row = verify_checksum(space, &key, checksummed)?;
 
         let mut value = None;
         if space == Space::Kv {
             let Some(renumbered) = self.renumber_version(&row)? else { return Ok(None) };
             self.totals.add(&mut self.hasher, space, &key, &renumbered);
-            value = Some(seal(space, &key, &renumbered, &mut BytesMut::new()));
+            value = Some(add_checksum(space, &key, &renumbered, &mut BytesMut::new()));
         } else if space == Space::Changes {
             self.released.extend(values::released_by(&key, &row, self.swept)?);
         }

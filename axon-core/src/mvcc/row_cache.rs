@@ -10,7 +10,7 @@
 //! * Only the newest generation adds entries.
 //! * Rows keep their checksums.
 
-use super::row_checksums::seal;
+use super::row_checksums::add_checksum;
 use crate::runtime::{self, read_lock, write_lock};
 use crate::storage::Space;
 use crate::storage::merge::KeyRow;
@@ -51,7 +51,7 @@ impl Equivalent<RowKey> for BorrowedKey<'_> {
 struct CachedRow {
     generation: u64,
     /// `None`: the key is absent.
-    sealed: Option<Bytes>,
+    checksummed: Option<Bytes>,
 }
 
 #[derive(Clone)]
@@ -59,7 +59,7 @@ struct BySize;
 
 impl Weighter<RowKey, CachedRow> for BySize {
     fn weight(&self, RowKey(_, key): &RowKey, row: &CachedRow) -> u64 {
-        (ENTRY_OVERHEAD + key.len() + row.sealed.as_ref().map_or(0, Bytes::len)) as u64
+        (ENTRY_OVERHEAD + key.len() + row.checksummed.as_ref().map_or(0, Bytes::len)) as u64
     }
 }
 
@@ -72,7 +72,7 @@ impl RowCache {
         }
     }
 
-    /// Returns the sealed row of `key`; `None` if only the engine knows.
+    /// Returns the checksummed row of `key`; `None` if only the engine knows.
     #[allow(clippy::option_option, reason = "the inner one is a row or its absence")]
     pub(crate) fn get(&self, space: Space, key: &[u8]) -> Option<Option<Bytes>> {
         let shared = read_lock(&self.shared);
@@ -82,21 +82,21 @@ impl RowCache {
         if row.generation > self.generation {
             return None;
         }
-        Some(row.sealed.clone())
+        Some(row.checksummed.clone())
     }
 
-    /// Records the sealed row that this base has for `key`.
-    pub(crate) fn insert(&self, space: Space, key: &[u8], sealed: Option<Bytes>) {
+    /// Records the checksummed row that this base has for `key`.
+    pub(crate) fn insert(&self, space: Space, key: &[u8], checksummed: Option<Bytes>) {
         let mut shared = write_lock(&self.shared);
         if shared.newest_generation != self.generation {
             return;
         }
 
         // A row that is too large must still displace the entry of an earlier generation.
-        if sealed.as_ref().is_some_and(|sealed| sealed.len() > ROW_BYTES_MAX) {
+        if checksummed.as_ref().is_some_and(|checksummed| checksummed.len() > ROW_BYTES_MAX) {
             shared.rows.remove(&BorrowedKey(space, key));
         } else {
-            let row = CachedRow { generation: self.generation, sealed };
+            let row = CachedRow { generation: self.generation, checksummed };
             shared.rows.insert(RowKey(space, key.into()), row);
         }
     }
@@ -120,8 +120,8 @@ impl RowCache {
             runtime::throttle();
             match row.filter(|row| row.len() <= ROW_BYTES_MAX) {
                 Some(row) => {
-                    let sealed = seal(Space::Kv, &key, &row, &mut BytesMut::new());
-                    next.insert(Space::Kv, &key, Some(sealed));
+                    let checksummed = add_checksum(Space::Kv, &key, &row, &mut BytesMut::new());
+                    next.insert(Space::Kv, &key, Some(checksummed));
                 }
                 None => self.remove(Space::Kv, &key),
             }
@@ -155,7 +155,7 @@ mod tests {
                 } else if let Some((cache, rows)) = bases.last() {
                     let row = (len > 0).then(|| Bytes::from(vec![number; len]));
                     let mut rows = rows.clone();
-                    rows[usize::from(key)] = row.as_ref().map(|row| seal(Space::Kv, &[key], row, &mut BytesMut::new()));
+                    rows[usize::from(key)] = row.as_ref().map(|row| add_checksum(Space::Kv, &[key], row, &mut BytesMut::new()));
                     bases.push((cache.successor([(vec![key].into(), row)].into_iter()), rows));
                 }
             }

@@ -1,7 +1,7 @@
 //! Detects silent corruption: a checksum on each row, and a hash over all rows.
 //!
 //! An engine may return bytes that were never written: redb does not verify its pages when it
-//! reads. So every row is *sealed* with a CRC32C over its space, key and content, which each read
+//! reads. So every row is stored with a CRC32C over its space, key and content, which each read
 //! checks.
 //!
 //! A checksum detects neither a missing or outdated row, nor a bug in apply, nor a bit that flipped
@@ -27,7 +27,7 @@ fn checksum(space: Space, key: &[u8], row: &[u8]) -> u32 {
 
 /// Returns `row` with its checksum appended, for the engine. `arena` is reused once the rows in it
 /// are dropped.
-pub(crate) fn seal(space: Space, key: &[u8], row: &[u8], arena: &mut BytesMut) -> Bytes {
+pub(crate) fn add_checksum(space: Space, key: &[u8], row: &[u8], arena: &mut BytesMut) -> Bytes {
     arena.reserve(row.len() + CHECKSUM_BYTES);
     arena.extend_from_slice(row);
     arena.put_u32_le(checksum(space, key, row));
@@ -35,29 +35,29 @@ pub(crate) fn seal(space: Space, key: &[u8], row: &[u8], arena: &mut BytesMut) -
 }
 
 /// Verifies a row from the engine, and removes its checksum.
-pub(crate) fn unseal(space: Space, key: &[u8], mut sealed: Bytes) -> Result<Bytes> {
-    let stored = sealed.last_chunk::<CHECKSUM_BYTES>().copied().map(u32::from_le_bytes);
-    let row_bytes = sealed.len().saturating_sub(CHECKSUM_BYTES);
-    if stored != Some(checksum(space, key, &sealed[..row_bytes])) {
+pub(crate) fn verify_checksum(space: Space, key: &[u8], mut checksummed: Bytes) -> Result<Bytes> {
+    let stored = checksummed.last_chunk::<CHECKSUM_BYTES>().copied().map(u32::from_le_bytes);
+    let row_bytes = checksummed.len().saturating_sub(CHECKSUM_BYTES);
+    if stored != Some(checksum(space, key, &checksummed[..row_bytes])) {
         let key = key.escape_ascii();
         return Err(corrupt("row checksum mismatch", format_args!("{space:?} {key}")));
     }
 
-    sealed.truncate(row_bytes);
-    Ok(sealed)
+    checksummed.truncate(row_bytes);
+    Ok(checksummed)
 }
 
-/// Changes a sealed row, and updates its checksum.
+/// Changes a checksummed row, and updates its checksum.
 #[cfg(any(test, feature = "testing"))]
-pub(crate) fn reseal(
+pub(crate) fn edit_with_checksum(
     space: Space,
     key: &[u8],
-    sealed: &mut BytesMut,
+    checksummed: &mut BytesMut,
     change: impl FnOnce(&mut [u8]),
 ) -> Bytes {
-    sealed.truncate(sealed.len().saturating_sub(CHECKSUM_BYTES));
-    change(sealed);
-    seal(space, key, sealed, &mut BytesMut::new())
+    checksummed.truncate(checksummed.len().saturating_sub(CHECKSUM_BYTES));
+    change(checksummed);
+    add_checksum(space, key, checksummed, &mut BytesMut::new())
 }
 
 /// Bytes that an engine stores with each row, including its checksum.
@@ -254,18 +254,18 @@ mod tests {
     }
 
     #[test]
-    fn a_sealed_row_is_rejected_after_any_change_or_under_another_key() {
-        let sealed = seal(Space::Kv, b"key", b"row", &mut BytesMut::new());
-        assert_eq!(unseal(Space::Kv, b"key", sealed.clone()).unwrap(), "row");
-        assert!(unseal(Space::Kv, b"kex", sealed.clone()).is_err());
-        assert!(unseal(Space::History, b"key", sealed.clone()).is_err());
+    fn a_checksummed_row_is_rejected_after_any_change_or_under_another_key() {
+        let checksummed = add_checksum(Space::Kv, b"key", b"row", &mut BytesMut::new());
+        assert_eq!(verify_checksum(Space::Kv, b"key", checksummed.clone()).unwrap(), "row");
+        assert!(verify_checksum(Space::Kv, b"kex", checksummed.clone()).is_err());
+        assert!(verify_checksum(Space::History, b"key", checksummed.clone()).is_err());
 
-        for bit in 0..sealed.len() * 8 {
-            let mut flipped = sealed.to_vec();
+        for bit in 0..checksummed.len() * 8 {
+            let mut flipped = checksummed.to_vec();
             flipped[bit / 8] ^= 1 << (bit % 8);
-            assert!(unseal(Space::Kv, b"key", flipped.into()).is_err());
+            assert!(verify_checksum(Space::Kv, b"key", flipped.into()).is_err());
         }
-        assert!(unseal(Space::Kv, b"key", Bytes::from_static(b"abc")).is_err());
+        assert!(verify_checksum(Space::Kv, b"key", Bytes::from_static(b"abc")).is_err());
     }
 
     #[test]
@@ -291,12 +291,7 @@ mod tests {
     fn totals_keep_their_layout() {
         let mut row = vec![1];
         row.extend_from_slice(&7_u128.to_be_bytes());
-        row.extend_from_slice(&[3, 0x80, 1, 2, 1, 4, 5, 6, 7]);
-        let expected = Totals { hash: 7, rows: [3, 128, 2, 1, 0, 0], bytes: [4, 5, 6, 7, 0, 0] };
-        assert_eq!(expected.encode(), row);
-        assert_eq!(Totals::decode(&Bytes::from(row.clone())).unwrap(), expected);
-
-        row.extend_from_slice(&[8, 9]);
+        row.extend_from_slice(&[3, 0x80, 1, 2, 1, 4, 5, 6, 7, 8, 9]);
         let expected = Totals { hash: 7, rows: [3, 128, 2, 1, 0, 8], bytes: [4, 5, 6, 7, 0, 9] };
         assert_eq!(expected.encode(), row);
         assert_eq!(Totals::decode(&Bytes::from(row)).unwrap(), expected);

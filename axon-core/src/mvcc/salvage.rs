@@ -6,7 +6,7 @@
 //! Both need the rows of `meta`. Both read the whole state, and block on the disk.
 
 use super::base::Summary;
-use super::row_checksums::{RowHasher, Totals, seal, unseal};
+use super::row_checksums::{RowHasher, Totals, add_checksum, verify_checksum};
 use super::verify;
 use crate::error::StorageError;
 use crate::machine::rebuild::SystemRows;
@@ -165,16 +165,16 @@ impl StateCopy {
 
         value_ids.sort_unstable();
         for key in value_ids.into_iter().map(rows::number_key) {
-            let sealed = view.get(Space::Values, &key)?.unwrap_or_default();
-            unseal(Space::Values, &key, sealed.clone())?;
-            self.rows.put(Space::Values, &key, &sealed)?;
+            let checksummed = view.get(Space::Values, &key)?.unwrap_or_default();
+            verify_checksum(Space::Values, &key, checksummed.clone())?;
+            self.rows.put(Space::Values, &key, &checksummed)?;
         }
         self.rows.finish()
     }
 
     fn put(&mut self, space: Space, key: &[u8], row: &[u8]) -> Result<()> {
         self.totals.add(&mut self.hasher, space, key, row);
-        self.rows.put(space, key, &seal(space, key, row, &mut BytesMut::new()))
+        self.rows.put(space, key, &add_checksum(space, key, row, &mut BytesMut::new()))
     }
 }
 
@@ -191,10 +191,10 @@ fn visit_rows(
     loop {
         let scan = view.scan(space, Bound::Included(&start), Bound::Unbounded, Direction::Forward);
         for found in unless_corrupt(scan)?.into_iter().flatten() {
-            let Some((key, sealed)) = unless_corrupt(found)? else { break };
+            let Some((key, checksummed)) = unless_corrupt(found)? else { break };
             runtime::throttle();
 
-            let Ok(row) = unseal(space, &key, sealed) else {
+            let Ok(row) = verify_checksum(space, &key, checksummed) else {
                 visit(key, None)?;
                 continue;
             };
@@ -224,7 +224,8 @@ fn next_reachable(view: &dyn StateView, space: Space, last: &Bytes) -> Option<By
         let rows = view.scan(space, Bound::Unbounded, end, Direction::Reverse).ok()?;
 
         let readable = rows.map_while(Result::ok);
-        let intact = readable.filter(|(key, sealed)| unseal(space, key, sealed.clone()).is_ok());
+        let intact = readable
+            .filter(|(key, checksummed)| verify_checksum(space, key, checksummed.clone()).is_ok());
         intact.map(|(key, _)| key).take_while(|key| key > last).last()
     })
 }
@@ -238,8 +239,8 @@ fn has_value(view: &dyn StateView, row: &Bytes) -> Result<bool> {
 
 /// Reads one row; `None` if it is missing or damaged.
 fn read_row(view: &dyn StateView, space: Space, key: &[u8]) -> Result<Option<Bytes>> {
-    let sealed = unless_corrupt(view.get(space, key))?.flatten();
-    Ok(sealed.and_then(|sealed| unseal(space, key, sealed).ok()))
+    let checksummed = unless_corrupt(view.get(space, key))?.flatten();
+    Ok(checksummed.and_then(|checksummed| verify_checksum(space, key, checksummed).ok()))
 }
 
 /// Turns damage into `None`. Other errors may pass, so they must not count as a loss.

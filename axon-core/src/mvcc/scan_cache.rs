@@ -1,6 +1,6 @@
 //! The rows as commands read them: scans do not step over the same deleted rows again.
 //!
-//! A deleted row stays in an overlay until a checkpoint, and a scan must step over it. The meter
+//! A deleted row stays in a memtable until a checkpoint, and a scan must step over it. The meter
 //! cannot charge for that, because replicas make their checkpoints at different times. So some
 //! deletes would make any number of cheap scans slow. Instead, a scan that meets a deleted row
 //! caches the rest of its span with the live rows in it, and later scans read that span from the
@@ -13,8 +13,8 @@
 //! A *span* is an interval of keys whose live rows are all in the cache. It reaches from the first
 //! deleted row that a scan has met to the last row that it has read.
 
+use super::memtable::as_slice;
 use super::merge::Layers;
-use super::overlay::as_slice;
 use crate::machine::ReadRows;
 use crate::machine::meter::{ROW_COST, row_cost};
 use crate::sizes::Sizes;
@@ -34,7 +34,7 @@ fn memory(key: &[u8], value: &[u8]) -> u64 {
 #[derive(Default)]
 struct Spans {
     /// The last key of each span by its first one. They do not overlap. The keys share the memory
-    /// of a row here, or of a deleted one in an overlay.
+    /// of a row here, or of a deleted one in a memtable.
     last_by_first: BTreeMap<Bytes, Bytes>,
     rows: BTreeMap<Bytes, Bytes>,
     bytes: u64,
@@ -271,7 +271,7 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
     use crate::machine::Change;
-    use crate::mvcc::{base, overlay::Overlay};
+    use crate::mvcc::{base, memtable::Memtable};
     use crate::runtime::simulation;
     use crate::sizes::SHRINK_MAX;
     use crate::storage::StateStore;
@@ -291,7 +291,7 @@ mod tests {
             simulation::set_shrink(SHRINK_MAX);
 
             let (base, _) = base::load(MemState::new().view().unwrap(), 0).unwrap();
-            let active = Overlay::default();
+            let active = Memtable::default();
             let mut cache = ScanCache::default();
             let mut sequence = 0;
 

@@ -11,9 +11,9 @@
 
 use super::base::{Position, Summary};
 use super::row_checksums::RowHasher;
-use super::scrub_progress::{Covered, Unread};
+use super::scrub_progress::{Covered, ScrubProgress, Unread};
 use super::verify::{check_search, compare};
-use super::view::Moment;
+use super::view::StateVersion;
 use super::{SharedState, StateReader, checkpoint};
 use crate::machine::corrupt;
 use crate::runtime;
@@ -56,17 +56,21 @@ impl Scrub {
     /// The corruption that was found, or a failure of the disk. The next step starts a new scrub.
     pub fn step(&mut self, bytes: u64) -> Result<bool> {
         let mut core = self.inner.core();
-        let moment = core.moment.clone();
+        let state_version = core.state_version.clone();
         let mut covered = core.scrub.begin_step();
         drop(core);
 
         self.was_resumed |= self.rows_read == 0 && covered.unread.is_some();
         let saves_before = self.bytes_read / SAVE_BYTES;
-        let result = self.read(&moment, &mut covered, bytes);
-        self.position = moment.base.position.clone();
+        let result = self.read(&state_version, &mut covered, bytes);
+        self.position = state_version.base.position.clone();
 
         let mut core = self.inner.core();
-        core.scrub.end_step(if result == Ok(false) { covered } else { Covered::default() });
+        if result == Ok(false) {
+            core.scrub.end_step(covered);
+        } else {
+            core.scrub = ScrubProgress::default();
+        }
         if self.bytes_read / SAVE_BYTES > saves_before && core.dirty_since.is_none() {
             core.dirty_since = Some(runtime::now());
             checkpoint::begin(&self.inner, &mut core);
@@ -77,21 +81,28 @@ impl Scrub {
     }
 
     /// Extends `covered` by about `bytes`. Returns `true` if it has reached the end.
-    fn read(&mut self, moment: &Moment, covered: &mut Covered, bytes: u64) -> Result<bool> {
+    fn read(
+        &mut self,
+        state_version: &StateVersion,
+        covered: &mut Covered,
+        bytes: u64,
+    ) -> Result<bool> {
         let limit = self.bytes_read.saturating_add(bytes);
         if covered.unread.is_none() {
-            covered.unread = next_space(moment, None)?;
+            covered.unread = next_space(state_version, None)?;
         }
 
         while let Some(Unread { space, first, last }) = covered.unread.clone() {
             let start = Bound::Included(&first[..]);
             let end = Bound::Included(&last[..]);
-            for found in moment.layers().scan(space, start, end, Direction::Forward)?.present() {
+            for found in
+                state_version.layers().scan(space, start, end, Direction::Forward)?.present()
+            {
                 let (key, row) = found?;
                 runtime::throttle();
 
-                if moment.layers().in_overlays(space, &key).is_none() {
-                    check_search(&*moment.base.view, space, &key, &row)?;
+                if state_version.layers().in_memtables(space, &key).is_none() {
+                    check_search(&*state_version.base.view, space, &key, &row)?;
                 }
                 covered.totals.add(&mut self.hasher, space, &key, &row);
 
@@ -102,13 +113,15 @@ impl Scrub {
                     return Ok(false);
                 }
             }
-            covered.unread = next_space(moment, Some(space))?;
+            covered.unread = next_space(state_version, Some(space))?;
         }
 
-        compare(covered.totals, moment.totals)?;
+        compare(covered.totals, state_version.totals)?;
 
-        let summary = Summary::read(&*moment.base.view)?.unwrap_or_default();
-        if summary.position != moment.base.position || summary.totals != moment.base.totals {
+        let summary = Summary::read(&*state_version.base.view)?.unwrap_or_default();
+        if summary.position != state_version.base.position
+            || summary.totals != state_version.base.totals
+        {
             return Err(corrupt("meta", "does not match the last checkpoint"));
         }
         Ok(true)
@@ -137,12 +150,12 @@ impl Scrub {
 
 /// Returns the rows of the first space after `previous` that has any. The totals are themselves a
 /// row of `meta`, and do not cover that space.
-fn next_space(moment: &Moment, previous: Option<Space>) -> Result<Option<Unread>> {
+fn next_space(state_version: &StateVersion, previous: Option<Space>) -> Result<Option<Unread>> {
     let is_left = |space: &Space| Some(*space) > previous && *space != Space::Meta;
 
     for space in Space::ALL.into_iter().filter(is_left) {
         let all = Bound::Unbounded;
-        let mut rows = moment.layers().scan(space, all, all, Direction::Reverse)?;
+        let mut rows = state_version.layers().scan(space, all, all, Direction::Reverse)?;
         if let Some((last, _)) = rows.next().transpose()? {
             return Ok(Some(Unread { space, first: Bytes::new(), last }));
         }

@@ -4,7 +4,7 @@
 //! stores them in a row of `meta`, and a scrub continues there after a restart.
 
 use super::base::Base;
-use super::row_checksums::{Totals, TotalsChange, seal};
+use super::row_checksums::{Totals, TotalsChange, add_checksum};
 use crate::runtime::codec;
 use crate::storage::{RowChange, Space};
 use bytes::{Bytes, BytesMut};
@@ -98,7 +98,7 @@ impl ScrubProgress {
             let space = space as u8;
             let totals = self.covered.totals.encode();
             let stored = StoredProgress { state_hash, space, first, last, totals };
-            seal(Space::Meta, KEY, &codec::encode(&stored), &mut BytesMut::new())
+            add_checksum(Space::Meta, KEY, &codec::encode(&stored), &mut BytesMut::new())
         });
         RowChange { space: Space::Meta, key: Bytes::from_static(KEY), value }
     }

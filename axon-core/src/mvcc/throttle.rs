@@ -1,8 +1,9 @@
-//! Back-pressure: slows writes down so that the running checkpoint ends before the overlay is full.
+//! Back-pressure: slows writes down so that the running checkpoint ends before the memtable is
+//! full.
 //!
 //! Otherwise apply would run at full speed and then stall until the checkpoint ends, and reads
 //! would stall with it. Like the delayed writes of `RocksDB`, this spreads the wait over many
-//! writes: the room that is left in the overlay is spread over the time that the checkpoint is
+//! writes: the room that is left in the memtable is spread over the time that the checkpoint is
 //! expected to take.
 
 use crate::config::MemoryBudget;
@@ -10,7 +11,7 @@ use crate::runtime;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The longest delay. Beyond it the overlay fills up, and apply waits.
+/// The longest delay. Beyond it the memtable fills up, and apply waits.
 const DELAY_MAX: Duration = Duration::from_millis(500);
 
 /// A shorter delay is carried over to the next write: timers are not that precise.
@@ -27,19 +28,19 @@ pub(super) struct Throttle {
 /// A checkpoint that is being written.
 struct Checkpoint {
     began: Instant,
-    /// The size of the active overlay after the last batch, and the time of that batch.
-    overlay_bytes: usize,
+    /// The size of the active memtable after the last batch, and the time of that batch.
+    memtable_bytes: usize,
     applied_at: Instant,
     /// The time at which the batches so far would end at the permitted rate.
     resume_at: Instant,
 }
 
 impl Throttle {
-    /// Records that a checkpoint starts to write, while the active overlay has `overlay_bytes`.
-    pub(super) fn begin(&mut self, overlay_bytes: usize) {
+    /// Records that a checkpoint starts to write, while the active memtable has `memtable_bytes`.
+    pub(super) fn begin(&mut self, memtable_bytes: usize) {
         let now = runtime::now();
         self.running =
-            Some(Checkpoint { began: now, overlay_bytes, applied_at: now, resume_at: now });
+            Some(Checkpoint { began: now, memtable_bytes, applied_at: now, resume_at: now });
     }
 
     /// Records that the checkpoint has ended.
@@ -49,19 +50,19 @@ impl Throttle {
         }
     }
 
-    /// Records a batch after which the active overlay has `overlay_bytes`.
-    pub(super) fn record(&mut self, overlay_bytes: usize, budget: &MemoryBudget) {
+    /// Records a batch after which the active memtable has `memtable_bytes`.
+    pub(super) fn record(&mut self, memtable_bytes: usize, budget: &MemoryBudget) {
         let Some(checkpoint) = &mut self.running else { return };
         let now = runtime::now();
 
-        let added = overlay_bytes.saturating_sub(checkpoint.overlay_bytes);
-        let room = budget.overlay_bytes_max.saturating_sub(checkpoint.overlay_bytes);
+        let added = memtable_bytes.saturating_sub(checkpoint.memtable_bytes);
+        let room = budget.memtable_bytes_max.saturating_sub(checkpoint.memtable_bytes);
         let previous_batch = std::mem::replace(&mut checkpoint.applied_at, now);
-        checkpoint.overlay_bytes = overlay_bytes;
+        checkpoint.memtable_bytes = memtable_bytes;
 
         // Below this size, `checkpoint::choose_pace` still pauses the checkpoint for the sake of
         // requests. It may end early once it runs at full speed, so writes are not delayed yet.
-        if overlay_bytes < budget.checkpoint_bytes / 3 {
+        if memtable_bytes < budget.checkpoint_bytes / 3 {
             return;
         }
 
@@ -91,17 +92,17 @@ mod tests {
     use crate::config::Config;
 
     /// Writes as fast as the throttle permits, during a checkpoint. Returns the longest delay, and
-    /// the share of the overlay that is used at the end.
+    /// the share of the memtable that is used at the end.
     async fn write_during(throttle: &mut Throttle, checkpoint: Duration) -> (Duration, f64) {
         let budget = Config { memory_bytes: Some(256 << 20), ..Config::default() }.memory();
         let ends = runtime::now() + checkpoint;
-        let mut overlay_bytes = 0;
+        let mut memtable_bytes = 0;
         let mut longest = Duration::ZERO;
 
         throttle.begin(0);
         while runtime::now() < ends {
-            overlay_bytes += 256 << 10;
-            throttle.record(overlay_bytes, &budget);
+            memtable_bytes += 256 << 10;
+            throttle.record(memtable_bytes, &budget);
 
             let now = runtime::now();
             let delay = throttle.delayed_until().map_or(DELAY_MIN, |until| until - now);
@@ -110,11 +111,11 @@ mod tests {
         }
         throttle.end();
 
-        (longest, overlay_bytes as f64 / budget.overlay_bytes_max as f64)
+        (longest, memtable_bytes as f64 / budget.memtable_bytes_max as f64)
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_checkpoint_delays_many_writes_a_little_and_the_overlay_does_not_fill_up() {
+    async fn a_slow_checkpoint_delays_many_writes_a_little_and_the_memtable_does_not_fill_up() {
         let mut throttle = Throttle::default();
         write_during(&mut throttle, Duration::from_secs(3)).await;
 

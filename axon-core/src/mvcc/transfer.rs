@@ -1,13 +1,13 @@
 //! Snapshot transfer: sends the rows of a base as a stream of chunks, and loads them.
 //!
-//! This is also the format of backups. It does not depend on the engine: rows are sent *sealed*,
-//! that is, with the checksums that core gave them. A chunk:
+//! This is also the format of backups. It does not depend on the engine: rows are sent with
+//! the checksums that core gave them. A chunk:
 //!
 //! ```text
 //! crc32c u32 | number u32 | kind u8 | bytes u32 | content, compressed (lz4 block)    little endian
 //! 0  header   "AXSN", format u16, cluster id (0 or 1 and u128), index u64,
 //!             length u32 and log id, membership
-//! 1  rows     space u8, key length u32, row length u32, key, sealed row; sorted, no duplicates;
+//! 1  rows     space u8, key length u32, row length u32, key, row and checksum; sorted and unique;
 //!             a row may continue in the next chunks
 //! 2  trailer  rows in the stream u64
 //! ```
@@ -21,7 +21,7 @@
 
 use super::base::{Position, Summary};
 use super::pins::PinnedRows;
-use super::row_checksums::{RowHasher, Totals, seal, unseal};
+use super::row_checksums::{RowHasher, Totals, add_checksum, verify_checksum};
 use super::scrub_progress;
 use crate::error::StorageError;
 use crate::machine::{rows, values};
@@ -250,18 +250,18 @@ impl SnapshotSource {
     fn read_rows(&mut self, view: &dyn StateView, bytes: usize) -> Result<()> {
         let mut skipped = 0;
         for row in all_rows(view, self.last.take()) {
-            let (space, (key, mut sealed)) = row?;
+            let (space, (key, mut checksummed)) = row?;
             if space == Space::Meta && key == scrub_progress::KEY {
                 continue;
             }
             runtime::throttle();
-            let row = unseal(space, &key, sealed.clone())?;
+            let row = verify_checksum(space, &key, checksummed.clone())?;
 
             if space == Space::Meta {
                 // Send the row of `summary`, which differs from the stored one if the history is
                 // left out. `meta` sorts after the history, so the totals are final by now.
                 let current = self.summary.rows().into_iter().find(|row| row.key == key);
-                sealed = current.and_then(|row| row.value).unwrap_or(sealed);
+                checksummed = current.and_then(|row| row.value).unwrap_or(checksummed);
             }
 
             if let Some(omitted) = &mut self.omitted
@@ -269,7 +269,7 @@ impl SnapshotSource {
             {
                 skipped += key.len() + row.len();
             } else {
-                put_row(&mut self.unsent, space, &key, &sealed);
+                put_row(&mut self.unsent, space, &key, &checksummed);
                 self.rows = self.rows.saturating_add(1);
             }
 
@@ -288,12 +288,12 @@ fn space_of(tag: u8) -> Result<Space> {
     Space::from_number(tag).ok_or_else(|| broken(format_args!("a row of space {tag}")))
 }
 
-fn put_row(out: &mut BytesMut, space: Space, key: &[u8], sealed: &[u8]) {
+fn put_row(out: &mut BytesMut, space: Space, key: &[u8], checksummed: &[u8]) {
     out.put_u8(space as u8);
     out.put_u32_le(key.len() as u32);
-    out.put_u32_le(sealed.len() as u32);
+    out.put_u32_le(checksummed.len() as u32);
     out.extend_from_slice(key);
-    out.extend_from_slice(sealed);
+    out.extend_from_slice(checksummed);
 }
 
 /// Compresses `content`, and wraps it into a chunk.
@@ -371,7 +371,7 @@ pub struct SnapshotSink {
     last: Option<(Space, Bytes)>,
     /// The start of a row that continues in the next chunk.
     partial: BytesMut,
-    /// The sealed rows of `meta`, by key.
+    /// The checksummed rows of `meta`, by key.
     meta: Vec<(Bytes, Bytes)>,
     /// The free disk space before the first row.
     free_bytes: u64,
@@ -514,32 +514,32 @@ impl SnapshotSink {
             }
 
             self.partial.advance(ROW_HEAD_BYTES);
-            let mut sealed = self.partial.split_to(bytes).freeze();
-            let key = sealed.split_to(key_bytes);
+            let mut checksummed = self.partial.split_to(bytes).freeze();
+            let key = checksummed.split_to(key_bytes);
             runtime::throttle();
-            self.take_row(space, key, sealed)?;
+            self.take_row(space, key, checksummed)?;
         }
         Ok(())
     }
 
-    fn take_row(&mut self, space: Space, mut key: Bytes, mut sealed: Bytes) -> Result<()> {
+    fn take_row(&mut self, space: Space, mut key: Bytes, mut checksummed: Bytes) -> Result<()> {
         if let Some((last_space, last_key)) = &self.last
             && (*last_space, last_key) >= (space, &key)
         {
             return Err(broken("rows out of order"));
         }
 
-        let row = unseal(space, &key, sealed.clone())?;
+        let row = verify_checksum(space, &key, checksummed.clone())?;
         self.totals.add(&mut self.hasher, space, &key, &row);
 
         if space == Space::Meta {
             let converted;
             (key, converted) = (self.convert_meta)((key, row))?;
-            sealed = seal(space, &key, &converted, &mut BytesMut::new());
-            self.meta.push((key.clone(), sealed.clone()));
+            checksummed = add_checksum(space, &key, &converted, &mut BytesMut::new());
+            self.meta.push((key.clone(), checksummed.clone()));
         }
         if !self.is_disk_full && (self.keeps)(space, &key) {
-            match self.replacement.put(space, &key, &sealed) {
+            match self.replacement.put(space, &key, &checksummed) {
                 Err(error) if error.is_disk_full() => self.is_disk_full = true,
                 stored => stored?,
             }

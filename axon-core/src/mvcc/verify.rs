@@ -2,7 +2,7 @@
 //!
 //! The *totals* are the number of rows, their bytes and their hash.
 
-use super::row_checksums::{RowHasher, Totals, unseal};
+use super::row_checksums::{RowHasher, Totals, verify_checksum};
 use crate::machine::corrupt;
 use crate::runtime;
 use crate::storage::{Result, Space, StateView, all_rows};
@@ -16,8 +16,8 @@ pub(super) fn check_search(
     key: &[u8],
     row: &Bytes,
 ) -> Result<()> {
-    if let Some(sealed) = view.get(space, key)?
-        && unseal(space, key, sealed)? == row
+    if let Some(checksummed) = view.get(space, key)?
+        && verify_checksum(space, key, checksummed)? == row
     {
         return Ok(());
     }
@@ -44,7 +44,7 @@ pub fn scrub(view: &dyn StateView) -> Result<Totals> {
     let mut hasher = RowHasher::default();
 
     for found in all_rows(view, None) {
-        let (space, (key, sealed)) = found?;
+        let (space, (key, checksummed)) = found?;
 
         // The totals are themselves a row of `meta`, and do not cover that space.
         if space == Space::Meta {
@@ -52,7 +52,7 @@ pub fn scrub(view: &dyn StateView) -> Result<Totals> {
         }
         runtime::throttle();
 
-        let row = unseal(space, &key, sealed)?;
+        let row = verify_checksum(space, &key, checksummed)?;
         check_search(view, space, &key, &row)?;
         totals.add(&mut hasher, space, &key, &row);
     }

@@ -1,9 +1,9 @@
 //! Immutable views of the state.
 //!
-//! A [`View`] has three layers, newest first: the active overlay at a sequence number, the frozen
-//! overlay while a checkpoint runs, and the base. It never changes while apply continues.
+//! A [`View`] has three layers, newest first: the active memtable at a sequence number, the frozen
+//! memtable while a checkpoint runs, and the base. It never changes while apply continues.
 //!
-//! * Drop a view soon, because it keeps an overlay in memory and a view of the engine open.
+//! * Drop a view soon, because it keeps a memtable in memory and a view of the engine open.
 //! * Its calls may block on the disk.
 //! * A read that fails, for example at a corrupt row, is reported to the replica.
 //!
@@ -14,8 +14,8 @@
 use super::base::{Base, Position};
 use super::count_cache::CountCaches;
 use super::footprint::Footprint;
+use super::memtable::Memtable;
 use super::merge::Layers;
-use super::overlay::Overlay;
 use super::row_checksums::Totals;
 use crate::machine::quotas::Quotas;
 use crate::machine::rows::{self, Header, KeyChange, Version};
@@ -32,11 +32,11 @@ use std::sync::{Arc, Mutex};
 
 /// The hash of the state at one entry, which replicas compare.
 ///
-/// A command makes every replica note its hash at that very entry, however entries are batched.
-/// Notes are only in memory: after a restart, a replica has those of the entries that it applies
-/// again.
+/// A command makes every replica record its hash at that very entry, however entries are batched.
+/// Hash records are only in memory: after a restart, a replica has those of the entries that it
+/// applies again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Note {
+pub struct HashRecord {
     /// The entry.
     pub index: LogIndex,
     /// The store's revision at that entry.
@@ -45,15 +45,15 @@ pub struct Note {
     pub hash: u128,
 }
 
-/// The layers at one moment, with the counters of that moment.
+/// The memtables, the base and the counters after one batch, like a `SuperVersion` in `RocksDB`.
 #[derive(Clone)]
-pub(crate) struct Moment {
-    /// The overlay that apply writes to.
-    pub active: Arc<Overlay>,
-    /// The last change in `active` that belongs to this moment.
+pub(crate) struct StateVersion {
+    /// The memtable that apply writes to.
+    pub active: Arc<Memtable>,
+    /// The last change in `active` that belongs to this version.
     pub sequence: u64,
-    /// The overlay that a checkpoint is writing.
-    pub frozen: Option<Arc<Overlay>>,
+    /// The memtable that a checkpoint is writing.
+    pub frozen: Option<Arc<Memtable>>,
     pub base: Arc<Base>,
     pub position: Position,
     pub metadata: Metadata,
@@ -62,32 +62,32 @@ pub(crate) struct Moment {
     pub quotas: Quotas,
     /// The quota of the whole store when it last rejected a write. Only in memory.
     pub exceeded_quota: Option<QuotaStatus>,
-    /// The latest hashes that were noted, oldest first.
-    pub notes: Arc<VecDeque<Note>>,
-    /// The cached counts of keys, which all moments share.
+    /// The latest hashes that were recorded, oldest first.
+    pub hash_records: Arc<VecDeque<HashRecord>>,
+    /// The cached counts of keys, which all versions share.
     pub counts: Arc<Mutex<CountCaches>>,
 }
 
-impl Moment {
+impl StateVersion {
     /// Returns the layers. Their reads do not latch faults: the caller must.
     pub(crate) fn layers(&self) -> Layers<'_> {
         let Self { active, sequence, frozen, base, .. } = self;
         Layers { active, sequence: *sequence, frozen: frozen.as_deref(), base }
     }
 
-    /// Adds `change` to the active overlay, under the next sequence number.
+    /// Adds `change` to the active memtable, under the next sequence number.
     pub(super) fn insert(&mut self, change: Change) {
         self.sequence += 1;
         self.active.insert(change, self.sequence);
     }
 
-    /// Returns what the checkpoints of all overlays write at most.
+    /// Returns what the checkpoints of all memtables write at most.
     pub(super) fn footprint(&self) -> Footprint {
-        Footprint { bytes: self.overlays().map(|overlay| overlay.footprint().bytes).sum() }
+        Footprint { bytes: self.memtables().map(|memtable| memtable.footprint().bytes).sum() }
     }
 
-    /// Returns the overlays, oldest first.
-    pub(super) fn overlays(&self) -> impl Iterator<Item = &Arc<Overlay>> {
+    /// Returns the memtables, oldest first.
+    pub(super) fn memtables(&self) -> impl Iterator<Item = &Arc<Memtable>> {
         self.frozen.iter().chain([&self.active])
     }
 }
@@ -95,57 +95,57 @@ impl Moment {
 /// An immutable view of the state. Cheap to clone.
 #[derive(Clone)]
 pub struct View {
-    pub(crate) moment: Arc<Moment>,
+    pub(crate) state_version: Arc<StateVersion>,
     pub(crate) faults: FaultLatch,
 }
 
 impl View {
     /// Returns the store's revision.
     pub fn revision(&self) -> Revision {
-        self.moment.metadata.revision
+        self.state_version.metadata.revision
     }
 
     /// Returns the revision below which the history can no longer be read.
     pub fn compacted_revision(&self) -> Revision {
-        self.moment.metadata.compacted_revision
+        self.state_version.metadata.compacted_revision
     }
 
     /// Returns the revision before which no watch can start.
     pub fn requested_compaction(&self) -> Revision {
-        self.moment.metadata.requested_compaction
+        self.state_version.metadata.requested_compaction
     }
 
     /// Returns the revision up to which superseded versions are deleted.
     pub fn swept_revision(&self) -> Revision {
-        self.moment.metadata.swept_revision
+        self.state_version.metadata.swept_revision
     }
 
     /// Returns the metadata of the state machine.
     pub(crate) fn metadata(&self) -> &Metadata {
-        &self.moment.metadata
+        &self.state_version.metadata
     }
 
     /// Returns the position in the log.
     pub fn position(&self) -> &Position {
-        &self.moment.position
+        &self.state_version.position
     }
 
     /// Returns the number of rows, their bytes, and the hash of the state.
     pub fn totals(&self) -> Totals {
-        self.moment.totals
+        self.state_version.totals
     }
 
     /// Returns the bytes of the history: superseded versions, their values, and the rows of
     /// `changes`.
     pub fn history_bytes(&self) -> u64 {
-        let Moment { totals, metadata, .. } = &*self.moment;
+        let StateVersion { totals, metadata, .. } = &*self.state_version;
         let bytes = |space: Space| totals.bytes[space.index()];
         bytes(Space::History) + bytes(Space::Changes) + metadata.released_value_bytes
     }
 
     /// Returns the most disk space that removing the history may free.
     pub(crate) fn history_disk_bytes(&self) -> u64 {
-        let Moment { totals, metadata, .. } = &*self.moment;
+        let StateVersion { totals, metadata, .. } = &*self.state_version;
         let rows = totals.table_bytes_of(Space::History) + totals.table_bytes_of(Space::Changes);
         2 * rows + metadata.released_value_bytes
     }
@@ -158,7 +158,8 @@ impl View {
 
     /// Reads the value of `version`, which must not be swept, and returns both with their key.
     pub fn key_value(&self, key: Bytes, version: &Version) -> Result<KeyValue> {
-        let value = self.report_error(values::read(&self.moment.layers(), &version.value))?;
+        let value =
+            self.report_error(values::read(&self.state_version.layers(), &version.value))?;
         Ok(version.key_value(key, value))
     }
 
@@ -253,13 +254,13 @@ impl View {
 
         // The summary of deletes has false positives, so it is asked only if necessary. A single
         // key that still has a version from before `from` was not deleted.
-        Ok(!is_one_unchanged_key && self.moment.metadata.deletions.any_since(range, from))
+        Ok(!is_one_unchanged_key && self.state_version.metadata.deletions.any_since(range, from))
     }
 
     /// Returns when and by whom `revision` was made; `None` if that is not stored any more.
     pub fn header(&self, revision: Revision) -> Result<Option<Header>> {
         let row = self.row(Space::Changes, &rows::number_key(revision.0))?;
-        let metadata = &self.moment.metadata;
+        let metadata = &self.state_version.metadata;
 
         let stored = match row {
             Some(row) => self.report_error(rows::header(&row))?,
@@ -277,7 +278,7 @@ impl View {
     /// Returns the last revision that was made at or before `millis`; `None` if that is older than
     /// the swept revision.
     pub fn revision_at(&self, millis: u64) -> Result<Option<Revision>> {
-        let metadata = &self.moment.metadata;
+        let metadata = &self.state_version.metadata;
         let oldest = metadata.wall_clock.time_of(metadata.swept_revision, metadata.swept_millis);
         if millis < oldest {
             return Ok(None);
@@ -326,7 +327,7 @@ impl View {
 
     /// Reads one row of any space but `meta`.
     pub fn row(&self, space: Space, key: &Bytes) -> Result<Option<Bytes>> {
-        self.report_error(self.moment.layers().get(space, key))
+        self.report_error(self.state_version.layers().get(space, key))
     }
 
     /// Reads the rows of any space but `meta` between two bounds, in key order.
@@ -336,8 +337,12 @@ impl View {
         start: Bound<&[u8]>,
         end: Bound<&[u8]>,
     ) -> Result<impl Iterator<Item = Result<Row>> + Send + use<'view>> {
-        let merged =
-            self.report_error(self.moment.layers().scan(space, start, end, Direction::Forward))?;
+        let merged = self.report_error(self.state_version.layers().scan(
+            space,
+            start,
+            end,
+            Direction::Forward,
+        ))?;
         Ok(merged.present().inspect(|row| {
             if let Err(error) = row {
                 self.faults.report_failed_read(error);
@@ -353,9 +358,10 @@ impl View {
     /// Returns a view of the same rows that reports other revisions.
     #[cfg(test)]
     pub(crate) fn with_revisions(&self, compacted_revision: Revision, revision: Revision) -> Self {
-        let mut moment = (*self.moment).clone();
-        moment.metadata = Metadata { revision, compacted_revision, ..moment.metadata };
-        Self { moment: Arc::new(moment), faults: self.faults.clone() }
+        let mut state_version = (*self.state_version).clone();
+        state_version.metadata =
+            Metadata { revision, compacted_revision, ..state_version.metadata };
+        Self { state_version: Arc::new(state_version), faults: self.faults.clone() }
     }
 }
 

@@ -136,7 +136,7 @@ mod tests {
                 sequence,
                 lowest_unacknowledged,
             });
-            let command = LoggedCommand { allowance: 1 << 20, request, command: Command::Put(Put { key: key.into(), value: value.into() }) };
+            let command = LoggedCommand { cost_limit: 1 << 20, request, command: Command::Put(Put { key: key.into(), value: value.into() }) };
             prop_assert_eq!(decode::<LoggedCommand>(&encode(&command)).unwrap(), command);
         }
 

@@ -13,7 +13,7 @@ pub fn memory_limit() -> Option<usize> {
 
 /// Returns free memory to the operating system. Takes some milliseconds.
 ///
-/// glibc otherwise keeps the memory of dropped overlays after a burst of writes. A library cannot
+/// glibc otherwise keeps the memory of dropped memtables after a burst of writes. A library cannot
 /// avoid glibc's allocator, since the host chooses it.
 pub(crate) fn trim() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]

@@ -63,8 +63,8 @@ pub struct Metrics {
     pub applied_entries: u64,
     /// The duration of each checkpoint, in microseconds.
     pub checkpoint_micros: Histogram,
-    /// Bytes in the overlays.
-    pub overlay_bytes: u64,
+    /// Bytes in the memtables.
+    pub memtable_bytes: u64,
     /// Bytes of the state's base on disk.
     pub state_disk_bytes: u64,
     /// Bytes of the state's rows with their keys. The rest of the base is mostly free space.
@@ -384,7 +384,7 @@ impl List {
             counter "axon_applied_entries_total", metrics.applied_entries, "Log entries applied.";
             counter "axon_checkpoints_total", metrics.checkpoint_micros.count(), "Checkpoints written.";
             histogram "axon_checkpoint_duration_seconds", seconds(&metrics.checkpoint_micros), "Time to write each checkpoint.";
-            gauge "axon_overlay_bytes", metrics.overlay_bytes, "Changes since the checkpoint.";
+            gauge "axon_memtable_bytes", metrics.memtable_bytes, "Changes since the checkpoint.";
             gauge "axon_state_disk_bytes", metrics.state_disk_bytes, "Size of the state on disk.";
             gauge "axon_state_row_bytes", metrics.state_row_bytes, "Size of the rows of the state, keys included.";
             gauge "axon_cluster_version", u64::from(metrics.cluster_version), "The cluster version, which `axon upgrade finish` raises.";

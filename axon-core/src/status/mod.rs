@@ -269,9 +269,9 @@ pub struct DiskStatus {
 #[cfg_attr(feature = "client", derive(utoipa::ToSchema))]
 #[non_exhaustive]
 pub struct Integrity {
-    /// The last entry at which it noted the hash of its state for a comparison; `None` if it has
+    /// The last entry at which it recorded the hash of its state for a comparison; `None` if it has
     /// not since it started.
-    pub noted_index: Option<LogIndex>,
+    pub recorded_index: Option<LogIndex>,
     /// The entry of the last checkpoint that was verified by a background scrub.
     pub scrubbed_index: Option<LogIndex>,
     /// How long ago that scrub ended.

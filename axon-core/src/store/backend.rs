@@ -110,8 +110,8 @@ pub(crate) trait Backend: Debug + Send + Sync {
     /// Determines which keys an undo would restore, and which it would skip.
     async fn plan_undo(&self, options: ReadOptions, undo: Undo) -> Result<PlannedUndo>;
 
-    /// Returns the revision and the memo of the commit that has used `user`'s idempotency `key`, if
-    /// there is one.
+    /// Returns the revision and the stored result of the commit that has used `user`'s idempotency
+    /// `key`, if there is one.
     async fn committed(
         &self,
         options: ReadOptions,

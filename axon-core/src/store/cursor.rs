@@ -270,10 +270,10 @@ mod tests {
             prop_assert!(is_rejected(&URL_SAFE_NO_PAD.encode(&bytes)));
 
             // With a valid checksum, but any content.
-            let sealed = [&bytes[..], &crc32c::crc32c(&bytes).to_be_bytes()].concat();
-            let sealed = URL_SAFE_NO_PAD.encode(sealed);
-            if let Ok(cursor) = sealed.parse::<Cursor>() {
-                prop_assert_eq!(cursor.to_string(), sealed);
+            let checksummed = [&bytes[..], &crc32c::crc32c(&bytes).to_be_bytes()].concat();
+            let checksummed = URL_SAFE_NO_PAD.encode(checksummed);
+            if let Ok(cursor) = checksummed.parse::<Cursor>() {
+                prop_assert_eq!(cursor.to_string(), checksummed);
             }
         }
     }

@@ -18,13 +18,11 @@
 //! calls the backend does so within the backend's runtime: a future in `runtime().run(..)`, and a
 //! function in `runtime().poll(..)`.
 //!
-//! Three terms recur:
+//! Two terms recur:
 //!
 //! * A *place* is the key of a holder or a waiter in the queue of a lock or an election.
 //! * A [*turn*](crate::txn::KeyTurn) is a short time in which other writes of some keys wait, so
 //!   that a transaction that keeps conflicting can commit.
-//! * A *memo* is what a commit stores under its idempotency key, so that a repeated call gets the
-//!   same result.
 
 // rustdoc lists the methods in the order of these modules, and blank lines keep rustfmt from
 // sorting them.

@@ -88,8 +88,8 @@ pub struct IdempotencyKey {
 pub struct StoredCommit {
     /// The revision of the commit.
     pub revision: Revision,
-    /// The memo that was stored with it.
-    pub memo: Bytes,
+    /// The result that was stored with it.
+    pub stored_result: Bytes,
 }
 
 /// A write, with its author and the identifiers that deduplicate it.

@@ -4,7 +4,7 @@
 //! a bit that has flipped in memory.
 //!
 //! **Comparison.** Every `Config::compare_revisions` revisions, the leader appends an entry at
-//! which every member notes the hash of its state. Then it asks each member for that hash. If all
+//! which every member records the hash of its state. Then it asks each member for that hash. If all
 //! answers are equal, it is done. Otherwise a second entry distributes all answers, and each
 //! replica draws the same conclusion from them ([`evaluate`]):
 //!
@@ -26,9 +26,9 @@
 
 use crate::error::Error;
 use crate::machine::commands::{
-    Command, CompareHashes, Comparison, HashReport, LoggedCommand, NoteHash, Noted,
+    Command, CompareHashes, Comparison, HashReport, LoggedCommand, RecordHash, RecordedHash,
 };
-use crate::mvcc::Note;
+use crate::mvcc::HashRecord;
 use crate::raft::peers::message::{Reply, Request};
 use crate::raft::replica::Replica;
 use crate::runtime;
@@ -73,18 +73,18 @@ enum ComparisonResult {
 fn evaluate(reports: &[HashReport]) -> ComparisonResult {
     let voters = reports.iter().filter(|report| report.votes);
     let needed = voters.clone().count() / 2 + 1;
-    let silent = voters.clone().filter(|report| report.noted == Noted::Nothing).count();
+    let silent = voters.clone().filter(|report| report.recorded == RecordedHash::Nothing).count();
 
     let mut votes_by_hash: BTreeMap<u128, usize> = BTreeMap::new();
     for report in voters {
-        if let Noted::Hash(hash) = report.noted {
+        if let RecordedHash::Hash(hash) = report.recorded {
             *votes_by_hash.entry(hash).or_default() += 1;
         }
     }
 
     if let Some((&majority_hash, _)) = votes_by_hash.iter().find(|(_, count)| **count >= needed) {
-        let harmless = [Noted::Nothing, Noted::Hash(majority_hash)];
-        let differing = reports.iter().filter(|report| !harmless.contains(&report.noted));
+        let harmless = [RecordedHash::Nothing, RecordedHash::Hash(majority_hash)];
+        let differing = reports.iter().filter(|report| !harmless.contains(&report.recorded));
         let differing: Vec<NodeId> = differing.map(|report| report.id).collect();
         if differing.is_empty() {
             return ComparisonResult::Equal;
@@ -109,7 +109,7 @@ fn evaluate(reports: &[HashReport]) -> ComparisonResult {
 /// While this replica is the leader, compares the members' states every `interval` revisions; never
 /// if that is 0. Runs until the replica stops.
 pub(crate) async fn compare(replica: Arc<Replica>, interval: u64) {
-    // The entry of the last note that needs no comparison any more.
+    // The entry of the last hash record that needs no comparison any more.
     let mut compared = LogIndex(0);
     let mut retry_at = None;
     let mut ticks = replica.ticks();
@@ -125,14 +125,16 @@ pub(crate) async fn compare(replica: Arc<Replica>, interval: u64) {
         }
 
         // A new leader does not repeat a comparison that its predecessor finished.
-        let last_note = replica.reader().last_note();
+        let last_hash_record = replica.reader().last_hash_record();
         let decided = replica.reader().compared().borrow().as_ref().map(|decided| decided.index);
         compared = compared.max(decided.unwrap_or_default());
 
-        // Hashes were noted and not compared yet.
-        if let Some(note) = last_note.filter(|note| note.index > compared) {
-            compared = note.index;
-            retry_at = match compare_noted(&replica, note, retry_at.is_some()).await {
+        // Hashes were recorded and not compared yet.
+        if let Some(hash_record) =
+            last_hash_record.filter(|hash_record| hash_record.index > compared)
+        {
+            compared = hash_record.index;
+            retry_at = match compare_recorded(&replica, hash_record, retry_at.is_some()).await {
                 Round::Finished => None,
                 Round::Repeat => Some(runtime::now() + RETRY_AFTER),
             };
@@ -140,12 +142,13 @@ pub(crate) async fn compare(replica: Arc<Replica>, interval: u64) {
         }
 
         // Start a comparison. Once its entry is applied, a later iteration collects the hashes.
-        let noted_revision = last_note.map_or(Revision::INITIAL, |note| note.revision);
-        let written = replica.reader().view().revision().0.saturating_sub(noted_revision.0);
+        let recorded_revision =
+            last_hash_record.map_or(Revision::INITIAL, |hash_record| hash_record.revision);
+        let written = replica.reader().view().revision().0.saturating_sub(recorded_revision.0);
         let is_due = interval > 0 && written >= interval;
         let is_retry_due = retry_at.is_some_and(|at| runtime::now() >= at);
         if (is_due || is_retry_due)
-            && let Err(error) = propose(&replica, NoteHash).await
+            && let Err(error) = propose(&replica, RecordHash).await
         {
             tracing::debug!("cannot compare state hashes now: {error}");
             tokio::time::sleep(RETRY_AFTER).await;
@@ -164,14 +167,14 @@ enum Round {
     Repeat,
 }
 
-/// Collects the hashes that the members have noted, and distributes them if they differ. A retry
+/// Collects the hashes that the members have recorded, and distributes them if they differ. A retry
 /// does not record again that there is no majority.
-async fn compare_noted(replica: &Replica, note: Note, is_retry: bool) -> Round {
-    let index = note.index;
+async fn compare_recorded(replica: &Replica, hash_record: HashRecord, is_retry: bool) -> Round {
+    let index = hash_record.index;
     let members = replica.members();
     let reports = members.iter().map(|entry| async move {
-        let noted = noted_by(replica, entry.id, &entry.member, index).await;
-        HashReport { id: entry.id, votes: entry.is_voter, noted }
+        let recorded = recorded_by(replica, entry.id, &entry.member, index).await;
+        HashReport { id: entry.id, votes: entry.is_voter, recorded }
     });
     let comparison = Comparison { index, reports: join_all(reports).await };
     replica.counters().state_comparisons.fetch_add(1, Ordering::Relaxed);
@@ -197,8 +200,13 @@ async fn compare_noted(replica: &Replica, note: Note, is_retry: bool) -> Round {
     }
 }
 
-/// Returns what the member `id` has noted at `index`. Waits a while for it to apply that entry.
-async fn noted_by(replica: &Replica, id: NodeId, member: &Member, index: LogIndex) -> Noted {
+/// Returns what the member `id` has recorded at `index`. Waits a while for it to apply that entry.
+async fn recorded_by(
+    replica: &Replica,
+    id: NodeId,
+    member: &Member,
+    index: LogIndex,
+) -> RecordedHash {
     if id == replica.id() {
         return replica.state_hash_at(index).await;
     }
@@ -206,13 +214,15 @@ async fn noted_by(replica: &Replica, id: NodeId, member: &Member, index: LogInde
     let deadline = runtime::now() + ANSWER_DEADLINE;
     let address = replica.peers().address_of(id, member);
     while replica.peers().is_alive(id) && runtime::now() < deadline {
-        let request = Request::NotedHash(index);
+        let request = Request::RecordedHash(index);
         match replica.peers().ask(id, &address, &request, ASK_DEADLINE).await {
-            Ok(Reply::Noted(noted)) if noted != Noted::Nothing => return noted,
+            Ok(Reply::RecordedHash(recorded)) if recorded != RecordedHash::Nothing => {
+                return recorded;
+            }
             _ => tokio::time::sleep(ASK_INTERVAL).await,
         }
     }
-    Noted::Nothing
+    RecordedHash::Nothing
 }
 
 /// Why a replica must halt, and how its quarantine ends.
@@ -377,21 +387,21 @@ pub(crate) async fn quarantine(
 mod tests {
     use super::*;
 
-    const SILENT: Noted = Noted::Nothing;
-    const A: Noted = Noted::Hash(1);
-    const B: Noted = Noted::Hash(2);
-    const C: Noted = Noted::Hash(3);
+    const SILENT: RecordedHash = RecordedHash::Nothing;
+    const A: RecordedHash = RecordedHash::Hash(1);
+    const B: RecordedHash = RecordedHash::Hash(2);
+    const C: RecordedHash = RecordedHash::Hash(3);
 
-    fn reports(voters: &[Noted], learners: &[Noted]) -> Vec<HashReport> {
-        let voters = voters.iter().map(|noted| (true, *noted));
-        let all = voters.chain(learners.iter().map(|noted| (false, *noted)));
+    fn reports(voters: &[RecordedHash], learners: &[RecordedHash]) -> Vec<HashReport> {
+        let voters = voters.iter().map(|recorded| (true, *recorded));
+        let all = voters.chain(learners.iter().map(|recorded| (false, *recorded)));
         (1..)
             .zip(all)
-            .map(|(id, (votes, noted))| HashReport { id: NodeId(id), votes, noted })
+            .map(|(id, (votes, recorded))| HashReport { id: NodeId(id), votes, recorded })
             .collect()
     }
 
-    fn found(voters: &[Noted]) -> ComparisonResult {
+    fn found(voters: &[RecordedHash]) -> ComparisonResult {
         evaluate(&reports(voters, &[]))
     }
 

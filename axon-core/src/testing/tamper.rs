@@ -1,19 +1,19 @@
 //! Changes rows behind a replica's back, so that only the hash of its state reveals it.
 
-use crate::mvcc::reseal;
+use crate::mvcc::edit_with_checksum;
 use crate::storage::{Result, RowChange, Space, StateStore};
 use bytes::{Bytes, BytesMut};
 
-/// Flips `bit` of the last byte of a row in the base, and seals the row with a matching checksum,
+/// Flips `bit` of the last byte of a row in the base, and gives the row a matching checksum,
 /// as a bug would leave it. Returns `false` if there is no such row.
 ///
 /// Views that are already open do not show the change; the base that the next checkpoint opens
 /// does.
 pub fn tamper(store: &dyn StateStore, space: Space, key: &[u8], bit: u8) -> Result<bool> {
-    let Some(sealed) = store.view()?.get(space, key)? else { return Ok(false) };
+    let Some(checksummed) = store.view()?.get(space, key)? else { return Ok(false) };
 
-    let mut changed = BytesMut::from(&sealed[..]);
-    let value = reseal(space, key, &mut changed, |row| {
+    let mut changed = BytesMut::from(&checksummed[..]);
+    let value = edit_with_checksum(space, key, &mut changed, |row| {
         if let Some(last) = row.last_mut() {
             *last ^= 1 << (bit % 8);
         }

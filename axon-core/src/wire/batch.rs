@@ -190,7 +190,7 @@ enum ActionRequest {
         ranges: Vec<Strict<RangeRequest>>,
         time_ms: u64,
     },
-    /// Returns the `memo` of the `commit` under the call's idempotency key.
+    /// Returns the `stored_result` of the `commit` under the call's idempotency key.
     Committed {},
     /// Deletes the first 1,000 keys of a range.
     #[schema(value_type = RangeRequest)]
@@ -348,8 +348,8 @@ struct CommitRequest {
     writes: Vec<OpRequest>,
     /// Stored with the idempotency key: at most 8 KiB.
     #[serde(default)]
-    memo: String,
-    /// The encoding of `memo`.
+    stored_result: String,
+    /// The encoding of `stored_result`.
     encoding: Option<Encoding>,
 }
 
@@ -383,8 +383,8 @@ impl Convert for CommitRequest {
             return Err("`writes` may only put, add and delete".into());
         }
 
-        let memo = decode("memo", self.memo.into(), self.encoding)?;
-        Ok(Commit { revision: self.revision, reads: reads.collect(), writes, memo })
+        let stored_result = decode("stored_result", self.stored_result.into(), self.encoding)?;
+        Ok(Commit { revision: self.revision, reads: reads.collect(), writes, stored_result })
     }
 
     fn of(commit: &Commit) -> Self {
@@ -394,9 +394,9 @@ impl Convert for CommitRequest {
             Read::Range { range, keys } => ReadRequest::Range { keys: Strict(range), count: keys },
         });
         let writes = commit.writes.iter().map(OpRequest::from).collect();
-        let (memo, encoding) = encode(&commit.memo);
+        let (stored_result, encoding) = encode(&commit.stored_result);
 
-        Self { revision: commit.revision, reads: reads.collect(), writes, memo, encoding }
+        Self { revision: commit.revision, reads: reads.collect(), writes, stored_result, encoding }
     }
 }
 
@@ -442,7 +442,7 @@ pub enum Reply<'a> {
         #[schema(required = true)]
         revision: Option<u64>,
         #[schema(value_type = String)]
-        memo: Text<'a>,
+        stored_result: Text<'a>,
         encoding: Option<Encoding>,
     },
     /// Keys of the range or the lease are deleted. With `more`, send another call for the rest.

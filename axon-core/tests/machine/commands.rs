@@ -181,7 +181,7 @@ pub fn any_command() -> impl Strategy<Value = LoggedCommand> {
         sequence: numbers.1,
         lowest_unacknowledged: numbers.2,
     });
-    let allowance = prop_oneof![0_u64..3_000, Just(u64::MAX), Just(u64::MAX)];
-    (allowance, proptest::option::of(request), op)
-        .prop_map(|(allowance, request, command)| LoggedCommand { allowance, request, command })
+    let cost_limit = prop_oneof![0_u64..3_000, Just(u64::MAX), Just(u64::MAX)];
+    (cost_limit, proptest::option::of(request), op)
+        .prop_map(|(cost_limit, request, command)| LoggedCommand { cost_limit, request, command })
 }

@@ -17,11 +17,11 @@ use proptest::prelude::*;
 impl Replica {
     fn apply_within(
         &mut self,
-        allowance: u64,
+        cost_limit: u64,
         request: Option<RequestId>,
         command: Command,
     ) -> Outcome {
-        let encoded = codec::encode(&LoggedCommand { allowance, request, command });
+        let encoded = codec::encode(&LoggedCommand { cost_limit, request, command });
         self.apply_bytes(Some(&encoded)).unwrap()
     }
 }
@@ -38,14 +38,14 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, cases: 64, ..ProptestConfig::default() })]
 
     #[test]
-    fn attempts_that_exceed_their_allowance_leave_no_trace(
+    fn attempts_that_exceed_their_cost_limit_leave_no_trace(
         commands in vec((prop_oneof![any_write(), any_lease_write()], 0_u64..2_000), 1..40),
     ) {
         let mut limited = Replica::default();
         let mut unlimited = Replica::default();
 
-        for (command, allowance) in commands {
-            let mut outcome = limited.apply_within(allowance, None, command.clone());
+        for (command, cost_limit) in commands {
+            let mut outcome = limited.apply_within(cost_limit, None, command.clone());
             if is_over_budget(&outcome) {
                 // The ids of new leases depend on the index.
                 limited.index -= 1;
@@ -69,10 +69,10 @@ fn later_rows_keep_no_memory_of_a_rejected_command() {
 }
 
 #[test]
-fn a_rejected_request_is_applied_only_with_a_higher_allowance_and_only_once() {
+fn a_rejected_request_is_applied_only_with_a_higher_cost_limit_and_only_once() {
     let mut replica = Replica::default();
     let id = Some(request(replica.open_session(), 1, 1));
-    let mut attempt = |allowance| replica.apply_within(allowance, id, put(b"k", b"v"));
+    let mut attempt = |cost_limit| replica.apply_within(cost_limit, id, put(b"k", b"v"));
 
     let rejected = Outcome::Rejected(Rejection::TooCostly { limit: 20 });
     assert_eq!(attempt(20), rejected);

@@ -254,9 +254,9 @@ pub const BUGS: [Bug; 26] = [
             with: "$CODE.filter(|_| !$BUG)",
         }],
     },
-    // Apply does not wait for a checkpoint when the overlay is full.
+    // Apply does not wait for a checkpoint when the memtable is full.
     Bug {
-        name: "UnboundedOverlay",
+        name: "UnboundedMemtable",
         run: run_with_lessees,
         edits: &[
             Edit {
@@ -277,8 +277,8 @@ pub const BUGS: [Bug; 26] = [
         run: run_with_lessees,
         edits: &[Edit {
             file: "machine/meter.rs",
-            code: "allowance: Cell::new(allowance)",
-            with: "allowance: Cell::new(if $BUG { u64::MAX } else { allowance })",
+            code: "cost_limit: Cell::new(cost_limit)",
+            with: "cost_limit: Cell::new(if $BUG { u64::MAX } else { cost_limit })",
         }],
     },
     // A value is released although the next version of its key shares it.

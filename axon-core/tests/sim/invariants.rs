@@ -4,7 +4,7 @@
 //! * Replicas that have applied the same log index have the same state.
 //! * The term, the committed index and the applied index of a running replica never decrease.
 //! * A node id always belongs to the same replica.
-//! * The overlays of a replica stay within its budget, whatever its commands are.
+//! * The memtables of a replica stay within its budget, whatever its commands are.
 //! * A replica halts only if it was stopped or its disk was made to fail.
 //! * A replica reports its removal only if that was requested.
 //!
@@ -228,15 +228,15 @@ impl InvariantChecker {
     }
 
     fn check_memory(&self, number: u64, metrics: &Metrics) {
-        // There are two overlays: one takes the writes, while a checkpoint stores the other. Each
+        // There are two memtables: one takes the writes, while a checkpoint stores the other. Each
         // may exceed its budget by a batch, which may end with the costliest command.
-        let budget = self.sim.plan.config.memory().overlay_bytes_max as u64;
+        let budget = self.sim.plan.config.memory().memtable_bytes_max as u64;
         let sizes = Sizes::current();
         let bytes_max = 2 * (budget + sizes.entry_cost + sizes.cost_max);
 
-        let bytes = metrics.overlay_bytes;
+        let bytes = metrics.memtable_bytes;
         if bytes > bytes_max {
-            self.sim.fail("memory", format!("n{number} has overlays of {bytes} bytes"));
+            self.sim.fail("memory", format!("n{number} has memtables of {bytes} bytes"));
         }
     }
 

@@ -63,18 +63,18 @@ fn a_log_that_closes_early_fails_the_checkpoint() {
 }
 
 #[test]
-fn a_large_overlay_starts_a_checkpoint() {
+fn a_large_memtable_starts_a_checkpoint() {
     simulate(async {
         let (recording, mut replica) = recording_replica();
         let batch: Vec<_> = (0..20).map(|n| put(&format!("{n}"), &"v".repeat(1_000))).collect();
-        while replica.reader().metrics().overlay_bytes < 64 << 10 {
+        while replica.reader().metrics().memtable_bytes < 64 << 10 {
             assert!(recording.recorded.lock().unwrap().commits.is_empty());
             replica.apply(&batch);
         }
         settle().await;
         assert_eq!(recording.recorded.lock().unwrap().commits.len(), 1);
         assert_eq!(replica.reader().checkpoint_position(), replica.state.position());
-        assert_eq!(replica.reader().metrics().overlay_bytes, 0, "the overlay is dropped");
+        assert_eq!(replica.reader().metrics().memtable_bytes, 0, "the memtable is dropped");
     });
 }
 
@@ -101,7 +101,7 @@ fn an_old_change_starts_a_checkpoint() {
 }
 
 #[test]
-fn apply_waits_while_the_overlay_is_full_and_a_checkpoint_runs() {
+fn apply_waits_while_the_memtable_is_full_and_a_checkpoint_runs() {
     simulate(async {
         let (_, mut replica) = recording_replica();
         replica.durable.send_replace(LogIndex(0));
@@ -111,7 +111,7 @@ fn apply_waits_while_the_overlay_is_full_and_a_checkpoint_runs() {
         }
         let waited =
             tokio::time::timeout(Duration::from_mins(1), replica.state.wait_for_capacity()).await;
-        assert!(waited.is_err(), "the overlay is full, and the log not durable");
+        assert!(waited.is_err(), "the memtable is full, and the log not durable");
         replica.durable.send_replace(LogIndex(u64::MAX));
         tokio::time::timeout(Duration::from_mins(1), replica.state.wait_for_capacity())
             .await
@@ -218,7 +218,7 @@ fn scans_that_keep_skipping_deleted_keys_start_a_checkpoint() {
 }
 
 #[test]
-fn the_checkpoint_of_a_large_store_waits_while_the_overlay_grows_quickly() {
+fn the_checkpoint_of_a_large_store_waits_while_the_memtable_grows_quickly() {
     simulate(async {
         let mut replica = Replica::open(MemState::new()).unwrap();
         let put_key = |number: u64| put(&number.to_string(), &"v".repeat(120));

@@ -24,7 +24,7 @@ fn open(disk: &FaultyDisk) -> Replica {
     Replica::open_with(store(disk), config()).unwrap()
 }
 
-/// Puts until the overlay is full and apply would wait; returns the number of the last key.
+/// Puts until the memtable is full and apply would wait; returns the number of the last key.
 async fn fill(replica: &mut Replica) -> u64 {
     for number in 0.. {
         let capacity = tokio::time::timeout(A_WHILE, replica.state.wait_for_capacity());
@@ -33,7 +33,7 @@ async fn fill(replica: &mut Replica) -> u64 {
         }
         replica.apply(&[put(&format!("key {number}"), &"x".repeat(4_000))]);
     }
-    unreachable!("the overlay is bounded");
+    unreachable!("the memtable is bounded");
 }
 
 #[test]

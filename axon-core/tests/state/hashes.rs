@@ -1,10 +1,11 @@
-//! Noted hashes, and scrubs of the base.
+//! Recorded hashes, and scrubs of the base.
 
 use super::support::{Replica, config, delete, logged, put, sample_commands, simulate};
 use axon_core::internals::machine::commands::{
-    Command, Compact, CompareHashes, Comparison, HashReport, LoggedCommand, NoteHash, Noted, Sweep,
+    Command, Compact, CompareHashes, Comparison, HashReport, LoggedCommand, RecordHash,
+    RecordedHash, Sweep,
 };
-use axon_core::internals::mvcc::{Note, Scrub};
+use axon_core::internals::mvcc::{HashRecord, Scrub};
 use axon_core::internals::runtime::simulation;
 use axon_core::internals::sizes::{SHRINK_MAX, Sizes};
 use axon_core::internals::storage::memory::MemState;
@@ -16,29 +17,29 @@ use bytes::Bytes;
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// Returns the sample commands, with requests to note the hash in between.
-fn commands_with_notes() -> Vec<LoggedCommand> {
+/// Returns the sample commands, with requests to record the hash in between.
+fn commands_with_hash_records() -> Vec<LoggedCommand> {
     let mut commands = Vec::new();
     for (at, command) in sample_commands(60).into_iter().enumerate() {
         commands.push(command);
         if at % 7 == 3 {
-            commands.push(logged(NoteHash));
+            commands.push(logged(RecordHash));
         }
     }
     commands
 }
 
 #[test]
-fn noted_hashes_depend_on_the_log_alone() {
+fn recorded_hashes_depend_on_the_log_alone() {
     simulate(async {
-        let commands = commands_with_notes();
+        let commands = commands_with_hash_records();
         let indexes: Vec<u64> = (1..)
             .zip(&commands)
-            .filter(|(_, command)| command.command == Command::NoteHash(NoteHash))
+            .filter(|(_, command)| command.command == Command::RecordHash(RecordHash))
             .map(|(index, _)| index)
             .collect();
         let last: Vec<u64> = indexes[indexes.len() - 3..].to_vec();
-        let mut found: Vec<Vec<Note>> = Vec::new();
+        let mut found: Vec<Vec<HashRecord>> = Vec::new();
         for (batch, checkpoints) in [(1, false), (1, true), (5, false), (16, true), (999, false)] {
             let store = MemState::new();
             let mut replica = Replica::open(store.clone()).unwrap();
@@ -47,7 +48,7 @@ fn noted_hashes_depend_on_the_log_alone() {
                 if checkpoints {
                     replica.checkpoint().await;
                 }
-                // Restart from the last checkpoint, well before the last notes.
+                // Restart from the last checkpoint, well before the last hash records.
                 let early = (at + 2) * batch < last[0] as usize;
                 if checkpoints && early && at % 2 == 1 {
                     drop(replica);
@@ -55,34 +56,35 @@ fn noted_hashes_depend_on_the_log_alone() {
                 }
             }
             let reader = replica.reader();
-            let notes = last.iter().map(|index| reader.note_at(LogIndex(*index)).unwrap());
-            found.push(notes.collect());
-            assert_eq!(reader.last_note().unwrap().index.0, *last.last().unwrap());
+            let hash_records =
+                last.iter().map(|index| reader.hash_record_at(LogIndex(*index)).unwrap());
+            found.push(hash_records.collect());
+            assert_eq!(reader.last_hash_record().unwrap().index.0, *last.last().unwrap());
         }
-        assert!(found.iter().all(|notes| *notes == found[0]), "{found:#?}");
+        assert!(found.iter().all(|hash_records| *hash_records == found[0]), "{found:#?}");
         let hashes: std::collections::BTreeSet<u128> =
-            found[0].iter().map(|note| note.hash).collect();
+            found[0].iter().map(|hash_record| hash_record.hash).collect();
         assert_eq!(hashes.len(), last.len(), "each state has its own hash");
     });
 }
 
 #[test]
-fn a_noted_hash_is_that_of_the_applied_state() {
+fn a_recorded_hash_is_that_of_the_applied_state() {
     simulate(async {
         let mut replica = Replica::open(MemState::new()).unwrap();
         replica.apply(&sample_commands(20));
         let before = replica.reader().view().totals();
-        replica.apply(&[logged(NoteHash)]);
+        replica.apply(&[logged(RecordHash)]);
         let view = replica.reader().view();
         assert_eq!(view.totals(), before);
-        let note = replica.reader().last_note().unwrap();
+        let hash_record = replica.reader().last_hash_record().unwrap();
         let expected = (view.position().index, view.revision(), before.hash);
-        assert_eq!((note.index, note.revision, note.hash), expected);
+        assert_eq!((hash_record.index, hash_record.revision, hash_record.hash), expected);
 
-        // Only the latest notes are stored.
-        replica.apply(&vec![logged(NoteHash); 40]);
-        assert_eq!(replica.reader().note_at(note.index), None);
-        assert!(replica.reader().note_at(view.position().index.next()).is_none());
+        // Only the latest hash records are stored.
+        replica.apply(&vec![logged(RecordHash); 40]);
+        assert_eq!(replica.reader().hash_record_at(hash_record.index), None);
+        assert!(replica.reader().hash_record_at(view.position().index.next()).is_none());
     });
 }
 
@@ -94,7 +96,8 @@ fn a_comparison_is_published_and_changes_nothing() {
         let before = replica.reader().view().totals();
         let mut compared = replica.reader().compared();
         assert_eq!(*compared.borrow_and_update(), None);
-        let report = HashReport { id: NodeId(1), votes: true, noted: Noted::Hash(before.hash) };
+        let report =
+            HashReport { id: NodeId(1), votes: true, recorded: RecordedHash::Hash(before.hash) };
         let comparison = Comparison { index: LogIndex(9), reports: vec![report] };
         replica.apply(&[logged(CompareHashes(comparison.clone()))]);
         assert!(compared.has_changed().unwrap());
@@ -210,7 +213,7 @@ fn a_scrub_detects_missing_rows_and_changed_ones_with_valid_checksums() {
         let rows = all_rows(&store);
         assert!(rows.len() > 60);
         for (space, key) in rows {
-            let sealed = store.view().unwrap().get(space, &key).unwrap();
+            let checksummed = store.view().unwrap().get(space, &key).unwrap();
             let commit = |value| {
                 let change = RowChange { space, key: key.clone(), value };
                 store.commit(&mut [change].into_iter()).unwrap();
@@ -227,7 +230,7 @@ fn a_scrub_detects_missing_rows_and_changed_ones_with_valid_checksums() {
                 let detected = matches!(found, Err(StorageError::Corrupt { .. }));
                 assert!(detected, "{space:?} {key:?}, missing: {missing}: {found:?}");
             }
-            commit(sealed);
+            commit(checksummed);
         }
         assert!(Replica::open(store).unwrap().reader().was_scrubbed_at_open());
     });

@@ -20,12 +20,12 @@ fn keys(pairs: &[KeyValue]) -> String {
 }
 
 #[test]
-fn reads_merge_the_base_the_frozen_and_the_active_overlay() {
+fn reads_merge_the_base_the_frozen_and_the_active_memtable() {
     simulate(async {
         let mut replica = Replica::open(MemState::new()).unwrap();
         replica.apply(&[put("a", "1"), put("b", "1"), put("c", "1"), put("d", "1")]);
         replica.checkpoint().await;
-        // This checkpoint waits for the log: its overlay stays frozen.
+        // This checkpoint waits for the log: its memtable stays frozen.
         replica.durable.send_replace(LogIndex(0));
         replica.apply(&[put("b", "2"), delete("c"), put("e", "2")]);
         let checkpointer = replica.state.checkpointer();

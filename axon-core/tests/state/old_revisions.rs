@@ -108,7 +108,7 @@ enum Step {
     /// Puts the key several times.
     Put(usize, u8),
     Delete(usize),
-    /// Freezes the overlay; later changes are in another one.
+    /// Freezes the memtable; later changes are in another one.
     Freeze,
     Checkpoint,
     /// Takes a view, to be read at the end.

@@ -6,8 +6,8 @@
 
 use super::support::{CLUSTER, Replica, logged, simulate};
 use axon_core::access::{
-    Amendment, Author, Authorization, Edit, Fingerprint, Intent, InvitationId, NewToken,
-    PasswordChange, Permission, TokenDigest,
+    Amendment, Author, Authorization, Edit, Fingerprint, InvitationId, NewToken, PasswordChange,
+    Permission, Precondition, TokenDigest,
 };
 use axon_core::internals::machine::commands::*;
 use axon_core::internals::runtime::codec;
@@ -17,7 +17,8 @@ use axon_core::serve::{Commit, KeyTurn, RequestId, SessionId};
 use axon_core::settings::{Change, Quota, Settings};
 use axon_core::status::Member;
 use axon_core::{
-    ClusterId, Expiry, KeyRange, LeaseId, Limit, LogIndex, NodeId, Op, Rejection, Revision, Txn,
+    ClusterId, Expiry, KeyRange, KeyValue, LeaseId, Limit, LogIndex, NodeId, Op, Rejection,
+    Revision, Txn,
 };
 use base64::prelude::{BASE64_STANDARD, Engine};
 use std::fmt::Debug;
@@ -78,7 +79,8 @@ fn variant_name(value: &impl Debug) -> String {
 /// Returns the log. Its commands belong to one session, which stores their outcomes in the state.
 fn script() -> Vec<LoggedCommand> {
     let commands = [membership(), migration(), keys(), settings(), access(), housekeeping()];
-    let mut log = vec![logged(OpenSession), LoggedCommand { allowance: 1, ..logged(put("a", "")) }];
+    let mut log =
+        vec![logged(OpenSession), LoggedCommand { cost_limit: 1, ..logged(put("a", "")) }];
     log.extend(commands.into_iter().flatten().map(logged));
 
     for (sequence, command) in (1..).zip(&mut log[1..]) {
@@ -123,6 +125,15 @@ fn migration() -> Vec<Command> {
     let migration = Migration { source: 7, base: Revision(1) };
     let begin = |revision| migrate(Step::Begin { migration, revision: Revision(revision) });
     let apply = |changes| migrate(Step::Apply { after: Revision(1), upto: Revision(2), changes });
+    let created = migration::Change::Put(KeyValue {
+        key: "a".into(),
+        value: "".into(),
+        create_revision: Revision(2),
+        mod_revision: Revision(2),
+        version: 1,
+        lease: None,
+        expires_at: None,
+    });
 
     vec![
         apply(vec![]),
@@ -131,6 +142,7 @@ fn migration() -> Vec<Command> {
         put("a", "text"),
         apply(vec![]),
         apply(vec![migration::Change::Delete { key: "a".into(), revision: Revision(2) }]),
+        apply(vec![created.clone(), created]),
         migrate(Step::Abort),
         put("a", "text"),
         begin(2),
@@ -146,14 +158,14 @@ fn keys() -> Vec<Command> {
     let writes = vec![Op::put("large", "x".repeat(600)), Op::add("n", i64::MAX)];
 
     vec![
-        Commit { revision: Revision(2), reads: vec![], writes, memo: "m".into() }.into(),
+        Commit { revision: Revision(2), reads: vec![], writes, stored_result: "m".into() }.into(),
         txn([Op::add("n", 1)]),
         txn([Op::add("a", 1)]),
         txn([Op::put("b", "1"), Op::put("b", "2")]),
         txn([Op::put_expiring("b", "1", Expiry::KeepExisting)]),
         txn([Op::put_expiring("b", "1", Expiry::After { ttl_millis: 1_000 }), Op::get("a")]),
         too_deep.into(),
-        once(1, NoteHash.into()),
+        once(1, RecordHash.into()),
         once(1, put("a", "again")),
         once(2, put("a", "other")),
         grant(Some(LEASE)),
@@ -177,9 +189,9 @@ fn settings() -> Vec<Command> {
         change(Change::ValueBytesMax(16 << 20)),
         change(Change::ValueBytesMax(4)),
         put("a", "too long"),
-        change(Change::CheckQuota { prefix: "q".into(), intent: Intent::Change }),
+        change(Change::CheckQuota { prefix: "q".into(), precondition: Precondition::Present }),
         change(Change::SetQuota { prefix: "q".into(), quota }),
-        change(Change::CheckQuota { prefix: "q".into(), intent: Intent::Create }),
+        change(Change::CheckQuota { prefix: "q".into(), precondition: Precondition::Absent }),
         put("q", ""),
         change(Change::LeasesPerUser(1)),
     ]
@@ -215,18 +227,18 @@ fn access() -> Vec<Command> {
         edit(set_role()),
         edit(set_user(&["admin"])),
         edit(set_user(&[])),
-        edit(set_user(&[]).only(Intent::Create)),
-        edit(set_role().only(Intent::Create)),
-        edit(set_role().only(Intent::ChangeFrom(Fingerprint(1)))),
-        edit(add_token().only(Intent::Change)),
+        edit(set_user(&[]).only(Precondition::Absent)),
+        edit(set_role().only(Precondition::Absent)),
+        edit(set_role().only(Precondition::Unchanged(Fingerprint(1)))),
+        edit(add_token().only(Precondition::Present)),
         edit(add_token()),
-        edit(add_token().only(Intent::Create)),
+        edit(add_token().only(Precondition::Absent)),
         edit_as(ada(), add_token()),
         edit_as(Author::Anonymous, add_token()),
         amend(Amendment::AddUser { name: "?".into(), password: None }),
         amend(Amendment::RevokeRole { user: "ada".into(), role: "other".into() }),
         amend(Amendment::ReplacePermissions { role: "admin".into(), old: vec![], new: vec![] }),
-        edit(Edit::CloseInvitation(InvitationId(1)).only(Intent::Create)),
+        edit(Edit::CloseInvitation(InvitationId(1)).only(Precondition::Absent)),
         edit(Edit::CloseInvitation(InvitationId(1))),
         edit(Edit::CloseInvitation(InvitationId(1))),
         by(Author::Anonymous, vec![], put("a", "")),
@@ -245,7 +257,7 @@ fn housekeeping() -> Vec<Command> {
         CountUsage.into(),
         Compact { upto: Revision(8), is_requested: true }.into(),
         Sweep { limit: 100 }.into(),
-        NoteHash.into(),
+        RecordHash.into(),
         CompareHashes(Comparison { index: LogIndex(1), reports: vec![] }).into(),
         RecordArchive { location: 7, id: 8 }.into(),
     ]

@@ -69,7 +69,7 @@ pub(crate) struct Authenticator {
 /// The client that sent a request.
 pub(crate) enum Caller {
     /// Has no valid credentials, and needs some.
-    Stranger,
+    Unauthenticated,
     /// Needs no credentials: may do everything until permissions are enforced.
     Anonymous,
     /// Has the node's own token or the launcher's, and may do everything. The digest is that of the
@@ -237,8 +237,8 @@ impl Caller {
         self.name().is_some_and(|own| **own == *name)
     }
 
-    pub(crate) fn is_stranger(&self) -> bool {
-        matches!(self, Self::Stranger)
+    pub(crate) fn is_unauthenticated(&self) -> bool {
+        matches!(self, Self::Unauthenticated)
     }
 
     /// Returns the token of a user who has signed in.
@@ -257,7 +257,7 @@ impl Caller {
     /// Returns the author that the caller's commands name.
     pub(crate) fn author(&self) -> Author {
         match self {
-            Self::Stranger | Self::Anonymous => Author::Anonymous,
+            Self::Unauthenticated | Self::Anonymous => Author::Anonymous,
             Self::Owner(..) => Author::Trusted,
             Self::User(user) => {
                 Author::User { name: (*user.name).into(), token: user.proof.token() }
@@ -293,7 +293,7 @@ impl Caller {
     /// them.
     pub(crate) fn check(&self, cluster: &Cluster, needed: &[Permission]) -> Result<(), Problem> {
         let user = match self {
-            Self::Stranger if !needed.is_empty() => return Err(credentials_required()),
+            Self::Unauthenticated if !needed.is_empty() => return Err(credentials_required()),
             Self::User(user) => user,
             _ => return Ok(()),
         };
@@ -322,7 +322,7 @@ impl Caller {
     /// Waits until [`recheck`](Self::recheck) fails, or a named token expires. Cancel safe.
     pub(crate) async fn revoked(&self, cluster: &Cluster) -> Problem {
         match self {
-            Self::Stranger => return pending().await,
+            Self::Unauthenticated => return pending().await,
             Self::Owner(token, digest) => {
                 token.replaced(digest).await;
                 return unauthorized(INVALID_TOKEN);

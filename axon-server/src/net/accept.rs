@@ -3,9 +3,10 @@
 //! A process without a free descriptor can neither open the next file of its log nor start another
 //! process. Guarantees:
 //!
-//! * A new connection counts as a *stranger's* until it is [admitted](Connection::admit) for an
-//!   identified client. Strangers have a small [`Budget`] of their own. So a new connection is
-//!   always accepted, and health checks are answered even when no more can be admitted.
+//! * A new connection counts as unauthenticated until it is [admitted](Connection::admit) for an
+//!   identified client. Unauthenticated clients have a small [`Budget`] of their own. So a new
+//!   connection is always accepted, and health checks are answered even when no more can be
+//!   admitted.
 //! * Admitted connections are limited by the caller's maximum and by the available descriptors.
 //! * A failed accept is retried, after a pause if the process has run out of a resource.
 
@@ -24,11 +25,11 @@ use tokio::time::sleep;
 
 /// Descriptors reserved for files, peers and child processes; half of all if the limit is low.
 const RESERVED_DESCRIPTORS: u64 = 512;
-/// The most connections of strangers. One more evicts the oldest of the address that has most.
-const STRANGERS_MAX: usize = 512;
+/// The most unauthenticated connections. One more evicts the oldest of the address that has most.
+const UNAUTHENTICATED_MAX: usize = 512;
 /// How long a new connection is safe from eviction, so that its client can identify itself.
 /// Meanwhile further connections wait in the kernel's backlog.
-const STRANGER_GRACE: Duration = Duration::from_millis(250);
+const UNAUTHENTICATED_GRACE: Duration = Duration::from_millis(250);
 /// How often the accept loop checks whether that grace period has ended.
 const GRACE_INTERVAL: Duration = Duration::from_millis(5);
 /// The pause before the next accept when the process has run out of a resource.
@@ -53,7 +54,7 @@ pub fn raise_open_files_limit() {
 /// The budgets for the connections of a server.
 #[derive(Debug, Clone)]
 pub struct Connections {
-    pub(crate) strangers: Budget,
+    pub(crate) unauthenticated: Budget,
     pub(crate) admitted: Budget,
 }
 
@@ -66,13 +67,18 @@ impl Connections {
         let reserved = RESERVED_DESCRIPTORS.min(limit / 2);
         let possible = usize::try_from((limit - reserved) / descriptors_each).unwrap_or(usize::MAX);
 
-        // Strangers get at most a quarter of the descriptors, and admitted clients the rest.
-        let strangers = (possible / 4).clamp(1, STRANGERS_MAX);
-        let admitted = possible.saturating_sub(strangers).clamp(1, wanted);
+        // Unauthenticated clients get at most a quarter of the descriptors, and admitted clients
+        // the rest.
+        let unauthenticated = (possible / 4).clamp(1, UNAUTHENTICATED_MAX);
+        let admitted = possible.saturating_sub(unauthenticated).clamp(1, wanted);
 
         // One client may have all connections, until another one needs some.
         Self {
-            strangers: Budget::preemptive("stranger_connections", strangers, strangers),
+            unauthenticated: Budget::preemptive(
+                "unauthenticated_connections",
+                unauthenticated,
+                unauthenticated,
+            ),
             admitted: Budget::preemptive("connections", admitted, admitted),
         }
     }
@@ -122,10 +128,11 @@ impl Connections {
         }
     }
 
-    /// Waits while a new connection would evict a stranger that is still in its grace period.
+    /// Waits while a new connection would evict an unauthenticated client that is still in its
+    /// grace period.
     async fn wait_for_grace_period(&self) {
-        while let Some(victim_since) = self.strangers.next_victim_since()
-            && victim_since.elapsed() < STRANGER_GRACE
+        while let Some(victim_since) = self.unauthenticated.next_victim_since()
+            && victim_since.elapsed() < UNAUTHENTICATED_GRACE
         {
             sleep(GRACE_INTERVAL).await;
         }
@@ -142,7 +149,7 @@ struct ConnectionState {
     budgets: Connections,
     closer: Arc<Closer>,
     is_admitted: AtomicBool,
-    /// The connection's permit, from the budget of strangers until it is admitted.
+    /// The connection's permit, from the budget of unauthenticated clients until it is admitted.
     permit: Mutex<Option<Permit>>,
 }
 
@@ -156,7 +163,7 @@ impl Connection {
             permit: Mutex::new(None),
         }));
 
-        // This takes its first permit, as a stranger.
+        // This takes its first permit, as an unauthenticated client.
         connection.renew();
         connection
     }
@@ -208,7 +215,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Makes a stranger's connection the newest one, and so the last of its address to be evicted.
+    /// Makes an unauthenticated connection the newest one, and so the last of its address to be
+    /// evicted.
     pub(crate) fn renew(&self) {
         let mut permit = self.0.permit.lock();
         if self.is_admitted() {
@@ -217,7 +225,7 @@ impl Connection {
 
         // The old permit is released before the new one is charged, which resets the age.
         let account = self.account(Client::at(self.0.address));
-        let renewed = permit.insert(self.0.budgets.strangers.permit(account));
+        let renewed = permit.insert(self.0.budgets.unauthenticated.permit(account));
         renewed.force(1);
     }
 }

@@ -65,9 +65,9 @@ const SEND_BUFFER_BYTES: usize = 64 << 10;
 /// The most requests that may arrive while the client reads nothing. The heads of their responses
 /// are queued in the `h2` crate, where no budget counts them.
 const BACKLOG_MAX: usize = 1_024;
-/// The same for a stranger's connection: one that is not [admitted](Connection::admit) for an
+/// The same for an unauthenticated connection: one that is not [admitted](Connection::admit) for an
 /// identified client.
-const STRANGER_BACKLOG_MAX: usize = 32;
+const UNAUTHENTICATED_BACKLOG_MAX: usize = 32;
 /// How long a stream stays open after an error response, for a client that still sends its body.
 /// If the stream is reset at once, curl drops the response.
 const LINGER: Duration = Duration::from_secs(1);
@@ -238,7 +238,7 @@ pub(crate) async fn serve<F, B>(
 }
 
 fn backlog_max(client: &Connection) -> usize {
-    if client.is_admitted() { BACKLOG_MAX } else { STRANGER_BACKLOG_MAX }
+    if client.is_admitted() { BACKLOG_MAX } else { UNAUTHENTICATED_BACKLOG_MAX }
 }
 
 fn builder() -> Builder {

@@ -1,8 +1,8 @@
 //! The actions that several APIs share: signing in, and changing users, settings or a migration in
 //! the name of the caller.
 //!
-//! Until it has signed in, a caller is a *stranger*. The connections of strangers have a small
-//! budget of their own, and are closed to make room for new ones.
+//! The connections of clients that have not signed in have a small budget of their own, and are
+//! closed to make room for new ones.
 
 use super::Call;
 use crate::auth::caller::unix_seconds;
@@ -11,7 +11,7 @@ use crate::auth::passwords;
 use crate::net::Client;
 use crate::wire;
 use crate::wire::problem::{Code, Problem};
-use axon_core::access::{Amendment, Author, Edit, Intent, NewToken, SESSION_SECONDS};
+use axon_core::access::{Amendment, Author, Edit, NewToken, Precondition, SESSION_SECONDS};
 use axon_core::migration::Step;
 use axon_core::settings::Change;
 use axon_core::{Error, Rejection};
@@ -66,10 +66,10 @@ impl Call {
         user: String,
         name: String,
         seconds: u64,
-        intent: Intent,
+        precondition: Precondition,
     ) -> Result<wire::access::NewToken, Problem> {
         let (stored, text) = generate_token(user, Some(name), seconds);
-        self.edit_access(Edit::AddToken(stored.clone()).only(intent)).await?;
+        self.edit_access(Edit::AddToken(stored.clone()).only(precondition)).await?;
         Ok(self.issued(&stored, text))
     }
 
@@ -110,8 +110,8 @@ impl Call {
 
         self.set_audit_object(&user);
 
-        // From now on the connection counts as one of the user, not of a stranger. If there are too
-        // many connections, the client learns that from its next request.
+        // From now on the connection counts as one of the user, not of an unauthenticated client.
+        // If there are too many connections, the client learns that from its next request.
         let _ = self.connection.admit(&Client::User((*user).into()));
 
         self.begin_session(user, hash).await
@@ -161,8 +161,8 @@ impl Call {
         // Verifying a password is expensive, so attempts queue for it.
         let turn = self.passwords.turn(self.address, user).await?;
 
-        // After the wait, this may be the oldest connection of a stranger, which is evicted first.
-        // Make it the newest one.
+        // After the wait, this may be the oldest unauthenticated connection, which is evicted
+        // first. Make it the newest one.
         self.connection.renew();
 
         // `None` for an unknown user, and `Some(None)` for one without a password.

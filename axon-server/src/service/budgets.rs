@@ -11,7 +11,7 @@
 //! * A response that is too large for that is a [download](Call::start_download): it is read from a
 //!   snapshot while it is sent.
 //! * A watch reads ahead only within its client's [share](Call::watch_budget).
-//! * Strangers, callers without valid credentials, have one small budget for everything, and
+//! * Unauthenticated clients have one small budget for everything, and
 //!   stricter limits.
 
 use super::{Access, Call, Class, Route};
@@ -29,10 +29,10 @@ use tokio::time::timeout;
 
 /// The memory that a running request takes besides its head and its body.
 const REQUEST_BYTES: usize = 16 << 10;
-/// The largest body of a stranger: a password, or a request to join.
-const STRANGER_BODY_BYTES_MAX: usize = 8 << 10;
-/// How long the body of a stranger may take to arrive.
-const STRANGER_BODY_TIMEOUT: Duration = Duration::from_secs(5);
+/// The largest body of an unauthenticated client: a password, or a request to join.
+const UNAUTHENTICATED_BODY_BYTES_MAX: usize = 8 << 10;
+/// How long the body of an unauthenticated client may take to arrive.
+const UNAUTHENTICATED_BODY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The shortest timeout of a wait for memory or for a download permit.
 const WAIT_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 /// A response up to this size is never refused.
@@ -50,7 +50,8 @@ impl Call {
     }
 
     fn permit(&self, budget: &Budget) -> Permit {
-        let budget = if self.caller.is_stranger() { &self.memory.strangers } else { budget };
+        let budget =
+            if self.caller.is_unauthenticated() { &self.memory.unauthenticated } else { budget };
         budget.permit(self.account())
     }
 
@@ -85,8 +86,8 @@ impl Call {
         let is_short_read = class == Class::Read && !waits;
         let is_monitoring = is_short_read && matches!(access, Access::Public | Access::Monitor);
 
-        // A connection counts as a stranger's until a request on it has identified its client.
-        if !self.caller.is_stranger()
+        // A connection counts as unauthenticated until a request on it has identified its client.
+        if !self.caller.is_unauthenticated()
             && let Err(problem) = self.connection.admit(&self.client)
             && !is_monitoring
         {
@@ -94,12 +95,13 @@ impl Call {
             return Err(problem);
         }
 
-        // If the client's share is used up, monitoring falls back to the budget of strangers.
+        // If the client's share is used up, monitoring falls back to the budget of unauthenticated
+        // clients.
         let bytes = REQUEST_BYTES + head_bytes;
         let mut head = if waits { self.stream_permit() } else { self.body_permit() };
         let mut is_charged = head.try_resize(bytes);
         if !is_charged && is_monitoring {
-            head = self.memory.strangers.permit(self.account());
+            head = self.memory.unauthenticated.permit(self.account());
             is_charged = head.try_resize(bytes);
         }
         self.state().head = Some(head);
@@ -112,7 +114,11 @@ impl Call {
 
     /// Returns the largest body that the caller may send to a route that accepts `limit` bytes.
     pub(crate) fn body_limit(&self, limit: usize) -> usize {
-        if self.caller.is_stranger() { limit.min(STRANGER_BODY_BYTES_MAX) } else { limit }
+        if self.caller.is_unauthenticated() {
+            limit.min(UNAUTHENTICATED_BODY_BYTES_MAX)
+        } else {
+            limit
+        }
     }
 
     /// Reads `body`, which may have up to `limit` bytes.
@@ -133,8 +139,8 @@ impl Call {
         reading: impl Future<Output = T>,
     ) -> Result<T, Problem> {
         let mut limit = self.options.body_timeout;
-        if self.caller.is_stranger() {
-            limit = limit.min(STRANGER_BODY_TIMEOUT);
+        if self.caller.is_unauthenticated() {
+            limit = limit.min(UNAUTHENTICATED_BODY_TIMEOUT);
         }
         let read = in_time(limit, reading).await?;
 

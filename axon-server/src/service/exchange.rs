@@ -1,7 +1,6 @@
 //! Takes a request from its arrival to the head of its response, and records it.
 //!
-//! A *stranger* is a caller who needs credentials, and has no valid ones. To *admit* a request is
-//! to charge it to the budgets of its client (`budgets.rs`).
+//! To *admit* a request is to charge it to the budgets of its client (`budgets.rs`).
 
 use super::budgets::too_many_responses;
 use super::call::{Arrival, CallState};
@@ -76,13 +75,13 @@ impl Service {
     ) -> Result<impl Future<Output = Response<Body>> + use<>, Box<Response<Body>>> {
         tracing::trace!(target: "axon_steps", "request received");
 
-        // Without a required certificate, no other credentials count. Any other stranger gets a
-        // second chance in `identify_again`, which reports the error.
+        // Without a required certificate, no other credentials count. Any other unauthenticated
+        // client gets a second chance in `identify_again`, which reports the error.
         let lacks_certificate = self.lacks_certificate(&request, connection);
         let caller = if lacks_certificate {
-            Caller::Stranger
+            Caller::Unauthenticated
         } else {
-            self.node.authenticator.identify(&request).unwrap_or(Caller::Stranger)
+            self.node.authenticator.identify(&request).unwrap_or(Caller::Unauthenticated)
         };
         let call = self.new_call(&request, connection, caller);
 
@@ -277,7 +276,7 @@ impl Exchange {
         }
 
         if route.access != Access::Public {
-            if self.call.caller.is_stranger() {
+            if self.call.caller.is_unauthenticated() {
                 self.call = Box::pin(identify_again(&self.call, &request)).await?;
                 // The cluster may turn out to have no users.
                 self.check_site(&request).map_err(|problem| self.call.audit_refusal(problem))?;
@@ -371,9 +370,9 @@ impl Exchange {
             }
         }
 
-        // The connection is beyond the limit, and so still counts as a stranger's. If it stayed
+        // The connection is beyond the limit, and so still counts as unauthenticated. If it stayed
         // open, it would use up the small budget that new connections need.
-        if !call.caller.is_stranger() && !call.connection.is_admitted() {
+        if !call.caller.is_unauthenticated() && !call.connection.is_admitted() {
             headers.insert(CONNECTION, HeaderValue::from_static("close"));
         }
     }
@@ -396,10 +395,10 @@ impl Exchange {
             call.audit.refused(call.audit_entry(), reason);
         }
 
-        // Anybody could fill the log with the failed requests of strangers.
-        let is_failed_stranger = status >= 400 && call.caller.is_stranger();
+        // Anybody could fill the log with the failed requests of unauthenticated clients.
+        let is_unauthenticated_failure = status >= 400 && call.caller.is_unauthenticated();
         if let Some(action) = call.route.audit
-            && !is_failed_stranger
+            && !is_unauthenticated_failure
         {
             call.audit.record(call.audit_entry(), action, &state.object, status);
         }
@@ -487,8 +486,8 @@ fn check_cluster(call: &Call, expected: &HeaderValue) -> Result<(), Problem> {
     Err(Problem::new(Code::OtherCluster, error))
 }
 
-/// Identifies a stranger once more, after the replica has caught up: the token may be new, or the
-/// replica may have just started. Returns the call that replaces `call`.
+/// Identifies an unauthenticated client once more, after the replica has caught up: the token may
+/// be new, or the replica may have just started. Returns the call that replaces `call`.
 async fn identify_again(call: &Call, request: &Request<RequestBody>) -> Result<Arc<Call>, Problem> {
     // Catching up does not help a request without any credentials.
     if let Err(problem) = call.authenticator.identify(request)

@@ -261,17 +261,17 @@ impl Page {
         type Figure = fn(&Budget) -> MeasuredValue;
         let Node { memory, connections, .. } = node;
 
-        let open = connections.admitted.used() + connections.strangers.used();
+        let open = connections.admitted.used() + connections.unauthenticated.used();
         self.gauge("axon_http_connections", "Open client connections.", open as f64);
 
         let budgets = [
             &connections.admitted,
-            &connections.strangers,
+            &connections.unauthenticated,
             &memory.requests,
             &memory.responses,
             &memory.events,
             &memory.streams,
-            &memory.strangers,
+            &memory.unauthenticated,
         ];
         let figures: [(_, _, Figure); 3] = [
             (

@@ -4,8 +4,8 @@
 //! of a request and applies its rules; the handler gets a [`Call`]. In this order, a request is:
 //!
 //! 1. rejected if a page of another site has sent it;
-//! 2. identified, and charged to the budgets of its client. A caller who needs credentials and has
-//!    no valid ones is a *stranger*; strangers share a small budget of their own;
+//! 2. identified, and charged to the budgets of its client. Unauthenticated clients share a small
+//!    budget of their own;
 //! 3. authorized for the [`Access`] of its route, by a replica that is up to date if the request
 //!    changes anything;
 //! 4. handled, and authorized again if it only reads;

@@ -1,6 +1,4 @@
 //! The state that all requests share: the replica, the options, the budgets and the counters.
-//!
-//! A *stranger* is a caller who needs credentials, and has no valid ones.
 
 use super::metrics::Metrics;
 use super::usage::Usage;
@@ -22,10 +20,10 @@ use tokio::sync::Semaphore;
 use tokio::sync::watch::Sender;
 use tokio::time::Instant;
 
-/// The memory for everything that strangers send and get.
-const STRANGERS_BYTES: usize = 16 << 20;
-/// The most that the strangers at one address get of it.
-const STRANGER_SHARE_BYTES: usize = STRANGERS_BYTES / 4 * 3;
+/// The memory for everything that unauthenticated clients send and get.
+const UNAUTHENTICATED_BYTES: usize = 16 << 20;
+/// The most that the unauthenticated clients at one address get of it.
+const UNAUTHENTICATED_SHARE_BYTES: usize = UNAUTHENTICATED_BYTES / 4 * 3;
 /// The largest budget for requests, responses or events. More would only make queues longer.
 const IN_FLIGHT_BYTES_MAX: usize = 256 << 20;
 /// The most backups and hashes of the whole store at once.
@@ -80,8 +78,8 @@ pub(crate) struct Node {
 /// The budgets of memory, in bytes. They are separate, so that a client's watches do not hold up
 /// its writes and lists.
 pub(super) struct Memory {
-    /// Everything that strangers send and receive.
-    pub(super) strangers: Budget,
+    /// Everything that unauthenticated clients send and receive.
+    pub(super) unauthenticated: Budget,
     /// Heads and bodies of requests.
     pub(super) requests: Budget,
     /// Responses, from when they are built until the client has read them.
@@ -97,7 +95,11 @@ impl Memory {
     fn new(client_memory_bytes: usize) -> Self {
         let quarter = client_memory_bytes / 4;
         Self {
-            strangers: Budget::preemptive("stranger_bytes", STRANGERS_BYTES, STRANGER_SHARE_BYTES),
+            unauthenticated: Budget::preemptive(
+                "unauthenticated_bytes",
+                UNAUTHENTICATED_BYTES,
+                UNAUTHENTICATED_SHARE_BYTES,
+            ),
             requests: Budget::new("request_bytes", quarter.min(IN_FLIGHT_BYTES_MAX)),
             responses: Budget::new("response_bytes", (quarter / 2).min(IN_FLIGHT_BYTES_MAX)),
             events: Budget::new("event_bytes", (quarter / 2).min(IN_FLIGHT_BYTES_MAX)),

@@ -26,8 +26,8 @@ use std::task::{Poll, ready};
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// How long the stream of a stranger, a caller without valid credentials, may last.
-const STRANGER_STREAM_TIME: Duration = Duration::from_secs(30);
+/// How long the stream of an unauthenticated client may last.
+const UNAUTHENTICATED_STREAM_TIME: Duration = Duration::from_secs(30);
 
 impl Call {
     /// Brings the replica's users and roles up to date, if they are too old for a request of
@@ -114,7 +114,7 @@ impl Call {
     /// Checks that the caller may keep `lease` alive. Knowing its id, which is no secret, is not
     /// enough.
     pub(crate) async fn authorize_lease(self: &Arc<Self>, lease: LeaseId) -> Result<(), Problem> {
-        // Any caller but a user may do everything: a stranger does not get this far.
+        // Any caller but a user may do everything: an unauthenticated client does not get this far.
         let Some(user) = self.caller.name() else { return Ok(()) };
         self.cluster.authorize_lease(user, lease, self.permission_check()).await
     }
@@ -206,7 +206,7 @@ impl Call {
             biased;
             () = until_draining(self.draining.subscribe()) => shutting_down().into(),
             problem = self.caller.revoked(&self.cluster) => self.audit_refusal(problem),
-            () = sleep(STRANGER_STREAM_TIME), if self.caller.is_stranger() => {
+            () = sleep(UNAUTHENTICATED_STREAM_TIME), if self.caller.is_unauthenticated() => {
                 let error = "unauthenticated streams are limited to 30 s";
                 Problem::new(Code::RequestTimeout, error).retryable()
             }

@@ -2,9 +2,9 @@
 //! the bucket hangs.
 
 use super::{Archiver, Failure, Job, Known};
+use crate::archive::encryption::Encryption;
 use crate::archive::error::ArchiveError;
 use crate::archive::objects::{Base, time};
-use crate::archive::seal::Encryption;
 use crate::raft::replica::archiving::ArchiveProblems;
 use crate::runtime;
 use crate::status::{ArchivePoint, ArchiveStatus};

@@ -55,9 +55,13 @@ impl ReplicatedCommand for ChangeSettings {
             match change {
                 Change::SetQuota { prefix, quota } => quotas.set(&prefix, quota),
                 Change::RemoveQuota(prefix) => quotas.remove(&prefix),
-                Change::CheckQuota { prefix, intent } => {
+                Change::CheckQuota { prefix, precondition } => {
                     let current = quotas.get(&prefix).map(Fingerprint::of_quota);
-                    intent.check(current, Rejection::QuotaExists, Rejection::QuotaNotFound)?;
+                    precondition.check(
+                        current,
+                        Rejection::QuotaExists,
+                        Rejection::QuotaNotFound,
+                    )?;
                 }
                 change => changed.apply(&change),
             }

@@ -18,8 +18,8 @@ use crate::sizes::COST_MAX;
 use crate::txn::{Commit, OPERATIONS_MAX, Read, Txn, at_most};
 use crate::types::{Limits, Revision};
 
-/// The longest [`Commit::memo`].
-pub const MEMO_BYTES_MAX: usize = 8 << 10;
+/// The longest [`Commit::stored_result`].
+pub const STORED_RESULT_BYTES_MAX: usize = 8 << 10;
 
 /// No commit can pay for more reads. Millions would fit into a command, but could not be decoded.
 const READS_MAX: usize = (COST_MAX / SEARCH_COST) as usize;
@@ -71,7 +71,7 @@ impl ReplicatedCommand for Commit {
     }
 
     fn check(&self, limits: &Limits) -> Checked {
-        check_len(Limit::Result, self.memo.len(), MEMO_BYTES_MAX)?;
+        check_len(Limit::Result, self.stored_result.len(), STORED_RESULT_BYTES_MAX)?;
 
         self.check_read_count()?;
         for read in &self.reads {
@@ -88,7 +88,7 @@ impl ReplicatedCommand for Commit {
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
         context.check_not_migrating()?;
 
-        let Self { revision, reads, writes, memo } = self;
+        let Self { revision, reads, writes, stored_result } = self;
 
         // A restore can bring back a version that is older than the one that was read, and its
         // revision would pass the checks below. A restore also raises `requested_compaction`. So
@@ -104,10 +104,10 @@ impl ReplicatedCommand for Commit {
         }
 
         let txn = Txn { then: writes, ..Txn::default() };
-        let outcome = txn.apply(context)?.stored;
+        let outcome = txn.apply(context)?.outcome;
         Ok(match outcome {
             Outcome::Txn(done) => {
-                CommandResult { memo, ..Outcome::Committed(done.revision).into() }
+                CommandResult { stored_result, ..Outcome::Committed(done.revision).into() }
             }
             rejection => rejection.into(),
         })

@@ -6,15 +6,15 @@ use crate::machine::{Context, HashRequest};
 use crate::types::{Limits, LogIndex, NodeId};
 use serde::{Deserialize, Serialize};
 
-/// Makes every replica note the hash of its state as of this entry.
+/// Makes every replica record the hash of its state as of this entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NoteHash;
+pub struct RecordHash;
 
-/// Sends every replica the hashes that all members noted, when some of them differ.
+/// Sends every replica the hashes that all members recorded, when some of them differ.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CompareHashes(pub Comparison);
 
-/// What the members noted as of one entry.
+/// What the members recorded as of one entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Comparison {
     /// The entry.
@@ -23,7 +23,7 @@ pub struct Comparison {
     pub reports: Vec<HashReport>,
 }
 
-/// What one member noted.
+/// What one member recorded.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HashReport {
     /// The member.
@@ -31,25 +31,25 @@ pub struct HashReport {
     /// Whether it votes.
     pub votes: bool,
     /// What it reported.
-    pub noted: Noted,
+    pub recorded: RecordedHash,
 }
 
 /// What a replica reports of its state as of one entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Noted {
+pub enum RecordedHash {
     /// Nothing: it did not answer, or did not apply that entry since it started.
     Nothing,
     /// The hash of its state.
     Hash(u128),
 }
 
-impl ReplicatedCommand for NoteHash {
+impl ReplicatedCommand for RecordHash {
     fn space_use(&self) -> SpaceUse {
         SpaceUse::Essential
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
-        context.batch.hash_request = Some(HashRequest::Note);
+        context.batch.hash_request = Some(HashRequest::Record);
         Ok(Outcome::Done.into())
     }
 }

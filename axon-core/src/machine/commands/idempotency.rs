@@ -16,7 +16,7 @@
 //!
 //! The rows, in `system`: the key is `ff` and the idempotency key. The row is `1`, the
 //! fingerprint (16 bytes, big endian), the number of its queue entry and cluster time (varints),
-//! the outcome, and the memo.
+//! the outcome, and the stored result.
 
 use super::{CommandResult, Outcome};
 use crate::error::Rejection;
@@ -51,8 +51,8 @@ pub struct KeyRecord {
     at: ClusterTime,
     /// The outcome of the command.
     pub outcome: Outcome,
-    /// See [`CommandResult::memo`].
-    pub memo: Bytes,
+    /// See [`CommandResult::stored_result`].
+    pub stored_result: Bytes,
 }
 
 /// Returns the record of `key`, if `get` finds one that keeps other commands from using the key.
@@ -103,7 +103,7 @@ pub(super) fn apply_once(
     }
 
     let result = run(context)?;
-    if !result.stored.is_rejection() {
+    if !result.outcome.is_rejection() {
         store(context, key, fingerprint, &result, old)?;
     }
     Ok(result)
@@ -125,8 +125,8 @@ fn store(
         fingerprint,
         number,
         at: now,
-        outcome: result.stored.clone(),
-        memo: result.memo.clone(),
+        outcome: result.outcome.clone(),
+        stored_result: result.stored_result.clone(),
     };
     let row = context.batch.row(|out| record.encode(out));
 
@@ -209,7 +209,7 @@ impl KeyRecord {
         put_varint(out, self.number);
         put_varint(out, self.at.millis());
         self.outcome.put(out);
-        out.extend_from_slice(&self.memo);
+        out.extend_from_slice(&self.stored_result);
     }
 
     fn decode(row: &Bytes) -> storage::Result<Self> {
@@ -219,7 +219,7 @@ impl KeyRecord {
             number: reader.varint()?,
             at: ClusterTime::at(reader.varint()?),
             outcome: Outcome::take(&mut reader)?,
-            memo: reader.rest(),
+            stored_result: reader.rest(),
         })
     }
 }

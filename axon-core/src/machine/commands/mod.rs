@@ -52,7 +52,7 @@ pub use ban_node::BanNode;
 pub use bootstrap::Bootstrap;
 pub use change_settings::ChangeSettings;
 pub use checkpoint_leases::CheckpointLeases;
-pub use commit::MEMO_BYTES_MAX;
+pub use commit::STORED_RESULT_BYTES_MAX;
 pub use compact::Compact;
 pub use count_usage::CountUsage;
 pub use delete::{Delete, DeleteOutcome};
@@ -61,7 +61,7 @@ pub use edit_access::EditAccess;
 pub use expire_keys::ExpireKeys;
 pub use expire_leases::ExpireLeases;
 pub use grant_lease::GrantLease;
-pub use hashes::{CompareHashes, Comparison, HashReport, NoteHash, Noted};
+pub use hashes::{CompareHashes, Comparison, HashReport, RecordHash, RecordedHash};
 pub use idempotent::Idempotent;
 pub use key_turn::AnnouncedTurn;
 pub use migrate::Migrate;
@@ -99,7 +99,7 @@ commands! {
     Compact,
     Sweep,
     Idempotent,
-    NoteHash,
+    RecordHash,
     CompareHashes,
     GrantLease,
     RevokeLease,
@@ -183,9 +183,9 @@ pub(crate) trait ReplicatedCommand: Sized {
         1
     }
 
-    /// Counts the operations and compares that it has. Each one raises its first allowance.
+    /// Counts the operations and compares that it has. Each one raises its first cost limit.
     ///
-    /// An estimate is enough: a command that exceeds its allowance is retried with a higher one.
+    /// An estimate is enough: a command that exceeds its cost limit is retried with a higher one.
     fn parts(&self) -> usize {
         1
     }
@@ -223,7 +223,7 @@ pub(crate) trait ReplicatedCommand: Sized {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoggedCommand {
     /// The most that it may cost. It is the first field, so that [`packed`] can read it alone.
-    pub allowance: u64,
+    pub cost_limit: u64,
     /// Identifies the request, so that it is applied once; `None` only for commands that may safely
     /// be applied twice.
     pub request: Option<RequestId>,
@@ -232,10 +232,10 @@ pub struct LoggedCommand {
 }
 
 impl LoggedCommand {
-    /// Wraps a command that may safely be applied twice. It gets the highest allowance, and
+    /// Wraps a command that may safely be applied twice. It gets the highest cost limit, and
     /// therefore a log entry of its own.
     pub fn repeatable(command: impl Into<Command>) -> Self {
-        Self { allowance: COST_MAX, request: None, command: command.into() }
+        Self { cost_limit: COST_MAX, request: None, command: command.into() }
     }
 }
 
@@ -409,11 +409,11 @@ mod tests {
     #[allow(clippy::too_many_lines, reason = "a table")]
     fn commands_keep_their_encoding() {
         let request = RequestId { session: SessionId(300), sequence: 2, lowest_unacknowledged: 1 };
-        let reports = [Noted::Nothing, Noted::Hash(9)];
-        let reports = (1..).zip(reports).map(|(id, noted)| HashReport {
+        let reports = [RecordedHash::Nothing, RecordedHash::Hash(9)];
+        let reports = (1..).zip(reports).map(|(id, recorded)| HashReport {
             id: NodeId(id),
             votes: id < 3,
-            noted,
+            recorded,
         });
         let comparison = Comparison { index: LogIndex(5), reports: reports.collect() };
         let get = Txn { then: vec![txn::Op::get("k")], ..Txn::default() };
@@ -439,7 +439,7 @@ mod tests {
             Compact { upto: Revision(6), is_requested: true }.into(),
             Sweep { limit: 8 }.into(),
             once(put("k", "v")),
-            NoteHash.into(),
+            RecordHash.into(),
             CompareHashes(comparison).into(),
             GrantLease { lease: Some(LeaseId(9)), ttl_millis: 7 }.into(),
             RevokeLease { lease: LeaseId(9) }.into(),
@@ -447,7 +447,7 @@ mod tests {
             CheckpointLeases { remaining: vec![(LeaseId(9), 7)] }.into(),
             leased.into(),
             EditAccess { edit: Edit::RemoveUser("u".into()), author: Author::Anonymous }.into(),
-            Commit { revision: Revision(6), reads, writes, memo: "m".into() }.into(),
+            Commit { revision: Revision(6), reads, writes, stored_result: "m".into() }.into(),
             Upgrade { version: 2 }.into(),
             Authorized { authorization, command: Box::new(put("k", "v")) }.into(),
             ChangeSettings { changes }.into(),
@@ -463,7 +463,7 @@ mod tests {
         ];
 
         let encoded = commands.map(|command| {
-            let command = LoggedCommand { allowance: 9, request: Some(request), command };
+            let command = LoggedCommand { cost_limit: 9, request: Some(request), command };
             let encoded = codec::encode(&command);
             assert!(command.command.required_cluster_version() <= CLUSTER_VERSION);
             assert_eq!(codec::decode::<LoggedCommand>(&encoded), Ok(command));

@@ -20,27 +20,27 @@ use bytes::{Bytes, BytesMut};
 #[derive(Debug)]
 pub struct CommandResult {
     /// The outcome that is stored.
-    pub stored: Outcome,
+    pub outcome: Outcome,
     /// The reads of the first response: one for each `GotAt` of the stored outcome, in order.
     pub reads: Vec<OpOutcome>,
     /// What the caller wants stored with its idempotency key, if it has one.
-    pub memo: Bytes,
+    pub stored_result: Bytes,
 }
 
 impl From<Outcome> for CommandResult {
-    fn from(stored: Outcome) -> Self {
-        Self { stored, reads: Vec::new(), memo: Bytes::new() }
+    fn from(outcome: Outcome) -> Self {
+        Self { outcome, reads: Vec::new(), stored_result: Bytes::new() }
     }
 }
 
 impl CommandResult {
     /// Returns the response to the first request: the stored outcome with the values that it read.
     pub fn into_first_response(self) -> Outcome {
-        let Self { mut stored, reads, .. } = self;
-        if let Outcome::Txn(done) = &mut stored {
+        let Self { mut outcome, reads, .. } = self;
+        if let Outcome::Txn(done) = &mut outcome {
             done.fill_reads(reads);
         }
-        stored
+        outcome
     }
 }
 

@@ -4,8 +4,8 @@
 //! entry are applied in order, and each has its own session, revision and outcome.
 //!
 //! A checkpoint is the state after a whole entry, so apply cannot wait for one in the middle of an
-//! entry. Instead, the sum of the allowances in an entry is bounded, and with it the memory that it
-//! takes to apply the entry.
+//! entry. Instead, the sum of the cost limits in an entry is bounded, and with it the memory that
+//! it takes to apply the entry.
 
 use super::LoggedCommand;
 use crate::runtime::codec;
@@ -40,7 +40,7 @@ fn count_for_entry(commands: &[Bytes]) -> usize {
 
     for (position, command) in commands.iter().enumerate() {
         bytes += LENGTH_BYTES + command.len();
-        cost += allowance(command);
+        cost += cost_limit(command);
 
         let fits = bytes <= sizes.entry_bytes && cost <= sizes.entry_cost;
         if position > 0 && !fits {
@@ -51,7 +51,7 @@ fn count_for_entry(commands: &[Bytes]) -> usize {
 }
 
 /// Returns the most that an encoded command may cost, and at least its size.
-pub fn allowance(command: &[u8]) -> u64 {
+pub fn cost_limit(command: &[u8]) -> u64 {
     let declared: u64 = codec::decode_first(command).unwrap_or_default();
     declared.min(Sizes::current().cost_max).max(command.len() as u64)
 }
@@ -98,7 +98,7 @@ mod tests {
     fn an_entry_is_bounded_and_opens_at_most_one_session() {
         let small = || Bytes::from("x");
 
-        // A session's id is the index of its entry. The highest allowance gives the command an
+        // A session's id is the index of its entry. The highest cost limit gives the command an
         // entry of its own.
         let open = || codec::encode(&LoggedCommand::repeatable(OpenSession));
         assert_eq!(counts(&[small(), open(), open(), small(), small()]), [1, 1, 1, 2]);
@@ -106,8 +106,8 @@ mod tests {
         let large = Bytes::from(vec![0; Sizes::DEFAULT.entry_bytes]);
         assert_eq!(counts(&[small(), large, small(), small()]), [1, 1, 2]);
 
-        let allowance = Sizes::DEFAULT.entry_cost / 3;
-        let costly = LoggedCommand { allowance, ..LoggedCommand::repeatable(Sweep { limit: 1 }) };
+        let cost_limit = Sizes::DEFAULT.entry_cost / 3;
+        let costly = LoggedCommand { cost_limit, ..LoggedCommand::repeatable(Sweep { limit: 1 }) };
         assert_eq!(counts(&vec![codec::encode(&costly); 7]), [3, 3, 1]);
     }
 

@@ -11,7 +11,7 @@
 use super::decode_version;
 use crate::machine::corrupt;
 use crate::machine::rows::{self, Version};
-use crate::mvcc::overlay::as_slice;
+use crate::mvcc::memtable::as_slice;
 use crate::mvcc::view::View;
 use crate::storage::{Direction, Result, Row, Rows, Space};
 use crate::types::Revision;
@@ -193,7 +193,7 @@ pub(super) struct HistoryRange {
 impl HistoryRange {
     /// Reads its rows, in ascending or descending order.
     pub(super) fn scan<'a>(&self, view: &'a View, direction: Direction) -> Result<Rows<'a>> {
-        let layers = view.moment.layers();
+        let layers = view.state_version.layers();
         let rows =
             layers.scan(Space::History, as_slice(&self.start), as_slice(&self.end), direction)?;
         Ok(Box::new(rows.present()))

@@ -85,13 +85,14 @@ fn sweep(state: &State, compacted: Revision) -> View {
                 if revision <= compacted {
                     let key = rows::encode_history_key(&key, gone);
                     let change = Change { space: Space::History, key, old: None, new: None };
-                    core.moment.insert(change);
+                    core.state_version.insert(change);
                 }
             }
         }
     }
 
-    let swept = View { moment: Arc::new(core.moment.clone()), faults: view.faults.clone() };
+    let swept =
+        View { state_version: Arc::new(core.state_version.clone()), faults: view.faults.clone() };
     swept.with_revisions(compacted, view.revision())
 }
 

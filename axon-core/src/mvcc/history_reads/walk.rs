@@ -5,7 +5,7 @@
 
 use super::neighbours::{HistoryRange, NEVER, Neighbours, history_key};
 use crate::machine::rows::{self, Version};
-use crate::mvcc::overlay::as_slice;
+use crate::mvcc::memtable::as_slice;
 use crate::mvcc::view::View;
 use crate::storage::merge::{KeyRow, Merge};
 use crate::storage::{Direction, Result, Row, Rows, Space};
@@ -53,7 +53,7 @@ impl<'a> Walk<'a> {
         at: Revision,
         direction: Direction,
     ) -> Result<Self> {
-        let layers = view.moment.layers();
+        let layers = view.state_version.layers();
         let kv = layers.scan(Space::Kv, as_slice(&range.start), as_slice(&range.end), direction)?;
 
         let history = if at < view.revision() {

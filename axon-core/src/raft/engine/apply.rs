@@ -2,8 +2,9 @@
 //!
 //! * Entries that are ready are applied as one batch, so that views are published and waiters are
 //!   woken once for each batch.
-//! * A batch is bounded by the allowances of its commands, and apply waits for room in the overlay
-//!   between batches. Catching up, recovery, restores and verifications all use these batches.
+//! * A batch is bounded by the cost limits of its commands, and apply waits for room in the
+//!   memtable between batches. Catching up, recovery, restores and verifications all use these
+//!   batches.
 //! * openraft holds all unapplied entries in memory, so the log gives it entries without their
 //!   commands. Each command is read when its entry joins a batch.
 //! * Nothing is synced here: a majority has the entries in its log.
@@ -30,12 +31,12 @@ use std::sync::Arc;
 /// The number of commands after which a batch ends.
 const BATCH_COMMANDS_MAX: usize = 256;
 
-/// Entries that are applied together. The overlay can grow by as much as their commands may cost.
+/// Entries that are applied together. The memtable can grow by as much as their commands may cost.
 #[derive(Default)]
 pub(super) struct EntryBatch {
     entries: Vec<EntryResponder<TypeConfig>>,
     commands: usize,
-    allowance: u64,
+    cost_limit: u64,
 }
 
 impl EntryBatch {
@@ -44,7 +45,7 @@ impl EntryBatch {
         if let EntryPayload::Normal(proposal) = payload {
             for command in packed::unpack(&proposal.command) {
                 self.commands += 1;
-                self.allowance += packed::allowance(command);
+                self.cost_limit += packed::cost_limit(command);
             }
         }
         self.entries.push(entry);
@@ -59,7 +60,7 @@ impl EntryBatch {
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.commands >= BATCH_COMMANDS_MAX || self.allowance >= Sizes::current().entry_cost
+        self.commands >= BATCH_COMMANDS_MAX || self.cost_limit >= Sizes::current().entry_cost
     }
 }
 

@@ -1,11 +1,11 @@
 //! Defers or rejects commands while disk space is short.
 //!
 //! `tasks/disk_space.rs` sets the policy at each tick, from the room that each replica reports: its
-//! free space less the footprint of its overlays. Invariants:
+//! free space less the footprint of its memtables. Invariants:
 //!
-//! * A leader admits only commands whose checkpoint fits on a majority. Their allowances bound what
-//!   they write, and each tick may spend a quarter of the room on allowances. So writes slow down
-//!   as the disks fill.
+//! * A leader admits only commands whose checkpoint fits on a majority. Their cost limits bound
+//!   what they write, and each tick may spend a quarter of the room on cost limits. So writes slow
+//!   down as the disks fill.
 //! * If no majority has space, only commands that add data are rejected. Deletes that store an
 //!   idempotency key may use half of what is left, so they cannot keep other deletes out.
 //! * A rejected command has not entered the log.
@@ -78,15 +78,15 @@ pub(crate) enum Verdict {
 
 /// What may still enter the log until the next tick.
 struct Budget {
-    /// The sum of the allowances of proposed commands. The last one may exceed it.
-    allowance: u64,
+    /// The sum of the cost limits of proposed commands. The last one may exceed it.
+    cost_limit: u64,
     /// The steps of housekeeping. They are counted apart, so that clients cannot starve them.
     steps: u64,
 }
 
 impl Default for Budget {
     fn default() -> Self {
-        Self { allowance: u64::MAX, steps: u64::MAX }
+        Self { cost_limit: u64::MAX, steps: u64::MAX }
     }
 }
 
@@ -114,9 +114,9 @@ impl WriteAdmission {
 
     /// Sets the policy and the budget for one tick.
     pub(crate) fn set_policy(&self, policy: WritePolicy) {
-        let allowance = policy.majority.room / ROOM_DIVISOR;
-        let steps = allowance.div_ceil(Sizes::current().step_cost);
-        *lock(&self.budget) = Budget { allowance, steps };
+        let cost_limit = policy.majority.room / ROOM_DIVISOR;
+        let steps = cost_limit.div_ceil(Sizes::current().step_cost);
+        *lock(&self.budget) = Budget { cost_limit, steps };
         self.policy.send_replace(policy);
     }
 
@@ -176,8 +176,8 @@ impl WriteAdmission {
     /// Decides whether an encoded command may enter the log of this leader, and charges it if so.
     pub(crate) fn admit(&self, command: &Bytes) -> Verdict {
         let WritePolicy { majority, rejects_writes, .. } = self.policy();
-        let allowance = packed::allowance(command);
-        let charge_if_it_fits = || allowance <= majority.room && self.try_charge(allowance);
+        let cost_limit = packed::cost_limit(command);
+        let charge_if_it_fits = || cost_limit <= majority.room && self.try_charge(cost_limit);
 
         // Nearly all commands pass here, without being decoded.
         if !majority.is_low() && charge_if_it_fits() {
@@ -188,7 +188,7 @@ impl WriteAdmission {
         match decoded.command.space_use() {
             SpaceUse::Essential => Verdict::Admitted,
             // Its checkpoint would not fit even if no other one were pending.
-            _ if allowance > majority.capacity => Verdict::Rejected,
+            _ if cost_limit > majority.capacity => Verdict::Rejected,
             SpaceUse::Takes if rejects_writes => Verdict::Rejected,
             // The last space is for commands that store nothing.
             SpaceUse::FreesAndTakes if majority.level == SpaceLevel::Critical => Verdict::Rejected,
@@ -198,11 +198,12 @@ impl WriteAdmission {
         }
     }
 
-    /// Charges `allowance` to the budget of this tick. Returns `false` if that was used up already.
-    fn try_charge(&self, allowance: u64) -> bool {
-        let left = &mut lock(&self.budget).allowance;
+    /// Charges `cost_limit` to the budget of this tick. Returns `false` if that was used up
+    /// already.
+    fn try_charge(&self, cost_limit: u64) -> bool {
+        let left = &mut lock(&self.budget).cost_limit;
         let has_budget = *left > 0;
-        *left = left.saturating_sub(allowance);
+        *left = left.saturating_sub(cost_limit);
         has_budget
     }
 
@@ -296,8 +297,8 @@ mod tests {
         assert!(!admission.wait_to_append(&command(), &mut bypass).await);
     }
 
-    fn encoded(allowance: u64, command: impl Into<Command>) -> Bytes {
-        codec::encode(&LoggedCommand { allowance, request: None, command: command.into() })
+    fn encoded(cost_limit: u64, command: impl Into<Command>) -> Bytes {
+        codec::encode(&LoggedCommand { cost_limit, request: None, command: command.into() })
     }
 
     #[test]
@@ -311,7 +312,7 @@ mod tests {
         let delete_once = Command::from(Idempotent { key: "i".into(), fingerprint: 0, command });
         let settle = Command::from(SettleNode { id: NodeId(3) });
 
-        for (level, rejects_writes, allowance, expected) in [
+        for (level, rejects_writes, cost_limit, expected) in [
             (Tight, false, 400, [Admitted, Admitted, Admitted, Admitted]),
             (Tight, false, 401, [Deferred, Deferred, Deferred, Admitted]),
             (Tight, false, 1_001, [Rejected, Rejected, Rejected, Admitted]),
@@ -325,9 +326,9 @@ mod tests {
             let verdicts = [&put, &delete_once, &delete, &settle].map(|command| {
                 let admission = WriteAdmission::default();
                 admission.set_policy(policy);
-                admission.admit(&encoded(allowance, command.clone()))
+                admission.admit(&encoded(cost_limit, command.clone()))
             });
-            assert_eq!(verdicts, expected, "{level:?} with an allowance of {allowance}");
+            assert_eq!(verdicts, expected, "{level:?} with a cost limit of {cost_limit}");
         }
     }
 

@@ -4,7 +4,7 @@
 use super::message::*;
 use crate::config::Promotion;
 use crate::machine::clock::Stamp;
-use crate::machine::commands::{Noted, Outcome};
+use crate::machine::commands::{Outcome, RecordedHash};
 use crate::raft::engine::entry::log_id;
 use crate::raft::engine::types::{Entry, Proposal, Vote};
 use crate::runtime::codec;
@@ -76,7 +76,7 @@ fn requests() -> Vec<Request> {
         Request::Remove(ID),
         Request::Transfer(Some(ID)),
         Request::Gossip { from: "p".into(), message: "m".into() },
-        Request::NotedHash(LogIndex(4)),
+        Request::RecordedHash(LogIndex(4)),
         Request::Claim(Claim { cluster_id: ClusterId(6), name: "n".into(), quorum: true }),
         Request::Identify,
         Request::Replace(join),
@@ -128,7 +128,7 @@ fn replies() -> Vec<Reply> {
         Reply::Unsupported(text()),
         Reply::WouldLoseQuorum { reason: text(), alive: 1, needed: 2, voters: 3 },
         Reply::Elsewhere { leader: Some(text()), members: vec!["m".into()] },
-        Reply::Noted(Noted::Hash(9)),
+        Reply::RecordedHash(RecordedHash::Hash(9)),
         Reply::NoCluster { nonce: 5, creator: Some(text()) },
         Reply::Identity { id: ID, peer_address: text() },
         Reply::Duplicate(text()),

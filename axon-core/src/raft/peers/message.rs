@@ -9,7 +9,7 @@
 
 use super::votes::{RequestVote, TimeoutNow, VoteReply};
 use crate::error::StorageError;
-use crate::machine::commands::{Noted, Outcome};
+use crate::machine::commands::{Outcome, RecordedHash};
 use crate::raft::engine::encoding::{EncodedLogId, EncodedVote};
 use crate::raft::engine::entry;
 use crate::raft::engine::types::{Entry, TypeConfig};
@@ -67,7 +67,7 @@ pub(crate) enum Request {
         message: Bytes,
     },
     /// Asks for the hash of the peer's state at this entry; the entry makes all replicas store it.
-    NotedHash(LogIndex),
+    RecordedHash(LogIndex),
     /// To a replica of another cluster: this cluster expects one of its members at that address.
     Claim(Claim),
     /// Asks which replica runs at this address.
@@ -172,7 +172,7 @@ pub(crate) enum Reply {
         leader: Option<String>,
         members: Vec<String>,
     },
-    Noted(Noted),
+    RecordedHash(RecordedHash),
     /// From a replica that itself sends join requests to a joining node.
     NoCluster {
         /// Identifies the replica's directory until it joins a cluster.

@@ -105,7 +105,7 @@ impl Replica {
             return Err(Error::NotReady { reason: damage.to_string() });
         }
 
-        // A checkpoint keeps a slow reader from holding the overlays in memory. But a backup is
+        // A checkpoint keeps a slow reader from holding the memtables in memory. But a backup is
         // needed most when the disk takes no checkpoint.
         let reader = self.reader.clone();
         let snapshot = if self.try_checkpoint(timeout).await {

@@ -192,7 +192,7 @@ impl Replica {
             }
         };
 
-        // A reply can make this replica halt, so ignore strangers and removed members.
+        // A reply can make this replica halt, so ignore unknown nodes and removed members.
         let peer = client.peer()?;
         let is_trusted = peer.cluster_id == Some(myself.cluster_id)
             && self.check_not_removed(peer.node_id).is_ok();

@@ -341,7 +341,7 @@ impl Replica {
             },
             Request::Host(request) => self.host.reply(&request),
             Request::Ping => Reply::Pong(Box::new(self.pong())),
-            Request::NotedHash(index) => Reply::Noted(self.state_hash_at(index).await),
+            Request::RecordedHash(index) => Reply::RecordedHash(self.state_hash_at(index).await),
             Request::Join(_) | Request::Replace(_) => self.answer_join_request(request).await,
             Request::Identify => self.identify(peer.node_id),
             Request::Introduce(_) => Reply::Done,

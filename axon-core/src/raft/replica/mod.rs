@@ -489,7 +489,7 @@ impl Replica {
         metrics.pending_proposals = self.proposer.pending();
         metrics.applied_entries = state.applied_entries;
         metrics.checkpoint_micros = state.checkpoint_micros;
-        metrics.overlay_bytes = state.overlay_bytes;
+        metrics.memtable_bytes = state.memtable_bytes;
         metrics.state_disk_bytes = state.disk_bytes;
 
         let view = self.reader.view();

@@ -2,7 +2,7 @@
 
 use super::Replica;
 use super::change::matched_index;
-use crate::machine::commands::{CLUSTER_VERSION, Noted};
+use crate::machine::commands::{CLUSTER_VERSION, RecordedHash};
 use crate::raft::engine::members::MemberEntry;
 use crate::raft::engine::types::TypeConfig;
 use crate::raft::peers::PeerReport;
@@ -166,21 +166,23 @@ impl Replica {
         }
     }
 
-    /// Returns the hash of the state that this replica noted when it applied the `NoteHash` command
-    /// at `index`. Waits a moment for that entry.
-    pub(crate) async fn state_hash_at(&self, index: LogIndex) -> Noted {
+    /// Returns the hash of the state that this replica recorded when it applied the `RecordHash`
+    /// command at `index`. Waits a moment for that entry.
+    pub(crate) async fn state_hash_at(&self, index: LogIndex) -> RecordedHash {
         let mut applied = self.reader.applied();
         let caught_up = applied.wait_for(|applied| *applied >= index);
         let _ = tokio::time::timeout(APPLY_DEADLINE, caught_up).await;
 
-        self.reader.note_at(index).map_or(Noted::Nothing, |note| Noted::Hash(note.hash))
+        self.reader
+            .hash_record_at(index)
+            .map_or(RecordedHash::Nothing, |hash_record| RecordedHash::Hash(hash_record.hash))
     }
 
     /// Returns the results of the checks of this replica's state.
     pub(crate) fn integrity(&self) -> Integrity {
         let scrubbed = self.state_health.last_scrub();
         Integrity {
-            noted_index: self.reader.last_note().map(|note| note.index),
+            recorded_index: self.reader.last_hash_record().map(|hash_record| hash_record.index),
             scrubbed_index: scrubbed.map(|(index, _)| index),
             scrubbed_age: scrubbed.map(|(_, at)| at.elapsed()),
             corruption: self

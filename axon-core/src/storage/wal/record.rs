@@ -314,7 +314,7 @@ impl Group {
         self.bytes.clear();
         self.bytes.shrink_to(Self::BUFFER_BYTES);
 
-        // The mark depends on the records, so `seal` fills it in.
+        // The mark depends on the records, so `finish` fills it in.
         self.bytes.resize(MARK_BYTES, 0);
         self.seed = seed;
         self.next = next;
@@ -346,7 +346,7 @@ impl Group {
     }
 
     /// Completes the group. `durable` is the position up to which the log is durable.
-    pub(super) fn seal(&mut self, durable: FilePosition) {
+    pub(super) fn finish(&mut self, durable: FilePosition) {
         let mark = Mark {
             durable,
             next: self.next,
@@ -360,7 +360,7 @@ impl Group {
         self.bytes[..MARK_BYTES].copy_from_slice(&head);
     }
 
-    /// Returns the bytes of the sealed group.
+    /// Returns the bytes of the finished group.
     pub(super) fn bytes(&self) -> &[u8] {
         &self.bytes
     }
@@ -500,7 +500,7 @@ mod tests {
             group.push(&Record::Entry { index: 7, payload: &[7; 38] });
             group.push(&Record::Entry { index: 8, payload: &[8; 38] });
             let durable = FilePosition { segment: 1, offset: 512 };
-            group.seal(durable);
+            group.finish(durable);
             let intact = group.bytes().to_vec();
             prop_assert_eq!(intact.len(), 160);
 
@@ -521,7 +521,7 @@ mod tests {
             for index in 1..=2 {
                 group.push(&Record::Entry { index, payload: &[payload; 600] });
             }
-            group.seal(FilePosition { segment: 1, offset: 512 });
+            group.finish(FilePosition { segment: 1, offset: 512 });
             group.bytes().to_vec()
         };
         let old = group(b'a');

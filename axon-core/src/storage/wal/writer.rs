@@ -374,7 +374,7 @@ impl Writer {
         assert!(self.segment.fits_mark(end), "a group leaves no space for a mark");
 
         tracing::trace!(target: "axon_steps", bytes = written, "log write begins");
-        self.group.seal(self.durable);
+        self.group.finish(self.durable);
         self.write(self.group.bytes(), self.offset)?;
         self.sync()?;
         tracing::trace!(target: "axon_steps", "log synced");
@@ -448,7 +448,7 @@ impl Writer {
         }
 
         self.group.begin(self.segment.seed, self.bounds.next, self.state.vote.as_deref());
-        self.group.seal(self.durable);
+        self.group.finish(self.durable);
         let written = self.write(self.group.bytes(), offset);
         self.group.clear();
         written

@@ -143,7 +143,7 @@ impl Store {
 
     /// Runs `body` until it commits.
     ///
-    /// Under an idempotency key, the commit stores a memo: the hash of `name`, followed by the
+    /// Under an idempotency key, the commit stores the hash of `name`, followed by the
     /// result as `encode` returns it. A repeated call must have the same `name`.
     pub(super) async fn run_transaction<T, E: From<Error>>(
         &self,
@@ -175,7 +175,7 @@ impl Store {
 
             let mut commit = transaction.into_commit();
             if self.idempotency_key.is_some() {
-                commit.memo = [&name_hash[..], &encode(&result)?].concat().into();
+                commit.stored_result = [&name_hash[..], &encode(&result)?].concat().into();
             } else if commit.writes.is_empty() {
                 // All reads came from one linearizable snapshot, so there is nothing to validate.
                 return Ok(Committed::Now(Transacted { result, revision: commit.revision }));
@@ -200,11 +200,11 @@ impl Store {
 
         let pinned = snapshot.store();
         let lookup = pinned.backend.committed(pinned.read_options(None), self.user.as_deref(), key);
-        let Some(StoredCommit { revision, memo }) = lookup.await? else { return Ok(None) };
+        let Some(StoredCommit { revision, stored_result }) = lookup.await? else { return Ok(None) };
 
-        if !memo.starts_with(&name_hash) {
+        if !stored_result.starts_with(&name_hash) {
             return Err(Rejection::IdempotencyMismatch.into());
         }
-        Ok(Some(Transacted { result: memo.slice(name_hash.len()..), revision }))
+        Ok(Some(Transacted { result: stored_result.slice(name_hash.len()..), revision }))
     }
 }

@@ -176,7 +176,7 @@ impl Transaction {
     pub(super) fn into_commit(self) -> Commit {
         let writes = std::mem::take(&mut *lock(&self.attempt.writes)).into_ops();
         let reads = std::mem::take(&mut lock(&self.attempt.reads).all);
-        Commit { revision: self.revision(), reads, writes, memo: Bytes::new() }
+        Commit { revision: self.revision(), reads, writes, stored_result: Bytes::new() }
     }
 
     /// Reads a range as it would be after the buffered writes, and adds it to the read set.

@@ -27,12 +27,12 @@ use std::marker::PhantomData;
 use std::sync::Mutex;
 use std::time::Duration;
 
-// Under an idempotency key, an update stores a memo from which a repeated call gets the same
-// result. The memo is empty if the key was absent. Otherwise it starts with one of these tags.
+// Under an idempotency key, an update stores its result for a repeated call. The stored result is
+// empty if the key was absent. Otherwise it starts with one of these tags.
 
 /// The new value follows the tag.
 const INLINE: u8 = 0;
-/// The new value is too large for a memo, and must be read from the history.
+/// The new value is too large to store, and must be read from the history.
 const IN_HISTORY: u8 = 1;
 
 /// The values of the type `T` under a prefix, with [keys](crate::key) of the type `K`, stored with
@@ -312,21 +312,22 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
             tx.put(&key, Self::encode(&key, &value)?);
             Ok(Some(value))
         };
-        let encode_memo = |value: &Option<T>| Self::encode_memo(&key, value.as_ref());
+        let encode_stored_result =
+            |value: &Option<T>| Self::encode_stored_result(&key, value.as_ref());
 
         // The key names the transaction, so an idempotency key that is reused for the update of
         // another key is rejected.
-        let earlier = match self.store.run_transaction(&key, body, encode_memo).await? {
+        let earlier = match self.store.run_transaction(&key, body, encode_stored_result).await? {
             Committed::Now(transacted) => return Ok(transacted.result),
             Committed::Earlier(earlier) => earlier,
         };
 
-        let value = self.decode_memo(&key, &earlier).await;
+        let value = self.decode_stored_result(&key, &earlier).await;
         Ok(value.map_err(|error| error.after_write(earlier.revision))?)
     }
 
-    /// Returns the memo of an update that has resulted in `value`.
-    fn encode_memo(key: &Bytes, value: Option<&T>) -> Result<Vec<u8>, Error> {
+    /// Returns the stored result of an update that has resulted in `value`.
+    fn encode_stored_result(key: &Bytes, value: Option<&T>) -> Result<Vec<u8>, Error> {
         let Some(value) = value else { return Ok(Vec::new()) };
 
         let encoded = Self::encode(key, value)?;
@@ -336,8 +337,8 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
         Ok([&[INLINE], &encoded[..]].concat())
     }
 
-    /// Returns the result of the `earlier` update, from its memo.
-    async fn decode_memo(
+    /// Returns the result of the `earlier` update, from its stored result.
+    async fn decode_stored_result(
         &self,
         key: &Bytes,
         earlier: &Transacted<Bytes>,

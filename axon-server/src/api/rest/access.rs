@@ -4,7 +4,7 @@
 //! mistake. In etcd's API that is a separate step.
 
 use super::conditions;
-use super::openapi::responses::{INTENT, QUORUM, REPLICA, WRITE, problems};
+use super::openapi::responses::{PRECONDITION, QUORUM, REPLICA, WRITE, problems};
 use super::params::Params;
 use super::{Answer, Request, json, path_parameter, receive_json, require_json};
 use crate::service::Call;
@@ -15,7 +15,7 @@ use crate::wire::access::{
 use crate::wire::problem::{Code, Problem};
 use crate::wire::{self, Success, key};
 use axon_core::Rejection;
-use axon_core::access::{Access, Edit, Intent, PasswordChange, Permission, Token};
+use axon_core::access::{Access, Edit, PasswordChange, Permission, Precondition, Token};
 use serde::de::DeserializeOwned;
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ problems! {
     ListProblems = REPLICA, QUORUM;
     EditProblems = [Code::NotFound, Code::TooLarge, Code::UnsupportedMediaType], WRITE, QUORUM;
     TokenProblems = [Code::AlreadyExists, Code::NotFound, Code::TooLarge, Code::UnsupportedMediaType], WRITE, QUORUM;
-    ConditionalProblems = [Code::TooLarge, Code::UnsupportedMediaType], INTENT, WRITE, QUORUM;
+    ConditionalProblems = [Code::TooLarge, Code::UnsupportedMediaType], PRECONDITION, WRITE, QUORUM;
     LoginProblems = [Code::TooLarge, Code::UnsupportedMediaType], WRITE, QUORUM;
 }
 
@@ -63,7 +63,7 @@ pub(crate) async fn users(call: Arc<Call>, _: Request) -> Answer {
 )]
 pub(crate) async fn put_user(call: Arc<Call>, request: Request) -> Answer {
     let name = path_name(&call, &request)?;
-    let intent = conditions::intent(request.headers())?;
+    let precondition = conditions::precondition(request.headers())?;
     let expected = r#"{"password":"...","roles":["..."]}"#;
     let request: UserRequest = receive(&call, request, expected).await?;
 
@@ -74,7 +74,7 @@ pub(crate) async fn put_user(call: Arc<Call>, request: Request) -> Answer {
         Some(Some(password)) => PasswordChange::Replace(Some(call.hash_password(password).await?)),
     };
 
-    apply_with(&call, intent, Edit::SetUser { name, password, roles: request.roles }).await
+    apply_with(&call, precondition, Edit::SetUser { name, password, roles: request.roles }).await
 }
 
 /// Removes a user with all tokens.
@@ -91,8 +91,8 @@ pub(crate) async fn put_user(call: Arc<Call>, request: Request) -> Answer {
 )]
 pub(crate) async fn delete_user(call: Arc<Call>, request: Request) -> Answer {
     let name = path_name(&call, &request)?;
-    let intent = conditions::intent(request.headers())?;
-    apply_with(&call, intent, Edit::RemoveUser(name)).await
+    let precondition = conditions::precondition(request.headers())?;
+    apply_with(&call, precondition, Edit::RemoveUser(name)).await
 }
 
 /// Lists the roles with their permissions.
@@ -117,7 +117,7 @@ pub(crate) async fn roles(call: Arc<Call>, _: Request) -> Answer {
 )]
 pub(crate) async fn put_role(call: Arc<Call>, request: Request) -> Answer {
     let name = path_name(&call, &request)?;
-    let intent = conditions::intent(request.headers())?;
+    let precondition = conditions::precondition(request.headers())?;
     require_json(request.headers())?;
 
     let received = call.receive(request.into_body(), BODY_BYTES_MAX).await?;
@@ -133,7 +133,7 @@ pub(crate) async fn put_role(call: Arc<Call>, request: Request) -> Answer {
         permissions.push(permission);
     }
 
-    apply_with(&call, intent, Edit::SetRole { name, permissions }).await
+    apply_with(&call, precondition, Edit::SetRole { name, permissions }).await
 }
 
 /// Removes a role, also from its users.
@@ -147,8 +147,8 @@ pub(crate) async fn put_role(call: Arc<Call>, request: Request) -> Answer {
 )]
 pub(crate) async fn delete_role(call: Arc<Call>, request: Request) -> Answer {
     let name = path_name(&call, &request)?;
-    let intent = conditions::intent(request.headers())?;
-    apply_with(&call, intent, Edit::RemoveRole(name)).await
+    let precondition = conditions::precondition(request.headers())?;
+    apply_with(&call, precondition, Edit::RemoveRole(name)).await
 }
 
 /// Lists the tokens of the caller. An administrator can list those of others.
@@ -199,8 +199,8 @@ pub(crate) async fn create_token(call: Arc<Call>, request: Request) -> Answer {
     }
 
     call.set_audit_object(format!("{user}/{}", request.name));
-    let intent = if request.rotate { Intent::Change } else { Intent::Create };
-    let token = call.create_token(user, request.name, days * DAY_SECONDS, intent).await?;
+    let precondition = if request.rotate { Precondition::Present } else { Precondition::Absent };
+    let token = call.create_token(user, request.name, days * DAY_SECONDS, precondition).await?;
     Ok(json(&token))
 }
 
@@ -330,10 +330,10 @@ async fn apply(call: &Call, edit: Edit) -> Answer {
     Ok(json(&Success::PLAIN))
 }
 
-/// Applies `edit`, restricted to the `intent` of the request if that has one.
-async fn apply_with(call: &Call, intent: Option<Intent>, edit: Edit) -> Answer {
-    match intent {
-        Some(intent) => apply(call, edit.only(intent)).await,
+/// Applies `edit`, restricted to the `precondition` of the request if that has one.
+async fn apply_with(call: &Call, precondition: Option<Precondition>, edit: Edit) -> Answer {
+    match precondition {
+        Some(precondition) => apply(call, edit.only(precondition)).await,
         None => apply(call, edit).await,
     }
 }

@@ -433,7 +433,7 @@ impl Batch {
     }
 
     /// Looks up the commit that has used the caller's idempotency `key`, and returns its revision
-    /// and the memo that the client stored with it.
+    /// and the result that the client stored with it.
     async fn committed(
         &self,
         index: usize,
@@ -444,9 +444,12 @@ impl Batch {
         let read = move || snapshot.committed(user.as_deref(), &key);
         let found = self.call.cluster.lookup(read).await?;
 
-        let memo = Text::new(found.as_ref().map_or(&[], |commit| &commit.memo));
+        let stored_result = Text::new(found.as_ref().map_or(&[], |commit| &commit.stored_result));
         let revision = found.as_ref().map(|commit| commit.revision.0);
-        Ok(Line::new(index, Reply::Committed { revision, encoding: memo.encoding(), memo }))
+        Ok(Line::new(
+            index,
+            Reply::Committed { revision, encoding: stored_result.encoding(), stored_result },
+        ))
     }
 
     /// Reads the queue of the lock or the election `name`.

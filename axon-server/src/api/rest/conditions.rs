@@ -11,7 +11,7 @@
 use super::params::parse_digits;
 use crate::wire;
 use crate::wire::problem::Problem;
-use axon_core::access::{Fingerprint, Intent};
+use axon_core::access::{Fingerprint, Precondition};
 use axon_core::limits::IDEMPOTENCY_KEY_BYTES_MAX;
 use axon_core::{Compare, Relation, Revision, Store};
 use axum::http::header::{ACCEPT, IF_MATCH, IF_NONE_MATCH};
@@ -130,7 +130,7 @@ fn invalid(name: &HeaderName, reason: &str) -> Problem {
 
 /// The result of the conditions of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Precondition {
+pub(crate) enum ReadDecision {
     /// The value is returned.
     Met,
     /// The client already has the value: 304.
@@ -144,17 +144,17 @@ pub(crate) enum Precondition {
 pub(crate) fn evaluate(
     headers: &HeaderMap,
     current: Option<Revision>,
-) -> Result<Precondition, Problem> {
+) -> Result<ReadDecision, Problem> {
     let expected = Tags::parse(headers, &IF_MATCH)?;
     if expected.is_some_and(|tags| !tags.match_key(current, Comparison::Strong)) {
-        return Ok(Precondition::Failed);
+        return Ok(ReadDecision::Failed);
     }
 
     let known = Tags::parse(headers, &IF_NONE_MATCH)?;
     if known.is_some_and(|tags| tags.match_key(current, Comparison::Weak)) {
-        return Ok(Precondition::NotModified);
+        return Ok(ReadDecision::NotModified);
     }
-    Ok(Precondition::Met)
+    Ok(ReadDecision::Met)
 }
 
 /// The one condition that a write may have.
@@ -204,15 +204,15 @@ pub(crate) fn compare_of_write(
 }
 
 /// Returns what the write of a user, a role or a quota is restricted to, if anything.
-pub(crate) fn intent(headers: &HeaderMap) -> Result<Option<Intent>, Problem> {
+pub(crate) fn precondition(headers: &HeaderMap) -> Result<Option<Precondition>, Problem> {
     match WriteCondition::parse(headers)? {
         None => Ok(None),
-        Some(WriteCondition::Absent) => Ok(Some(Intent::Create)),
-        Some(WriteCondition::Present) => Ok(Some(Intent::Change)),
+        Some(WriteCondition::Absent) => Ok(Some(Precondition::Absent)),
+        Some(WriteCondition::Present) => Ok(Some(Precondition::Present)),
         Some(WriteCondition::Tagged(tags)) => {
             let reason = "must be `*` or one entity tag: the `etag` in the list, with its quotes";
             let fingerprint = number(&tags).ok_or_else(|| invalid(&IF_MATCH, reason))?;
-            Ok(Some(Intent::ChangeFrom(Fingerprint(fingerprint))))
+            Ok(Some(Precondition::Unchanged(Fingerprint(fingerprint))))
         }
     }
 }
@@ -302,13 +302,13 @@ mod tests {
         headers
     }
 
-    fn read(name: HeaderName, line: &str, current: Option<u64>) -> Option<Precondition> {
+    fn read(name: HeaderName, line: &str, current: Option<u64>) -> Option<ReadDecision> {
         evaluate(&headers(&[(name, line)]), current.map(Revision)).ok()
     }
 
     #[test]
     fn conditions_of_reads_follow_rfc_9110() {
-        use Precondition::{Failed, Met, NotModified};
+        use ReadDecision::{Failed, Met, NotModified};
         let cases = [
             ("\"17\"", Some(17), NotModified, Met),
             ("\"17\"", Some(18), Met, Failed),

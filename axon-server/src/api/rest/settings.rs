@@ -1,7 +1,7 @@
 //! The settings and the quotas of the cluster.
 
 use super::conditions;
-use super::openapi::responses::{BODY, INTENT, QUORUM, REPLICA, WRITE, problems};
+use super::openapi::responses::{BODY, PRECONDITION, QUORUM, REPLICA, WRITE, problems};
 use super::params::{Params, invalid};
 use super::{Answer, Request, json, receive_json};
 use crate::service::Call;
@@ -9,7 +9,7 @@ use crate::wire::problem::{Code, Problem};
 use crate::wire::settings::{QuotaRequest, Quotas, Settings, SettingsChange};
 use crate::wire::{self, Success};
 use axon_core::KeyRange;
-use axon_core::access::{Intent, Permission};
+use axon_core::access::{Permission, Precondition};
 use axon_core::settings::{Change, Quota, QuotaStatus};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -19,8 +19,8 @@ const BODY_BYTES_MAX: usize = 4 << 10;
 problems! {
     ReadProblems = REPLICA;
     ChangeProblems = BODY, WRITE, QUORUM;
-    PutProblems = BODY, INTENT, WRITE, QUORUM;
-    RemoveProblems = [Code::TooLarge], INTENT, WRITE, QUORUM;
+    PutProblems = BODY, PRECONDITION, WRITE, QUORUM;
+    RemoveProblems = [Code::TooLarge], PRECONDITION, WRITE, QUORUM;
 }
 
 /// Returns the settings of the cluster. Without a quorum, returns those that this node knows.
@@ -89,15 +89,15 @@ pub(crate) async fn quotas(call: Arc<Call>, _: Request) -> Answer {
 )]
 pub(crate) async fn put_quota(call: Arc<Call>, request: Request) -> Answer {
     let prefix = prefix(&request)?;
-    let intent = conditions::intent(request.headers())?;
+    let precondition = conditions::precondition(request.headers())?;
     let expected = r#"{"bytes_max":1000,"keys_max":10}"#;
     let parse = |body: &[u8]| wire::parse_object(body, expected);
     let limits: QuotaRequest = receive_json(&call, request, BODY_BYTES_MAX, parse).await?;
     call.set_audit_object(format!("prefix={} {}", prefix.escape_ascii(), describe(&limits)));
 
     let mut changes = Vec::new();
-    if let Some(intent) = intent {
-        changes.push(Change::CheckQuota { prefix: prefix.clone(), intent });
+    if let Some(precondition) = precondition {
+        changes.push(Change::CheckQuota { prefix: prefix.clone(), precondition });
     }
     let quota = Quota { bytes: limits.bytes_max, keys: limits.keys_max };
     changes.push(Change::SetQuota { prefix, quota });
@@ -120,8 +120,9 @@ pub(crate) async fn delete_quota(call: Arc<Call>, request: Request) -> Answer {
     call.set_audit_object(format!("prefix={}", prefix.escape_ascii()));
 
     // An unknown prefix is an error, or a mistyped one would leave its quota in place, unnoticed.
-    let intent = conditions::intent(request.headers())?.unwrap_or(Intent::Change);
-    let check = Change::CheckQuota { prefix: prefix.clone(), intent };
+    let precondition =
+        conditions::precondition(request.headers())?.unwrap_or(Precondition::Present);
+    let check = Change::CheckQuota { prefix: prefix.clone(), precondition };
 
     call.change_settings(vec![check, Change::RemoveQuota(prefix)]).await?;
     Ok(json(&Success::PLAIN))

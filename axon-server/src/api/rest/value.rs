@@ -1,6 +1,6 @@
 //! One key. The value is the raw body; the entity tag is the revision of its last change.
 
-use super::conditions::{self, Precondition};
+use super::conditions::{self, ReadDecision};
 use super::freshness::Freshness;
 use super::openapi::responses::{IDEMPOTENT, QUORUM, WRITE, problems};
 use super::params::{Params, invalid};
@@ -72,12 +72,12 @@ pub(crate) async fn get(call: Arc<Call>, request: Request) -> Answer {
 
     let current = found.as_ref().map(|key_value| key_value.mod_revision);
     let mut response = match (conditions::evaluate(request.headers(), current)?, found) {
-        (Precondition::Failed, _) => precondition_failed(current).into_response(),
-        (Precondition::NotModified, _) => StatusCode::NOT_MODIFIED.into_response(),
-        (Precondition::Met, None) => {
+        (ReadDecision::Failed, _) => precondition_failed(current).into_response(),
+        (ReadDecision::NotModified, _) => StatusCode::NOT_MODIFIED.into_response(),
+        (ReadDecision::Met, None) => {
             Problem::new(Code::NotFound, "the key does not exist").into_response()
         }
-        (Precondition::Met, Some(key_value)) => {
+        (ReadDecision::Met, Some(key_value)) => {
             if conditions::accepts(request.headers(), "application/json", RAW) {
                 encode_key_value(&call, snapshot, key_value, envelope).await?
             } else if call.try_reserve(key_value.value.len()) {

@@ -193,14 +193,14 @@ pub async fn cpu_percent(system: &System, length: Duration) -> Check<f64> {
 pub async fn settle(system: &System, limit: Duration) -> Check<Duration> {
     const SAMPLE: Duration = Duration::from_millis(250);
     const IDLE_CPU_PERCENT: f64 = 10.0;
-    const IDLE_OVERLAY_BYTES: f64 = 1e6;
+    const IDLE_MEMTABLE_BYTES: f64 = 1e6;
 
     let begun = Instant::now();
     let mut busy = Duration::ZERO;
     while begun.elapsed() < limit {
         if cpu_percent(system, SAMPLE).await? >= IDLE_CPU_PERCENT {
             busy += SAMPLE;
-        } else if system.metric_sum("axon_overlay_bytes").await? < IDLE_OVERLAY_BYTES {
+        } else if system.metric_sum("axon_memtable_bytes").await? < IDLE_MEMTABLE_BYTES {
             return Ok(busy);
         }
     }

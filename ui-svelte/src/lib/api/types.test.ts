@@ -144,7 +144,7 @@ describe("the types of the servers' API match the fixtures", () => {
 			learners: [],
 			state_hash: '0000000000000000000000000000abcd',
 			integrity: {
-				noted_index: 35,
+				recorded_index: 35,
 				scrubbed_index: 30,
 				scrubbed_age_ms: 2_000.5,
 				corruption: null

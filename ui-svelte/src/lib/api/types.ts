@@ -87,6 +87,7 @@ export interface Problem {
 	status: number;
 	error: string;
 	code: string;
+	subcode?: string;
 	retryable: boolean;
 	outcome?: 'not_applied' | 'unknown';
 	details: Record<string, unknown>;
@@ -158,7 +159,7 @@ export interface Status {
 	learners: number[];
 	state_hash: string;
 	integrity: {
-		noted_index: number | null;
+		recorded_index: number | null;
 		scrubbed_index: number | null;
 		scrubbed_age_ms: number | null;
 		corruption: string | null;

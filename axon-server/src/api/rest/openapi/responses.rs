@@ -56,7 +56,8 @@ pub(crate) const WRITE: &[Code] = &[
 pub(crate) const IDEMPOTENT: &[Code] = &[Code::IdempotencyMismatch];
 
 /// Errors of a conditional write of a user, a role or a quota.
-pub(crate) const INTENT: &[Code] = &[Code::AlreadyExists, Code::NotFound, Code::PreconditionFailed];
+pub(crate) const PRECONDITION: &[Code] =
+    &[Code::AlreadyExists, Code::NotFound, Code::PreconditionFailed];
 
 /// Declares types that stand for the error responses of an operation.
 ///

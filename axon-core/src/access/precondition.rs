@@ -8,17 +8,17 @@ use crate::runtime::codec;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// What a change is meant to do: see [`Edit::Only`](super::Edit::Only) and
+/// What must hold for a change to be applied: see [`Edit::Only`](super::Edit::Only) and
 /// [`Change::CheckQuota`](crate::settings::Change::CheckQuota).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Intent {
-    /// To create something, under a name that is not in use.
-    Create,
-    /// To change or remove what has this name.
-    Change,
-    /// Like `Change`, but only if it is still as the caller has read it. Otherwise the change fails
+pub enum Precondition {
+    /// The name is not in use.
+    Absent,
+    /// The name is in use.
+    Present,
+    /// The name is in use, and its content is as the caller has read it. Otherwise the change fails
     /// with [`Rejection::PreconditionFailed`].
-    ChangeFrom(Fingerprint),
+    Unchanged(Fingerprint),
 }
 
 /// A hash of the content of a user, a role or a quota, which have no revisions.
@@ -27,9 +27,9 @@ pub enum Intent {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fingerprint(pub u64);
 
-impl Intent {
-    /// Checks the intent against the `current` content, which is `None` if the name is not in use.
-    /// Fails with one of the two rejections, or with [`Rejection::PreconditionFailed`].
+impl Precondition {
+    /// Checks the precondition against the `current` content, which is `None` if the name is not in
+    /// use. Fails with one of the two rejections, or with [`Rejection::PreconditionFailed`].
     pub(crate) fn check(
         self,
         current: Option<Fingerprint>,
@@ -37,9 +37,9 @@ impl Intent {
         if_absent: Rejection,
     ) -> Result<(), Rejection> {
         match (self, current) {
-            (Self::Create, Some(_)) => Err(if_taken),
-            (Self::Change | Self::ChangeFrom(_), None) => Err(if_absent),
-            (Self::ChangeFrom(read), Some(current)) if read != current => {
+            (Self::Absent, Some(_)) => Err(if_taken),
+            (Self::Present | Self::Unchanged(_), None) => Err(if_absent),
+            (Self::Unchanged(read), Some(current)) if read != current => {
                 Err(Rejection::PreconditionFailed)
             }
             _ => Ok(()),

@@ -1,4 +1,4 @@
-//! The overlay: the changes since the last checkpoint, in memory (a memtable).
+//! The memtable: the changes since the last checkpoint, in memory (a memtable).
 //!
 //! A hash map finds the versions of a row. A read at a sequence number takes the newest version
 //! that is not newer than that.
@@ -9,11 +9,11 @@
 //! * The writer does not sort. With a skip list, searching it was the largest cost of apply.
 //!   Instead, a scan first adds the new keys to an ordered index, and a checkpoint sorts all keys
 //!   at once.
-//! * Nothing is ever removed: an overlay is dropped as a whole, once a checkpoint has its rows.
+//! * Nothing is ever removed: a memtable is dropped as a whole, once a checkpoint has its rows.
 //! * A value is in memory once. A superseded row of `kv` shares the memory of its copy in `changes`
 //!   or `history`.
 //!
-//! The overlay has no rows of `meta`: the metadata and the applied position change with every
+//! The memtable has no rows of `meta`: the metadata and the applied position change with every
 //! entry, and become rows only at a checkpoint.
 
 use super::footprint::Footprint;
@@ -41,19 +41,19 @@ const CHUNK_MIN: usize = 2;
 const CHUNK_MAX: usize = 128;
 /// The number of deleted rows that scans can skip in the time of a small checkpoint.
 const SKIPPED_ROWS_MIN: usize = 25_000;
-/// The bytes of an overlay that a checkpoint writes in the time in which a scan skips one row.
+/// The bytes of a memtable that a checkpoint writes in the time in which a scan skips one row.
 const SKIPPED_ROW_BYTES: usize = 256;
 
 /// Changes in memory.
 #[derive(Default)]
-pub(crate) struct Overlay {
+pub(crate) struct Memtable {
     spaces: [SpaceRows; Space::ALL.len()],
     bytes: AtomicUsize,
     footprint_bytes: AtomicU64,
     /// The deleted rows that scans have read since `slow_scans` was last notified.
     skipped_rows: AtomicUsize,
     /// Notified when a checkpoint would have been cheaper than skipping those rows. Successive
-    /// overlays share it.
+    /// memtables share it.
     pub(super) slow_scans: Arc<Notify>,
 }
 
@@ -116,9 +116,9 @@ impl SpaceRows {
     }
 }
 
-impl Overlay {
-    /// Returns an empty overlay with capacity for slightly more rows than this one has, because the
-    /// writer stalls while a table grows.
+impl Memtable {
+    /// Returns an empty memtable with capacity for slightly more rows than this one has, because
+    /// the writer stalls while a table grows.
     pub(crate) fn successor(&self) -> Self {
         let spaces = self.spaces.each_ref().map(|rows| {
             let Table { keys, superseded } = &*read_lock(&rows.table);
@@ -156,7 +156,7 @@ impl Overlay {
             Entry::Occupied(mut known) => {
                 assert!(sequence > known.get().sequence, "a version is not the newest");
                 let older = u32::try_from(superseded.len())
-                    .expect("an overlay is checkpointed long before it has 2^32 versions");
+                    .expect("a memtable is checkpointed long before it has 2^32 versions");
                 let mut before =
                     known.insert(RowVersion { sequence, row: new, older: Some(older) });
 
@@ -198,13 +198,13 @@ impl Overlay {
         (start, end): (Bound<&[u8]>, Bound<&[u8]>),
         sequence: u64,
         direction: Direction,
-    ) -> OverlayScan<'_> {
+    ) -> MemtableScan<'_> {
         let rows = &self.spaces[space.index()];
         rows.update_index();
 
         let rest = Some((start.map(Bytes::copy_from_slice), end.map(Bytes::copy_from_slice)));
         let buffered = VecDeque::new();
-        OverlayScan { overlay: self, rows, rest, sequence, direction, chunk: CHUNK_MIN, buffered }
+        MemtableScan { memtable: self, rows, rest, sequence, direction, chunk: CHUNK_MIN, buffered }
     }
 
     /// Records that a scan has to skip so many deleted `rows`.
@@ -216,7 +216,7 @@ impl Overlay {
         }
     }
 
-    /// Returns the newest row of each key, in key order. Only for a frozen overlay, because the
+    /// Returns the newest row of each key, in key order. Only for a frozen memtable, because the
     /// iterator would block the writer.
     pub(crate) fn newest(&self, space: Space) -> impl Iterator<Item = KeyRow> + '_ {
         let table = read_lock(&self.spaces[space.index()].table);
@@ -246,9 +246,9 @@ impl Overlay {
     }
 }
 
-/// Rows of an overlay in order of keys.
-pub(crate) struct OverlayScan<'a> {
-    overlay: &'a Overlay,
+/// Rows of a memtable in order of keys.
+pub(crate) struct MemtableScan<'a> {
+    memtable: &'a Memtable,
     rows: &'a SpaceRows,
     /// The keys that were not read yet; `None` at the end.
     rest: Option<(Bound<Bytes>, Bound<Bytes>)>,
@@ -260,7 +260,7 @@ pub(crate) struct OverlayScan<'a> {
     buffered: VecDeque<KeyRow>,
 }
 
-impl OverlayScan<'_> {
+impl MemtableScan<'_> {
     /// Buffers the next keys between two bounds. Returns the last of them, or `None` if the range
     /// has ended.
     fn read_chunk(&mut self, start: Bound<&[u8]>, end: Bound<&[u8]>) -> Option<Bytes> {
@@ -287,7 +287,7 @@ impl OverlayScan<'_> {
     }
 }
 
-impl Iterator for OverlayScan<'_> {
+impl Iterator for MemtableScan<'_> {
     type Item = KeyRow;
 
     fn next(&mut self) -> Option<KeyRow> {
@@ -306,7 +306,7 @@ impl Iterator for OverlayScan<'_> {
 
             let deleted = self.buffered.iter().filter(|(_, row)| row.is_none()).count();
             if deleted > 0 {
-                self.overlay.record_skipped(deleted);
+                self.memtable.record_skipped(deleted);
             }
         }
         self.buffered.pop_front()
@@ -327,39 +327,39 @@ mod tests {
         Bytes::from_static(text.as_bytes())
     }
 
-    fn put(overlay: &Overlay, key: Bytes, sequence: u64, new: Option<Bytes>) {
-        let old = overlay.get(Space::Kv, &key, sequence).flatten();
-        overlay.insert(Change { space: Space::Kv, key, old, new }, sequence);
+    fn put(memtable: &Memtable, key: Bytes, sequence: u64, new: Option<Bytes>) {
+        let old = memtable.get(Space::Kv, &key, sequence).flatten();
+        memtable.insert(Change { space: Space::Kv, key, old, new }, sequence);
     }
 
     #[test]
     fn a_superseded_row_shares_the_memory_of_its_copy() {
-        let overlay = Overlay::default();
+        let memtable = Memtable::default();
         let [first, copy, second] = [1, 1, 2].map(|byte| Bytes::from(vec![byte; 1000]));
-        put(&overlay, bytes("k"), 1, Some(first.clone()));
-        let before = overlay.bytes();
+        put(&memtable, bytes("k"), 1, Some(first.clone()));
+        let before = memtable.bytes();
 
         let old = Some(copy.clone());
         let new = Some(second);
-        overlay.insert(Change { space: Space::Kv, key: bytes("k"), old, new }, 2);
+        memtable.insert(Change { space: Space::Kv, key: bytes("k"), old, new }, 2);
 
         assert!(first.is_unique());
-        assert_eq!(overlay.get(Space::Kv, b"k", 1).flatten().unwrap().as_ptr(), copy.as_ptr());
-        assert_eq!(overlay.bytes(), before + VERSION_OVERHEAD);
+        assert_eq!(memtable.get(Space::Kv, b"k", 1).flatten().unwrap().as_ptr(), copy.as_ptr());
+        assert_eq!(memtable.bytes(), before + VERSION_OVERHEAD);
     }
 
     #[test]
     fn a_read_sees_the_newest_version_at_its_sequence() {
-        let overlay = Overlay::default();
-        put(&overlay, bytes("k"), 2, Some(bytes("two")));
-        put(&overlay, bytes("k"), 5, None);
-        put(&overlay, bytes("kk"), 6, Some(bytes("six")));
+        let memtable = Memtable::default();
+        put(&memtable, bytes("k"), 2, Some(bytes("two")));
+        put(&memtable, bytes("k"), 5, None);
+        put(&memtable, bytes("kk"), 6, Some(bytes("six")));
 
-        let get = |sequence| overlay.get(Space::Kv, &bytes("k"), sequence);
+        let get = |sequence| memtable.get(Space::Kv, &bytes("k"), sequence);
         assert!(get(1).is_none());
         assert_eq!(get(4).unwrap(), Some(bytes("two")));
         assert_eq!(get(5).unwrap(), None);
-        assert!(overlay.get(Space::History, &bytes("k"), 9).is_none());
+        assert!(memtable.get(Space::History, &bytes("k"), 9).is_none());
     }
 
     fn keys(rows: impl Iterator<Item = (Bytes, Option<Bytes>)>) -> String {
@@ -368,19 +368,19 @@ mod tests {
 
     #[test]
     fn a_range_returns_each_key_once_in_both_directions() {
-        let overlay = Overlay::default();
+        let memtable = Memtable::default();
         for (sequence, key) in ["a", "b", "b", "c", "c", "d"].into_iter().enumerate() {
-            put(&overlay, bytes(key), sequence as u64, Some(bytes(key)));
+            put(&memtable, bytes(key), sequence as u64, Some(bytes(key)));
         }
 
         let check = |start, end, sequence, expected: &str| {
             assert_eq!(
-                keys(overlay.scan(Space::Kv, (start, end), sequence, Direction::Forward)),
+                keys(memtable.scan(Space::Kv, (start, end), sequence, Direction::Forward)),
                 expected
             );
             let back: String = expected.chars().rev().collect();
             assert_eq!(
-                keys(overlay.scan(Space::Kv, (start, end), sequence, Direction::Reverse)),
+                keys(memtable.scan(Space::Kv, (start, end), sequence, Direction::Reverse)),
                 back
             );
         };
@@ -391,7 +391,7 @@ mod tests {
         check(Bound::Included(b"b"), Bound::Excluded(b"d"), 9, "bc");
         check(Bound::Included(b"c"), Bound::Included(b"b"), 9, "");
         assert_eq!(
-            keys(overlay.scan(
+            keys(memtable.scan(
                 Space::Meta,
                 (Bound::Unbounded, Bound::Unbounded),
                 9,
@@ -408,34 +408,35 @@ mod tests {
         let mut keys: Vec<Bytes> = keys.into_iter().map(bytes).collect();
         keys.extend(long.into_iter().map(Bytes::from));
 
-        let overlay = Overlay::default();
+        let memtable = Memtable::default();
         for key in keys.iter().rev() {
-            put(&overlay, key.clone(), 1, None);
+            put(&memtable, key.clone(), 1, None);
         }
 
         let rows =
-            overlay.scan(Space::Kv, (Bound::Unbounded, Bound::Unbounded), 1, Direction::Forward);
+            memtable.scan(Space::Kv, (Bound::Unbounded, Bound::Unbounded), 1, Direction::Forward);
         assert_eq!(rows.map(|(key, _)| key).collect::<Vec<_>>(), keys);
         for key in &keys {
-            assert_eq!(overlay.get(Space::Kv, key, 1).unwrap(), None);
+            assert_eq!(memtable.get(Space::Kv, key, 1).unwrap(), None);
         }
     }
 
     #[test]
     fn many_versions_of_a_key_are_skipped() {
-        let overlay = Overlay::default();
+        let memtable = Memtable::default();
         for sequence in 0..100 {
             let key = if sequence % 10 == 0 { "a" } else { "hot" };
             let row = Some(Bytes::from(format!("{sequence}")));
-            put(&overlay, bytes(key), sequence, row);
+            put(&memtable, bytes(key), sequence, row);
         }
-        put(&overlay, bytes("z"), 100, None);
+        put(&memtable, bytes("z"), 100, None);
 
         for sequence in 1..=100 {
             let all = (Bound::Unbounded, Bound::Unbounded);
-            let rows: Vec<_> = overlay.scan(Space::Kv, all, sequence, Direction::Forward).collect();
+            let rows: Vec<_> =
+                memtable.scan(Space::Kv, all, sequence, Direction::Forward).collect();
             let mut back: Vec<_> =
-                overlay.scan(Space::Kv, all, sequence, Direction::Reverse).collect();
+                memtable.scan(Space::Kv, all, sequence, Direction::Reverse).collect();
             back.reverse();
             assert_eq!(rows, back);
 

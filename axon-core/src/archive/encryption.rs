@@ -73,7 +73,7 @@ impl From<Key> for Encryption {
 
 impl Encryption {
     /// Returns the object for `path`.
-    pub(super) fn seal(&self, path: &str, content: &[u8]) -> Bytes {
+    pub(super) fn encrypt(&self, path: &str, content: &[u8]) -> Bytes {
         let mut id = NO_KEY;
         let mut salt = [0; 32];
         if let Self::Key(key) = self {
@@ -99,12 +99,17 @@ impl Encryption {
     }
 
     /// Verifies the object that was found at `path`, and returns its content.
-    pub(super) fn unseal(&self, path: &str, object: Bytes) -> Result<Bytes> {
-        self.unseal_since(FORMAT, path, object)
+    pub(super) fn decrypt(&self, path: &str, object: Bytes) -> Result<Bytes> {
+        self.decrypt_since(FORMAT, path, object)
     }
 
-    /// Like [`unseal`](Self::unseal), but also accepts older formats, from `format_min` on.
-    pub(super) fn unseal_since(&self, format_min: u32, path: &str, object: Bytes) -> Result<Bytes> {
+    /// Like [`decrypt`](Self::decrypt), but also accepts older formats, from `format_min` on.
+    pub(super) fn decrypt_since(
+        &self,
+        format_min: u32,
+        path: &str,
+        object: Bytes,
+    ) -> Result<Bytes> {
         let damaged = |reason| ArchiveError::damaged(path, reason);
         let mut object = Vec::from(object);
         let checked = match object.split_last_chunk_mut() {
@@ -174,21 +179,21 @@ mod tests {
     #[test]
     fn no_byte_can_be_forged_without_the_key() {
         let key = Encryption::from(Key::new("5e1b09c4d7a2f386".repeat(4)).unwrap());
-        let object = key.seal("a/b", b"secret");
-        assert_eq!(key.unseal("a/b", object.clone()).unwrap(), "secret");
+        let object = key.encrypt("a/b", b"secret");
+        assert_eq!(key.decrypt("a/b", object.clone()).unwrap(), "secret");
         assert!(!object.windows(6).any(|bytes| bytes == b"secret"));
-        assert_ne!(object, key.seal("a/b", b"secret"));
+        assert_ne!(object, key.encrypt("a/b", b"secret"));
 
         for at in 0..object.len() - 4 {
             let mut flipped = object[..object.len() - 4].to_vec();
             flipped[at] ^= 1;
             for mut forged in [flipped, object[..at].to_vec()] {
                 forged.put_u32_le(crc32c::crc32c(&forged));
-                assert!(key.unseal("a/b", forged.into()).is_err(), "byte {at}");
+                assert!(key.decrypt("a/b", forged.into()).is_err(), "byte {at}");
             }
         }
 
-        let plain = Encryption::Plaintext.seal("a/b", b"forged");
-        assert_eq!(key.unseal("a/b", plain), Err(ArchiveError::NotEncrypted));
+        let plain = Encryption::Plaintext.encrypt("a/b", b"forged");
+        assert_eq!(key.decrypt("a/b", plain), Err(ArchiveError::NotEncrypted));
     }
 }
