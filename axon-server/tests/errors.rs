@@ -6,7 +6,7 @@ use axon_testkit::assert_current;
 const INTRODUCTION: &str = "\
 # Error codes
 
-<!-- Generated from axon-server/src/wire/problem.rs. Do not edit. -->
+<!-- Generated from axon-server/src/wire/code.rs. Do not edit. -->
 
 When a request to [the HTTP API](http.md) fails, look up the `code` of its response below. A program should decide by that code and
 by these other fields, not by the text in `error`:

@@ -14,6 +14,7 @@ pub mod access;
 mod address;
 pub(crate) mod change_cache;
 pub mod cluster;
+mod code;
 pub mod event_source;
 pub mod events;
 pub mod import;
@@ -101,9 +102,9 @@ pub(crate) fn check_complexity(document: &[u8]) -> Result<(), Problem> {
         return Ok(());
     }
 
-    let what = "JSON values in a request";
-    let problem = Problem::new(Code::TooLarge, format!("more than {VALUES_MAX} {what}"));
-    Err(problem.detail("what", what).detail("limit", VALUES_MAX))
+    let error = format!("more than {VALUES_MAX} JSON values in a request");
+    let problem = Problem::new(Code::TooLarge, error);
+    Err(problem.detail("what", "json_values").detail("limit", VALUES_MAX))
 }
 
 #[cfg(test)]

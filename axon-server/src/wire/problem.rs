@@ -1,4 +1,4 @@
-//! Errors as HTTP responses. Only this file maps errors to status codes.
+//! Errors as HTTP responses. Only this file maps errors to their codes.
 //!
 //! * Every error response to a request that parses as HTTP is a [`Problem`]: JSON, never empty.
 //! * `outcome` is `unknown` if core reports that a write may have entered the log. The status is
@@ -10,150 +10,16 @@ use axon_core::wire::problem::{encode_rejection, subcode};
 use axon_core::{Error, ErrorKind, ErrorOutcome, Rejection};
 use axum::body::Body;
 use axum::http::header::{ALLOW, CONNECTION, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
-use axum::http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Response};
 use axum::response::IntoResponse;
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
 use std::borrow::Cow;
 
+pub use super::code::Code;
+
 /// The media type of every error.
 pub const MEDIA_TYPE: &str = "application/problem+json";
-
-/// Declares [`Code`]. Each line is `Variant = HTTP_STATUS, "code in JSON", "title";`. Its doc
-/// comment says what the code means and what to do, and is its entry in `docs/errors.md`.
-macro_rules! codes {
-    ($($(#[doc = $doc:literal])* $name:ident = $status:ident, $code:literal, $title:literal;)*) => {
-        /// What went wrong, for programs.
-        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-        pub enum Code {
-            $($(#[doc = $doc])* $name,)*
-        }
-
-        impl Code {
-            /// Every code.
-            pub const ALL: &[Self] = &[$(Self::$name),*];
-
-            /// Returns its HTTP status.
-            #[must_use]
-            pub const fn status(self) -> StatusCode {
-                match self { $(Self::$name => StatusCode::$status,)* }
-            }
-
-            /// Returns the value of `code`.
-            #[must_use]
-            pub const fn as_str(self) -> &'static str {
-                match self { $(Self::$name => $code,)* }
-            }
-
-            /// Returns its meaning in words.
-            #[must_use]
-            pub const fn title(self) -> &'static str {
-                match self { $(Self::$name => $title,)* }
-            }
-
-            /// Returns what it means, and what the client can do.
-            #[must_use]
-            pub const fn description(self) -> &'static str {
-                match self { $(Self::$name => concat!($($doc),*).trim_ascii(),)* }
-            }
-        }
-    };
-}
-
-codes! {
-    /// The request is invalid. `error` says what to correct.
-    BadRequest = BAD_REQUEST, "bad_request", "Bad request";
-    /// The token or the password is missing or wrong. Sign in again, or replace an expired token.
-    Unauthorized = UNAUTHORIZED, "unauthorized", "Unauthorized";
-    /// The user may not do this, or the request is cross-origin. `axon whoami` shows the
-    /// permissions of the user.
-    Forbidden = FORBIDDEN, "forbidden", "Forbidden";
-    /// The resource does not exist. It may be a key, a member or the path itself.
-    NotFound = NOT_FOUND, "not_found", "Not found";
-    /// The path does not support the method. The header `Allow` lists those that it does.
-    MethodNotAllowed = METHOD_NOT_ALLOWED, "method_not_allowed", "Method not allowed";
-    /// The value cannot be represented in this format. Read its bytes from `/v1/kv`.
-    NotAcceptable = NOT_ACCEPTABLE, "not_acceptable", "Not acceptable";
-    /// The request took too long to arrive. Check the network, and send it again.
-    RequestTimeout = REQUEST_TIMEOUT, "request_timeout", "Request timeout";
-    /// The requested revision does not exist yet. `details.newest` is the latest one.
-    FutureRevision = BAD_REQUEST, "future_revision", "Future revision";
-    /// The cursor is malformed or belongs to another query. Repeat the query of the first page,
-    /// with its `next` as the cursor.
-    BadCursor = BAD_REQUEST, "bad_cursor", "Bad cursor";
-    /// A compare of a transaction is malformed. `error` says what to correct.
-    BadCompare = BAD_REQUEST, "bad_compare", "Bad compare";
-    /// A transaction would change a key twice. `details.key` names it.
-    DuplicateKey = BAD_REQUEST, "duplicate_key", "Duplicate key";
-    /// The lease has ended, or never existed. Create a new one, and store its keys again.
-    LeaseNotFound = NOT_FOUND, "lease_not_found", "Lease not found";
-    /// The id of the new lease is in use. Choose another id, or let the cluster choose.
-    LeaseExists = CONFLICT, "lease_exists", "Lease exists";
-    /// The user, role, token or quota exists. Choose another name, or change the existing one.
-    AlreadyExists = CONFLICT, "already_exists", "Already exists";
-    /// Somebody else holds the lock, or leads. Try again later, or pass a longer `wait`.
-    Held = CONFLICT, "held", "Held by another client";
-    /// Nobody holds the lock, or leads, with this token. Stop the work that the lock protects.
-    NotHeld = CONFLICT, "not_held", "Not held";
-    /// The state of the cluster does not allow it. `error` says why.
-    Conflict = CONFLICT, "conflict", "Conflict";
-    /// An add found a value that is not a decimal integer. Store a number in the key, or delete it.
-    NotANumber = CONFLICT, "not_a_number", "Not a number";
-    /// A sum does not fit into a signed 64-bit integer. The counter is unchanged.
-    Overflow = CONFLICT, "overflow", "Overflow";
-    /// The requested history was compacted. Read the current state, and continue from its revision.
-    Compacted = GONE, "compacted", "Compacted";
-    /// The key, user, role or quota is not as the request expects. Read it again, and decide anew.
-    PreconditionFailed = PRECONDITION_FAILED, "precondition_failed", "Precondition failed";
-    /// The body, a key, a value or a list is too large, or a write costs too much. Split it.
-    TooLarge = PAYLOAD_TOO_LARGE, "too_large", "Too large";
-    /// The media type of the body is not supported. Send JSON as `application/json`.
-    UnsupportedMediaType = UNSUPPORTED_MEDIA_TYPE, "unsupported_media_type", "Unsupported media type";
-    /// The node is not a member of the cluster in `X-Axon-Cluster-Id`. Check the address, and
-    /// whether the cluster was restored.
-    OtherCluster = MISDIRECTED_REQUEST, "other_cluster", "Other cluster";
-    /// The idempotency key was used for another request. Use a new key for each write.
-    IdempotencyMismatch = UNPROCESSABLE_ENTITY, "idempotency_mismatch", "Idempotency mismatch";
-    /// Too many requests are in flight. Wait for the seconds in `Retry-After`.
-    Overloaded = TOO_MANY_REQUESTS, "overloaded", "Overloaded";
-    /// The headers are too large. Send fewer or shorter ones.
-    HeadersTooLarge = REQUEST_HEADER_FIELDS_TOO_LARGE, "headers_too_large", "Headers too large";
-    /// A node does not start. Only the launcher returns it. Read the node's log.
-    StartFailed = INTERNAL_SERVER_ERROR, "start_failed", "Start failed";
-    /// A fault of the server. Read the node's log.
-    Internal = INTERNAL_SERVER_ERROR, "internal", "Internal error";
-    /// The write was applied, but what it has read cannot be returned. Do not repeat the write.
-    ResultLost = INTERNAL_SERVER_ERROR, "result_lost", "Result lost";
-    /// A write in steps has failed after its first one. Repeat it to apply the rest.
-    PartlyApplied = INTERNAL_SERVER_ERROR, "partly_applied", "Partly applied";
-    /// No leader is known. Retry: an election takes about a second.
-    NoLeader = SERVICE_UNAVAILABLE, "no_leader", "No leader";
-    /// Too few voters are reachable. Try another node. If all report it, run `axon doctor`.
-    NoQuorum = SERVICE_UNAVAILABLE, "no_quorum", "No quorum";
-    /// The replica or the server is starting or stopping. Try another node.
-    NotReady = SERVICE_UNAVAILABLE, "not_ready", "Not ready";
-    /// The replica has halted after a fault. Try another node, and read the log of this one.
-    Halted = SERVICE_UNAVAILABLE, "halted", "Halted";
-    /// The replica was removed from its cluster. Take its address out of your endpoints.
-    Removed = SERVICE_UNAVAILABLE, "removed", "Removed";
-    /// A member must be upgraded first. `axon upgrade status` shows what holds the upgrade up.
-    UpgradeNeeded = SERVICE_UNAVAILABLE, "upgrade_needed", "Upgrade needed";
-    /// The cluster follows etcd, and rejects writes, keepalives and linearizable reads. Use etcd
-    /// until `axon migrate switch`.
-    Migrating = SERVICE_UNAVAILABLE, "migrating", "Migrating";
-    /// The maximum number of connections is open. Reuse connections, or try another node.
-    TooManyConnections = SERVICE_UNAVAILABLE, "too_many_connections", "Too many connections";
-    /// The cluster did not answer in time. Check `outcome` before you repeat a write.
-    Timeout = GATEWAY_TIMEOUT, "timeout", "Timeout";
-    /// The request's session has expired, so it is unknown whether the request was applied. Read
-    /// the key to find out.
-    RequestExpired = GATEWAY_TIMEOUT, "request_expired", "Request expired";
-    /// The disk is full. Delete keys, or enlarge the disks.
-    DiskFull = INSUFFICIENT_STORAGE, "disk_full", "Disk full";
-    /// The write would exceed a quota. Delete keys below `details.prefix`, or have the quota
-    /// raised.
-    QuotaExceeded = INSUFFICIENT_STORAGE, "quota_exceeded", "Quota exceeded";
-}
 
 /// An error, ready to be sent.
 // Boxed: errors are rare, but their size is part of every `Result` of the hot path.
