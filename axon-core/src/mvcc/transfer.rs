@@ -533,9 +533,9 @@ impl SnapshotSink {
         self.totals.add(&mut self.hasher, space, &key, &row);
 
         if space == Space::Meta {
-            let converted;
-            (key, converted) = (self.convert_meta)((key, row))?;
-            checksummed = add_checksum(space, &key, &converted, &mut BytesMut::new());
+            let (new_key, new_row) = (self.convert_meta)((key, row))?;
+            key = new_key;
+            checksummed = add_checksum(space, &key, &new_row, &mut BytesMut::new());
             self.meta.push((key.clone(), checksummed.clone()));
         }
         if !self.is_disk_full && (self.keeps)(space, &key) {
