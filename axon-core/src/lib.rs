@@ -155,6 +155,7 @@ pub mod limits {
 /// * Bounds on the memory of a client's watches, and the id of a request in the logs.
 #[cfg(feature = "serve")]
 pub mod serve {
+    pub use crate::runtime::Backoff;
     pub use crate::runtime::trace::Trace;
     pub use crate::store::{IdempotencyKey, StoredCommit, Write, WriteRequest, WriteResult};
     pub use crate::txn::{Commit, KeyTurn, Read};

@@ -19,7 +19,7 @@ use super::endpoint::Endpoint;
 use super::http::{Activity, Body, Connections, Request};
 use super::link::Link;
 use crate::error::{Error, ErrorKind, ErrorOutcome, Rejection, Stage};
-use crate::runtime::{self, lock};
+use crate::runtime::{self, Backoff, lock};
 use crate::wire::Endpoints;
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -36,9 +36,9 @@ use tokio::time::{Instant, sleep_until, timeout};
 const HEDGE_DELAY: Duration = Duration::from_secs(2);
 /// How often a call checks whether its transfer still counts as activity.
 const ACTIVITY_INTERVAL: Duration = Duration::from_millis(250);
-/// The pause after all nodes have failed. It grows with each round.
-const PAUSE: Duration = Duration::from_millis(50);
-const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// The delay after a round in which all nodes have failed.
+const BACKOFF: Backoff =
+    Backoff { min: Duration::from_millis(50), max: Duration::from_millis(500) };
 /// The fewest attempts in a round without discovery, where one endpoint may be a load balancer for
 /// several nodes.
 const BALANCED_ATTEMPTS: usize = 8;
@@ -379,7 +379,7 @@ impl Nodes {
             return None;
         }
         let rounds = failures.count / round;
-        Some(PAUSE_MAX.min(PAUSE * rounds))
+        Some(BACKOFF.delay(rounds))
     }
 
     /// Returns how many attempts it takes until all nodes have probably had one.

@@ -16,7 +16,7 @@ use crate::config::{Config, Origin};
 use crate::error::{Error, StorageError};
 use crate::raft::peers;
 use crate::raft::peers::message::{JoinRequest, Reply, Request};
-use crate::runtime;
+use crate::runtime::{self, Backoff};
 use crate::storage::identity::quarantine::Quarantine;
 use crate::storage::identity::{Identity, IdentityOrigin};
 use crate::transport::{self, Transport};
@@ -25,9 +25,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The minimum and maximum backoff between two rounds of join requests.
-const JOIN_PAUSE_MIN: Duration = Duration::from_millis(100);
-const JOIN_PAUSE_MAX: Duration = Duration::from_secs(2);
+/// The delay between two rounds of join requests.
+const JOIN_BACKOFF: Backoff =
+    Backoff { min: Duration::from_millis(200), max: Duration::from_secs(4) };
 /// The most addresses from members that a joining node remembers.
 const LEARNED_ADDRESSES_MAX: usize = 32;
 /// The most addresses tried in one round.
@@ -131,7 +131,7 @@ impl Joiner<'_> {
         let request = if replaces { Request::Replace(join) } else { Request::Join(join) };
 
         let mut poll = BootstrapPoll::new(self.config, &self.environment.member.peer_address);
-        let mut pause = JOIN_PAUSE_MIN;
+        let mut failures = 0;
         loop {
             // The answers of listed replicas are counted by their listed addresses.
             if !matches!(self.config.origin, Origin::Members(_)) {
@@ -153,7 +153,7 @@ impl Joiner<'_> {
                     Err(reason) => reason,
                 },
                 RoundResult::RetrySoon(reason) => {
-                    pause = JOIN_PAUSE_MIN;
+                    failures = 0;
                     reason
                 }
                 RoundResult::Wait(reason) => reason,
@@ -164,8 +164,8 @@ impl Joiner<'_> {
                 None => format!("joining: {reason}"),
             });
 
-            tokio::time::sleep(pause + runtime::jitter(pause)).await;
-            pause = (pause * 2).min(JOIN_PAUSE_MAX);
+            failures += 1;
+            tokio::time::sleep(JOIN_BACKOFF.jittered_delay(failures)).await;
         }
     }
 

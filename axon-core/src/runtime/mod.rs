@@ -9,6 +9,7 @@
 //!   `rand::rng`.
 //! * Decisions use only `tokio::time::Instant`, from [`now`].
 
+mod backoff;
 pub mod codec;
 mod faults;
 pub(crate) mod histogram;
@@ -20,6 +21,7 @@ pub mod simulation;
 pub(crate) mod system;
 pub(crate) mod trace;
 
+pub use backoff::Backoff;
 pub(crate) use faults::{FaultLatch, catch_panic};
 pub use pacing::throttle;
 pub(crate) use pacing::{Pace, Pacer, pace};

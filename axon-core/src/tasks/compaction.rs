@@ -27,7 +27,7 @@ use crate::machine::commands::{Command, Compact, SWEEP_REVISIONS_MAX, Sweep};
 use crate::mvcc::View;
 use crate::raft::replica::Replica;
 use crate::raft::ticker::TICK;
-use crate::runtime;
+use crate::runtime::{self, Backoff};
 use crate::settings::Settings;
 use crate::status::events::EventKind;
 use crate::types::Revision;
@@ -36,8 +36,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The maximum of the exponential backoff after an error.
-const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// The delay after a round that failed.
+const BACKOFF: Backoff = Backoff { min: TICK, max: Duration::from_secs(5) };
 /// Revisions swept in one step. A put that follows a step in the log waits for all of it. A few
 /// hundred revisions take a millisecond or two to apply, and a hundred steps a second delete more
 /// than a disk can write.
@@ -63,6 +63,7 @@ const KEPT_BYTES: u64 = 1 << 20;
 /// replica stops.
 pub(crate) async fn run(replica: Arc<Replica>) {
     let mut pause = TICK;
+    let mut failures = 0;
     let mut progress = Progress::default();
     let mut reported: Option<Instant> = None;
     let mut ticks = replica.ticks();
@@ -96,14 +97,17 @@ pub(crate) async fn run(replica: Arc<Replica>) {
             }
         }
 
-        pause = match round(&replica, age, budget, &mut progress).await {
-            Ok(()) if is_tight => SHORTEN_PAUSE,
-            Ok(()) => TICK,
+        match round(&replica, age, budget, &mut progress).await {
+            Ok(()) => {
+                failures = 0;
+                pause = if is_tight { SHORTEN_PAUSE } else { TICK };
+            }
             Err(error) => {
                 tracing::debug!("compaction postponed: {error}");
-                (pause * 2).min(PAUSE_MAX)
+                failures += 1;
+                pause = BACKOFF.delay(failures);
             }
-        };
+        }
     }
 }
 

@@ -22,6 +22,7 @@
 //! responded for [`SETTLED_AFTER`].
 
 use super::process::ExitReason;
+use axon_core::serve::Backoff;
 use axon_server::exit_code;
 use std::io;
 use std::time::Duration;
@@ -42,8 +43,9 @@ pub const FAILURES_MAX: u32 = 10;
 /// Consecutive halts after which a node stays down, whether it had settled or not.
 pub const FAULTS_MAX: u32 = 5;
 
-const BACK_OFF_MIN: Duration = Duration::from_millis(500);
-const BACK_OFF_MAX: Duration = Duration::from_secs(30);
+/// The delay before a restart after an unexpected exit.
+const RESTART_BACKOFF: Backoff =
+    Backoff { min: Duration::from_millis(500), max: Duration::from_secs(30) };
 
 /// The failures of a node since it last ran for a while.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -211,25 +213,21 @@ impl Failures {
     }
 }
 
-/// Returns the time before a restart, after this many consecutive unexpected `exits`.
-pub fn back_off(exits: u32) -> Duration {
-    // The limit only prevents an overflow: `BACK_OFF_MAX` is reached much earlier.
-    let doublings = exits.saturating_sub(1).min(16);
-    BACK_OFF_MAX.min(BACK_OFF_MIN * 2_u32.pow(doublings))
-}
-
 /// Returns the transition after an unexpected exit.
 fn ended(before: Failures, end: End) -> (Phase, Output) {
     let failures = before.after(end);
     match end {
         End::Removed => (Phase::Removed, Output::None),
-        End::DiskFull => (Phase::Crashed { failures, again: true }, Output::Wait(BACK_OFF_MAX)),
+        End::DiskFull => {
+            (Phase::Crashed { failures, again: true }, Output::Wait(RESTART_BACKOFF.max))
+        }
         End::Fault | End::Failed if failures.keeps_failing() => {
             (Phase::Crashed { failures, again: false }, Output::None)
         }
-        End::Fault | End::Failed | End::External => {
-            (Phase::Crashed { failures, again: true }, Output::Wait(back_off(failures.exits)))
-        }
+        End::Fault | End::Failed | End::External => (
+            Phase::Crashed { failures, again: true },
+            Output::Wait(RESTART_BACKOFF.delay(failures.exits)),
+        ),
     }
 }
 
@@ -389,9 +387,9 @@ pub(crate) mod tests {
 
     #[test]
     fn the_back_off_doubles_from_half_a_second_to_thirty() {
-        let seconds: Vec<f64> = (1..=8).map(|n| back_off(n).as_secs_f64()).collect();
+        let seconds: Vec<f64> = (1..=8).map(|n| RESTART_BACKOFF.delay(n).as_secs_f64()).collect();
         assert_eq!(seconds, [0.5, 1.0, 2.0, 4.0, 8.0, 16.0, 30.0, 30.0]);
-        assert_eq!(back_off(u32::MAX), Duration::from_secs(30));
+        assert_eq!(RESTART_BACKOFF.delay(u32::MAX), Duration::from_secs(30));
     }
 
     /// Restarts a node that exits with each of `ends`, each time after `timers` timers have
@@ -435,7 +433,7 @@ pub(crate) mod tests {
     #[test]
     fn a_full_disk_is_retried_at_the_longest_interval() {
         let (phase, output) = next(Starting { failures: FRESH }, Input::Ended(End::DiskFull));
-        assert_eq!(output, Output::Wait(BACK_OFF_MAX));
+        assert_eq!(output, Output::Wait(RESTART_BACKOFF.max));
         assert!(matches!(phase, Crashed { again: true, .. }));
     }
 

@@ -10,7 +10,7 @@ use crate::error::TransportError;
 use crate::raft::engine::plausible::check_term;
 use crate::raft::engine::snapshot::{self, SnapshotCounters};
 use crate::raft::engine::types::{TypeConfig, Vote};
-use crate::runtime;
+use crate::runtime::{self, Backoff};
 use crate::transport::{Channel, Lane, rpc, with_step_deadline};
 use crate::types::{Member, NodeId};
 use futures_util::{FutureExt, SinkExt, Stream, StreamExt, stream};
@@ -18,7 +18,7 @@ use openraft::alias::SnapshotOf;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{
-    Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption,
+    NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption,
 };
 use openraft::raft::{
     AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
@@ -44,13 +44,12 @@ const APPEND_DEADLINE: Duration = Duration::from_secs(5);
 /// The slowest link. An append counts as sent when it is in the buffers of the kernel and of
 /// proxies, so most of it may still be on its way.
 const LINK_BYTES_PER_SECOND_MIN: f64 = 256.0 * 1024.0;
-/// The pause after a failed snapshot doubles from this to [`SNAPSHOT_PAUSE_MAX`]. The cause of the
-/// failure, such as a full disk, tends to last.
-const SNAPSHOT_PAUSE_MIN: Duration = Duration::from_millis(100);
-const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(5);
+/// The delay after a failed snapshot. The cause, such as a full disk, tends to last.
+const SNAPSHOT_BACKOFF: Backoff =
+    Backoff { min: Duration::from_millis(100), max: Duration::from_secs(5) };
 /// The pause before an unreachable peer is tried again. It is short, so that a restarted peer is
 /// found quickly; the dial itself has a deadline.
-const BACKOFF: Duration = Duration::from_millis(100);
+const REDIAL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a request that waits for syncs may take. Repeating it would not make a disk faster, so
 /// this only ends the requests that nobody answers.
 pub(crate) const SYNC_DEADLINE: Duration = Duration::from_mins(1);
@@ -90,7 +89,7 @@ pub(crate) struct PeerConnection {
     /// The peer's address when openraft created this connection.
     original_address: String,
     lane: Lane,
-    snapshot_pause: Duration,
+    failed_snapshots: u32,
     /// The last entry that the peer has acknowledged on this connection, or had reported as durable
     /// before.
     acknowledged: Option<u64>,
@@ -113,7 +112,7 @@ impl PeerConnection {
             id: NodeId(target),
             original_address: node.peer_address.clone(),
             lane,
-            snapshot_pause: SNAPSHOT_PAUSE_MIN,
+            failed_snapshots: 0,
             acknowledged: (durable_index > 0).then_some(durable_index),
             window: PIPELINE_APPENDS_MAX,
             channel: Mutex::default(),
@@ -432,11 +431,11 @@ impl NetSnapshot<TypeConfig> for PeerConnection {
             let redial = || self.peers.dial(self.id, &address, Lane::Snapshot);
             let sent = snapshot::send(channel, redial, vote, snapshot).await;
 
-            // Pause here, because a longer `BACKOFF` would also delay the dial of a follower that
-            // has restarted.
+            // Pause here, because a longer `REDIAL_INTERVAL` would also delay the dial of a follower
+            // that has restarted.
             if sent.is_err() {
-                tokio::time::sleep(self.snapshot_pause).await;
-                self.snapshot_pause = SNAPSHOT_PAUSE_MAX.min(2 * self.snapshot_pause);
+                self.failed_snapshots += 1;
+                tokio::time::sleep(SNAPSHOT_BACKOFF.delay(self.failed_snapshots)).await;
             }
             sent
         };
@@ -454,8 +453,8 @@ impl NetSnapshot<TypeConfig> for PeerConnection {
 }
 
 impl NetBackoff<TypeConfig> for PeerConnection {
-    fn backoff(&self) -> Option<Backoff> {
-        Some(Backoff::new(std::iter::repeat(BACKOFF)))
+    fn backoff(&self) -> Option<openraft::network::Backoff> {
+        Some(openraft::network::Backoff::new(std::iter::repeat(REDIAL_INTERVAL)))
     }
 }
 

@@ -8,7 +8,7 @@
 use super::{LiveChange, LiveState, Update, is_final};
 use crate::error::{Error, ErrorKind};
 use crate::key::Key;
-use crate::runtime::{self, catch_panic};
+use crate::runtime::{self, Backoff, catch_panic};
 use crate::store::{Codec, ReadConsistency, Typed, Watcher};
 use crate::types::{KeyRange, KeyValue, Revision};
 use crate::watch::{WatchChange, WatchEvent};
@@ -21,9 +21,8 @@ use tokio::task::JoinHandle;
 
 /// How long a barrier waits for a revision that changed nothing in the view.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
-/// The pause before the range is read again after an error. It doubles with each further error.
-const RETRY_INTERVAL_MIN: Duration = Duration::from_millis(50);
-const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(1);
+/// The delay before the range is read again after an error.
+const BACKOFF: Backoff = Backoff { min: Duration::from_millis(50), max: Duration::from_secs(1) };
 /// The most events, or keys of a stream, that are handed to a blocking thread at once.
 const CHUNK_MAX: usize = 64;
 
@@ -105,12 +104,12 @@ impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> Follower<T, K, C> {
     ///
     /// `loaded` is the result of the latest `load`. Its error is handled like one of the watch.
     async fn run(self: Arc<Self>, mut loaded: Result<Watcher, Error>) {
-        let mut pause = RETRY_INTERVAL_MIN;
+        let mut failures = 0;
 
         loop {
             let followed = match loaded {
                 Ok(watcher) => {
-                    pause = RETRY_INTERVAL_MIN;
+                    failures = 0;
                     self.follow(watcher).await
                 }
                 Err(cause) => Err(cause),
@@ -123,8 +122,8 @@ impl<T: Send + Sync + 'static, K: Key, C: Codec<T>> Follower<T, K, C> {
                     return;
                 }
 
-                tokio::time::sleep(pause / 2 + runtime::jitter(pause)).await;
-                pause = (pause * 2).min(RETRY_INTERVAL_MAX);
+                failures += 1;
+                tokio::time::sleep(BACKOFF.jittered_delay(failures)).await;
             }
             loaded = self.load().await;
         }

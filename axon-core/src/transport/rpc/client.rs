@@ -13,7 +13,7 @@
 
 use super::{BODY_BYTES_MAX, DIAL_TIMEOUT, Hello, dial, frame, unframe};
 use crate::error::TransportError;
-use crate::runtime::{self, AbortOnDrop, lock};
+use crate::runtime::{self, AbortOnDrop, Backoff, lock};
 use crate::transport::{FrameSink, FrameStream, Transport};
 use crate::types::NodeId;
 use bytes::Bytes;
@@ -28,10 +28,9 @@ use tokio::time::{Instant, timeout_at};
 const IN_FLIGHT_MAX: usize = 4096;
 /// A body counts as one more request in flight for each full block of this size.
 const UNIT_BYTES: usize = 16 << 10;
-/// The initial backoff.
-const BACKOFF_MIN: Duration = Duration::from_millis(50);
-/// The maximum backoff: a restarted peer is found within it.
-const BACKOFF_MAX: Duration = Duration::from_millis(200);
+/// The delay after a failed connection. It stays short, so that a restarted peer is found quickly.
+const BACKOFF: Backoff =
+    Backoff { min: Duration::from_millis(50), max: Duration::from_millis(200) };
 /// A connection may be dead although it looks open. It is closed when a request times out, and
 /// nothing was received since that request was submitted, nor for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
@@ -71,11 +70,11 @@ struct ClientState {
     /// The connections since the last response. A new one counts until it gets a response.
     failures: u32,
     /// The latest backoff, which may have ended.
-    backoff: Option<Backoff>,
+    backoff: Option<DialPause>,
 }
 
 /// A time in which requests fail without a dial.
-struct Backoff {
+struct DialPause {
     until: Instant,
     error: TransportError,
 }
@@ -223,7 +222,7 @@ impl Client {
         if is_unsent {
             // If the previous dial has failed, report its error, which says more than "not sent in
             // time". `failures` includes the current connection, so that is the case above 1.
-            if let Some(Backoff { error: error @ TransportError::Unreachable { .. }, .. }) =
+            if let Some(DialPause { error: error @ TransportError::Unreachable { .. }, .. }) =
                 &state.backoff
                 && state.failures > 1
             {
@@ -277,8 +276,8 @@ impl ClientShared {
 
             // Back off only if this connection never got a response.
             if state.failures > 0 {
-                let until = runtime::now() + backoff(state.failures);
-                state.backoff = Some(Backoff { until, error: unsent_error.clone() });
+                let until = runtime::now() + BACKOFF.jittered_delay(state.failures);
+                state.backoff = Some(DialPause { until, error: unsent_error.clone() });
             }
         }
 
@@ -372,13 +371,4 @@ impl ClientShared {
             }
         }
     }
-}
-
-/// Returns the time to wait after `failures` connections in a row, which must be at least one.
-fn backoff(failures: u32) -> Duration {
-    // The bound only keeps the shift from overflowing.
-    let doublings = (failures - 1).min(8);
-    let doubled = BACKOFF_MIN * (1 << doublings);
-    let half = doubled.min(BACKOFF_MAX) / 2;
-    half + runtime::jitter(half)
 }
